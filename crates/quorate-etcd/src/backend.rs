@@ -3,13 +3,11 @@
 //! The front door translates and checks; the [`Backend`] decides. A write is [`Backend::propose`]d and answered when this
 //! member has applied it. A linearizable read waits for [`Backend::read_barrier`] and then looks at [`Backend::reader`];
 //! a serializable one looks at once. Watches follow [`Watches`].
-//!
-//! Left out: authentication. It comes with its issue.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorate_kv::{Command, HashKv, ReadError, Reader, Reply, RequestError};
+use quorate_kv::{Command, HashKv, ReadError, Reader, Reply, RequestError, auth::AuthError};
 use quorate_proto::{etcdserverpb::Member, inspect::RaftResponse};
 
 use crate::{fair::Permit, open_views::OpenViews, watches::Watches};
@@ -347,6 +345,9 @@ pub enum ServerError {
     /// A stream is over: the state that it shows kept too much space. Asking anew shows a newer one.
     #[error("the state of this stream kept too much space; ask again")]
     ViewTakenBack,
+    /// A watch stream is over: its caller may not read all that it watches any more.
+    #[error("permissions have changed; watch again")]
+    PermissionsChanged,
     /// The lease of whoever waited for a lock has ended.
     #[error("mutex: session is expired")]
     SessionExpired,
@@ -365,6 +366,12 @@ pub enum ServerError {
     /// The server failed: a bug or its environment. The text is for the operator.
     #[error("{0}")]
     Internal(String),
+}
+
+impl From<AuthError> for ServerError {
+    fn from(error: AuthError) -> Self {
+        Self::Request(error.into())
+    }
 }
 
 impl From<ReadError> for ServerError {

@@ -9,7 +9,7 @@
 //!
 //! Source: etcd `api/v3rpc/rpctypes/error.go` for the texts, `server/etcdserver/api/v3rpc/util.go` for the mapping.
 
-use quorate_kv::RequestError;
+use quorate_kv::{RequestError, auth::AuthError};
 use tonic::{Code, Status};
 
 use crate::backend::{MembersError, ServerError};
@@ -130,6 +130,7 @@ pub fn status_of(error: &ServerError) -> Status {
     let unnamed =
         |text: &dyn std::fmt::Display| Status::new(Code::Internal, format!("etcdserver: {text}"));
     let named = match error {
+        ServerError::Request(RequestError::Auth(error)) => return auth_refusal(*error),
         ServerError::Request(request) => match named_request(*request) {
             Some(named) => named,
             None => return unnamed(request),
@@ -162,7 +163,7 @@ pub fn status_of(error: &ServerError) -> Status {
             return Status::new(Code::ResourceExhausted, format!("etcdserver: {error}"));
         }
         // Clients of etcd ask again after `Unavailable`.
-        ServerError::ViewTakenBack => {
+        ServerError::ViewTakenBack | ServerError::PermissionsChanged => {
             return Status::new(Code::Unavailable, format!("etcdserver: {error}"));
         }
         // etcd's services for these are clients of its own, and have no codes.
@@ -174,6 +175,32 @@ pub fn status_of(error: &ServerError) -> Status {
         ServerError::Internal(text) => return unnamed(text),
     };
     named.into()
+}
+
+fn auth_refusal(error: AuthError) -> Status {
+    Status::from(match error {
+        AuthError::RootUserMissing => EtcdError::RootUserNotExist,
+        AuthError::RootRoleMissing => EtcdError::RootRoleNotExist,
+        AuthError::UserExists => EtcdError::UserAlreadyExists,
+        AuthError::RoleExists => EtcdError::RoleAlreadyExists,
+        AuthError::Failed => EtcdError::AuthFailed,
+        AuthError::NotEnabled => EtcdError::AuthNotEnabled,
+        AuthError::InvalidToken => EtcdError::InvalidAuthToken,
+        AuthError::InvalidManagement => EtcdError::InvalidAuthManagement,
+        AuthError::UserEmpty => EtcdError::UserEmpty,
+        AuthError::UserNotFound => EtcdError::UserNotFound,
+        AuthError::RoleEmpty => EtcdError::RoleEmpty,
+        AuthError::RoleNotFound => EtcdError::RoleNotFound,
+        AuthError::RoleNotGranted => EtcdError::RoleNotGranted,
+        AuthError::PermissionNotGiven => EtcdError::PermissionNotGiven,
+        AuthError::PermissionNotGranted => EtcdError::PermissionNotGranted,
+        AuthError::PermissionDenied => EtcdError::PermissionDenied,
+        // etcd has no codes for these.
+        AuthError::NoPasswordUser | AuthError::PasswordTooLong | AuthError::VerifyOnly => {
+            return Status::unknown(error.to_string());
+        }
+        AuthError::Full => return Status::resource_exhausted(format!("etcdserver: {error}")),
+    })
 }
 
 fn members_refusal(error: MembersError) -> EtcdError {

@@ -8,10 +8,11 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use quorate_kv::{Command, Cost, Reply};
+use quorate_kv::{Command, Cost, Reply, auth::Caller};
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 use crate::{
+    auth::{AuthSettings, Authenticator, audit::Subject},
     backend::{Admitted, Backend, ServerError},
     fair::{ClientId, Load, Permit},
     freshness::Freshness,
@@ -42,6 +43,8 @@ pub struct Settings {
     pub serializable_age_max: Duration,
     /// How much clients may take.
     pub limits: Limits,
+    /// How they prove who they are.
+    pub auth: AuthSettings,
 }
 
 impl Default for Settings {
@@ -55,6 +58,7 @@ impl Default for Settings {
             watch_progress_notify_interval: Duration::from_mins(10),
             serializable_age_max: Duration::ZERO,
             limits: Limits::default(),
+            auth: AuthSettings::default(),
         }
     }
 }
@@ -81,11 +85,17 @@ pub struct Front<B> {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) client: ClientId,
+    pub(crate) authenticator: Arc<Authenticator>,
+    /// Who calls, if this is the front of one call and it has said so.
+    pub(crate) caller: Option<Caller>,
+    /// The token of a call on which more requests come.
+    pub(crate) token: Option<String>,
+    pub(crate) subject: Subject,
     numbers: Arc<Numbers>,
     /// `None`: serializable reads see what is here, however old it is.
     freshness: Option<Arc<Freshness>>,
     /// It serves a probe, which asks whether this member can read what it has: not how old that is, nor how much.
-    is_for_probe: bool,
+    pub(crate) is_for_probe: bool,
     /// It came by an address that only tells metrics and health.
     pub(crate) is_for_metrics: bool,
 }
@@ -119,6 +129,10 @@ impl<B: Backend> Front<B> {
             settings: Arc::new(settings),
             metrics,
             client: 0,
+            authenticator: Arc::default(),
+            caller: None,
+            token: None,
+            subject: Subject::new(),
             numbers: Arc::new(Numbers { lease_ids, streams, clients }),
             is_for_probe: false,
             is_for_metrics: false,
@@ -129,12 +143,22 @@ impl<B: Backend> Front<B> {
     /// The same for another client: one connection.
     #[must_use]
     pub fn for_client(&self) -> Self {
+        Self { client: self.numbers.clients.fetch_add(1, Relaxed), ..self.for_caller(None) }
+    }
+
+    /// The same for a call of this client, of which it is known who makes it.
+    #[must_use]
+    pub fn for_caller(&self, caller: Option<Caller>) -> Self {
         Self {
             backend: self.backend.clone(),
             settings: Arc::clone(&self.settings),
             metrics: Arc::clone(&self.metrics),
             admission: Arc::clone(&self.admission),
-            client: self.numbers.clients.fetch_add(1, Relaxed),
+            client: self.client,
+            authenticator: Arc::clone(&self.authenticator),
+            caller,
+            token: None,
+            subject: Subject::new(),
             numbers: Arc::clone(&self.numbers),
             freshness: self.freshness.clone(),
             is_for_probe: self.is_for_probe,
@@ -203,6 +227,12 @@ impl<B: Backend> Front<B> {
         if bytes > self.settings.max_request_bytes {
             return Err(ServerError::RequestTooLarge);
         }
+        // The state machine decides. But who may not takes no room in the log, and learns nothing by what a command would cost.
+        self.permit(|access| access.command(&command)).await?;
+        let command = match &self.caller {
+            Some(caller) => Command::By(caller.clone(), Box::new(command)),
+            None => command,
+        };
         let mut room = None;
         let admit = async {
             let weighed = self.weigh(&command).await?;

@@ -5,13 +5,13 @@
 //!
 //! - [`handle`]: what each request does, message to message;
 //! - `grpc` and `http`: how requests come in and answers go out;
+//! - [`auth`]: who calls, and whether they may;
 //! - [`serve`]: sockets and threads;
 //! - [`Limits`], `fair` and `long_work`: how much clients may take, and in which order;
 //! - [`open_views`]: streams that a server can end when they cost it too much;
 //! - [`errors`]: the one table of codes and texts; [`metrics`]: what is counted; [`watches`]: the shared hub.
-//!
-//! Left out so far: TLS, authentication, the JSON gateway, locks and elections.
 
+pub mod auth;
 pub mod backend;
 pub mod errors;
 mod fair;

@@ -20,6 +20,10 @@ pub struct Limits {
     pub hashes_max: u64,
     /// How many hashes may wait in line, half of them for one client.
     pub hashes_waiting_max: u64,
+    /// Passwords that are hashed at once, each on a thread of its own.
+    pub passwords_max: u64,
+    /// Those that wait for it.
+    pub passwords_waiting_max: u64,
     /// How many snapshots are sent to clients at a time; more wait in line. Each holds one state.
     pub snapshots_max: u64,
     /// How many snapshots may wait in line, half of them for one client.
@@ -65,6 +69,8 @@ impl Default for Limits {
             slices_at_once: (cores as u64 / 2).max(1),
             long_reads_max: 64,
             long_reads_waiting_max: 16_384,
+            passwords_max: (cores as u64 / 2).max(1),
+            passwords_waiting_max: 4_096,
             hashes_max: 2,
             hashes_waiting_max: 256,
             snapshots_max: 16,
@@ -91,6 +97,7 @@ pub(crate) struct Admission {
     /// Slices of long work.
     pub(crate) slices: FairSemaphore,
     pub(crate) long_reads: FairSemaphore,
+    pub(crate) passwords: FairSemaphore,
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
     pub(crate) range_streams: FairSemaphore,
@@ -107,6 +114,7 @@ impl Admission {
             // Whoever may ask for slices has been admitted before.
             slices: FairSemaphore::new(limits.slices_at_once, u64::MAX),
             long_reads: FairSemaphore::new(limits.long_reads_max, limits.long_reads_waiting_max),
+            passwords: FairSemaphore::new(limits.passwords_max, limits.passwords_waiting_max),
             hashes: FairSemaphore::new(limits.hashes_max, limits.hashes_waiting_max),
             snapshots: FairSemaphore::new(limits.snapshots_max, limits.snapshots_waiting_max),
             range_streams: FairSemaphore::new(
@@ -125,10 +133,11 @@ impl Admission {
     }
 
     /// What each holds, by its name.
-    pub(crate) fn loads(&self) -> [(&'static str, Load); 9] {
+    pub(crate) fn loads(&self) -> [(&'static str, Load); 10] {
         [
             ("slices", self.slices.load()),
             ("long_reads", self.long_reads.load()),
+            ("passwords", self.passwords.load()),
             ("hashes", self.hashes.load()),
             ("snapshots", self.snapshots.load()),
             ("range_streams", self.range_streams.load()),

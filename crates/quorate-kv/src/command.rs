@@ -9,7 +9,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::{Message, encoding::message};
 use quorate_proto::etcdserverpb as pb;
 
-use crate::{Error, MemberDirectories, MemberInfo};
+use crate::{
+    Error, MemberDirectories, MemberInfo,
+    auth::{AuthCommand, Caller},
+};
 
 /// The newest version that [`Command::encode`] writes and [`Command::decode`] reads.
 pub const COMMAND_VERSION: u8 = 2;
@@ -40,14 +43,20 @@ pub enum Command {
     MemberDirectories(MemberDirectories),
     /// Notes where a member is found, or forgets it.
     MemberInfo(MemberInfo),
+    /// Changes users and roles.
+    Auth(AuthCommand),
+    /// One of the others, and who asks for it. While authentication is on, what [needs a caller](Self::needs_caller) is refused without one.
+    By(Caller, Box<Self>),
 }
 
 /// The same on the wire. Field numbers as in etcd's `InternalRaftRequest`: 1, 2 and from 100 on are its header, 3 is a
 /// range and never written, 1000 and above are authentication. From 100,000 on they are ours.
 #[derive(Clone, PartialEq, Message)]
 struct Record {
-    #[prost(oneof = "Kind", tags = "4, 5, 6, 7, 8, 9, 10, 11, 100000, 100001")]
+    #[prost(oneof = "Kind", tags = "4, 5, 6, 7, 8, 9, 10, 11, 100000, 100001, 100010")]
     kind: Option<Kind>,
+    #[prost(message, optional, tag = "100")]
+    caller: Option<Caller>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -72,6 +81,8 @@ enum Kind {
     MemberDirectories(MemberDirectories),
     #[prost(message, tag = "100001")]
     MemberInfo(MemberInfo),
+    #[prost(message, tag = "100010")]
+    Auth(AuthCommand),
 }
 
 impl Command {
@@ -86,9 +97,22 @@ impl Command {
             | Self::LeaseRevoke(_)
             | Self::LeaseCheckpoint(_)
             | Self::Alarm(_)
+            | Self::Auth(_)
             | Self::MemberInfo(_) => COMMAND_VERSION_FIRST,
             Self::MemberDirectories(_) => 2,
+            Self::By(_, inner) => inner.version(),
         }
+    }
+
+    /// Whether a client could have asked for it, and it does not say who did.
+    pub fn needs_caller(&self) -> bool {
+        !matches!(
+            self,
+            Self::LeaseCheckpoint(_)
+                | Self::MemberDirectories(_)
+                | Self::MemberInfo(_)
+                | Self::By(..)
+        )
     }
 
     /// The version that a member must know to apply an encoded command; of one later than [`COMMAND_VERSION`] nothing else is
@@ -109,19 +133,28 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(1 + self.record_len());
         out.put_u8(self.version());
-        match self {
-            Self::Put(request) => message::encode(4, request, &mut out),
-            Self::DeleteRange(request) => message::encode(5, request, &mut out),
-            Self::Txn(request) => message::encode(6, request, &mut out),
-            Self::Compaction(request) => message::encode(7, request, &mut out),
-            Self::LeaseGrant(request) => message::encode(8, request, &mut out),
-            Self::LeaseRevoke(request) => message::encode(9, request, &mut out),
-            Self::Alarm(request) => message::encode(10, request, &mut out),
-            Self::LeaseCheckpoint(request) => message::encode(11, request, &mut out),
-            Self::MemberDirectories(known) => message::encode(100_000, known, &mut out),
-            Self::MemberInfo(said) => message::encode(100_001, said, &mut out),
-        }
+        self.encode_record(&mut out);
         out.freeze()
+    }
+
+    fn encode_record(&self, out: &mut BytesMut) {
+        match self {
+            Self::Put(request) => message::encode(4, request, out),
+            Self::DeleteRange(request) => message::encode(5, request, out),
+            Self::Txn(request) => message::encode(6, request, out),
+            Self::Compaction(request) => message::encode(7, request, out),
+            Self::LeaseGrant(request) => message::encode(8, request, out),
+            Self::LeaseRevoke(request) => message::encode(9, request, out),
+            Self::Alarm(request) => message::encode(10, request, out),
+            Self::LeaseCheckpoint(request) => message::encode(11, request, out),
+            Self::MemberDirectories(known) => message::encode(100_000, known, out),
+            Self::MemberInfo(said) => message::encode(100_001, said, out),
+            Self::Auth(change) => message::encode(100_010, change, out),
+            Self::By(caller, inner) => {
+                inner.encode_record(out);
+                message::encode(100, caller, out);
+            }
+        }
     }
 
     /// Reads what [`Command::encode`] of this or any earlier version wrote.
@@ -164,6 +197,8 @@ impl Command {
             Self::LeaseCheckpoint(request) => message::encoded_len(11, request),
             Self::MemberDirectories(known) => message::encoded_len(100_000, known),
             Self::MemberInfo(said) => message::encoded_len(100_001, said),
+            Self::Auth(change) => message::encoded_len(100_010, change),
+            Self::By(caller, inner) => inner.record_len() + message::encoded_len(100, caller),
         }
     }
 
@@ -178,7 +213,7 @@ impl Command {
     fn decode_record(record: impl Buf) -> Result<Self, Error> {
         let record = Record::decode(record)
             .map_err(|error| Error::CommandMalformed { what: error.to_string() })?;
-        match record.kind {
+        let command = match record.kind {
             Some(Kind::Put(request)) => Ok(Self::Put(request)),
             Some(Kind::DeleteRange(request)) => Ok(Self::DeleteRange(request)),
             Some(Kind::Txn(request)) => Ok(Self::Txn(request)),
@@ -189,15 +224,22 @@ impl Command {
             Some(Kind::LeaseCheckpoint(request)) => Ok(Self::LeaseCheckpoint(request)),
             Some(Kind::MemberDirectories(known)) => Ok(Self::MemberDirectories(known)),
             Some(Kind::MemberInfo(said)) => Ok(Self::MemberInfo(said)),
-            None => Err(Error::CommandMalformed { what: "no known command in it".to_owned() }),
-        }
+            Some(Kind::Auth(command)) if command.change.is_some() => Ok(Self::Auth(command)),
+            Some(Kind::Auth(_)) | None => {
+                Err(Error::CommandMalformed { what: "no known command in it".to_owned() })
+            }
+        }?;
+        Ok(match record.caller {
+            Some(caller) => Self::By(caller, Box::new(command)),
+            None => command,
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{MemberAttributes, MemberDirectory};
+    use crate::{MemberAttributes, MemberDirectory, auth::AuthChange};
 
     fn commands() -> Vec<Command> {
         vec![
@@ -208,6 +250,8 @@ mod tests {
             }),
             Command::DeleteRange(pb::DeleteRangeRequest { key: "k".into(), ..Default::default() }),
             Command::Txn(pb::TxnRequest::default()),
+            Command::Auth(AuthCommand { change: Some(AuthChange::Enable(false)) }),
+            Command::By(Caller::default(), Box::new(Command::Txn(pb::TxnRequest::default()))),
             Command::Compaction(pb::CompactionRequest { revision: 3, physical: true }),
             Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 5, id: -7 }),
             Command::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 }),

@@ -229,7 +229,9 @@ impl Named {
             Command::Put(put) => named.put(put),
             Command::DeleteRange(delete) => named.delete(delete),
             Command::Txn(txn) => named.txn(txn),
+            Command::By(_, inner) => return Self::by(inner),
             Command::Compaction(_)
+            | Command::Auth(_)
             | Command::LeaseGrant(_)
             | Command::LeaseRevoke(_)
             | Command::LeaseCheckpoint(_)

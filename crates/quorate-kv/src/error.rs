@@ -2,6 +2,8 @@
 
 use quorate_engine as engine;
 
+use crate::auth::AuthError;
+
 /// Why a request is refused. One variant for each error of etcd's API that the key space can give.
 ///
 /// Every variant is a plain answer: the store's data is as if the request had never come. The texts are etcd's, without
@@ -59,6 +61,9 @@ pub enum RequestError {
     /// A transaction that writes was given to a reader.
     #[error("transaction is not read-only")]
     NotReadOnly,
+    /// The caller may not, or users and roles stay as they are.
+    #[error(transparent)]
+    Auth(#[from] AuthError),
 }
 
 impl RequestError {
@@ -78,6 +83,12 @@ pub enum ReadError {
     /// The store could not be read.
     #[error(transparent)]
     Store(#[from] Error),
+}
+
+impl From<AuthError> for ReadError {
+    fn from(error: AuthError) -> Self {
+        Self::Request(error.into())
+    }
 }
 
 impl From<engine::Error> for ReadError {

@@ -95,6 +95,27 @@ pub(crate) fn keys(view: &dyn View, id: i64) -> Result<Vec<Bytes>, Error> {
     keys
 }
 
+/// The first key attached to a lease that is not before `from`.
+pub(crate) fn first_key_from(
+    view: &dyn View,
+    id: i64,
+    from: &[u8],
+) -> Result<Option<Bytes>, Error> {
+    let lease = schema::lease_key(id);
+    let low = [&lease, from].concat();
+    let mut first = None;
+    view.scan(
+        LEASE_KEY,
+        (Bound::Included(&low), Bound::Unbounded),
+        Direction::Forward,
+        &mut |key, _| {
+            first = key.strip_prefix(&lease).map(Bytes::copy_from_slice);
+            ControlFlow::Break(())
+        },
+    )?;
+    Ok(first)
+}
+
 fn put(staged: &mut Staged, id: i64, record: LeaseRecord) {
     let stored = Stored { ttl: record.ttl, remaining_ttl: record.remaining_ttl };
     staged.put(LEASE, Bytes::copy_from_slice(&schema::lease_key(id)), stored.encode_to_vec());

@@ -1,4 +1,4 @@
-//! etcd's key space as a pure, replicated state machine: revisions, transactions, compaction, leases, watches.
+//! etcd's key space as a pure, replicated state machine: revisions, transactions, compaction, leases, watches, users.
 //!
 //! A [`Store`] takes committed [`Command`]s in log order and answers each with a [`Reply`] that is the same on every
 //! replica. A [`Reader`] is one applied state, for any number of threads. What this crate deliberately does not know:
@@ -11,6 +11,7 @@
 //! - an error of a request is a [`Reply`]'s `Err`; an [`Error`] is fatal and stops the node;
 //! - purging compacted versions never changes an answer.
 
+pub mod auth;
 pub mod check;
 
 mod alarm;

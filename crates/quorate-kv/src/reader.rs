@@ -9,6 +9,7 @@ use quorate_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 use crate::{
     Applied, LeaseRecord, MemberDirectory, MemberInfo, RangeStream, ReadError, RevisionEvents,
     alarm::{self, Raised},
+    auth::{Access, AuthStore, Caller},
     history, lease, member, member_info, range,
     read_view::ReadView,
     schema::State,
@@ -24,11 +25,17 @@ pub struct Reader {
     view: Arc<dyn View>,
     state: State,
     raised: Raised,
+    auth: Arc<AuthStore>,
 }
 
 impl Reader {
-    pub(crate) fn new(view: Arc<dyn View>, state: State, raised: Raised) -> Self {
-        Self { view, state, raised }
+    pub(crate) fn new(
+        view: Arc<dyn View>,
+        state: State,
+        raised: Raised,
+        auth: Arc<AuthStore>,
+    ) -> Self {
+        Self { view, state, raised, auth }
     }
 
     /// The newest revision; 1 in an empty store.
@@ -54,6 +61,19 @@ impl Reader {
     /// Whether the corruption alarm is raised by any member.
     pub fn is_corrupt(&self) -> bool {
         self.raised.corrupt
+    }
+
+    /// Users and roles.
+    pub fn auth(&self) -> &Arc<AuthStore> {
+        &self.auth
+    }
+
+    /// What `caller` may do in this state. The reads of a reader do not ask: whoever serves a client does, first.
+    ///
+    /// # Errors
+    /// With authentication on: there is no caller, or its token is void.
+    pub fn access(&self, caller: Option<&Caller>) -> Result<Access<'_>, ReadError> {
+        Ok(Access::new(&self.auth, &*self.view, caller)?)
     }
 
     /// Answers a range. The header holds only `revision`.

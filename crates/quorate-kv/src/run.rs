@@ -10,6 +10,7 @@ use crate::{
     Applied, ApplyOutput, Command, Committed, Error, LeaseChange, ReadError, Reply, RequestError,
     RevisionEvents,
     alarm::{self, Raised},
+    auth::{Access, AuthStore, Caller},
     cache::StampCache,
     change::{Change, ReplyRoom},
     check, lease, member, member_info, read_view,
@@ -24,6 +25,7 @@ pub(crate) struct Run<'s> {
     cache: &'s mut StampCache,
     state: State,
     raised: Raised,
+    auth: &'s mut Arc<AuthStore>,
     output: ApplyOutput,
     /// What is read for the reply to the entry under way.
     reply: ReplyRoom,
@@ -45,9 +47,19 @@ impl<'s> Run<'s> {
         cache: &'s mut StampCache,
         state: State,
         raised: Raised,
+        auth: &'s mut Arc<AuthStore>,
     ) -> Self {
         let (staged, output) = (Staged::new(view), ApplyOutput::default());
-        Self { staged, cache, state, raised, output, reply: ReplyRoom::default(), replies_bytes: 0 }
+        Self {
+            staged,
+            cache,
+            state,
+            raised,
+            auth,
+            output,
+            reply: ReplyRoom::default(),
+            replies_bytes: 0,
+        }
     }
 
     /// Applies the next entry.
@@ -59,7 +71,7 @@ impl<'s> Run<'s> {
         if let Some(command) = entry.command {
             let command = Command::decode(command)?;
             self.reply = ReplyRoom::new(entry.reply_bytes_max);
-            let reply = read_view::split(self.command(command))?;
+            let reply = read_view::split(self.command(None, command))?;
             let is_cut = self.reply.is_cut && entry.reply_bytes_max > 0;
             self.output.replies.push(reply.map(|whole| if is_cut { Reply::Cut } else { whole }));
             self.replies_bytes += self.reply.bytes;
@@ -85,9 +97,19 @@ impl<'s> Run<'s> {
         }
     }
 
-    fn command(&mut self, command: Command) -> Result<Reply, ReadError> {
+    fn command(&mut self, caller: Option<&Caller>, command: Command) -> Result<Reply, ReadError> {
+        if command.needs_caller() {
+            Access::new(self.auth, &self.staged, caller)?.command(&command)?;
+        }
         self.admit(&command)?;
         match command {
+            Command::By(caller, inner) => self.command(Some(&caller), *inner),
+            Command::Auth(command) => {
+                if let Some(change) = command.change {
+                    Arc::make_mut(self.auth).apply(&mut self.staged, change)?;
+                }
+                Ok(Reply::Auth)
+            }
             Command::Put(request) => self.put(request).map(Reply::Put),
             Command::DeleteRange(request) => {
                 self.change(|change| Ok(change.delete_range(&request)?)).map(Reply::DeleteRange)
@@ -142,6 +164,8 @@ impl<'s> Run<'s> {
             }
             Command::LeaseCheckpoint(_)
             | Command::Alarm(_)
+            | Command::Auth(_)
+            | Command::By(..)
             | Command::MemberDirectories(_)
             | Command::MemberInfo(_) => Ok(()),
         }

@@ -11,6 +11,8 @@
 //! | `alarm` | kind 4 bytes, member 8 bytes, big-endian | nothing |
 //! | `member` | id 8 bytes, big-endian | data directory 8 bytes, big-endian |
 //! | `member_info` | id 8 bytes, big-endian | protobuf [`MemberInfo`](crate::MemberInfo) |
+//! | `auth`, `auth_user`, `auth_role` | as in etcd's buckets | byte for byte etcd's |
+//! | `auth_token` | `key`; `from`, `from/` and a user | the secret of simple tokens; the revision before which tokens are void |
 //!
 //! Why two tables for one change: `rev` is history in the order in which it was made (watches, hashes, purging), `idx`
 //! finds the version of a key that was newest at some revision with one seek, since the newest comes first. The index
@@ -37,9 +39,26 @@ pub(crate) const LEASE_KEY: Table = Table("lease_key");
 pub(crate) const ALARM: Table = Table("alarm");
 pub(crate) const MEMBER: Table = Table("member");
 pub(crate) const MEMBER_INFO: Table = Table("member_info");
+pub(crate) const AUTH: Table = Table("auth");
+pub(crate) const AUTH_USER: Table = Table("auth_user");
+pub(crate) const AUTH_ROLE: Table = Table("auth_role");
+pub(crate) const AUTH_TOKEN: Table = Table("auth_token");
 
 /// Every table of the key space, as a snapshot must carry them.
-pub const TABLES: [Table; 8] = [META, REV, IDX, LEASE, LEASE_KEY, ALARM, MEMBER, MEMBER_INFO];
+pub const TABLES: [Table; 12] = [
+    META,
+    REV,
+    IDX,
+    LEASE,
+    LEASE_KEY,
+    ALARM,
+    MEMBER,
+    MEMBER_INFO,
+    AUTH,
+    AUTH_USER,
+    AUTH_ROLE,
+    AUTH_TOKEN,
+];
 /// Those that a witness has: how far it is, and who the members are.
 pub const WITNESS_TABLES: [Table; 3] = [META, MEMBER, MEMBER_INFO];
 

@@ -8,6 +8,7 @@ use quorate_engine::{Batch, Durability, Engine, MemoryEngine, SizeBytes, View};
 use crate::{
     Applied, ApplyOutput, Committed, Error, Reader,
     alarm::Raised,
+    auth::AuthStore,
     cache::StampCache,
     purge,
     run::{Finished, Run},
@@ -27,6 +28,7 @@ pub struct Store {
     view: Arc<dyn View>,
     state: State,
     raised: Raised,
+    auth: Arc<AuthStore>,
     cache: StampCache,
     /// Whether the schema version stands in the engine.
     has_schema: bool,
@@ -46,8 +48,9 @@ impl Store {
             None => State::default(),
         };
         let raised = Raised::load(&*view)?;
+        let auth = Arc::new(AuthStore::load(&*view)?);
         let (cache, run_bytes_max) = (StampCache::new(), RUN_BYTES_MAX);
-        Ok(Self { engine, view, state, raised, cache, has_schema, run_bytes_max })
+        Ok(Self { engine, view, state, raised, auth, cache, has_schema, run_bytes_max })
     }
 
     /// The same with shorter runs, so that tests reach their end.
@@ -63,7 +66,7 @@ impl Store {
 
     /// The state after the last call that changed it.
     pub fn reader(&self) -> Reader {
-        Reader::new(Arc::clone(&self.view), self.state, self.raised)
+        Reader::new(Arc::clone(&self.view), self.state, self.raised, Arc::clone(&self.auth))
     }
 
     /// Applies a run of entries as one engine commit that holds the applied entry as well. A run that comes to much is cut short:
@@ -80,8 +83,13 @@ impl Store {
         run: &[Committed<'_>],
         durability: Durability,
     ) -> Result<ApplyOutput, Error> {
-        let mut applying =
-            Run::new(Arc::clone(&self.view), &mut self.cache, self.state, self.raised);
+        let mut applying = Run::new(
+            Arc::clone(&self.view),
+            &mut self.cache,
+            self.state,
+            self.raised,
+            &mut self.auth,
+        );
         for entry in run {
             if applying.made_bytes() >= self.run_bytes_max {
                 break;

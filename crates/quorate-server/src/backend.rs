@@ -468,11 +468,13 @@ fn grows(command: &Command) -> bool {
     match command {
         Command::Put(_) | Command::LeaseGrant(_) => true,
         Command::Txn(txn) => puts(txn),
+        Command::By(_, inner) => grows(inner),
         Command::DeleteRange(_)
         | Command::Compaction(_)
         | Command::LeaseRevoke(_)
         | Command::LeaseCheckpoint(_)
         | Command::Alarm(_)
+        | Command::Auth(_)
         | Command::MemberDirectories(_)
         | Command::MemberInfo(_) => false,
     }

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use quorate_etcd::{Limits, serve::ListenAddress};
+use quorate_etcd::{Limits, auth::AuthSettings, serve::ListenAddress};
 use quorate_kv::lessor::CHECKPOINT_INTERVAL_SECONDS;
 use quorate_tls::Tls;
 
@@ -84,6 +84,8 @@ pub struct ServerConfig {
     pub watch_progress_notify_interval: Duration,
     /// How old a state serializable reads may see; zero: any.
     pub serializable_age_max: Duration,
+    /// How clients prove who they are.
+    pub auth: AuthSettings,
     /// The version told to clients; they parse it to learn what a server can do.
     pub reported_version: String,
     /// The size of a segment of the log; `None`: the usual one.
@@ -172,6 +174,7 @@ impl Default for ServerConfig {
             cluster_ready_wait: Duration::from_secs(5),
             lease_checkpoint_interval: Duration::from_secs(CHECKPOINT_INTERVAL_SECONDS.into()),
             watch_progress_notify_interval: Duration::from_mins(10),
+            auth: AuthSettings::default(),
             serializable_age_max: Duration::ZERO,
             reported_version: "3.7.1".into(),
             wal_segment_bytes: None,

@@ -21,7 +21,10 @@ use quorate_etcd::{
 use quorate_host::{
     Error, Host, LinePace, NewestState, Observed, Observer, Pending, Replica, StateSource, Waiter,
 };
-use quorate_kv::{Command, Lessor, Reader, Reply, RequestError, TABLES, WITNESS_TABLES};
+use quorate_kv::{
+    Command, Lessor, Reader, Reply, RequestError, TABLES, WITNESS_TABLES,
+    auth::{Caller, ROOT},
+};
 use quorate_node::{ProposeError, Scope};
 use quorate_raft::{EntryId, Index, NodeId, Term};
 
@@ -79,7 +82,13 @@ impl Shared {
         waiter: Option<Waiter<Answered>>,
     ) {
         let waiter = waiter.map(|waiter| (waiter, None));
-        self.replica.propose(&self.pending, &command.encode(), scope, waiter);
+        // What crosses the entry that turns authentication on is refused, and comes again like anything that was lost.
+        let bytes = if command.needs_caller() && self.state.reader.load().auth().is_enabled() {
+            Command::By(Caller::certified(ROOT), Box::new(command.clone())).encode()
+        } else {
+            command.encode()
+        };
+        self.replica.propose(&self.pending, &bytes, scope, waiter);
     }
 
     /// Proposes a client's command.

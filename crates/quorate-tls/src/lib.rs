@@ -23,6 +23,7 @@ use std::{
 use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig, pki_types::CertificateDer};
 
+pub use names::common_name;
 pub use policy::{Policy, TlsVersion};
 pub use self_signed::self_signed;
 

@@ -84,8 +84,8 @@ fn is_for(certificate: &ParsedCertificate<'_>, hostname: &str) -> bool {
     name.is_ok_and(|name| verify_server_name(certificate, &name).is_ok())
 }
 
-/// The first one in its subject.
-fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+/// The first common name in a certificate's subject.
+pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let name = parsed.subject().iter_common_name().next()?;
     name.as_str().ok().map(str::to_owned)

@@ -7,6 +7,7 @@ use std::{
 };
 
 use quorate_etcd::Limits;
+use quorate_etcd::auth::AuthSettings;
 use quorate_net::Limits as PeerLimits;
 use quorate_server::{AutoCompaction, ServerConfig};
 use quorate_tls::Policy;
@@ -59,6 +60,7 @@ pub(super) struct Draft {
     pub(super) compaction_mode: CompactionMode,
     pub(super) compaction_retention: String,
     pub(super) progress_interval: Duration,
+    pub(super) auth: AuthSettings,
     pub(super) serializable_age_max: Duration,
     pub(super) cluster_ready_wait: Duration,
     pub(super) reported_version: String,
@@ -117,6 +119,7 @@ impl Default for Draft {
             compaction_retention: "0".to_owned(),
             cluster_ready_wait: server.cluster_ready_wait,
             progress_interval: server.watch_progress_notify_interval,
+            auth: server.auth,
             serializable_age_max: server.serializable_age_max,
             reported_version: server.reported_version,
             flight_recorder_bytes: server.flight_recorder_bytes,
@@ -203,6 +206,10 @@ impl Draft {
             cluster_ready_wait: self.cluster_ready_wait,
             lease_checkpoint_interval: ServerConfig::default().lease_checkpoint_interval,
             watch_progress_notify_interval: self.progress_interval,
+            auth: AuthSettings {
+                client_cert_auth: self.client_tls.requires_client_cert,
+                ..self.auth
+            },
             serializable_age_max: self.serializable_age_max,
             reported_version: self.reported_version,
             wal_segment_bytes: None,

@@ -3,6 +3,7 @@
 //! A flag that etcd knows and that has no effect here is still accepted, with a line in the log, so that a command line
 //! written for etcd works; one whose silent loss would be dangerous is refused instead.
 
+mod auth;
 mod ignored;
 mod tls;
 mod used;
@@ -44,7 +45,7 @@ pub(super) enum Effect {
 
 /// All rows.
 pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
-    used::FLAGS.iter().chain(tls::FLAGS).chain(ignored::FLAGS)
+    used::FLAGS.iter().chain(tls::FLAGS).chain(auth::FLAGS).chain(ignored::FLAGS)
 }
 
 /// The row of a flag.

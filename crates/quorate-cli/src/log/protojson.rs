@@ -38,6 +38,17 @@ pub(super) fn request(command: &Command) -> Value {
             ("memberDirectories", Fields::default().list("members", &known.members, directory))
         }
         Command::MemberInfo(said) => ("memberInfo", member_info(said)),
+        Command::Auth(command) => {
+            let words = command.change.as_ref().map(|change| format!("{change:?}"));
+            ("auth", Fields::default().set("change", words, false))
+        }
+        Command::By(caller, inner) => {
+            let mut whole = request(inner);
+            if let Some(fields) = whole.as_object_mut() {
+                fields.insert("header".to_owned(), serde_json::json!({ "username": caller.user }));
+            }
+            return whole;
+        }
     };
     Fields::default().message(name, content).0.into()
 }

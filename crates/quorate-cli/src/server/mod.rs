@@ -290,6 +290,7 @@ fn settings(config: &ServerConfig) -> Settings {
         quota_backend_bytes: config.quota_bytes(),
         election_timeout: config.election_timeout,
         watch_progress_notify_interval: config.watch_progress_notify_interval,
+        auth: config.auth.clone(),
         serializable_age_max: config.serializable_age_max,
         limits: config.limits.clone(),
     }

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use http::{Request, Response};
 use hyper::body::Body;
 use prost::Message;
+use quorate_kv::auth::AuthChange;
+use quorate_proto::etcdserverpb as pb;
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
@@ -19,12 +21,13 @@ use super::{
     segments::Segments,
 };
 use crate::{
+    auth::{audit::Audited, gate::Credentials},
     backend::{Backend, ServerError},
     errors::EtcdError,
     fair::Permit,
     front::Front,
     handle::{
-        cluster, election, health, inspect, kv,
+        auth, cluster, election, health, inspect, kv,
         lease::{self, KeepAlives},
         lock, maintenance, range_stream, snapshot,
         watch::WatchSession,
@@ -69,7 +72,21 @@ where
 {
     let encoding = Encoding::of(request.headers())?;
     let needs_leader = leader::is_required(request.headers());
-    Call { front, method, needs_leader, encoding, body: request.into_body() }.run().await
+    let (credentials, body) = (Credentials::of(&request), request.into_body());
+    if method != Method::InspectRaft {
+        front.ready().await?;
+    }
+    let front = if credentials.is_some() || method.is_audited() {
+        Arc::new(front.for_call(method, credentials).await)
+    } else {
+        front
+    };
+    let audited = method.is_audited().then(|| Audited::begin(&front, method));
+    let answer = Call { front, method, needs_leader, encoding, body }.run().await;
+    if let Some(audited) = audited {
+        audited.end(answer.as_ref().err());
+    }
+    answer
 }
 
 /// A call whose message is not read yet.
@@ -90,9 +107,6 @@ where
     /// The hot methods first; the others share one boxed future, so that they do not make every call's larger.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run(self) -> Result<ReplyBody, Status> {
-        if self.method != Method::InspectRaft {
-            self.front.ready().await?;
-        }
         if self.front.backend.is_witness() && self.method.needs_data() {
             return Err(ServerError::Witness.into());
         }
@@ -101,6 +115,7 @@ where
         }
         let front = Arc::clone(&self.front);
         let method = self.method;
+        front.enter(method).await?;
         match method {
             Method::Range => {
                 let request = self.message().await?;
@@ -192,7 +207,7 @@ where
         })
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "whatever has no arm is not built")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run_rarest(self) -> Result<ReplyBody, Status> {
         let front = Arc::clone(&self.front);
         let front = &front;
@@ -204,6 +219,7 @@ where
                 stream(front, method, chunks, guard)
             }
             Method::Snapshot => {
+                front.audit(format_args!("snapshot save"));
                 let pieces = snapshot::snapshot(front, self.message().await?).await?;
                 stream(front, method, pieces, guard)
             }
@@ -243,8 +259,51 @@ where
             Method::InspectNetwork => {
                 done(front, method, &inspect::network(front, self.message().await?))
             }
-            // Clients that were given a password ask first; told this, they go on without a token.
-            Method::Authenticate => return Err(EtcdError::AuthNotEnabled.into()),
+            Method::Authenticate => {
+                done(front, method, &auth::authenticate(front, self.message().await?).await?)
+            }
+            Method::AuthStatus => {
+                done(front, method, &auth::status(front, self.message().await?).await?)
+            }
+            Method::UserGet => {
+                done(front, method, &auth::user(front, self.message().await?).await?)
+            }
+            Method::UserList => {
+                done(front, method, &auth::users(front, self.message().await?).await?)
+            }
+            Method::RoleGet => {
+                done(front, method, &auth::role(front, self.message().await?).await?)
+            }
+            Method::RoleList => {
+                done(front, method, &auth::roles(front, self.message().await?).await?)
+            }
+            _ => done(front, method, &auth::change(front, self.auth_change().await?).await?),
+        })
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "whatever has no arm is not built")]
+    async fn auth_change(self) -> Result<AuthChange, Status> {
+        let (front, method) = (Arc::clone(&self.front), self.method);
+        Ok(match method {
+            Method::AuthEnable | Method::AuthDisable => {
+                self.message::<()>().await?;
+                AuthChange::Enable(method == Method::AuthEnable)
+            }
+            Method::UserAdd => auth::new_user(&front, self.message().await?).await?,
+            Method::UserChangePassword => auth::new_password(&front, self.message().await?).await?,
+            Method::UserDelete => {
+                AuthChange::UserDelete(self.message::<pb::AuthUserDeleteRequest>().await?.name)
+            }
+            Method::RoleAdd => {
+                AuthChange::RoleAdd(self.message::<pb::AuthRoleAddRequest>().await?.name)
+            }
+            Method::RoleDelete => {
+                AuthChange::RoleDelete(self.message::<pb::AuthRoleDeleteRequest>().await?.role)
+            }
+            Method::UserGrantRole => AuthChange::UserGrantRole(self.message().await?),
+            Method::UserRevokeRole => AuthChange::UserRevokeRole(self.message().await?),
+            Method::RoleGrantPermission => AuthChange::RoleGrantPermission(self.message().await?),
+            Method::RoleRevokePermission => AuthChange::RoleRevokePermission(self.message().await?),
             unbuilt => return Err(Status::new(Code::Unimplemented, unbuilt.not_built())),
         })
     }

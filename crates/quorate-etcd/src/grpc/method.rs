@@ -36,7 +36,7 @@ macro_rules! methods {
 }
 
 impl Method {
-    /// Whether it is about keys, or what hangs on them.
+    /// Whether it is about keys, or what hangs on them. Users do: a witness can't tell who may change the members.
     pub(crate) fn needs_data(self) -> bool {
         let (service, ..) = self.names();
         let is_of_data = matches!(
@@ -44,10 +44,21 @@ impl Method {
             "etcdserverpb.KV"
                 | "etcdserverpb.Watch"
                 | "etcdserverpb.Lease"
+                | "etcdserverpb.Auth"
                 | "v3lockpb.Lock"
                 | "v3electionpb.Election"
         );
-        is_of_data || matches!(self, Self::Hash | Self::HashKv | Self::Snapshot)
+        is_of_data
+            || matches!(
+                self,
+                Self::Hash
+                    | Self::HashKv
+                    | Self::Snapshot
+                    | Self::MemberAdd
+                    | Self::MemberRemove
+                    | Self::MemberUpdate
+                    | Self::MemberPromote
+            )
     }
 }
 

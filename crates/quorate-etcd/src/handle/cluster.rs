@@ -84,6 +84,7 @@ async fn change<B: Backend>(
     change: MembersChange,
 ) -> Result<(u64, Vec<Member>), ServerError> {
     front.ready().await?;
+    front.audit(format_args!("member {change:x?}"));
     let id = front.backend.change_members(change).await?;
     // A member that removed itself can't ask anybody any more, and shows what it has.
     let _ = front.backend.read_barrier().await;

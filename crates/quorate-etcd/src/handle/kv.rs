@@ -1,6 +1,6 @@
 //! Key-value requests: range, put, delete, transaction, compaction.
 
-use quorate_kv::check;
+use quorate_kv::{auth::Right, check};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
@@ -32,7 +32,11 @@ pub(crate) async fn range_into<B: Backend, P: Pairs>(
 ) -> Result<Roomy<(RangeResponse, P)>, ServerError> {
     check::range(&request)?;
     front.settle(request.serializable).await?;
-    let begin = || Ok(RangeInto::new(front.backend.reader().long_range(&request)?));
+    let begin = || {
+        let reader =
+            front.permitted(|access| access.keys(Right::Read, &request.key, &request.range_end))?;
+        Ok(RangeInto::new(reader.long_range(&request)?))
+    };
     let mut found = front.short_or_long(begin).await?;
     front.complete(&mut found.answer.0.header);
     Ok(found)
@@ -89,7 +93,7 @@ pub(crate) async fn txn_with_room<B: Backend>(
     check::txn(&request, front.settings.max_txn_ops)?;
     if check::is_read_only(&request) {
         front.settle(check::is_serializable(&request)).await?;
-        let begin = || front.backend.reader().long_txn(&request);
+        let begin = || front.permitted(|access| access.txn(&request))?.long_txn(&request);
         let mut found = front.short_or_long(begin).await?;
         front.complete(&mut found.answer.header);
         return Ok(found);
@@ -105,6 +109,7 @@ pub async fn compact<B: Backend>(
     front: &Front<B>,
     request: CompactionRequest,
 ) -> Result<CompactionResponse, ServerError> {
+    front.audit(format_args!("compact {}", request.revision));
     let response = proposed!(front, Compaction, request);
     if request.physical {
         front.backend.purged(request.revision).await?;

@@ -8,7 +8,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use quorate_kv::{check, lessor::ttl_min_seconds};
+use quorate_kv::{auth::Right, check, lessor::ttl_min_seconds};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -64,6 +64,7 @@ pub async fn keep_alive<B: Backend>(
     front: &Front<B>,
     ids: Vec<i64>,
 ) -> Result<Vec<LeaseKeepAliveResponse>, ServerError> {
+    front.permit(|access| ids.iter().try_for_each(|id| access.lease(Right::Write, *id))).await?;
     let header = Some(front.header());
     let ttls = front.backend.leases_renew(ids.clone()).await?;
     let answer = |(id, ttl): (i64, Option<i64>)| LeaseKeepAliveResponse {
@@ -82,7 +83,13 @@ pub async fn time_to_live<B: Backend>(
     front: &Front<B>,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, ServerError> {
+    front
+        .permit(|access| if request.keys { access.lease(Right::Read, request.id) } else { Ok(()) })
+        .await?;
     let known = front.backend.lease_time_to_live(request.id, request.keys).await?;
+    // More may hang on it by now.
+    let told = known.as_ref().map(|lease| &*lease.keys).unwrap_or_default();
+    front.permitted(|access| told.iter().try_for_each(|key| access.keys(Right::Read, key, &[])))?;
     let header = Some(front.header());
     let id = request.id;
     Ok(match known {
@@ -106,7 +113,9 @@ pub async fn leases<B: Backend>(
     _: LeaseLeasesRequest,
 ) -> Result<LeaseLeasesResponse, ServerError> {
     front.settle(false).await?;
-    let leases = front.backend.reader().leases()?;
+    let leases = front.permitted(|_| Ok(()))?.leases()?;
+    front
+        .permitted(|access| leases.iter().try_for_each(|(id, _)| access.lease(Right::Read, *id)))?;
     let leases = leases.into_iter().map(|(id, _)| LeaseStatus { id }).collect();
     Ok(LeaseLeasesResponse { header: Some(front.header()), leases })
 }

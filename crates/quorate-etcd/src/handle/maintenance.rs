@@ -60,6 +60,15 @@ pub async fn alarm<B: Backend>(
     front: &Front<B>,
     request: AlarmRequest,
 ) -> Result<AlarmResponse, ServerError> {
+    if request.action() != AlarmAction::Get {
+        front.permit(|access| access.root()).await?;
+        front.audit(format_args!(
+            "{:?} {:?} of {:x}",
+            request.action(),
+            request.alarm(),
+            request.member_id
+        ));
+    }
     let raises = request.action() == AlarmAction::Activate;
     if raises && front.backend.reader().alarms()?.len() >= ALARMS_MAX {
         return Err(ServerError::TooManyAlarms);
@@ -82,6 +91,7 @@ pub async fn move_leader<B: Backend>(
     front: &Front<B>,
     request: MoveLeaderRequest,
 ) -> Result<MoveLeaderResponse, ServerError> {
+    front.audit(format_args!("move-leader {:x}", request.target_id));
     front.backend.move_leader(request.target_id).await?;
     Ok(MoveLeaderResponse { header: None })
 }

@@ -3,6 +3,7 @@
 //! They know the [`Backend`](crate::backend::Backend) and etcd's rules, and neither gRPC nor sockets. So the same code
 //! answers gRPC today, and the JSON gateway and the simulator when they come.
 
+pub mod auth;
 pub mod cluster;
 pub mod election;
 pub mod health;

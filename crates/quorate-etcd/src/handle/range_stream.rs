@@ -6,7 +6,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use quorate_kv::{RangeStream, RequestError, StreamStep, check};
+use quorate_kv::{RangeStream, RequestError, StreamStep, auth::Right, check};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
 use tokio_stream::Stream;
 
@@ -33,7 +33,9 @@ pub async fn range_stream<B: Backend>(
     let open = front.admission.range_streams.acquire(front.client, 1)?.await;
     front.settle(request.serializable).await?;
     let file_bytes = front.backend.status().file_bytes;
-    let pieces = front.backend.reader().range_stream(&request, CHUNK_BYTES)?;
+    let reader =
+        front.permitted(|access| access.keys(Right::Read, &request.key, &request.range_end))?;
+    let pieces = reader.range_stream(&request, CHUNK_BYTES)?;
     let stall_max = front.settings.limits.stall_max;
     let chunks =
         RangeChunks { front: Arc::clone(front), pieces, turns: Turns::default(), _open: open };

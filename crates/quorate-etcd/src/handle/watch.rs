@@ -4,7 +4,8 @@
 //! requests, wait for a wake-up or the progress timer, pull, poll, hand over. It is a [`Stream`] that is polled only while
 //! the client takes what it is sent, so a slow client costs its cursor and one batch, and holds up nobody.
 //!
-//! A client that ends its half of the stream keeps its watches, as in etcd.
+//! A client that ends its half of the stream keeps its watches, as in etcd. One that loses the permission to read what it watches
+//! does not: its stream ends, and etcd's clients ask anew for each watch.
 
 use std::{
     collections::VecDeque,
@@ -15,13 +16,16 @@ use std::{
 };
 
 use prost::Message;
-use quorate_kv::watch::WatchStream;
-use quorate_proto::etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion};
+use quorate_kv::{ReadError, Reader, auth::Right, watch::WatchStream};
+use quorate_proto::etcdserverpb::{
+    WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
+};
 use tokio::time::Sleep;
 use tokio_stream::Stream;
 
 use crate::{
     backend::{Backend, ServerError},
+    errors::status_of,
     front::Front,
     long_work::{Paced, Turns, give_way},
     watch_shares::Share,
@@ -58,6 +62,8 @@ pub struct WatchSession<B: Backend, R> {
     /// Runs from the first watch that asks for progress on.
     progress: Option<Pin<Box<Sleep>>>,
     interval: Duration,
+    /// The revision of users and roles by which all of its watches were last permitted.
+    permitted_at: u64,
 }
 
 impl<B: Backend, R> WatchSession<B, R> {
@@ -80,8 +86,27 @@ impl<B: Backend, R> WatchSession<B, R> {
             turns: Turns::default(),
             woken: false,
             progress: None,
+            permitted_at: 0,
         }
     }
+}
+
+/// Why the caller may not watch this, in the words that Go has for a status: clients compare them.
+fn refusal<B: Backend>(front: &Front<B>, create: &WatchCreateRequest) -> Option<String> {
+    let key: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
+    let error = front.permitted(|access| access.keys(Right::Read, key, &create.range_end)).err()?;
+    let status = status_of(&error.into());
+    Some(format!("rpc error: code = {:?} desc = {}", status.code(), status.message()))
+}
+
+/// A token that has only expired ends no watch.
+fn still_permitted<B>(
+    front: &Front<B>,
+    reader: &Reader,
+    stream: &WatchStream,
+) -> Result<(), ReadError> {
+    let caller = front.caller.as_ref();
+    stream.watched().try_for_each(|(key, end)| reader.access(caller)?.keys(Right::Read, &key, &end))
 }
 
 /// Adds up to a tenth, so that the progress of many streams does not come all at once.
@@ -134,6 +159,12 @@ where
 
     fn take_request(&mut self, request: &WatchRequest) {
         if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
+            && let Some(reason) = refusal(&self.front, create)
+            && let Some(stream) = &mut self.stream
+        {
+            return self.front.backend.watches().with_hub(|hub| stream.refuse(hub, &reason));
+        }
+        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
             && create.progress_notify
             && self.progress.is_none()
         {
@@ -166,6 +197,11 @@ where
         let watches = self.front.backend.watches();
         watches.with_hub(|hub| stream.pull(hub));
         let reader = self.front.backend.reader();
+        if reader.auth().is_enabled() && self.permitted_at != reader.auth().revision() {
+            still_permitted(&self.front, &reader, stream)
+                .map_err(|_| ServerError::PermissionsChanged)?;
+            self.permitted_at = reader.auth().revision();
+        }
         let is_full = watches.shares().is_full(&self.share);
         let batch_bytes = if is_full { 1 } else { BATCH_BYTES };
         self.ready.extend(stream.poll(&watches.history(&reader), batch_bytes)?);

@@ -27,6 +27,7 @@ use super::{
     stopped,
 };
 use crate::{
+    auth::gate::CommonName,
     backend::Backend,
     front::Front,
     grpc::{body::ReplyBody, call},
@@ -65,6 +66,7 @@ impl<B: Backend> Server<B> {
         &self,
         mut stream: T,
         purpose: Purpose,
+        name: Option<CommonName>,
         mut stop: watch::Receiver<bool>,
     ) where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -83,7 +85,7 @@ impl<B: Backend> Server<B> {
                     Purpose::Clients => self.front.for_client(),
                     Purpose::Metrics => self.front.for_metrics(),
                 };
-                self.speak(Arc::new(front), protocol, io, stop).await;
+                self.speak(Arc::new(front), name, protocol, io, stop).await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "a connection broke before it spoke HTTP"),
             Err(_) => tracing::debug!("a connection said nothing for too long"),
@@ -94,6 +96,7 @@ impl<B: Backend> Server<B> {
     async fn speak<T>(
         &self,
         front: Arc<Front<B>>,
+        name: Option<CommonName>,
         protocol: Protocol,
         io: CountedIo<T>,
         stop: watch::Receiver<bool>,
@@ -104,7 +107,8 @@ impl<B: Backend> Server<B> {
             Protocol::Unknown => {}
             Protocol::Http1 => self.speak_http1(front, io, stop).await,
             Protocol::Http2 => {
-                let answer = |request| answer(Arc::clone(&front), request);
+                let name = name.filter(|_| front.settings.auth.client_cert_auth);
+                let answer = |request| answer(Arc::clone(&front), name.clone(), request);
                 let ended = http2::serve(io, &self.http2, HEADER_READ_TIMEOUT, answer, stop).await;
                 tell(ended);
             }
@@ -120,7 +124,7 @@ impl<B: Backend> Server<B> {
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let service = service_fn(move |request| {
-            let answer = answer(Arc::clone(&front), request);
+            let answer = answer(Arc::clone(&front), None, request);
             async move { Ok::<_, Infallible>(answer.await) }
         });
         let mut connection = pin!(self.http1.serve_connection(TokioIo::new(io), service));
@@ -144,7 +148,11 @@ fn tell<E: Display>(ended: Result<(), E>) {
 }
 
 /// Answers one request: gRPC by its protocol and content type, everything else by its path.
-async fn answer<B, T>(front: Arc<Front<B>>, request: Request<T>) -> Response<ReplyBody>
+async fn answer<B, T>(
+    front: Arc<Front<B>>,
+    name: Option<CommonName>,
+    mut request: Request<T>,
+) -> Response<ReplyBody>
 where
     B: Backend,
     T: Body<Data = Bytes> + Send + Unpin + 'static,
@@ -153,6 +161,9 @@ where
     let content_type = request.headers().get(CONTENT_TYPE).map(http::HeaderValue::as_bytes);
     let is_call = request.version() == Version::HTTP_2 && content_type.is_some_and(is_grpc);
     if is_call && !front.is_for_metrics {
+        if let Some(name) = name {
+            request.extensions_mut().insert(name);
+        }
         return call::serve(front, request).await;
     }
     let (head, _) = request.into_parts();

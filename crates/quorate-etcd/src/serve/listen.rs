@@ -174,14 +174,14 @@ impl Listener {
 
 /// Failures to accept, of which not each is told: strangers can cause as many as they like.
 #[derive(Debug, Default)]
-pub(super) struct Failures {
+pub(crate) struct Failures {
     untold: u64,
     told_at: Option<Instant>,
 }
 
 impl Failures {
     /// One more. How many there were since the last line, if it is time for another.
-    pub(super) fn due_count(&mut self, now: Instant) -> Option<u64> {
+    pub(crate) fn due_count(&mut self, now: Instant) -> Option<u64> {
         self.untold += 1;
         if self.told_at.is_some_and(|told| now < told + QUIET_FOR) {
             return None;

@@ -36,6 +36,8 @@ use self::{
     listen::{Listener, Purpose},
     worker::Worker,
 };
+pub(crate) use listen::Failures;
+
 use crate::{
     backend::Backend,
     front::{Front, Settings},
@@ -178,7 +180,7 @@ where
 {
     let (_open, stop) = watch::channel(false);
     let server = Server::new(front, ServeConfig::default().concurrent_streams_max);
-    server.serve(stream, Purpose::Clients, stop).await;
+    server.serve(stream, Purpose::Clients, None, stop).await;
 }
 
 /// Runs `work` on a thread with a runtime of its own.

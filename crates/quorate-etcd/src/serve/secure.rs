@@ -5,9 +5,10 @@ use std::{io, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quorate_tls::Tls;
 use tokio::{net::TcpStream, time::Instant, time::timeout};
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{TlsAcceptor, rustls::ServerConnection, server::TlsStream};
 
 use super::listen::Failures;
+use crate::auth::gate::CommonName;
 
 /// How long a client may take to show who it is, and to agree on keys.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
@@ -49,4 +50,10 @@ impl Secure {
         tls.admit(stream.get_ref().1.peer_certificates(), remote).map_err(io::Error::other)?;
         Ok(stream)
     }
+}
+
+/// Whom the client's certificate names. There is only one if it was verified.
+pub(super) fn common_name(connection: &ServerConnection) -> Option<CommonName> {
+    let name = quorate_tls::common_name(connection.peer_certificates()?.first()?)?;
+    Some(CommonName(name.into()))
 }

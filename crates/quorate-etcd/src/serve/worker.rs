@@ -13,7 +13,7 @@ use super::{
     ServeConfig,
     connection::Server,
     listen::{Arrival, ArrivedStream},
-    secure::Secure,
+    secure::{self, Secure},
     stopped,
 };
 use crate::{backend::Backend, front::Front};
@@ -73,16 +73,17 @@ impl<B: Backend> Worker<B> {
             let _place = place;
             match stream {
                 ArrivedStream::Tcp(stream) => match TcpStream::from_std(stream) {
-                    Ok(stream) => server.serve(stream, purpose, stop).await,
+                    Ok(stream) => server.serve(stream, purpose, None, stop).await,
                     Err(error) => tracing::warn!(%error, "a connection could not be taken over"),
                 },
                 ArrivedStream::Tls(stream) => {
                     if let Some(stream) = secure.accept(stream).await {
-                        server.serve(stream, purpose, stop).await;
+                        let name = secure::common_name(stream.get_ref().1);
+                        server.serve(stream, purpose, name, stop).await;
                     }
                 }
                 ArrivedStream::Unix(stream) => match UnixStream::from_std(stream) {
-                    Ok(stream) => server.serve(stream, purpose, stop).await,
+                    Ok(stream) => server.serve(stream, purpose, None, stop).await,
                     Err(error) => tracing::warn!(%error, "a connection could not be taken over"),
                 },
             }

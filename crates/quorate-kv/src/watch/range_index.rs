@@ -45,21 +45,29 @@ impl KeySet {
         if start >= *range_end {
             return None;
         }
-        if is_successor(&start, range_end) {
+        if successor(&start).is_some_and(|end| end == *range_end) {
             return Some(Self::Prefix(start));
         }
         Some(Self::Range { start, end: Some(range_end.clone()) })
     }
+
+    /// The `key` and `range_end` that name it.
+    pub(super) fn to_request(&self) -> (Bytes, Bytes) {
+        let zero = || Bytes::from_static(b"\0");
+        match self {
+            Self::Single(key) => (key.clone(), Bytes::new()),
+            Self::Prefix(prefix) => successor(prefix)
+                .map_or_else(|| (zero(), zero()), |end| (prefix.clone(), end.into())),
+            Self::Range { start, end } => (start.clone(), end.clone().unwrap_or_else(zero)),
+        }
+    }
 }
 
-/// Whether `end` is the smallest byte string above everything that begins with `prefix`.
-fn is_successor(prefix: &[u8], end: &[u8]) -> bool {
-    let kept = prefix.iter().rposition(|byte| *byte != u8::MAX);
-    let Some((last, head)) = kept.and_then(|at| prefix.get(..=at)).and_then(<[u8]>::split_last)
-    else {
-        return false;
-    };
-    end.split_last().is_some_and(|(end_last, end_head)| end_head == head && *end_last == last + 1)
+/// The smallest byte string above everything that begins with `prefix`.
+fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
+    let kept = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+    let (last, head) = prefix.get(..=kept)?.split_last()?;
+    Some([head, &[last + 1]].concat())
 }
 
 /// How often each subscriber holds one key set.

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use quorate_proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
@@ -94,6 +95,12 @@ impl WatchStream {
     /// Number of watchers, those ended by compaction included.
     pub fn watchers(&self) -> usize {
         self.watchers.len()
+    }
+
+    /// `key` and `range_end` of every watcher that has not ended.
+    pub fn watched(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let living = self.watchers.values().filter(|watcher| watcher.position != Position::Ended);
+        living.map(|watcher| watcher.keys.to_request())
     }
 
     /// Whether so many answers wait to be sent that no further request may be read.

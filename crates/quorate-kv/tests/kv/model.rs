@@ -49,6 +49,8 @@ impl Model {
             other @ (Command::LeaseCheckpoint(_)
             | Command::Alarm(_)
             | Command::MemberDirectories(_)
+            | Command::Auth(_)
+            | Command::By(..)
             | Command::MemberInfo(_)) => panic!("{other:?}"),
         };
         if self.changes.last().is_some_and(|change| change.main > begin) {

@@ -9,7 +9,6 @@ const FIXED_LIMIT: &str = "connections have fixed limits in this version";
 const NO_GATEWAY: &str = "there is no JSON gateway in this version";
 const ALWAYS_ON: &str = "it is always on";
 const NO_DISCOVERY: &str = "members are named by --initial-cluster only";
-const NO_AUTH: &str = "users and roles are not available in this version";
 const NO_GO: &str = "there is no Go runtime to profile";
 const ONE_LEVEL: &str = "metrics have one level of detail";
 const NO_ROTATION: &str =
@@ -90,10 +89,6 @@ pub(super) const FLAGS: &[Flag] = &[
     ignored("discovery-fallback", Kind::Text, "''", NO_DISCOVERY),
     ignored("discovery-proxy", Kind::Text, "''", NO_DISCOVERY),
     ignored("discovery-srv-name", Kind::Text, "''", NO_DISCOVERY),
-    // Security: never dropped in silence.
-    ignored("auth-token", Kind::Text, "'simple'", NO_AUTH),
-    ignored("bcrypt-cost", Kind::Text, "'10'", NO_AUTH),
-    ignored("auth-token-ttl", Kind::Text, "'300'", NO_AUTH),
     // Watching the server.
     ignored("enable-pprof", Kind::Bool, "'false'", NO_GO),
     ignored("metrics", Kind::Text, "'basic'", ONE_LEVEL),

@@ -15,7 +15,12 @@ use crate::logging::{LogFormat, LogOutput};
 
 type Set = fn(&mut Draft, &str) -> Result<(), Problem>;
 
-const fn text(name: &'static str, default: &'static str, set: Set, help: &'static str) -> Flag {
+pub(super) const fn text(
+    name: &'static str,
+    default: &'static str,
+    set: Set,
+    help: &'static str,
+) -> Flag {
     Flag { name, default, kind: Kind::Text, effect: Effect::Set(set, help) }
 }
 

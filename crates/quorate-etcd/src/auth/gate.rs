@@ -1,0 +1,105 @@
+//! From a request's metadata to its caller, and from there to yes or no.
+
+use std::sync::Arc;
+
+use http::Request;
+use quorate_kv::{
+    ReadError, Reader,
+    auth::{Access, Caller},
+};
+
+use super::{policy::Policy, tokens};
+use crate::{
+    backend::{Backend, ServerError},
+    front::Front,
+    grpc::method::Method,
+};
+
+/// The common name in the verified certificate of a gRPC client: an extension of its requests. Those of the gateway never have one,
+/// since a browser shows its certificate for whichever page asks.
+#[derive(Clone, Debug)]
+pub(crate) struct CommonName(pub(crate) Arc<str>);
+
+/// What a request shows of its sender.
+pub(crate) enum Credentials {
+    Token(String),
+    Certificate(CommonName),
+}
+
+impl Credentials {
+    /// A token goes before a certificate.
+    pub(crate) fn of<T>(request: &Request<T>) -> Option<Self> {
+        let headers = request.headers();
+        let Some(token) = headers.get("token").or_else(|| headers.get(http::header::AUTHORIZATION))
+        else {
+            return request.extensions().get().cloned().map(Self::Certificate);
+        };
+        let token = token.to_str().unwrap_or_default();
+        Some(Self::Token(token.strip_prefix("Bearer ").unwrap_or(token).to_owned()))
+    }
+}
+
+impl<B: Backend> Front<B> {
+    /// The same for one call, with its caller.
+    pub(crate) async fn for_call(&self, method: Method, credentials: Option<Credentials>) -> Self {
+        let mut front = self.for_caller(None);
+        match credentials.filter(|_| method.policy() != Policy::Anybody) {
+            None => {}
+            Some(Credentials::Certificate(name)) => front.caller = Some(Caller::certified(&name.0)),
+            Some(Credentials::Token(token)) => {
+                if tokens::is_ahead(&self.backend.reader(), &token) {
+                    self.catch_up().await;
+                }
+                front.caller = Some(self.owner(&self.backend.reader(), &token));
+                front.token = method.is_request_stream().then_some(token);
+            }
+        }
+        front
+    }
+
+    /// Holds the caller to the policy of `method`.
+    pub(crate) async fn enter(&self, method: Method) -> Result<(), ServerError> {
+        match method.policy() {
+            Policy::Anybody | Policy::ByRequest => Ok(()),
+            Policy::User => self.permit(|_| Ok(())).await,
+            Policy::Root => self.permit(|access| access.root()).await,
+        }
+    }
+
+    /// The newest state here, if it lets the caller do what `wanted` asks about. Each request on a stream is a use of its token.
+    pub(crate) fn permitted(
+        &self,
+        wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
+    ) -> Result<Reader, ReadError> {
+        let reader = self.backend.reader();
+        if reader.auth().is_enabled() && !self.is_for_probe {
+            let anew = self.token.as_ref().map(|token| self.owner(&reader, token));
+            wanted(reader.access(anew.as_ref().or(self.caller.as_ref()))?)?;
+        }
+        Ok(reader)
+    }
+
+    /// The same, but nobody is refused because this member has not heard of a grant yet.
+    pub(crate) async fn permit(
+        &self,
+        wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
+    ) -> Result<(), ServerError> {
+        if self.permitted(&wanted).is_err() {
+            Box::pin(self.catch_up()).await;
+            self.permitted(&wanted)?;
+        }
+        Ok(())
+    }
+
+    /// Without a quorum the state that is here decides.
+    async fn catch_up(&self) {
+        if self.backend.leaderless_for().is_none() {
+            let _ = self.backend.read_barrier().await;
+        }
+    }
+
+    fn owner(&self, reader: &Reader, token: &str) -> Caller {
+        let known = &self.authenticator.tokens;
+        known.caller(&self.settings.auth, reader, token, tokens::now()).unwrap_or_default()
+    }
+}

@@ -1,0 +1,78 @@
+//! Who may call what while authentication is on: one table. A method that is not in it does not compile.
+
+use crate::grpc::method::Method;
+
+/// What a method asks of its caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Policy {
+    /// Nothing; a token is not even looked at.
+    Anybody,
+    /// To be some user.
+    User,
+    /// To have the role `root`.
+    Root,
+    /// That depends on the keys, lease, user or role that the request names: its handler asks.
+    ByRequest,
+}
+
+impl Method {
+    /// Source: etcd `server/etcdserver/apply/auth.go`, `server/etcdserver/api/v3rpc/maintenance.go`.
+    pub(crate) fn policy(self) -> Policy {
+        match self {
+            Self::Authenticate
+            | Self::AuthStatus
+            | Self::HealthCheck
+            | Self::HealthList
+            | Self::HealthWatch => Policy::Anybody,
+            Self::Status
+            | Self::MemberList
+            | Self::LeaseGrant
+            | Self::InspectRaft
+            | Self::InspectNetwork => Policy::User,
+            Self::Compact
+            | Self::Defragment
+            | Self::Hash
+            | Self::HashKv
+            | Self::Snapshot
+            | Self::MoveLeader
+            | Self::Downgrade
+            | Self::MemberAdd
+            | Self::MemberRemove
+            | Self::MemberUpdate
+            | Self::MemberPromote
+            | Self::AuthEnable
+            | Self::AuthDisable
+            | Self::UserAdd
+            | Self::UserList
+            | Self::UserDelete
+            | Self::UserChangePassword
+            | Self::UserGrantRole
+            | Self::UserRevokeRole
+            | Self::RoleAdd
+            | Self::RoleList
+            | Self::RoleDelete
+            | Self::RoleGrantPermission
+            | Self::RoleRevokePermission => Policy::Root,
+            Self::Range
+            | Self::RangeStream
+            | Self::Put
+            | Self::DeleteRange
+            | Self::Txn
+            | Self::Watch
+            | Self::LeaseRevoke
+            | Self::LeaseKeepAlive
+            | Self::LeaseTimeToLive
+            | Self::LeaseLeases
+            | Self::Alarm
+            | Self::UserGet
+            | Self::RoleGet
+            | Self::Lock
+            | Self::Unlock
+            | Self::Campaign
+            | Self::Proclaim
+            | Self::Leader
+            | Self::Observe
+            | Self::Resign => Policy::ByRequest,
+        }
+    }
+}
