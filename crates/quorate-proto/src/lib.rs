@@ -5,6 +5,8 @@
 //! Everything under `generated` is written by `xtask/codegen` from `proto/` and committed; a normal build needs no
 //! protobuf compiler.
 
+pub mod schema;
+
 /// Modules of generated code, which is read as it was written.
 macro_rules! generated {
     ($($(#[$about:meta])* $name:ident = $file:literal;)*) => {$(
@@ -36,6 +38,8 @@ generated! {
     v3electionpb = "v3electionpb.rs";
     /// gRPC's health protocol.
     health = "grpc.health.v1.rs";
+    /// gRPC's reflection protocol.
+    reflection = "grpc.reflection.v1.rs";
     /// What members tell of their Raft side.
     inspect = "quorate.rs";
     /// gRPC clients of etcd's API.
@@ -50,6 +54,9 @@ generated! {
     /// gRPC client of the health protocol.
     #[cfg(feature = "grpc")]
     grpc_health = "grpc.health.v1.grpc.rs";
+    /// gRPC client of [`reflection`].
+    #[cfg(feature = "grpc")]
+    grpc_reflection = "grpc.reflection.v1.grpc.rs";
     /// gRPC client of [`inspect`].
     #[cfg(feature = "grpc")]
     grpc_inspect = "quorate.grpc.rs";

@@ -1,6 +1,9 @@
 //! Writes `quorate-proto`'s Rust code from its protocol definitions, or with `--check` says whether it is current.
 //!
-//! Messages go to `src/generated/*.rs`; clients, which need tonic, go to `*.grpc.rs` beside them.
+//! Messages go to `src/generated/*.rs`; clients, which need tonic, go to `*.grpc.rs` beside them; tables that describe
+//! both go to `schema.rs`.
+
+mod schema;
 
 use std::{
     collections::BTreeMap,
@@ -10,11 +13,12 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
     "etcdserverpb/rpc.proto",
     "v3lockpb/v3lock.proto",
     "v3electionpb/v3election.proto",
     "grpc/health/v1/health.proto",
+    "grpc/reflection/v1/reflection.proto",
     "quorate/inspect.proto",
 ];
 
@@ -47,11 +51,13 @@ fn generate(root: &Path) -> Result<Generated> {
         .extern_path(".v3lockpb", "crate::v3lockpb")
         .extern_path(".v3electionpb", "crate::v3electionpb")
         .extern_path(".grpc.health.v1", "crate::health")
+        .extern_path(".grpc.reflection.v1", "crate::reflection")
         .extern_path(".quorate", "crate::inspect")
-        .compile_fds(descriptors)
+        .compile_fds(descriptors.clone())
         .context("generate clients")?;
     let mut generated = read(&messages, ".rs")?;
     generated.extend(read(&services, ".grpc.rs")?);
+    generated.insert("schema.rs".to_owned(), schema::tables(&descriptors)?);
     Ok(generated)
 }
 
