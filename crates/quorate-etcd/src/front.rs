@@ -16,6 +16,7 @@ use crate::{
     backend::{Admitted, Backend, ServerError},
     fair::{ClientId, Load, Permit},
     freshness::Freshness,
+    http::HttpAccess,
     limits::{Admission, Limits, PROPOSAL_BYTES},
     long_work::{LARGE_BYTES, Roomy},
     metrics::Metrics,
@@ -41,6 +42,8 @@ pub struct Settings {
     pub watch_progress_notify_interval: Duration,
     /// How old a state serializable reads may see; zero: any.
     pub serializable_age_max: Duration,
+    /// What is served over plain HTTP, and to whom.
+    pub http: HttpAccess,
     /// How much clients may take.
     pub limits: Limits,
     /// How they prove who they are.
@@ -57,6 +60,7 @@ impl Default for Settings {
             election_timeout: Duration::from_secs(1),
             watch_progress_notify_interval: Duration::from_mins(10),
             serializable_age_max: Duration::ZERO,
+            http: HttpAccess::default(),
             limits: Limits::default(),
             auth: AuthSettings::default(),
         }
@@ -96,8 +100,6 @@ pub struct Front<B> {
     freshness: Option<Arc<Freshness>>,
     /// It serves a probe, which asks whether this member can read what it has: not how old that is, nor how much.
     pub(crate) is_for_probe: bool,
-    /// It came by an address that only tells metrics and health.
-    pub(crate) is_for_metrics: bool,
 }
 
 /// What a command costs, and what was taken for it.
@@ -135,7 +137,6 @@ impl<B: Backend> Front<B> {
             subject: Subject::new(),
             numbers: Arc::new(Numbers { lease_ids, streams, clients }),
             is_for_probe: false,
-            is_for_metrics: false,
             freshness: (!age_max.is_zero()).then(|| Arc::new(Freshness::new(age_max))),
         }
     }
@@ -162,14 +163,7 @@ impl<B: Backend> Front<B> {
             numbers: Arc::clone(&self.numbers),
             freshness: self.freshness.clone(),
             is_for_probe: self.is_for_probe,
-            is_for_metrics: self.is_for_metrics,
         }
-    }
-
-    /// The same for whoever is told metrics and health, and nothing else.
-    #[must_use]
-    pub(crate) fn for_metrics(&self) -> Self {
-        Self { is_for_metrics: true, ..self.for_client() }
     }
 
     /// The same for a probe.

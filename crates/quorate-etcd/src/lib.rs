@@ -4,7 +4,7 @@
 //! answers as etcd does, to the letter of its error texts. It does not know Raft, disks or peers.
 //!
 //! - [`handle`]: what each request does, message to message;
-//! - `grpc` and `http`: how requests come in and answers go out;
+//! - `grpc` and `http`: how requests come in and answers go out; [`json`]: messages as the gateway spells them;
 //! - [`auth`]: who calls, and whether they may;
 //! - [`serve`]: sockets and threads;
 //! - [`Limits`], `fair` and `long_work`: how much clients may take, and in which order;
@@ -20,6 +20,7 @@ mod front;
 mod grpc;
 pub mod handle;
 mod http;
+pub mod json;
 mod limits;
 mod long_work;
 pub mod metrics;
@@ -31,4 +32,5 @@ pub mod watches;
 
 pub use fair::Load;
 pub use front::{Front, MESSAGE_OVERHEAD_BYTES, Settings};
+pub use http::HttpAccess;
 pub use limits::{Limits, PROPOSAL_BYTES};

@@ -54,7 +54,14 @@ pub struct Limits {
     /// How many bytes of pairs the answer to a write may tell, and how many of old values it may write again (`ignore_value`):
     /// every member, and the one that answers, takes them while everybody waits.
     pub write_reads_bytes_max: u64,
-    /// How long a client may take nothing of a snapshot, a streamed range or a large answer that is ready for it.
+    /// How many large JSON requests (over 64 KiB) are read at a time; more wait in line, unread.
+    pub large_documents_max: u64,
+    /// How many of those may wait in line, half of them of one client.
+    pub large_documents_waiting_max: u64,
+    /// How many connections one IP address may have; more are closed. 0: any number.
+    pub connections_of_address_max: usize,
+    /// How long a client may take nothing of a snapshot, a streamed range or a large answer that is ready for it; and how long it
+    /// may take to send one JSON request.
     pub stall_max: Duration,
 }
 
@@ -86,6 +93,9 @@ impl Default for Limits {
             heavy_txn_keys: 10_000,
             heavy_txns_waiting_max: 1_024,
             write_reads_bytes_max: 32 << 20,
+            large_documents_max: 32,
+            large_documents_waiting_max: 1_024,
+            connections_of_address_max: 16_384,
             stall_max: Duration::from_secs(30),
         }
     }
@@ -98,6 +108,7 @@ pub(crate) struct Admission {
     pub(crate) slices: FairSemaphore,
     pub(crate) long_reads: FairSemaphore,
     pub(crate) passwords: FairSemaphore,
+    pub(crate) large_documents: FairSemaphore,
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
     pub(crate) range_streams: FairSemaphore,
@@ -115,6 +126,10 @@ impl Admission {
             slices: FairSemaphore::new(limits.slices_at_once, u64::MAX),
             long_reads: FairSemaphore::new(limits.long_reads_max, limits.long_reads_waiting_max),
             passwords: FairSemaphore::new(limits.passwords_max, limits.passwords_waiting_max),
+            large_documents: FairSemaphore::new(
+                limits.large_documents_max,
+                limits.large_documents_waiting_max,
+            ),
             hashes: FairSemaphore::new(limits.hashes_max, limits.hashes_waiting_max),
             snapshots: FairSemaphore::new(limits.snapshots_max, limits.snapshots_waiting_max),
             range_streams: FairSemaphore::new(
@@ -133,11 +148,12 @@ impl Admission {
     }
 
     /// What each holds, by its name.
-    pub(crate) fn loads(&self) -> [(&'static str, Load); 10] {
+    pub(crate) fn loads(&self) -> [(&'static str, Load); 11] {
         [
             ("slices", self.slices.load()),
             ("long_reads", self.long_reads.load()),
             ("passwords", self.passwords.load()),
+            ("large_documents", self.large_documents.load()),
             ("hashes", self.hashes.load()),
             ("snapshots", self.snapshots.load()),
             ("range_streams", self.range_streams.load()),

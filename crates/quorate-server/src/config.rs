@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use quorate_etcd::{Limits, auth::AuthSettings, serve::ListenAddress};
+use quorate_etcd::{HttpAccess, Limits, auth::AuthSettings, serve::ListenAddress};
 use quorate_kv::lessor::CHECKPOINT_INTERVAL_SECONDS;
 use quorate_tls::Tls;
 
@@ -17,6 +17,10 @@ pub struct ServerConfig {
     pub data_dir: PathBuf,
     /// Where clients are served.
     pub listen_client: Vec<ListenAddress>,
+    /// Where everything but gRPC is served; none: at `listen_client`.
+    pub listen_client_http: Vec<ListenAddress>,
+    /// What is served over plain HTTP, and to whom.
+    pub http: HttpAccess,
     /// Where only metrics and health are told.
     pub listen_metrics: Vec<ListenAddress>,
     /// Where clients are told to come, as URLs.
@@ -141,6 +145,8 @@ impl Default for ServerConfig {
             name: "default".into(),
             data_dir: "default.etcd".into(),
             listen_client: vec![ListenAddress::Tcp(local(2379))],
+            listen_client_http: Vec::new(),
+            http: HttpAccess::default(),
             listen_metrics: Vec::new(),
             advertise_client_urls: vec!["http://localhost:2379".into()],
             listen_peer: vec![local(2380)],

@@ -6,8 +6,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd::Limits;
-use quorate_etcd::auth::AuthSettings;
+use quorate_etcd::{HttpAccess, Limits, auth::AuthSettings};
 use quorate_net::Limits as PeerLimits;
 use quorate_server::{AutoCompaction, ServerConfig};
 use quorate_tls::Policy;
@@ -34,6 +33,8 @@ pub(super) struct Draft {
     pub(super) data_dir: String,
     pub(super) listen_client_urls: Vec<String>,
     pub(super) listen_client_http_urls: Vec<String>,
+    pub(super) http: HttpAccess,
+    pub(super) limits: Limits,
     pub(super) listen_metrics_urls: Vec<String>,
     pub(super) advertise_client_urls: Vec<String>,
     pub(super) listen_peer_urls: Vec<String>,
@@ -93,6 +94,8 @@ impl Default for Draft {
             data_dir: String::new(),
             listen_client_urls: url(2379),
             listen_client_http_urls: Vec::new(),
+            http: server.http,
+            limits: server.limits,
             listen_metrics_urls: Vec::new(),
             advertise_client_urls: url(2379),
             listen_peer_urls: url(2380),
@@ -157,20 +160,16 @@ impl Draft {
         let joins = self.existing && !was_used;
         let auto_compaction = self.auto_compaction()?;
         let initial_cluster = self.cluster(was_used)?;
-        let listen_client = [
-            ("--listen-client-urls", &self.listen_client_urls),
-            ("--listen-client-http-urls", &self.listen_client_http_urls),
-        ];
-        let listen_client = listen_client
-            .map(|(flag, urls)| addresses(flag, urls, values::client_address))
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()?
-            .concat();
-        let listen_metrics =
-            addresses("--listen-metrics-urls", &self.listen_metrics_urls, values::client_address)?;
+        let listen = |flag, urls| addresses(flag, urls, values::client_address);
+        let listen_client = listen("--listen-client-urls", &self.listen_client_urls)?;
+        let listen_client_http =
+            listen("--listen-client-http-urls", &self.listen_client_http_urls)?;
+        let listen_metrics = listen("--listen-metrics-urls", &self.listen_metrics_urls)?;
         let server = ServerConfig {
             data_dir,
             listen_client,
+            listen_client_http,
+            http: self.http,
             listen_metrics,
             advertise_client_urls: self.advertise_client_urls,
             listen_peer: addresses(
@@ -201,7 +200,7 @@ impl Draft {
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
             client_threads: self.client_threads,
-            limits: Limits::default(),
+            limits: self.limits,
             auto_compaction,
             cluster_ready_wait: self.cluster_ready_wait,
             lease_checkpoint_interval: ServerConfig::default().lease_checkpoint_interval,

@@ -4,6 +4,7 @@
 //! written for etcd works; one whose silent loss would be dangerous is refused instead.
 
 mod auth;
+mod http;
 mod ignored;
 mod tls;
 mod used;
@@ -45,7 +46,7 @@ pub(super) enum Effect {
 
 /// All rows.
 pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
-    used::FLAGS.iter().chain(tls::FLAGS).chain(auth::FLAGS).chain(ignored::FLAGS)
+    [used::FLAGS, http::FLAGS, tls::FLAGS, auth::FLAGS, ignored::FLAGS].into_iter().flatten()
 }
 
 /// The row of a flag.

@@ -198,8 +198,12 @@ fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
         TcpListener::bind(address).with_context(|| format!("listen for peers on {address}"))
     };
     let _peers = config.listen_peer.iter().map(listen).collect::<anyhow::Result<Vec<_>>>()?;
-    serve::try_addresses(config.listen_client.iter().chain(&config.listen_metrics))
-        .context("listen for clients")
+    serve::try_addresses(&[
+        &config.listen_client,
+        &config.listen_client_http,
+        &config.listen_metrics,
+    ])
+    .context("listen for clients")
 }
 
 /// Nobody may take this build for one that keeps its promises.
@@ -268,6 +272,7 @@ fn open_front(
 ) -> anyhow::Result<Running> {
     let serve_config = ServeConfig {
         listen: config.listen_client.clone(),
+        listen_http: config.listen_client_http.clone(),
         listen_metrics: config.listen_metrics.clone(),
         threads: config.client_threads,
         tls: config.client_tls.clone(),
@@ -286,6 +291,7 @@ fn settings(config: &ServerConfig) -> Settings {
     Settings {
         version: config.reported_version.clone(),
         max_request_bytes: config.max_request_bytes as usize,
+        http: config.http.clone(),
         max_txn_ops: config.max_txn_ops,
         quota_backend_bytes: config.quota_bytes(),
         election_timeout: config.election_timeout,

@@ -21,6 +21,8 @@ impl Method {
         match self {
             Self::Authenticate
             | Self::AuthStatus
+            | Self::Reflection
+            | Self::ReflectionAlpha
             | Self::HealthCheck
             | Self::HealthList
             | Self::HealthWatch => Policy::Anybody,

@@ -29,7 +29,9 @@ use crate::{
     handle::{
         auth, cluster, election, health, inspect, kv,
         lease::{self, KeepAlives},
-        lock, maintenance, range_stream, snapshot,
+        lock, maintenance, range_stream,
+        reflection::Reflection,
+        snapshot,
         watch::WatchSession,
     },
     long_work::{Paced, Roomy},
@@ -252,6 +254,9 @@ where
             Method::HealthWatch => {
                 let changes = health::watch(&self.message().await?);
                 stream(front, method, changes, guard)
+            }
+            Method::Reflection | Method::ReflectionAlpha => {
+                stream(front, method, Reflection(self.messages()), guard)
             }
             Method::InspectRaft => {
                 done(front, method, &inspect::raft(front, self.message().await?).await?)

@@ -20,6 +20,13 @@ macro_rules! methods {
                 }
             }
 
+            /// Its HTTP path.
+            pub(crate) fn path(self) -> &'static str {
+                match self {
+                    $($(Self::$variant => concat!("/", $service, "/", $name),)*)*
+                }
+            }
+
             /// Service, method and kind, as its metrics are labelled.
             fn names(self) -> (&'static str, &'static str, &'static str) {
                 match self {
@@ -132,6 +139,12 @@ methods! {
         HealthCheck "Check" unary;
         HealthList "List" unary;
         HealthWatch "Watch" server_stream;
+    }
+    "grpc.reflection.v1.ServerReflection" {
+        Reflection "ServerReflectionInfo" bidi_stream;
+    }
+    "grpc.reflection.v1alpha.ServerReflection" {
+        ReflectionAlpha "ServerReflectionInfo" bidi_stream;
     }
     "quorate.Inspect" {
         InspectRaft "Raft" unary;

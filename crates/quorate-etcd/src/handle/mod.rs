@@ -1,7 +1,7 @@
 //! What each request does: functions from a message to a message, or to a stream of them.
 //!
 //! They know the [`Backend`](crate::backend::Backend) and etcd's rules, and neither gRPC nor sockets. So the same code
-//! answers gRPC today, and the JSON gateway and the simulator when they come.
+//! answers gRPC, the JSON gateway and the simulator.
 
 pub mod auth;
 pub mod cluster;
@@ -14,6 +14,7 @@ mod line;
 pub mod lock;
 pub mod maintenance;
 pub mod range_stream;
+pub(crate) mod reflection;
 pub mod snapshot;
 pub mod stall;
 pub mod watch;

@@ -1,28 +1,39 @@
-//! The HTTP endpoints beside gRPC on the client port: health, probes, version, metrics.
+//! The HTTP endpoints beside gRPC on the client port: health, probes, version, metrics, the JSON gateway.
 //!
 //! They answer on HTTP/1.1 and HTTP/2 alike, with the very bodies of etcd: load balancers, kubelets and scripts match them.
 //!
-//! Left out: the JSON gateway under `/v3/`, whose paths say so with gRPC's code for it, `/debug/vars`, and compressed pages
-//! of metrics.
+//! Left out: `/debug/vars`, and compressed pages of metrics.
 //!
 //! Source: etcd `server/etcdserver/api/etcdhttp/`.
 
+mod access;
+mod gateway;
 mod health;
 mod path;
 mod probe;
 mod query;
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use bytes::Bytes;
 use http::{
-    HeaderMap, HeaderValue, Method, Response, StatusCode,
+    HeaderValue, Method, Request, Response, StatusCode,
     header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, LOCATION},
     request::Parts,
 };
+use hyper::body::Body;
+use tonic::Status;
 
+pub use self::access::HttpAccess;
+pub(crate) use self::gateway::WebSocket;
 use self::query::Query;
-use crate::{backend::Backend, front::Front, grpc::body::ReplyBody, metrics};
+use crate::{
+    backend::Backend,
+    front::Front,
+    grpc::body::ReplyBody,
+    metrics,
+    serve::link::{Link, Purpose},
+};
 
 /// The content type of everything that is words.
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -35,14 +46,35 @@ const JSON: &str = "application/json";
 /// The content type of Prometheus' plain format.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 
-/// Answers a request that is not gRPC. Its body, if any, is not read.
-pub(crate) async fn serve<B: Backend>(front: Arc<Front<B>>, request: Parts) -> Response<ReplyBody> {
-    let mut response = if request.method == Method::OPTIONS {
+/// etcd's answer to a client of the gateway who may think that its certificate makes it a user (CVE-2018-16886).
+const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
+
+/// Answers a request that is not gRPC.
+pub(crate) async fn serve<B, T>(
+    front: Arc<Front<B>>,
+    link: Link,
+    request: Request<T>,
+) -> Response<ReplyBody>
+where
+    B: Backend,
+    T: Body<Data = Bytes> + Send + 'static,
+    T::Error: Display,
+{
+    let (request, body) = request.into_parts();
+    let access = &front.settings.http;
+    let path = request.uri.path();
+    let has_gateway = access.has_gateway && link.purpose != Purpose::Metrics;
+    let call = gateway::route_of(path).filter(|_| has_gateway && path::cleaned(path).is_none());
+    let mut response = if let Some(refusal) = refusal(&front, &link, &request, call.is_some()) {
+        refusal
+    } else if request.method == Method::OPTIONS {
         Response::new(ReplyBody::Empty)
+    } else if let Some(call) = call {
+        gateway::serve(&front, call, &request, body).await
     } else {
-        route(&front, &request).await
+        route(&front, &link, &request).await
     };
-    allow_origins(response.headers_mut());
+    access.add_cors_headers(&request, response.headers_mut());
     if request.method == Method::HEAD
         && let ReplyBody::Plain(bytes) = response.body()
     {
@@ -53,18 +85,42 @@ pub(crate) async fn serve<B: Backend>(front: Arc<Front<B>>, request: Parts) -> R
     response
 }
 
-/// Browsers of any page may ask, as with etcd's default `--cors`.
-fn allow_origins(headers: &mut HeaderMap) {
-    for (name, value) in [
-        ("access-control-allow-headers", "accept, content-type, authorization"),
-        ("access-control-allow-methods", "POST, GET, OPTIONS, PUT, DELETE"),
-        ("access-control-allow-origin", "*"),
-    ] {
-        headers.insert(name, HeaderValue::from_static(value));
+/// The answer to a request that may not be made in this way.
+fn refusal<B: Backend>(
+    front: &Front<B>,
+    link: &Link,
+    request: &Parts,
+    is_for_gateway: bool,
+) -> Option<Response<ReplyBody>> {
+    let access = &front.settings.http;
+    if link.purpose == Purpose::Grpc {
+        let text = "this address serves gRPC only; HTTP is at --listen-client-http-urls\n";
+        return Some(answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, TEXT, text));
     }
+    // Under TLS a browser checks the name against the certificate.
+    if !link.is_secure
+        && link.purpose != Purpose::Metrics
+        && let Some(host) = access.foreign_host(request)
+    {
+        let text =
+            format!("the Host header was unrecognized: {host:?} is not in --host-whitelist\n");
+        return Some(answer(StatusCode::MISDIRECTED_REQUEST, TEXT, text));
+    }
+    if !is_for_gateway {
+        return None;
+    }
+    let names_user = link.common_name.is_some() && front.settings.auth.client_cert_auth;
+    if names_user && front.backend.reader().auth().is_enabled() {
+        return Some(answer(StatusCode::BAD_REQUEST, TEXT, COMMON_NAME_IGNORED));
+    }
+    // Browsers post forms and open websockets without asking first: hiding the response would not undo the write.
+    let origin = access.foreign_origin(request)?;
+    Some(gateway::refusal(&Status::permission_denied(format!(
+        "origin {origin:?} is not in --cors"
+    ))))
 }
 
-async fn route<B: Backend>(front: &Front<B>, request: &Parts) -> Response<ReplyBody> {
+async fn route<B: Backend>(front: &Front<B>, link: &Link, request: &Parts) -> Response<ReplyBody> {
     let path = request.uri.path();
     if path == "*" {
         return answer(StatusCode::BAD_REQUEST, TEXT, "");
@@ -76,12 +132,8 @@ async fn route<B: Backend>(front: &Front<B>, request: &Parts) -> Response<ReplyB
     }
     let probe = probe::find(path);
     let is_told = matches!(path, "/metrics" | "/health") || probe.is_some();
-    if front.is_for_metrics && !is_told {
+    if link.purpose == Purpose::Metrics && !is_told {
         return answer(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
-    }
-    if path.starts_with("/v3/") {
-        let body = r#"{"code":12,"message":"Quorate has no JSON gateway yet","details":[]}"#;
-        return answer(StatusCode::NOT_IMPLEMENTED, JSON, body);
     }
     // Prometheus' handler answers whatever the method.
     if path == "/metrics" {

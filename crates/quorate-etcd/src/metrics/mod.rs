@@ -70,6 +70,7 @@ pub struct Metrics {
     pub(crate) client_received_bytes: Counter,
     pub(crate) client_sent_bytes: Counter,
     pub(crate) connections: Gauge,
+    pub(crate) connections_refused: Counter,
     pub(crate) grpc: GrpcMetrics,
 }
 
@@ -142,6 +143,7 @@ impl Default for Metrics {
             client_received_bytes: Counter::default(),
             client_sent_bytes: Counter::default(),
             connections: Gauge::default(),
+            connections_refused: Counter::default(),
             grpc: GrpcMetrics::default(),
         }
     }

@@ -249,6 +249,11 @@ fn network(page: &mut Page, metrics: &Metrics) {
         "Open connections of clients.",
         metrics.connections.get(),
     );
+    page.counter(
+        "quorate_client_connections_refused_total",
+        "Connections that were closed because their address had too many.",
+        metrics.connections_refused.get(),
+    );
     let peers = metrics.peers();
     if peers.is_empty() {
         return;

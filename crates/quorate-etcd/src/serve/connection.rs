@@ -9,21 +9,23 @@ use bytes::Bytes;
 use http::{Request, Response, Version, header::CONTENT_TYPE};
 use hyper::{
     body::Body,
-    server::conn::http1::{self, Connection as Http1Connection},
+    server::conn::http1::{self, UpgradeableConnection},
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    sync::watch,
+    sync::{Notify, watch},
     time::timeout,
 };
 
 use super::{
-    http2,
+    hangup, http2,
     io::CountedIo,
-    listen::Purpose,
+    link::{Link, Purpose},
     protocol_detect::{self, Protocol},
+    secure::Socket,
     stopped,
 };
 use crate::{
@@ -31,11 +33,15 @@ use crate::{
     backend::Backend,
     front::Front,
     grpc::{body::ReplyBody, call},
-    http as endpoints,
+    http::{self as endpoints, WebSocket},
 };
 
 /// How long a client may take to say which protocol it speaks, and for the head of a request once it has begun it.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long an HTTP/1.1 connection may take from a response to the end of the next request's head. Clients of the gateway keep
+/// connections in pools, and lose a request that they send while one is being closed.
+const HTTP1_IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// What an HTTP/1.1 client may send before it is read: all of a request's head.
 const HTTP1_BUFFER_BYTES: usize = 256 * 1024;
@@ -55,20 +61,15 @@ impl<B: Backend> Server<B> {
         let mut http1 = http1::Builder::new();
         http1
             .timer(TokioTimer::new())
-            .header_read_timeout(HEADER_READ_TIMEOUT)
+            .header_read_timeout(HTTP1_IDLE_TIMEOUT)
             .max_headers(HTTP1_HEADERS_MAX)
             .max_buf_size(HTTP1_BUFFER_BYTES);
         Self { front, http1, http2: http2::settings(concurrent_streams_max) }
     }
 
     /// Serves a connection until the client leaves or `stop`; then open calls are finished first.
-    pub(super) async fn serve<T>(
-        &self,
-        mut stream: T,
-        purpose: Purpose,
-        name: Option<CommonName>,
-        mut stop: watch::Receiver<bool>,
-    ) where
+    pub(super) async fn serve<T>(&self, mut stream: T, link: Link, mut stop: watch::Receiver<bool>)
+    where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let metrics = Arc::clone(&self.front.metrics);
@@ -81,11 +82,7 @@ impl<B: Backend> Server<B> {
             Ok(Ok((Protocol::Unknown, _))) => tracing::debug!("a connection does not speak HTTP"),
             Ok(Ok((protocol, first))) => {
                 let io = CountedIo::new(stream, first, Arc::clone(&metrics));
-                let front = match purpose {
-                    Purpose::Clients => self.front.for_client(),
-                    Purpose::Metrics => self.front.for_metrics(),
-                };
-                self.speak(Arc::new(front), name, protocol, io, stop).await;
+                self.speak(Arc::new(self.front.for_client()), link, protocol, io, stop).await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "a connection broke before it spoke HTTP"),
             Err(_) => tracing::debug!("a connection said nothing for too long"),
@@ -96,7 +93,7 @@ impl<B: Backend> Server<B> {
     async fn speak<T>(
         &self,
         front: Arc<Front<B>>,
-        name: Option<CommonName>,
+        link: Link,
         protocol: Protocol,
         io: CountedIo<T>,
         stop: watch::Receiver<bool>,
@@ -105,38 +102,55 @@ impl<B: Backend> Server<B> {
     {
         match protocol {
             Protocol::Unknown => {}
-            Protocol::Http1 => self.speak_http1(front, io, stop).await,
+            Protocol::Http1 => {
+                let (io, left) = hangup::watched(io, HTTP1_IDLE_TIMEOUT);
+                tokio::select! {
+                    () = self.speak_http1(front, link, io, stop) => {}
+                    left = left => tell(left),
+                }
+            }
             Protocol::Http2 => {
-                let name = name.filter(|_| front.settings.auth.client_cert_auth);
-                let answer = |request| answer(Arc::clone(&front), name.clone(), request);
+                let answer = |request| answer(Arc::clone(&front), link.clone(), request);
                 let ended = http2::serve(io, &self.http2, HEADER_READ_TIMEOUT, answer, stop).await;
                 tell(ended);
             }
         }
     }
 
-    async fn speak_http1<T>(
+    async fn speak_http1(
         &self,
         front: Arc<Front<B>>,
-        io: CountedIo<T>,
+        link: Link,
+        io: Box<dyn Socket>,
         mut stop: watch::Receiver<bool>,
-    ) where
-        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let service = service_fn(move |request| {
-            let answer = answer(Arc::clone(&front), None, request);
-            async move { Ok::<_, Infallible>(answer.await) }
+    ) {
+        let (asked, websocket) = (Notify::new(), &Mutex::new(None));
+        let service = service_fn(|request| {
+            asked.notify_one();
+            let answer = answer(Arc::clone(&front), link.clone(), request);
+            async move {
+                let mut response = answer.await;
+                *websocket.lock() = response.extensions_mut().remove::<WebSocket>();
+                Ok::<_, Infallible>(response)
+            }
         });
-        let mut connection = pin!(self.http1.serve_connection(TokioIo::new(io), service));
+        let mut connection =
+            pin!(self.http1.serve_connection(TokioIo::new(io), service).with_upgrades());
         let ended = tokio::select! {
             ended = connection.as_mut() => Some(ended),
+            late @ Err(_) = timeout(HEADER_READ_TIMEOUT, asked.notified()) => return tell(late),
             () = stopped(&mut stop) => None,
         };
         let Some(ended) = ended else {
-            Http1Connection::graceful_shutdown(connection.as_mut());
+            UpgradeableConnection::graceful_shutdown(connection.as_mut());
             return tell(connection.await);
         };
         tell(ended);
+        let Some(websocket) = websocket.lock().take() else { return };
+        tokio::select! {
+            ended = Box::pin(websocket.serve(&front)) => tell(ended),
+            () = stopped(&mut stop) => {}
+        }
     }
 }
 
@@ -150,7 +164,7 @@ fn tell<E: Display>(ended: Result<(), E>) {
 /// Answers one request: gRPC by its protocol and content type, everything else by its path.
 async fn answer<B, T>(
     front: Arc<Front<B>>,
-    name: Option<CommonName>,
+    link: Link,
     mut request: Request<T>,
 ) -> Response<ReplyBody>
 where
@@ -160,14 +174,13 @@ where
 {
     let content_type = request.headers().get(CONTENT_TYPE).map(http::HeaderValue::as_bytes);
     let is_call = request.version() == Version::HTTP_2 && content_type.is_some_and(is_grpc);
-    if is_call && !front.is_for_metrics {
-        if let Some(name) = name {
-            request.extensions_mut().insert(name);
+    if is_call && matches!(link.purpose, Purpose::Clients | Purpose::Grpc) {
+        if let Some(name) = link.common_name.filter(|_| front.settings.auth.client_cert_auth) {
+            request.extensions_mut().insert(CommonName(name));
         }
         return call::serve(front, request).await;
     }
-    let (head, _) = request.into_parts();
-    Box::pin(endpoints::serve(front, head)).await
+    Box::pin(endpoints::serve(front, link, request)).await
 }
 
 /// Whether a content type is gRPC's own; its relative for browsers is another protocol.

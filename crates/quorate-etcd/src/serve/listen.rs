@@ -17,12 +17,17 @@ use std::{
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use tokio::{
     net::{TcpListener, UnixListener},
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
+    sync::{mpsc, watch},
     task::JoinSet,
     time::Instant,
 };
 
-use super::{ServeError, stopped};
+use super::{
+    ServeError,
+    link::Purpose,
+    places::{Place, Places},
+    stopped,
+};
 
 /// Connections that the system keeps until they are accepted.
 const BACKLOG: i32 = 4096;
@@ -45,21 +50,24 @@ pub enum ListenAddress {
     Tls(SocketAddr),
     /// A socket in the file system.
     Unix(PathBuf),
+    /// The same, under TLS.
+    UnixTls(PathBuf),
 }
 
 /// A text is no address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not http://IP:PORT, https://IP:PORT, IP:PORT or unix://PATH")]
+#[error("{0:?} is not http://IP:PORT, https://IP:PORT, IP:PORT, unix://PATH or unixs://PATH")]
 pub struct ParseAddressError(String);
 
 impl FromStr for ListenAddress {
     type Err = ParseAddressError;
 
-    /// Reads `http://IP:PORT`, `https://IP:PORT`, `IP:PORT` and `unix://PATH`.
+    /// Reads `http://IP:PORT`, `https://IP:PORT`, `IP:PORT`, `unix://PATH` and `unixs://PATH`.
     fn from_str(text: &str) -> Result<Self, ParseAddressError> {
         let bad = || ParseAddressError(text.to_owned());
-        if let Some(path) = text.strip_prefix("unix://") {
-            return if path.is_empty() { Err(bad()) } else { Ok(Self::Unix(path.into())) };
+        if let Some((scheme @ ("unix" | "unixs"), path)) = text.split_once("://") {
+            let kind = if scheme == "unix" { Self::Unix } else { Self::UnixTls };
+            return if path.is_empty() { Err(bad()) } else { Ok(kind(path.into())) };
         }
         let address = |text: &str| text.trim_end_matches('/').parse().map_err(|_| bad());
         match text.strip_prefix("https://") {
@@ -75,14 +83,20 @@ impl fmt::Display for ListenAddress {
             Self::Tcp(address) => write!(f, "http://{address}"),
             Self::Tls(address) => write!(f, "https://{address}"),
             Self::Unix(path) => write!(f, "unix://{}", path.display()),
+            Self::UnixTls(path) => write!(f, "unixs://{}", path.display()),
         }
     }
 }
 
 impl ListenAddress {
+    /// Whether this is the plain form of `other`. Port 0 is another port each time.
+    fn is_plain_of(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::Tcp(plain), Self::Tls(secure)) if plain == secure && plain.port() != 0)
+    }
+
     /// Takes a socket out of the file system again.
     pub(super) fn remove_file(&self) {
-        if let Self::Unix(path) = self
+        if let Self::Unix(path) | Self::UnixTls(path) = self
             && let Err(error) = fs::remove_file(path)
         {
             tracing::debug!(%error, path = %path.display(), "the socket could not be removed");
@@ -92,74 +106,101 @@ impl ListenAddress {
 
 /// A bound address.
 #[derive(Debug)]
-pub(super) enum Listener {
-    /// With its address, which says whether it is for TLS.
-    Tcp(StdTcpListener, ListenAddress),
-    Unix(StdUnixListener, PathBuf),
+pub(super) struct Listener {
+    socket: Bound,
+    address: ListenAddress,
+    security: Security,
 }
 
-/// What an address is for.
+#[derive(Debug)]
+enum Bound {
+    Tcp(StdTcpListener),
+    Unix(StdUnixListener),
+}
+
+/// Whether clients of an address speak TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// Everything.
-    Clients,
-    /// Metrics and health, and nothing of what the server holds.
-    Metrics,
+pub(super) enum Security {
+    Plain,
+    Tls,
+    /// Each as it likes.
+    Either,
 }
 
 /// A connection on its way to its thread, with its place among the limited number.
 #[derive(Debug)]
 pub(super) struct Arrival {
     pub(super) purpose: Purpose,
+    pub(super) security: Security,
     pub(super) stream: ArrivedStream,
-    pub(super) place: OwnedSemaphorePermit,
+    pub(super) place: Place,
 }
 
 /// The connection itself, in the form that can change runtimes.
 #[derive(Debug)]
 pub(super) enum ArrivedStream {
-    Tcp(std::net::TcpStream),
-    Tls(std::net::TcpStream),
+    /// With its client's address.
+    Tcp(std::net::TcpStream, SocketAddr),
     Unix(StdUnixStream),
 }
 
 impl Listener {
-    /// Listens on `address`.
-    pub(super) fn bind(address: &ListenAddress) -> Result<Self, ServeError> {
-        let bound = match address {
-            ListenAddress::Tcp(address) => bind_tcp(*address, ListenAddress::Tcp),
-            ListenAddress::Tls(address) => bind_tcp(*address, ListenAddress::Tls),
-            ListenAddress::Unix(path) => bind_unix(path),
+    /// Listens on all `addresses`; once on what is named twice, or both with TLS and without.
+    pub(super) fn bind_all(addresses: &[ListenAddress]) -> Result<Vec<Self>, ServeError> {
+        let mut listeners: Vec<Self> = Vec::new();
+        for address in addresses {
+            let is_bound = listeners.iter().any(|known| known.address == *address);
+            if is_bound || addresses.iter().any(|other| address.is_plain_of(other)) {
+                continue;
+            }
+            let security = match address {
+                ListenAddress::Tcp(_) | ListenAddress::Unix(_) => Security::Plain,
+                _ if addresses.iter().any(|other| other.is_plain_of(address)) => Security::Either,
+                ListenAddress::Tls(_) | ListenAddress::UnixTls(_) => Security::Tls,
+            };
+            let refused = |source| ServeError::Listen { address: address.clone(), source };
+            listeners.push(Self::bind(address, security).map_err(refused)?);
+        }
+        Ok(listeners)
+    }
+
+    fn bind(address: &ListenAddress, security: Security) -> IoResult<Self> {
+        let (socket, address) = match address {
+            ListenAddress::Tcp(address) => bind_tcp(*address, ListenAddress::Tcp)?,
+            ListenAddress::Tls(address) => bind_tcp(*address, ListenAddress::Tls)?,
+            ListenAddress::Unix(path) | ListenAddress::UnixTls(path) => {
+                (bind_unix(path)?, address.clone())
+            }
         };
-        bound.map_err(|source| ServeError::Listen { address: address.clone(), source })
+        Ok(Self { socket, address, security })
     }
 
     /// Where it listens, with the port that was picked.
     pub(super) fn address(&self) -> ListenAddress {
-        match self {
-            Self::Tcp(_, address) => address.clone(),
-            Self::Unix(_, path) => ListenAddress::Unix(path.clone()),
-        }
+        self.address.clone()
     }
 
     /// Accepts connections for ever, at most as many at a time as there are places.
     async fn accept(
         self,
         purpose: Purpose,
-        places: Arc<Semaphore>,
+        places: Arc<Places>,
         handovers: Handovers,
     ) -> IoResult<()> {
-        let listener = match self {
-            Self::Tcp(listener, address) => {
-                let is_secure = matches!(address, ListenAddress::Tls(_));
-                Accepting::Tcp(TcpListener::from_std(listener)?, is_secure)
-            }
-            Self::Unix(listener, _) => Accepting::Unix(UnixListener::from_std(listener)?),
+        let Self { socket, security, .. } = self;
+        let listener = match socket {
+            Bound::Tcp(listener) => Accepting::Tcp(TcpListener::from_std(listener)?),
+            Bound::Unix(listener) => Accepting::Unix(UnixListener::from_std(listener)?),
         };
-        let mut failures = Failures::default();
-        while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+        let (mut failures, mut refusals) = (Failures::default(), Failures::default());
+        while let Some(mut place) = places.take().await {
             match listener.next().await {
-                Ok(stream) => handovers.give(Arrival { purpose, stream, place }).await,
+                Ok(ArrivedStream::Tcp(_, remote)) if !place.assign(remote.ip().to_canonical()) => {
+                    if let Some(count) = refusals.due_count(Instant::now()) {
+                        tracing::warn!(%remote, count, "connections beyond --max-connections-per-address were closed");
+                    }
+                }
+                Ok(stream) => handovers.give(Arrival { purpose, security, stream, place }).await,
                 Err(error) => {
                     if let Some(count) = failures.due_count(Instant::now()) {
                         tracing::warn!(%error, count, "connections could not be accepted");
@@ -191,7 +232,10 @@ impl Failures {
     }
 }
 
-fn bind_tcp(address: SocketAddr, kind: fn(SocketAddr) -> ListenAddress) -> IoResult<Listener> {
+fn bind_tcp(
+    address: SocketAddr,
+    kind: fn(SocketAddr) -> ListenAddress,
+) -> IoResult<(Bound, ListenAddress)> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
@@ -199,11 +243,11 @@ fn bind_tcp(address: SocketAddr, kind: fn(SocketAddr) -> ListenAddress) -> IoRes
     socket.listen(BACKLOG)?;
     let listener: StdTcpListener = socket.into();
     let bound = listener.local_addr()?;
-    Ok(Listener::Tcp(listener, kind(bound)))
+    Ok((Bound::Tcp(listener), kind(bound)))
 }
 
 /// A socket that a process left behind is replaced; one that somebody serves is not.
-fn bind_unix(path: &Path) -> IoResult<Listener> {
+fn bind_unix(path: &Path) -> IoResult<Bound> {
     let left_behind = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket())
         && StdUnixStream::connect(path).is_err();
     if left_behind {
@@ -211,28 +255,26 @@ fn bind_unix(path: &Path) -> IoResult<Listener> {
     }
     let listener = StdUnixListener::bind(path)?;
     listener.set_nonblocking(true)?;
-    Ok(Listener::Unix(listener, path.to_owned()))
+    Ok(Bound::Unix(listener))
 }
 
 /// A listener on this thread's runtime.
 #[derive(Debug)]
 enum Accepting {
-    /// And whether it is for TLS.
-    Tcp(TcpListener, bool),
+    Tcp(TcpListener),
     Unix(UnixListener),
 }
 
 impl Accepting {
     async fn next(&self) -> IoResult<ArrivedStream> {
         match self {
-            Self::Tcp(listener, is_secure) => {
-                let (stream, _) = listener.accept().await?;
+            Self::Tcp(listener) => {
+                let (stream, remote) = listener.accept().await?;
                 stream.set_nodelay(true)?;
                 let stream = stream.into_std()?;
                 let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
                 socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
-                let arrived = if *is_secure { ArrivedStream::Tls } else { ArrivedStream::Tcp };
-                Ok(arrived(stream))
+                Ok(ArrivedStream::Tcp(stream, remote))
             }
             Self::Unix(listener) => Ok(ArrivedStream::Unix(listener.accept().await?.0.into_std()?)),
         }
@@ -260,10 +302,9 @@ impl Handovers {
 pub(super) async fn accept_all(
     listeners: Vec<(Listener, Purpose)>,
     threads: Vec<mpsc::Sender<Arrival>>,
-    connections_max: usize,
+    places: Arc<Places>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let places = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
     let handovers = Handovers { threads: threads.into(), next: Arc::default() };
     let mut accepting = JoinSet::new();
     for (listener, purpose) in listeners {

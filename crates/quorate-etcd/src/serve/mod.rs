@@ -7,12 +7,15 @@
 //! One port carries HTTP/2 (gRPC) and HTTP/1.1; the first bytes tell which. What is neither is closed, and what says
 //! nothing is closed after ten seconds.
 //!
-//! At `https://` addresses all of that goes under TLS.
+//! At `https://` and `unixs://` addresses all of that goes under TLS. A port that is named both with and without serves both.
 
 mod connection;
+mod hangup;
 mod http2;
 mod io;
+pub(crate) mod link;
 mod listen;
+mod places;
 mod protocol_detect;
 mod secure;
 mod worker;
@@ -33,7 +36,9 @@ use tokio::{
 pub use self::listen::{ListenAddress, ParseAddressError};
 use self::{
     connection::Server,
-    listen::{Listener, Purpose},
+    link::{Link, Purpose},
+    listen::Listener,
+    places::Places,
     worker::Worker,
 };
 pub(crate) use listen::Failures;
@@ -52,6 +57,8 @@ const HANDOVER_MAX: usize = 256;
 pub struct ServeConfig {
     /// Where to listen; port 0 picks a free one.
     pub listen: Vec<ListenAddress>,
+    /// Where everything but gRPC is served. With any of these, `listen` serves gRPC only.
+    pub listen_http: Vec<ListenAddress>,
     /// Where only metrics and health are told, to whoever asks.
     pub listen_metrics: Vec<ListenAddress>,
     /// Number of serving threads; 0 means one for each core.
@@ -74,6 +81,7 @@ impl Default for ServeConfig {
     fn default() -> Self {
         Self {
             listen: Vec::new(),
+            listen_http: Vec::new(),
             listen_metrics: Vec::new(),
             threads: 0,
             connections_max: 100_000,
@@ -138,10 +146,15 @@ impl Running {
 /// # Errors
 /// [`ServeError::Listen`] names the address that failed; nothing is left open then.
 pub fn serve<B: Backend>(backend: B, config: &ServeConfig) -> Result<Running, ServeError> {
-    let bind = |(address, purpose)| Ok((Listener::bind(address)?, purpose));
-    let clients = config.listen.iter().map(|address| (address, Purpose::Clients));
-    let metrics = config.listen_metrics.iter().map(|address| (address, Purpose::Metrics));
-    let listeners = clients.chain(metrics).map(bind).collect::<Result<Vec<_>, ServeError>>()?;
+    let clients = if config.listen_http.is_empty() { Purpose::Clients } else { Purpose::Grpc };
+    let mut listeners = Vec::new();
+    for (addresses, purpose) in [
+        (&config.listen, clients),
+        (&config.listen_http, Purpose::Http),
+        (&config.listen_metrics, Purpose::Metrics),
+    ] {
+        listeners.extend(Listener::bind_all(addresses)?.into_iter().map(|it| (it, purpose)));
+    }
     let addresses = listeners.iter().map(|(listener, _)| listener.address()).collect();
     let front = Arc::new(Front::new(backend, config.settings.clone(), Arc::clone(&config.metrics)));
     let (stopping, stop) = watch::channel(false);
@@ -153,20 +166,20 @@ pub fn serve<B: Backend>(backend: B, config: &ServeConfig) -> Result<Running, Se
         let worker = Worker::new(Arc::clone(&front), config, arrivals, stop.clone());
         running.threads.push(start(format!("client-{number}"), worker.run())?);
     }
-    let accepting = listen::accept_all(listeners, handovers, config.connections_max, stop);
+    let of_address_max = config.settings.limits.connections_of_address_max;
+    let places = Places::new(config.connections_max, of_address_max, Arc::clone(&config.metrics));
+    let accepting = listen::accept_all(listeners, handovers, places, stop);
     running.threads.push(start("client-accept".into(), accepting)?);
     Ok(running)
 }
 
-/// Tries whether all of these addresses can be listened on; nothing is left open.
+/// Tries whether all addresses of these lists can be listened on; nothing is left open.
 ///
 /// # Errors
 /// [`ServeError::Listen`] names the first that can't.
-pub fn try_addresses<'a>(
-    addresses: impl IntoIterator<Item = &'a ListenAddress>,
-) -> Result<(), ServeError> {
-    let listeners = addresses.into_iter().map(Listener::bind).collect::<Result<Vec<_>, _>>()?;
-    for listener in listeners {
+pub fn try_addresses(lists: &[&[ListenAddress]]) -> Result<(), ServeError> {
+    let listeners = lists.iter().copied().map(Listener::bind_all).collect::<Result<Vec<_>, _>>()?;
+    for listener in listeners.iter().flatten() {
         listener.address().remove_file();
     }
     Ok(())
@@ -180,7 +193,7 @@ where
 {
     let (_open, stop) = watch::channel(false);
     let server = Server::new(front, ServeConfig::default().concurrent_streams_max);
-    server.serve(stream, Purpose::Clients, None, stop).await;
+    server.serve(stream, Link::plain(Purpose::Clients), stop).await;
 }
 
 /// Runs `work` on a thread with a runtime of its own.

@@ -1,17 +1,42 @@
 //! Connections under TLS: what passes before the first request.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_tls::Tls;
-use tokio::{net::TcpStream, time::Instant, time::timeout};
-use tokio_rustls::{TlsAcceptor, rustls::ServerConnection, server::TlsStream};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    time::Instant,
+    time::timeout,
+};
+use tokio_rustls::TlsAcceptor;
 
-use super::listen::Failures;
-use crate::auth::gate::CommonName;
+use super::{
+    link::{Link, Purpose},
+    listen::{Failures, Security},
+};
 
 /// How long a client may take to show who it is, and to agree on keys.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
+
+/// The first byte of a client under TLS: a record of the handshake. Source: RFC 8446, 5.1.
+const HANDSHAKE_RECORD: u8 = 22;
+
+/// A connection of any kind.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+/// Whether a client is to be served under TLS. Where it may choose, its first byte tells.
+pub(super) async fn speaks_tls(stream: &TcpStream, security: Security) -> io::Result<bool> {
+    if security != Security::Either {
+        return Ok(security == Security::Tls);
+    }
+    let mut first = [0];
+    timeout(HANDSHAKE_WAIT, stream.peek(&mut first)).await??;
+    Ok(first == [HANDSHAKE_RECORD])
+}
 
 /// Turns connections into secure ones.
 #[derive(Debug)]
@@ -25,35 +50,38 @@ impl Secure {
         Self { tls, failures: Mutex::default() }
     }
 
-    /// The same connection under TLS; `None`: its client does not get in, and the log says so once in a while.
-    pub(super) async fn accept(&self, stream: std::net::TcpStream) -> Option<TlsStream<TcpStream>> {
-        let remote = stream.peer_addr().ok();
-        let shaken = timeout(HANDSHAKE_WAIT, self.shake(stream)).await;
-        match shaken.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-            Ok(stream) => Some(stream),
-            Err(error) => {
-                if let Some(count) = self.failures.lock().due_count(Instant::now()) {
-                    let remote = remote.map(tracing::field::display);
-                    tracing::warn!(remote, %error, count, "rejected connection on client endpoint");
-                }
-                None
+    /// The same connection under TLS.
+    ///
+    /// # Errors
+    /// Its client does not get in; the log says so once in a while.
+    pub(super) async fn accept(
+        &self,
+        socket: Box<dyn Socket>,
+        remote: Option<SocketAddr>,
+        purpose: Purpose,
+    ) -> io::Result<(Box<dyn Socket>, Link)> {
+        let shaken = timeout(HANDSHAKE_WAIT, self.shake(socket, remote, purpose)).await;
+        shaken.unwrap_or_else(|late| Err(late.into())).inspect_err(|error| {
+            if let Some(count) = self.failures.lock().due_count(Instant::now()) {
+                let remote = remote.map(tracing::field::display);
+                tracing::warn!(remote, %error, count, "rejected connection on client endpoint");
             }
-        }
+        })
     }
 
-    async fn shake(&self, stream: std::net::TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let remote = stream.peer_addr().ok().map(|remote| remote.ip());
+    async fn shake(
+        &self,
+        socket: Box<dyn Socket>,
+        remote: Option<SocketAddr>,
+        purpose: Purpose,
+    ) -> io::Result<(Box<dyn Socket>, Link)> {
         let tls = self.tls.as_ref().ok_or_else(|| io::Error::other("TLS is not set up"))?;
-        let stream = TcpStream::from_std(stream)?;
         let acceptor = TlsAcceptor::from(tls.server().map_err(io::Error::other)?);
-        let stream = acceptor.accept(stream).await?;
-        tls.admit(stream.get_ref().1.peer_certificates(), remote).map_err(io::Error::other)?;
-        Ok(stream)
+        let stream = acceptor.accept(socket).await?;
+        let certificates = stream.get_ref().1.peer_certificates();
+        tls.admit(certificates, remote.map(|it| it.ip())).map_err(io::Error::other)?;
+        let name = certificates.and_then(<[_]>::first).and_then(quorate_tls::common_name);
+        let common_name = name.filter(|name| !name.is_empty()).map(Arc::from);
+        Ok((Box::new(stream), Link { purpose, is_secure: true, common_name }))
     }
-}
-
-/// Whom the client's certificate names. There is only one if it was verified.
-pub(super) fn common_name(connection: &ServerConnection) -> Option<CommonName> {
-    let name = quorate_tls::common_name(connection.peer_certificates()?.first()?)?;
-    Some(CommonName(name.into()))
 }

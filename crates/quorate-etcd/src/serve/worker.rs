@@ -1,6 +1,6 @@
 //! A serving thread: its connections, and how they end.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::{
     net::{TcpStream, UnixStream},
@@ -12,8 +12,9 @@ use tokio::{
 use super::{
     ServeConfig,
     connection::Server,
-    listen::{Arrival, ArrivedStream},
-    secure::{self, Secure},
+    link::Link,
+    listen::{Arrival, ArrivedStream, Security},
+    secure::{Secure, Socket, speaks_tls},
     stopped,
 };
 use crate::{backend::Backend, front::Front};
@@ -68,25 +69,38 @@ impl<B: Backend> Worker<B> {
     fn take(&mut self, arrival: Arrival) {
         let (server, stop) = (Arc::clone(&self.server), self.stop.clone());
         let secure = Arc::clone(&self.secure);
-        let Arrival { purpose, stream, place } = arrival;
         self.connections.spawn(async move {
-            let _place = place;
-            match stream {
-                ArrivedStream::Tcp(stream) => match TcpStream::from_std(stream) {
-                    Ok(stream) => server.serve(stream, purpose, None, stop).await,
-                    Err(error) => tracing::warn!(%error, "a connection could not be taken over"),
-                },
-                ArrivedStream::Tls(stream) => {
-                    if let Some(stream) = secure.accept(stream).await {
-                        let name = secure::common_name(stream.get_ref().1);
-                        server.serve(stream, purpose, name, stop).await;
-                    }
-                }
-                ArrivedStream::Unix(stream) => match UnixStream::from_std(stream) {
-                    Ok(stream) => server.serve(stream, purpose, None, stop).await,
-                    Err(error) => tracing::warn!(%error, "a connection could not be taken over"),
-                },
+            if let Err(error) = serve(&server, &secure, arrival, stop).await {
+                tracing::debug!(%error, "a connection ended before it was served");
             }
         });
     }
+}
+
+/// Serves a connection, under TLS if its address says so.
+async fn serve<B: Backend>(
+    server: &Server<B>,
+    secure: &Secure,
+    arrival: Arrival,
+    stop: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let Arrival { purpose, security, stream, place: _place } = arrival;
+    let (socket, remote): (Box<dyn Socket>, _) = match stream {
+        ArrivedStream::Tcp(stream, remote) => {
+            let stream = TcpStream::from_std(stream)?;
+            if !speaks_tls(&stream, security).await? {
+                server.serve(stream, Link::plain(purpose), stop).await;
+                return Ok(());
+            }
+            (Box::new(stream), Some(remote))
+        }
+        ArrivedStream::Unix(stream) => (Box::new(UnixStream::from_std(stream)?), None),
+    };
+    let (socket, link) = if security == Security::Plain {
+        (socket, Link::plain(purpose))
+    } else {
+        secure.accept(socket, remote, purpose).await?
+    };
+    server.serve(socket, link, stop).await;
+    Ok(())
 }

@@ -97,7 +97,7 @@ fn other_paths_and_methods_are_refused() {
     let code = |method, target| ask(home.address, method, target).0;
     assert_eq!(code("GET", "/nothing"), 404);
     assert_eq!(code("POST", "/health"), 405);
-    assert_eq!(code("POST", "/v3/kv/range"), 501);
+    assert_eq!(code("GET", "/v3/kv/range"), 501);
     assert_eq!(code("GET", "*"), 400);
 }
 

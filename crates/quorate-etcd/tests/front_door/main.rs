@@ -12,12 +12,14 @@
 mod crowd_of_watches;
 mod fairness;
 mod frames;
+mod gateway;
 mod http;
 mod kv;
 mod lease;
 mod limits;
 mod maintenance;
 mod raw;
+mod reflection;
 mod server;
 mod stalled;
 mod turns;

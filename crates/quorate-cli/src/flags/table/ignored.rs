@@ -6,7 +6,6 @@ const OTHER_STORAGE: &str = "the storage is another one and has no such knob";
 const ONE_DIRECTORY: &str = "the log lies inside of --data-dir";
 const V2: &str = "etcd's version 2 API and store do not exist here";
 const FIXED_LIMIT: &str = "connections have fixed limits in this version";
-const NO_GATEWAY: &str = "there is no JSON gateway in this version";
 const ALWAYS_ON: &str = "it is always on";
 const NO_DISCOVERY: &str = "members are named by --initial-cluster only";
 const NO_GO: &str = "there is no Go runtime to profile";
@@ -63,9 +62,6 @@ pub(super) const FLAGS: &[Flag] = &[
     ignored("socket-reuse-address", Kind::Bool, "'false'", FIXED_LIMIT),
     ignored("raft-read-timeout", Kind::Duration, "'5s'", FIXED_LIMIT),
     ignored("raft-write-timeout", Kind::Duration, "'5s'", FIXED_LIMIT),
-    ignored("enable-grpc-gateway", Kind::Bool, "'true'", NO_GATEWAY),
-    ignored("cors", Kind::Text, "'*'", NO_GATEWAY),
-    ignored("host-whitelist", Kind::Text, "'*'", NO_GATEWAY),
     // Raft: what etcd lets one switch off is always on.
     ignored("initial-election-tick-advance", Kind::Bool, "'true'", ALWAYS_ON),
     ignored("pre-vote", Kind::Bool, "'true'", ALWAYS_ON),

@@ -158,13 +158,13 @@ fn keep(setting: &mut String, value: &str) -> Result<(), Problem> {
 }
 
 #[allow(clippy::unnecessary_wraps, reason = "all setters have the type of those that can fail")]
-fn list(setting: &mut Vec<String>, value: &str) -> Result<(), Problem> {
+pub(super) fn list(setting: &mut Vec<String>, value: &str) -> Result<(), Problem> {
     let names = value.split(',').map(str::trim).filter(|name| !name.is_empty());
     *setting = names.map(str::to_owned).collect();
     Ok(())
 }
 
-fn turn(setting: &mut bool, value: &str) -> Result<(), Problem> {
+pub(super) fn turn(setting: &mut bool, value: &str) -> Result<(), Problem> {
     *setting = values::boolean(value)?;
     Ok(())
 }

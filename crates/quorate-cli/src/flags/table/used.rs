@@ -59,7 +59,12 @@ pub(super) const FLAGS: &[Flag] = &[
         listen_client,
         "Where clients are served (gRPC and HTTP).",
     ),
-    text("listen-client-http-urls", "''", listen_http, "More addresses to serve clients on."),
+    text(
+        "listen-client-http-urls",
+        "''",
+        listen_http,
+        "Where HTTP is served; --listen-client-urls then serves gRPC only.",
+    ),
     text(
         "listen-metrics-urls",
         "''",
