@@ -11,6 +11,7 @@ mod config_file;
 mod settings;
 mod table;
 mod tls;
+mod upkeep;
 mod values;
 
 use std::{collections::BTreeMap, ffi::OsString, path::Path};
@@ -66,6 +67,7 @@ pub(crate) fn read(
     }
     let environment = etcd_variables(environment)?;
     let mut draft = Draft::default();
+    draft.upkeep.changes_need_connections = program == "etcd";
     let file = given.value("config-file").or_else(|| environment.get(&variable("config-file")));
     match file {
         Some(path) => apply_file(&mut draft, Path::new(path), &given, &environment)?,

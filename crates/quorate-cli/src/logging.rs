@@ -2,9 +2,11 @@
 //!
 //! JSON by default, one object a line, with `level`, `ts`, `caller` and `msg` first and then the event's own fields; or, for
 //! people, the same parts separated by tabs. Libraries below us speak only when something is wrong, whatever the level.
-//! Left out: rotation (from outside), journald's own protocol (its stderr is read), spans.
+//! Left out: journald's own protocol (its stderr is read), spans.
 
 mod format;
+mod rate_limit;
+mod rotation;
 mod timestamp;
 
 use std::{
@@ -21,6 +23,8 @@ use tracing_subscriber::{
 };
 
 use format::ZapFormat;
+use rate_limit::RateLimit;
+use rotation::{RotatedFile, Rotation};
 
 /// Where the log goes and how much of it.
 #[derive(Clone, Debug)]
@@ -30,6 +34,23 @@ pub(crate) struct LogConfig {
     pub(crate) format: LogFormat,
     /// Each gets every line.
     pub(crate) outputs: Vec<LogOutput>,
+    /// Whether the file among them is rotated, and how.
+    pub(crate) rotates: bool,
+    pub(crate) rotation: Rotation,
+}
+
+impl LogConfig {
+    /// # Errors
+    /// Rotation is asked for, and it is not clear of which file.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let files = self.outputs.iter().filter(|it| matches!(it, LogOutput::File(_))).count();
+        if self.rotates && files != 1 {
+            return Err(format!(
+                "--enable-log-rotation needs one file in --log-outputs, which has {files}"
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// How a line looks.
@@ -53,7 +74,13 @@ pub(crate) enum LogOutput {
 
 impl Default for LogConfig {
     fn default() -> Self {
-        Self { level: Level::INFO, format: LogFormat::Json, outputs: vec![LogOutput::Stderr] }
+        Self {
+            level: Level::INFO,
+            format: LogFormat::Json,
+            outputs: vec![LogOutput::Stderr],
+            rotates: false,
+            rotation: Rotation::default(),
+        }
     }
 }
 
@@ -62,7 +89,11 @@ impl Default for LogConfig {
 /// # Errors
 /// A file that can't be opened, or a second start.
 pub(crate) fn start(config: &LogConfig) -> anyhow::Result<()> {
-    let outputs = config.outputs.iter().map(open).collect::<anyhow::Result<Vec<_>>>()?;
+    let outputs = config
+        .outputs
+        .iter()
+        .map(|output| open(output, config))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let ours = LevelFilter::from_level(config.level);
     let others = LevelFilter::WARN.min(ours);
     let targets = Targets::new()
@@ -72,7 +103,7 @@ pub(crate) fn start(config: &LogConfig) -> anyhow::Result<()> {
         .with_target("h2", LevelFilter::ERROR.min(ours));
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
-        .event_format(ZapFormat { format: config.format })
+        .event_format(ZapFormat { format: config.format, limit: RateLimit::default() })
         .fmt_fields(format::NoFields)
         .with_writer(Writers { outputs: Mutex::new(outputs) })
         .with_filter(targets);
@@ -85,17 +116,23 @@ enum Output {
     Stderr,
     Stdout,
     File(File),
+    Rotated(RotatedFile),
     Nowhere,
 }
 
-fn open(output: &LogOutput) -> anyhow::Result<Output> {
+fn open(output: &LogOutput, config: &LogConfig) -> anyhow::Result<Output> {
     Ok(match output {
         LogOutput::Stderr => Output::Stderr,
         LogOutput::Stdout => Output::Stdout,
         LogOutput::Nowhere => Output::Nowhere,
         LogOutput::File(path) => {
             let file = OpenOptions::new().create(true).append(true).open(path);
-            Output::File(file.with_context(|| format!("--log-outputs {}", path.display()))?)
+            let file = file.with_context(|| format!("--log-outputs {}", path.display()))?;
+            if config.rotates {
+                Output::Rotated(RotatedFile::new(file, path, config.rotation))
+            } else {
+                Output::File(file)
+            }
         }
     })
 }
@@ -122,6 +159,7 @@ impl Write for &Writers {
                 Output::Stderr => io::stderr().lock().write_all(line),
                 Output::Stdout => io::stdout().lock().write_all(line),
                 Output::File(file) => file.write_all(line),
+                Output::Rotated(file) => file.write_line(line),
                 Output::Nowhere => Ok(()),
             };
         }

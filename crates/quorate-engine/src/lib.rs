@@ -150,6 +150,32 @@ pub trait Engine: Send + fmt::Debug {
     /// # Errors
     /// [`Error::Io`] or [`Error::Backend`] when the store can't be asked.
     fn size_bytes(&self) -> Result<SizeBytes, Error>;
+
+    /// Begins a copy of `tables`, which must be all that were written to. One at a time.
+    ///
+    /// # Errors
+    /// The copy can't be made, or this kind of engine has no free space to lose. The engine goes on.
+    fn rewrite(&self, _tables: &[Table]) -> Result<Box<dyn Rewrite>, Error> {
+        Err(Error::Backend { location: "engine".into(), what: "it has no file to rewrite".into() })
+    }
+}
+
+/// A copy of an engine without its free space, made in steps while the engine goes on. Dropped, it leaves nothing behind.
+pub trait Rewrite: Send + fmt::Debug {
+    /// Takes in a batch that the engine commits: it must be given every one. A failure is told by the next step.
+    fn mirror(&mut self, batch: &Batch);
+
+    /// Copies about `bytes` more from a view of the engine's last commit. Whether all is there, durably.
+    ///
+    /// # Errors
+    /// Any ends the copy, and is nothing to the engine.
+    fn copy(&mut self, newest: &dyn View, bytes: usize) -> Result<bool, Error>;
+
+    /// Takes the engine's place, right after the last step. What the old engine commits from now on is lost.
+    ///
+    /// # Errors
+    /// Final for both. The next start finds one of the two, whole.
+    fn finish(self: Box<Self>) -> Result<Box<dyn Engine>, Error>;
 }
 
 /// Names the content of a store: views of the same version have the same pairs.

@@ -117,6 +117,19 @@ pub trait Backend: Clone + Send + Sync + 'static {
         keys: bool,
     ) -> impl Future<Output = Result<Option<LeaseTimeToLive>, ServerError>> + Send;
 
+    /// How many keys there are; `None` while they are being counted.
+    fn key_count(&self) -> Option<i64> {
+        None
+    }
+
+    /// Resolves once the free space in the file of the state is given back to the system; at once when there is little.
+    ///
+    /// # Errors
+    /// [`ServerError::Internal`] when the smaller file can't be written. The member goes on with the old one.
+    fn defragment(&self) -> impl Future<Output = Result<(), ServerError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Where the member publishes every applied revision.
     fn watches(&self) -> &Arc<Watches>;
 
@@ -221,6 +234,9 @@ pub enum MembersError {
     /// Those that would be left, and can be reached, are no majority.
     #[error("re-configuration failed due to not enough started members")]
     NotEnoughStarted,
+    /// Too few members have been connected to this one for long enough.
+    #[error("unhealthy cluster")]
+    Unhealthy,
     /// Most of the voters would have no data.
     #[error("there must be more members with data than witnesses")]
     TooManyWitnesses,

@@ -205,6 +205,7 @@ fn auth_refusal(error: AuthError) -> Status {
 
 fn members_refusal(error: MembersError) -> EtcdError {
     match error {
+        MembersError::Unhealthy => EtcdError::Unhealthy,
         MembersError::NotFound => EtcdError::MemberNotFound,
         MembersError::UrlExists => EtcdError::PeerUrlExists,
         MembersError::BadUrls => EtcdError::MemberBadUrls,

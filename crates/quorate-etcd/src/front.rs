@@ -19,7 +19,7 @@ use crate::{
     http::HttpAccess,
     limits::{Admission, Limits, PROPOSAL_BYTES},
     long_work::{LARGE_BYTES, Roomy},
-    metrics::Metrics,
+    metrics::{Metrics, Reporting},
 };
 
 /// What a message may be larger than a request, for everything around the value. Source: etcd `server/embed/config.go`.
@@ -34,6 +34,8 @@ pub struct Settings {
     pub max_request_bytes: usize,
     /// The most operations in one list of a transaction.
     pub max_txn_ops: usize,
+    /// How much is told in metrics and in the log.
+    pub reporting: Reporting,
     /// The store's quota, told in status and metrics.
     pub quota_backend_bytes: u64,
     /// How long a follower waits for a leader's sign of life. Leases and leader-bound streams are measured by it.
@@ -56,6 +58,7 @@ impl Default for Settings {
             version: "3.7.1".into(),
             max_request_bytes: 3 << 19,
             max_txn_ops: 128,
+            reporting: Reporting::default(),
             quota_backend_bytes: 2 << 30,
             election_timeout: Duration::from_secs(1),
             watch_progress_notify_interval: Duration::from_mins(10),
@@ -233,7 +236,8 @@ impl<B: Backend> Front<B> {
             room = weighed.answer;
             self.admit(bytes, weighed.cost, weighed.heavy).await
         };
-        let answer = self.backend.propose(&command, admit).await?;
+        let timer = self.metrics.time_request(command.name());
+        let answer = timer.end(self.backend.propose(&command, admit).await)?;
         if matches!(answer, Reply::Cut) {
             return Err(ServerError::AnswerTooLarge);
         }

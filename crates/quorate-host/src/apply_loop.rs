@@ -14,7 +14,12 @@ use quorate_node::{Apply, Entry, NodeEvent, RoleChange};
 use quorate_raft::{EntryKind, Index, Membership, Mono, SnapshotMeta};
 
 use crate::{
-    bugs::Bug, clock::nanoseconds, host::RaftInput, installing, replica::Replica,
+    activity::{Activity, UnderWay},
+    bugs::Bug,
+    clock::nanoseconds,
+    host::RaftInput,
+    installing,
+    replica::Replica,
     state_machine::StateMachine,
 };
 
@@ -55,7 +60,7 @@ pub struct ApplyLoop<M> {
     entries: VecDeque<(Index, Entry)>,
     runs_unsynced: u64,
     last_checkpoint: Mono,
-    /// States that a snapshot has replaced and somebody still reads, oldest first.
+    /// States that a snapshot or a rewrite has replaced and somebody still reads, oldest first.
     replaced: VecDeque<Box<dyn Engine>>,
     /// When they were last looked at.
     replaced_looked_at: Mono,
@@ -194,6 +199,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         }
         let has_written = self.machine.work(is_idle)?;
         self.runs_unsynced += u64::from(has_written);
+        self.replaced.extend(self.machine.take_replaced());
         Ok(has_written)
     }
 
@@ -233,6 +239,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         let (arrived, dir) = (snapshots.take_ready(snapshot)?, snapshots.dir()?);
         // Before anybody sees the new state: whoever is known there is a member, or was removed.
         members.begin(snapshot.last.index, snapshot.membership.clone());
+        let mut counted = UnderWay::begin(Activity::Installing, &host.observer, &host.clock);
         let chunk_bytes = host.config.snapshot_chunk_bytes;
         let (replaced, mut is_new_file) = (&mut self.replaced, false);
         let install = |old| {
@@ -251,6 +258,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         );
         let group = self.replica.group.0;
         tracing::info!(group, last = %snapshot.last, is_new_file, "installed a snapshot");
+        counted.done();
         self.installed = true;
         Ok(())
     }

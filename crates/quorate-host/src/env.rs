@@ -11,7 +11,7 @@ use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
 use quorate_storage::vfs::Vfs;
 
-use crate::clock::Clock;
+use crate::{activity::Activity, clock::Clock};
 
 /// The way to the other members.
 pub trait Peers: fmt::Debug + Send + Sync {
@@ -69,6 +69,14 @@ impl Turns for Unbroken {
 pub enum Observed {
     /// A sync of the log took so long.
     LogSynced(Duration),
+    /// A write to the log took so long, without its sync.
+    LogAppended(Duration),
+    /// The Raft side came to its timer so much too late, while this process led its first group.
+    LeaderLate(Duration),
+    /// Something long has begun.
+    Began(Activity),
+    /// It has ended: done after so long, or given up.
+    Ended(Activity, Option<Duration>),
     /// So many bytes were written to the log since the start.
     LogWritten(u64),
     /// A proposal was refused or given up.

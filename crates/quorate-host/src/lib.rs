@@ -20,6 +20,7 @@
 //!
 //! What the cores were told of late is kept in flight recorders, and goes to files when something is wrong: `flight`.
 
+mod activity;
 mod apply_loop;
 mod beside;
 #[cfg(feature = "breakable")]
@@ -64,6 +65,7 @@ mod threads;
 mod waiter;
 mod waiting;
 
+pub use activity::Activity;
 pub use apply_loop::ApplyLoop;
 #[cfg(feature = "breakable")]
 pub use breaks::Breaks;

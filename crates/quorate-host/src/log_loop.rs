@@ -50,7 +50,9 @@ impl LogLoop {
     pub fn round(&self) {
         let host = &self.host;
         let Some(mut job) = host.log.take(host.clock.now().0) else { return };
-        let outcome = job.perform();
+        let begun = host.clock.now();
+        let appended = || host.observer.observe(Observed::LogAppended(host.clock.elapsed(begun)));
+        let outcome = job.perform(appended);
         if outcome.is_ok() {
             host.observer.observe(Observed::LogWritten(job.log.stats().written_bytes));
         }
@@ -94,15 +96,16 @@ pub(crate) struct Fetched {
 }
 
 impl LogJob {
-    pub(crate) fn perform(&mut self) -> Result<Vec<Fetched>, LogError> {
+    /// `appended` is called between a write and its sync.
+    pub(crate) fn perform(&mut self, appended: impl FnOnce()) -> Result<Vec<Fetched>, LogError> {
         match &self.work {
-            Work::Write(_) => self.write().map(|()| Vec::new()),
+            Work::Write(_) => self.write(appended).map(|()| Vec::new()),
             Work::Read(wanted) => wanted.iter().map(|one| one.read(&mut self.log)).collect(),
         }
     }
 
     /// One write and one sync for everything.
-    fn write(&mut self) -> Result<(), LogError> {
+    fn write(&mut self, appended: impl FnOnce()) -> Result<(), LogError> {
         let Work::Write(io) = &self.work else { return Ok(()) };
         let records: Vec<LogRecord<'_>> = io.iter().map(NodeIo::record).collect();
         #[cfg(feature = "breakable")]
@@ -114,6 +117,7 @@ impl LogJob {
             records
         };
         self.log.append(&records)?;
+        appended();
         self.log.sync()
     }
 }

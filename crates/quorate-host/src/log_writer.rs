@@ -330,7 +330,7 @@ mod tests {
         writer.stage(&mut vec![save(2, 2, 60), save(1, 4, 40)]);
         let mut batches = Vec::new();
         while let Some(mut job) = writer.next_job() {
-            let outcome = job.perform();
+            let outcome = job.perform(|| ());
             batches.push(writer.take_back(Written { job, outcome }).unwrap());
         }
         let done = [

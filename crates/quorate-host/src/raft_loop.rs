@@ -209,6 +209,7 @@ impl RaftLoop {
         self.host.raft.take(&mut inputs);
         self.inputs = inputs;
         let now = self.host.clock.now();
+        self.count_lateness(now);
         let limit = now.0.checked_sub(self.patience_ns()).map(Mono);
         self.busy.end_waits(limit);
         self.step_all(now)?;
@@ -216,6 +217,14 @@ impl RaftLoop {
         self.show(now)?;
         self.busy.rest(&self.node);
         Ok(self.end_at.is_some_and(|end| end <= now || self.is_dispensable()))
+    }
+
+    fn count_lateness(&self, now: Mono) {
+        let Some(due) = self.node.next_deadline().filter(|due| *due < now) else { return };
+        let first = self.replicas.get(&SYSTEM_GROUP);
+        if first.is_some_and(|replica| replica.status.leads().is_some()) {
+            self.host.observer.observe(Observed::LeaderLate(Duration::from_nanos(now.since(due))));
+        }
     }
 
     /// How long a proposal may wait: a little longer than the node keeps it, which knows better what became of it.

@@ -23,6 +23,7 @@ use quorate_raft::{EntryId, Index, Membership, Mono, NodeId, SnapshotMeta, Term}
 use quorate_storage::snapshot::{Base, IncomingSnapshot, Progress, SnapshotHead};
 
 use crate::{
+    activity::{Activity, UnderWay},
     bugs::Bug,
     clock::nanoseconds,
     holding::{Holding, Part},
@@ -67,7 +68,13 @@ pub(crate) enum Incoming {
     #[default]
     Nothing,
     /// Chunks arrive.
-    Receiving { head: Head, file: IncomingSnapshot, heard_at: Mono, holding: Option<Holding> },
+    Receiving {
+        head: Head,
+        file: IncomingSnapshot,
+        heard_at: Mono,
+        holding: Option<Holding>,
+        counted: Box<UnderWay>,
+    },
     /// All is there; the node decides.
     Ready { snapshot: SnapshotMeta, arrived: Arrived },
     /// The apply thread reads the file: another transfer would begin it anew.
@@ -187,7 +194,9 @@ impl Incoming {
                 *self = Self::Nothing;
                 let (head, file) = (Head::of(chunk), replica.snapshots.dir()?.receive()?);
                 let (heard_at, holding) = (replica.host.clock.now(), None);
-                *self = Self::Receiving { head, file, heard_at, holding };
+                let (activity, host) = (Activity::Receiving(chunk.from), &replica.host);
+                let counted = Box::new(UnderWay::begin(activity, &host.observer, &host.clock));
+                *self = Self::Receiving { head, file, heard_at, holding, counted };
             }
         }
         if let Self::Receiving { heard_at, .. } = self {
@@ -212,7 +221,7 @@ impl Incoming {
     pub(crate) fn tell(&mut self, replica: &Replica, ask: &Ask) -> Option<PeerMessage> {
         let (group, transfer, part) = (replica.group, ask.transfer, ask.part);
         let progress = match self {
-            Self::Receiving { head, file, heard_at, holding }
+            Self::Receiving { head, file, heard_at, holding, .. }
                 if (head.from, head.transfer) == (ask.from, transfer) =>
             {
                 *heard_at = replica.host.clock.now();
@@ -264,7 +273,10 @@ impl Incoming {
         match progress {
             Progress::Wants(next) => Ok(SnapshotProgress::Expect(next)),
             Progress::Complete => {
-                if let Self::Receiving { head, file, holding, .. } = std::mem::take(self) {
+                if let Self::Receiving { head, file, holding, mut counted, .. } =
+                    std::mem::take(self)
+                {
+                    counted.done();
                     let arrived = Arrived { file, base: holding.and_then(Holding::into_base) };
                     *self = Self::Ready { snapshot: head.snapshot, arrived };
                 }
@@ -305,7 +317,15 @@ mod tests {
     fn receiving(begun: &ReceivedChunk) -> Incoming {
         let vfs = Arc::new(MemoryVfs::new());
         let file = IncomingSnapshot::create(vfs, Path::new("incoming")).unwrap();
-        Incoming::Receiving { head: Head::of(begun), file, heard_at: Mono(0), holding: None }
+        let (nobody, clock) = (Arc::new(crate::Unobserved) as _, crate::Clock::start());
+        let counted = Box::new(UnderWay::begin(Activity::Receiving(begun.from), &nobody, &clock));
+        Incoming::Receiving {
+            head: Head::of(begun),
+            file,
+            heard_at: Mono(0),
+            holding: None,
+            counted,
+        }
     }
 
     /// Node 1 leads term 5.

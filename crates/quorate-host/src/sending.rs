@@ -20,6 +20,7 @@ use quorate_raft::{Mono, SnapshotMeta};
 use quorate_storage::snapshot::{Chunk, Known, SnapshotError, SnapshotWriter, piece_bytes};
 
 use crate::{
+    activity::{Activity, UnderWay},
     clock::nanoseconds,
     receiving,
     replica::{NewestState, Replica},
@@ -68,6 +69,7 @@ pub(crate) struct Sending {
     heard_at: Mono,
     /// When it last got further.
     progressed_at: Mono,
+    counted: UnderWay,
 }
 
 /// What became of a transfer.
@@ -116,6 +118,11 @@ impl Sending {
             pace: Pace::new(WINDOW, WINDOW_BOUNDS, nanoseconds(RESEND_AFTER)),
             heard_at: now,
             progressed_at: now,
+            counted: UnderWay::begin(
+                Activity::Sending(order.to),
+                &replica.host.observer,
+                &replica.host.clock,
+            ),
         })
     }
 
@@ -145,7 +152,10 @@ impl Sending {
     pub(crate) fn take_ack(&mut self, replica: &Replica, progress: SnapshotProgress) -> Outcome {
         self.heard_at = replica.host.clock.now();
         match progress {
-            SnapshotProgress::Done => return Ok(Going::Done),
+            SnapshotProgress::Done => {
+                self.counted.done();
+                return Ok(Going::Done);
+            }
             SnapshotProgress::Refused => anyhow::bail!("the receiver refused it"),
             // It was sent a later chunk, so it had the first one when that was sent: this is no answer that was overtaken.
             SnapshotProgress::Expect(0) => anyhow::bail!("the receiver has lost what it had"),

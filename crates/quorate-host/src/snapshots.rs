@@ -249,6 +249,7 @@ impl Snapshots {
         match outcome {
             Ok(Going::On) => return sending.lend(),
             Ok(Going::Done) => {
+                tracing::info!(to = format!("{:x}", to.0), last = %snapshot.last, "sent database snapshot");
                 replica.snapshots.pauses.lock().sent(to);
                 tell_sent(replica, to, Some(snapshot));
             }

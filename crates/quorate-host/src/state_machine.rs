@@ -80,6 +80,11 @@ pub trait StateMachine: fmt::Debug + Send {
         Ok(false)
     }
 
+    /// An engine that this work has put another one in the place of. It is kept for as long as it has readers.
+    fn take_replaced(&mut self) -> Option<Box<dyn Engine>> {
+        None
+    }
+
     /// Whether there is more of that work, so that a round follows without anything new.
     fn has_work(&self) -> bool {
         false

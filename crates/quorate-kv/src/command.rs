@@ -115,6 +115,24 @@ impl Command {
         )
     }
 
+    /// What kind it is, as etcd's metrics name it.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Put(_) => "Put",
+            Self::DeleteRange(_) => "DeleteRange",
+            Self::Txn(_) => "Txn",
+            Self::Compaction(_) => "Compaction",
+            Self::LeaseGrant(_) => "LeaseGrant",
+            Self::LeaseRevoke(_) => "LeaseRevoke",
+            Self::LeaseCheckpoint(_) => "LeaseCheckpoint",
+            Self::Alarm(_) => "Alarm",
+            Self::MemberDirectories(_) => "MemberDirectories",
+            Self::MemberInfo(_) => "MemberInfo",
+            Self::Auth(_) => "Auth",
+            Self::By(_, command) => command.name(),
+        }
+    }
+
     /// The version that a member must know to apply an encoded command; of one later than [`COMMAND_VERSION`] nothing else is
     /// read. `None`: these bytes are no command.
     pub fn version_of(bytes: &Bytes) -> Option<u8> {

@@ -58,7 +58,7 @@ pub use output::{
 };
 pub use reader::Reader;
 pub use schema::{TABLES, WITNESS_TABLES};
-pub use store::Store;
+pub use store::{Rewritten, Store};
 pub use stream::{RangeStream, StreamStep};
 pub use watch::{WatchHub, WatchStream};
 

@@ -106,6 +106,8 @@ pub struct LeaseRecord {
 pub struct ApplyOutput {
     /// One for each entry of the run with a command, in order.
     pub replies: Vec<Result<Reply, RequestError>>,
+    /// The [name](crate::Command::name) of each of these commands.
+    pub names: Vec<&'static str>,
     /// The new revisions, ascending and without a gap.
     pub revisions: Vec<Arc<RevisionEvents>>,
     /// The lease changes, in order.

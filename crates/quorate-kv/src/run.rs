@@ -70,6 +70,7 @@ impl<'s> Run<'s> {
         }
         if let Some(command) = entry.command {
             let command = Command::decode(command)?;
+            self.output.names.push(command.name());
             self.reply = ReplyRoom::new(entry.reply_bytes_max);
             let reply = read_view::split(self.command(None, command))?;
             let is_cut = self.reply.is_cut && entry.reply_bytes_max > 0;

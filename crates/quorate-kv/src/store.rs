@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Buf;
-use quorate_engine::{Batch, Durability, Engine, MemoryEngine, SizeBytes, View};
+use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Rewrite, SizeBytes, View};
 
 use crate::{
-    Applied, ApplyOutput, Committed, Error, Reader,
+    Applied, ApplyOutput, Committed, Error, Reader, TABLES,
     alarm::Raised,
     auth::AuthStore,
     cache::StampCache,
@@ -33,6 +33,21 @@ pub struct Store {
     /// Whether the schema version stands in the engine.
     has_schema: bool,
     run_bytes_max: usize,
+    /// How many versions of keys were purged since it was opened.
+    purged_versions: u64,
+    /// A smaller engine in the making, which gets every commit too.
+    rewrite: Option<Box<dyn Rewrite>>,
+}
+
+/// What a step of [`Store::rewrite`] came to.
+#[derive(Debug)]
+pub enum Rewritten {
+    /// There is more to copy.
+    Partly,
+    /// The store goes on in a new engine. Readers taken before still look at this one, the old.
+    Wholly(Box<dyn Engine>),
+    /// The copy can't be made, and is gone. The store goes on as it was.
+    Failed(quorate_engine::Error),
 }
 
 impl Store {
@@ -50,7 +65,18 @@ impl Store {
         let raised = Raised::load(&*view)?;
         let auth = Arc::new(AuthStore::load(&*view)?);
         let (cache, run_bytes_max) = (StampCache::new(), RUN_BYTES_MAX);
-        Ok(Self { engine, view, state, raised, auth, cache, has_schema, run_bytes_max })
+        Ok(Self {
+            engine,
+            view,
+            state,
+            raised,
+            auth,
+            cache,
+            has_schema,
+            run_bytes_max,
+            purged_versions: 0,
+            rewrite: None,
+        })
     }
 
     /// The same with shorter runs, so that tests reach their end.
@@ -113,9 +139,41 @@ impl Store {
             return Ok(false);
         }
         let step = purge::step(&*self.view, &self.state, keys_max)?;
+        self.purged_versions += step.versions() as u64;
         self.commit(step.batch, Durability::Relaxed)?;
         self.state = step.state;
         Ok(step.more)
+    }
+
+    /// How many versions of keys [`Store::purge`] has removed since the store was opened or restored.
+    pub fn purged_versions(&self) -> u64 {
+        self.purged_versions
+    }
+
+    /// How many views of the engine are open, the store's own among them.
+    pub fn views_held(&self) -> usize {
+        self.engine.views_held()
+    }
+
+    /// Copies about `bytes` more of the state into a new engine without free space, and goes on in that one when all is there:
+    /// durably, as after a checkpoint. Anything may be done between two steps; a restore makes it begin anew.
+    ///
+    /// # Errors
+    /// [`Error::Engine`] when the new engine can't take the old one's place. Fatal.
+    pub fn rewrite(&mut self, bytes: usize) -> Result<Rewritten, Error> {
+        let begun = self.rewrite.take().map_or_else(|| self.engine.rewrite(&TABLES), Ok);
+        match begun.and_then(|mut rewrite| Ok((rewrite.copy(&*self.view, bytes)?, rewrite))) {
+            Ok((true, rewrite)) => {
+                let old = std::mem::replace(&mut self.engine, rewrite.finish()?);
+                self.view = self.engine.view()?;
+                Ok(Rewritten::Wholly(old))
+            }
+            Ok((false, rewrite)) => {
+                self.rewrite = Some(rewrite);
+                Ok(Rewritten::Partly)
+            }
+            Err(error) => Ok(Rewritten::Failed(error)),
+        }
     }
 
     /// Makes everything applied so far durable. After it, the log up to [`Store::applied`] is not needed any more.
@@ -147,6 +205,7 @@ impl Store {
         &mut self,
         install: impl FnOnce(Box<dyn Engine>) -> Result<Box<dyn Engine>, E>,
     ) -> Result<(), E> {
+        self.rewrite = None;
         let old = std::mem::replace(&mut self.engine, Box::new(MemoryEngine::new()));
         *self = Self::open(install(old)?)?.with_run_bytes_max(self.run_bytes_max);
         Ok(())
@@ -160,6 +219,9 @@ impl Store {
     fn commit(&mut self, mut batch: Batch, durability: Durability) -> Result<(), Error> {
         if !self.has_schema {
             batch.put(META, SCHEMA_KEY, SCHEMA_VERSION.to_be_bytes().to_vec());
+        }
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.mirror(&batch);
         }
         self.engine.commit(batch, durability)?;
         self.has_schema = true;

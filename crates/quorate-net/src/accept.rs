@@ -228,6 +228,11 @@ fn refused(
     );
 }
 
+fn unreadable(peer: &Peer, error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
+    Counters::add(&peer.counters.receive_failures, 1);
+    io::Error::other(error)
+}
+
 fn read(
     shared: &Shared,
     mut stream: &PeerStream,
@@ -242,8 +247,10 @@ fn read(
     loop {
         let count = wire::read_some(&mut stream, &mut receiver)?;
         Counters::add(&peer.counters.received_bytes, count);
-        while let Some(frame) = receiver.next_frame().map_err(io::Error::other)? {
-            match wire::decode_next(&frame, &mut unpacker).map_err(io::Error::other)? {
+        while let Some(frame) = receiver.next_frame().map_err(|error| unreadable(peer, error))? {
+            match wire::decode_next(&frame, &mut unpacker)
+                .map_err(|error| unreadable(peer, error))?
+            {
                 Body::Message(message) => {
                     Counters::add(&peer.counters.received_messages, 1);
                     shared.tell(hello.from, PeerEvent::Message(message));

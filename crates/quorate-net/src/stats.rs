@@ -29,6 +29,8 @@ pub struct PeerStats {
     pub received_messages: u64,
     /// Messages that were dropped: no connection, a full queue, or lost with a connection.
     pub send_failures: u64,
+    /// Frames from it that could not be read.
+    pub receive_failures: u64,
     /// Connections made to it.
     pub connects: u64,
     /// The latest round trip on the urgent lane; `None` before the first.
@@ -51,6 +53,7 @@ pub(crate) struct Counters {
     pub(crate) sent_messages: AtomicU64,
     pub(crate) received_messages: AtomicU64,
     pub(crate) send_failures: AtomicU64,
+    pub(crate) receive_failures: AtomicU64,
     pub(crate) connects: AtomicU64,
     pub(crate) round_trips: Mutex<RoundTrips>,
     pub(crate) arrivals: Mutex<Arrivals>,
@@ -74,6 +77,7 @@ impl Counters {
             sent_messages: self.sent_messages.load(Relaxed),
             received_messages: self.received_messages.load(Relaxed),
             send_failures: self.send_failures.load(Relaxed),
+            receive_failures: self.receive_failures.load(Relaxed),
             connects: self.connects.load(Relaxed),
             round_trip: round_trips.latest(),
             jitter: round_trips.jitter(),

@@ -3,10 +3,7 @@
 use std::{
     future::poll_fn,
     pin::pin,
-    sync::{
-        Arc,
-        atomic::Ordering::{Relaxed, SeqCst},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::Poll,
     time::Duration,
 };
@@ -26,12 +23,8 @@ use quorate_host::{
     oneshot::{Slot, Wait, WakeBatch},
 };
 use quorate_kv::{Command, HashKv, Reader, Reply, RequestError, TABLES};
-use quorate_node::Scope;
 use quorate_proto::{
-    etcdserverpb::{
-        AlarmRequest, AlarmType, Member, TxnRequest, alarm_request::AlarmAction,
-        request_op::Request,
-    },
+    etcdserverpb::{Member, TxnRequest, request_op::Request},
     inspect::RaftResponse,
 };
 use quorate_raft::{Mono, NodeId};
@@ -39,17 +32,21 @@ use quorate_storage::snapshot::{SnapshotHead, SnapshotWriter};
 
 use crate::{
     bugs::Bug,
+    connections, defragment,
     identity::later_member_id,
-    inspection,
+    inspection, key_count,
     leader_rpc::{Answer, Asked, Call, TimeLeft},
     member_changes::Changed,
     members,
     shared::{MachineInput, Shared, reply, server_error},
-    troubles,
+    space_alarm, troubles,
 };
 
 /// How long to wait before asking the leader again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+/// A leader check that takes longer is counted as slow (etcd: `readIndexRetryTime`).
+const SLOW_READ: Duration = Duration::from_millis(500);
 
 /// Within so many heartbeats a leader hears everybody who is there.
 const HEARD_WITHIN: u32 = 3;
@@ -118,8 +115,13 @@ impl Backend for Handle {
             return Ok(());
         }
         let slot = Slot::here();
+        let begun = self.0.host.clock.now();
         self.0.replica.read(Waiter::Task(Arc::clone(&slot)));
-        Wait(slot).await.map_err(server_error)
+        let confirmed = Wait(slot).await;
+        if self.0.host.clock.elapsed(begun) > SLOW_READ {
+            self.0.metrics.read_indexes_slow.increment();
+        }
+        confirmed.map_err(server_error)
     }
 
     fn status(&self) -> Status {
@@ -183,6 +185,7 @@ impl Backend for Handle {
     }
 
     async fn change_members(&self, change: MembersChange) -> Result<u64, ServerError> {
+        connections::check(&self.0, &change)?;
         let drawn = |peer_urls: &[String], is_witness| {
             let salt = self.0.host.vfs.random();
             let salt = salt.map_err(|error| ServerError::Internal(error.to_string()))?;
@@ -226,7 +229,7 @@ impl Backend for Handle {
             Answer::Members(Changed::Refused(error)) => Err(error.into()),
             Answer::Members(_) => Err(ServerError::Timeout),
             Answer::Failed(words) => Err(ServerError::Internal(words)),
-            Answer::TryAgain | Answer::Renewed(_) | Answer::TimeToLive(_) => {
+            Answer::TryAgain | Answer::Hash(_) | Answer::Renewed(_) | Answer::TimeToLive(_) => {
                 Err(ServerError::LeaderChanged)
             }
         }
@@ -237,9 +240,11 @@ impl Backend for Handle {
         match self.ask_leader(&Call::Renew { ids: ids.into() }).await? {
             Answer::Renewed(ttls) if ttls.len() == count => Ok(ttls),
             Answer::Failed(words) => Err(ServerError::Internal(words)),
-            Answer::Renewed(_) | Answer::TryAgain | Answer::TimeToLive(_) | Answer::Members(_) => {
-                Err(ServerError::LeaderChanged)
-            }
+            Answer::Renewed(_)
+            | Answer::TryAgain
+            | Answer::Hash(_)
+            | Answer::TimeToLive(_)
+            | Answer::Members(_) => Err(ServerError::LeaderChanged),
         }
     }
 
@@ -251,13 +256,21 @@ impl Backend for Handle {
         let left = match self.ask_leader(&Call::TimeToLive { id }).await? {
             Answer::TimeToLive(left) => left,
             Answer::Failed(words) => return Err(ServerError::Internal(words)),
-            Answer::TryAgain | Answer::Renewed(_) | Answer::Members(_) => {
+            Answer::TryAgain | Answer::Hash(_) | Answer::Renewed(_) | Answer::Members(_) => {
                 return Err(ServerError::LeaderChanged);
             }
         };
         let Some(TimeLeft { remaining_ttl, granted_ttl }) = left else { return Ok(None) };
         let keys = if keys { self.keys_of_lease(id).await? } else { Some(Vec::new()) };
         Ok(keys.map(|keys| LeaseTimeToLive { remaining_ttl, granted_ttl, keys }))
+    }
+
+    fn key_count(&self) -> Option<i64> {
+        key_count::get(&self.0)
+    }
+
+    async fn defragment(&self) -> Result<(), ServerError> {
+        defragment::run(&self.0).await
     }
 
     fn watches(&self) -> &Arc<Watches> {
@@ -361,19 +374,7 @@ impl Handle {
         {
             return Ok(());
         }
-        // One at a time: without a quorum none ever ends, and clients ask again at once.
-        if !shared.state.reader.load().is_out_of_space() && !shared.raises_alarm.swap(true, SeqCst)
-        {
-            tracing::warn!(live_bytes, quota_bytes, "out of quota");
-            let request = AlarmRequest {
-                action: AlarmAction::Activate.into(),
-                member_id: shared.host.identity.me.0,
-                alarm: AlarmType::Nospace.into(),
-            };
-            let server = Arc::clone(shared);
-            let then = Waiter::Call(Box::new(move |_| server.raises_alarm.store(false, SeqCst)));
-            shared.propose(&Command::Alarm(request), Scope::Anywhere, Some(then));
-        }
+        space_alarm::raise(shared, live_bytes);
         Err(RequestError::NoSpace.into())
     }
 

@@ -4,7 +4,9 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use quorate_etcd::{HttpAccess, Limits, auth::AuthSettings, serve::ListenAddress};
+use quorate_etcd::{
+    HttpAccess, Limits, auth::AuthSettings, metrics::Reporting, serve::ListenAddress,
+};
 use quorate_kv::lessor::CHECKPOINT_INTERVAL_SECONDS;
 use quorate_tls::Tls;
 
@@ -51,6 +53,15 @@ pub struct ServerConfig {
     pub speaks_http_to_peers: bool,
     /// How many members there may be that were added as learners (etcd: `--max-learners`).
     pub learners_max: usize,
+    /// Members are added and removed only while a majority has been connected for some seconds, as by etcd's
+    /// `--strict-reconfig-check`. A change that would cost the majority is refused in any case.
+    pub changes_need_connections: bool,
+    /// When members compare their hashes.
+    pub corruption_checks: crate::CorruptionChecks,
+    /// The file of the state is rewritten after the start if so many bytes of it are free; 0: it is not.
+    pub start_defragment_bytes: u64,
+    /// How much is told in metrics and in the log.
+    pub reporting: Reporting,
     /// A leader answers linearizable reads alone for most of an election timeout after a write ([`Membership::lease_ms`]).
     ///
     /// [`Membership::lease_ms`]: quorate_raft::Membership::lease_ms
@@ -164,6 +175,10 @@ impl Default for ServerConfig {
             compresses_for_peers: true,
             speaks_http_to_peers: false,
             learners_max: 1,
+            changes_need_connections: false,
+            corruption_checks: crate::CorruptionChecks::default(),
+            start_defragment_bytes: 0,
+            reporting: Reporting::default(),
             read_leases: false,
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),

@@ -33,6 +33,11 @@ impl CompactionHashes {
         self.kept.lock().iter().find(|hash| hash.hash_revision == revision).copied()
     }
 
+    /// The revision of the newest that is kept.
+    pub(crate) fn newest(&self) -> Option<i64> {
+        self.kept.lock().back().map(|hash| hash.hash_revision)
+    }
+
     fn keep(&self, hash: HashKv) {
         let mut kept = self.kept.lock();
         kept.push_back(hash);

@@ -7,16 +7,18 @@
 use std::{fmt, sync::Arc};
 
 use anyhow::Context;
-use quorate_engine::Durability;
+use quorate_engine::{Durability, Engine};
 use quorate_etcd::backend::Admitted;
 use quorate_host::{Install, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_kv::{Committed, Reader, Store};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
-use quorate_raft::{EntryId, EntryKind, Index, NodeId, Role, Term};
+use quorate_raft::{EntryId, EntryKind, Index, Mono, NodeId, Role, Term};
 
 use crate::{
     bugs::Bug,
-    counts, hashes,
+    counts,
+    defragment::Defragmenter,
+    hashes, key_count,
     publication::{Publication, Publications},
     shared::{MachineInput, Shared},
 };
@@ -52,6 +54,13 @@ pub struct KvMachine {
     hashing: bool,
     /// What is being hashed is of a state that a snapshot has replaced since: its end means nothing.
     hash_is_stale: bool,
+    /// Since when there is something to purge.
+    purging_since: Option<Mono>,
+    defragmenter: Defragmenter,
+    /// A run was applied since the last step of a rewrite.
+    owes_rewrite_step: bool,
+    /// The engine that a rewrite has just replaced.
+    replaced: Option<Box<dyn Engine>>,
 }
 
 impl fmt::Debug for KvMachine {
@@ -97,13 +106,14 @@ impl StateMachine for KvMachine {
         let applied = self.store.applied();
         let rest = run.split_off(run.partition_point(|(index, _)| index.0 <= applied.index));
         let took = self.shared.host.clock.elapsed(begun);
-        self.shared.metrics.backend_commit_seconds.observe(took);
+        counts::time_applied(&self.shared, &output, took);
+        self.owes_rewrite_step = true;
         if output.compacted.is_some() {
             self.purging = true;
             self.hash_compaction(&self.store.reader());
         }
         self.made_bytes_most = self.made_bytes_most.max(output.made_bytes);
-        counts::count_applied(&self.shared.metrics, &output);
+        self.shared.keys.add(counts::count_applied(&self.shared.metrics, &output));
         if self.purging {
             let changes: usize = output.revisions.iter().map(|one| one.events.len()).sum();
             self.purge_share += PURGE_SHARE * changes.max(run.len());
@@ -122,13 +132,16 @@ impl StateMachine for KvMachine {
     }
 
     fn checkpoint(&mut self) -> anyhow::Result<Index> {
+        let begun = self.shared.host.clock.now();
         self.store.checkpoint()?;
+        self.shared.metrics.checkpoint_seconds.observe(self.shared.host.clock.elapsed(begun));
         Ok(Index(self.store.applied().index))
     }
 
     /// Whoever reads the old state goes on with it.
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
         self.store.restore(install)?;
+        self.shared.keys.forget();
         let reader = self.store.reader();
         let revision = reader.revision();
         self.learn_directories()?;
@@ -162,6 +175,7 @@ impl StateMachine for KvMachine {
     }
 
     fn look(&mut self) -> anyhow::Result<()> {
+        key_count::begin_if_wanted(&self.shared, self.store.reader());
         let inputs = std::mem::take(&mut *self.shared.machine.lock());
         for input in inputs {
             match input {
@@ -184,6 +198,10 @@ impl StateMachine for KvMachine {
     }
 
     fn work(&mut self, is_idle: bool) -> anyhow::Result<bool> {
+        let has_turn = std::mem::take(&mut self.owes_rewrite_step) || is_idle;
+        if has_turn && self.publications.is_empty() && self.rewrite()? {
+            return Ok(true);
+        }
         if is_idle {
             return if self.publications.is_empty() {
                 self.purge(PURGE_KEYS_MAX)
@@ -199,7 +217,11 @@ impl StateMachine for KvMachine {
     }
 
     fn has_work(&self) -> bool {
-        self.purging || !self.publications.is_empty()
+        self.purging || !self.publications.is_empty() || self.must_rewrite()
+    }
+
+    fn take_replaced(&mut self) -> Option<Box<dyn Engine>> {
+        self.replaced.take()
     }
 
     /// Tells those who wait that there is nothing left to purge.
@@ -227,6 +249,10 @@ impl KvMachine {
             made_bytes_most: 0,
             hashing: false,
             hash_is_stale: false,
+            purging_since: None,
+            defragmenter: Defragmenter::default(),
+            owes_rewrite_step: false,
+            replaced: None,
         }
     }
 
@@ -274,18 +300,49 @@ impl KvMachine {
     /// The state that was just committed is what reads are to see.
     fn publish_state(&mut self) -> anyhow::Result<()> {
         let size = self.store.size().context("the state's size is not known")?;
+        self.shared.metrics.views_held.set((self.store.views_held() as u64).cast_signed());
         self.publications.push(Publication::State(Box::new(self.store.reader()), size));
         Ok(())
     }
 
     /// One step of removing what compaction left. Whether there was something to look at.
     fn purge(&mut self, keys_max: usize) -> anyhow::Result<bool> {
-        let is_due = self.purging;
-        if is_due {
-            self.purging = self.store.purge(keys_max).context("purge")?;
+        if !self.purging {
+            return Ok(false);
+        }
+        let Shared { host, metrics, .. } = &*self.shared;
+        let (begun, before) = (host.clock.now(), self.store.purged_versions());
+        self.purging = self.store.purge(keys_max).context("purge")?;
+        let compacted = self.store.reader().compact_revision();
+        if compacted > 0 {
+            metrics.purge_step_ms.observe(host.clock.elapsed(begun));
+            metrics.purged_versions.add(self.store.purged_versions() - before);
+            let since = self.purging_since.unwrap_or(begun);
+            self.purging_since = self.purging.then_some(since);
+            if !self.purging {
+                counts::count_purged(metrics, compacted, host.clock.elapsed(since));
+            }
+        }
+        self.publish_state()?;
+        Ok(true)
+    }
+
+    /// A rewrite waits for a purge, which leaves less to copy, and for a hash, which reads the old file.
+    fn must_rewrite(&self) -> bool {
+        self.defragmenter.is_due(&self.shared, !self.purging && !self.hashing)
+    }
+
+    /// One step of rewriting the file of the state, if one is due. Whether the state is in another file now.
+    fn rewrite(&mut self) -> anyhow::Result<bool> {
+        if !self.must_rewrite() {
+            return Ok(false);
+        }
+        self.replaced =
+            self.defragmenter.step(&self.shared, &mut self.store).context("defragment")?;
+        if self.replaced.is_some() {
             self.publish_state()?;
         }
-        Ok(is_due)
+        Ok(self.replaced.is_some())
     }
 }
 

@@ -9,6 +9,8 @@
 //! The keys of a lease, of which there may be very many, are no matter of the leader's: whoever asks for them reads them from its
 //! own state.
 //!
+//! One call is for any member: its hash, which [`corruption`] compares.
+//!
 //! Bodies are a byte that says what it is, then fixed little-endian numbers.
 
 use std::{
@@ -27,7 +29,7 @@ use quorate_host::{
     Waiter,
     oneshot::{Slot, WakeBatch},
 };
-use quorate_kv::{Command, LeaseChange, Lessor, lessor::Renewal};
+use quorate_kv::{Command, HashKv, LeaseChange, Lessor, lessor::Renewal};
 use quorate_node::{PeerMessage, Scope};
 use quorate_proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, MemberAddRequest, MemberUpdateRequest,
@@ -36,6 +38,7 @@ use quorate_raft::{NodeId, Term};
 
 use crate::{
     bugs::Bug,
+    corruption,
     member_changes::{self, Changed},
     shared::Shared,
 };
@@ -52,6 +55,8 @@ pub(crate) enum Call {
     TimeToLive { id: i64 },
     /// Change the members; the number is that of the one that it is about.
     Members(u64, MembersChange),
+    /// The hash of the history up to this revision.
+    Hash { revision: i64 },
 }
 
 /// The leader's answer.
@@ -65,6 +70,8 @@ pub(crate) enum Answer {
     TimeToLive(Option<TimeLeft>),
     /// What became of a change of the members.
     Members(Changed),
+    /// The member's hash.
+    Hash(HashKv),
     /// The leader's state can't be read: its words for it.
     Failed(String),
 }
@@ -97,7 +104,13 @@ impl Call {
         let then = move |confirmed: Result<(), _>| match (confirmed, server.replica.status.leads())
         {
             (Ok(()), Some(term)) => self.perform(&server, (term, waits), done),
-            (Ok(()) | Err(_), _) => done(Answer::TryAgain),
+            (Ok(()), None) => match self {
+                Self::Hash { revision } => corruption::hash(&server, revision, done),
+                Self::Renew { .. } | Self::TimeToLive { .. } | Self::Members(..) => {
+                    done(Answer::TryAgain);
+                }
+            },
+            (Err(_), _) => done(Answer::TryAgain),
         };
         shared.replica.read(Waiter::Call(Box::new(then)));
     }
@@ -120,6 +133,7 @@ impl Call {
                 }
                 None => done(Answer::TryAgain),
             },
+            Self::Hash { revision } => corruption::hash(shared, revision, done),
             Self::TimeToLive { id } => {
                 beside(shared, done, move |server, done| done(time_to_live(server, term, id)));
             }
@@ -151,6 +165,10 @@ impl Call {
                 out.put_u64_le(*id);
                 put_change(change, &mut out);
             }
+            Self::Hash { revision } => {
+                out.put_u8(4);
+                out.put_i64_le(*revision);
+            }
         }
         out.freeze()
     }
@@ -170,6 +188,7 @@ impl Call {
                 let id = body.try_get_u64_le().ok()?;
                 Some(Self::Members(id, change_of(id, body)?))
             }
+            4 => Some(Self::Hash { revision: i64::from_le_bytes(body.try_into().ok()?) }),
             _ => None,
         }
     }
@@ -190,6 +209,12 @@ impl Answer {
             Self::Members(changed) => {
                 out.put_u8(6);
                 out.put_u8(changed.code());
+            }
+            Self::Hash(hashed) => {
+                out.put_u8(7);
+                out.put_u32_le(hashed.hash);
+                out.put_i64_le(hashed.compact_revision);
+                out.put_i64_le(hashed.hash_revision);
             }
             Self::Failed(words) => {
                 out.put_u8(5);
@@ -224,6 +249,16 @@ impl Answer {
             6 => {
                 let changed = Changed::of_code(body.try_get_u8().ok()?)?;
                 body.is_empty().then_some(Self::Members(changed))
+            }
+            7 => {
+                let hash = body.try_get_u32_le().ok()?;
+                let compact_revision = body.try_get_i64_le().ok()?;
+                let hash_revision = body.try_get_i64_le().ok()?;
+                body.is_empty().then_some(Self::Hash(HashKv {
+                    hash,
+                    compact_revision,
+                    hash_revision,
+                }))
             }
             5 => Some(Self::Failed(String::from_utf8_lossy(&body).into_owned())),
             _ => None,
@@ -478,6 +513,7 @@ mod tests {
             Call::Renew { ids: [-7, 8].into() },
             Call::Renew { ids: [].into() },
             Call::TimeToLive { id: 9 },
+            Call::Hash { revision: 9 },
             Call::Members(
                 7,
                 MembersChange::Add {
@@ -524,6 +560,7 @@ mod tests {
             Answer::TimeToLive(Some(left)),
             Answer::Failed("state: corrupt".into()),
             Answer::Members(Changed::Done),
+            Answer::Hash(HashKv { hash: 1, compact_revision: -1, hash_revision: 3 }),
             Answer::Members(Changed::Refused(MembersError::NotFound)),
         ];
         for answer in answers {

@@ -21,10 +21,13 @@ use quorate_raft::{Mono, Term};
 use crate::{
     AutoCompaction,
     bugs::Bug,
+    corruption::CorruptionWatch,
+    defragment::SpaceWatch,
     member_changes,
     members::{self, MembersWatch, Removed},
     readiness,
     shared::Shared,
+    space_alarm,
     troubles::{DiskWatch, LeaderWatch},
 };
 
@@ -52,6 +55,8 @@ pub struct LeaderTasks {
     leader_watch: LeaderWatch,
     disk_watch: DiskWatch,
     members_watch: MembersWatch,
+    space_watch: SpaceWatch,
+    corruption_watch: CorruptionWatch,
     /// How often it looked as a leader.
     ticks: usize,
     /// With known damage: when it hands leadership over again, and how long it waits then.
@@ -65,6 +70,8 @@ impl LeaderTasks {
         let (leader_watch, disk_watch) = (LeaderWatch::default(), DiskWatch::default());
         let members_watch = MembersWatch::default();
         Self {
+            space_watch: SpaceWatch::start(&shared),
+            corruption_watch: CorruptionWatch::default(),
             shared,
             compactor,
             leader_watch,
@@ -83,6 +90,9 @@ impl LeaderTasks {
         self.shared.host.tick();
         readiness::tick(&self.shared);
         self.bound_state_file();
+        space_alarm::tick(&self.shared);
+        self.space_watch.look(&self.shared);
+        self.corruption_watch.look(&self.shared);
         self.end_if_damaged();
         self.tell_directories();
         self.members_watch.look(&self.shared);

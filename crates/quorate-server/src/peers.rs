@@ -4,7 +4,7 @@ use quorate_host::ServiceMessage;
 use quorate_node::{Admission, DirectoryId, MemberCard, PeerMessage};
 use quorate_raft::NodeId;
 
-use crate::{Handle, leader_rpc, members, replacement};
+use crate::{Handle, connections, leader_rpc, members, replacement};
 
 impl Handle {
     /// A member said something. Blocks while a chunk of a snapshot is written, and for nothing else.
@@ -21,11 +21,13 @@ impl Handle {
 
     /// A member can be talked to (again).
     pub fn peer_connected(&self, peer: NodeId) {
+        connections::made(&self.0, peer);
         self.0.host.peer_connected(peer);
     }
 
     /// A connection to a member was lost.
     pub fn peer_disconnected(&self, peer: NodeId) {
+        connections::lost(&self.0, peer);
         self.0.host.peer_disconnected(peer);
     }
 

@@ -66,6 +66,11 @@ impl Readiness {
         self.serves.load(SeqCst)
     }
 
+    /// Whether a linearizable read was let go since the start.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.has_caught_up.load(SeqCst)
+    }
+
     /// A slot that is filled when clients are served; `None`: they are.
     ///
     /// # Errors

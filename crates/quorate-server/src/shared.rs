@@ -18,9 +18,7 @@ use quorate_etcd::{
     open_views::OpenViews,
     watches::Watches,
 };
-use quorate_host::{
-    Error, Host, LinePace, NewestState, Observed, Observer, Pending, Replica, StateSource, Waiter,
-};
+use quorate_host::{Error, Host, LinePace, NewestState, Pending, Replica, StateSource, Waiter};
 use quorate_kv::{
     Command, Lessor, Reader, Reply, RequestError, TABLES, WITNESS_TABLES,
     auth::{Caller, ROOT},
@@ -29,8 +27,9 @@ use quorate_node::{ProposeError, Scope};
 use quorate_raft::{EntryId, Index, NodeId, Term};
 
 use crate::{
-    ServerConfig, bugs::Bug, hashes::CompactionHashes, leader_rpc::Calls, members::FoundAt,
-    readiness::Readiness,
+    ServerConfig, bugs::Bug, connections::Connections, defragment::Defragments,
+    hashes::CompactionHashes, key_count::SharedKeyCount, leader_rpc::Calls, members::FoundAt,
+    readiness::Readiness, space_alarm::SpaceAlarm,
 };
 
 /// What the state machine answers.
@@ -48,8 +47,12 @@ pub(crate) struct Shared {
     /// What waits for the state machine, beside its entries.
     pub(crate) machine: Mutex<Vec<MachineInput>>,
     pub(crate) calls: Calls,
-    /// An alarm is on its way that the state has outgrown its quota.
-    pub(crate) raises_alarm: AtomicBool,
+    pub(crate) space_alarm: Mutex<SpaceAlarm>,
+    pub(crate) defragments: Defragments,
+    pub(crate) keys: SharedKeyCount,
+    pub(crate) connections: Connections,
+    /// How many hashes are being made for a comparison of members.
+    pub(crate) hashes_compared: AtomicU64,
     pub(crate) watches: Arc<Watches>,
     pub(crate) views: Arc<OpenViews>,
     pub(crate) lessor: Mutex<Lessor>,
@@ -159,25 +162,6 @@ impl StateSource for Published {
 
     fn witness_tables(&self) -> Vec<Table> {
         WITNESS_TABLES.to_vec()
-    }
-}
-
-/// Counts for `/metrics` what the host observes.
-#[derive(Debug)]
-pub(crate) struct Counted(pub(crate) Arc<Metrics>);
-
-impl Observer for Counted {
-    fn observe(&self, observed: Observed) {
-        let metrics = &self.0;
-        match observed {
-            Observed::LogSynced(took) => metrics.wal_fsync_seconds.observe(took),
-            Observed::LogWritten(bytes) => metrics.wal_write_bytes.raise_to(bytes),
-            Observed::ProposalFailed => metrics.proposals_failed.increment(),
-            Observed::ReadFailed => metrics.read_indexes_failed.increment(),
-            Observed::LeaderChanged => metrics.leader_changes_seen.increment(),
-            Observed::TermJumped => metrics.term_jumps.increment(),
-            Observed::CommandsRefused(count) => metrics.commands_refused.add(count),
-        }
     }
 }
 

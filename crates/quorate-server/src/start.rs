@@ -21,12 +21,16 @@ use crate::{
     ApplyLoop, ServerConfig,
     backend::Handle,
     bugs::Bug,
+    connections::Connections,
+    counts::Counted,
+    defragment::Defragments,
     hashes::CompactionHashes,
+    key_count::SharedKeyCount,
     kv_machine::{KvMachine, directory},
     leader_rpc::Calls,
     leader_tasks::LeaderTasks,
     readiness::{self, Readiness},
-    shared::{Counted, Published, Shared, Sizes},
+    shared::{Published, Shared, Sizes},
 };
 
 /// A server whose sides wait to be driven.
@@ -71,7 +75,10 @@ pub fn start_with<T>(
 ) -> anyhow::Result<(Started, T)> {
     let mut wal = WalConfig::default();
     wal.segment_bytes = config.wal_segment_bytes.unwrap_or(wal.segment_bytes);
-    let observer = Arc::new(Counted(Arc::clone(&metrics)));
+    let observer = Arc::new(Counted {
+        metrics: Arc::clone(&metrics),
+        heartbeat_interval: config.heartbeat_interval,
+    });
     let mut opening = Opening::open(host_config(&config), identity, wal, env, observer)?;
     let OpenState { dir, engine, installed } = opening.open_state(SYSTEM_GROUP)?;
     let mut store = Store::open(engine).context("open the state")?;
@@ -197,7 +204,11 @@ fn share(
         state,
         machine: Mutex::default(),
         calls: Calls::default(),
-        raises_alarm: AtomicBool::new(false),
+        space_alarm: Mutex::default(),
+        defragments: Defragments::default(),
+        keys: SharedKeyCount::new(&reader),
+        connections: Connections::default(),
+        hashes_compared: 0.into(),
         watches: Arc::new(Watches::new(reader.revision(), watch_limits)),
         views: Arc::default(),
         lessor: Mutex::new(Lessor::new(leases, checkpoint_seconds)),

@@ -11,7 +11,7 @@ use quorate_net::Limits as PeerLimits;
 use quorate_server::{AutoCompaction, ServerConfig};
 use quorate_tls::Policy;
 
-use super::{Settings, tls::TlsDraft, values};
+use super::{Settings, tls::TlsDraft, upkeep::UpkeepDraft, values};
 use crate::logging::LogConfig;
 
 /// The longest election timeout, in milliseconds (etcd's limit).
@@ -48,6 +48,7 @@ pub(super) struct Draft {
     pub(super) compresses_for_peers: bool,
     pub(super) speaks_http_to_peers: bool,
     pub(super) learners_max: usize,
+    pub(super) upkeep: UpkeepDraft,
     pub(super) read_leases: bool,
     pub(super) heartbeat_ms: u64,
     pub(super) election_ms: u64,
@@ -108,6 +109,7 @@ impl Default for Draft {
             compresses_for_peers: server.compresses_for_peers,
             speaks_http_to_peers: server.speaks_http_to_peers,
             learners_max: server.learners_max,
+            upkeep: UpkeepDraft::default(),
             read_leases: server.read_leases,
             adaptive_timeout: server.adaptive_timeout,
             heartbeat_ms: 100,
@@ -146,6 +148,7 @@ impl Draft {
     pub(super) fn finish(mut self) -> Result<Settings, String> {
         self.check_times()?;
         self.check_sizes()?;
+        self.log.check()?;
         if self.given.contains("listen-client-urls")
             && !self.given.contains("advertise-client-urls")
         {
@@ -187,6 +190,10 @@ impl Draft {
             compresses_for_peers: self.compresses_for_peers,
             speaks_http_to_peers: self.speaks_http_to_peers,
             learners_max: self.learners_max,
+            changes_need_connections: self.upkeep.changes_need_connections,
+            corruption_checks: self.upkeep.corruption_checks(),
+            start_defragment_bytes: self.upkeep.start_defragment_bytes,
+            reporting: self.upkeep.reporting,
             read_leases: self.read_leases,
             adaptive_timeout: self.adaptive_timeout,
             quiesces: false,

@@ -7,6 +7,7 @@ mod auth;
 mod http;
 mod ignored;
 mod tls;
+mod upkeep;
 mod used;
 
 use super::{settings::Draft, values::Problem};
@@ -46,7 +47,9 @@ pub(super) enum Effect {
 
 /// All rows.
 pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
-    [used::FLAGS, http::FLAGS, tls::FLAGS, auth::FLAGS, ignored::FLAGS].into_iter().flatten()
+    [used::FLAGS, upkeep::FLAGS, http::FLAGS, tls::FLAGS, auth::FLAGS, ignored::FLAGS]
+        .into_iter()
+        .flatten()
 }
 
 /// The row of a flag.

@@ -202,6 +202,15 @@ fn blanks_and_slashes_in_urls_are_taken_as_etcd_takes_them() {
 }
 
 #[test]
+fn feature_gates_are_switched_explained_or_refused() {
+    let given = settings("--feature-gates CompactHashCheck=false,AllAlpha=true");
+    let checks = given.server.corruption_checks;
+    assert!(checks.at_start && checks.compaction_interval.is_zero());
+    assert_eq!(given.warnings.len(), 3, "{:?}", given.warnings);
+    assert!(problem("--feature-gates Nope=true").contains("unrecognized feature gate: Nope"));
+}
+
+#[test]
 fn the_version_is_answered_before_anything_is_checked() {
     for line in ["--version", "-version", "--version --election-timeout 1"] {
         assert!(matches!(asked(line, &[]), Ok(Asked::Version(version)) if version == "3.7.1"));

@@ -13,12 +13,13 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-use super::{LogFormat, timestamp::Timestamp};
+use super::{LogFormat, rate_limit::RateLimit, timestamp::Timestamp};
 
 /// Lines in the order of zap, etcd's logger.
 #[derive(Debug)]
 pub(super) struct ZapFormat {
     pub(super) format: LogFormat,
+    pub(super) limit: RateLimit,
 }
 
 /// Spans are not written, so their fields need no text.
@@ -42,8 +43,12 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
+        let Some(left_out) = self.limit.admit(event.metadata()) else { return Ok(()) };
         let mut parts = Parts::default();
         event.record(&mut parts);
+        if left_out > 0 {
+            parts.fields.insert("lines-left-out".into(), left_out.into());
+        }
         let now = Timestamp::now();
         let line = match self.format {
             LogFormat::Json => json(event.metadata(), &now.to_string(), parts),
@@ -172,7 +177,7 @@ mod tests {
         let lines = Lines::default();
         let writer = lines.clone();
         let subscriber = tracing_subscriber::fmt()
-            .event_format(ZapFormat { format })
+            .event_format(ZapFormat { format, limit: RateLimit::default() })
             .fmt_fields(NoFields)
             .with_writer(move || writer.clone())
             .finish();

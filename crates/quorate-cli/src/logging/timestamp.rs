@@ -18,6 +18,12 @@ impl Timestamp {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self { seconds: since.as_secs(), microseconds: since.subsec_micros() }
     }
+
+    /// As a part of a file's name, which sorts by time: `2006-01-02T15-04-05.000`.
+    pub(super) fn for_file_name(self) -> String {
+        let whole = Self { microseconds: 0, ..self }.to_string().replace(':', "-");
+        format!("{}.{:03}", whole.trim_end_matches('Z'), self.microseconds / 1000)
+    }
 }
 
 impl fmt::Display for Timestamp {

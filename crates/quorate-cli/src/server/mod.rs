@@ -8,7 +8,7 @@
 //! | `client-N` | connections of clients | requests, answers |
 //! | `peer-*` | connections of members | messages |
 //! | `tasks` | the clock's work of a leader | time |
-//! | `hash`, `snapshot`, `chunks`, `discard`, `beside` | one job beside | the disk, locks |
+//! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one job beside | the disk, locks |
 
 mod descriptors;
 mod joining;
@@ -78,6 +78,7 @@ pub(crate) fn run(config: &ServerConfig, tls: &TlsPlans) -> anyhow::Result<()> {
         "--data-dir {} is not a directory",
         data_dir.display()
     );
+    tell_settings(config);
     let (sender, news) = mpsc::channel();
     listen_for_signals(sender.clone())?;
     let open = |plan: &Option<TlsPlan>| plan.as_ref().map(TlsPlan::open).transpose();
@@ -183,6 +184,22 @@ impl Server {
     }
 }
 
+fn tell_settings(config: &ServerConfig) {
+    tracing::info!(
+        version = crate::version::VERSION,
+        etcd_version = config.reported_version,
+        name = config.name,
+        data_dir = %config.data_dir.display(),
+        heartbeat_interval = ?config.heartbeat_interval,
+        election_timeout = ?config.election_timeout,
+        snapshot_count = config.snapshot_count,
+        snapshot_catchup_entries = config.snapshot_catchup_entries,
+        quota_backend_bytes = config.quota_bytes(),
+        auto_compaction = ?config.auto_compaction,
+        "starting a server"
+    );
+}
+
 fn tell_ready(member: u64, cluster: u64) {
     let (member, cluster) = (format!("{member:x}"), format!("{cluster:x}"));
     tracing::info!(member, cluster, "ready to serve client requests");
@@ -283,6 +300,9 @@ fn open_front(
     };
     let running = serve(handle.clone(), &serve_config).context("listen for clients")?;
     demo::tell_parent();
+    for address in &config.listen_client {
+        tracing::info!(%address, "serving client traffic");
+    }
     Ok(running)
 }
 
@@ -293,6 +313,7 @@ fn settings(config: &ServerConfig) -> Settings {
         max_request_bytes: config.max_request_bytes as usize,
         http: config.http.clone(),
         max_txn_ops: config.max_txn_ops,
+        reporting: config.reporting.clone(),
         quota_backend_bytes: config.quota_bytes(),
         election_timeout: config.election_timeout,
         watch_progress_notify_interval: config.watch_progress_notify_interval,

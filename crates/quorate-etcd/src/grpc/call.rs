@@ -48,14 +48,13 @@ where
         let text = method::unknown(request.uri().path());
         return reply::refusal(&Status::new(Code::Unimplemented, text));
     };
-    if let Some(metrics) = front.metrics.grpc.method(method) {
-        metrics.started.increment();
-    }
-    let metrics = Arc::clone(&front.metrics);
-    match answer(front, method, request).await {
+    let begun = front.metrics.begin_call(method, request.headers());
+    let answered = answer(Arc::clone(&front), method, request).await;
+    front.time_call(method, begun);
+    match answered {
         Ok(body) => reply::response(body),
         Err(status) => {
-            metrics.grpc.handled(method, status.code());
+            front.metrics.grpc.handled(method, status.code());
             reply::refusal(&status)
         }
     }
@@ -179,8 +178,9 @@ where
                 done(front, method, &maintenance::alarm(front, self.message().await?).await?)
             }
             Method::Defragment => {
-                done(front, method, &maintenance::defragment(self.message().await?))
+                done(front, method, &maintenance::defragment(front, self.message().await?).await?)
             }
+            Method::Downgrade => return Err(maintenance::downgrade(&self.message().await?).into()),
             Method::MoveLeader => {
                 done(front, method, &maintenance::move_leader(front, self.message().await?).await?)
             }

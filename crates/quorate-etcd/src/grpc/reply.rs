@@ -5,7 +5,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -124,6 +124,7 @@ pub(crate) struct Streamed<B: Backend, S> {
     ended: Option<Result<(), Status>>,
     /// The trailers are out.
     finished: bool,
+    begun: Instant,
 }
 
 impl<B: Backend, S> Streamed<B, S> {
@@ -136,13 +137,22 @@ impl<B: Backend, S> Streamed<B, S> {
     ) -> Self {
         let front = Arc::clone(front);
         let made = Segments::default();
-        Self { front, method, messages, leader, made, ended: None, finished: false }
+        Self {
+            front,
+            method,
+            messages,
+            leader,
+            made,
+            ended: None,
+            finished: false,
+            begun: Instant::now(),
+        }
     }
 
     /// Counts the end of the call, once.
     fn finish(&mut self, code: Code) {
         if !std::mem::replace(&mut self.finished, true) {
-            self.front.metrics.grpc.handled(self.method, code);
+            self.front.count_stream(self.method, code, self.begun);
         }
     }
 

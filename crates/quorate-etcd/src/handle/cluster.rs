@@ -8,7 +8,9 @@ use quorate_proto::etcdserverpb::{
 
 use crate::{
     backend::{Backend, MembersChange, ServerError},
+    errors::status_of,
     front::Front,
+    metrics::Counter,
 };
 
 /// Lists the members.
@@ -74,7 +76,12 @@ pub async fn member_promote<B: Backend>(
     front: &Front<B>,
     request: MemberPromoteRequest,
 ) -> Result<MemberPromoteResponse, ServerError> {
-    let (_, members) = change(front, MembersChange::Promote(request.id)).await?;
+    let failed = |error: &ServerError| {
+        front.metrics.promotions_failed.feed([status_of(error).message()], Counter::increment);
+    };
+    let (_, members) =
+        change(front, MembersChange::Promote(request.id)).await.inspect_err(failed)?;
+    front.metrics.promotions.increment();
     Ok(MemberPromoteResponse { header: Some(header(front)), members })
 }
 

@@ -1,5 +1,7 @@
 //! Key-value requests: range, put, delete, transaction, compaction.
 
+use std::time::Instant;
+
 use quorate_kv::{auth::Right, check};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
@@ -10,6 +12,7 @@ use crate::{
     backend::{Backend, ServerError},
     front::{Front, proposed, proposed_with_room},
     long_work::{Pairs, RangeInto, Roomy},
+    metrics::success,
 };
 
 /// Answers a range; a linearizable one after a read barrier.
@@ -31,13 +34,17 @@ pub(crate) async fn range_into<B: Backend, P: Pairs>(
     request: RangeRequest,
 ) -> Result<Roomy<(RangeResponse, P)>, ServerError> {
     check::range(&request)?;
+    let timer = front.metrics.time_request("Range");
     front.settle(request.serializable).await?;
+    let settled = Instant::now();
     let begin = || {
         let reader =
             front.permitted(|access| access.keys(Right::Read, &request.key, &request.range_end))?;
         Ok(RangeInto::new(reader.long_range(&request)?))
     };
-    let mut found = front.short_or_long(begin).await?;
+    let found = front.short_or_long(begin).await;
+    front.metrics.range_seconds.feed([success(&found)], |it| it.observe(settled.elapsed()));
+    let mut found = timer.end(found)?;
     front.complete(&mut found.answer.0.header);
     Ok(found)
 }
@@ -92,9 +99,10 @@ pub(crate) async fn txn_with_room<B: Backend>(
 ) -> Result<Roomy<TxnResponse>, ServerError> {
     check::txn(&request, front.settings.max_txn_ops)?;
     if check::is_read_only(&request) {
+        let timer = front.metrics.time_request("ReadonlyTxn");
         front.settle(check::is_serializable(&request)).await?;
         let begin = || front.permitted(|access| access.txn(&request))?.long_txn(&request);
-        let mut found = front.short_or_long(begin).await?;
+        let mut found = timer.end(front.short_or_long(begin).await)?;
         front.complete(&mut found.answer.header);
         return Ok(found);
     }

@@ -1,15 +1,17 @@
-//! Maintenance requests: status, alarms, hashes, defragmentation, handing leadership over.
-//!
-//! Left out: downgrades.
+//! Maintenance requests: status, alarms, hashes, defragmentation, handing leadership over, downgrades.
+
+use std::time::Instant;
 
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    DowngradeInfo, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
-    MoveLeaderResponse, StatusRequest, StatusResponse, alarm_request::AlarmAction,
+    DowngradeInfo, DowngradeRequest, HashKvRequest, HashKvResponse, HashRequest, HashResponse,
+    MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse,
+    alarm_request::AlarmAction, downgrade_request::DowngradeAction,
 };
 
 use crate::{
     backend::{Backend, ServerError},
+    errors::EtcdError,
     front::{Front, proposed},
 };
 
@@ -76,11 +78,32 @@ pub async fn alarm<B: Backend>(
     Ok(proposed!(front, Alarm, request))
 }
 
-/// Answers at once: the store gives space back while it runs, so there is nothing to defragment, ever.
+/// Gives the free space in this member's file back to the system. As in etcd the answer has no header.
 ///
-/// As in etcd the answer has no header.
-pub fn defragment(_: DefragmentRequest) -> DefragmentResponse {
-    DefragmentResponse { header: None }
+/// # Errors
+/// Those of [`Backend::defragment`].
+pub async fn defragment<B: Backend>(
+    front: &Front<B>,
+    _: DefragmentRequest,
+) -> Result<DefragmentResponse, ServerError> {
+    front.backend.defragment().await?;
+    Ok(DefragmentResponse { header: None })
+}
+
+/// Why a downgrade is refused. Every one is: no version of etcd can start on these files, or talk to these members.
+pub fn downgrade(request: &DowngradeRequest) -> EtcdError {
+    let numbers = request.version.split(['-', '+']).next().unwrap_or_default().split('.');
+    let is_version = matches!(numbers.clone().count(), 2 | 3)
+        && numbers.map(str::parse::<u64>).all(|number| number.is_ok());
+    match request.action() {
+        DowngradeAction::Cancel => EtcdError::NoInflightDowngrade,
+        DowngradeAction::Validate | DowngradeAction::Enable if is_version => {
+            EtcdError::InvalidDowngradeTargetVersion
+        }
+        DowngradeAction::Validate | DowngradeAction::Enable => {
+            EtcdError::WrongDowngradeVersionFormat
+        }
+    }
 }
 
 /// Hands leadership to the member that is named. As in etcd only the leader does it, and the answer has no header.
@@ -107,7 +130,9 @@ pub async fn hash<B: Backend>(
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
     let reader = front.backend.reader();
     let revision = reader.revision();
+    let begun = Instant::now();
     let hash = front.in_turn(&mut reader.long_hash()?).await?.hash;
+    front.metrics.hash_seconds.observe(begun.elapsed());
     Ok(HashResponse { header: Some(front.header_at(revision)), hash })
 }
 
@@ -123,10 +148,12 @@ pub async fn hash_kv<B: Backend>(
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
     let reader = front.backend.reader();
     let revision = reader.revision();
+    let begun = Instant::now();
     let hashed = match front.backend.compaction_hash(request.revision) {
         Some(kept) => kept,
         None => front.in_turn(&mut reader.long_hash_kv(request.revision)?).await?,
     };
+    front.metrics.hash_kv_seconds.observe(begun.elapsed());
     Ok(HashKvResponse {
         header: Some(front.header_at(revision)),
         hash: hashed.hash,
@@ -149,6 +176,20 @@ fn signed(bytes: u64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn there_is_no_version_to_go_down_to() {
+        let ask = |action: DowngradeAction, version: &str| {
+            downgrade(&DowngradeRequest { action: action.into(), version: version.into() })
+        };
+        assert_eq!(ask(DowngradeAction::Validate, "3.6"), EtcdError::InvalidDowngradeTargetVersion);
+        assert_eq!(
+            ask(DowngradeAction::Enable, "3.6.0-rc.1"),
+            EtcdError::InvalidDowngradeTargetVersion
+        );
+        assert_eq!(ask(DowngradeAction::Enable, "3"), EtcdError::WrongDowngradeVersionFormat);
+        assert_eq!(ask(DowngradeAction::Cancel, ""), EtcdError::NoInflightDowngrade);
+    }
 
     #[test]
     fn alarms_are_worded_as_etcd_words_them() {

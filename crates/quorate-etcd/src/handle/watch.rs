@@ -55,6 +55,8 @@ pub struct WatchSession<B: Backend, R> {
     share: Arc<Share>,
     /// The bytes of those, roughly, and of what the stream took and did not deliver yet.
     held_bytes: usize,
+    /// How many of its watchers are counted as catching up.
+    behind: usize,
     turns: Turns,
     /// A wake-up was taken out of the slot and nothing was pulled since. The hub names a stream once until it pulls, so a
     /// wake-up that is forgotten here would leave the stream silent.
@@ -83,6 +85,7 @@ impl<B: Backend, R> WatchSession<B, R> {
             ready: VecDeque::new(),
             share,
             held_bytes: 0,
+            behind: 0,
             turns: Turns::default(),
             woken: false,
             progress: None,
@@ -109,6 +112,10 @@ fn still_permitted<B>(
     stream.watched().try_for_each(|(key, end)| reader.access(caller)?.keys(Right::Read, &key, &end))
 }
 
+fn events_in(responses: &VecDeque<WatchResponse>) -> usize {
+    responses.iter().map(|response| response.events.len()).sum()
+}
+
 /// Adds up to a tenth, so that the progress of many streams does not come all at once.
 fn spread(interval: Duration, stream_number: u32) -> Duration {
     interval + interval * (stream_number % 16) / 160
@@ -119,6 +126,8 @@ impl<B: Backend, R> Drop for WatchSession<B, R> {
         let watches = self.front.backend.watches();
         watches.shares().hold(&self.share, self.held_bytes, 0);
         watches.shares().close(self.front.client);
+        self.front.metrics.watchers_behind.shift(self.behind, 0);
+        self.front.metrics.watch_events_pending.shift(events_in(&self.ready), 0);
         if let Some(stream) = self.stream.take() {
             watches.close(stream);
         }
@@ -208,6 +217,9 @@ where
         if is_full {
             stream.shed();
         }
+        let behind = std::mem::replace(&mut self.behind, stream.watchers_behind());
+        self.front.metrics.watchers_behind.shift(behind, self.behind);
+        self.front.metrics.watch_events_pending.shift(0, events_in(&self.ready));
         let ready_bytes: usize = self.ready.iter().map(Message::encoded_len).sum();
         let held_bytes = ready_bytes + stream.feed_bytes();
         watches.shares().hold(&self.share, self.held_bytes, held_bytes);
@@ -218,6 +230,8 @@ where
     /// Takes the next response that is ready.
     fn next_ready(&mut self) -> Option<WatchResponse> {
         let response = self.ready.pop_front()?;
+        self.front.metrics.watch_events_pending.shift(response.events.len(), 0);
+        self.front.metrics.watch_events.add(response.events.len() as u64);
         let held_bytes = self.held_bytes.saturating_sub(response.encoded_len());
         let shares = self.front.backend.watches().shares();
         shares.hold(&self.share, self.held_bytes, held_bytes);

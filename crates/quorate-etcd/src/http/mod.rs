@@ -149,7 +149,7 @@ async fn route<B: Backend>(front: &Front<B>, link: &Link, request: &Parts) -> Re
     }
     let query = Query::parse(request.uri.query().unwrap_or_default());
     match (path, probe) {
-        (_, Some(probe)) => probe::run(front, probe, &query).await,
+        (_, Some(probe)) => probe::run(front, path, probe, &query).await,
         ("/health", _) => health::health(front, &query).await,
         _ => answer(StatusCode::OK, JSON, version(front)),
     }

@@ -11,6 +11,7 @@ use crate::{
     errors::status_of,
     front::Front,
     grpc::body::ReplyBody,
+    metrics::Counter,
 };
 
 /// One thing to look at.
@@ -77,15 +78,21 @@ pub(super) fn find(path: &str) -> Option<&'static [Check]> {
 /// Runs the checks that the query does not exclude. A failure tells all of them, success only if asked.
 pub(super) async fn run<B: Backend>(
     front: &Front<B>,
+    path: &str,
     checks: &[Check],
     query: &Query<'_>,
 ) -> Response<ReplyBody> {
     let mut report = String::new();
     let mut failed = false;
+    let kind = if path.starts_with("/livez") { "livez" } else { "readyz" };
     for check in checks.iter().filter(|check| !query.says("exclude", check.name())) {
         let name = check.name();
+        let outcome = check.look(front).await;
+        let status = if outcome.is_ok() { "success" } else { "error" };
+        front.metrics.probes.feed([kind, name, status], Counter::increment);
+        front.metrics.probe_results.feed([kind, name], |it| it.set(outcome.is_ok().into()));
         // Writing to a string does not fail.
-        let _ = match check.look(front).await {
+        let _ = match outcome {
             Ok(()) => writeln!(report, "[+]{name} ok"),
             Err(reason) => {
                 failed = true;

@@ -1,8 +1,10 @@
 //! Counts of gRPC calls by method and outcome: `grpc_server_*`.
 
+use std::{sync::OnceLock, time::Duration};
+
 use tonic::Code;
 
-use super::{Counter, text::Page};
+use super::{Counter, Histogram, text::Page};
 use crate::grpc::method::Method;
 
 /// gRPC's codes, by number, in the words of the Go metrics.
@@ -26,6 +28,9 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
+/// Prometheus' default buckets, in seconds.
+const HANDLING_BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+
 /// The counts of all methods.
 #[derive(Debug)]
 pub(crate) struct GrpcMetrics(Vec<MethodMetrics>);
@@ -45,6 +50,8 @@ pub(crate) struct MethodMetrics {
     pub(crate) received: Counter,
     /// Messages sent on a stream.
     pub(crate) sent: Counter,
+    /// How long calls took, from the first one that is timed.
+    handling: OnceLock<Histogram>,
 }
 
 impl MethodMetrics {
@@ -85,6 +92,28 @@ impl GrpcMetrics {
         let code = usize::try_from(code as i32).unwrap_or_default();
         if let Some(count) = self.method(method).and_then(|metrics| metrics.handled.get(code)) {
             count.increment();
+        }
+    }
+
+    /// Takes in how long a call took.
+    pub(super) fn time(&self, method: Method, took: Duration) {
+        if let Some(metrics) = self.method(method) {
+            metrics.handling.get_or_init(|| Histogram::with_bounds(HANDLING_BOUNDS)).observe(took);
+        }
+    }
+
+    /// Writes how long calls took.
+    pub(super) fn write_times(&self, page: &mut Page) {
+        let name = "grpc_server_handling_seconds";
+        page.family(
+            name,
+            "Time from a call to its end; only with --metrics=extensive.",
+            "histogram",
+        );
+        for (method, metrics) in Method::ALL.iter().zip(&self.0) {
+            if let Some(handling) = metrics.handling.get() {
+                page.histogram(name, &method.labels(), handling);
+            }
         }
     }
 

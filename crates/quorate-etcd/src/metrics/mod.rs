@@ -7,71 +7,62 @@
 //! The text is Prometheus' plain format, not `OpenMetrics`: there a counter's family loses its `_total`, and etcd's own
 //! suite looks families up by the name with it.
 //!
-//! Left out: Go's runtime metrics, and `grpc_server_handling_seconds`, which etcd has only with `--metrics=extensive`.
+//! `docs/book/metrics.md` lists all families, and those of etcd that are left out.
 //!
 //! Sources: etcd `server/etcdserver/metrics.go`, `server/storage/{wal,backend,mvcc}/metrics.go`,
 //! `server/etcdserver/api/rafthttp/metrics.go`; Prometheus' exposition formats.
 
+mod calls;
+mod families;
 mod grpc;
+mod labelled;
 mod process;
 mod report;
 mod text;
 mod value;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{sync::Arc, time::Duration};
 
-use parking_lot::Mutex;
-
-pub use self::value::{Counter, Gauge, Histogram};
+pub use self::{
+    families::Metrics,
+    labelled::{Labelled, success},
+    value::{Counter, Gauge, Histogram},
+};
 pub(crate) use self::{grpc::GrpcMetrics, report::render};
 
-/// The counters of one member. All parts may be fed from any thread, without a lock.
-#[derive(Debug)]
-pub struct Metrics {
-    /// Whether this is a build that can break its promises, for tests: 1 or 0.
-    pub breakable: Gauge,
-    /// Changes of leadership seen since the start, the first election included.
-    pub leader_changes_seen: Counter,
-    /// Proposals that wait for their answer.
-    pub proposals_pending: Gauge,
-    /// Proposals that failed.
-    pub proposals_failed: Counter,
-    /// Linearizable reads whose leader check failed.
-    pub read_indexes_failed: Counter,
-    /// Entries and proposals of members that can't be applied by all.
-    pub commands_refused: Counter,
-    /// Messages that claimed a term too far ahead.
-    pub term_jumps: Counter,
-    /// Seconds that each sync of the log took.
-    pub wal_fsync_seconds: Histogram,
-    /// Bytes written to the log.
-    pub wal_write_bytes: Counter,
-    /// Seconds that each commit of the state took.
-    pub backend_commit_seconds: Histogram,
-    /// Puts applied, inside transactions too.
-    pub puts: Counter,
-    /// Deletes applied, inside transactions too.
-    pub deletes: Counter,
-    /// Transactions applied.
-    pub txns: Counter,
-    /// Streams whose state was taken back for its space.
-    pub views_taken_back: Counter,
-    /// Leases granted.
-    pub leases_granted: Counter,
-    /// Leases revoked, expired ones included.
-    pub leases_revoked: Counter,
-    /// Leases that ran out.
-    pub leases_expired: Counter,
-    /// Leases renewed.
-    pub leases_renewed: Counter,
-    peers: Mutex<BTreeMap<u64, Arc<PeerMetrics>>>,
-    pub(crate) health_successes: Counter,
-    pub(crate) health_failures: Counter,
-    pub(crate) client_received_bytes: Counter,
-    pub(crate) client_sent_bytes: Counter,
-    pub(crate) connections: Gauge,
-    pub(crate) connections_refused: Counter,
-    pub(crate) grpc: GrpcMetrics,
+/// How much a member tells of itself, in metrics and in its log.
+#[derive(Clone, Debug)]
+pub struct Reporting {
+    /// Calls are timed by their method (etcd: `--metrics=extensive`).
+    pub is_extensive: bool,
+    /// A unary call that takes longer is logged (etcd: `--warning-unary-request-duration`).
+    pub slow_request: Duration,
+    /// A batch of commands that takes longer to apply is logged and counted (etcd: `--warning-apply-duration`).
+    pub slow_apply: Duration,
+    /// etcd's feature gates, as they are in force.
+    pub features: Vec<Feature>,
+}
+
+/// One of etcd's feature gates.
+#[derive(Clone, Copy, Debug)]
+pub struct Feature {
+    /// As in `--feature-gates`.
+    pub name: &'static str,
+    /// `ALPHA` or `BETA`, in etcd.
+    pub stage: &'static str,
+    /// Whether this member does what it stands for.
+    pub is_enabled: bool,
+}
+
+impl Default for Reporting {
+    fn default() -> Self {
+        Self {
+            is_extensive: false,
+            slow_request: Duration::from_millis(300),
+            slow_apply: Duration::from_millis(100),
+            features: Vec::new(),
+        }
+    }
 }
 
 /// What is counted of the traffic with one peer.
@@ -85,6 +76,8 @@ pub struct PeerMetrics {
     pub received_bytes: Counter,
     /// Messages to it that were dropped.
     pub sent_failures: Counter,
+    /// Frames from it that could not be read.
+    pub received_failures: Counter,
     /// Whether a connection to it stands: 1 or 0.
     pub active: Gauge,
     /// Seconds from a message to its answer.
@@ -116,39 +109,6 @@ impl Metrics {
     }
 }
 
-impl Default for Metrics {
-    fn default() -> Self {
-        Self {
-            breakable: Gauge::default(),
-            leader_changes_seen: Counter::default(),
-            proposals_pending: Gauge::default(),
-            proposals_failed: Counter::default(),
-            read_indexes_failed: Counter::default(),
-            commands_refused: Counter::default(),
-            term_jumps: Counter::default(),
-            wal_fsync_seconds: Histogram::doubling(0.001, 14),
-            wal_write_bytes: Counter::default(),
-            backend_commit_seconds: Histogram::doubling(0.001, 14),
-            puts: Counter::default(),
-            deletes: Counter::default(),
-            txns: Counter::default(),
-            views_taken_back: Counter::default(),
-            leases_granted: Counter::default(),
-            leases_revoked: Counter::default(),
-            leases_expired: Counter::default(),
-            leases_renewed: Counter::default(),
-            peers: Mutex::default(),
-            health_successes: Counter::default(),
-            health_failures: Counter::default(),
-            client_received_bytes: Counter::default(),
-            client_sent_bytes: Counter::default(),
-            connections: Gauge::default(),
-            connections_refused: Counter::default(),
-            grpc: GrpcMetrics::default(),
-        }
-    }
-}
-
 impl Default for PeerMetrics {
     fn default() -> Self {
         Self {
@@ -156,6 +116,7 @@ impl Default for PeerMetrics {
             saved_bytes: Counter::default(),
             received_bytes: Counter::default(),
             sent_failures: Counter::default(),
+            received_failures: Counter::default(),
             active: Gauge::default(),
             round_trip_seconds: Histogram::doubling(0.0001, 16),
             round_trip_ns: Gauge::default(),

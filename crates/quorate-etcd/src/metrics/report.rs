@@ -1,6 +1,6 @@
 //! The page behind `/metrics`.
 
-use super::{Counter, Gauge, Metrics, PeerMetrics, process, text::Page};
+use super::{Counter, Feature, Gauge, Metrics, PeerMetrics, process, text::Page};
 use crate::{
     backend::{Backend, Status},
     front::Front,
@@ -10,24 +10,32 @@ use crate::{
 /// Writes all metrics of the member.
 pub(crate) fn render<B: Backend>(front: &Front<B>) -> String {
     let mut page = Page::default();
+    front.metrics.scrapes_open.add(1);
+    front.metrics.scrapes.feed(["200"], Counter::increment);
+    let me = front.backend.identity().member_id;
     let status = front.backend.status();
     server(&mut page, front, &status);
-    disk(&mut page, &front.metrics);
+    cluster(&mut page, front, me);
+    features(&mut page, &front.settings.reporting.features);
     key_space(&mut page, front, &status);
     watches(&mut page, front);
-    leases(&mut page, &front.metrics);
-    network(&mut page, &front.metrics);
+    front.metrics.write(&mut page);
+    network(&mut page, &front.metrics, me);
     admission(&mut page, front);
     front.metrics.grpc.write(&mut page);
+    if front.settings.reporting.is_extensive {
+        front.metrics.grpc.write_times(&mut page);
+    }
     process::write(&mut page);
+    front.metrics.scrapes_open.add(-1);
     page.into_text()
 }
 
 fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
-    let metrics = &front.metrics;
     let identity = front.backend.identity();
     let leads = status.leader == Some(identity.member_id);
     let flag = u8::from;
+    let minor_version = front.settings.minor_version();
     page.gauge(
         "etcd_server_has_leader",
         "Whether or not a leader exists. 1 is existence, 0 is not.",
@@ -43,11 +51,6 @@ fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
         "Whether or not this member is a learner. 1 if is, 0 otherwise.",
         flag(status.is_learner),
     );
-    page.counter(
-        "etcd_server_leader_changes_seen_total",
-        "The number of leader changes seen.",
-        metrics.leader_changes_seen.get(),
-    );
     page.gauge(
         "etcd_server_proposals_committed_total",
         "The total number of consensus proposals committed.",
@@ -59,49 +62,9 @@ fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
         status.applied_index,
     );
     page.gauge(
-        "etcd_server_proposals_pending",
-        "The current number of pending proposals to commit.",
-        metrics.proposals_pending.get(),
-    );
-    page.counter(
-        "etcd_server_proposals_failed_total",
-        "The total number of failed proposals seen.",
-        metrics.proposals_failed.get(),
-    );
-    page.counter(
-        "etcd_server_read_indexes_failed_total",
-        "The total number of failed read indexes seen.",
-        metrics.read_indexes_failed.get(),
-    );
-    page.counter(
-        "quorate_commands_refused_total",
-        "Entries and proposals of members that not all members can apply.",
-        metrics.commands_refused.get(),
-    );
-    page.counter(
-        "quorate_raft_term_jumps_total",
-        "Messages of members that claimed a term too far ahead.",
-        metrics.term_jumps.get(),
-    );
-    page.counter(
-        "etcd_server_health_success",
-        "The total number of successful health checks.",
-        metrics.health_successes.get(),
-    );
-    page.counter(
-        "etcd_server_health_failures",
-        "The total number of failed health checks.",
-        metrics.health_failures.get(),
-    );
-    page.gauge(
         "etcd_server_quota_backend_bytes",
         "Current backend storage quota size in bytes.",
         front.settings.quota_backend_bytes,
-    );
-    page.gauge(
-        "quorate_breakable",
-        "Whether or not this is a build for tests that can break its promises. 1 is, 0 is not.",
-        metrics.breakable.get(),
     );
     label(
         page,
@@ -115,7 +78,7 @@ fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
         "etcd_cluster_version",
         "Which version is running. 1 for 'cluster_version' label with current cluster version.",
         "cluster_version",
-        &front.settings.minor_version(),
+        minor_version.strip_suffix(".0").unwrap_or(&minor_version),
     );
     label(
         page,
@@ -126,21 +89,26 @@ fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
     );
 }
 
-fn disk(page: &mut Page, metrics: &Metrics) {
-    let name = "etcd_disk_wal_fsync_duration_seconds";
-    page.family(name, "The latency distributions of fsync called by WAL.", "histogram").histogram(
-        name,
-        "",
-        &metrics.wal_fsync_seconds,
-    );
-    page.gauge(
-        "etcd_disk_wal_write_bytes_total",
-        "Total number of bytes written in WAL.",
-        metrics.wal_write_bytes.get(),
-    );
-    let name = "etcd_disk_backend_commit_duration_seconds";
-    page.family(name, "The latency distributions of commit called by backend.", "histogram")
-        .histogram(name, "", &metrics.backend_commit_seconds);
+fn cluster<B: Backend>(page: &mut Page, front: &Front<B>, me: u64) {
+    let name = "etcd_network_known_peers";
+    page.family(name, "1 for each member that this one knows, itself included.", "gauge");
+    for member in front.backend.members() {
+        page.sample(name, &format!("Local=\"{me:x}\",Remote=\"{:x}\"", member.id), 1);
+    }
+    let name = "etcd_debugging_server_alarms";
+    page.family(name, "1 for each alarm that is raised.", "gauge");
+    for alarm in front.backend.reader().alarms().unwrap_or_default() {
+        let (kind, id) = (alarm.alarm().as_str_name(), alarm.member_id);
+        page.sample(name, &format!("alarm_type=\"{kind}\",server_id=\"{id:x}\""), 1);
+    }
+}
+
+fn features(page: &mut Page, features: &[Feature]) {
+    let family = "etcd_server_feature_enabled";
+    page.family(family, "Whether the member does what a feature gate stands for: 1 or 0.", "gauge");
+    for Feature { name, stage, is_enabled } in features {
+        page.sample(family, &format!("name=\"{name}\",stage=\"{stage}\""), u8::from(*is_enabled));
+    }
 }
 
 fn key_space<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
@@ -167,26 +135,13 @@ fn key_space<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
         "Snapshots and streamed ranges of clients, each of which keeps an old state.",
         front.backend.views().len(),
     );
-    page.counter(
-        "quorate_state_views_taken_back_total",
-        "Snapshots and streamed ranges of clients that were ended for the space they kept.",
-        metrics.views_taken_back.get(),
-    );
-    page.counter(
-        "etcd_mvcc_put_total",
-        "Total number of puts seen by this member.",
-        metrics.puts.get(),
-    );
-    page.counter(
-        "etcd_mvcc_delete_total",
-        "Total number of deletes seen by this member.",
-        metrics.deletes.get(),
-    );
-    page.counter(
-        "etcd_mvcc_txn_total",
-        "Total number of txns seen by this member.",
-        metrics.txns.get(),
-    );
+    if let Some(keys) = front.backend.key_count() {
+        page.gauge(
+            "etcd_debugging_mvcc_keys_total",
+            "Keys that exist at the newest revision.",
+            keys,
+        );
+    }
     page.counter("etcd_mvcc_range_total", "Total number of ranges seen by this member.", ranges);
     page.gauge(
         "etcd_debugging_mvcc_current_revision",
@@ -210,55 +165,18 @@ fn watches<B: Backend>(page: &mut Page, front: &Front<B>) {
     page.gauge("etcd_debugging_mvcc_watcher_total", "Total number of watchers.", stats.watchers);
 }
 
-fn leases(page: &mut Page, metrics: &Metrics) {
-    page.counter(
-        "etcd_debugging_lease_granted_total",
-        "The total number of granted leases.",
-        metrics.leases_granted.get(),
-    );
-    page.counter(
-        "etcd_debugging_lease_revoked_total",
-        "The total number of revoked leases.",
-        metrics.leases_revoked.get(),
-    );
-    page.counter(
-        "etcd_debugging_lease_renewed_total",
-        "The number of renewed leases seen by the leader.",
-        metrics.leases_renewed.get(),
-    );
-    page.counter(
-        "etcd_debugging_server_lease_expired_total",
-        "The total number of expired leases.",
-        metrics.leases_expired.get(),
-    );
-}
-
-fn network(page: &mut Page, metrics: &Metrics) {
-    page.counter(
-        "etcd_network_client_grpc_received_bytes_total",
-        "The total number of bytes received from clients.",
-        metrics.client_received_bytes.get(),
-    );
-    page.counter(
-        "etcd_network_client_grpc_sent_bytes_total",
-        "The total number of bytes sent to clients.",
-        metrics.client_sent_bytes.get(),
-    );
-    page.gauge(
-        "quorate_client_connections",
-        "Open connections of clients.",
-        metrics.connections.get(),
-    );
-    page.counter(
-        "quorate_client_connections_refused_total",
-        "Connections that were closed because their address had too many.",
-        metrics.connections_refused.get(),
-    );
+fn network(page: &mut Page, metrics: &Metrics, me: u64) {
     let peers = metrics.peers();
     if peers.is_empty() {
         return;
     }
-    let counters: [(&str, &str, &str, PeerCount); 4] = [
+    let counters: [(&str, &str, &str, PeerCount); 5] = [
+        (
+            "etcd_network_peer_received_failures_total",
+            "Frames from a peer that could not be read.",
+            "From",
+            |peer| &peer.received_failures,
+        ),
         (
             "quorate_peer_saved_bytes_total",
             "Bytes that compression has saved on the way to peers.",
@@ -293,7 +211,7 @@ fn network(page: &mut Page, metrics: &Metrics) {
     let name = "etcd_network_active_peers";
     page.family(name, "The current number of active peer connections.", "gauge");
     for (id, peer) in &peers {
-        page.sample(name, &format!("Remote=\"{id:x}\""), peer.active.get());
+        page.sample(name, &format!("Local=\"{me:x}\",Remote=\"{id:x}\""), peer.active.get());
     }
     let ratios: [(&str, &str, f64, PeerGauge); 3] = [
         (

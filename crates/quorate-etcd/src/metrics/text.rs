@@ -2,13 +2,51 @@
 
 use std::fmt::{Display, Write};
 
-use super::Histogram;
+use super::{Counter, Gauge, Histogram};
+
+/// What can stand on a page.
+pub(super) trait Metric {
+    /// Its type, in Prometheus' word.
+    const KIND: &'static str;
+
+    /// Writes its samples.
+    fn write(&self, page: &mut Page, name: &str, labels: &str);
+}
+
+impl Metric for Counter {
+    const KIND: &'static str = "counter";
+
+    fn write(&self, page: &mut Page, name: &str, labels: &str) {
+        page.sample(name, labels, self.get());
+    }
+}
+
+impl Metric for Gauge {
+    const KIND: &'static str = "gauge";
+
+    fn write(&self, page: &mut Page, name: &str, labels: &str) {
+        page.sample(name, labels, self.get());
+    }
+}
+
+impl Metric for Histogram {
+    const KIND: &'static str = "histogram";
+
+    fn write(&self, page: &mut Page, name: &str, labels: &str) {
+        page.histogram(name, labels, self);
+    }
+}
 
 /// A page of metrics being written.
 #[derive(Debug, Default)]
 pub(super) struct Page(String);
 
 impl Page {
+    /// A whole family.
+    pub(super) fn metric<M: Metric>(&mut self, name: &str, help: &str, metric: &M) {
+        metric.write(self.family(name, help, M::KIND), name, "");
+    }
+
     /// A counter without labels.
     pub(super) fn counter(&mut self, name: &str, help: &str, value: u64) {
         self.family(name, help, "counter").sample(name, "", value);
@@ -43,7 +81,7 @@ impl Page {
             self.line(format_args!("{name}_bucket{{{labels}{comma}le=\"{bound}\"}} {up_to}"));
         }
         self.line(format_args!("{name}_bucket{{{labels}{comma}le=\"+Inf\"}} {count}"));
-        self.sample(&format!("{name}_sum"), labels, histogram.sum().as_secs_f64());
+        self.sample(&format!("{name}_sum"), labels, histogram.sum());
         self.sample(&format!("{name}_count"), labels, count);
     }
 

@@ -46,6 +46,13 @@ impl Gauge {
         self.0.fetch_add(difference, Relaxed);
     }
 
+    /// One of those that add up to it has gone from one count to another.
+    pub fn shift(&self, from: usize, to: usize) {
+        if from != to {
+            self.add((to as u64).wrapping_sub(from as u64).cast_signed());
+        }
+    }
+
     /// What it is now.
     pub fn get(&self) -> i64 {
         self.0.load(Relaxed)
@@ -55,29 +62,44 @@ impl Gauge {
 /// How often durations of different lengths occurred.
 #[derive(Debug)]
 pub struct Histogram {
-    /// Upper bounds in seconds, ascending, and how many durations fell under each but over the one before.
+    /// Upper bounds, ascending, and how many durations fell under each but over the one before.
     buckets: Vec<(f64, AtomicU64)>,
     over: AtomicU64,
-    sum_nanos: AtomicU64,
+    /// The bits of a floating-point number: times to live soon add up to more nanoseconds than an integer holds.
+    sum: AtomicU64,
+    units_per_second: f64,
 }
 
 impl Histogram {
-    /// Buckets of twice the length each, the first up to `first_seconds`.
-    pub(super) fn doubling(first_seconds: f64, count: i32) -> Self {
-        let buckets = (0..count).map(|at| (first_seconds * 2f64.powi(at), AtomicU64::new(0)));
-        Self { buckets: buckets.collect(), over: AtomicU64::new(0), sum_nanos: AtomicU64::new(0) }
+    /// Buckets of twice the length each, the first up to `first`, in seconds.
+    pub(super) fn doubling(first: f64, count: i32) -> Self {
+        Self::with_bounds((0..count).map(|at| first * 2f64.powi(at)))
+    }
+
+    /// Buckets with these upper bounds, ascending, in seconds.
+    pub(super) fn with_bounds(bounds: impl IntoIterator<Item = f64>) -> Self {
+        let buckets = bounds.into_iter().map(|bound| (bound, AtomicU64::new(0))).collect();
+        Self { buckets, over: AtomicU64::new(0), sum: AtomicU64::new(0), units_per_second: 1.0 }
+    }
+
+    /// The same, with bounds and sum that mean milliseconds.
+    pub(super) fn in_milliseconds(self) -> Self {
+        Self { units_per_second: 1000.0, ..self }
     }
 
     /// Takes in one duration.
     pub fn observe(&self, duration: Duration) {
-        let seconds = duration.as_secs_f64();
-        let bucket = self.buckets.iter().find(|(bound, _)| seconds <= *bound);
+        let units = duration.as_secs_f64() * self.units_per_second;
+        let bucket = self.buckets.iter().find(|(bound, _)| units <= *bound);
         bucket.map_or(&self.over, |(_, count)| count).fetch_add(1, Relaxed);
-        let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        self.sum_nanos.fetch_add(nanos, Relaxed);
+        let mut bits = self.sum.load(Relaxed);
+        let added = |bits| (f64::from_bits(bits) + units).to_bits();
+        while let Err(now) = self.sum.compare_exchange_weak(bits, added(bits), Relaxed, Relaxed) {
+            bits = now;
+        }
     }
 
-    /// Upper bounds in seconds, each with the number of durations up to it, and the number of all.
+    /// Upper bounds, each with the number of durations up to it, and the number of all.
     pub(super) fn cumulative(&self) -> (Vec<(f64, u64)>, u64) {
         let mut sum = 0;
         let buckets = self.buckets.iter().map(|(bound, count)| {
@@ -89,8 +111,8 @@ impl Histogram {
     }
 
     /// All durations together.
-    pub(super) fn sum(&self) -> Duration {
-        Duration::from_nanos(self.sum_nanos.load(Relaxed))
+    pub(super) fn sum(&self) -> f64 {
+        f64::from_bits(self.sum.load(Relaxed))
     }
 }
 
@@ -105,6 +127,6 @@ mod tests {
             histogram.observe(Duration::from_millis(millis));
         }
         assert_eq!(histogram.cumulative(), (vec![(0.001, 1), (0.002, 2), (0.004, 3)], 4));
-        assert_eq!(histogram.sum(), Duration::from_millis(106));
+        assert!((histogram.sum() - 0.106).abs() < 1e-9);
     }
 }

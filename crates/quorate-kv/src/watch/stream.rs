@@ -103,6 +103,11 @@ impl WatchStream {
         living.map(|watcher| watcher.keys.to_request())
     }
 
+    /// How many of them catch up from history.
+    pub fn watchers_behind(&self) -> usize {
+        self.behind.len()
+    }
+
     /// Whether so many answers wait to be sent that no further request may be read.
     pub fn is_congested(&self) -> bool {
         self.answers.len() >= self.limits.stream_answers_max

@@ -13,3 +13,4 @@ mod quota;
 mod raft_side;
 mod start;
 mod state_file;
+mod upkeep;

@@ -9,13 +9,14 @@
 //! <https://github.com/cberner/redb/blob/master/docs/design.md>; the measurements behind the choice are in
 //! `docs/performance.md`.
 //!
-//! Left out: compaction of the file (freed pages are used again; a file that shrank much is rebuilt by a snapshot).
+//! Freed pages are used again. They go back to the system when the file is rewritten.
 
 mod error;
 #[cfg(test)]
 mod hung_disk;
 mod load;
 mod redb_engine;
+mod rewrite;
 mod state_dir;
 #[cfg(test)]
 mod tests;

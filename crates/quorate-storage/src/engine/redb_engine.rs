@@ -3,14 +3,14 @@
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{Batch, Durability, Engine, Error, SizeBytes, Table, View, Write};
+use quorate_engine::{Batch, Durability, Engine, Error, Rewrite, SizeBytes, Table, View, Write};
 use redb::{Database, ReadableDatabase, TableDefinition, WriteTransaction};
 
-use super::{StateDir, error::translate, view::RedbView};
+use super::{StateDir, error::translate, rewrite::FileRewrite, view::RedbView};
 use crate::{
     blocks::{BlockFile, Report, SharedBlocks, Start},
     snapshot::SnapshotHead,
-    vfs::{Open, Vfs, VfsFile, VfsLock},
+    vfs::{Open, Vfs, VfsFile},
 };
 
 /// How many tables an engine may have. Views keep a slot for each.
@@ -59,7 +59,7 @@ pub struct RedbEngine {
     /// An error is final.
     failed: bool,
     /// Held while the file is open.
-    _lock: Arc<dyn VfsLock>,
+    dir: StateDir,
 }
 
 impl RedbEngine {
@@ -72,43 +72,33 @@ impl RedbEngine {
     }
 
     /// Makes the file at `path`, which must not exist, durably but for its name.
-    pub(super) fn create(
-        vfs: &dyn Vfs,
-        path: &Path,
-        config: EngineConfig,
-        lock: Arc<dyn VfsLock>,
-    ) -> Result<Self, Error> {
+    pub(super) fn create(dir: &StateDir, path: &Path) -> Result<Self, Error> {
         let location = path.display().to_string();
-        let file = vfs.open(path, Open::CreateNew).map_err(|source| Error::Io {
+        let file = dir.vfs.open(path, Open::CreateNew).map_err(|source| Error::Io {
             location,
             what: "create".into(),
             source,
         })?;
-        let salt = vfs.random().map_err(|source| Error::Io {
+        let salt = dir.vfs.random().map_err(|source| Error::Io {
             location: path.display().to_string(),
             what: "draw a salt".into(),
             source,
         })?;
-        let mut engine = Self::start(file, path, Start::New(salt), config, lock)?;
+        let mut engine = Self::start(file, path, Start::New(salt), dir)?;
         // redb's first commit has no quick-repair record yet; this one does.
         engine.commit(Batch::new(), Durability::Durable)?;
         Ok(engine)
     }
 
     /// Opens the file at `path`, which exists.
-    pub(super) fn open_file(
-        vfs: &dyn Vfs,
-        path: &Path,
-        config: EngineConfig,
-        lock: Arc<dyn VfsLock>,
-    ) -> Result<Self, Error> {
+    pub(super) fn open_file(dir: &StateDir, path: &Path) -> Result<Self, Error> {
         let location = path.display().to_string();
-        let file = vfs.open(path, Open::Existing).map_err(|source| Error::Io {
+        let file = dir.vfs.open(path, Open::Existing).map_err(|source| Error::Io {
             location,
             what: "open".into(),
             source,
         })?;
-        Self::start(file, path, Start::Existing, config, lock)
+        Self::start(file, path, Start::Existing, dir)
     }
 
     /// What the last installed snapshot was of, if the state began with one. The log may not know of it yet when a
@@ -151,15 +141,14 @@ impl RedbEngine {
         file: Box<dyn VfsFile>,
         path: &Path,
         start: Start,
-        config: EngineConfig,
-        lock: Arc<dyn VfsLock>,
+        dir: &StateDir,
     ) -> Result<Self, Error> {
         let report = Arc::new(Report::new(path.display().to_string()));
         let blocks = BlockFile::open(file, start, report.clone())
             .map_err(|error| translate(redb::Error::Io(error), &report))?;
         let blocks = Arc::new(blocks);
         let database = Database::builder()
-            .set_cache_size(config.cache_bytes)
+            .set_cache_size(dir.config.cache_bytes)
             .create_with_backend(SharedBlocks(Arc::clone(&blocks)))
             .map_err(|error| translate(error, &report))?;
         let mut engine = Self {
@@ -171,7 +160,7 @@ impl RedbEngine {
             changes: 0,
             relaxed: false,
             failed: false,
-            _lock: lock,
+            dir: dir.clone(),
         };
         engine.live_bytes = engine.stored_live_bytes()?;
         Ok(engine)
@@ -337,6 +326,10 @@ impl Engine for RedbEngine {
         let transaction = self.database.begin_read().map_err(|error| self.fail(error))?;
         let counted = (&self.views, self.changes);
         Ok(Arc::new(RedbView::new(transaction, self.report.clone(), counted)))
+    }
+
+    fn rewrite(&self, tables: &[Table]) -> Result<Box<dyn Rewrite>, Error> {
+        Ok(Box::new(FileRewrite::begin(&self.dir, self, tables)?))
     }
 
     fn views_held(&self) -> usize {

@@ -5,6 +5,7 @@
 //! | `LOCK` | held by the process that has the directory open |
 //! | `state` | the engine's file |
 //! | `state.new` | an engine being built; removed at open |
+//! | `state.rewritten` | a copy of the engine without its free space, being made; removed at open |
 //! | `snapshot.incoming` | a snapshot being received; removed at open |
 //!
 //! A new engine, empty or from a snapshot, is built as `state.new`, made durable, and renamed to `state`; then the
@@ -28,16 +29,17 @@ use crate::{
 const LOCK_NAME: &str = "LOCK";
 const STATE_NAME: &str = "state";
 const NEW_NAME: &str = "state.new";
+pub(super) const REWRITTEN_NAME: &str = "state.rewritten";
 const INCOMING_NAME: &str = "snapshot.incoming";
 
 /// The directory of one node's state.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct StateDir {
-    vfs: Arc<dyn Vfs>,
+    pub(super) vfs: Arc<dyn Vfs>,
     dir: PathBuf,
-    config: EngineConfig,
+    pub(super) config: EngineConfig,
     /// Shared with the engine: the directory is held as long as either lives.
-    lock: Arc<dyn VfsLock>,
+    _lock: Arc<dyn VfsLock>,
 }
 
 impl StateDir {
@@ -53,18 +55,18 @@ impl StateDir {
         vfs.create_dir_all(dir).map_err(io_error(dir, "make the directory"))?;
         let lock_path = dir.join(LOCK_NAME);
         let lock = vfs.lock(&lock_path).map_err(io_error(&lock_path, "lock"))?;
-        let state_dir = Self { vfs, dir: dir.to_owned(), config, lock: lock.into() };
+        let state_dir = Self { vfs, dir: dir.to_owned(), config, _lock: lock.into() };
         // A process that was killed may have renamed and not synced: what is found counts only if no power cut takes it back.
         state_dir.vfs.sync_dir(dir).map_err(io_error(dir, "sync"))?;
         let names = state_dir.vfs.list(dir).map_err(io_error(dir, "list"))?;
-        for leftover in [NEW_NAME, INCOMING_NAME] {
+        for leftover in [NEW_NAME, REWRITTEN_NAME, INCOMING_NAME] {
             if names.iter().any(|name| name == leftover) {
                 state_dir.remove(leftover)?;
             }
         }
         if !names.iter().any(|name| name == STATE_NAME) {
-            drop(state_dir.build()?);
-            state_dir.switch()?;
+            drop(state_dir.build(NEW_NAME)?);
+            state_dir.switch(NEW_NAME)?;
         }
         let engine = state_dir.open_engine()?;
         Ok((state_dir, engine))
@@ -82,7 +84,7 @@ impl StateDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             locked => locked.map_err(io_error(&lock_path, "lock"))?,
         };
-        for name in [STATE_NAME, NEW_NAME, INCOMING_NAME, LOCK_NAME] {
+        for name in [STATE_NAME, REWRITTEN_NAME, NEW_NAME, INCOMING_NAME, LOCK_NAME] {
             let path = dir.join(name);
             match vfs.remove(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -121,11 +123,11 @@ impl StateDir {
         let path = incoming.path().to_owned();
         drop(incoming);
         self.remove_if_there(NEW_NAME)?;
-        let mut engine = self.build()?;
+        let mut engine = self.build(NEW_NAME)?;
         let mut reader = SnapshotReader::open(&*self.vfs, &path)?;
         load(&mut reader, &mut engine, base)?;
         drop(engine);
-        self.switch()?;
+        self.switch(NEW_NAME)?;
         self.remove(INCOMING_NAME)?;
         Ok(self.open_engine()?)
     }
@@ -156,25 +158,20 @@ impl StateDir {
         Ok(true)
     }
 
-    /// An empty engine as `state.new`.
-    fn build(&self) -> Result<RedbEngine, Error> {
-        RedbEngine::create(&*self.vfs, &self.dir.join(NEW_NAME), self.config, self.lock.clone())
+    /// An empty engine under this name.
+    pub(super) fn build(&self, name: &str) -> Result<RedbEngine, Error> {
+        RedbEngine::create(self, &self.dir.join(name))
     }
 
-    /// Makes `state.new`, which is durable, the state.
-    fn switch(&self) -> Result<(), Error> {
-        let (new, state) = (self.dir.join(NEW_NAME), self.dir.join(STATE_NAME));
+    /// Makes the engine of this name, which is durable, the state.
+    pub(super) fn switch(&self, name: &str) -> Result<(), Error> {
+        let (new, state) = (self.dir.join(name), self.dir.join(STATE_NAME));
         self.vfs.rename(&new, &state).map_err(io_error(&new, "rename"))?;
         self.vfs.sync_dir(&self.dir).map_err(io_error(&self.dir, "sync"))
     }
 
-    fn open_engine(&self) -> Result<RedbEngine, Error> {
-        RedbEngine::open_file(
-            &*self.vfs,
-            &self.dir.join(STATE_NAME),
-            self.config,
-            self.lock.clone(),
-        )
+    pub(super) fn open_engine(&self) -> Result<RedbEngine, Error> {
+        RedbEngine::open_file(self, &self.dir.join(STATE_NAME))
     }
 
     fn remove(&self, name: &str) -> Result<(), Error> {
@@ -182,7 +179,7 @@ impl StateDir {
         self.vfs.remove(&path).map_err(io_error(&path, "remove"))
     }
 
-    fn remove_if_there(&self, name: &str) -> Result<(), Error> {
+    pub(super) fn remove_if_there(&self, name: &str) -> Result<(), Error> {
         let path = self.dir.join(name);
         match self.vfs.remove(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {

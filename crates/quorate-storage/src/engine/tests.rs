@@ -1,5 +1,7 @@
 //! What every engine promises, on the disk in memory: against a model, under crashes, under flipped bits.
 
+mod rewrites;
+
 use std::{
     collections::BTreeMap,
     ops::{

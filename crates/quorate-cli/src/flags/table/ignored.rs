@@ -9,14 +9,8 @@ const FIXED_LIMIT: &str = "connections have fixed limits in this version";
 const ALWAYS_ON: &str = "it is always on";
 const NO_DISCOVERY: &str = "members are named by --initial-cluster only";
 const NO_GO: &str = "there is no Go runtime to profile";
-const ONE_LEVEL: &str = "metrics have one level of detail";
-const NO_ROTATION: &str =
-    "log files are rotated from outside, by copying and cutting them (copytruncate)";
-const NO_SLOW_LOG: &str = "slow requests are counted in /metrics and not logged";
 const NO_TRACING: &str = "distributed tracing is not available in this version";
-const CHECKSUMS: &str = "every block read is checked, and HashKV compares members on demand";
 const NO_DOWNGRADE: &str = "there is no earlier version to go back to";
-const NO_GATES: &str = "there are no feature gates";
 const OLD_NAME: &str = "etcd 3.6 removed this name";
 
 const fn ignored(
@@ -41,14 +35,13 @@ const fn refused(
 /// By subject.
 pub(super) const FLAGS: &[Flag] = &[
     // Storage: another log and another engine, without these knobs.
-    refused("wal-dir", Kind::Text, "''", &[""], ONE_DIRECTORY),
+    ignored("wal-dir", Kind::Text, "''", ONE_DIRECTORY),
     ignored("max-snapshots", Kind::Text, "'5'", OTHER_STORAGE),
     ignored("max-wals", Kind::Text, "'5'", OTHER_STORAGE),
     ignored("memory-mlock", Kind::Bool, "'false'", OTHER_STORAGE),
     ignored("backend-bbolt-freelist-type", Kind::Text, "'map'", OTHER_STORAGE),
     ignored("backend-batch-interval", Kind::Duration, "''", OTHER_STORAGE),
     ignored("backend-batch-limit", Kind::Text, "'0'", OTHER_STORAGE),
-    ignored("bootstrap-defrag-threshold-megabytes", Kind::Text, "'0'", OTHER_STORAGE),
     ignored("compaction-batch-limit", Kind::Text, "'1000'", OTHER_STORAGE),
     ignored("compaction-sleep-interval", Kind::Duration, "'10ms'", OTHER_STORAGE),
     ignored("v2-deprecation", Kind::Text, "'write-only'", V2),
@@ -65,7 +58,6 @@ pub(super) const FLAGS: &[Flag] = &[
     // Raft: what etcd lets one switch off is always on.
     ignored("initial-election-tick-advance", Kind::Bool, "'true'", ALWAYS_ON),
     ignored("pre-vote", Kind::Bool, "'true'", ALWAYS_ON),
-    ignored("strict-reconfig-check", Kind::Bool, "'true'", ALWAYS_ON),
     // Bootstrap by discovery.
     refused("discovery", Kind::Text, "''", &[""], NO_DISCOVERY),
     refused("discovery-endpoints", Kind::Text, "''", &[""], NO_DISCOVERY),
@@ -87,33 +79,18 @@ pub(super) const FLAGS: &[Flag] = &[
     ignored("discovery-srv-name", Kind::Text, "''", NO_DISCOVERY),
     // Watching the server.
     ignored("enable-pprof", Kind::Bool, "'false'", NO_GO),
-    ignored("metrics", Kind::Text, "'basic'", ONE_LEVEL),
-    ignored("enable-log-rotation", Kind::Bool, "'false'", NO_ROTATION),
-    ignored("log-rotation-config-json", Kind::Text, "''", NO_ROTATION),
-    ignored("warning-unary-request-duration", Kind::Duration, "'300ms'", NO_SLOW_LOG),
-    ignored("warning-apply-duration", Kind::Duration, "'100ms'", NO_SLOW_LOG),
     ignored("enable-distributed-tracing", Kind::Bool, "'false'", NO_TRACING),
     ignored("distributed-tracing-address", Kind::Text, "'localhost:4317'", NO_TRACING),
     ignored("distributed-tracing-service-name", Kind::Text, "'etcd'", NO_TRACING),
     ignored("distributed-tracing-instance-id", Kind::Text, "''", NO_TRACING),
     ignored("distributed-tracing-sampling-rate", Kind::Text, "'0'", NO_TRACING),
-    ignored("corrupt-check-time", Kind::Duration, "'0s'", CHECKSUMS),
-    ignored("compact-hash-check-time", Kind::Duration, "'1m'", CHECKSUMS),
     ignored("downgrade-check-time", Kind::Duration, "'5s'", NO_DOWNGRADE),
-    ignored("feature-gates", Kind::Text, "''", NO_GATES),
     // Names from before etcd 3.6, which older start scripts still pass.
-    ignored("experimental-initial-corrupt-check", Kind::Bool, "''", OLD_NAME),
-    ignored("experimental-corrupt-check-time", Kind::Duration, "''", OLD_NAME),
-    ignored("experimental-compact-hash-check-enabled", Kind::Bool, "''", OLD_NAME),
-    ignored("experimental-compact-hash-check-time", Kind::Duration, "''", OLD_NAME),
     ignored("experimental-compaction-batch-limit", Kind::Text, "''", OLD_NAME),
     ignored("experimental-compaction-sleep-interval", Kind::Duration, "''", OLD_NAME),
     ignored("experimental-enable-lease-checkpoint", Kind::Bool, "''", OLD_NAME),
     ignored("experimental-enable-lease-checkpoint-persist", Kind::Bool, "''", OLD_NAME),
     ignored("experimental-peer-skip-client-san-verification", Kind::Bool, "''", OLD_NAME),
-    ignored("experimental-warning-apply-duration", Kind::Duration, "''", OLD_NAME),
-    ignored("experimental-warning-unary-request-duration", Kind::Duration, "''", OLD_NAME),
-    ignored("experimental-bootstrap-defrag-threshold-megabytes", Kind::Text, "''", OLD_NAME),
     ignored("experimental-max-learners", Kind::Text, "''", OLD_NAME),
     ignored("experimental-snapshot-catchup-entries", Kind::Text, "''", OLD_NAME),
     ignored("experimental-memory-mlock", Kind::Bool, "''", OLD_NAME),

@@ -1,0 +1,149 @@
+//! What a member does for its operator: alarms, disk space, comparisons, counts.
+
+use std::time::Duration;
+
+use quorate_etcd::backend::{Admitted, Backend, MembersChange, MembersError, ServerError};
+use quorate_kv::Command;
+use quorate_proto::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest,
+    alarm_request::AlarmAction,
+};
+
+use crate::{CorruptionChecks, ServerConfig, testing::Cluster};
+
+fn put(key: u8, bytes: usize) -> Command {
+    Command::Put(PutRequest {
+        key: vec![key].into(),
+        value: vec![key; bytes].into(),
+        ..PutRequest::default()
+    })
+}
+
+/// A cluster with the keys from 1 to `keys`.
+fn filled(size: usize, config: &ServerConfig, keys: u8, bytes: usize) -> Cluster {
+    let mut cluster = Cluster::new(size, config);
+    cluster.leader();
+    for key in 1..=keys {
+        cluster.propose(0, &put(key, bytes)).unwrap();
+    }
+    cluster
+}
+
+/// Deletes the keys from `first` on, and their history.
+fn make_room(cluster: &mut Cluster, first: u8) {
+    let request =
+        DeleteRangeRequest { key: vec![first].into(), range_end: "\0".into(), prev_kv: false };
+    cluster.propose(0, &Command::DeleteRange(request)).unwrap();
+    let revision = cluster.handle(0).reader().revision();
+    cluster
+        .propose(0, &Command::Compaction(CompactionRequest { revision, physical: false }))
+        .unwrap();
+}
+
+fn is_out_of_space(cluster: &Cluster) -> bool {
+    cluster.handle(0).reader().is_out_of_space()
+}
+
+#[test]
+fn the_space_alarm_goes_when_room_was_made_and_one_raised_by_hand_stays() {
+    let config = ServerConfig { quota_backend_bytes: 100_000, ..ServerConfig::default() };
+    let mut cluster = filled(3, &config, 10, 10_000);
+    let (handle, nothing) = (cluster.handle(0), async { Err::<Admitted, _>(ServerError::Stopped) });
+    cluster.wait(handle.propose(&put(1, 1), nothing)).unwrap_err();
+    cluster.run_until(is_out_of_space);
+    cluster.crash(0);
+    cluster.pass_ms(10_000);
+    assert!(is_out_of_space(&cluster));
+    make_room(&mut cluster, 6);
+    cluster.run_until(|cluster| !is_out_of_space(cluster));
+    cluster.pass_ms(400);
+    let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
+    let by_hand = AlarmRequest { action, alarm, member_id: handle.identity().member_id };
+    cluster.propose(0, &Command::Alarm(by_hand)).unwrap();
+    make_room(&mut cluster, 2);
+    cluster.pass_ms(10_000);
+    assert!(is_out_of_space(&cluster));
+}
+
+#[test]
+fn defragmenting_gives_space_back_under_writes_and_readers() {
+    let mut cluster = filled(2, &ServerConfig::default(), 200, 60_000);
+    make_room(&mut cluster, 20);
+    let handle = cluster.handle(0);
+    let (old, before) = (handle.reader(), handle.status().file_bytes);
+    let old_hash = old.hash().unwrap();
+    let write = |cluster: &mut Cluster| drop(cluster.propose(1, &put(3, 10)).unwrap());
+    cluster.wait_while(handle.defragment(), write).unwrap();
+    assert!(handle.status().file_bytes < before / 2, "{:?} of {before}", handle.status());
+    assert_eq!(old.hash().unwrap(), old_hash);
+    cluster.crash_all();
+    cluster.pass_ms(5_000);
+    let hash = |number| cluster.handle(number).reader().hash().unwrap();
+    assert_eq!(hash(0), hash(1));
+}
+
+#[test]
+fn a_file_that_is_mostly_free_shrinks_unasked() {
+    let mut cluster = filled(1, &ServerConfig::default(), 40, 1_000_000);
+    // What is written last lies at the end of the file, which can't simply be cut then.
+    cluster.propose(0, &put(1, 1_000_000)).unwrap();
+    make_room(&mut cluster, 2);
+    cluster.run_until(|cluster| cluster.handle(0).status().file_bytes < 8 << 20);
+}
+
+#[test]
+fn keys_are_counted_anew_after_a_start() {
+    let mut cluster = filled(1, &ServerConfig::default(), 9, 1);
+    make_room(&mut cluster, 6);
+    assert_eq!(cluster.handle(0).key_count(), Some(5));
+    cluster.pass_ms(6_000);
+    assert_eq!(cluster.handle(0).0.metrics.purged_versions.get(), 4);
+    cluster.crash_all();
+    cluster.leader();
+    assert_eq!(cluster.handle(0).key_count(), None);
+    for key in [1, 9] {
+        cluster.propose(0, &put(key, 1)).unwrap();
+    }
+    cluster.run_until(|cluster| cluster.handle(0).key_count() == Some(6));
+}
+
+/// Its state is that of its twin in a cluster that was told other values.
+#[test]
+fn a_member_with_another_history_gets_the_alarm() {
+    let (second, never) = (Duration::from_secs(1), CorruptionChecks::default());
+    for corruption_checks in [
+        CorruptionChecks { history_interval: second, ..never },
+        CorruptionChecks { compaction_interval: second, ..never },
+    ] {
+        let config = ServerConfig { corruption_checks, ..ServerConfig::default() };
+        let [mut cluster, twin] = [10, 11].map(|bytes| {
+            let mut cluster = filled(3, &config, 5, bytes);
+            make_room(&mut cluster, 5);
+            cluster.pass_ms(6_000);
+            assert!(!cluster.handle(0).reader().is_corrupt());
+            cluster
+        });
+        let odd = if cluster.leader() == 1 { 2 } else { 1 };
+        cluster.put_back(odd, twin.copy_disk(odd));
+        make_room(&mut cluster, 4);
+        cluster.propose(0, &put(1, 1)).unwrap();
+        cluster.run_until(|cluster| cluster.handle(0).reader().is_corrupt());
+        let member_id = cluster.handle(odd).identity().member_id;
+        let expected = AlarmMember { member_id, alarm: AlarmType::Corrupt.into() };
+        assert_eq!(cluster.handle(0).reader().alarms().unwrap(), [expected]);
+    }
+}
+
+#[test]
+fn by_etcds_rule_members_change_only_behind_steady_connections() {
+    let config = ServerConfig { changes_need_connections: true, ..ServerConfig::default() };
+    let mut cluster = filled(3, &config, 1, 1);
+    let (handle, others) = (cluster.handle(0), [1, 2].map(|it| cluster.handle(it).membership().me));
+    for peer in others {
+        handle.peer_connected(peer);
+    }
+    let remove = || handle.change_members(MembersChange::Remove(others[0].0));
+    assert!(matches!(cluster.wait(remove()), Err(ServerError::Members(MembersError::Unhealthy))));
+    cluster.pass_ms(5_000);
+    cluster.wait(remove()).unwrap();
+}
