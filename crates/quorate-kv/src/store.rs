@@ -109,6 +109,7 @@ impl Store {
         run: &[Committed<'_>],
         durability: Durability,
     ) -> Result<ApplyOutput, Error> {
+        let auth_before = (self.auth.is_enabled(), self.auth.revision());
         let mut applying = Run::new(
             Arc::clone(&self.view),
             &mut self.cache,
@@ -123,7 +124,9 @@ impl Store {
             applying.entry(entry)?;
         }
         let Finished { batch, state, raised, output } = applying.finish();
-        self.commit(batch, durability)?;
+        // A member that starts without a quorum serves its last durable state: it must not let in whom it had shut out.
+        let is_same = auth_before == (self.auth.is_enabled(), self.auth.revision());
+        self.commit(batch, if is_same { durability } else { Durability::Durable })?;
         (self.state, self.raised) = (state, raised);
         Ok(output)
     }

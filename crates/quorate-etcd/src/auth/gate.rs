@@ -47,8 +47,11 @@ impl<B: Backend> Front<B> {
             None => {}
             Some(Credentials::Certificate(name)) => front.caller = Some(Caller::certified(&name.0)),
             Some(Credentials::Token(token)) => {
-                if tokens::is_ahead(&self.backend.reader(), &token) {
-                    self.catch_up().await;
+                if tokens::is_ahead(&self.backend.reader(), &token)
+                    && self.backend.leaderless_for().is_none()
+                {
+                    // Without a quorum the key that is here has to do.
+                    let _ = Box::pin(self.backend.read_barrier()).await;
                 }
                 front.caller = Some(self.owner(&self.backend.reader(), &token));
                 front.token = method.is_request_stream().then_some(token);
@@ -85,17 +88,10 @@ impl<B: Backend> Front<B> {
         wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ServerError> {
         if self.permitted(&wanted).is_err() {
-            Box::pin(self.catch_up()).await;
+            Box::pin(self.backend.read_barrier()).await?;
             self.permitted(&wanted)?;
         }
         Ok(())
-    }
-
-    /// Without a quorum the state that is here decides.
-    async fn catch_up(&self) {
-        if self.backend.leaderless_for().is_none() {
-            let _ = self.backend.read_barrier().await;
-        }
     }
 
     fn owner(&self, reader: &Reader, token: &str) -> Caller {

@@ -9,13 +9,14 @@ pub(crate) mod audit;
 pub(crate) mod gate;
 mod jwt;
 pub(crate) mod passwords;
-pub(crate) mod policy;
+mod policy;
 mod recent;
 pub(crate) mod tokens;
 
 use std::{sync::Arc, time::Duration};
 
 pub use jwt::{Jwt, JwtError};
+pub use policy::{Policy, policies};
 
 /// How callers prove who they are. Names and defaults are etcd's.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@ use crate::grpc::method::Method;
 
 /// What a method asks of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Policy {
+pub enum Policy {
     /// Nothing; a token is not even looked at.
     Anybody,
     /// To be some user.
@@ -13,6 +13,14 @@ pub(crate) enum Policy {
     Root,
     /// That depends on the keys, lease, user or role that the request names: its handler asks.
     ByRequest,
+}
+
+/// The gRPC path of every method, with its policy.
+pub fn policies() -> impl Iterator<Item = (String, Policy)> {
+    Method::ALL.iter().map(|method| {
+        let (service, name, _) = method.names();
+        (format!("/{service}/{name}"), method.policy())
+    })
 }
 
 impl Method {

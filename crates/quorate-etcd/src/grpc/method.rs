@@ -28,7 +28,7 @@ macro_rules! methods {
             }
 
             /// Service, method and kind, as its metrics are labelled.
-            fn names(self) -> (&'static str, &'static str, &'static str) {
+            pub(crate) fn names(self) -> (&'static str, &'static str, &'static str) {
                 match self {
                     $($(Self::$variant => ($service, $name, stringify!($kind)),)*)*
                 }

@@ -9,6 +9,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod auth;
 mod crowd_of_watches;
 mod fairness;
 mod frames;

@@ -11,6 +11,7 @@
 )]
 
 mod alarms;
+mod auth;
 mod compaction;
 mod fixture;
 mod hash;

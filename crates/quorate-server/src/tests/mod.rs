@@ -1,5 +1,6 @@
 //! A few whole members, driven by hand: what must hold between their sides.
 
+mod auth;
 mod directories;
 mod flight;
 mod held;

@@ -16,10 +16,11 @@ use quorate_etcd::{
     backend::ServerError,
     handle::{kv, lease},
 };
+use quorate_kv::auth::AuthChange;
 use quorate_proto::etcdserverpb as pb;
 use quorate_server::Handle;
 
-use super::wire;
+use super::{wire, workloads::warden};
 
 /// What a client asks.
 #[derive(Clone, Debug)]
@@ -36,6 +37,10 @@ pub(super) enum Ask {
     TimeToLive(i64),
     /// Its end.
     Revoke(i64),
+    /// A change of users or roles.
+    Auth(AuthChange),
+    /// Whether a user with few permissions may do this.
+    AsGuest(pb::TxnRequest),
 }
 
 /// What it hears.
@@ -46,6 +51,7 @@ pub(super) enum Answer {
     Lease(i64),
     /// The time that is left, in whole seconds; -1: there is no such lease.
     Left(i64),
+    Permitted(bool),
     Done,
 }
 
@@ -120,6 +126,8 @@ impl Wake for Alarm {
 async fn serve(front: Arc<Front<Handle>>, ask: Ask) -> Outcome {
     front.ready().await?;
     match ask {
+        Ask::Auth(change) => warden::change(&front, change).await,
+        Ask::AsGuest(txn) => warden::as_guest(&front, txn).await,
         Ask::Keys(request, lease) => keys(&front, request, lease).await.map(Answer::Keys),
         Ask::Compact(revision) => {
             let request = pb::CompactionRequest { revision, physical: false };

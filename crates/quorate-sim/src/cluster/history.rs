@@ -25,6 +25,8 @@ pub(super) struct History {
     floors: BTreeMap<usize, Floor>,
     /// The first answer from before a member's start.
     went_back: Option<String>,
+    /// The first answer against a grant or a revocation that was acknowledged.
+    misjudged: Option<String>,
     /// A member told a client of a failure of its own.
     failure: Option<String>,
 }
@@ -48,6 +50,11 @@ impl History {
     /// A member told a client that it failed.
     pub(super) fn fails(&mut self, text: &str) {
         self.failure = Some(text.to_owned());
+    }
+
+    /// A member let somebody in who may not, or refused somebody who may.
+    pub(super) fn misjudges(&mut self, text: String) {
+        self.misjudged.get_or_insert(text);
     }
 
     /// The failure that was told since it was asked for last.
@@ -82,7 +89,7 @@ impl History {
         persisted: &[RevisionEvents],
         bounds: lease::Bounds,
     ) -> Result<(), Violation> {
-        if let Some(text) = &self.went_back {
+        if let Some(text) = self.went_back.as_ref().or(self.misjudged.as_ref()) {
             return Err(Violation::new(Judge::History, text.clone()));
         }
         settle("requests", revision::check(&self.requests, persisted))?;

@@ -11,7 +11,10 @@ use std::{
 
 use quorate_etcd::{Front, PROPOSAL_BYTES, Settings, metrics::Metrics};
 use quorate_host::{Clock, Env, Identity};
-use quorate_kv::Reader;
+use quorate_kv::{
+    Reader,
+    auth::{Caller, ROOT},
+};
 use quorate_node::GroupConfig;
 use quorate_proto::etcdserverpb::Member as Listed;
 use quorate_raft::{GroupId, Mono, NodeId};
@@ -51,6 +54,8 @@ pub(super) struct Member {
     pub(super) id: NodeId,
     identity: Identity,
     config: ServerConfig,
+    /// As whom its clients call.
+    caller: Option<Caller>,
     pub(super) disk: MemoryVfs,
     clock: MemberClock,
     pub(super) running: Option<Running>,
@@ -209,6 +214,7 @@ impl Member {
                 disk: bugs::disk(plan.mutant, rng.draw()),
                 clock: MemberClock { shown: Arc::default(), drift_ppm },
                 running: None,
+                caller: plan.load.has_warden.then(|| Caller::certified(ROOT)),
                 boots: 0,
                 rng,
                 turn_ppm: plan.turn_ppm,
@@ -293,7 +299,9 @@ impl Member {
             |opening| groups::open(opening, *config, ledger),
         )?;
         let Started { handle, raft, log, apply, tasks } = started;
-        let front = Arc::new(Front::new(handle.clone(), self.settings(), metrics));
+        let front = Arc::new(
+            Front::new(handle.clone(), self.settings(), metrics).for_caller(self.caller.clone()),
+        );
         let (planned, busy_until) = ([None; 4], 0);
         let proposals_max = (self.config.limits.proposal_bytes_max / PROPOSAL_BYTES).max(1);
         let run_bytes_max = self.config.run_bytes_max.unwrap_or(0) + COMMAND_BYTES_MAX;

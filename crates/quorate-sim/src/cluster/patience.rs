@@ -8,7 +8,7 @@ use quorate_storage::vfs::Counts;
 
 use super::{
     HEALED_LEAST_NS, LIVENESS_NS,
-    call::{Answer, Call},
+    call::{Answer, Ask, Call},
     member::Member,
     plan::{MS, Plan, SECOND},
     session::Session,
@@ -80,6 +80,8 @@ impl Session {
         let Some(call) = &self.call else { return Ok(()) };
         let limit_ns = 5 * SECOND + 2 * plan.election_ns;
         let limit_ns = limit_ns + limit_ns * plan.drift_ppm / 1_000_000 + SLACK_NS;
+        // Who is refused at first waits until the member has caught up, and then for its proposal.
+        let limit_ns = if matches!(call.ask, Ask::AsGuest(_)) { 2 * limit_ns } else { limit_ns };
         let works = now < call.advanced_at + IDLE_NS;
         let limit_ns = limit_ns + if works { SLICES_NS } else { 0 };
         let begin = call.invoke.max(member.serves_since);

@@ -135,6 +135,8 @@ pub(super) struct Load {
     pub(super) appenders: usize,
     /// How many make members read and write much with requests of a few bytes.
     pub(super) askers_of_much: usize,
+    /// Whether somebody turns authentication on. All others call as root then.
+    pub(super) has_warden: bool,
     /// The mean time between an answer and the next request.
     pub(super) pause_ns: u64,
     /// How many keys there are.
@@ -244,6 +246,7 @@ impl Plan {
         let faults = InjectedFault::ALL.into_iter().filter(|_| rng.chance(500_000)).collect();
         let load = Load {
             dawdlers: Rng::fork(seed, 0xda_3d1e).position(3),
+            has_warden: Rng::fork(seed, 0xa0_7b).chance(200_000),
             askers_of_much: usize::from(Rng::fork(seed, 0x1a_49e).chance(200_000)),
             renewals_max: one_of(
                 &mut Rng::fork(seed, 0x1ea5e),
@@ -355,6 +358,7 @@ impl Plan {
         self.lease_checkpoint_seconds = 1;
         // Whoever asks for much shows nothing else, either.
         self.load.askers_of_much = 0;
+        self.load.has_warden = false;
         if self.mutant == bugs::OF_READS {
             self.load.askers_of_much = 2;
             self.run_bytes_max = 2_000;
@@ -477,6 +481,7 @@ impl Plan {
             watchers: rng.position(3),
             dawdlers: 0,
             askers_of_much: 0,
+            has_warden: false,
             lessees: rng.position(4),
             renewals_max: RENEWALS_MAX,
             appenders: rng.position(3),

@@ -123,8 +123,8 @@ impl Session {
     ) {
         let Some(call) = self.call.take() else { return };
         self.note_failure(now, &call, outcome.as_ref());
-        if outcome.is_none() {
-            // Perhaps this member is cut off.
+        if outcome.is_none() || matches!(call.ask, Ask::Auth(_)) {
+            // Perhaps this member is cut off; and what one has granted, another one is asked for.
             self.member = self.who.rng.position(self.members);
         }
         if let Some(Err(ServerError::Internal(text))) = &outcome {
@@ -163,9 +163,8 @@ fn note_keys(
             who.revision = who.revision.max(reply.revision);
             Outcome::Ok(reply.clone())
         }
-        Outcome::Ok(Answer::Lease(_) | Answer::Left(_) | Answer::Done) | Outcome::Unknown => {
-            Outcome::Unknown
-        }
+        Outcome::Ok(Answer::Lease(_) | Answer::Left(_) | Answer::Permitted(_) | Answer::Done)
+        | Outcome::Unknown => Outcome::Unknown,
         Outcome::Failed => Outcome::Failed,
     };
     let (client, invoke, request) = (who.client, heard.call.invoke, request.clone());

@@ -181,6 +181,6 @@ fn shows_key(answer: &Answer) -> bool {
         Answer::Keys(reply) => {
             matches!(reply.steps.first(), Some(StepReply::Got(pairs)) if !pairs.is_empty())
         }
-        Answer::Lease(_) | Answer::Left(_) | Answer::Done => false,
+        Answer::Lease(_) | Answer::Left(_) | Answer::Permitted(_) | Answer::Done => false,
     }
 }

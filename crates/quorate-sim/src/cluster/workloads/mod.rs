@@ -4,6 +4,7 @@ mod keys;
 mod large;
 mod leases;
 mod lists;
+pub(super) mod warden;
 
 use quorate_check::{
     Outcome,
