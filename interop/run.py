@@ -6,6 +6,7 @@ usage: run.py [--binary PATH] [--breakable PATH] [--kill-seconds N] [--quake-sec
 
 Jobs, all by default, in this order:
   clients        the scripts of the Go, Python, npm and Rust clients and of etcdctl, against three members
+  ctl            the quorate binary as etcdctl: the same output as the real one; make-mirror and check
   differential   the same random requests to etcd 3.7.2 and to Quorate; every reply, event and hash compared
   suite          etcd's tests/common, for key-values, transactions, watches, leases, compaction, endpoints, hashes and members
   members        members come, leave, move and are replaced under writes
@@ -30,6 +31,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+import ctl
 import damage
 import etcd_suite
 import etcdctl_script
@@ -115,17 +117,18 @@ def rust_program(name):
 
 
 @contextlib.contextmanager
-def cluster(binary, port, members=3):
+def cluster(binary, port, members=3, flags=()):
     """Members on loopback; yields their client endpoints."""
     with tempfile.TemporaryDirectory(prefix="quorate-interop-") as home:
         named = [(f"n{i}", f"127.0.0.1:{port + 2 * i}", f"http://127.0.0.1:{port + 2 * i + 1}") for i in range(members)]
         initial = ",".join(f"{name}={peer}" for name, _, peer in named)
+        verb = [] if binary.name == "etcd" else ["server"]
         started = []
         try:
             for name, client, peer in named:
                 with open(Path(home) / f"{name}.log", "wb") as log:
                     started.append(subprocess.Popen(
-                        [binary, "server", "--name", name, "--data-dir", f"{home}/{name}",
+                        [binary, *verb, *flags, "--name", name, "--data-dir", f"{home}/{name}",
                          "--listen-client-urls", f"http://{client}", "--advertise-client-urls", f"http://{client}",
                          "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
                          "--initial-cluster", initial, "--initial-cluster-token", "interop"], stdout=log, stderr=log))
@@ -158,18 +161,27 @@ def job_clients(options):
         "node": lambda all_, one: [node(), HERE / "node" / "clients.mjs", all_],
         "rust": lambda all_, one: [rust_program("clients"), all_],
     }
-    ctl = etcdctl()
     with cluster(options.binary, options.port) as endpoints:
         for name, command in programs.items():
             line = [str(part) for part in command(",".join(endpoints), endpoints[1])]
             yield f"clients/{name}", subprocess.run(line, timeout=180).returncode == 0
-        yield "clients/etcdctl", etcdctl_script.run(ctl, endpoints)
+        yield "clients/etcdctl", etcdctl_script.run(etcdctl(), endpoints)
 
 
 def node():
     if not (HERE / "node" / "node_modules").exists():
         sh("npm", "ci", "--no-fund", "--no-audit", "--silent", cwd=HERE / "node")
     return "node"
+
+
+def job_ctl(options):
+    with tempfile.TemporaryDirectory(prefix="quorate-ctl-") as home:
+        ours, port = f"{home}/etcdctl", options.port + 6
+        os.symlink(options.binary, ours)
+        yield "ctl/output", ctl.same_output(etcdctl(), ours, lambda: cluster(etcd(), port, members=1, flags=["--bcrypt-cost", "4"]))
+        with cluster(options.binary, port, members=1) as (endpoint,):
+            yield "ctl/make-mirror", ctl.mirrors(ours, endpoint)
+            yield "ctl/check", ctl.checks(ours, endpoint)
 
 
 def job_differential(options):
@@ -248,7 +260,7 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "differential": job_differential, "suite": job_suite, "members": job_members, "damage": job_damage, "crowds": job_crowds, "kill": job_kill, "quake": job_quake}
+JOBS = {"clients": job_clients, "ctl": job_ctl, "differential": job_differential, "suite": job_suite, "members": job_members, "damage": job_damage, "crowds": job_crowds, "kill": job_kill, "quake": job_quake}
 
 
 def main():

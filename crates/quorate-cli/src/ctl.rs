@@ -1,41 +1,52 @@
-//! `quorate ctl`: keys, transactions, watches, leases from the command line, with etcdctl's verbs, flags and formats.
+//! `quorate ctl`: a client on the command line, with etcdctl's verbs, flags and formats.
 //!
 //! It speaks to any etcd. What it prints is what etcdctl 3.7.1 prints for the same answers, so that scripts can't tell;
-//! errors say more where etcdctl's say little. Each verb has its file: its flags, its requests, its four formats
+//! errors say more where etcdctl's say little. Each verb has its file: its flags, its requests, its formats
 //! ([`mod@print`] knows the formats' common parts).
 //!
-//! Left out: users, roles and passwords; snapshots (a server's are no backup, see docs/compatibility.md); the `protobuf` format.
+//! Left out: finding endpoints in DNS. `docs/book/ctl.md` lists what differs.
 
 mod alarm;
 mod args;
+mod auth;
+mod channel;
+mod check;
 mod connector;
+mod credentials;
 mod endpoint;
 mod go;
 mod json;
 mod kv;
 mod lease;
+mod maintenance;
 mod member;
 mod member_change;
+mod mirror;
 mod move_leader;
 mod print;
+mod role;
 mod session;
+mod stop;
+mod syntax;
 mod turn;
 mod txn;
+mod user;
 mod watch;
 
 use std::ffi::OsString;
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
+use clap_complete::Shell;
 
-use crate::{Failure, output};
+use crate::{Failure, output, version};
 use args::Global;
 pub(crate) use go::base64;
 use session::Session;
 
 /// etcdctl's exit codes, besides 1; and one of our own.
 mod exit {
-    /// The lease to keep alive is not there.
+    /// The lease to keep alive is not there, or the password is wrong.
     pub(super) const CONNECTION: u8 = 2;
     /// What was read from standard input makes no sense.
     pub(super) const INPUT: u8 = 3;
@@ -49,14 +60,50 @@ mod exit {
     pub(super) const ARGUMENTS: u8 = 128;
 }
 
-/// Read and write keys, watch, leases: etcdctl's verbs.
+/// The name under which the binary was called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Program {
+    /// `quorate ctl`
+    Quorate,
+    /// A link named `etcdctl`: where scripts could tell the two apart, it does as etcdctl does.
+    Etcdctl,
+}
+
+impl Program {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Quorate => "quorate ctl",
+            Self::Etcdctl => "etcdctl",
+        }
+    }
+
+    fn grammar(self) -> clap::Command {
+        let grammar = syntax::grammar::<Arguments>().name(self.name()).bin_name(self.name());
+        // Flags behind a lock's command are etcdctl's own, but not ours.
+        let command = |command: clap::Arg| command.trailing_var_arg(self == Self::Quorate);
+        grammar.mut_subcommand("lock", |lock| lock.mut_arg("command", command))
+    }
+}
+
+/// A client for Quorate and etcd, with etcdctl's verbs.
 #[derive(Debug, Parser)]
-#[command(name = "quorate ctl")]
 struct Arguments {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
-    verb: Verb,
+    task: Task,
+}
+
+#[derive(Debug, Subcommand)]
+enum Task {
+    #[command(flatten)]
+    Ask(Box<Verb>),
+    /// Say which version of etcdctl this stands for
+    Version,
+    /// Print a script that completes commands in a shell
+    Completion { shell: Shell },
+    /// List the flags of all commands
+    Options,
 }
 
 #[derive(Debug, Subcommand)]
@@ -90,25 +137,73 @@ enum Verb {
     Member(member::MemberVerb),
     /// Transfers leadership to another node in the cluster
     MoveLeader(move_leader::MoveLeaderArgs),
+    /// Have members give free space back
+    Defrag(maintenance::DefragArgs),
+    /// Take the cluster back to an earlier version
+    #[command(subcommand)]
+    Downgrade(maintenance::DowngradeVerb),
+    /// Turn authentication on and off
+    #[command(subcommand)]
+    Auth(auth::AuthVerb),
+    /// Users, their passwords and roles
+    #[command(subcommand)]
+    User(user::UserVerb),
+    /// Roles and their permissions
+    #[command(subcommand)]
+    Role(role::RoleVerb),
+    /// Measure the cluster under load
+    #[command(subcommand)]
+    Check(check::CheckVerb),
+    /// Copy keys and all their changes to another cluster
+    MakeMirror(mirror::MirrorArgs),
 }
 
 /// Runs one command.
 ///
 /// # Errors
 /// With etcdctl's exit code.
-pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
-    let program = OsString::from("quorate ctl");
-    let arguments = match Arguments::try_parse_from([program].into_iter().chain(arguments)) {
+pub(crate) fn run(program: Program, arguments: Vec<OsString>) -> Result<(), Failure> {
+    let Arguments { global, task } = match syntax::parse(program.grammar(), arguments) {
         Ok(arguments) => arguments,
-        Err(error) if error.use_stderr() => return Err(Failure::Usage(error.to_string())),
-        Err(help) => return Ok(output::line(help)?),
+        Err(error) => return not_run(program, &error),
     };
-    let session = Session::new(arguments.global)?;
+    match task {
+        Task::Ask(verb) => ask(&Session::new(program, global, "Password: ")?, *verb),
+        Task::Version => Ok(output::line(version::ETCDCTL)?),
+        Task::Completion { shell } => Ok(output::line(completion(program, shell))?),
+        Task::Options => Ok(output::line(program.grammar().render_help())?),
+    }
+}
+
+/// Help was asked for, or the line makes no sense.
+fn not_run(program: Program, error: &clap::Error) -> Result<(), Failure> {
+    let text = error.to_string();
+    match (program, text.strip_prefix("error: ")) {
+        (Program::Quorate, _) if error.use_stderr() => Err(Failure::Usage(text)),
+        (Program::Etcdctl, Some(problem)) => Err(args::coded(1, problem)),
+        _ => Ok(output::line(text)?),
+    }
+}
+
+fn completion(program: Program, shell: Shell) -> String {
+    let verbs = syntax::grammar::<Arguments>();
+    let (name, mut grammar) = match program {
+        Program::Quorate => {
+            ("quorate", clap::Command::new("quorate").subcommand(verbs.name("ctl")))
+        }
+        Program::Etcdctl => ("etcdctl", verbs.name("etcdctl")),
+    };
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut grammar, name, &mut script);
+    String::from_utf8_lossy(&script).into_owned()
+}
+
+fn ask(session: &Session, verb: Verb) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .context("start a runtime")?;
-    let outcome = runtime.block_on(dispatch(&session, arguments.verb));
+    let outcome = runtime.block_on(dispatch(session, verb));
     // A thread that still reads standard input must not hold the end back.
     runtime.shutdown_background();
     outcome
@@ -129,5 +224,12 @@ async fn dispatch(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Alarm(verb) => alarm::run(session, verb).await,
         Verb::Member(verb) => member::run(session, verb).await,
         Verb::MoveLeader(args) => move_leader::run(session, &args).await,
+        Verb::Defrag(args) => maintenance::defrag(session, args).await,
+        Verb::Downgrade(verb) => maintenance::downgrade(session, verb).await,
+        Verb::Auth(verb) => auth::run(session, verb).await,
+        Verb::User(verb) => user::run(session, verb).await,
+        Verb::Role(verb) => role::run(session, verb).await,
+        Verb::Check(verb) => check::run(session, verb).await,
+        Verb::MakeMirror(args) => mirror::run(session, args).await,
     }
 }

@@ -76,6 +76,9 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), Fail
     if Path::new(program).file_name().is_some_and(|name| name == "etcd") {
         return serve("etcd", arguments);
     }
+    if Path::new(program).file_name().is_some_and(|name| name == "etcdctl") {
+        return ctl::run(ctl::Program::Etcdctl, arguments);
+    }
     if arguments.is_empty() {
         return Err(Failure::Usage(USAGE.to_owned()));
     }
@@ -83,7 +86,7 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), Fail
     match verb.to_str() {
         Some("server") => serve("quorate server", arguments),
         Some("demo") => demo::run(arguments),
-        Some("ctl") => ctl::run(arguments),
+        Some("ctl") => ctl::run(ctl::Program::Quorate, arguments),
         Some("log") => log::run(arguments),
         Some("version" | "--version" | "-V") => Ok(output::line(version::own())?),
         Some("help" | "--help" | "-h") => Ok(output::line(USAGE)?),
@@ -115,7 +118,7 @@ const USAGE: &str = "Usage: quorate <command>
 
   server   Run one member of a cluster; takes etcd's flags and ETCD_* variables
   demo     Start a whole cluster on this machine, to try it
-  ctl      Read and write keys, watch, leases: etcdctl's verbs
+  ctl      Keys, leases, locks, members, users: etcdctl's verbs
   log      Read the log of members, dead or alive
   version  Say which version this is
 

@@ -27,3 +27,6 @@ pub(crate) fn as_etcd(reported: &str) -> String {
         "etcd Version: {reported}\nGit SHA: none\nGo Version: none (quorate {VERSION}, Rust{BUILD})\nGo OS/Arch: {system}/{architecture}"
     )
 }
+
+/// What `etcdctl version` prints, in the version whose verbs and formats `ctl` has.
+pub(crate) const ETCDCTL: &str = "etcdctl version: 3.7.1\nAPI version: 3.7";

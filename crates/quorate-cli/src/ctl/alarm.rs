@@ -1,6 +1,7 @@
 //! `alarm list` and `alarm disarm`.
 
 use clap::Subcommand;
+use prost::Message;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, alarm_request::AlarmAction,
 };
@@ -67,6 +68,10 @@ impl Answer for Alarms {
             |alarm: &AlarmMember| AlarmJson { member_id: alarm.member_id, alarm: alarm.alarm };
         let header = json::header(self.0.header.as_ref());
         AlarmsJson { header, alarms: self.0.alarms.iter().map(alarm).collect() }
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.0.encode_to_vec())
     }
 }
 

@@ -3,19 +3,32 @@
 use std::{ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
-use clap::{ArgAction, Args};
+use clap::Args;
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 
 use super::{exit, print::Format};
 use crate::{Failure, flags};
 
+/// The largest request, unless a flag says otherwise: etcdctl's.
+const CTL_REQUEST_BYTES_MAX: usize = 2 << 20;
+
+/// The largest answer, unless a flag says otherwise: etcdctl's.
+const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+
 /// Flags that every command takes.
 #[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Options of all commands")]
 pub(super) struct Global {
     /// gRPC endpoints, separated by commas
-    #[arg(long, global = true, env = "ETCDCTL_ENDPOINTS", default_value = "127.0.0.1:2379")]
-    pub(super) endpoints: String,
-    /// Output format: fields, json, simple or table
+    #[arg(
+        long,
+        global = true,
+        env = "ETCDCTL_ENDPOINTS",
+        default_value = "127.0.0.1:2379",
+        value_delimiter = ','
+    )]
+    pub(super) endpoints: Vec<String>,
+    /// Output format: fields, json, protobuf, simple or table
     #[arg(short, long, global = true, env = "ETCDCTL_WRITE_OUT", default_value = "simple")]
     pub(super) write_out: String,
     /// Print byte strings as hex encoded strings
@@ -34,20 +47,53 @@ pub(super) struct Global {
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY")]
     pub(super) insecure_skip_tls_verify: bool,
     /// Speak plainly to endpoints without a scheme, unless another flag says otherwise
-    #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = ArgAction::Set)]
+    #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", default_value_t = true)]
     pub(super) insecure_transport: bool,
     /// How long to wait for a connection
-    #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", default_value = "2s", value_parser = duration)]
+    #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", default_value = "2s", value_parser = flags::duration)]
     pub(super) dial_timeout: Duration,
     /// How long a short command may take
-    #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", default_value = "5s", value_parser = duration)]
+    #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", default_value = "5s", value_parser = flags::duration)]
     pub(super) command_timeout: Duration,
     /// Time between two pings of a quiet connection
-    #[arg(long, global = true, default_value = "2s", value_parser = duration)]
+    #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", default_value = "2s", value_parser = flags::duration)]
     pub(super) keepalive_time: Duration,
     /// How long to wait for a ping's answer
-    #[arg(long, global = true, default_value = "6s", value_parser = duration)]
+    #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIMEOUT", default_value = "6s", value_parser = flags::duration)]
     pub(super) keepalive_timeout: Duration,
+    /// NAME, or NAME:PASSWORD; a password that is missing is asked for
+    #[arg(long, global = true, env = "ETCDCTL_USER", default_value = "")]
+    pub(super) user: String,
+    /// The user's password; the name may hold colons then
+    #[arg(
+        long,
+        global = true,
+        env = "ETCDCTL_PASSWORD",
+        default_value = "",
+        allow_hyphen_values = true
+    )]
+    pub(super) password: String,
+    /// A signed token to show in place of a user and password
+    #[arg(long, global = true, env = "ETCDCTL_AUTH_JWT_TOKEN", default_value = "")]
+    pub(super) auth_jwt_token: String,
+    /// The largest request that is sent; 0 for 2 MiB
+    #[arg(long, global = true, env = "ETCDCTL_MAX_REQUEST_BYTES", default_value_t = 0)]
+    pub(super) max_request_bytes: usize,
+    /// The largest answer that is taken; 0 for 2 GiB
+    #[arg(long, global = true, env = "ETCDCTL_MAX_RECV_BYTES", default_value_t = 0)]
+    pub(super) max_recv_bytes: usize,
+    /// Tell each connection and call on standard error
+    #[arg(long, global = true, env = "ETCDCTL_DEBUG")]
+    pub(super) debug: bool,
+    /// Refused: endpoints are not looked up in DNS SRV records
+    #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV", short, default_value = "")]
+    pub(super) discovery_srv: String,
+    /// No effect
+    #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV_NAME", default_value = "")]
+    pub(super) discovery_srv_name: String,
+    /// No effect
+    #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", default_value_t = true)]
+    pub(super) insecure_discovery: bool,
 }
 
 impl Global {
@@ -64,7 +110,7 @@ impl Global {
         let is_asked = [&cacert, &cert, &key].into_iter().any(Option::is_some)
             || self.insecure_skip_tls_verify
             || !self.insecure_transport
-            || self.endpoints.contains("https://");
+            || self.endpoints.iter().any(|endpoint| endpoint.contains("s://"));
         let identity = match (cert, key) {
             (None, None) => None,
             (Some(cert_file), Some(key_file)) => Some(CertificateFiles { cert_file, key_file }),
@@ -80,6 +126,16 @@ impl Global {
         tls.map_err(|error| Failure::Failed(error.into()))
     }
 
+    /// The largest request that is sent.
+    pub(super) fn request_bytes_max(&self) -> usize {
+        if self.max_request_bytes == 0 { CTL_REQUEST_BYTES_MAX } else { self.max_request_bytes }
+    }
+
+    /// The largest answer that is taken.
+    pub(super) fn answer_bytes_max(&self) -> usize {
+        if self.max_recv_bytes == 0 { ANSWER_BYTES_MAX } else { self.max_recv_bytes }
+    }
+
     /// The output format.
     ///
     /// # Errors
@@ -90,6 +146,7 @@ impl Global {
             "json" => Ok(Format::Json),
             "fields" => Ok(Format::Fields),
             "table" => Ok(Format::Table),
+            "protobuf" => Ok(Format::Protobuf),
             _ => Err(coded(exit::FEATURE, "unsupported output format")),
         }
     }
@@ -105,6 +162,14 @@ pub(super) fn bad_arguments(text: impl Into<String>) -> Failure {
     coded(exit::ARGUMENTS, text)
 }
 
+/// So many arguments, or the failure with the text `wrong`.
+pub(super) fn exactly<const N: usize>(
+    arguments: Vec<String>,
+    wrong: &str,
+) -> Result<[String; N], Failure> {
+    arguments.try_into().map_err(|_| bad_arguments(wrong))
+}
+
 /// An argument, whatever bytes it has.
 pub(super) fn bytes(argument: OsString) -> Bytes {
     Bytes::from(argument.into_vec())
@@ -117,6 +182,12 @@ pub(super) fn lease_id(text: &str, what: &str) -> Result<i64, Failure> {
             "bad {what} (strconv.ParseInt: parsing {text:?}: invalid syntax), expecting ID in Hex"
         ))
     })
+}
+
+/// Key and end of the range of all keys with this prefix.
+pub(super) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
+    let first = if prefix.is_empty() { no_end() } else { Bytes::copy_from_slice(prefix) };
+    (first, prefix_end(prefix))
 }
 
 /// The first key behind all keys with this prefix; for none, the mark of "no end".
@@ -134,8 +205,4 @@ pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
 /// A range's end that means: all keys from the first on.
 pub(super) fn no_end() -> Bytes {
     Bytes::from_static(b"\0")
-}
-
-fn duration(text: &str) -> Result<Duration, String> {
-    flags::duration(text)
 }

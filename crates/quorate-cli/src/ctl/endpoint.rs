@@ -80,7 +80,7 @@ fn unjudged(failure: Failure) -> Failure {
 }
 
 /// Where the members say that they serve.
-async fn members(session: &Session, linearizable: bool) -> Result<Vec<String>, Failure> {
+pub(super) async fn members(session: &Session, linearizable: bool) -> Result<Vec<String>, Failure> {
     let mut client = session::cluster(session.connect().await?);
     let request = MemberListRequest { linearizable };
     let list = session.call(client.member_list(request)).await?;

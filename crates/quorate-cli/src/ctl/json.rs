@@ -1,5 +1,7 @@
 //! Messages as Go's JSON shows them: in the order of their fields, what is zero left out, bytes in base64.
 
+use std::collections::BTreeMap;
+
 use quorate_proto::{
     etcdserverpb::ResponseHeader,
     mvccpb::{Event, KeyValue},
@@ -26,7 +28,7 @@ pub(super) struct Header {
     raft_term: u64,
 }
 
-/// The id of a cluster or member; in hexadecimal in the one answer where `--hex` concerns JSON.
+/// The id of a cluster or member; in hexadecimal in answers about members, the only JSON that `--hex` concerns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub(super) enum Id {
@@ -60,6 +62,29 @@ pub(super) fn header_in(header: Option<&ResponseHeader>, hex: bool) -> Option<He
         revision: header.revision,
         raft_term: header.raft_term,
     })
+}
+
+/// A header, and the fields of `own` behind it.
+#[derive(Debug, Serialize)]
+pub(super) struct WithHeader<T> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    header: Option<Header>,
+    #[serde(flatten)]
+    own: T,
+}
+
+/// A header, and the fields of `own` behind it.
+pub(super) fn with_header<T>(first: Option<&ResponseHeader>, own: T) -> WithHeader<T> {
+    WithHeader { header: header(first), own }
+}
+
+/// A header and one list, which is left out if it is empty.
+pub(super) fn list<T: Serialize>(
+    header: Option<&ResponseHeader>,
+    name: &'static str,
+    items: Vec<T>,
+) -> impl Serialize {
+    with_header(header, (!items.is_empty()).then(|| BTreeMap::from([(name, items)])))
 }
 
 /// A key with its value.

@@ -8,15 +8,20 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse,
-    range_request::{SortOrder, SortTarget},
+use prost::Message;
+use quorate_proto::{
+    etcdserverpb::{
+        CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
+        RangeRequest, RangeResponse,
+        range_request::{SortOrder, SortTarget},
+    },
+    grpc::kv_client::KvClient,
 };
 use serde::Serialize;
 
 use super::{
     args::{bad_arguments, bytes, coded, lease_id, no_end, prefix_end},
+    channel::Channel,
     exit, json,
     print::{Answer, Format, Lines},
     session::{self, CallError, Session, within},
@@ -129,6 +134,8 @@ impl GetArgs {
     /// The request.
     pub(super) fn request(self) -> Result<RangeRequest, Failure> {
         let serializable = is_serializable(&self.consistency)?;
+        check_bounds("Create", self.min_create_rev, self.max_create_rev)?;
+        check_bounds("Mod", self.min_mod_rev, self.max_mod_rev)?;
         let (sort_order, sort_target) = sort(&self.order, &self.sort_by)?;
         let (key, range_end) = range("get", self.arguments, self.prefix, self.from_key)?;
         Ok(RangeRequest {
@@ -160,6 +167,14 @@ impl GetArgs {
         };
         Err(bad_arguments(wrong))
     }
+}
+
+fn check_bounds(kind: &str, min: i64, max: i64) -> Result<(), Failure> {
+    if max > 0 && min > max {
+        let text = format!("getMin{kind}Rev(={min}) > getMax{kind}Rev(={max})");
+        return Err(coded(exit::FEATURE, text));
+    }
+    Ok(())
 }
 
 /// Whether `text` asks for serializable reads.
@@ -275,10 +290,10 @@ pub(super) async fn get(session: &Session, args: GetArgs) -> Result<(), Failure>
     args.check(session.format)?;
     let (stream, print_value_only) = (args.stream, args.print_value_only);
     let request = args.request()?;
+    let mut client = session::kv(session.connect().await?);
     let answer = if stream {
-        within(session.global.command_timeout, streamed(session, request)).await?
+        within(session.global.command_timeout, streamed(client, request)).await?
     } else {
-        let mut client = session::kv(session.connect().await?);
         session.call(client.range(request)).await?
     };
     if print_value_only {
@@ -291,14 +306,10 @@ pub(super) async fn get(session: &Session, args: GetArgs) -> Result<(), Failure>
 
 /// The pieces of a streamed range as one answer.
 async fn streamed(
-    session: &Session,
+    mut client: KvClient<Channel>,
     request: RangeRequest,
 ) -> Result<RangeResponse, tonic::Status> {
-    let channel = session
-        .connect()
-        .await
-        .map_err(|CallError { text, .. }| tonic::Status::unavailable(text))?;
-    let mut pieces = session::kv(channel).range_stream(request).await?.into_inner();
+    let mut pieces = client.range_stream(request).await?.into_inner();
     let mut whole = RangeResponse::default();
     while let Some(piece) = pieces.message().await? {
         let piece = piece.range_response.unwrap_or_default();
@@ -360,6 +371,10 @@ impl Answer for PutResponse {
     fn json(&self) -> impl Serialize {
         PutJson::from(self)
     }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
+    }
 }
 
 /// For JSON.
@@ -394,6 +409,10 @@ impl Answer for RangeResponse {
 
     fn json(&self) -> impl Serialize {
         RangeJson::from(self)
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
     }
 }
 
@@ -435,6 +454,10 @@ impl Answer for DeleteRangeResponse {
 
     fn json(&self) -> impl Serialize {
         DeleteJson::from(self)
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
     }
 }
 

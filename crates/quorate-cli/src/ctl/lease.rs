@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use prost::Message;
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
 };
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -14,9 +15,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::{
-    args::{bad_arguments, coded, lease_id},
+    args::{bad_arguments, coded, exactly, lease_id},
     exit, go, json,
-    print::{Answer, Lines},
+    print::{Answer, Done, Lines},
     session::{self, CallError, RESUME_PAUSE, Session, leader_required, within},
 };
 use crate::{Failure, output};
@@ -66,24 +67,16 @@ pub(super) struct KeepAliveArgs {
 /// Runs one of them.
 pub(super) async fn run(session: &Session, verb: LeaseVerb) -> Result<(), Failure> {
     match verb {
-        LeaseVerb::Grant(args) => grant(session, &args.arguments).await,
-        LeaseVerb::Revoke(args) => revoke(session, &args.arguments).await,
+        LeaseVerb::Grant(args) => grant(session, args.arguments).await,
+        LeaseVerb::Revoke(args) => revoke(session, args.arguments).await,
         LeaseVerb::Timetolive(args) => time_to_live(session, &args).await,
         LeaseVerb::List => list(session).await,
         LeaseVerb::KeepAlive(args) => keep_alive(session, &args).await,
     }
 }
 
-/// The only argument.
-fn only<'a>(arguments: &'a [String], wrong: &str) -> Result<&'a str, Failure> {
-    match arguments {
-        [argument] => Ok(argument),
-        _ => Err(bad_arguments(wrong)),
-    }
-}
-
-async fn grant(session: &Session, arguments: &[String]) -> Result<(), Failure> {
-    let ttl = only(arguments, "lease grant command needs TTL argument")?;
+async fn grant(session: &Session, arguments: Vec<String>) -> Result<(), Failure> {
+    let [ttl] = &exactly(arguments, "lease grant command needs TTL argument")?;
     let ttl = ttl.parse().map_err(|_| {
         bad_arguments(format!("bad TTL (strconv.ParseInt: parsing {ttl:?}: invalid syntax)"))
     })?;
@@ -96,19 +89,20 @@ async fn grant(session: &Session, arguments: &[String]) -> Result<(), Failure> {
     session.show(&answer)
 }
 
-async fn revoke(session: &Session, arguments: &[String]) -> Result<(), Failure> {
-    let id = only(arguments, "lease revoke command needs 1 argument")?;
+async fn revoke(session: &Session, arguments: Vec<String>) -> Result<(), Failure> {
+    let [id] = &exactly(arguments, "lease revoke command needs 1 argument")?;
     let id = lease_id(id, "lease ID arg")?;
     let mut client = session::lease(session.connect().await?);
     let answer = session
         .call(client.lease_revoke(LeaseRevokeRequest { id }))
         .await
         .map_err(|error| coded(1, format!("failed to revoke lease ({})", error.text)))?;
-    session.show(&Revoked { id, answer })
+    session.show(&Done { text: format!("lease {id:016x} revoked"), header: answer.header })
 }
 
 async fn time_to_live(session: &Session, args: &TimeToLiveArgs) -> Result<(), Failure> {
-    let id = only(&args.arguments, "lease timetolive command needs lease ID as argument")?;
+    let [id] =
+        &exactly(args.arguments.clone(), "lease timetolive command needs lease ID as argument")?;
     let id = lease_id(id, "lease ID arg")?;
     let mut client = session::lease(session.connect().await?);
     let request = LeaseTimeToLiveRequest { id, keys: args.keys };
@@ -124,7 +118,8 @@ async fn list(session: &Session) -> Result<(), Failure> {
 /// Renews a lease for as long as somebody answers, at whichever endpoint, and ends with an error when nobody has for the
 /// lease's whole time: it is lost then, and whoever relies on it must hear so.
 async fn keep_alive(session: &Session, args: &KeepAliveArgs) -> Result<(), Failure> {
-    let id = only(&args.arguments, "lease keep-alive command needs lease ID as argument")?;
+    let [id] =
+        &exactly(args.arguments.clone(), "lease keep-alive command needs lease ID as argument")?;
     let mut keeper = Keeper::new(lease_id(id, "lease ID arg")?);
     loop {
         match keeper.renew(session).await {
@@ -290,6 +285,10 @@ impl Answer for LeaseGrantResponse {
         let own = GrantJson { id: self.id, ttl: self.ttl, error: self.error.clone() };
         LeaseJson { header: json::header(self.header.as_ref()), own }
     }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
+    }
 }
 
 #[derive(Serialize)]
@@ -300,31 +299,6 @@ struct GrantJson {
     ttl: i64,
     #[serde(rename = "Error")]
     error: String,
-}
-
-struct Revoked {
-    id: i64,
-    answer: LeaseRevokeResponse,
-}
-
-impl Answer for Revoked {
-    fn simple(&self, out: &mut Lines) {
-        out.line(format_args!("lease {:016x} revoked", self.id));
-    }
-
-    fn fields(&self, out: &mut Lines) {
-        out.header(self.answer.header.as_ref());
-    }
-
-    fn json(&self) -> impl Serialize {
-        RevokedJson { header: json::header(self.answer.header.as_ref()) }
-    }
-}
-
-#[derive(Serialize)]
-struct RevokedJson {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    header: Option<json::Header>,
 }
 
 struct TimeToLive {
@@ -362,6 +336,10 @@ impl Answer for TimeToLive {
         let own = TimeToLiveJson { id: *id, ttl: *ttl, granted_ttl: *granted_ttl, keys };
         LeaseJson { header: json::header(header.as_ref()), own }
     }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.answer.encode_to_vec())
+    }
 }
 
 #[derive(Serialize)]
@@ -387,6 +365,10 @@ impl Answer for LeaseLeasesResponse {
     fn json(&self) -> impl Serialize {
         let leases = self.leases.iter().map(|lease| IdJson { id: lease.id }).collect();
         LeaseJson { header: json::header(self.header.as_ref()), own: LeasesJson { leases } }
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
     }
 }
 
@@ -414,6 +396,10 @@ impl Answer for LeaseKeepAliveResponse {
     fn json(&self) -> impl Serialize {
         let own = KeepAliveJson { id: self.id, ttl: self.ttl };
         LeaseJson { header: json::header(self.header.as_ref()), own }
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
     }
 }
 

@@ -1,6 +1,7 @@
 //! `member list`, and the way to its kin.
 
 use clap::{Args, Subcommand};
+use prost::Message;
 use quorate_proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
 use quorate_raft::NodeId;
 use serde::Serialize;
@@ -105,6 +106,10 @@ impl Answer for List {
     fn table(&self) -> Option<Table> {
         let head = ["ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"];
         Some(Table::new(&head, self.answer.members.iter().map(row)))
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.answer.encode_to_vec())
     }
 }
 

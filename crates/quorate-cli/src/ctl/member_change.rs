@@ -2,9 +2,10 @@
 
 use anyhow::Context;
 use clap::Args;
+use prost::Message;
 use quorate_proto::etcdserverpb::{
-    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberPromoteRequest,
-    MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
+    MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
 };
 use quorate_raft::NodeId;
 use serde::Serialize;
@@ -72,7 +73,7 @@ pub(super) async fn add(session: &Session, args: &AddArgs) -> Result<(), Failure
     let request = MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness };
     let mut client = session::cluster(session.connect().await?);
     let answer = session.call(client.member_add(request)).await?;
-    session.show(&Added { name: name.clone(), answer })
+    session.show(&Added { name: name.clone(), answer, hex: session.global.hex })
 }
 
 /// One less.
@@ -85,6 +86,7 @@ pub(super) async fn remove(session: &Session, args: &IdArgs) -> Result<(), Failu
         what: "removed from",
         header: answer.header,
         members: answer.members,
+        hex: session.global.hex,
     })
 }
 
@@ -100,6 +102,7 @@ pub(super) async fn update(session: &Session, args: &UpdateArgs) -> Result<(), F
         what: "updated in",
         header: answer.header,
         members: answer.members,
+        hex: session.global.hex,
     })
 }
 
@@ -113,6 +116,7 @@ pub(super) async fn promote(session: &Session, args: &IdArgs) -> Result<(), Fail
         what: "promoted in",
         header: answer.header,
         members: answer.members,
+        hex: session.global.hex,
     })
 }
 
@@ -143,7 +147,7 @@ pub(super) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(),
     let answer = added.map_err(|CallError { text, .. }| {
         coded(1, format!("member {id:x} is removed, and none is added in its place yet: {text}"))
     })?;
-    session.show(&Added { name, answer })
+    session.show(&Added { name, answer, hex: session.global.hex })
 }
 
 fn id_of(arguments: &[String]) -> Result<u64, Failure> {
@@ -160,6 +164,7 @@ fn urls(text: &str) -> Option<Vec<String>> {
 struct Added {
     name: String,
     answer: MemberAddResponse,
+    hex: bool,
 }
 
 impl Added {
@@ -182,7 +187,8 @@ impl Answer for Added {
     fn simple(&self, out: &mut Lines) {
         let cluster = self.answer.header.as_ref().map_or(0, |header| header.cluster_id);
         let member = self.member();
-        out.line(format!("Member {:16x} added to cluster {cluster:16x}", member.id));
+        let role = if member.is_learner { " as learner" } else { "" };
+        out.line(format!("Member {:16x} added{role} to cluster {cluster:16x}", member.id));
         out.line("");
         out.line(format!("ETCD_NAME={:?}", self.name));
         out.line(format!("ETCD_INITIAL_CLUSTER={:?}", self.initial_cluster()));
@@ -201,10 +207,14 @@ impl Answer for Added {
 
     fn json(&self) -> impl Serialize {
         AddedJson {
-            header: json::header(self.answer.header.as_ref()),
-            member: MemberJson::of(&self.member(), false),
-            members: self.answer.members.iter().map(|one| MemberJson::of(one, false)).collect(),
+            header: json::header_in(self.answer.header.as_ref(), self.hex),
+            member: MemberJson::of(&self.member(), self.hex),
+            members: self.answer.members.iter().map(|one| MemberJson::of(one, self.hex)).collect(),
         }
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.answer.encode_to_vec())
     }
 }
 
@@ -221,6 +231,7 @@ struct Changed {
     what: &'static str,
     header: Option<ResponseHeader>,
     members: Vec<Member>,
+    hex: bool,
 }
 
 impl Answer for Changed {
@@ -235,9 +246,16 @@ impl Answer for Changed {
 
     fn json(&self) -> impl Serialize {
         ChangedJson {
-            header: json::header(self.header.as_ref()),
-            members: self.members.iter().map(|one| MemberJson::of(one, false)).collect(),
+            header: json::header_in(self.header.as_ref(), self.hex),
+            members: self.members.iter().map(|one| MemberJson::of(one, self.hex)).collect(),
         }
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(
+            MemberListResponse { header: self.header, members: self.members.clone() }
+                .encode_to_vec(),
+        )
     }
 }
 

@@ -1,12 +1,13 @@
 //! `move-leader`: hands leadership to another member, before the leader's machine is taken away, say.
 
 use clap::Args;
-use quorate_proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
+use prost::Message;
+use quorate_proto::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse, StatusRequest};
 use serde::Serialize;
-use tonic::transport::Channel;
 
 use super::{
     args::bad_arguments,
+    channel::Channel,
     print::{Answer, Lines},
     session::{self, CallError, Session},
 };
@@ -78,6 +79,10 @@ impl Answer for Moved {
     /// As in etcd the answer itself is empty.
     fn json(&self) -> impl Serialize {
         Empty {}
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(MoveLeaderResponse::default().encode_to_vec())
     }
 }
 

@@ -1,14 +1,18 @@
-//! The four formats, and the parts that answers have in common.
+//! The five formats, and the parts that answers have in common.
 
 use std::{
     fmt::{self, Write as _},
     io::{self, Write as _},
 };
 
-use quorate_proto::{etcdserverpb::ResponseHeader, mvccpb::KeyValue};
+use prost::Message;
+use quorate_proto::{
+    etcdserverpb::{LeaseRevokeResponse, ResponseHeader},
+    mvccpb::KeyValue,
+};
 use serde::Serialize;
 
-use super::{args::coded, exit, go};
+use super::{args::coded, exit, go, json};
 use crate::Failure;
 
 /// How answers are written.
@@ -22,6 +26,8 @@ pub(super) enum Format {
     Fields,
     /// A drawn table; some answers only.
     Table,
+    /// The server's message, where the answer is one.
+    Protobuf,
 }
 
 /// An answer that can be written in all formats.
@@ -35,6 +41,37 @@ pub(super) trait Answer {
     /// A table, when it has one.
     fn table(&self) -> Option<Table> {
         None
+    }
+    /// The server's message, when it is one.
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        None
+    }
+}
+
+/// An answer that is a header and nothing else.
+#[derive(Debug)]
+pub(super) struct Done {
+    /// What people are told.
+    pub(super) text: String,
+    pub(super) header: Option<ResponseHeader>,
+}
+
+impl Answer for Done {
+    fn simple(&self, out: &mut Lines) {
+        out.line(&self.text);
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        out.header(self.header.as_ref());
+    }
+
+    fn json(&self) -> impl Serialize {
+        json::with_header(self.header.as_ref(), ())
+    }
+
+    /// All such messages are encoded alike.
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(LeaseRevokeResponse { header: self.header }.encode_to_vec())
     }
 }
 
@@ -79,6 +116,12 @@ impl Lines {
     /// Adds a field that holds text.
     pub(super) fn quoted(&mut self, name: &str, value: &[u8]) {
         self.field(name, go::quoted(value));
+    }
+
+    /// Adds a field that holds any number of texts.
+    pub(super) fn names(&mut self, name: &str, values: &[String]) {
+        let quoted = values.iter().map(|value| go::quoted(value.as_bytes()));
+        self.line(quoted.fold(format!("\"{name}\" :"), |line, value| line + " " + &value));
     }
 
     /// Adds a field that holds an id: of a cluster or a member.
@@ -144,14 +187,13 @@ pub(super) fn show(format: Format, hex: bool, answer: &impl Answer) -> Result<()
 /// For a table of what has none.
 fn render(format: Format, hex: bool, answer: &impl Answer) -> Result<Lines, Failure> {
     let mut out = Lines::new(hex);
+    let unsupported = |name| coded(exit::FEATURE, format!("{name} not supported as output format"));
     match format {
         Format::Simple => answer.simple(&mut out),
         Format::Fields => answer.fields(&mut out),
         Format::Json => out.line(json_text(&answer.json())?),
-        Format::Table => match answer.table() {
-            Some(table) => out.line(table),
-            None => return Err(coded(exit::FEATURE, "table not supported as output format")),
-        },
+        Format::Table => out.line(answer.table().ok_or_else(|| unsupported("table"))?),
+        Format::Protobuf => out.bytes = answer.protobuf().ok_or_else(|| unsupported("protobuf"))?,
     }
     Ok(out)
 }

@@ -1,27 +1,35 @@
 //! Connections to endpoints, and what becomes of errors on the way.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    fmt,
+    future::Future,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use quorate_proto::grpc::{
-    cluster_client::ClusterClient, kv_client::KvClient, lease_client::LeaseClient,
-    maintenance_client::MaintenanceClient, watch_client::WatchClient,
+    auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient,
+    lease_client::LeaseClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
 };
 use quorate_tls::Tls;
+use tokio::sync::oneshot;
 use tonic::{
     Code, Request, Response, Status,
     metadata::MetadataValue,
-    transport::{Channel, Endpoint},
+    transport::{Channel as Connection, Endpoint, Uri},
 };
 
 use super::{
+    Program,
     args::{Global, coded},
+    channel::Channel,
     connector::Connector,
+    credentials::Credentials,
+    exit,
     print::{self, Answer, Format},
 };
-use crate::Failure;
-
-/// Answers of any size are taken, as etcdctl does.
-const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+use crate::{Failure, output};
 
 /// What etcdctl says when there is no answer in time.
 const LATE: &str = "context deadline exceeded";
@@ -32,10 +40,21 @@ pub(super) const RESUME_PAUSE: Duration = Duration::from_millis(200);
 /// One run of `ctl`.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
-    pub(super) global: Global,
+    pub(super) program: Program,
+    pub(super) global: Arc<Global>,
+    pub(super) credentials: Arc<Credentials>,
     pub(super) format: Format,
     /// None: endpoints without a scheme are spoken to plainly.
     tls: Option<Arc<Tls>>,
+}
+
+/// How an endpoint is reached.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) uri: Uri,
+    pub(super) connector: Connector,
+    pub(super) is_secure: bool,
+    spoke: oneshot::Receiver<()>,
 }
 
 /// A call failed: what to say of it.
@@ -52,6 +71,11 @@ impl CallError {
     pub(super) fn unanswered(text: String) -> Self {
         Self { text, may_pass: true }
     }
+
+    /// Whether the user's name and password were refused.
+    pub(super) fn is_wrong_password(&self) -> bool {
+        self.text.starts_with("etcdserver: authentication failed")
+    }
 }
 
 impl From<Status> for CallError {
@@ -62,8 +86,10 @@ impl From<Status> for CallError {
         let late = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled);
         let text = if late && !status.message().starts_with("etcdserver") {
             LATE.to_owned()
-        } else {
+        } else if is_broken || status.message().starts_with("etcdserver") {
             status.message().to_owned()
+        } else {
+            format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
         };
         Self { text, may_pass }
     }
@@ -71,22 +97,38 @@ impl From<Status> for CallError {
 
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
-        coded(1, error.text)
+        coded(if error.is_wrong_password() { exit::CONNECTION } else { 1 }, error.text)
     }
 }
 
 impl Session {
+    /// A password that the flags lack is asked for with `prompt`.
+    ///
     /// # Errors
-    /// For an output format that is not known.
-    pub(super) fn new(global: Global) -> Result<Self, Failure> {
+    /// For flags that can't be followed.
+    pub(super) fn new(program: Program, mut global: Global, prompt: &str) -> Result<Self, Failure> {
+        if !global.discovery_srv.is_empty() {
+            return Err(coded(exit::FEATURE, "--discovery-srv is not supported: give --endpoints"));
+        }
+        if global.dial_timeout.is_zero() {
+            global.dial_timeout = global.command_timeout;
+        }
         let format = global.format()?;
         let tls = global.tls()?.map(Arc::new);
-        Ok(Self { global, format, tls })
+        let credentials = Arc::new(Credentials::new(&global, prompt)?);
+        Ok(Self { program, global: Arc::new(global), credentials, format, tls })
+    }
+
+    /// Tells what goes on, under `--debug`.
+    pub(super) fn debug(&self, text: fmt::Arguments<'_>) {
+        if self.global.debug {
+            output::complain(text);
+        }
     }
 
     /// The endpoints that were given.
     pub(super) fn endpoints(&self) -> Vec<String> {
-        self.global.endpoints.split(',').map(|endpoint| endpoint.trim().to_owned()).collect()
+        self.global.endpoints.iter().map(|endpoint| endpoint.trim().to_owned()).collect()
     }
 
     /// Writes an answer in the format asked for.
@@ -114,14 +156,7 @@ impl Session {
         let mut endpoints = self.endpoints();
         let first = turn.checked_rem(endpoints.len()).unwrap_or_default();
         endpoints.rotate_left(first);
-        let mut problems = Vec::new();
-        for endpoint in endpoints {
-            match self.connect_to(&endpoint).await {
-                Ok(channel) => return Ok(channel),
-                Err(error) => problems.push(error.text),
-            }
-        }
-        Err(CallError::unanswered(problems.join("; ")))
+        self.connect_among(endpoints.into()).await
     }
 
     /// A connection to this endpoint.
@@ -129,27 +164,68 @@ impl Session {
     /// # Errors
     /// When there is none in time, or no server that speaks.
     pub(super) async fn connect_to(&self, endpoint: &str) -> Result<Channel, CallError> {
-        let problem = |text: String| CallError::unanswered(format!("{endpoint}: {text}"));
+        self.connect_among([endpoint.to_owned()].into()).await
+    }
+
+    /// Scripts start a server and call etcdctl at once, so under that name a refusal is waited out.
+    async fn connect_among(&self, endpoints: VecDeque<String>) -> Result<Channel, CallError> {
+        let began = Instant::now();
+        loop {
+            let mut untried = endpoints.clone();
+            match self.dial_first(&mut untried).await {
+                Ok(connection) => return Ok(Channel::new(self.clone(), connection, untried)),
+                Err(error) if self.program == Program::Quorate => return Err(error),
+                Err(error) if began.elapsed() >= self.global.dial_timeout => {
+                    return Err(CallError::unanswered(format!("{LATE}: {}", error.text)));
+                }
+                Err(_) => tokio::time::sleep(RESUME_PAUSE).await,
+            }
+        }
+    }
+
+    /// Takes endpoints out of `untried` until the server of one speaks.
+    pub(super) async fn dial_first(
+        &self,
+        untried: &mut VecDeque<String>,
+    ) -> Result<Connection, CallError> {
+        let mut problems = Vec::new();
+        while let Some(endpoint) = untried.pop_front() {
+            self.debug(format_args!("connecting to {endpoint}"));
+            match self.dial(&endpoint).await {
+                Ok(connection) => return Ok(connection),
+                Err(problem) => problems.push(format!("{endpoint}: {problem}")),
+            }
+        }
+        Err(CallError::unanswered(problems.join("; ")))
+    }
+
+    /// How `endpoint` is reached, or what is wrong with it.
+    pub(super) fn target(&self, endpoint: &str) -> Result<Target, String> {
         let (address, tls) = match endpoint.split_once("://") {
             None => (endpoint, self.tls.clone()),
             Some(("http", address)) => (address, None),
             Some(("https", address)) => (address, self.tls.clone()),
             Some((scheme, _)) => {
-                return Err(problem(format!("{scheme} is not available in this version")));
+                return Err(format!("{scheme} is not available in this version"));
             }
         };
         // The connector knows better than the library what is spoken.
-        let target = Endpoint::try_from(format!("http://{address}"))
-            .map_err(|error| problem(error.to_string()))?
-            .connect_timeout(self.global.dial_timeout)
-            .http2_keep_alive_interval(self.global.keepalive_time)
-            .keep_alive_timeout(self.global.keepalive_timeout);
+        let uri = Uri::try_from(format!("http://{address}")).map_err(|error| error.to_string())?;
         let is_secure = tls.is_some();
         let (connector, spoke) = Connector::new(tls);
-        let channel = target
-            .connect_with_connector(connector)
-            .await
-            .map_err(|error| problem(with_causes(&error)))?;
+        Ok(Target { uri, connector, is_secure, spoke })
+    }
+
+    async fn dial(&self, endpoint: &str) -> Result<Connection, String> {
+        let Target { uri, connector, is_secure, spoke } = self.target(endpoint)?;
+        let mut target = Endpoint::from(uri).connect_timeout(self.global.dial_timeout);
+        if !self.global.keepalive_time.is_zero() {
+            target = target
+                .http2_keep_alive_interval(self.global.keepalive_time)
+                .keep_alive_timeout(self.global.keepalive_timeout);
+        }
+        let channel =
+            target.connect_with_connector(connector).await.map_err(|error| with_causes(&error))?;
         match tokio::time::timeout(self.global.dial_timeout, spoke).await {
             Ok(Ok(())) => Ok(channel),
             Ok(Err(_)) => {
@@ -158,12 +234,12 @@ impl Session {
                 } else {
                     "it may speak TLS: --cacert, or https://"
                 };
-                Err(problem(format!("the connection was closed before the server spoke; {hint}")))
+                Err(format!("the connection was closed before the server spoke; {hint}"))
             }
-            Err(_) => Err(problem(format!(
+            Err(_) => Err(format!(
                 "it takes connections, but no server has spoken within {:?} (--dial-timeout)",
                 self.global.dial_timeout
-            ))),
+            )),
         }
     }
 
@@ -215,27 +291,36 @@ fn with_causes(error: &dyn std::error::Error) -> String {
 
 /// Keys.
 pub(super) fn kv(channel: Channel) -> KvClient<Channel> {
-    KvClient::new(channel)
-        .max_decoding_message_size(ANSWER_BYTES_MAX)
-        .max_encoding_message_size(ANSWER_BYTES_MAX)
+    let limit = channel.answer_bytes_max();
+    KvClient::new(channel).max_decoding_message_size(limit)
 }
 
 /// Watches.
 pub(super) fn watch(channel: Channel) -> WatchClient<Channel> {
-    WatchClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    let limit = channel.answer_bytes_max();
+    WatchClient::new(channel).max_decoding_message_size(limit)
 }
 
 /// Leases.
 pub(super) fn lease(channel: Channel) -> LeaseClient<Channel> {
-    LeaseClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    let limit = channel.answer_bytes_max();
+    LeaseClient::new(channel).max_decoding_message_size(limit)
 }
 
 /// Members.
 pub(super) fn cluster(channel: Channel) -> ClusterClient<Channel> {
-    ClusterClient::new(channel)
+    let limit = channel.answer_bytes_max();
+    ClusterClient::new(channel).max_decoding_message_size(limit)
 }
 
 /// One server's state.
 pub(super) fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
-    MaintenanceClient::new(channel)
+    let limit = channel.answer_bytes_max();
+    MaintenanceClient::new(channel).max_decoding_message_size(limit)
+}
+
+/// Users and roles.
+pub(super) fn auth(channel: Channel) -> AuthClient<Channel> {
+    let limit = channel.answer_bytes_max();
+    AuthClient::new(channel).max_decoding_message_size(limit)
 }

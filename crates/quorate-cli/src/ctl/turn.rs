@@ -4,25 +4,28 @@
 //! revision at which the key was made, which grows from holder to holder. What a lock protects should refuse a smaller one than
 //! it has seen: a process may stand still for longer than its lease, and go on as if it were its turn.
 
-use std::{ffi::OsString, process::Command};
+use std::{ffi::OsString, os::unix::ffi::OsStringExt, process::Command};
 
+use bytes::Bytes;
 use clap::Args;
 use quorate_proto::{
-    etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest},
+    etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RangeResponse},
     grpc_election::election_client::ElectionClient,
     grpc_lock::lock_client::LockClient,
-    v3electionpb::{CampaignRequest, LeaderRequest},
+    v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse},
     v3lockpb::LockRequest,
 };
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::{
-    args::coded,
+    Program,
+    args::{bad_arguments, bytes, coded},
     lease,
-    session::{self, RESUME_PAUSE, Session, leader_required},
+    print::{Format, Lines},
+    session::{self, CallError, RESUME_PAUSE, Session, leader_required},
+    stop::Stop,
 };
-use crate::{Failure, output};
+use crate::Failure;
 
 /// `lock`
 #[derive(Clone, Debug, Args)]
@@ -31,32 +34,44 @@ pub(super) struct LockArgs {
     #[arg(long, default_value_t = 10)]
     ttl: i64,
     /// Name of the lock
-    name: String,
-    /// Command that runs while the lock is held, with `ETCD_LOCK_KEY`, `ETCD_LOCK_REV` and `QUORATE_FENCING_TOKEN` in its environment
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    name: Option<OsString>,
+    /// The same as --exec
+    #[arg(conflicts_with = "exec")]
     command: Vec<OsString>,
+    /// Run the rest of the line while the lock is held, with `ETCD_LOCK_KEY`, `ETCD_LOCK_REV` and `QUORATE_FENCING_TOKEN` in its environment
+    #[arg(long, num_args = 1.., allow_hyphen_values = true, value_name = "COMMAND")]
+    exec: Vec<OsString>,
 }
 
 /// `elect`
 #[derive(Clone, Debug, Args)]
 pub(super) struct ElectArgs {
     /// Only tell who leads, now and from now on
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "exec")]
     listen: bool,
-    /// Name of the election
-    name: String,
-    /// What is said of whoever leads
-    #[arg(required_unless_present = "listen")]
-    proposal: Option<String>,
+    /// Seconds for which leadership outlives this process, if it can't give it back
+    #[arg(long, default_value_t = 60)]
+    ttl: i64,
+    /// Name of the election, and what is said of whoever leads
+    arguments: Vec<OsString>,
+    /// Run the rest of the line while leading, with the same environment as under a lock
+    #[arg(long, num_args = 1.., allow_hyphen_values = true, value_name = "COMMAND")]
+    exec: Vec<OsString>,
+}
+
+/// What is waited for.
+enum Claim {
+    Lock { name: Bytes },
+    Leadership { name: Bytes, proposal: Bytes },
 }
 
 /// A turn that has come.
 struct Turn {
-    key: String,
+    key: Bytes,
     /// Greater than that of all before.
     token: i64,
-    /// The revision of the answer, as etcdctl tells it.
-    revision: i64,
+    /// The key, as it was read when the turn had come.
+    read: RangeResponse,
 }
 
 /// Runs `lock`.
@@ -64,107 +79,95 @@ struct Turn {
 /// # Errors
 /// The server's; the lease's end; the command's exit code.
 pub(super) async fn lock(session: &Session, args: LockArgs) -> Result<(), Failure> {
-    let ask = async |lease: i64, at: usize| {
-        let channel = session.connect_from(at).await?;
-        let name = args.name.clone().into_bytes().into();
-        let answer = LockClient::new(channel).lock(LockRequest { name, lease }).await?.into_inner();
-        let revision = answer.header.unwrap_or_default().revision;
-        // A server that is not ours tells no token: this one is no smaller.
-        let token = if answer.create_revision > 0 { answer.create_revision } else { revision };
-        Ok(Turn { key: text(&answer.key), token, revision })
-    };
-    hold(session, args.ttl, ask, async |turn: Turn| {
-        if args.command.is_empty() {
-            output::line(format_args!("{}\n{}", turn.key, turn.token))?;
-            return stopped().await;
-        }
-        run(&args.command, &turn).await
-    })
-    .await
+    let wrong = "lock takes a lock name argument and an optional command to execute";
+    let name = bytes(args.name.ok_or_else(|| bad_arguments(wrong))?);
+    hold(session, &Claim::Lock { name }, args.ttl, &[args.command, args.exec].concat()).await
 }
 
 /// Runs `elect`.
 ///
 /// # Errors
-/// The server's; the lease's end.
+/// As [`lock`].
 pub(super) async fn elect(session: &Session, args: ElectArgs) -> Result<(), Failure> {
-    let name = bytes::Bytes::from(args.name.clone());
-    if args.listen {
-        let mut at = 0;
-        loop {
-            match observe(session, &name, at).await {
-                Err(Lost::Server(error)) if error.may_pass => at += 1,
-                Err(Lost::Server(error)) => return Err(error.into()),
-                Err(Lost::Reader(error)) => return Err(error.into()),
-                Ok(()) => {}
+    let arguments: Vec<Bytes> = args.arguments.into_iter().map(bytes).collect();
+    match (&arguments[..], args.listen) {
+        ([name], true) => {
+            let mut stop = Stop::listen()?;
+            tokio::select! {
+                failure = listen(session, name) => Err(failure),
+                () = stop.asked() => Ok(()),
             }
-            tokio::time::sleep(RESUME_PAUSE).await;
         }
+        ([name, proposal], false) => {
+            let claim = Claim::Leadership { name: name.clone(), proposal: proposal.clone() };
+            hold(session, &claim, args.ttl, &args.exec).await
+        }
+        ([_], false) => Err(bad_arguments("no proposal argument but -l not set")),
+        ([_, _], true) => Err(bad_arguments("proposal given but -l is set")),
+        _ => Err(bad_arguments(
+            "elect takes one election name argument and an optional proposal argument",
+        )),
     }
-    let proposal = args.proposal.unwrap_or_default();
-    let ask = async |lease: i64, at: usize| {
-        let channel = session.connect_from(at).await?;
-        let value = proposal.clone().into_bytes().into();
-        let request = CampaignRequest { name: name.clone(), lease, value };
-        let answer = ElectionClient::new(channel).campaign(request).await?.into_inner();
-        let revision = answer.header.unwrap_or_default().revision;
-        let key = answer.leader.unwrap_or_default();
-        Ok(Turn { key: text(&key.key), token: key.rev, revision })
-    };
-    hold(session, ELECTION_TTL_SECONDS, ask, async |turn: Turn| {
-        output::line(format_args!("{}\n{proposal}", turn.key))?;
-        stopped().await
-    })
-    .await
+}
+
+/// Tells who leads, at whichever member answers.
+async fn listen(session: &Session, name: &Bytes) -> Failure {
+    let mut at = 0;
+    loop {
+        match observe(session, name, at).await {
+            Err(Lost::Server(error)) if error.may_pass => at += 1,
+            Err(Lost::Server(error)) => return error.into(),
+            Err(Lost::Reader(failure)) => return failure,
+            Ok(()) => {}
+        }
+        tokio::time::sleep(RESUME_PAUSE).await;
+    }
 }
 
 /// Why nobody is told any more who leads.
 enum Lost {
-    Server(session::CallError),
-    Reader(std::io::Error),
+    Server(CallError),
+    Reader(Failure),
 }
 
 /// Tells who leads for as long as one member answers.
-async fn observe(session: &Session, name: &bytes::Bytes, at: usize) -> Result<(), Lost> {
-    let lost = |status| Lost::Server(session::CallError::from(status));
+async fn observe(session: &Session, name: &Bytes, at: usize) -> Result<(), Lost> {
+    let lost = |status| Lost::Server(CallError::from(status));
     let channel = session.connect_from(at).await.map_err(Lost::Server)?;
     let request = leader_required(LeaderRequest { name: name.clone() });
     let answer = ElectionClient::new(channel).observe(request).await;
     let mut leaders = answer.map_err(lost)?.into_inner();
-    while let Some(leader) = leaders.message().await.map_err(lost)? {
-        let pair = leader.kv.unwrap_or_default();
-        output::line(format_args!("{}\n{}", text(&pair.key), text(&pair.value)))
-            .map_err(Lost::Reader)?;
+    while let Some(LeaderResponse { header, kv }) = leaders.message().await.map_err(lost)? {
+        let leader = RangeResponse { header, kvs: kv.into_iter().collect(), ..Default::default() };
+        session.show(&leader).map_err(Lost::Reader)?;
     }
     Ok(())
 }
 
-/// etcdctl's.
-const ELECTION_TTL_SECONDS: i64 = 60;
-
-/// Waits for a turn with a lease, does something with it, and gives the lease back. All ends when the lease does.
+/// Waits for a turn with a lease, uses it, and gives the lease back. All ends when the lease does.
 async fn hold(
     session: &Session,
+    claim: &Claim,
     ttl: i64,
-    ask: impl AsyncFn(i64, usize) -> Result<Turn, session::CallError>,
-    use_it: impl AsyncFnOnce(Turn) -> Result<(), Failure>,
+    command: &[OsString],
 ) -> Result<(), Failure> {
-    let mut client = session::lease(session.connect().await?);
-    let lease = session.call(client.lease_grant(LeaseGrantRequest { ttl, id: 0 })).await?.id;
-    let turn = async {
-        let mut at = 0;
-        loop {
-            match ask(lease, at).await {
-                Ok(turn) => return Ok(turn),
-                // Another member may know of the same line.
-                Err(error) if error.may_pass => tokio::time::sleep(RESUME_PAUSE).await,
-                Err(error) => return Err(Failure::from(error)),
-            }
-            at += 1;
+    let mut stop = Stop::listen()?;
+    let grant = async {
+        let mut client = session::lease(session.connect().await?);
+        Ok(session.call(client.lease_grant(LeaseGrantRequest { ttl, id: 0 })).await?.id)
+    };
+    let lease = stop.cancels(grant).await?;
+    let use_turn = async {
+        let turn = stop.cancels(claim.wait(session, lease)).await?;
+        if let [program, arguments @ ..] = command {
+            return run(program, arguments, &turn, &mut stop).await;
         }
+        claim.show(session, &turn)?;
+        stop.asked().await;
+        Ok(())
     };
     let outcome = tokio::select! {
-        outcome = async { use_it(turn.await?).await } => outcome,
+        outcome = Box::pin(use_turn) => outcome,
         lost = lease::keep(session, lease) => Err(lost),
     };
     // The member that granted it may be gone. The lease ends by itself if nobody hears this.
@@ -175,24 +178,71 @@ async fn hold(
     outcome
 }
 
-/// Until this process is told to stop.
-async fn stopped() -> Result<(), Failure> {
-    let mut terminated = signal(SignalKind::terminate())?;
-    let mut interrupted = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        _ = terminated.recv() => {}
-        _ = interrupted.recv() => {}
+impl Claim {
+    async fn wait(&self, session: &Session, lease: i64) -> Result<Turn, Failure> {
+        let mut at = 0;
+        let read = loop {
+            match self.ask(session, lease, at).await {
+                Ok(read) => break read,
+                // Another member may know of the same line.
+                Err(error) if error.may_pass => tokio::time::sleep(RESUME_PAUSE).await,
+                Err(error) => return Err(error.into()),
+            }
+            at += 1;
+        };
+        let pair = read.kvs.first().ok_or_else(|| coded(1, "lock lost on init"))?;
+        Ok(Turn { key: pair.key.clone(), token: pair.create_revision, read })
     }
-    Ok(())
+
+    /// Waits at one member, and reads the key: etcd's lock does not tell when that was made.
+    async fn ask(
+        &self,
+        session: &Session,
+        lease: i64,
+        at: usize,
+    ) -> Result<RangeResponse, CallError> {
+        let channel = session.connect_from(at).await?;
+        let key = match self {
+            Self::Lock { name } => {
+                let request = LockRequest { name: name.clone(), lease };
+                LockClient::new(channel.clone()).lock(request).await?.into_inner().key
+            }
+            Self::Leadership { name, proposal } => {
+                let request =
+                    CampaignRequest { name: name.clone(), lease, value: proposal.clone() };
+                let answer = ElectionClient::new(channel.clone()).campaign(request).await?;
+                answer.into_inner().leader.unwrap_or_default().key
+            }
+        };
+        session.call(session::kv(channel).range(RangeRequest { key, ..Default::default() })).await
+    }
+
+    /// The other formats have the token as the key's create revision.
+    fn show(&self, session: &Session, turn: &Turn) -> Result<(), Failure> {
+        if session.program == Program::Etcdctl || session.format != Format::Simple {
+            return session.show(&turn.read);
+        }
+        let mut out = Lines::new(session.global.hex);
+        out.bytes(&turn.key);
+        if let Self::Leadership { proposal, .. } = self {
+            out.bytes(proposal);
+        }
+        out.line(turn.token);
+        Ok(out.flush()?)
+    }
 }
 
 /// Runs a command to its end. Whoever stops waiting ends it: its turn is over.
-async fn run(command: &[OsString], turn: &Turn) -> Result<(), Failure> {
-    let [program, arguments @ ..] = command else { return Ok(()) };
+async fn run(
+    program: &OsString,
+    arguments: &[OsString],
+    turn: &Turn,
+    stop: &mut Stop,
+) -> Result<(), Failure> {
     let mut child = Command::new(program)
         .args(arguments)
-        .env("ETCD_LOCK_KEY", &turn.key)
-        .env("ETCD_LOCK_REV", turn.revision.to_string())
+        .env("ETCD_LOCK_KEY", OsString::from_vec(turn.key.to_vec()))
+        .env("ETCD_LOCK_REV", turn.read.header.unwrap_or_default().revision.to_string())
         .env("QUORATE_FENCING_TOKEN", turn.token.to_string())
         .spawn()
         .map_err(|error| coded(1, format!("run {}: {error}", program.display())))?;
@@ -203,14 +253,14 @@ async fn run(command: &[OsString], turn: &Turn) -> Result<(), Failure> {
         tokio::select! {
             ended = &mut ended => break ended,
             // The lock is held for as long as the command runs, which is asked to end.
-            stopped = stopped() => stopped.map(|()| running.ask_to_end())?,
+            () = stop.asked() => running.ask_to_end(),
         }
     };
     let status = ended.map_err(|error| coded(1, error.to_string()))??;
     running.0 = None;
     match status.code() {
         Some(0) => Ok(()),
-        Some(code) => Err(Failure::Silent(u8::try_from(code).unwrap_or(1))),
+        Some(code) => Err(coded(u8::try_from(code).unwrap_or(1), format!("exit status {code}"))),
         None => Err(coded(1, format!("{}: {status}", program.display()))),
     }
 }
@@ -231,8 +281,4 @@ impl Drop for Running {
     fn drop(&mut self) {
         self.ask_to_end();
     }
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }

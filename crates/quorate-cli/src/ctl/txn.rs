@@ -16,6 +16,7 @@ mod parse;
 use std::io::{self, BufRead};
 
 use clap::{Args, Parser};
+use prost::Message;
 use quorate_proto::etcdserverpb::{
     Compare, RequestOp, ResponseOp, TxnRequest, TxnResponse, request_op::Request,
     response_op::Response,
@@ -28,6 +29,7 @@ use super::{
     kv::{DelArgs, DeleteJson, GetArgs, PutArgs, PutJson, RangeJson},
     print::{Answer, Lines},
     session::{self, Session},
+    syntax,
 };
 use crate::{Failure, output};
 pub(super) use parse::words;
@@ -42,7 +44,7 @@ pub(super) struct TxnArgs {
 
 /// One request in a transaction.
 #[derive(Debug, Parser)]
-#[command(no_binary_name = true, disable_help_subcommand = true)]
+#[command(disable_help_subcommand = true)]
 enum Step {
     Put(PutArgs),
     Get(GetArgs),
@@ -95,7 +97,7 @@ fn compare(line: &str) -> Result<Compare, Failure> {
 fn step(line: &str) -> Result<RequestOp, Failure> {
     let wrong = || coded(exit::INPUT, format!("invalid txn request: {line}"));
     let words = words(line).ok_or_else(wrong)?;
-    let request = match Step::try_parse_from(words).map_err(|_| wrong())? {
+    let request = match syntax::parse(syntax::grammar::<Step>(), words).map_err(|_| wrong())? {
         // Standard input is the transaction's, so a value can't come from there.
         Step::Put(args) => Request::RequestPut(args.request(|| Ok(Vec::new()))?),
         Step::Get(args) => Request::RequestRange(args.request()?),
@@ -133,6 +135,10 @@ impl Answer for TxnResponse {
 
     fn json(&self) -> impl Serialize {
         TxnJson::from(self)
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
     }
 }
 

@@ -12,6 +12,7 @@ use std::{
 };
 
 use clap::{Args, Parser};
+use prost::Message;
 use quorate_proto::{
     etcdserverpb::{
         WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -22,14 +23,15 @@ use quorate_proto::{
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming, transport::Channel};
+use tonic::{Status, Streaming};
 
 use super::{
     args::{bad_arguments, bytes, coded, no_end, prefix_end},
+    channel::Channel,
     exit, go, json,
     print::{Answer, Lines},
     session::{self, CallError, RESUME_PAUSE, Session, leader_required, within},
-    txn,
+    syntax, txn,
 };
 use crate::{Failure, output};
 
@@ -66,7 +68,6 @@ struct WatchOptions {
 
 /// One line of interactive mode.
 #[derive(Debug, Parser)]
-#[command(no_binary_name = true)]
 struct LineArgs {
     #[command(flatten)]
     watch: WatchArgs,
@@ -78,14 +79,39 @@ pub(super) async fn run(session: &Session, args: WatchArgs) -> Result<(), Failur
         return interactive(&Arc::new(session.clone())).await;
     }
     let request = request(args.arguments, &args.options)?;
-    Watch::new(request, args.exec).run(session).await
+    Watch::new(request, Reader::User { exec: args.exec }).run(session).await
+}
+
+/// Hands all changes to `reader`, until the server ends the watch.
+pub(super) async fn follow(
+    session: &Session,
+    request: WatchCreateRequest,
+    reader: mpsc::Sender<WatchResponse>,
+) -> Result<(), Failure> {
+    Watch::new(request, Reader::Command(reader)).run(session).await
+}
+
+/// Key and end, which come from the arguments or from the environment.
+fn keys(arguments: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    match (variable("ETCDCTL_WATCH_KEY"), variable("ETCDCTL_WATCH_RANGE_END")) {
+        (None, None) => Ok(arguments),
+        (None, Some(end)) => Err(bad_arguments(format!(
+            "ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={}",
+            go::quoted(end.as_encoded_bytes())
+        ))),
+        (Some(key), end) if arguments.is_empty() => Ok([key].into_iter().chain(end).collect()),
+        (Some(_), _) => {
+            Err(bad_arguments("bad number of arguments (found conflicting environment key)"))
+        }
+    }
 }
 
 fn request(
     arguments: Vec<OsString>,
     options: &WatchOptions,
 ) -> Result<WatchCreateRequest, Failure> {
-    let mut arguments = arguments.into_iter().map(bytes);
+    let mut arguments = keys(arguments)?.into_iter().map(bytes);
     let (Some(key), end, None) = (arguments.next(), arguments.next(), arguments.next()) else {
         return Err(bad_arguments("bad number of arguments"));
     };
@@ -156,10 +182,10 @@ fn line_watch(line: &str) -> Result<Line, Failure> {
         Some("progress") => return Ok(Line::Progress),
         _ => return Ok(Line::Unknown(verb.display().to_string())),
     }
-    let LineArgs { watch } =
-        LineArgs::try_parse_from(words).map_err(|error| Failure::Usage(error.to_string()))?;
+    let LineArgs { watch } = syntax::parse(syntax::grammar::<LineArgs>(), words.collect())
+        .map_err(|error| Failure::Usage(error.to_string()))?;
     let request = request(watch.arguments, &watch.options)?;
-    Ok(Line::Watch(Watch::new(request, watch.exec)))
+    Ok(Line::Watch(Watch::new(request, Reader::User { exec: watch.exec })))
 }
 
 fn input_lines() -> io::Result<mpsc::UnboundedReceiver<String>> {
@@ -204,19 +230,27 @@ impl Position {
     }
 }
 
+/// Who gets a watch's changes.
+enum Reader {
+    /// They are printed, and `exec` is run for each.
+    User { exec: Vec<OsString> },
+    /// Another command of ours.
+    Command(mpsc::Sender<WatchResponse>),
+}
+
 /// One watch.
 struct Watch {
     request: WatchCreateRequest,
     position: Position,
-    exec: Vec<OsString>,
+    reader: Reader,
     /// Asks for its progress.
     asks: Option<mpsc::Receiver<()>>,
 }
 
 impl Watch {
-    fn new(request: WatchCreateRequest, exec: Vec<OsString>) -> Self {
+    fn new(request: WatchCreateRequest, reader: Reader) -> Self {
         let position = Position { created: false, next_revision: request.start_revision };
-        Self { request, position, exec, asks: None }
+        Self { request, position, reader, asks: None }
     }
 
     async fn run(mut self, session: &Session) -> Result<(), Failure> {
@@ -227,6 +261,10 @@ impl Watch {
                 Err(error) if !self.position.created => return Err(error.into()),
                 Err(error) => error,
             };
+            if broken.is_wrong_password() {
+                // The password was changed: no endpoint will take it.
+                return Err(broken.into());
+            }
             if !self.position.created && turn + 1 >= session.endpoints().len() {
                 return Err(broken.into());
             }
@@ -287,6 +325,9 @@ impl Watch {
             } else {
                 &answer.cancel_reason
             };
+            if let Reader::Command(_) = self.reader {
+                return Err(coded(1, reason));
+            }
             output::complain(format_args!("watch was canceled ({reason})"));
             session.show(&answer)?;
             return Err(coded(exit::INTERRUPTED, "watch is canceled by the server"));
@@ -295,13 +336,19 @@ impl Watch {
         if answer.created {
             return Ok(());
         }
+        let exec = match &self.reader {
+            Reader::User { exec } => exec,
+            Reader::Command(reader) => {
+                return reader.send(answer).await.map_err(|_| Failure::Silent(1));
+            }
+        };
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         if answer.events.is_empty() {
             output::line(format_args!("progress notify: {revision}"))?;
         }
         session.show(&answer)?;
-        for event in answer.events.iter().filter(|_| !self.exec.is_empty()) {
-            execute(&self.exec, revision, event).await?;
+        for event in &answer.events {
+            execute(exec, revision, event).await?;
         }
         Ok(())
     }
@@ -374,6 +421,10 @@ impl Answer for WatchResponse {
             created: self.created,
             cancel_reason: self.cancel_reason.clone(),
         }
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
     }
 }
 

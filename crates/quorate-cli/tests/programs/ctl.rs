@@ -4,12 +4,14 @@ use std::net::TcpListener;
 
 use quorate_proto::{
     etcdserverpb::{
-        LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesResponse,
-        MemberListResponse, PutResponse, RangeResponse, ResponseHeader, WatchRequest,
-        WatchResponse, watch_request::RequestUnion,
+        AuthenticateResponse, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+        LeaseLeasesResponse, MemberListResponse, PutRequest, PutResponse, RangeResponse,
+        ResponseHeader, WatchRequest, WatchResponse, watch_request::RequestUnion,
     },
     mvccpb::{Event, KeyValue},
 };
+use rustix::process::Signal;
+use tonic::Status;
 
 use crate::{
     fake_etcd::{FakeEtcd, Script},
@@ -173,4 +175,64 @@ fn a_watch_leaves_a_server_that_does_not_take_it() {
     ]);
     lines_until(&mut program.stdout, "value 8");
     assert_eq!((start_revision(&deaf), start_revision(&server)), (0, 0));
+}
+
+fn token() -> Script {
+    Script::done(&[AuthenticateResponse { header: None, token: "token".into() }])
+}
+
+fn put() -> Script {
+    Script::done(&[PutResponse::default()])
+}
+
+#[test]
+fn a_token_that_has_expired_is_fetched_again() {
+    let expired = Script::refused(Status::unauthenticated("etcdserver: invalid auth token"));
+    let server = FakeEtcd::start([token(), expired, token(), put()]);
+    assert_eq!(ctl(&server.endpoint, &["--user=ann:pw", "put", "k", "v"]).unwrap(), "OK\n");
+    for _ in 0..2 {
+        assert_eq!(server.called::<()>().0, "/etcdserverpb.Auth/Authenticate");
+        assert_eq!(server.called::<PutRequest>().1.value, "v");
+    }
+}
+
+#[test]
+fn a_write_goes_on_behind_a_witness() {
+    let refusal = || {
+        Script::refused(Status::unavailable(format!(
+            "etcdserver: {}",
+            quorate_etcd::backend::ServerError::Witness
+        )))
+    };
+    let witness = FakeEtcd::start([refusal(), refusal()]);
+    let server = FakeEtcd::start([token(), put()]);
+    let endpoints = format!("{},{}", witness.endpoint, server.endpoint);
+    assert_eq!(ctl(&endpoints, &["--user=ann:pw", "put", "k", "v"]).unwrap(), "OK\n");
+}
+
+#[test]
+fn a_write_whose_fate_is_unknown_is_not_sent_again() {
+    let late = Script::refused(Status::unavailable("etcdserver: request timed out"));
+    let (first, second) = (FakeEtcd::start([late, put()]), FakeEtcd::start([put()]));
+    let endpoints = format!("{},{}", first.endpoint, second.endpoint);
+    assert!(ctl(&endpoints, &["put", "k", "v"]).unwrap_err().contains("request timed out"));
+}
+
+#[test]
+fn who_is_interrupted_while_it_waits_for_a_lock_gives_its_lease_back() {
+    let (done, silent) = (|| Script::done(&[()]), || Script::hanging(&[(); 0]));
+    let server = FakeEtcd::start([done(), silent(), silent(), done()]);
+    let program = Program::start(&[
+        "ctl",
+        "--endpoints",
+        &server.endpoint,
+        "--command-timeout=1m",
+        "lock",
+        "l",
+    ]);
+    // The grant; then the lock and the first renewal, in any order.
+    (0..3).for_each(|_| drop(server.called::<()>()));
+    program.signal(Signal::INT);
+    assert_eq!(server.called::<()>().0, "/etcdserverpb.Lease/LeaseRevoke");
+    assert_eq!(program.ended().1, "Error: context canceled\n");
 }

@@ -24,6 +24,7 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use tokio::{net::TcpListener, runtime::Builder};
+use tonic::Status;
 
 use crate::process::PATIENCE;
 
@@ -35,6 +36,7 @@ const UNAVAILABLE: u8 = 14;
 pub(crate) struct Script {
     frames: VecDeque<Frame<Bytes>>,
     hangs: bool,
+    refusal: Option<Status>,
 }
 
 impl Script {
@@ -43,7 +45,7 @@ impl Script {
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", u16::from(code).into());
         frames.push_back(Frame::trailers(trailers));
-        Self { frames, hangs: false }
+        Self { frames, hangs: false, refusal: None }
     }
 
     /// These, and a good end.
@@ -54,6 +56,11 @@ impl Script {
     /// These, then the server is gone.
     pub(crate) fn broken(messages: &[impl Message]) -> Self {
         Self::new(messages, UNAVAILABLE)
+    }
+
+    /// A refusal, in the headers.
+    pub(crate) fn refused(status: Status) -> Self {
+        Self { frames: VecDeque::new(), hangs: false, refusal: Some(status) }
     }
 
     /// These, then nothing.
@@ -134,7 +141,10 @@ async fn serve(
                 let _ = calls.send((method, first));
                 let script = scripts.lock().unwrap().pop_front();
                 let script = script.unwrap_or_else(|| Script::broken(&[(); 0]));
-                let response = Response::builder().header("content-type", "application/grpc");
+                let mut response = Response::builder().header("content-type", "application/grpc");
+                if let Some(refusal) = &script.refusal {
+                    refusal.add_header(response.headers_mut().unwrap()).unwrap();
+                }
                 Ok::<_, Infallible>(response.body(script).unwrap())
             }
         });

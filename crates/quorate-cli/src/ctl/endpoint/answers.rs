@@ -149,20 +149,18 @@ impl Answer for Statuses {
     fn fields(&self, out: &mut Lines) {
         for Asked { endpoint, answer } in &self.0 {
             let downgrade = answer.downgrade_info.clone().unwrap_or_default();
-            let errors: Vec<_> =
-                answer.errors.iter().map(|error| go::quoted(error.as_bytes())).collect();
             out.header(answer.header.as_ref());
             out.quoted("Version", answer.version.as_bytes());
             out.quoted("StorageVersion", answer.storage_version.as_bytes());
             out.field("DBSize", answer.db_size);
             out.field("DBSizeInUse", answer.db_size_in_use);
             out.field("DBSizeQuota", answer.db_size_quota);
-            out.id("Leader", answer.leader);
+            out.field("Leader", answer.leader);
             out.field("IsLearner", answer.is_learner);
             out.field("RaftIndex", answer.raft_index);
             out.field("RaftTerm", answer.raft_term);
             out.field("RaftAppliedIndex", answer.raft_applied_index);
-            out.field("Errors", format_args!("[{}]", errors.join(" ")));
+            out.field("Errors", format_args!("[{}]", answer.errors.join(" ")));
             out.quoted("Endpoint", endpoint.as_bytes());
             out.quoted("DowngradeTargetVersion", downgrade.target_version.as_bytes());
             out.field("DowngradeEnabled", downgrade.enabled);

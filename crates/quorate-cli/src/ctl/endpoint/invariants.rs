@@ -14,12 +14,13 @@ use quorate_proto::{
 };
 use quorate_raft::NodeId;
 use serde::Serialize;
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Code, Status};
 
 use crate::{
     Failure,
     ctl::{
         args::coded,
+        channel::Channel,
         exit,
         print::{Answer, Lines, Table},
         session::{self, CallError, Session},

@@ -1,0 +1,119 @@
+//! `defrag`, and `downgrade validate enable cancel`.
+
+use std::{collections::BTreeMap, time::Instant};
+
+use clap::{Args, Subcommand};
+use prost::Message;
+use quorate_proto::etcdserverpb::{
+    DefragmentRequest, DowngradeRequest, DowngradeResponse, downgrade_request::DowngradeAction,
+};
+use serde::Serialize;
+
+use super::{
+    args::bad_arguments,
+    endpoint, go, json,
+    print::{Answer, Lines},
+    session::{self, CallError, Session},
+};
+use crate::{Failure, output};
+
+/// `defrag`
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct DefragArgs {
+    /// Use all endpoints from the cluster member list
+    #[arg(long)]
+    cluster: bool,
+}
+
+/// Asks one endpoint after the other.
+pub(super) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), Failure> {
+    let endpoints =
+        if args.cluster { endpoint::members(session, true).await? } else { session.endpoints() };
+    let mut outcome = Ok(());
+    for endpoint in endpoints {
+        let began = Instant::now();
+        let done = defragment(session, &endpoint).await;
+        let member = format!("etcd member[{endpoint}]. took {}", go::duration(began.elapsed()));
+        match done {
+            Ok(()) => output::line(format_args!("Finished defragmenting {member}"))?,
+            Err(error) => {
+                output::complain(format_args!("Failed to defragment {member}. ({})", error.text));
+                outcome = Err(Failure::Silent(1));
+            }
+        }
+    }
+    outcome
+}
+
+/// Asks one endpoint.
+pub(super) async fn defragment(session: &Session, endpoint: &str) -> Result<(), CallError> {
+    let mut client = session::maintenance(session.connect_to(endpoint).await?);
+    session.call(client.defragment(DefragmentRequest {})).await.map(drop)
+}
+
+/// `downgrade`
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum DowngradeVerb {
+    /// Ask whether the cluster can go back to a version
+    Validate(TargetArgs),
+    /// Begin to go back to a version
+    Enable(TargetArgs),
+    /// Give up going back
+    Cancel,
+}
+
+/// Where a downgrade leads.
+#[derive(Clone, Debug, Args)]
+pub(super) struct TargetArgs {
+    /// The version, such as 3.6
+    arguments: Vec<String>,
+}
+
+impl TargetArgs {
+    fn version(&self) -> Result<String, Failure> {
+        match &self.arguments[..] {
+            [] => Err(bad_arguments("TARGET_VERSION not provided")),
+            [version] if version.is_empty() => Err(bad_arguments("target version not provided")),
+            [version] => Ok(version.clone()),
+            _ => Err(bad_arguments("too many arguments")),
+        }
+    }
+}
+
+/// Runs one of them.
+pub(super) async fn downgrade(session: &Session, verb: DowngradeVerb) -> Result<(), Failure> {
+    let (action, version) = match verb {
+        DowngradeVerb::Validate(target) => (DowngradeAction::Validate, target.version()?),
+        DowngradeVerb::Enable(target) => (DowngradeAction::Enable, target.version()?),
+        DowngradeVerb::Cancel => (DowngradeAction::Cancel, String::new()),
+    };
+    let mut client = session::maintenance(session.connect().await?);
+    let request = DowngradeRequest { action: action.into(), version };
+    session.show(&Downgrade { action, answer: session.call(client.downgrade(request)).await? })
+}
+
+struct Downgrade {
+    action: DowngradeAction,
+    answer: DowngradeResponse,
+}
+
+impl Answer for Downgrade {
+    fn simple(&self, out: &mut Lines) {
+        let (action, version) = (self.action.as_str_name().to_lowercase(), &self.answer.version);
+        out.line(format_args!("Downgrade {action} success, cluster version {version}"));
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        out.header(self.answer.header.as_ref());
+        out.quoted("Version", self.answer.version.as_bytes());
+    }
+
+    fn json(&self) -> impl Serialize {
+        let own = BTreeMap::from([("version", &self.answer.version)]);
+        json::with_header(self.answer.header.as_ref(), own)
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.answer.encode_to_vec())
+    }
+}
