@@ -41,7 +41,6 @@ use clap_complete::Shell;
 
 use crate::{Failure, output, version};
 use args::Global;
-pub(crate) use go::base64;
 use session::Session;
 
 /// etcdctl's exit codes, besides 1; and one of our own.
