@@ -6,6 +6,7 @@
 #![no_main]
 
 mod frames;
+mod gateway;
 mod said;
 mod world;
 

@@ -49,6 +49,9 @@ const SAID_BYTES_MAX: usize = 4 << 20;
 
 /// Everything a stranger says on one connection.
 pub(crate) fn conversation(input: &mut Unstructured<'_>) -> Vec<u8> {
+    if input.ratio(1, 4).unwrap_or(false) {
+        return crate::gateway::request(input).unwrap_or_default();
+    }
     let mut said = Said { bytes: Vec::new(), next_stream: 1 };
     if !input.ratio(1, 16).unwrap_or(false) {
         said.bytes.extend(PREFACE);
@@ -137,7 +140,7 @@ impl Said {
     }
 }
 
-fn short<'a>(input: &mut Unstructured<'a>) -> Result<&'a [u8]> {
+pub(crate) fn short<'a>(input: &mut Unstructured<'a>) -> Result<&'a [u8]> {
     let len = usize::from(input.arbitrary::<u8>()?).min(input.len());
     input.bytes(len)
 }
