@@ -16,6 +16,9 @@ mod fake_etcd;
 #[path = "programs/invariants.rs"]
 mod invariants;
 #[cfg(test)]
+#[path = "programs/listeners.rs"]
+mod listeners;
+#[cfg(test)]
 #[path = "programs/process.rs"]
 mod process;
 #[cfg(test)]

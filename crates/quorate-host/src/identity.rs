@@ -19,9 +19,10 @@ pub struct MemberConfig {
     pub peer_urls: Vec<String>,
 }
 
-/// The `host:port` of a peer URL.
+/// The `host:port` of a peer URL; that of a socket in the file system stays whole.
 pub fn address(peer_url: &str) -> &str {
-    let address = peer_url.split_once("://").map_or(peer_url, |(_, rest)| rest);
+    let web = peer_url.split_once("://").filter(|(scheme, _)| !scheme.starts_with("unix"));
+    let address = web.map_or(peer_url, |(_, rest)| rest);
     address.trim_end_matches('/')
 }
 

@@ -6,7 +6,7 @@
 
 use std::{
     io::{self, Write},
-    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
+    net::{Shutdown, SocketAddr},
     sync::{Arc, atomic::Ordering::SeqCst},
     thread,
 };
@@ -14,10 +14,12 @@ use std::{
 use bytes::Bytes;
 use quorate_node::{DirectoryId, MemberCard};
 use quorate_raft::NodeId;
+use socket2::Socket;
 use tracing::{debug, warn};
 
 use crate::{
     Config, Damaged, Lane, PeerEvent, ROSTER_BYTES_MAX,
+    address::remote,
     dictionary::Unpacker,
     frame::Receiver,
     handshake::{
@@ -33,13 +35,14 @@ use crate::{
 };
 
 /// Takes connections until the transport stops.
-pub(crate) fn listen(shared: &Arc<Shared>, listener: &TcpListener) {
-    for stream in listener.incoming() {
+pub(crate) fn listen(shared: &Arc<Shared>, listener: &Socket) {
+    loop {
+        let accepted = listener.accept();
         if shared.stopping.load(SeqCst) {
             return;
         }
-        match stream {
-            Ok(stream) => take(shared, stream),
+        match accepted {
+            Ok((stream, _)) => take(shared, stream),
             Err(error) => {
                 warn!(%error, "could not take a peer connection");
                 shared.pause();
@@ -48,7 +51,7 @@ pub(crate) fn listen(shared: &Arc<Shared>, listener: &TcpListener) {
     }
 }
 
-fn take(shared: &Arc<Shared>, stream: TcpStream) {
+fn take(shared: &Arc<Shared>, stream: Socket) {
     let Ok(kept) = stream.try_clone() else { return };
     let number = shared.strangers.admit(kept, shared.config.limits.strangers_max);
     let reader = Arc::clone(shared);
@@ -66,9 +69,9 @@ fn take(shared: &Arc<Shared>, stream: TcpStream) {
 }
 
 /// Reads one connection until it breaks, misbehaves, falls silent or the transport stops.
-fn serve(shared: &Shared, socket: &TcpStream, number: u64) {
+fn serve(shared: &Shared, socket: &Socket, number: u64) {
     let Some(_registration) = shared.register(socket) else { return };
-    let address = socket.peer_addr().ok();
+    let address = remote(socket).ok().flatten();
     let mut receiver =
         Receiver::new(HANDSHAKE_BYTES_MAX).taking_http(shared.config.limits.speaks_http);
     let introduced = secure(shared, socket).and_then(|stream| {
@@ -102,8 +105,10 @@ fn serve(shared: &Shared, socket: &TcpStream, number: u64) {
     let _ = socket.shutdown(Shutdown::Both);
 }
 
-fn secure(shared: &Shared, socket: &TcpStream) -> io::Result<PeerStream> {
-    socket.set_nodelay(true)?;
+fn secure(shared: &Shared, socket: &Socket) -> io::Result<PeerStream> {
+    if remote(socket)?.is_some() {
+        socket.set_tcp_nodelay(true)?;
+    }
     let Config { tls, limits, .. } = &shared.config;
     PeerStream::accept(socket.try_clone()?, tls.as_deref(), limits.handshake_wait)
 }

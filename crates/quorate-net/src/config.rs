@@ -17,7 +17,7 @@ pub struct Config {
     pub card: MemberCard,
     /// Where the others find this member at first, `host:port`, until [`Transport::meet`](crate::Transport::meet) tells; empty: they know.
     pub address: String,
-    /// Addresses to listen on, `host:port`.
+    /// Addresses to listen on: `host:port` or, here and wherever one is named, `unix://PATH`.
     pub listen: Vec<String>,
     /// The other members and where they listen, `host:port`. Names are looked up again at every attempt.
     pub peers: BTreeMap<NodeId, String>,

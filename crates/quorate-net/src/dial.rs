@@ -6,7 +6,7 @@
 use std::{
     collections::VecDeque,
     io::{self, Read, Write},
-    net::{Shutdown, TcpStream, ToSocketAddrs},
+    net::Shutdown,
     sync::{
         Arc,
         atomic::Ordering::{Relaxed, SeqCst},
@@ -21,6 +21,7 @@ use tracing::{debug, info, warn};
 
 use crate::{
     Lane, PeerEvent,
+    address::{connect, host_of},
     frame::Receiver,
     handshake::{HANDSHAKE_BYTES_MAX, HandshakeResult, Hello, PROTOCOL_VERSION, Welcome},
     http,
@@ -36,10 +37,6 @@ use crate::{
 /// Why a connection did not come about, or ended.
 #[derive(Debug, thiserror::Error)]
 enum DialError {
-    #[error("look up {0}")]
-    LookUp(String, #[source] io::Error),
-    #[error("{0} names no address")]
-    NoAddress(String),
     #[error("connect")]
     Connect(#[source] io::Error),
     #[error("agree on TLS")]
@@ -63,7 +60,8 @@ enum DialError {
 impl DialError {
     /// Whether nobody listens there.
     fn is_refusal(&self) -> bool {
-        matches!(self, Self::Connect(error) if error.kind() == io::ErrorKind::ConnectionRefused)
+        let nobody = [io::ErrorKind::ConnectionRefused, io::ErrorKind::NotFound];
+        matches!(self, Self::Connect(error) if nobody.contains(&error.kind()))
     }
 
     /// What the peer knows better than this member.
@@ -130,8 +128,7 @@ fn dial(
 ) -> Result<(PeerStream, Receiver), DialError> {
     let limits = &shared.config.limits;
     let address = peer.address();
-    let socket = connect(&address, limits.handshake_wait)?;
-    socket.set_nodelay(true).map_err(DialError::Introduce)?;
+    let socket = connect(&address, limits.handshake_wait).map_err(DialError::Connect)?;
     let tls = shared.config.tls.as_deref();
     let stream = PeerStream::dial(socket, host_of(&address), tls, limits.handshake_wait)
         .map_err(DialError::Tls)?;
@@ -158,25 +155,6 @@ fn dial(
     socket.set_read_timeout(Some(limits.idle_wait_max)).map_err(DialError::Introduce)?;
     receiver.limit(limits.frame_bytes_max);
     Ok((stream, receiver))
-}
-
-/// The name in `host:port`.
-pub(crate) fn host_of(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_matches(['[', ']'])
-}
-
-fn connect(address: &str, patience: Duration) -> Result<TcpStream, DialError> {
-    let addresses =
-        address.to_socket_addrs().map_err(|error| DialError::LookUp(address.to_owned(), error))?;
-    let mut outcome = Err(DialError::NoAddress(address.to_owned()));
-    for address in addresses {
-        match TcpStream::connect_timeout(&address, patience) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => outcome = Err(DialError::Connect(error)),
-        }
-    }
-    outcome
 }
 
 fn welcomed(
@@ -234,6 +212,7 @@ fn serve(
         connection.writer().stream = None;
         return;
     };
+    *peer.counters.key_exchange.lock() = stream.key_exchange();
     peer.counters.lanes_open.fetch_add(1, Relaxed);
     Counters::add(&peer.counters.connects, 1);
     info!(peer = %format_args!("{:x}", node.0), address = peer.address(), %lane, "connected to peer");

@@ -3,18 +3,14 @@
 //! Whoever is to join a cluster knows where some members listen, and neither the cluster's id nor its own: they say it in the words of
 //! whoever runs them, which mean nothing here. A member whose files are damaged asks in the same way, and says who it was.
 
-use std::{
-    io,
-    net::{Shutdown, TcpStream, ToSocketAddrs},
-    time::Duration,
-};
+use std::{io, net::Shutdown, time::Duration};
 
 use quorate_node::DirectoryId;
 use quorate_raft::NodeId;
 use quorate_tls::Tls;
 
 use crate::{
-    dial::host_of,
+    address::{connect, host_of},
     frame::Receiver,
     handshake::{HANDSHAKE_BYTES_MAX, HandshakeResult, Hello, Welcome},
     stream::PeerStream,
@@ -90,15 +86,4 @@ pub fn inquire(
         Err(error) => error.to_string(),
     };
     Err(InquiryError::Answer { address: address.to_owned(), answer })
-}
-
-fn connect(address: &str, patience: Duration) -> io::Result<TcpStream> {
-    let mut outcome = Err(io::Error::other("it names no address"));
-    for address in address.to_socket_addrs()? {
-        outcome = TcpStream::connect_timeout(&address, patience);
-        if outcome.is_ok() {
-            break;
-        }
-    }
-    outcome
 }

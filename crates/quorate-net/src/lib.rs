@@ -32,6 +32,7 @@
 //! Left out for now: more than one version of the protocol at a time, and the shrinking of payloads: an entry kept in memory keeps the 64 KiB buffer it came in with its neighbours.
 
 mod accept;
+mod address;
 mod compression;
 mod config;
 mod dial;
@@ -53,11 +54,11 @@ pub mod wire;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
+    net::SocketAddr,
     sync::Arc,
-    time::Duration,
 };
 
+pub use address::{PeerListener, host_of, socket_path};
 pub use config::{Config, Limits};
 pub use handshake::Lane;
 pub use inquiry::{Damaged, InquiryError, ROSTER_BYTES_MAX, inquire};
@@ -67,9 +68,6 @@ use quorate_raft::{GroupId, NodeId};
 pub use stats::PeerStats;
 
 use crate::{shared::Shared, stats::Counters};
-
-/// How long stopping tries to reach its own listener, to wake it.
-const WAKE_WAIT: Duration = Duration::from_secs(1);
 
 /// What comes from a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,7 +111,7 @@ pub enum Error {
 #[derive(Debug)]
 pub struct Transport {
     shared: Arc<Shared>,
-    addresses: Vec<SocketAddr>,
+    listeners: Vec<Arc<PeerListener>>,
 }
 
 impl Transport {
@@ -132,10 +130,7 @@ impl Transport {
         door: impl Fn(NodeId, MemberCard) -> Admission + Send + Sync + 'static,
         inbox: impl Fn(NodeId, PeerEvent) + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        let listeners = config.listen.iter().map(|address| {
-            TcpListener::bind(address)
-                .map_err(|source| Error::Listen { address: address.clone(), source })
-        });
+        let listeners = config.listen.iter().map(|address| PeerListener::bind(address));
         let listeners = listeners.collect::<Result<Vec<_>, Error>>()?;
         Self::start_on(listeners, config, door, inbox)
     }
@@ -145,18 +140,17 @@ impl Transport {
     /// # Errors
     /// [`Error`]: nothing runs then.
     pub fn start_on(
-        listeners: Vec<TcpListener>,
+        listeners: Vec<impl Into<PeerListener>>,
         config: Config,
         door: impl Fn(NodeId, MemberCard) -> Admission + Send + Sync + 'static,
         inbox: impl Fn(NodeId, PeerEvent) + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        let addresses =
-            listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect();
+        let listeners = listeners.into_iter().map(|listener| Arc::new(listener.into())).collect();
         let peers = config.peers.clone();
         let shared = Arc::new(Shared::new(config, Box::new(door), Box::new(inbox)));
-        let transport = Self { shared, addresses };
+        let transport = Self { shared, listeners };
         transport.meet(&peers)?;
-        transport.listen(listeners).map_err(Error::Thread)?;
+        transport.listen().map_err(Error::Thread)?;
         Ok(transport)
     }
 
@@ -245,9 +239,9 @@ impl Transport {
         self.shared.strangers.count()
     }
 
-    /// The bound addresses, with the ports that the system chose for port 0.
-    pub fn addresses(&self) -> &[SocketAddr] {
-        &self.addresses
+    /// The bound TCP addresses, with the ports that the system chose for port 0.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.listeners.iter().filter_map(|it| it.0.local_addr().ok()?.as_socket()).collect()
     }
 
     /// These were members and are none any more: whoever of them calls is told so.
@@ -271,9 +265,10 @@ impl Transport {
         Ok(())
     }
 
-    fn listen(&self, listeners: Vec<TcpListener>) -> io::Result<()> {
-        for listener in listeners {
-            self.shared.spawn("peer-listener", move |shared| accept::listen(shared, &listener))?;
+    fn listen(&self) -> io::Result<()> {
+        for listener in self.listeners.iter().map(Arc::clone) {
+            self.shared
+                .spawn("peer-listener", move |shared| accept::listen(shared, &listener.0))?;
         }
         Ok(())
     }
@@ -282,20 +277,9 @@ impl Transport {
 impl Drop for Transport {
     fn drop(&mut self) {
         self.shared.stop();
-        for address in &self.addresses {
-            // A listener wakes only for a connection.
-            let _ = TcpStream::connect_timeout(&reachable(*address), WAKE_WAIT);
+        for listener in &self.listeners {
+            listener.wake();
         }
         self.shared.join();
     }
-}
-
-/// Where to reach a listener from the same machine.
-fn reachable(address: SocketAddr) -> SocketAddr {
-    let ip = match address.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
-        ip @ (IpAddr::V4(_) | IpAddr::V6(_)) => ip,
-    };
-    SocketAddr::new(ip, address.port())
 }

@@ -11,7 +11,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use socket2::SockRef;
 
 use crate::{
     compression::Compressor,
@@ -298,7 +297,7 @@ impl Outgoing {
 /// How much of this the socket took without waiting.
 fn send_now(stream: &PeerStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-    match SockRef::from(stream.socket()).send_vectored_with_flags(slices, flags) {
+    match stream.socket().send_vectored_with_flags(slices, flags) {
         Err(error) if is_for_later(&error) => Ok(0),
         sent => sent,
     }
@@ -412,7 +411,7 @@ mod tests {
     fn what_a_full_socket_does_not_take_is_given_back() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let stream = PeerStream::dial(socket, "", None, std::time::Duration::MAX).unwrap();
+        let stream = PeerStream::dial(socket.into(), "", None, std::time::Duration::MAX).unwrap();
         let (mut far, _) = listener.accept().unwrap();
         let mut outgoing = Outgoing::new(1 << 20);
         let (mut sent, mut rest) = (0, Bytes::new());

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, io,
-    net::{Shutdown, TcpStream},
+    net::Shutdown,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
@@ -15,6 +15,7 @@ use std::{
 use parking_lot::{Mutex, RwLock};
 use quorate_node::{Admission, MemberCard};
 use quorate_raft::NodeId;
+use socket2::Socket;
 
 use crate::{
     Config, Damaged, Lane, Limits, PeerEvent, dictionary::Learner, peer_connection::PeerConnection,
@@ -52,7 +53,7 @@ pub(crate) struct Shared {
     /// Tells a stranger who the members are.
     pub(crate) roster: OnceLock<Roster>,
     began: Instant,
-    sockets: Mutex<BTreeMap<u64, TcpStream>>,
+    sockets: Mutex<BTreeMap<u64, Socket>>,
     sockets_made: AtomicU64,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -78,7 +79,7 @@ pub(crate) struct Peer {
     /// Whoever has to know knows that it has gone.
     is_gone_told: AtomicBool,
     /// Its own connections to us, by lane: the newest of each.
-    inward: Mutex<BTreeMap<Lane, (u64, TcpStream)>>,
+    inward: Mutex<BTreeMap<Lane, (u64, Socket)>>,
 }
 
 impl Peer {
@@ -129,7 +130,7 @@ impl Peer {
 
     /// A connection of its own stands from now on; an older one of that lane is closed: whoever dials again has given it up. The older one may
     /// come here later: connections have threads of their own.
-    pub(crate) fn take_in(&self, lane: Lane, number: u64, stream: TcpStream) {
+    pub(crate) fn take_in(&self, lane: Lane, number: u64, stream: Socket) {
         let mut inward = self.inward.lock();
         let is_outdated = inward.get(&lane).is_some_and(|(newest, _)| *newest > number);
         let older = if is_outdated {
@@ -274,7 +275,7 @@ impl Shared {
     }
 
     /// Makes sure that stopping the transport ends whatever reads or writes `stream`. `None`: it is stopping already.
-    pub(crate) fn register(&self, stream: &TcpStream) -> Option<Registration<'_>> {
+    pub(crate) fn register(&self, stream: &Socket) -> Option<Registration<'_>> {
         let number = self.sockets_made.fetch_add(1, SeqCst);
         let stream = stream.try_clone().ok()?;
         self.sockets.lock().insert(number, stream);

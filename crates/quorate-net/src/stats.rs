@@ -17,6 +17,8 @@ pub struct PeerStats {
     pub node: NodeId,
     /// Both lanes to it stand.
     pub active: bool,
+    /// How the keys of the last connection to it were exchanged; `None`: not under TLS, or there was none.
+    pub key_exchange: Option<&'static str>,
     /// Bytes written to it, with frames and handshakes' headers.
     pub sent_bytes: u64,
     /// Bytes that compression has saved on the way to it.
@@ -47,6 +49,7 @@ pub struct PeerStats {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) lanes_open: AtomicUsize,
+    pub(crate) key_exchange: Mutex<Option<&'static str>>,
     pub(crate) sent_bytes: AtomicU64,
     pub(crate) saved_bytes: AtomicU64,
     pub(crate) received_bytes: AtomicU64,
@@ -71,6 +74,7 @@ impl Counters {
         PeerStats {
             node,
             active: self.lanes_open.load(Relaxed) == 2,
+            key_exchange: *self.key_exchange.lock(),
             sent_bytes: self.sent_bytes.load(Relaxed),
             saved_bytes: self.saved_bytes.load(Relaxed),
             received_bytes: self.received_bytes.load(Relaxed),

@@ -2,18 +2,19 @@
 
 use std::{
     collections::VecDeque,
-    net::{Shutdown, TcpStream},
+    net::Shutdown,
     sync::atomic::{AtomicU64, Ordering::SeqCst},
 };
 
 use parking_lot::Mutex;
 use quorate_node::Throttle;
+use socket2::Socket;
 
 /// The strangers of one transport.
 #[derive(Debug, Default)]
 pub(crate) struct Strangers {
     /// Oldest first.
-    waiting: Mutex<VecDeque<(u64, TcpStream)>>,
+    waiting: Mutex<VecDeque<(u64, Socket)>>,
     numbers: AtomicU64,
     lines: Mutex<Throttle>,
 }
@@ -21,7 +22,7 @@ pub(crate) struct Strangers {
 impl Strangers {
     /// Takes one in, and gives its number. If there are `count_max` already, the oldest is closed: an honest peer says who it is
     /// at once, so a slot that was long waited on is the one to give up.
-    pub(crate) fn admit(&self, stream: TcpStream, count_max: usize) -> u64 {
+    pub(crate) fn admit(&self, stream: Socket, count_max: usize) -> u64 {
         let number = self.numbers.fetch_add(1, SeqCst);
         let mut waiting = self.waiting.lock();
         while waiting.len() >= count_max.max(1) {
@@ -34,7 +35,7 @@ impl Strangers {
     }
 
     /// One is a stranger no more, or gone. Whether it was there still.
-    pub(crate) fn dismiss(&self, number: u64) -> Option<TcpStream> {
+    pub(crate) fn dismiss(&self, number: u64) -> Option<Socket> {
         let mut waiting = self.waiting.lock();
         let place = waiting.iter().position(|(known, _)| *known == number)?;
         waiting.remove(place).map(|(_, stream)| stream)

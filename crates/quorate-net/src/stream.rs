@@ -5,7 +5,6 @@
 
 use std::{
     io::{self, IoSlice, Read, Write},
-    net::TcpStream,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -13,6 +12,7 @@ use std::{
 use parking_lot::Mutex;
 use quorate_tls::Tls;
 use rustls::{ClientConnection, Connection, ServerConnection, pki_types::ServerName};
+use socket2::Socket;
 
 /// How much is read from the socket at a time.
 const READ_BYTES: usize = 16 << 10;
@@ -20,7 +20,7 @@ const READ_BYTES: usize = 16 << 10;
 /// A connection; its clones are the same one.
 #[derive(Debug)]
 pub(crate) struct PeerStream {
-    socket: TcpStream,
+    socket: Socket,
     /// None: what is written is what is sent.
     secure: Option<Arc<Mutex<Secure>>>,
 }
@@ -35,7 +35,7 @@ struct Secure {
 impl PeerStream {
     /// The dialling side of a new connection to `host`, ready to be written to.
     pub(crate) fn dial(
-        socket: TcpStream,
+        socket: Socket,
         host: &str,
         tls: Option<&Tls>,
         patience: Duration,
@@ -48,7 +48,7 @@ impl PeerStream {
 
     /// The side that listens, once the caller has shown who it is. All of that takes `patience` at most.
     pub(crate) fn accept(
-        socket: TcpStream,
+        socket: Socket,
         tls: Option<&Tls>,
         patience: Duration,
     ) -> io::Result<Self> {
@@ -57,14 +57,14 @@ impl PeerStream {
         let server = ServerConnection::new(config).map_err(io::Error::other)?;
         let stream = Self::secure(socket, server.into(), patience)?;
         if let Some(secure) = &stream.secure {
-            let remote = stream.socket.peer_addr().ok().map(|remote| remote.ip());
+            let remote = crate::address::remote(&stream.socket)?.map(|remote| remote.ip());
             let tls_state = secure.lock();
             tls.admit(tls_state.tls.peer_certificates(), remote).map_err(io::Error::other)?;
         }
         Ok(stream)
     }
 
-    fn secure(socket: TcpStream, mut tls: Connection, patience: Duration) -> io::Result<Self> {
+    fn secure(socket: Socket, mut tls: Connection, patience: Duration) -> io::Result<Self> {
         // What waits is bounded before it comes here.
         tls.set_buffer_limit(None);
         shake(&socket, &mut tls, patience)?;
@@ -72,8 +72,13 @@ impl PeerStream {
         Ok(Self { socket, secure: Some(Arc::new(Mutex::new(secure))) })
     }
 
+    /// How its keys were exchanged; `None`: it is plain.
+    pub(crate) fn key_exchange(&self) -> Option<&'static str> {
+        self.secure.as_ref().map(|secure| quorate_tls::key_exchange(&secure.lock().tls))
+    }
+
     /// The socket under it, for time-outs and its end.
-    pub(crate) fn socket(&self) -> &TcpStream {
+    pub(crate) fn socket(&self) -> &Socket {
         &self.socket
     }
 
@@ -99,7 +104,7 @@ impl PeerStream {
 }
 
 /// Both sides say who they are, in a bounded time, however often something comes.
-fn shake(mut socket: &TcpStream, tls: &mut Connection, patience: Duration) -> io::Result<()> {
+fn shake(mut socket: &Socket, tls: &mut Connection, patience: Duration) -> io::Result<()> {
     let began = Instant::now();
     socket.set_write_timeout(Some(patience))?;
     loop {

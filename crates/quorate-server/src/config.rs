@@ -27,8 +27,8 @@ pub struct ServerConfig {
     pub listen_metrics: Vec<ListenAddress>,
     /// Where clients are told to come, as URLs.
     pub advertise_client_urls: Vec<String>,
-    /// Where peers are served.
-    pub listen_peer: Vec<SocketAddr>,
+    /// Where peers are served: `IP:port` or `unix://PATH`.
+    pub listen_peer: Vec<String>,
     /// Every member of the cluster: its name and its peer URLs (`http://host:port`). This member's own are the advertised
     /// ones; they decide its id.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
@@ -160,7 +160,7 @@ impl Default for ServerConfig {
             http: HttpAccess::default(),
             listen_metrics: Vec::new(),
             advertise_client_urls: vec!["http://localhost:2379".into()],
-            listen_peer: vec![local(2380)],
+            listen_peer: vec![local(2380).to_string()],
             initial_cluster: BTreeMap::from([(
                 "default".into(),
                 vec!["http://localhost:2380".into()],

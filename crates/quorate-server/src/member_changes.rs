@@ -305,14 +305,16 @@ fn has_room_for_witness(membership: &Membership) -> bool {
 fn check_urls(list: &[Member], id: u64, peer_urls: &[String]) -> Result<(), MembersError> {
     // Members speak in one way, so whoever is new speaks as the others do.
     let known = list.iter().flat_map(|member| &member.peer_ur_ls);
-    let is_tls = known.clone().any(|url| url.starts_with("https://"));
-    let schemes: &[&str] = if is_tls { &["https://"] } else { &["http://", "https://"] };
+    let is_secure = |url: &String| url.starts_with("https://") || url.starts_with("unixs://");
+    let is_tls = known.clone().any(is_secure);
+    let is_address = |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
     let is_url = |url: &String| {
-        let rest = schemes.iter().find_map(|scheme| url.strip_prefix(scheme));
-        let port = rest.and_then(|rest| rest.rsplit_once(':'));
-        let is_address =
-            |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
-        url.len() <= PEER_URLS_MAX.1 && port.is_some_and(is_address)
+        let names_place = match url.split_once("://") {
+            Some(("http" | "https", place)) => place.rsplit_once(':').is_some_and(is_address),
+            Some(("unix" | "unixs", path)) => !path.is_empty(),
+            _ => false,
+        };
+        names_place && url.len() <= PEER_URLS_MAX.1 && (is_secure(url) || !is_tls)
     };
     if peer_urls.is_empty() || peer_urls.len() > PEER_URLS_MAX.0 || !peer_urls.iter().all(is_url) {
         return Err(MembersError::BadUrls);

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig, pki_types::CertificateDer};
 
 pub use names::common_name;
-pub use policy::{Policy, TlsVersion};
+pub use policy::{Policy, TlsVersion, key_exchange};
 pub use self_signed::self_signed;
 
 use crate::sides::Sides;
@@ -51,6 +51,8 @@ pub struct TlsConfig {
     pub allowed_hostnames: Vec<String>,
     /// A caller's certificate must be good for the address that it calls from, if it names any.
     pub checks_address: bool,
+    /// A caller's certificate must be one that a server could show: it names a host, and is not for clients only.
+    pub requires_server_cert: bool,
     /// Whoever is dialled is believed: nobody else knows its self-signed certificate. Traffic is secret, but not from who stands in between.
     pub trusts_any_server: bool,
     /// What is spoken.
@@ -98,6 +100,11 @@ pub enum TlsError {
         /// Who would be.
         expected: String,
     },
+    /// A good certificate that no server could show.
+    #[error(
+        "the certificate is a client's and no member's: it names no host, or is not for servers"
+    )]
+    OnlyClient,
     /// A good certificate that is used from elsewhere.
     #[error("the certificate is good for {good_for}, and is shown from {remote}")]
     Elsewhere {
@@ -158,7 +165,7 @@ impl Tls {
     /// Whether a caller at that address, whose certificates were found good, may come in. May look names up.
     ///
     /// # Errors
-    /// [`TlsError::NotAllowed`], [`TlsError::Elsewhere`].
+    /// [`TlsError::NotAllowed`], [`TlsError::OnlyClient`], [`TlsError::Elsewhere`].
     pub fn admit(
         &self,
         certificates: Option<&[CertificateDer<'_>]>,
@@ -167,6 +174,9 @@ impl Tls {
         let own = certificates.and_then(<[_]>::first);
         if let (Some(own), Some(remote), true) = (own, remote, self.config.checks_address) {
             names::check_address(own, remote)?;
+        }
+        if self.config.requires_server_cert && own.is_some_and(|own| !names::is_for_server(own)) {
+            return Err(TlsError::OnlyClient);
         }
         names::check(own, &self.config.allowed_cns, &self.config.allowed_hostnames)
     }

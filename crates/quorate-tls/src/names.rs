@@ -69,6 +69,17 @@ pub(crate) fn check_address(
     Err(TlsError::Elsewhere { good_for: known.join(", "), remote })
 }
 
+/// Whether a server could show this certificate.
+pub(crate) fn is_for_server(certificate: &CertificateDer<'_>) -> bool {
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
+    let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };
+    let is_host = |name| matches!(name, &GeneralName::DNSName(_) | &GeneralName::IPAddress(_));
+    let may_serve = parsed
+        .extended_key_usage()
+        .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth));
+    may_serve && names.value.general_names.iter().any(is_host)
+}
+
 fn address(bytes: &[u8]) -> Option<IpAddr> {
     let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     four.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()

@@ -3,7 +3,7 @@
 use std::{str::FromStr, sync::Arc};
 
 use rustls::{
-    NamedGroup, SupportedProtocolVersion,
+    CommonState, NamedGroup, SupportedProtocolVersion,
     crypto::{CryptoProvider, aws_lc_rs},
     version::{TLS12, TLS13},
 };
@@ -85,6 +85,12 @@ impl Policy {
         }
         Ok(Arc::new(provider))
     }
+}
+
+/// The group by which the keys of a connection were exchanged, by its name in IANA's list. A resumed session of TLS 1.2 has `none`.
+pub fn key_exchange(connection: &CommonState) -> &'static str {
+    let group = connection.negotiated_key_exchange_group();
+    group.and_then(|group| group.name().as_str()).unwrap_or("none")
 }
 
 /// A suite's name in IANA's list.

@@ -110,7 +110,7 @@ impl Global {
         let is_asked = [&cacert, &cert, &key].into_iter().any(Option::is_some)
             || self.insecure_skip_tls_verify
             || !self.insecure_transport
-            || self.endpoints.iter().any(|endpoint| endpoint.contains("s://"));
+            || self.endpoints.iter().any(|it| it.contains("https://") || it.contains("unixs:"));
         let identity = match (cert, key) {
             (None, None) => None,
             (Some(cert_file), Some(key_file)) => Some(CertificateFiles { cert_file, key_file }),

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use quorate_tls::Tls;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
+    net::{TcpStream, UnixStream},
     sync::oneshot,
 };
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
@@ -26,15 +26,20 @@ use tonic::codegen::{BoxFuture, Service, http::Uri};
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
     tls: Option<Arc<Tls>>,
+    /// A socket in the file system, which is dialled instead of the target.
+    path: Option<String>,
     spoke: Arc<Mutex<Option<oneshot::Sender<()>>>>,
 }
 
 impl Connector {
     /// A connector, under TLS or not, and what resolves when the server of its first connection has spoken; an error when that one has ended
     /// before.
-    pub(super) fn new(tls: Option<Arc<Tls>>) -> (Self, oneshot::Receiver<()>) {
+    pub(super) fn new(tls: Option<Arc<Tls>>, path: Option<&str>) -> (Self, oneshot::Receiver<()>) {
         let (sender, spoke) = oneshot::channel();
-        (Self { tls, spoke: Arc::new(Mutex::new(Some(sender))) }, spoke)
+        (
+            Self { tls, path: path.map(str::to_owned), spoke: Arc::new(Mutex::new(Some(sender))) },
+            spoke,
+        )
     }
 }
 
@@ -49,12 +54,18 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, target: Uri) -> Self::Future {
         let (first, tls) = (self.spoke.lock().take(), self.tls.clone());
+        let path = self.path.clone();
         Box::pin(async move {
-            let host = target.host().unwrap_or_default().trim_matches(['[', ']']);
-            let stream = TcpStream::connect((host, target.port_u16().unwrap_or(80))).await?;
-            stream.set_nodelay(true)?;
+            let (host, stream): (_, Box<dyn Stream>) = if let Some(path) = &path {
+                (quorate_net::host_of(path), Box::new(UnixStream::connect(path).await?))
+            } else {
+                let host = target.host().unwrap_or_default().trim_matches(['[', ']']);
+                let stream = TcpStream::connect((host, target.port_u16().unwrap_or(80))).await?;
+                stream.set_nodelay(true)?;
+                (host, Box::new(stream))
+            };
             let stream: Box<dyn Stream> = match tls {
-                None => Box::new(stream),
+                None => stream,
                 Some(tls) => {
                     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
                     Box::new(TlsConnector::from(tls.client()).connect(name, stream).await?)

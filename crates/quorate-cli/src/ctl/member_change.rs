@@ -130,9 +130,9 @@ pub(super) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(),
     let Member { name, peer_ur_ls, .. } =
         old.into_iter().next().with_context(|| format!("member {id:x} is not in the cluster"))?;
     let peer_ur_ls = urls(&args.peer_urls).unwrap_or(peer_ur_ls);
-    if let Some(url) =
-        peer_ur_ls.iter().find(|url| !url.starts_with("http://") && !url.starts_with("https://"))
-    {
+    if let Some(url) = peer_ur_ls.iter().find(|url| {
+        !matches!(url.split_once("://"), Some(("http" | "https" | "unix" | "unixs", _)))
+    }) {
         return Err(bad_arguments(format!("{url} is no peer URL such as http://host:2380")));
     }
     let taken = |other: &&Member| other.peer_ur_ls.iter().any(|url| peer_ur_ls.contains(url));

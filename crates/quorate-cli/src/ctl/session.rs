@@ -201,18 +201,21 @@ impl Session {
 
     /// How `endpoint` is reached, or what is wrong with it.
     pub(super) fn target(&self, endpoint: &str) -> Result<Target, String> {
+        let path = endpoint.strip_prefix("unix:").or_else(|| endpoint.strip_prefix("unixs:"));
+        let path = path.map(|path| path.strip_prefix("//").unwrap_or(path));
         let (address, tls) = match endpoint.split_once("://") {
+            _ if path.is_some() => ("localhost", self.tls.clone()),
             None => (endpoint, self.tls.clone()),
             Some(("http", address)) => (address, None),
             Some(("https", address)) => (address, self.tls.clone()),
             Some((scheme, _)) => {
-                return Err(format!("{scheme} is not available in this version"));
+                return Err(format!("{scheme} is none of http, https, unix and unixs"));
             }
         };
         // The connector knows better than the library what is spoken.
         let uri = Uri::try_from(format!("http://{address}")).map_err(|error| error.to_string())?;
         let is_secure = tls.is_some();
-        let (connector, spoke) = Connector::new(tls);
+        let (connector, spoke) = Connector::new(tls, path);
         Ok(Target { uri, connector, is_secure, spoke })
     }
 

@@ -178,7 +178,7 @@ impl Draft {
             listen_peer: addresses(
                 "--listen-peer-urls",
                 &self.listen_peer_urls,
-                values::listen_address,
+                values::peer_address,
             )?,
             initial_cluster,
             joins,

@@ -35,7 +35,7 @@ fn without_flags_everything_is_as_in_etcd() {
     assert_eq!(settings.server.name, "default");
     assert_eq!(settings.server.data_dir.to_str(), Some("default.etcd"));
     assert_eq!(settings.server.listen_client, [ListenAddress::Tcp(at(2379))]);
-    assert_eq!(settings.server.listen_peer, [at(2380)]);
+    assert_eq!(settings.server.listen_peer, [at(2380).to_string()]);
     assert_eq!(settings.server.initial_cluster["default"], ["http://localhost:2380"]);
     assert_eq!(settings.server.election_timeout, Duration::from_secs(1));
     assert_eq!(settings.server.auto_compaction, AutoCompaction::Off);

@@ -4,7 +4,10 @@ use std::{path::Path, time::Duration};
 
 use quorate_tls::{CertificateFiles, TlsConfig};
 
-use super::{settings::Draft, values::host_of};
+use super::{
+    settings::Draft,
+    values::{host_of, is_secure},
+};
 use crate::tls::{SelfSigned, TlsPlan};
 
 /// What is given for one kind of port; empty: nothing.
@@ -106,7 +109,7 @@ impl Draft {
                 "--{prefix}cert-allowed-cn and --{prefix}cert-allowed-hostname exclude each other"
             ));
         }
-        if let Some(plain) = urls.iter().find(|url| url.starts_with("http://")) {
+        if let Some(plain) = urls.iter().find(|url| !is_secure(url)) {
             self.warnings.push(format!("{plain} is served without TLS, and without certificates"));
         }
         let makes_own = draft.makes_own && identity.is_none();
@@ -127,6 +130,10 @@ impl Draft {
             }
         };
         let file = |path: &String| (!path.is_empty()).then(|| path.into());
+        let checks_address = port == Port::Peer && !makes_own && !draft.skips_address;
+        // Members show one certificate in both directions unless they are told otherwise (CVE-2021-37219).
+        let names_callers = !draft.allowed_cns.is_empty() || !draft.allowed_hostnames.is_empty();
+        let requires_server_cert = checks_address && client_identity.is_none() && !names_callers;
         let config = TlsConfig {
             identity,
             client_identity,
@@ -136,7 +143,8 @@ impl Draft {
             requires_client_cert: draft.requires_client_cert || !draft.trusted_ca_file.is_empty(),
             allowed_cns: draft.allowed_cns.clone(),
             allowed_hostnames: draft.allowed_hostnames.clone(),
-            checks_address: port == Port::Peer && !makes_own && !draft.skips_address,
+            checks_address,
+            requires_server_cert,
             trusts_any_server: makes_own,
             policy: self.tls_policy.clone(),
         };
@@ -162,8 +170,4 @@ impl TlsDraft {
             })),
         }
     }
-}
-
-fn is_secure(url: &str) -> bool {
-    url.starts_with("https://")
 }

@@ -9,6 +9,7 @@ use std::{
 };
 
 use quorate_etcd::serve::ListenAddress;
+use quorate_net::socket_path;
 
 /// Why a value is not one.
 pub(crate) type Problem = String;
@@ -71,31 +72,21 @@ fn unit_seconds(unit: &str) -> Option<f64> {
     })
 }
 
-/// Reads a list of `http://host:port` or `https://host:port`, separated by commas.
+/// Reads a list of `http://host:port`, `https://host:port`, `unix://path` or `unixs://path`, separated by commas.
 pub(super) fn urls(text: &str) -> Result<Vec<String>, Problem> {
     let urls = text.split(',').map(str::trim).map(url).collect::<Result<Vec<_>, _>>()?;
-    if urls.is_empty() { Err("no URL".to_owned()) } else { Ok(urls) }
-}
-
-/// The same for clients, who are served at sockets in the file system, too: `unix://path`.
-pub(super) fn client_urls(text: &str) -> Result<Vec<String>, Problem> {
-    let client_url = |text: &str| match text.strip_prefix("unix://") {
-        Some("") => Err(format!("URL names no socket: {text}")),
-        Some(_) => Ok(text.to_owned()),
-        None => url(text),
-    };
-    let urls = text.split(',').map(str::trim).map(client_url).collect::<Result<Vec<_>, _>>()?;
     if urls.is_empty() { Err("no URL".to_owned()) } else { Ok(urls) }
 }
 
 fn url(text: &str) -> Result<String, Problem> {
     let (scheme, rest) = text
         .split_once("://")
-        .ok_or_else(|| format!("URL scheme must be http or https: {text}"))?;
+        .ok_or_else(|| format!("URL scheme must be http, https, unix, or unixs: {text}"))?;
     match scheme.to_ascii_lowercase().as_str() {
         "http" | "https" => {}
-        "unix" | "unixs" => return Err(format!("a unix socket is not available here: {text}")),
-        _ => return Err(format!("URL scheme must be http or https: {text}")),
+        "unix" | "unixs" if rest.is_empty() => return Err(format!("URL names no socket: {text}")),
+        socket @ ("unix" | "unixs") => return Ok(format!("{socket}://{rest}")),
+        _ => return Err(format!("URL scheme must be http, https, unix, or unixs: {text}")),
     }
     if rest.contains('@') {
         return Err(format!("URL must not contain a user: {text}"));
@@ -120,9 +111,10 @@ fn url(text: &str) -> Result<String, Problem> {
 
 /// The host in a URL that [`urls`] gave; a name that stands for all addresses is none that anybody asks for.
 pub(super) fn host_of(url: &str) -> &str {
-    let place = url.split_once("://").map_or(url, |(_, place)| place);
-    host_port(place)
-        .map_or("localhost", |(host, _)| if host.is_empty() { "localhost" } else { host })
+    match quorate_net::host_of(url) {
+        "" => "localhost",
+        host => host,
+    }
 }
 
 /// Splits `host:port`; an IPv6 host stands in brackets.
@@ -137,7 +129,7 @@ fn host_port(place: &str) -> Option<(&str, u16)> {
 }
 
 /// Where to listen for a URL that [`urls`] gave: an address of this machine, not a name, as etcd demands.
-pub(super) fn listen_address(url: &str) -> Result<SocketAddr, Problem> {
+fn listen_address(url: &str) -> Result<SocketAddr, Problem> {
     let place = url.split_once("://").map_or(url, |(_, place)| place);
     let (host, port) = host_port(place).ok_or_else(|| format!("no address: {url}"))?;
     let ip = match host {
@@ -148,13 +140,28 @@ pub(super) fn listen_address(url: &str) -> Result<SocketAddr, Problem> {
     Ok(SocketAddr::new(ip, port))
 }
 
-/// Where to listen for a URL that [`client_urls`] gave.
-pub(super) fn client_address(url: &str) -> Result<ListenAddress, Problem> {
-    match url.strip_prefix("unix://") {
-        Some(path) => Ok(ListenAddress::Unix(path.into())),
-        None if url.starts_with("https://") => listen_address(url).map(ListenAddress::Tls),
-        None => listen_address(url).map(ListenAddress::Tcp),
+/// Where to listen for peers, for a URL that [`urls`] gave.
+pub(super) fn peer_address(url: &str) -> Result<String, Problem> {
+    if socket_path(url).is_some() {
+        Ok(url.to_owned())
+    } else {
+        listen_address(url).map(|it| it.to_string())
     }
+}
+
+/// The same for clients.
+pub(super) fn client_address(url: &str) -> Result<ListenAddress, Problem> {
+    match (socket_path(url), is_secure(url)) {
+        (Some(path), false) => Ok(ListenAddress::Unix(path.into())),
+        (Some(path), true) => Ok(ListenAddress::UnixTls(path.into())),
+        (None, false) => listen_address(url).map(ListenAddress::Tcp),
+        (None, true) => listen_address(url).map(ListenAddress::Tls),
+    }
+}
+
+/// Whether TLS is spoken at a URL that [`urls`] gave.
+pub(super) fn is_secure(url: &str) -> bool {
+    url.starts_with("https://") || url.starts_with("unixs://")
 }
 
 /// Reads `name=url,name=url`; a member with several URLs stands there several times.

@@ -24,7 +24,6 @@ mod unsynced;
 use std::{
     collections::hash_map::RandomState,
     hash::{BuildHasher, Hasher},
-    net::{SocketAddr, TcpListener},
     os::unix::fs::PermissionsExt,
     path::Path,
     sync::{
@@ -43,6 +42,7 @@ use quorate_etcd::{
     serve::{self, Running, ServeConfig, serve},
 };
 use quorate_host::{Clock, Env, JobThreads, RaftThreads, Unbroken, is_damage};
+use quorate_net::PeerListener;
 use quorate_server::{
     ApplyLoop, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity, start,
 };
@@ -211,10 +211,8 @@ fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
     if config.data_dir.join("identity").exists() {
         return Ok(());
     }
-    let listen = |address: &SocketAddr| {
-        TcpListener::bind(address).with_context(|| format!("listen for peers on {address}"))
-    };
-    let _peers = config.listen_peer.iter().map(listen).collect::<anyhow::Result<Vec<_>>>()?;
+    let peers = config.listen_peer.iter().map(|address| PeerListener::bind(address));
+    let _peers = peers.collect::<Result<Vec<_>, _>>()?;
     serve::try_addresses(&[
         &config.listen_client,
         &config.listen_client_http,

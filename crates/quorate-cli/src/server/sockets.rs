@@ -53,7 +53,7 @@ impl PeerSockets {
             cluster_id: identity.cluster_id,
             card: handle.card(),
             address: handle.own_address(),
-            listen: config.listen_peer.iter().map(ToString::to_string).collect(),
+            listen: config.listen_peer.clone(),
             peers: identity.peer_addresses()?,
             tls: config.peer_tls.clone(),
             limits,

@@ -160,6 +160,9 @@ families! {
     "quorate_client_connections" connections: Gauge;
     /// Connections that were closed because their address had too many.
     "quorate_client_connections_refused_total" connections_refused: Counter;
+    /// TLS handshakes of clients, by the group of their key exchange.
+    "quorate_client_tls_handshakes_total" handshakes: Labelled<Counter, 1> =
+        Labelled::new(["group"], Counter::default);
     /// Streams of watches and lease renewals that this member ended with an error.
     "etcd_network_server_stream_failures_total" stream_failures: Labelled<Counter, 2> =
         Labelled::new(["Type", "API"], Counter::default);

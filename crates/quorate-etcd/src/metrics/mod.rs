@@ -19,9 +19,12 @@ mod labelled;
 mod process;
 mod report;
 mod text;
+mod tls;
 mod value;
 
 use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
 
 pub use self::{
     families::Metrics,
@@ -80,6 +83,8 @@ pub struct PeerMetrics {
     pub received_failures: Counter,
     /// Whether a connection to it stands: 1 or 0.
     pub active: Gauge,
+    /// The group that the keys of the last connection to it were exchanged with.
+    pub key_exchange: Mutex<Option<&'static str>>,
     /// Seconds from a message to its answer.
     pub round_trip_seconds: Histogram,
     /// The latest of them, in nanoseconds; 0 before the first.
@@ -118,6 +123,7 @@ impl Default for PeerMetrics {
             sent_failures: Counter::default(),
             received_failures: Counter::default(),
             active: Gauge::default(),
+            key_exchange: Mutex::default(),
             round_trip_seconds: Histogram::doubling(0.0001, 16),
             round_trip_ns: Gauge::default(),
             jitter_ns: Gauge::default(),

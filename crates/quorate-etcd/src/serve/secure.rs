@@ -16,6 +16,7 @@ use super::{
     link::{Link, Purpose},
     listen::{Failures, Security},
 };
+use crate::metrics::{Counter, Metrics};
 
 /// How long a client may take to show who it is, and to agree on keys.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
@@ -42,12 +43,13 @@ pub(super) async fn speaks_tls(stream: &TcpStream, security: Security) -> io::Re
 #[derive(Debug)]
 pub(super) struct Secure {
     tls: Option<Arc<Tls>>,
+    metrics: Arc<Metrics>,
     failures: Mutex<Failures>,
 }
 
 impl Secure {
-    pub(super) fn new(tls: Option<Arc<Tls>>) -> Self {
-        Self { tls, failures: Mutex::default() }
+    pub(super) fn new(tls: Option<Arc<Tls>>, metrics: Arc<Metrics>) -> Self {
+        Self { tls, metrics, failures: Mutex::default() }
     }
 
     /// The same connection under TLS.
@@ -80,8 +82,39 @@ impl Secure {
         let stream = acceptor.accept(socket).await?;
         let certificates = stream.get_ref().1.peer_certificates();
         tls.admit(certificates, remote.map(|it| it.ip())).map_err(io::Error::other)?;
+        let group = quorate_tls::key_exchange(stream.get_ref().1);
+        self.metrics.handshakes.feed([group], Counter::increment);
         let name = certificates.and_then(<[_]>::first).and_then(quorate_tls::common_name);
         let common_name = name.filter(|name| !name.is_empty()).map(Arc::from);
         Ok((Box::new(stream), Link { purpose, is_secure: true, common_name }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_tls::{TlsConfig, self_signed};
+    use tokio::{io::duplex, task::JoinSet};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn ghsa_6vch_q96h_7gc3_silent_connections_are_given_up() {
+        let home = tempfile::tempdir().unwrap();
+        let identity =
+            self_signed(home.path(), &["localhost".into()], Duration::from_hours(24)).unwrap();
+        let tls =
+            Tls::open(TlsConfig { identity: Some(identity), ..TlsConfig::default() }).unwrap();
+        let secure = Arc::new(Secure::new(Some(Arc::new(tls)), Arc::default()));
+        let (began, mut handshakes) = (Instant::now(), JoinSet::new());
+        for _ in 0..10_000 {
+            let secure = Arc::clone(&secure);
+            handshakes.spawn(async move {
+                let (_silent, socket) = duplex(1);
+                let accepted = secure.accept(Box::new(socket), None, Purpose::Clients).await;
+                assert_eq!(accepted.err().unwrap().kind(), io::ErrorKind::TimedOut);
+            });
+        }
+        handshakes.join_all().await;
+        assert!(began.elapsed() < 2 * HANDSHAKE_WAIT);
     }
 }

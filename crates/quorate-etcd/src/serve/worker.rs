@@ -38,7 +38,7 @@ impl<B: Backend> Worker<B> {
         stop: watch::Receiver<bool>,
     ) -> Self {
         let server = Arc::new(Server::new(front, config.concurrent_streams_max));
-        let secure = Arc::new(Secure::new(config.tls.clone()));
+        let secure = Arc::new(Secure::new(config.tls.clone(), Arc::clone(&config.metrics)));
         Self { server, secure, arrivals, stop, drain: config.drain, connections: JoinSet::new() }
     }
 

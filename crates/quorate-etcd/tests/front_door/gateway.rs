@@ -3,14 +3,15 @@
 use std::{
     io::{BufRead, BufReader, Read, Write},
     net::{Shutdown, TcpStream},
+    sync::Arc,
     time::Duration,
 };
 
-use quorate_etcd::{HttpAccess, Limits, Settings};
+use quorate_etcd::{Front, HttpAccess, Limits, Settings, serve::converse};
 use quorate_kv::watch::WatchLimits;
 use serde_json::{Value, json};
 
-use crate::server::Home;
+use crate::server::{Home, Memory};
 
 const KEY: &str = r#"{"key":"YQ=="}"#;
 const WATCH: &str = r#"{"create_request":{"key":"YQ=="}}"#;
@@ -278,5 +279,21 @@ fn a_malformed_election_request_is_an_error() {
             assert_eq!(Client::new(&home).post(path, body), (500, error.clone()));
         }
         assert_eq!(Client::new(&home).post(path, r#"{"leader":7}"#).0, 400);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_first_head_has_seconds_and_an_idle_connection_minutes() {
+    use tokio::io::AsyncWriteExt;
+    for (sent, seconds) in
+        [("GET /version HTTP/1.1\r\n", 10), ("GET /version HTTP/1.1\r\n\r\n", 300)]
+    {
+        let front =
+            Front::new(Memory::new(WatchLimits::default()), Settings::default(), Arc::default());
+        let (mut client, server) = tokio::io::duplex(4096);
+        client.write_all(sent.as_bytes()).await.unwrap();
+        let began = tokio::time::Instant::now();
+        converse(Arc::new(front), server).await;
+        assert_eq!(began.elapsed().as_secs(), seconds);
     }
 }

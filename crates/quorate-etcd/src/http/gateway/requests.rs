@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{
-    backend::{Backend, ServerError},
+    backend::Backend,
     fair::{ClientId, FairSemaphore},
     front::{Front, Settings},
     json,
@@ -125,7 +125,8 @@ impl Requests {
             self.check_size(document.len() + piece.len())?;
             document.extend_from_slice(&piece);
             if end.is_none() && document.len() > SMALL_BYTES_MAX && place.is_none() {
-                let turn = self.large.acquire(self.client, 1).map_err(ServerError::from)?;
+                let full = |_| Status::resource_exhausted("too many large JSON requests at a time");
+                let turn = self.large.acquire(self.client, 1).map_err(full)?;
                 place = Some(turn.await);
             }
             if end.is_some() || !self.read_piece().await? {

@@ -1,0 +1,304 @@
+//! Every kind of address that a member listens on, and who gets in there. `docs/advisories.md` names some of these tests.
+
+use std::{
+    fs,
+    io::{Read, Write},
+    net::{Shutdown, TcpStream},
+    os::unix::net::UnixStream,
+    path::PathBuf,
+    time::Instant,
+};
+
+use quorate_tls::{CertificateFiles, Policy, Tls, TlsConfig, TlsVersion};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, PKCS_ECDSA_P256_SHA256,
+    PKCS_ML_DSA_65, RevokedCertParams, SerialNumber, SignatureAlgorithm, date_time_ymd,
+};
+use rustix::process::Signal;
+use tempfile::TempDir;
+use tokio_rustls::rustls::{ClientConnection, StreamOwned};
+
+use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, lines_until, text};
+
+const READY: &str = "ready to serve client requests";
+const PEER: &str = "unixs://@/localhost:0";
+const CLIENT: &str = "unixs://@/localhost:1";
+const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
+
+/// A directory with one authority for clients and members. The certificate named `revoked` is on its list.
+struct Site {
+    home: TempDir,
+    authority: Issuer<'static, KeyPair>,
+}
+
+impl Site {
+    fn new() -> Self {
+        Self::signing_with(&PKCS_ECDSA_P256_SHA256)
+    }
+
+    fn signing_with(algorithm: &'static SignatureAlgorithm) -> Self {
+        let (home, key) = (tempfile::tempdir().unwrap(), KeyPair::generate_for(algorithm).unwrap());
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        fs::write(home.path().join("ca"), params.self_signed(&key).unwrap().pem()).unwrap();
+        let site = Self { home, authority: Issuer::new(params, key) };
+        let list = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(4000, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![RevokedCertParams {
+                serial_number: SerialNumber::from_slice(b"revoked"),
+                revocation_time: date_time_ymd(2020, 1, 1),
+                reason_code: None,
+                invalidity_date: None,
+            }],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        fs::write(site.path("crl"), list.signed_by(&site.authority).unwrap().der()).unwrap();
+        site.issue("member", HOSTS, &[]);
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    /// The words of a command line, in which `@` stands for the directory.
+    fn words(&self, line: &str) -> Vec<String> {
+        line.split_whitespace().map(|word| word.replace('@', text(self.home.path()))).collect()
+    }
+
+    /// Writes a certificate and its key into the file `name`, and gives what its owner dials with.
+    fn issue(&self, name: &str, hosts: &[&str], usages: &[ExtendedKeyUsagePurpose]) -> TlsConfig {
+        let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(hosts).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.serial_number = Some(SerialNumber::from_slice(name.as_bytes()));
+        params.extended_key_usages = usages.to_vec();
+        let key = KeyPair::generate_for(self.authority.key().algorithm()).unwrap();
+        let certificate = params.signed_by(&key, &self.authority).unwrap();
+        fs::write(self.path(name), certificate.pem() + &key.serialize_pem()).unwrap();
+        let identity =
+            Some(CertificateFiles { cert_file: self.path(name), key_file: self.path(name) });
+        TlsConfig { identity, trusted_ca_file: Some(self.path("ca")), ..TlsConfig::default() }
+    }
+
+    fn start(&self, name: &str, clients: &str, peers: &str, more: &str) -> Program {
+        let words = self.words(&format!(
+            "server --name {name} --data-dir @/{name} --listen-client-urls {clients} --advertise-client-urls {clients}
+             --listen-peer-urls {peers} --initial-advertise-peer-urls {peers} --client-cert-auth
+             --cert-file @/member --key-file @/member --trusted-ca-file @/ca --client-crl-file @/crl
+             --peer-cert-file @/member --peer-key-file @/member --peer-trusted-ca-file @/ca --peer-crl-file @/crl {more}"
+        ));
+        Program::start(&borrowed(&words))
+    }
+
+    /// A cluster of one that is ready, with its peer port at [`PEER`].
+    fn alone(&self, clients: &str, more: &str) -> Program {
+        let mut member = self.start("alone", clients, PEER, more);
+        lines_until(&mut member.stderr, READY);
+        member
+    }
+
+    /// Asks the peer port of that cluster who the members are.
+    fn inquire(&self, caller: &TlsConfig) -> Result<Vec<u8>, quorate_net::InquiryError> {
+        let tls = Tls::open(caller.clone()).unwrap();
+        quorate_net::inquire(&self.words(PEER)[0], None, Some(&tls), PATIENCE)
+    }
+
+    /// The response to `request` under TLS; empty if there is none.
+    fn ask(&self, url: &str, caller: &TlsConfig, request: &str, body: &str) -> String {
+        let config = Tls::open(caller.clone()).unwrap().client();
+        let tls = ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
+        match self.words(url)[0].split_once("://").unwrap() {
+            ("unixs", path) => {
+                exchange(StreamOwned::new(tls, UnixStream::connect(path).unwrap()), request, body)
+            }
+            (_, address) => exchange(StreamOwned::new(tls, connect(address)), request, body),
+        }
+    }
+}
+
+fn borrowed(words: &[String]) -> Vec<&str> {
+    words.iter().map(String::as_str).collect()
+}
+
+fn connect(address: &str) -> TcpStream {
+    let stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream
+}
+
+/// The response to a request of HTTP/1.1; empty if the connection is closed before.
+fn exchange(mut stream: impl Read + Write, request: &str, body: &str) -> String {
+    let length = body.len();
+    let request = format!(
+        "{request} HTTP/1.1\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+    );
+    let mut response = String::new();
+    let _ =
+        stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut response));
+    response
+}
+
+#[test]
+fn members_and_ctl_speak_over_unix_sockets_under_ml_dsa_certificates() {
+    let site = Site::signing_with(&PKCS_ML_DSA_65);
+    let [a, b] = ["unixs://@/localhost:2", "unixs://@/localhost:3"];
+    let more = format!("--initial-cluster a={a},b={b} --tls-require-post-quantum");
+    let _first = site.start("a", CLIENT, a, &more);
+    let second = site.start("b", "unix://@/plain", b, &more);
+    let endpoints = site.words(&format!("{CLIENT} unix://@/plain"));
+    ctl_at_last(&endpoints[1], &["put", "key", "value"]);
+    // It leaves the files of its sockets behind.
+    second.end(Signal::KILL);
+    let second = site.start("b", "unix://@/plain", b, &more);
+    ctl_at_last(&endpoints[1], &["put", "key", "again"]);
+    let ann = site.issue("ann", &[], &[]);
+    let get = site.words("--cacert @/ca --cert @/ann --key @/ann get key");
+    assert_eq!(ctl_at_last(&endpoints[0], &borrowed(&get)), "key\nagain\n");
+    let began = Instant::now();
+    for family in ["quorate_peer_tls_key_exchange", "quorate_client_tls_handshakes_total"] {
+        let sample = format!("{family}{{group=\"X25519MLKEM768\"");
+        while !site.ask(CLIENT, &ann, "GET /metrics", "").contains(&sample) {
+            assert!(began.elapsed() < PATIENCE, "no {sample}");
+        }
+    }
+    assert!(second.end(Signal::TERM).success());
+}
+
+#[test]
+fn classical_key_exchange_is_refused_on_demand() {
+    let site = Site::new();
+    let policy = Policy { version_max: Some(TlsVersion::Tls12), ..Policy::default() };
+    let classical = TlsConfig { policy, ..site.issue("old", HOSTS, &[]) };
+    for is_required in [false, true] {
+        let _member = site.alone(CLIENT, &format!("--tls-require-post-quantum={is_required}"));
+        assert_eq!(site.ask(CLIENT, &classical, "GET /livez", "").is_empty(), is_required);
+        assert_eq!(site.inquire(&classical).is_err(), is_required);
+    }
+}
+
+#[test]
+fn http_urls_take_http_away_from_the_client_urls() {
+    let (site, port) = (Site::new(), free_ports());
+    let [grpc, http] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
+    let _member = site.alone(
+        &format!("http://{grpc},https://{grpc}"),
+        &format!("--listen-client-http-urls http://{http}"),
+    );
+    assert!(ctl(&grpc, &["get", "a"]).is_ok() && ctl(&http, &["get", "a"]).is_err());
+    assert!(exchange(connect(&grpc), "GET /version", "").starts_with("HTTP/1.1 415"));
+    assert!(exchange(connect(&http), "GET /version", "").starts_with("HTTP/1.1 200"));
+}
+
+#[test]
+fn ghsa_3wh4_j44w_pg92_a_revoked_certificate_opens_no_listener() {
+    let (site, port) = (Site::new(), free_ports());
+    let [good, revoked] = ["good", "revoked"].map(|name| site.issue(name, HOSTS, &[]));
+    let [shared, secure, http, metrics] =
+        [0, 1, 100, 101].map(|more| format!("https://127.0.0.1:{}", port + more));
+    let clients = format!("http://127.0.0.1:{port},{shared},{secure},{CLIENT}");
+    for (flag, url) in [("--listen-metrics-urls", metrics), ("--listen-client-http-urls", http)] {
+        let _member = site.alone(&clients, &format!("{flag} {url}"));
+        for url in [&shared, &secure, CLIENT, &url] {
+            assert_ne!(site.ask(url, &good, "GET /livez", ""), "", "{url}");
+            assert_eq!(site.ask(url, &revoked, "GET /livez", ""), "", "{url}");
+        }
+        assert!(site.inquire(&good).is_ok() && site.inquire(&revoked).is_err());
+    }
+}
+
+#[test]
+fn cve_2018_16886_the_gateway_takes_no_user_from_a_certificate() {
+    let site = Site::new();
+    let root = site.issue("root", &[], &[]);
+    let member = site.alone(CLIENT, "");
+    let post =
+        |route: &str, body: &str| site.ask(CLIENT, &root, &format!("POST /v3/{route}"), body);
+    for route in ["auth/user/add", "auth/role/add", "auth/user/grant", "auth/enable"] {
+        let body = r#"{"name":"root","user":"root","role":"root","options":{"no_password":true}}"#;
+        assert!(post(route, body).starts_with("HTTP/1.1 200"), "{route}");
+    }
+    assert!(post("auth/user/list", "").contains("CommonName of client"));
+    drop(member);
+    let _member = site.alone(CLIENT, "--client-cert-auth=false");
+    assert!(post("auth/user/list", "").contains("user name is empty"));
+}
+
+#[test]
+fn cve_2021_37219_a_clients_certificate_does_not_open_the_peer_port() {
+    let site = Site::new();
+    let _member = site.alone(CLIENT, "");
+    let for_clients = site.issue("ann", HOSTS, &[ExtendedKeyUsagePurpose::ClientAuth]);
+    for client in [for_clients, site.issue("bob", &[], &[])] {
+        assert_ne!(site.ask(CLIENT, &client, "GET /livez", ""), "");
+        assert!(site.inquire(&client).is_err());
+    }
+    assert!(site.inquire(&site.issue("other", HOSTS, &[])).is_ok());
+}
+
+#[test]
+fn ghsa_q7fx_wm2p_qfj8_a_peer_with_a_certificate_for_another_host_is_not_believed() {
+    let site = Site::new();
+    site.issue("member", &["elsewhere.example"], &[]);
+    let _impostor = site.alone(CLIENT, "");
+    let own = "unixs://@/localhost:2";
+    let mut caller = site.start(
+        "b",
+        "unix://@/plain",
+        own,
+        &format!("--initial-cluster alone={PEER},b={own} --log-level debug"),
+    );
+    lines_until(&mut caller.stderr, "certificate not valid for name");
+}
+
+#[test]
+fn cve_2020_7219_one_address_has_only_so_many_connections() {
+    let (site, address) = (Site::new(), format!("127.0.0.1:{}", free_ports()));
+    let _member =
+        site.alone(&format!("http://{address},{CLIENT}"), "--max-connections-per-address 2");
+    let held = [connect(&address), connect(&address)];
+    assert_eq!(exchange(connect(&address), "GET /livez", ""), "");
+    let metrics = site.ask(CLIENT, &site.issue("ann", &[], &[]), "GET /metrics", "");
+    assert!(metrics.contains("quorate_client_connections_refused_total 1\n"));
+    drop(held);
+    let began = Instant::now();
+    while exchange(connect(&address), "GET /livez", "").is_empty() {
+        assert!(began.elapsed() < PATIENCE, "the places are not given back");
+    }
+}
+
+#[test]
+fn cve_2023_44487_calls_that_are_reset_at_once_leave_nothing() {
+    const CALLS: u32 = 20_000;
+    const WATCH: &[u8] = b"\x83\x86\x04\x19/etcdserverpb.Watch/Watch\x0f\x10\x10application/grpc";
+    let (site, address) = (Site::new(), format!("127.0.0.1:{}", free_ports()));
+    let _member = site.alone(&format!("http://{address}"), "");
+    let metric = |name: &str| -> u64 {
+        let page = exchange(connect(&address), "GET /metrics", "");
+        let line = page.lines().find(|line| line.starts_with(name)).unwrap();
+        line.rsplit(' ').next().unwrap().parse().unwrap()
+    };
+    let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+        let length = u8::try_from(payload.len()).unwrap();
+        [&[0, 0, length, kind, flags][..], &stream.to_be_bytes(), payload].concat()
+    };
+    let before = metric("process_resident_memory_bytes");
+    let mut flood = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(4, 0, 0, &[])].concat();
+    for stream in (1..2 * CALLS).step_by(2) {
+        flood.extend([frame(1, 4, stream, WATCH), frame(3, 0, stream, &[0, 0, 0, 8])].concat());
+    }
+    let mut attacker = connect(&address);
+    attacker.write_all(&flood).unwrap();
+    attacker.shutdown(Shutdown::Write).unwrap();
+    assert!(ctl(&address, &["put", "a", "b"]).is_ok());
+    attacker.read_to_end(&mut Vec::new()).unwrap();
+    assert!(
+        metric("grpc_server_started_total{grpc_method=\"Watch\",grpc_service=\"etcd")
+            > u64::from(CALLS / 2)
+    );
+    assert!(metric("process_resident_memory_bytes") < before + (64 << 20));
+}

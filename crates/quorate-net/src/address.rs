@@ -1,0 +1,121 @@
+//! Where members are found: `host:port`, or a socket in the file system as `unix://PATH` or `unixs://PATH`.
+
+use std::{
+    fs, io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs},
+    os::unix::{fs::FileTypeExt, net::UnixListener},
+    time::Duration,
+};
+
+use socket2::{Domain, SockAddr, Socket, Type};
+
+use crate::Error;
+
+/// How long it may take to reach a listener of this machine.
+const LOCAL_WAIT: Duration = Duration::from_secs(1);
+
+/// A socket that listens for members. Its file, if it has one, goes with it.
+#[derive(Debug)]
+pub struct PeerListener(pub(crate) Socket);
+
+impl PeerListener {
+    /// Listens on `address`. A socket's file that nobody serves is replaced.
+    ///
+    /// # Errors
+    /// [`Error::Listen`].
+    pub fn bind(address: &str) -> Result<Self, Error> {
+        let bound = match socket_path(address) {
+            Some(path) => bind_unix(path),
+            None => TcpListener::bind(address).map(Socket::from),
+        };
+        bound.map(Self).map_err(|source| Error::Listen { address: address.to_owned(), source })
+    }
+
+    /// Ends the wait for a connection of the thread that accepts.
+    pub(crate) fn wake(&self) {
+        // On Linux that is enough, also when the socket's file is gone. Elsewhere a listener wakes only for a connection.
+        if self.0.shutdown(std::net::Shutdown::Both).is_err()
+            && let Ok(local) = self.0.local_addr()
+        {
+            let _ = match local.as_socket() {
+                Some(local) => TcpStream::connect_timeout(&reachable(local), LOCAL_WAIT).map(drop),
+                None => connect_unix(&local, LOCAL_WAIT).map(drop),
+            };
+        }
+    }
+}
+
+impl From<TcpListener> for PeerListener {
+    fn from(listener: TcpListener) -> Self {
+        Self(listener.into())
+    }
+}
+
+impl Drop for PeerListener {
+    fn drop(&mut self) {
+        if let Some(path) = self.0.local_addr().ok().as_ref().and_then(SockAddr::as_pathname) {
+            // One that stays is replaced at the next start.
+            let _ = fs::remove_file(path);
+        }
+    }
+}
+
+/// The path in the URL of a socket in the file system.
+pub fn socket_path(url: &str) -> Option<&str> {
+    url.strip_prefix("unix://").or_else(|| url.strip_prefix("unixs://"))
+}
+
+/// The name that the certificate at `address` must be good for. Of a socket it is the file's name, without a port, as in etcd.
+pub fn host_of(address: &str) -> &str {
+    let place = address.rsplit('/').next().unwrap_or(address);
+    place.rsplit_once(':').map_or(place, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+/// Connects to the first of the addresses of a name that answers; each has `patience`.
+pub(crate) fn connect(address: &str, patience: Duration) -> io::Result<Socket> {
+    if let Some(path) = socket_path(address) {
+        return connect_unix(&SockAddr::unix(path)?, patience);
+    }
+    let mut outcome = Err(io::Error::other("it names no address"));
+    for address in address.to_socket_addrs()? {
+        outcome = TcpStream::connect_timeout(&address, patience);
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    let stream = outcome?;
+    stream.set_nodelay(true)?;
+    Ok(stream.into())
+}
+
+/// Where the other side of a TCP connection is.
+pub(crate) fn remote(socket: &Socket) -> io::Result<Option<SocketAddr>> {
+    Ok(socket.peer_addr()?.as_socket())
+}
+
+fn connect_unix(address: &SockAddr, patience: Duration) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    // It bounds the wait for room in the listener's queue.
+    socket.set_write_timeout(Some(patience))?;
+    socket.connect(address)?;
+    Ok(socket)
+}
+
+fn bind_unix(path: &str) -> io::Result<Socket> {
+    let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
+    let is_refusal = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+    if is_socket && connect_unix(&SockAddr::unix(path)?, LOCAL_WAIT).is_err_and(is_refusal) {
+        fs::remove_file(path)?;
+    }
+    UnixListener::bind(path).map(Socket::from)
+}
+
+/// Where to reach a listener from the same machine.
+fn reachable(address: SocketAddr) -> SocketAddr {
+    let ip = match address.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
+        IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
+        ip @ (IpAddr::V4(_) | IpAddr::V6(_)) => ip,
+    };
+    SocketAddr::new(ip, address.port())
+}
