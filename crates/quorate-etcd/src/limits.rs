@@ -54,6 +54,10 @@ pub struct Limits {
     /// How many bytes of pairs the answer to a write may tell, and how many of old values it may write again (`ignore_value`):
     /// every member, and the one that answers, takes them while everybody waits.
     pub write_reads_bytes_max: u64,
+    /// How many calls one HTTP/2 connection carries at a time; more wait. The whole JSON gateway counts as one, as in etcd.
+    pub concurrent_streams_max: u32,
+    /// How many calls of the gateway may wait in line, half of them of one client.
+    pub gateway_calls_waiting_max: u64,
     /// How many large JSON requests (over 64 KiB) are read at a time; more wait in line, unread.
     pub large_documents_max: u64,
     /// How many of those may wait in line, half of them of one client.
@@ -93,6 +97,8 @@ impl Default for Limits {
             heavy_txn_keys: 10_000,
             heavy_txns_waiting_max: 1_024,
             write_reads_bytes_max: 32 << 20,
+            concurrent_streams_max: 1 << 20,
+            gateway_calls_waiting_max: 16_384,
             large_documents_max: 32,
             large_documents_waiting_max: 1_024,
             connections_of_address_max: 16_384,
@@ -108,6 +114,7 @@ pub(crate) struct Admission {
     pub(crate) slices: FairSemaphore,
     pub(crate) long_reads: FairSemaphore,
     pub(crate) passwords: FairSemaphore,
+    pub(crate) gateway_calls: FairSemaphore,
     pub(crate) large_documents: FairSemaphore,
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
@@ -126,6 +133,10 @@ impl Admission {
             slices: FairSemaphore::new(limits.slices_at_once, u64::MAX),
             long_reads: FairSemaphore::new(limits.long_reads_max, limits.long_reads_waiting_max),
             passwords: FairSemaphore::new(limits.passwords_max, limits.passwords_waiting_max),
+            gateway_calls: FairSemaphore::new(
+                limits.concurrent_streams_max.into(),
+                limits.gateway_calls_waiting_max,
+            ),
             large_documents: FairSemaphore::new(
                 limits.large_documents_max,
                 limits.large_documents_waiting_max,
@@ -148,11 +159,12 @@ impl Admission {
     }
 
     /// What each holds, by its name.
-    pub(crate) fn loads(&self) -> [(&'static str, Load); 11] {
+    pub(crate) fn loads(&self) -> [(&'static str, Load); 12] {
         [
             ("slices", self.slices.load()),
             ("long_reads", self.long_reads.load()),
             ("passwords", self.passwords.load()),
+            ("gateway_calls", self.gateway_calls.load()),
             ("large_documents", self.large_documents.load()),
             ("hashes", self.hashes.load()),
             ("snapshots", self.snapshots.load()),

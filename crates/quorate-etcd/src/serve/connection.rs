@@ -56,15 +56,15 @@ pub(super) struct Server<B: Backend> {
 }
 
 impl<B: Backend> Server<B> {
-    /// A server whose connections carry at most `concurrent_streams_max` calls at a time.
-    pub(super) fn new(front: Arc<Front<B>>, concurrent_streams_max: u32) -> Self {
+    pub(super) fn new(front: Arc<Front<B>>) -> Self {
         let mut http1 = http1::Builder::new();
         http1
             .timer(TokioTimer::new())
             .header_read_timeout(HTTP1_IDLE_TIMEOUT)
             .max_headers(HTTP1_HEADERS_MAX)
             .max_buf_size(HTTP1_BUFFER_BYTES);
-        Self { front, http1, http2: http2::settings(concurrent_streams_max) }
+        let http2 = http2::settings(front.settings.limits.concurrent_streams_max);
+        Self { front, http1, http2 }
     }
 
     /// Serves a connection until the client leaves or `stop`; then open calls are finished first.

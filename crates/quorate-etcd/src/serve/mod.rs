@@ -65,8 +65,6 @@ pub struct ServeConfig {
     pub threads: usize,
     /// Most connections at a time; more wait in the system's queue.
     pub connections_max: usize,
-    /// Most calls at a time on one connection.
-    pub concurrent_streams_max: u32,
     /// How long open calls may go on after [`Running::stop`].
     pub drain: Duration,
     /// What is spoken at `https://` addresses; none: nobody is served there.
@@ -85,7 +83,6 @@ impl Default for ServeConfig {
             listen_metrics: Vec::new(),
             threads: 0,
             connections_max: 100_000,
-            concurrent_streams_max: 1 << 20,
             drain: Duration::from_millis(500),
             tls: None,
             settings: Settings::default(),
@@ -192,7 +189,7 @@ where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (_open, stop) = watch::channel(false);
-    let server = Server::new(front, ServeConfig::default().concurrent_streams_max);
+    let server = Server::new(front);
     server.serve(stream, Link::plain(Purpose::Clients), stop).await;
 }
 

@@ -37,7 +37,7 @@ impl<B: Backend> Worker<B> {
         arrivals: mpsc::Receiver<Arrival>,
         stop: watch::Receiver<bool>,
     ) -> Self {
-        let server = Arc::new(Server::new(front, config.concurrent_streams_max));
+        let server = Arc::new(Server::new(front));
         let secure = Arc::new(Secure::new(config.tls.clone(), Arc::clone(&config.metrics)));
         Self { server, secure, arrivals, stop, drain: config.drain, connections: JoinSet::new() }
     }

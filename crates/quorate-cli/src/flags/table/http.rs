@@ -1,7 +1,12 @@
 //! Flags of who may use the client port, and of what it serves beside gRPC.
 
+use quorate_etcd::Limits;
+
 use super::{
-    super::values,
+    super::{
+        settings::Draft,
+        values::{self, Problem},
+    },
     Effect, Flag, Kind,
     tls::{list, turn},
 };
@@ -36,6 +41,15 @@ pub(super) const FLAGS: &[Flag] = &[
         ),
     },
     Flag {
+        name: "max-concurrent-streams",
+        default: "'1048576'",
+        kind: Kind::Text,
+        effect: Effect::Set(
+            streams,
+            "Calls at a time on one connection, and through the JSON gateway in all; more wait.",
+        ),
+    },
+    Flag {
         name: "max-connections-per-address",
         default: "'16384'",
         kind: Kind::Text,
@@ -47,3 +61,13 @@ pub(super) const FLAGS: &[Flag] = &[
         ),
     },
 ];
+
+/// 0 and etcd's default, 4294967295, mean as many as can be.
+fn streams(draft: &mut Draft, value: &str) -> Result<(), Problem> {
+    let most = Limits::default().concurrent_streams_max;
+    draft.limits.concurrent_streams_max = match values::number(value)? {
+        0 => most,
+        count => most.min(count),
+    };
+    Ok(())
+}

@@ -47,7 +47,6 @@ pub(super) const FLAGS: &[Flag] = &[
     ignored("v2-deprecation", Kind::Text, "'write-only'", V2),
     ignored("enable-v2", Kind::Bool, "'false'", V2),
     // Connections.
-    ignored("max-concurrent-streams", Kind::Text, "'4294967295'", FIXED_LIMIT),
     ignored("grpc-keepalive-min-time", Kind::Duration, "'5s'", FIXED_LIMIT),
     ignored("grpc-keepalive-interval", Kind::Duration, "'2h'", FIXED_LIMIT),
     ignored("grpc-keepalive-timeout", Kind::Duration, "'20s'", FIXED_LIMIT),

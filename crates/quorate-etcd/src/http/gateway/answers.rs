@@ -12,6 +12,7 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use crate::{
+    fair::Permit,
     grpc::body::ReplyBody,
     json::{Names, Printer},
 };
@@ -30,6 +31,8 @@ pub(super) struct Answers {
     unprinted: BytesMut,
     /// Of the message that is begun.
     printer: Option<Printer>,
+    /// Among the calls of the gateway.
+    _place: Permit,
 }
 
 impl Answers {
@@ -37,10 +40,19 @@ impl Answers {
         message: &'static MessageType,
         is_stream: bool,
         response: Response<ReplyBody>,
+        place: Permit,
     ) -> Self {
         let failure = failure(response.headers());
         let body = Some(response.into_body());
-        Self { message, is_stream, body, failure, unprinted: BytesMut::new(), printer: None }
+        Self {
+            message,
+            is_stream,
+            body,
+            failure,
+            unprinted: BytesMut::new(),
+            printer: None,
+            _place: place,
+        }
     }
 
     /// Whether all is told.

@@ -34,7 +34,7 @@ use self::{
 };
 use super::{JSON, answer};
 use crate::{
-    backend::Backend,
+    backend::{Backend, ServerError},
     front::Front,
     grpc::{body::ReplyBody, call, method::Method},
 };
@@ -105,6 +105,8 @@ impl JsonCall {
         front: &Arc<Front<B>>,
         json: Pieces,
     ) -> Result<Answers, Status> {
+        let turn = front.admission.gateway_calls.acquire(front.client, 1);
+        let place = turn.map_err(ServerError::from)?.await;
         let requests = Requests::new(front, self.rpc.request, json);
         let messages = if self.method.is_request_stream() {
             requests.all().await?
@@ -115,7 +117,7 @@ impl JsonCall {
         *request.uri_mut() = Uri::from_static(self.rpc.path);
         *request.headers_mut() = self.metadata;
         let response = call::serve(Arc::clone(front), request).await;
-        Ok(Answers::new(self.rpc.response, self.method.is_response_stream(), response))
+        Ok(Answers::new(self.rpc.response, self.method.is_response_stream(), response, place))
     }
 }
 
