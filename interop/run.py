@@ -8,6 +8,7 @@ Jobs, all by default, in this order:
   clients        the scripts of the Go, Python, npm and Rust clients and of etcdctl, against three members
   ctl            the quorate binary as etcdctl: the same output as the real one; make-mirror and check
   differential   the same random requests to etcd 3.7.2 and to Quorate; every reply, event and hash compared
+  gateway        the same JSON requests to etcd 3.7.2 and to Quorate, every route compared; the client etcd3gw
   suite          etcd's tests/common, for key-values, transactions, watches, leases, compaction, endpoints, hashes and members
   members        members come, leave, move and are replaced under writes
   damage         one bit flipped anywhere in a member's directory
@@ -104,7 +105,7 @@ def python_with_etcd3():
     home = BUILD / "python"
     if not (home / "bin" / "python").exists():
         sh(sys.executable, "-m", "venv", home)
-        sh(home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", "-r", HERE / "python" / "requirements.txt")
+    sh(home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", "-r", HERE / "python" / "requirements.txt")
     return home / "bin" / "python"
 
 
@@ -192,6 +193,12 @@ def job_differential(options):
         yield f"differential/{nodes}", subprocess.run([str(part) for part in line], timeout=1200).returncode == 0
 
 
+def job_gateway(options):
+    script = [python_with_etcd3(), HERE / "python" / "gateway.py"]
+    with cluster(etcd(), options.port + 14, members=1) as theirs, cluster(options.binary, options.port + 16, members=1) as ours:
+        yield "gateway", subprocess.run([*script, *theirs, *ours, str(options.seed)], timeout=180).returncode == 0
+
+
 def job_suite(options):
     with tempfile.TemporaryDirectory(prefix="quorate-suite-") as home:
         os.symlink(options.binary, f"{home}/etcd")
@@ -260,7 +267,7 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "ctl": job_ctl, "differential": job_differential, "suite": job_suite, "members": job_members, "damage": job_damage, "crowds": job_crowds, "kill": job_kill, "quake": job_quake}
+JOBS = {"clients": job_clients, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "suite": job_suite, "members": job_members, "damage": job_damage, "crowds": job_crowds, "kill": job_kill, "quake": job_quake}
 
 
 def main():
