@@ -132,6 +132,18 @@ impl FairSemaphore {
         })
     }
 
+    /// A permit at once or never, where holders need not give theirs back: a client keeps to its share also when it is alone, and its first
+    /// permit is given whatever others hold.
+    pub(crate) fn try_acquire_in_share(&self, client: ClientId, weight: u64) -> Option<Permit> {
+        let mut state = self.0.state.lock();
+        let own = state.used_by.get(&client).copied().unwrap_or(0);
+        let fits = own + weight <= self.0.share && state.used + weight <= self.0.capacity;
+        (own == 0 || fits).then(|| {
+            state.take(client, weight);
+            Permit { semaphore: self.clone(), client, weight }
+        })
+    }
+
     /// What it holds.
     pub(crate) fn load(&self) -> Load {
         let state = self.0.state.lock();

@@ -35,6 +35,12 @@ pub struct Limits {
     /// How many bytes of large answers (over 256 KiB) to ranges may be made and not yet taken by their clients; more wait
     /// in line. The answer that is being made may go beyond.
     pub answer_bytes_max: u64,
+    /// Bytes of requests whose end has not come yet; one connection may have half of them.
+    pub partial_bytes_max: u64,
+    /// Watchers of all clients.
+    pub watchers_max: usize,
+    /// Of a range in key order so many bytes are kept. What follows is read twice: to tell its length, and as its client takes it.
+    pub range_kept_bytes_max: usize,
     /// How many large answers may wait in line, half of them for one client.
     pub answers_waiting_max: u64,
     /// How many bytes of proposals may be on their way to be applied, [`PROPOSAL_BYTES`] for each and its content; more wait
@@ -88,6 +94,9 @@ impl Default for Limits {
             snapshots_waiting_max: 256,
             range_streams_max: 1_024,
             range_streams_waiting_max: 4_096,
+            range_kept_bytes_max: 4 << 20,
+            partial_bytes_max: 1 << 30,
+            watchers_max: quorate_kv::watch::WatchLimits::default().watchers_max,
             answer_bytes_max: 64 << 20,
             answers_waiting_max: 4_096,
             proposal_bytes_max: 16 << 20,
@@ -116,6 +125,7 @@ pub(crate) struct Admission {
     pub(crate) passwords: FairSemaphore,
     pub(crate) gateway_calls: FairSemaphore,
     pub(crate) large_documents: FairSemaphore,
+    pub(crate) partial_bytes: FairSemaphore,
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
     pub(crate) range_streams: FairSemaphore,
@@ -140,6 +150,11 @@ impl Admission {
             large_documents: FairSemaphore::new(
                 limits.large_documents_max,
                 limits.large_documents_waiting_max,
+            ),
+            partial_bytes: FairSemaphore::shared(
+                limits.partial_bytes_max,
+                limits.partial_bytes_max / 2,
+                0,
             ),
             hashes: FairSemaphore::new(limits.hashes_max, limits.hashes_waiting_max),
             snapshots: FairSemaphore::new(limits.snapshots_max, limits.snapshots_waiting_max),
@@ -166,6 +181,7 @@ impl Admission {
             ("passwords", self.passwords.load()),
             ("gateway_calls", self.gateway_calls.load()),
             ("large_documents", self.large_documents.load()),
+            ("partial_bytes", self.partial_bytes.load()),
             ("hashes", self.hashes.load()),
             ("snapshots", self.snapshots.load()),
             ("range_streams", self.range_streams.load()),

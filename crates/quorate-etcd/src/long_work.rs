@@ -62,26 +62,58 @@ pub(crate) struct RangeInto<P> {
     range: LongRange,
     pairs: P,
     slice: Vec<KeyValue>,
+    kept_bytes_max: usize,
+    rest: Option<Box<Rest>>,
+}
+
+/// The pairs of a range that were only measured.
+#[derive(Debug)]
+pub(crate) struct Rest {
+    /// Gives them again.
+    pub(crate) range: LongRange,
+    /// What they take in an encoded answer.
+    pub(crate) bytes: usize,
+}
+
+/// The answer to a range.
+#[derive(Debug)]
+pub(crate) struct RangeParts<P> {
+    pub(crate) pairs: P,
+    pub(crate) rest: Option<Box<Rest>>,
+    /// All but the pairs.
+    pub(crate) end: RangeResponse,
 }
 
 impl<P: Pairs> RangeInto<P> {
-    pub(crate) fn new(range: LongRange) -> Self {
-        Self { range, pairs: P::default(), slice: Vec::new() }
+    /// Pairs beyond `kept_bytes_max` go nowhere, if they can be read again.
+    pub(crate) fn new(range: LongRange, kept_bytes_max: usize) -> Self {
+        Self { range, pairs: P::default(), slice: Vec::new(), kept_bytes_max, rest: None }
     }
 }
 
 impl<P: Pairs> Slices for RangeInto<P> {
-    /// The answer but for its pairs, and those.
-    type Answer = (RangeResponse, P);
+    type Answer = RangeParts<P>;
 
     fn advance(&mut self, budget: &mut Budget) -> Result<Option<Self::Answer>, ReadError> {
+        if self.rest.is_none() && self.range.held_bytes() >= self.kept_bytes_max {
+            self.rest = self.range.fork().map(|range| Box::new(Rest { range, bytes: 0 }));
+        }
         let end = self.range.advance(budget, &mut self.slice)?;
-        self.pairs.take(&mut self.slice);
-        Ok(end.map(|end| (end, std::mem::take(&mut self.pairs))))
+        if let Some(rest) = &mut self.rest {
+            rest.bytes += prost::encoding::message::encoded_len_repeated(2, &self.slice);
+            self.slice.clear();
+        } else {
+            self.pairs.take(&mut self.slice);
+        }
+        Ok(end.map(|end| RangeParts {
+            pairs: std::mem::take(&mut self.pairs),
+            rest: self.rest.take(),
+            end,
+        }))
     }
 
     fn held_bytes(&self) -> usize {
-        self.range.held_bytes()
+        self.rest.as_ref().map_or(&self.range, |rest| &rest.range).held_bytes()
     }
 }
 

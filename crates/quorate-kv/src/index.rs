@@ -104,7 +104,7 @@ pub(crate) enum Pause {
 }
 
 /// A scan over the keys of a range that are alive at a revision, in key order and in slices.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Scan {
     /// Where it goes on; `None` behind the end.
     next: Option<Bound<Vec<u8>>>,
@@ -163,7 +163,7 @@ enum Next {
 }
 
 /// A scan's place among the versions of one key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Place {
     revision: i64,
     /// Prefix of the key whose versions are passing by.

@@ -32,6 +32,11 @@ impl LongRange {
         Ok(self.work.advance(&self.reader.read_view(), budget, kvs)?)
     }
 
+    /// A second one that gives the very pairs that this one has yet to give; `None` for a range that is sorted or filtered.
+    pub fn fork(&self) -> Option<Self> {
+        Some(Self { work: self.work.fork()?, reader: self.reader.clone() })
+    }
+
     /// Bytes of the answer so far, roughly: of the pairs that were given, and of what must be held until the order is known.
     pub fn held_bytes(&self) -> usize {
         self.work.bytes()

@@ -118,6 +118,17 @@ impl RangeWork {
         self.read(read_view, budget, kvs)
     }
 
+    /// A second one that goes on from here, if this one keeps nothing.
+    pub(crate) fn fork(&self) -> Option<Self> {
+        self.in_order.then(|| Self {
+            request: self.request.clone(),
+            scan: self.scan.clone(),
+            hits: Vec::new(),
+            sorted: None,
+            ..*self
+        })
+    }
+
     /// Bytes of the answer so far, given out or not, roughly.
     pub(crate) fn bytes(&self) -> usize {
         let waiting = self.sorted.as_ref().map_or(self.hits.len(), |sorted| sorted.hits.len());

@@ -191,7 +191,8 @@ fn share(
     let leases = reader.leases().context("read the leases")?;
     let checkpoint_seconds = config.lease_checkpoint_interval.as_secs();
     let checkpoint_seconds = u32::try_from(checkpoint_seconds).unwrap_or(u32::MAX);
-    let mut watch_limits = WatchLimits::default();
+    let mut watch_limits =
+        WatchLimits { watchers_max: config.limits.watchers_max, ..WatchLimits::default() };
     if let Some(lower) = &config.lower_limits {
         lower.lower_watches(&mut watch_limits);
     }

@@ -6,6 +6,7 @@
 mod auth;
 mod http;
 mod ignored;
+mod limits;
 mod tls;
 mod upkeep;
 mod used;
@@ -47,9 +48,17 @@ pub(super) enum Effect {
 
 /// All rows.
 pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
-    [used::FLAGS, upkeep::FLAGS, http::FLAGS, tls::FLAGS, auth::FLAGS, ignored::FLAGS]
-        .into_iter()
-        .flatten()
+    [
+        used::FLAGS,
+        upkeep::FLAGS,
+        http::FLAGS,
+        tls::FLAGS,
+        auth::FLAGS,
+        limits::FLAGS,
+        ignored::FLAGS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// The row of a flag.

@@ -15,6 +15,7 @@ use super::{
     body::ReplyBody,
     deframe::{Counted, Messages},
     encoding::Encoding,
+    huge_range,
     leader::{self, LeaderGuard},
     method::{self, Method},
     reply::{self, Streamed},
@@ -120,9 +121,15 @@ where
         match method {
             Method::Range => {
                 let request = self.message().await?;
-                let Roomy { answer: (end, pairs), room } = kv::range_into(&front, request).await?;
+                let kept_bytes_max = front.settings.limits.range_kept_bytes_max;
+                let Roomy { answer, room } =
+                    kv::range_into(&front, request, kept_bytes_max).await?;
+                let body = match answer.rest {
+                    None => roomy(&front, Segments::into_range(answer.pairs, &answer.end), room),
+                    Some(rest) => huge_range::body(&front, answer.pairs, *rest, &answer.end, room)?,
+                };
                 front.metrics.grpc.handled(method, Code::Ok);
-                Ok(roomy(&front, Segments::into_range(pairs, &end), room))
+                Ok(body)
             }
             Method::Put => {
                 let request = self.message().await?;
@@ -315,8 +322,7 @@ where
 
     /// The call's only message.
     async fn message<M: Message + Default>(self) -> Result<M, Status> {
-        let max = self.front.settings.message_bytes_max();
-        let message = Messages::new(self.body, max, self.encoding).single().await;
+        let message = Messages::new(self.body, &self.front, self.encoding).single().await;
         if message.is_err()
             && let Some(metrics) = self.front.metrics.grpc.method(self.method)
         {
@@ -329,8 +335,7 @@ where
     fn messages<M: Message + Default>(
         self,
     ) -> impl Stream<Item = Result<M, Status>> + Send + Unpin {
-        let max = self.front.settings.message_bytes_max();
-        Counted::new(Messages::new(self.body, max, self.encoding), self.front, self.method)
+        Counted::new(Messages::new(self.body, &self.front, self.encoding), self.front, self.method)
     }
 
     /// A guard over the leader, if the call asked for one.

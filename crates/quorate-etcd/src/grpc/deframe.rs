@@ -19,7 +19,12 @@ use tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use super::{encoding::Encoding, method::Method};
-use crate::{backend::Backend, front::Front};
+use crate::{
+    backend::Backend,
+    errors::EtcdError,
+    fair::{ClientId, FairSemaphore, Permit},
+    front::Front,
+};
 
 /// Flag and length before each message.
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -65,6 +70,10 @@ impl Deframer {
         } else {
             self.partial.split_to(end).freeze()
         };
+        if self.partial.is_empty() {
+            // Or a stream would keep the buffer of its largest message.
+            self.partial = BytesMut::new();
+        }
         message.advance(PREFIX_BYTES);
         if compressed {
             message = self.encoding.decompress(&message, self.message_bytes_max)?;
@@ -98,14 +107,28 @@ pub(crate) struct Messages<M, B> {
     body: B,
     deframer: Deframer,
     ended: bool,
+    /// Where a message that has come in part finds room, and what it has.
+    rooms: (FairSemaphore, ClientId),
+    room: Option<Permit>,
     kind: PhantomData<fn() -> M>,
 }
 
 impl<M, B> Messages<M, B> {
-    /// Reads `body`, whose messages may have `message_bytes_max` bytes each.
-    pub(crate) fn new(body: B, message_bytes_max: usize, encoding: Encoding) -> Self {
-        let deframer = Deframer::new(message_bytes_max, encoding);
-        Self { body, deframer, ended: false, kind: PhantomData }
+    /// Reads `body`, within the limits of `front`.
+    pub(crate) fn new<S>(body: B, front: &Front<S>, encoding: Encoding) -> Self {
+        let deframer = Deframer::new(front.settings.message_bytes_max(), encoding);
+        let rooms = (front.admission.partial_bytes.clone(), front.client);
+        Self { body, deframer, ended: false, rooms, room: None, kind: PhantomData }
+    }
+
+    /// Whether there is room to keep what has come until the rest does. Nobody waits for it: all might, each with a part.
+    fn keeps_part(&mut self) -> bool {
+        self.room = None;
+        let bytes = self.deframer.whole.len() + self.deframer.partial.len();
+        if bytes > 0 {
+            self.room = self.rooms.0.try_acquire_in_share(self.rooms.1, bytes as u64);
+        }
+        bytes == 0 || self.room.is_some()
     }
 }
 
@@ -136,7 +159,11 @@ where
             match this.deframer.next() {
                 Ok(Some(message)) => return Poll::Ready(Some(decode(message))),
                 Ok(None) if this.ended => return Poll::Ready(None),
-                Ok(None) => {}
+                Ok(None) if this.keeps_part() => {}
+                Ok(None) => {
+                    this.ended = true;
+                    return Poll::Ready(Some(Err(EtcdError::TooManyRequests.into())));
+                }
                 Err(status) => {
                     this.ended = true;
                     return Poll::Ready(Some(Err(status)));

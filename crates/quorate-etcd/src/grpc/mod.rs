@@ -13,6 +13,7 @@ pub(crate) mod body;
 pub(crate) mod call;
 pub(crate) mod deframe;
 pub(crate) mod encoding;
+mod huge_range;
 pub(crate) mod leader;
 pub(crate) mod method;
 pub(crate) mod reply;

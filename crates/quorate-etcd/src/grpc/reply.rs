@@ -44,7 +44,15 @@ pub(crate) fn message<M: Message + 'static>(message: &M) -> ReplyBody {
 pub(crate) fn large(message: Segments, mut room: Permit, stall_max: Duration) -> ReplyBody {
     room.set_weight(message.len() as u64);
     let pieces = LargePieces { message, room };
-    ReplyBody::Stream(Box::pin(LargeBody(Some(StallGuard::new(pieces, stall_max)))))
+    in_pieces(StallGuard::new(pieces, stall_max))
+}
+
+/// A response with the one message that these pieces make.
+pub(super) fn in_pieces<S>(pieces: StallGuard<S>) -> ReplyBody
+where
+    S: Stream<Item = Result<Bytes, ServerError>> + Send + Unpin + 'static,
+{
+    ReplyBody::Stream(Box::pin(LargeBody(Some(pieces))))
 }
 
 /// What is left of a large message.
@@ -66,9 +74,9 @@ impl Stream for LargePieces {
 }
 
 /// A large message, then its trailers.
-struct LargeBody(Option<StallGuard<LargePieces>>);
+struct LargeBody<S>(Option<StallGuard<S>>);
 
-impl Body for LargeBody {
+impl<S: Stream<Item = Result<Bytes, ServerError>> + Unpin> Body for LargeBody<S> {
     type Data = Bytes;
     type Error = Infallible;
 

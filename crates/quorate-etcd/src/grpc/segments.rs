@@ -88,22 +88,31 @@ impl Segments {
 
     /// What `push_pairs` gathered, as a whole answer with its prefix: `end` is all but the pairs.
     pub(crate) fn into_range(mut self, end: &RangeResponse) -> Self {
+        self.begin_range(end, 0);
+        self.end_range(end);
+        self
+    }
+
+    /// Puts prefix and header before what `push_pairs` gathered. Pairs of `more_bytes` are still to come.
+    pub(crate) fn begin_range(&mut self, end: &RangeResponse, more_bytes: usize) {
         let head = RangeResponse { header: end.header, ..RangeResponse::default() };
-        let foot = RangeResponse { header: None, kvs: Vec::new(), ..*end };
-        self.push_copied(&foot);
         let mut front = BytesMut::with_capacity(PREFIX_BYTES + head.encoded_len());
-        put_prefix(&mut front, head.encoded_len() + self.bytes);
+        put_prefix(&mut front, end.encoded_len() + self.bytes + more_bytes);
         // A buffer that grows has room for everything.
         let _ = head.encode(&mut front);
         self.bytes += front.len();
         self.done.push_front(front.freeze());
-        self
+    }
+
+    /// Appends what follows the last pair.
+    pub(crate) fn end_range(&mut self, end: &RangeResponse) {
+        self.push_copied(&RangeResponse { header: None, kvs: Vec::new(), ..*end });
     }
 
     fn push_range(&mut self, range: &RangeResponse) {
         self.push_copied(&RangeResponse { header: range.header, ..RangeResponse::default() });
         self.push_pairs(&range.kvs);
-        self.push_copied(&RangeResponse { header: None, kvs: Vec::new(), ..*range });
+        self.end_range(range);
     }
 
     fn push_watch(&mut self, watch: &WatchResponse) {

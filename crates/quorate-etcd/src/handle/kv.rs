@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{
 use crate::{
     backend::{Backend, ServerError},
     front::{Front, proposed, proposed_with_room},
-    long_work::{Pairs, RangeInto, Roomy},
+    long_work::{Pairs, RangeInto, RangeParts, Roomy},
     metrics::success,
 };
 
@@ -24,7 +24,7 @@ pub async fn range<B: Backend>(
     front: &Front<B>,
     request: RangeRequest,
 ) -> Result<RangeResponse, ServerError> {
-    let (end, kvs) = range_into::<_, Vec<_>>(front, request).await?.answer;
+    let RangeParts { end, pairs: kvs, .. } = range_into(front, request, usize::MAX).await?.answer;
     Ok(RangeResponse { kvs, ..end })
 }
 
@@ -32,7 +32,8 @@ pub async fn range<B: Backend>(
 pub(crate) async fn range_into<B: Backend, P: Pairs>(
     front: &Front<B>,
     request: RangeRequest,
-) -> Result<Roomy<(RangeResponse, P)>, ServerError> {
+    kept_bytes_max: usize,
+) -> Result<Roomy<RangeParts<P>>, ServerError> {
     check::range(&request)?;
     let timer = front.metrics.time_request("Range");
     front.settle(request.serializable).await?;
@@ -40,12 +41,12 @@ pub(crate) async fn range_into<B: Backend, P: Pairs>(
     let begin = || {
         let reader =
             front.permitted(|access| access.keys(Right::Read, &request.key, &request.range_end))?;
-        Ok(RangeInto::new(reader.long_range(&request)?))
+        Ok(RangeInto::new(reader.long_range(&request)?, kept_bytes_max))
     };
     let found = front.short_or_long(begin).await;
     front.metrics.range_seconds.feed([success(&found)], |it| it.observe(settled.elapsed()));
     let mut found = timer.end(found)?;
-    front.complete(&mut found.answer.0.header);
+    front.complete(&mut found.answer.end.header);
     Ok(found)
 }
 

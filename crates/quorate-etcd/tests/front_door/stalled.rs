@@ -14,7 +14,7 @@ use std::{
 use prost::Message;
 use quorate_etcd::{
     Front, Limits, Load, Settings,
-    backend::ServerError,
+    backend::{Backend, ServerError},
     handle::{kv, watch::WatchSession},
 };
 use quorate_kv::{Command, watch::WatchLimits};
@@ -22,7 +22,8 @@ use quorate_proto::etcdserverpb::{
     PutRequest, RangeRequest, WatchCancelRequest, WatchCreateRequest, WatchRequest,
     watch_request::RequestUnion,
 };
-use tokio_stream::Stream;
+use quorate_proto::grpc::kv_client::KvClient;
+use tokio_stream::{Stream, StreamExt};
 
 use crate::{
     raw::{Connection, DATA, END_HEADERS, END_STREAM, End, HEADERS, call, frame, message},
@@ -34,7 +35,13 @@ const KEYS: u32 = 3000;
 
 /// A hundred steps a slice, and one at a time.
 fn settings() -> Settings {
-    let limits = Limits { slice_steps: 100, slices_at_once: 1, ..Limits::default() };
+    let limits = Limits {
+        slice_steps: 100,
+        slices_at_once: 1,
+        range_kept_bytes_max: 1000,
+        partial_bytes_max: 3000,
+        ..Limits::default()
+    };
     Settings { limits, ..Settings::default() }
 }
 
@@ -137,4 +144,58 @@ fn a_watch_that_is_canceled_waits_for_no_turn() {
     assert_eq!(slices(&front), Load { used: 1, waiting: 0 });
     drop(one);
     assert_eq!(slices(&front), Load::default());
+}
+
+#[tokio::test]
+async fn a_range_that_is_read_twice_is_the_same_answer_and_keeps_no_turn() {
+    let home = Home::with(settings(), WatchLimits::default());
+    fill(&home.server);
+    let all = RangeRequest { count_only: false, ..count() };
+    assert_others_go_on(home.address, "/etcdserverpb.KV/Range", END_STREAM, &all.encode_to_vec());
+    let mut client = KvClient::new(home.channel().await);
+    for (limit, sort_order) in [(0, 0), (2000, 0), (13, 1), (0, 2)] {
+        let request = RangeRequest { limit, sort_order, ..all.clone() };
+        let expected = home.server.reader().range(&request).unwrap();
+        // Both readings have to be of the state before this.
+        let later = PutRequest {
+            key: "k1500".into(),
+            value: format!("{limit}").into(),
+            ..PutRequest::default()
+        };
+        home.server.apply_after_next_read(Command::Put(later));
+        let found = client.range(request).await.unwrap().into_inner();
+        assert_eq!((found.more, found.count), (expected.more, expected.count));
+        assert!(found.kvs == expected.kvs, "limit {limit}, order {sort_order}");
+    }
+}
+
+#[test]
+fn requests_that_never_end_take_bounded_room() {
+    let home = Home::with(settings(), WatchLimits::default());
+    let put = PutRequest { key: "k".into(), value: vec![0; 3000].into(), ..PutRequest::default() };
+    let whole = message(0, &put.encode_to_vec());
+    let mut connection = Connection::open(home.address);
+    for stream in [1, 3] {
+        let head = frame(HEADERS, END_HEADERS, stream, &call("/etcdserverpb.KV/Put", "x", &[]));
+        connection.send(&[head, frame(DATA, 0, stream, &whole[..2000])].concat());
+    }
+    // Nothing else is answered before it has come whole.
+    connection.head();
+    let mut other = Connection::open(home.address);
+    ask(&mut other, "/etcdserverpb.KV/Put", END_STREAM, &put.encode_to_vec());
+    assert!(matches!(other.end_of(1), End::Bytes(1..)));
+}
+
+#[tokio::test]
+async fn the_watchers_of_all_streams_have_a_number() {
+    let server = Memory::new(WatchLimits { watchers_max: 1, ..WatchLimits::default() });
+    let front = Arc::new(Front::new(server, settings(), Arc::default()));
+    let open = || {
+        WatchSession::new(&front, tokio_stream::once(Ok::<_, ServerError>(watch_from_the_start())))
+    };
+    let mut first = open();
+    assert!(!first.next().await.unwrap().unwrap().canceled);
+    assert!(open().next().await.unwrap().unwrap().canceled);
+    drop(first);
+    assert!(!open().next().await.unwrap().unwrap().canceled);
 }

@@ -58,7 +58,7 @@ pub struct WatchHub {
     ring: Ring,
     interest: RangeIndex<StreamId>,
     pending: BTreeMap<StreamId, Option<i64>>,
-    watchers: usize,
+    pub(super) watchers: usize,
     next_stream: u64,
 }
 

@@ -84,6 +84,8 @@ pub struct WatchLimits {
     pub response_bytes_max: usize,
     /// Size from which a response is divided for watchers that accept fragments.
     pub fragment_bytes: usize,
+    /// Most watchers of all streams.
+    pub watchers_max: usize,
     /// Most watchers of one stream.
     pub stream_watchers_max: usize,
     /// Most unsent answers to requests, before the caller must stop reading requests.
@@ -98,6 +100,7 @@ impl Default for WatchLimits {
             pull_bytes_max: 1 << 20,
             response_bytes_max: 1 << 20,
             fragment_bytes: FRAGMENT_BYTES,
+            watchers_max: 4 << 20,
             stream_watchers_max: 1 << 20,
             stream_answers_max: 1024,
         }

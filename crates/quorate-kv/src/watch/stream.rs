@@ -26,6 +26,8 @@ const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 /// Cancel reason beyond [`WatchLimits::stream_watchers_max`]; etcd has no such limit.
 const TOO_MANY_WATCHERS: &str = "etcdserver: too many watchers on the watch stream";
+/// The same beyond [`WatchLimits::watchers_max`].
+const MEMBER_IS_FULL: &str = "etcdserver: too many watchers on the member";
 
 /// The watchers of one client stream; see the [module](super) for how it is driven.
 ///
@@ -187,6 +189,9 @@ impl WatchStream {
         let watcher = Watcher::new(request, hub.revision()).ok_or(EMPTY_RANGE)?;
         if self.watchers.len() >= self.limits.stream_watchers_max {
             return Err(TOO_MANY_WATCHERS);
+        }
+        if hub.watchers >= self.limits.watchers_max {
+            return Err(MEMBER_IS_FULL);
         }
         let id = self.pick_id(request.watch_id).ok_or(DUPLICATE_ID)?;
         hub.register(&watcher.keys, self.id);
