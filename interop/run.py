@@ -251,7 +251,7 @@ def job_quake(options):
     three = [*common, BUILD / "quake" / "three", "--binary", options.binary, "--seconds", seconds, "--ops", 700 * seconds, "--wipe"]
     yield "quake/three", quake(three, 3 * seconds)[0] == 0
     few = ["--seconds", seconds // 4, "--ops", 200 * seconds, "--faults", seconds // 8]
-    five = [*common, BUILD / "quake" / "five", "--binary", breakable, "--members", 5, "--power-cut", *few]
+    five = [*common, BUILD / "quake" / "five", "--binary", breakable, "--members", 5, "--power-cut", "--auth", *few]
     yield "quake/five", quake(five, 3 * seconds)[0] == 0
     for promise in BROKEN:
         line = [*common, BUILD / "quake" / promise, "--binary", breakable, "--break", promise]

@@ -211,6 +211,7 @@ fn arguments(options: &Options) -> Vec<String> {
         "--snapshot-count=3000",
         "--snapshot-catchup-entries=1000",
         "--log-level=info",
+        "--auth-token-ttl=86400",
     ]
     .map(str::to_owned)
     .to_vec();

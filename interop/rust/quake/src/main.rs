@@ -9,6 +9,7 @@
 //!
 //! Left out: clusters that grow and shrink, compaction, TLS, networks that are not loopback.
 
+mod auth;
 mod cluster;
 mod convert;
 mod conviction;
@@ -113,6 +114,9 @@ async fn shake(options: &Options) -> Result<Vec<String>> {
     });
     let mut first = Session::new(0, 0, dice.split(), Arc::clone(&world)).await?;
     open_accounts(&mut first).await?;
+    if options.auth {
+        auth::enable(&world.endpoints[first.member]).await?;
+    }
     let mut history = std::mem::take(&mut first.history);
     let mut clients = work::begin(&world, &mut dice).await?;
     let (tally, probed) = strike(&mut cluster, options, &world, dice.split()).await?;

@@ -6,12 +6,13 @@ use anyhow::{Context, Result, bail};
 
 /// How to call it.
 pub const USAGE: &str = "usage: quake --binary QUORATE [--members 3|5] [--seed N] [--seconds N] [--ops N] [--faults N]
-             [--only FAULT[,FAULT...]] [--port N] [--report DIR] [--power-cut] [--wipe]
+             [--only FAULT[,FAULT...]] [--port N] [--report DIR] [--power-cut] [--wipe] [--auth]
              [--break no-fsync|stale-reads|vote-not-persisted]
 
 Runs real members under real clients, breaks what can be broken, and judges what the clients saw. The run ends after --seconds, once
 --ops requests were answered or not and --faults faults are over; a machine that needs three times as long has failed.
 --wipe lets members start with an empty directory, too: one that is let in may vote again where it has voted, and loses data.
+--auth turns authentication on; not with --break.
 --power-cut and --break need a server that was built with the feature `breakable`. A broken server has to be convicted: it is run with
 one seed after the other until it is, for two minutes; then the end is 1, and 0 if it never was.";
 
@@ -92,6 +93,8 @@ pub struct Options {
     pub power_cut: bool,
     /// Whether members may lose their directories.
     pub wipe: bool,
+    /// Whether clients have to show a token.
+    pub auth: bool,
     /// What the server is told to break.
     pub breaks: Option<Break>,
 }
@@ -114,6 +117,7 @@ impl Options {
             report: PathBuf::from("quake-report"),
             power_cut: false,
             wipe: false,
+            auth: false,
             breaks: None,
         };
         while let Some(flag) = arguments.next() {
@@ -132,6 +136,7 @@ impl Options {
     fn switch(&mut self, flag: &str) -> bool {
         match flag {
             "--power-cut" => self.power_cut = true,
+            "--auth" => self.auth = true,
             "--wipe" => self.wipe = true,
             _ => return false,
         }

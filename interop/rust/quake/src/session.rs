@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use etcd_client::{Channel, Client};
+use etcd_client::Client;
 use quorate_check::{
     Outcome,
     etcd::{Range, Step, StepReply, Txn},
@@ -19,6 +19,7 @@ use quorate_check::{
 use tonic::transport::Endpoint;
 
 use crate::{
+    auth,
     convert::{self, Fate},
     dice::Dice,
     history::{Clock, Counts, History, Timed},
@@ -235,7 +236,7 @@ impl Session {
 pub async fn connect(url: &str) -> Result<Client> {
     let endpoint = Endpoint::from_shared(url.to_owned()).context("a client URL")?;
     let endpoint = endpoint.connect_timeout(PATIENCE).tcp_nodelay(true);
-    Ok(Client::from_channel(Channel::Tonic(endpoint.connect_lazy()), None).await?)
+    Ok(Client::from_channel(auth::with_token(endpoint.connect_lazy()), None).await?)
 }
 
 async fn count_request(client: Client, range: Range) -> Result<u64, etcd_client::Error> {
