@@ -292,3 +292,31 @@ fn alarms_are_listed_and_disarmed_as_etcdctl_does() {
     assert_eq!(ctl(&endpoint, &["alarm", "list"]).as_deref(), Ok(""));
     assert_eq!(ctl(&endpoint, &["put", "key", "value"]).as_deref(), Ok("OK\n"));
 }
+
+#[test]
+fn cve_2021_28235_no_password_is_written_anywhere() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let (server, _) = start_with(home.path(), port, &["--log-level=debug", "--bcrypt-cost=4"]);
+    let run = |line: &str| ctl(&format!("127.0.0.1:{port}"), &line.split(' ').collect::<Vec<_>>());
+    for line in [
+        "user add root:canary",
+        "user grant-role root root",
+        "auth enable",
+        "--user root:canary put k sparrow",
+    ] {
+        run(line).unwrap();
+    }
+    run("--user root:canary2 get k").unwrap_err();
+    server.tell_to_stop();
+    let (_, log) = server.ended();
+    assert!(log.contains("user add root") && log.contains("log in as root"), "not audited: {log}");
+    assert!(!log.contains("canary"), "{log}");
+    let is_stored = |word| {
+        std::process::Command::new("grep")
+            .args(["-rq", word, text(home.path())])
+            .status()
+            .unwrap()
+            .success()
+    };
+    assert_eq!((is_stored("sparrow"), is_stored("canary")), (true, false));
+}

@@ -331,7 +331,7 @@ fn an_answer_that_has_grown_too_large_is_not_told() {
     let success = gets.chain([op(Request::RequestPut(put()))]).collect();
     let txn = TxnRequest { success, ..TxnRequest::default() };
     server.apply(&value(10)).unwrap();
-    server.apply_after_next_read(value(1 << 20));
+    server.apply_before_next_write(value(1 << 20));
     let asked = ask(&front, async move |front| kv::txn(&front, txn).await);
     assert!(matches!(done(asked), Err(ServerError::AnswerTooLarge)));
     let put = server.reader().range(&RangeRequest { key: "p".into(), ..RangeRequest::default() });
@@ -339,7 +339,7 @@ fn an_answer_that_has_grown_too_large_is_not_told() {
 
     let delete = DeleteRangeRequest { key: "large".into(), prev_kv: true, range_end: "m".into() };
     server.apply(&value(10)).unwrap();
-    server.apply_after_next_read(value(3 << 20));
+    server.apply_before_next_write(value(3 << 20));
     let told = done(ask(&front, async move |front| kv::delete_range(&front, delete).await));
     assert_eq!(told.unwrap().prev_kvs[0].value.len(), 3 << 20, "nobody else can tell it");
     assert_idle(&front);

@@ -2,13 +2,12 @@
 
 use quorate_proto::{
     etcdserverpb::{
-        AlarmMember, AlarmRequest, AlarmType, AuthStatusRequest, DefragmentRequest, HashKvRequest,
-        HashRequest, MemberListRequest, MoveLeaderRequest, PutRequest, SnapshotRequest,
-        StatusRequest, alarm_request::AlarmAction,
+        AlarmMember, AlarmRequest, AlarmType, DefragmentRequest, HashKvRequest, HashRequest,
+        MemberListRequest, MoveLeaderRequest, PutRequest, SnapshotRequest, StatusRequest,
+        alarm_request::AlarmAction,
     },
     grpc::{
-        auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient,
-        maintenance_client::MaintenanceClient,
+        cluster_client::ClusterClient, kv_client::KvClient, maintenance_client::MaintenanceClient,
     },
     grpc_health::health_client::HealthClient,
     grpc_inspect::inspect_client::InspectClient,
@@ -140,14 +139,10 @@ async fn a_snapshot_comes_in_pieces_and_ends_with_its_hash() {
 }
 
 #[tokio::test]
-async fn what_needs_no_work_or_is_not_built_says_so() {
-    let (home, mut client) = open().await;
+async fn defragment_is_answered_without_a_header() {
+    let (_home, mut client) = open().await;
     let answer = client.defragment(DefragmentRequest {}).await.unwrap().into_inner();
     assert!(answer.header.is_none());
-    let mut auth = AuthClient::new(home.channel().await);
-    let refused = auth.auth_status(AuthStatusRequest {});
-    let text = "Quorate does not implement etcdserverpb.Auth/AuthStatus yet";
-    assert_refused(refused.await, Code::Unimplemented, text);
 }
 
 #[tokio::test]

@@ -41,6 +41,8 @@ struct Inner {
     leaderless_since: Mutex<Option<Instant>>,
     /// Applied as soon as somebody has taken a reader.
     after_next_read: Mutex<Option<Command>>,
+    /// Applied between the weighing of a proposal and itself.
+    before_next_write: Mutex<Option<Command>>,
     /// Proposals that are never answered, once there may be any.
     proposals_kept: Mutex<Option<Vec<Admitted>>>,
     started: Instant,
@@ -66,6 +68,7 @@ impl Memory {
             lessor: Mutex::new(lessor),
             leaderless_since: Mutex::new(None),
             after_next_read: Mutex::new(None),
+            before_next_write: Mutex::new(None),
             proposals_kept: Mutex::new(None),
             started: Instant::now(),
             renewals: AtomicU64::new(0),
@@ -99,6 +102,11 @@ impl Memory {
     /// Applies `command` as soon as the next reader was taken: a change in the middle of whatever reads next.
     pub(crate) fn apply_after_next_read(&self, command: Command) {
         *self.0.after_next_read.lock().unwrap() = Some(command);
+    }
+
+    /// Applies `command` when the next proposal was let in, before it.
+    pub(crate) fn apply_before_next_write(&self, command: Command) {
+        *self.0.before_next_write.lock().unwrap() = Some(command);
     }
 
     /// How often leases were renewed, one or many.
@@ -165,6 +173,9 @@ impl Backend for Memory {
             return std::future::pending().await;
         }
         self.needs_leader()?;
+        if let Some(first) = self.0.before_next_write.lock().unwrap().take() {
+            self.apply(&first)?;
+        }
         self.apply_telling(command, reply_bytes_max)
     }
 
