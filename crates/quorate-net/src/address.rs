@@ -33,14 +33,13 @@ impl PeerListener {
 
     /// Ends the wait for a connection of the thread that accepts.
     pub(crate) fn wake(&self) {
-        // On Linux that is enough, also when the socket's file is gone. Elsewhere a listener wakes only for a connection.
-        if self.0.shutdown(std::net::Shutdown::Both).is_err()
-            && let Ok(local) = self.0.local_addr()
-        {
-            let _ = match local.as_socket() {
-                Some(local) => TcpStream::connect_timeout(&reachable(local), LOCAL_WAIT).map(drop),
-                None => connect_unix(&local, LOCAL_WAIT).map(drop),
-            };
+        let Ok(local) = self.0.local_addr() else { return };
+        if let Some(local) = local.as_socket() {
+            // By a connection: whoever made the listener may go on using it.
+            let _ = TcpStream::connect_timeout(&reachable(local), LOCAL_WAIT);
+        } else if self.0.shutdown(std::net::Shutdown::Both).is_err() {
+            // Shutting it down works without its file, but only on Linux.
+            let _ = connect_unix(&local, LOCAL_WAIT);
         }
     }
 }
