@@ -83,7 +83,8 @@ impl HashWork {
     }
 
     fn up_to(what: Hash, hashed: HashKv) -> Self {
-        let everything = IndexRange::new(KeyRange::new(b"\0", b"\0"));
+        // With the empty key, which marks a bump of the revision.
+        let everything = IndexRange::new(KeyRange::new(b"", b"\0"));
         let stage = Stage::Alive(Scan::new(&everything, hashed.hash_revision));
         Self { what, hashed, stage }
     }
@@ -237,7 +238,7 @@ fn is_kept(
 }
 
 /// A change's key in etcd's own database.
-fn etcd_key(rev: Rev, tombstone: bool) -> Vec<u8> {
+pub(crate) fn etcd_key(rev: Rev, tombstone: bool) -> Vec<u8> {
     let mut key = Vec::with_capacity(18);
     key.extend_from_slice(&rev.main.to_be_bytes());
     key.push(b'_');

@@ -41,6 +41,7 @@ mod schema;
 mod staged;
 mod store;
 mod stream;
+pub mod transfer;
 mod txn;
 pub mod watch;
 

@@ -193,6 +193,11 @@ impl Reader {
         &self.view
     }
 
+    /// Whether nothing is left that a compaction made unreachable.
+    pub(crate) fn is_purged(&self) -> bool {
+        !crate::purge::is_due(&self.state)
+    }
+
     pub(crate) fn read_view(&self) -> ReadView<'_> {
         ReadView::new(&*self.view, &self.state)
     }
