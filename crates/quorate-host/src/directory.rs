@@ -23,9 +23,9 @@ use anyhow::Context;
 use quorate_raft::NodeId;
 use quorate_storage::vfs::{Open, Vfs};
 
-use crate::{Identity, MemberConfig, remains};
+use crate::{Identity, MemberConfig, Seeding, remains};
 
-const IDENTITY_FILE: &str = "identity";
+pub(crate) const IDENTITY_FILE: &str = "identity";
 const DRAFT_FILE: &str = "identity.new";
 const VERSION_LINE: &str = "quorate-identity 2";
 
@@ -87,6 +87,11 @@ impl DataDir {
     /// It is another program's, damaged, or part of it is missing: what, and where.
     pub(crate) fn open(vfs: &Arc<dyn Vfs>, dir: &Path, forces: bool) -> anyhow::Result<Self> {
         refuse_etcds(&**vfs, dir)?;
+        anyhow::ensure!(
+            !Seeding::is_unfinished(&**vfs, dir)?,
+            "a restore or an import into {} was not finished: run it again",
+            dir.display()
+        );
         vfs.create_dir_all(dir).with_context(|| format!("make the directory {}", dir.display()))?;
         let this = Self { forces, ..Self::look(vfs, dir)? };
         if this.note == Some(Note::Replacing) {
@@ -129,11 +134,13 @@ impl DataDir {
         let Some(remembered) = &self.remembered else { return configured };
         let mut identity = remembered.clone();
         let is_same = (identity.cluster_id, identity.me) == (configured.cluster_id, configured.me);
-        if is_same && identity.members.keys().eq(configured.members.keys()) {
+        let has_same_members = identity.members.keys().eq(configured.members.keys());
+        if is_same && has_same_members {
             return configured;
         }
-        // Who joined later was told its id, and no configuration gives it.
-        if !is_same && identity.members.contains_key(&identity.me) {
+        // Who joined later was told its id, and no configuration gives it; nor that of a cluster that was restored or forced.
+        let is_configured = is_same || (has_same_members && identity.me == configured.me);
+        if !is_configured && identity.members.contains_key(&identity.me) {
             tracing::warn!(
                 data_dir = %self.dir.display(),
                 member = format!("{:x}", identity.me.0),
@@ -268,7 +275,7 @@ fn refuse_etcds(vfs: &dyn Vfs, dir: &Path) -> anyhow::Result<()> {
 }
 
 /// The files in `dir`; none, if there is no such directory.
-fn list(vfs: &dyn Vfs, dir: &Path) -> anyhow::Result<Vec<String>> {
+pub(crate) fn list(vfs: &dyn Vfs, dir: &Path) -> anyhow::Result<Vec<String>> {
     match vfs.list(dir) {
         Err(error)
             if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>

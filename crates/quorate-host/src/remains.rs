@@ -100,10 +100,10 @@ pub(crate) fn clear(
 }
 
 /// Held by whoever has the log open.
-const LOCK_FILE: &str = "LOCK";
+pub(crate) const LOCK_FILE: &str = "LOCK";
 
 /// Keeps every other process from opening the log in the data directory `dir`.
-fn lock(vfs: &dyn Vfs, dir: &Path) -> anyhow::Result<Box<dyn VfsLock>> {
+pub(crate) fn lock(vfs: &dyn Vfs, dir: &Path) -> anyhow::Result<Box<dyn VfsLock>> {
     let wal = dir.join("wal");
     vfs.create_dir_all(&wal).with_context(|| format!("make {}", wal.display()))?;
     let lock = wal.join(LOCK_FILE);
