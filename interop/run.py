@@ -11,6 +11,7 @@ Jobs, all by default, in this order:
   gateway        the same JSON requests to etcd 3.7.2 and to Quorate, every route compared; the client etcd3gw
   suite          etcd's tests/common, for key-values, transactions, watches, leases, compaction, endpoints, hashes and members
   members        members come, leave, move and are replaced under writes
+  moving         from etcd to Quorate and back, backups and restores, with equal HashKV
   damage         one bit flipped anywhere in a member's directory
   crowds         one Go client with 20,000 leases, 100,000 watches, 20,000 streams: all of them served
   kill           kill -9 of leader, followers and all members under load
@@ -37,6 +38,7 @@ import damage
 import etcd_suite
 import etcdctl_script
 import members
+import moving
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
@@ -215,6 +217,10 @@ def job_members(options):
     yield "members", members.run(options.binary, etcdctl(), options.port + 120)
 
 
+def job_moving(options):
+    yield from moving.run((options.binary, etcd(), etcdctl(), etcdutl()), options.port + 230)
+
+
 def job_damage(options):
     yield "damage", damage.run(options.binary, etcdctl(), options.port + 40, options.flips, options.seed)
 
@@ -267,7 +273,7 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "suite": job_suite, "members": job_members, "damage": job_damage, "crowds": job_crowds, "kill": job_kill, "quake": job_quake}
+JOBS = {"clients": job_clients, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "suite": job_suite, "members": job_members, "moving": job_moving, "damage": job_damage, "crowds": job_crowds, "kill": job_kill, "quake": job_quake}
 
 
 def main():

@@ -11,11 +11,13 @@ use serde::Deserialize;
 use crate::cargo;
 
 /// Arrows inside a layer, and why. One that no crate uses is refused.
-const WITHIN_LAYER: [(&str, &str, &str); 7] = [
+const WITHIN_LAYER: [(&str, &str, &str); 9] = [
+    ("quorate-backup", "quorate-host", "a backup is restored into the host's data directory"),
     ("quorate-flight", "quorate-raft", "a recording is the core's own events, played to the core"),
     ("quorate-kv", "quorate-engine", "the key space is stored through the port"),
     ("quorate-kv", "quorate-proto", "the key space takes and gives etcd's own messages"),
     ("quorate-net", "quorate-tls", "members speak under TLS"),
+    ("quorate-server", "quorate-backup", "a snapshot for a client is a backup"),
     ("quorate-server", "quorate-etcd", "the server is the backend of etcd's services"),
     ("quorate-server", "quorate-host", "the key space is one of the host's state machines"),
     ("quorate-testkit", "quorate", "the library's members, driven by a simulator"),

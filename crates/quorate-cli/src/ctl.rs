@@ -23,9 +23,11 @@ mod member;
 mod member_change;
 mod mirror;
 mod move_leader;
+pub(crate) mod offline;
 mod print;
 mod role;
 mod session;
+mod snapshot;
 mod stop;
 mod syntax;
 mod turn;
@@ -136,6 +138,9 @@ enum Verb {
     Member(member::MemberVerb),
     /// Transfers leadership to another node in the cluster
     MoveLeader(move_leader::MoveLeaderArgs),
+    /// Save a backup
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotVerb),
     /// Have members give free space back
     Defrag(maintenance::DefragArgs),
     /// Take the cluster back to an earlier version
@@ -223,6 +228,7 @@ async fn dispatch(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Alarm(verb) => alarm::run(session, verb).await,
         Verb::Member(verb) => member::run(session, verb).await,
         Verb::MoveLeader(args) => move_leader::run(session, &args).await,
+        Verb::Snapshot(verb) => snapshot::run(session, verb).await,
         Verb::Defrag(args) => maintenance::defrag(session, args).await,
         Verb::Downgrade(verb) => maintenance::downgrade(session, verb).await,
         Verb::Auth(verb) => auth::run(session, verb).await,

@@ -22,6 +22,7 @@ use crate::logging::LogConfig;
 use command_line::Given;
 use config_file::Setting;
 use settings::Draft;
+pub(crate) use settings::first_members;
 use table::{Effect, Flag};
 pub(crate) use tls::TlsPlans;
 pub(crate) use values::duration;

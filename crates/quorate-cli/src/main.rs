@@ -7,6 +7,7 @@
 
 mod ctl;
 mod demo;
+mod etcd_dir;
 mod flags;
 mod log;
 mod logging;
@@ -79,6 +80,9 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), Fail
     if Path::new(program).file_name().is_some_and(|name| name == "etcdctl") {
         return ctl::run(ctl::Program::Etcdctl, arguments);
     }
+    if Path::new(program).file_name().is_some_and(|name| name == "etcdutl") {
+        return ctl::offline::run("etcdutl", arguments);
+    }
     if arguments.is_empty() {
         return Err(Failure::Usage(USAGE.to_owned()));
     }
@@ -87,6 +91,9 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), Fail
         Some("server") => serve("quorate server", arguments),
         Some("demo") => demo::run(arguments),
         Some("ctl") => ctl::run(ctl::Program::Quorate, arguments),
+        Some("snapshot" | "hashkv" | "defrag" | "import" | "export") => {
+            ctl::offline::run("quorate", [vec![verb], arguments].concat())
+        }
         Some("log") => log::run(arguments),
         Some("version" | "--version" | "-V") => Ok(output::line(version::own())?),
         Some("help" | "--help" | "-h") => Ok(output::line(USAGE)?),
@@ -120,6 +127,11 @@ const USAGE: &str = "Usage: quorate <command>
   demo     Start a whole cluster on this machine, to try it
   ctl      Keys, leases, locks, members, users: etcdctl's verbs
   log      Read the log of members, dead or alive
+  snapshot Check or restore a backup
+  hashkv   Hash the history in a backup
+  import   Make a member of etcd's snapshot, data directory or running cluster
+  export   Write a backup of a stopped member, which etcd restores too
+  defrag   Give back the free space of a stopped member
   version  Say which version this is
 
 quorate <command> --help says more.";

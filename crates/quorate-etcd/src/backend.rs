@@ -276,21 +276,16 @@ pub struct LeaseTimeToLive {
     pub keys: Vec<Bytes>,
 }
 
-/// A snapshot being read. Its bytes are Quorate's snapshot format, not etcd's database file. Zeros may follow them in what
-/// the client saves.
+/// A snapshot being read: etcd's database file, which is whole pages.
 pub struct SnapshotStream {
-    /// Bytes that `chunks` will yield in all, so that a client can show progress.
-    pub size_bytes: u64,
-    /// The snapshot's bytes in order, in chunks. Each is read on a thread that serves other clients too, so they are small:
-    /// some 64 KiB.
-    pub chunks: Box<dyn Iterator<Item = Result<Bytes, ServerError>> + Send>,
+    /// Its bytes in order, in chunks, each with the size of the whole; an empty one need not know it. Each is read on a thread that
+    /// serves other clients too, so they are small: some 64 KiB.
+    pub chunks: Box<dyn Iterator<Item = Result<(Bytes, u64), ServerError>> + Send>,
 }
 
 impl std::fmt::Debug for SnapshotStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SnapshotStream")
-            .field("size_bytes", &self.size_bytes)
-            .finish_non_exhaustive()
+        f.debug_struct("SnapshotStream").finish_non_exhaustive()
     }
 }
 

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorate_backup::{Export, Provenance};
 use quorate_etcd::{
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
@@ -22,13 +23,12 @@ use quorate_host::{
     Host, Identity as ClusterIdentity, Unanswered, Waiter, nanoseconds,
     oneshot::{Slot, Wait, WakeBatch},
 };
-use quorate_kv::{Command, HashKv, Reader, Reply, RequestError, TABLES};
+use quorate_kv::{Command, HashKv, Reader, Reply, RequestError};
 use quorate_proto::{
     etcdserverpb::{Member, TxnRequest, request_op::Request},
     inspect::RaftResponse,
 };
 use quorate_raft::{Mono, NodeId};
-use quorate_storage::snapshot::{SnapshotHead, SnapshotWriter};
 
 use crate::{
     bugs::Bug,
@@ -50,9 +50,6 @@ const SLOW_READ: Duration = Duration::from_millis(500);
 
 /// Within so many heartbeats a leader hears everybody who is there.
 const HEARD_WITHIN: u32 = 3;
-
-/// What a snapshot for a client grows by in one go: a serving thread reads it.
-const CLIENT_CHUNK_BYTES: usize = 64 << 10;
 
 /// How many election timeouts a handover of leadership may take. The core gives it up after one; then the old leader may be
 /// missing, and an election takes two.
@@ -292,27 +289,21 @@ impl Backend for Handle {
     }
 
     fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
-        let reader = self.reader();
-        let applied = reader.applied();
-        let head = SnapshotHead { index: applied.index, term: applied.term, header: Bytes::new() };
-        let view = Arc::clone(reader.view());
-        let salt =
-            self.0.host.vfs.random().map_err(|error| ServerError::Internal(error.to_string()))?;
-        let mut writer =
-            SnapshotWriter::new(view, TABLES.to_vec(), head, (CLIENT_CHUNK_BYTES, salt));
-        let next = move || match writer.next_chunk() {
-            Ok(chunk) => chunk.map(|chunk| Ok(chunk.bytes)),
-            Err(error) => Some(Err(ServerError::Internal(error.to_string()))),
+        let mut export = Export::new(self.reader(), self.provenance());
+        let next = move || {
+            let chunk = export.next()?.map_err(|error| ServerError::Internal(error.to_string()));
+            Some(chunk.map(|chunk| (chunk, export.size_bytes())))
         };
-        Ok(SnapshotStream {
-            // What is live is what will be sent, but for some bytes around each pair.
-            size_bytes: self.0.state.sizes.live.load(Relaxed),
-            chunks: Box::new(std::iter::from_fn(next)),
-        })
+        Ok(SnapshotStream { chunks: Box::new(std::iter::from_fn(next)) })
     }
 }
 
 impl Handle {
+    /// What a backup says of this cluster.
+    pub fn provenance(&self) -> Provenance {
+        Provenance { members: self.members(), version: self.0.config.reported_version.clone() }
+    }
+
     /// The process, which may have further groups.
     pub fn host(&self) -> &Arc<Host> {
         &self.0.host

@@ -2,7 +2,10 @@
 //!
 //! Names and defaults are etcd's (`etcd --help`), so that an operator finds his own settings again.
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap, net::SocketAddr, num::NonZeroUsize, path::PathBuf, sync::Arc,
+    time::Duration,
+};
 
 use quorate_etcd::{
     HttpAccess, Limits, auth::AuthSettings, metrics::Reporting, serve::ListenAddress,
@@ -51,6 +54,8 @@ pub struct ServerConfig {
     pub compresses_for_peers: bool,
     /// What is sent to other members are HTTP requests with JSON bodies. For whoever opens the sockets.
     pub speaks_http_to_peers: bool,
+    /// Backups that the member takes by itself. For whoever gives it threads.
+    pub backups: BackupSchedule,
     /// How many members there may be that were added as learners (etcd: `--max-learners`).
     pub learners_max: usize,
     /// Members are added and removed only while a majority has been connected for some seconds, as by etcd's
@@ -135,6 +140,24 @@ impl ServerConfig {
     }
 }
 
+/// Where and when a member takes backups.
+#[derive(Clone, Debug)]
+pub struct BackupSchedule {
+    /// `None`: it takes none.
+    pub dir: Option<PathBuf>,
+    /// From the end of one to the beginning of the next.
+    pub interval: Duration,
+    /// How many are kept.
+    pub keep: NonZeroUsize,
+}
+
+impl Default for BackupSchedule {
+    fn default() -> Self {
+        let keep = const { NonZeroUsize::new(24).unwrap() };
+        Self { dir: None, interval: Duration::from_hours(1), keep }
+    }
+}
+
 /// When old revisions are dropped without being asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
@@ -174,6 +197,7 @@ impl Default for ServerConfig {
             peer_tls: None,
             compresses_for_peers: true,
             speaks_http_to_peers: false,
+            backups: BackupSchedule::default(),
             learners_max: 1,
             changes_need_connections: false,
             corruption_checks: crate::CorruptionChecks::default(),

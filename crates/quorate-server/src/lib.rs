@@ -59,7 +59,7 @@ pub use backend::Handle;
 #[cfg(feature = "breakable")]
 pub use breaks::Breaks;
 pub use bugs::Bug;
-pub use config::{AutoCompaction, QUOTA_BYTES_DEFAULT, ServerConfig};
+pub use config::{AutoCompaction, BackupSchedule, QUOTA_BYTES_DEFAULT, ServerConfig};
 pub use corruption::CorruptionChecks;
 pub use held::{Held, held_by_apply, held_by_raft, made_by_apply};
 pub use identity::identity;

@@ -135,20 +135,20 @@ impl Global {
     pub(super) fn answer_bytes_max(&self) -> usize {
         if self.max_recv_bytes == 0 { ANSWER_BYTES_MAX } else { self.max_recv_bytes }
     }
+}
 
-    /// The output format.
-    ///
-    /// # Errors
-    /// For one that is not known.
-    pub(super) fn format(&self) -> Result<Format, Failure> {
-        match self.write_out.as_str() {
-            "simple" => Ok(Format::Simple),
-            "json" => Ok(Format::Json),
-            "fields" => Ok(Format::Fields),
-            "table" => Ok(Format::Table),
-            "protobuf" => Ok(Format::Protobuf),
-            _ => Err(coded(exit::FEATURE, "unsupported output format")),
-        }
+/// The output format of this name.
+///
+/// # Errors
+/// For one that is not known.
+pub(super) fn format(name: &str) -> Result<Format, Failure> {
+    match name {
+        "simple" => Ok(Format::Simple),
+        "json" => Ok(Format::Json),
+        "fields" => Ok(Format::Fields),
+        "table" => Ok(Format::Table),
+        "protobuf" => Ok(Format::Protobuf),
+        _ => Err(coded(exit::FEATURE, "unsupported output format")),
     }
 }
 

@@ -113,7 +113,7 @@ impl Session {
         if global.dial_timeout.is_zero() {
             global.dial_timeout = global.command_timeout;
         }
-        let format = global.format()?;
+        let format = super::args::format(&global.write_out)?;
         let tls = global.tls()?.map(Arc::new);
         let credentials = Arc::new(Credentials::new(&global, prompt)?);
         Ok(Self { program, global: Arc::new(global), credentials, format, tls })

@@ -8,11 +8,11 @@ use std::{
 
 use quorate_etcd::{HttpAccess, Limits, auth::AuthSettings};
 use quorate_net::Limits as PeerLimits;
-use quorate_server::{AutoCompaction, ServerConfig};
+use quorate_server::{AutoCompaction, BackupSchedule, ServerConfig};
 use quorate_tls::Policy;
 
 use super::{Settings, tls::TlsDraft, upkeep::UpkeepDraft, values};
-use crate::logging::LogConfig;
+use crate::{etcd_dir::EtcdDir, logging::LogConfig};
 
 /// The longest election timeout, in milliseconds (etcd's limit).
 const ELECTION_MS_MAX: u64 = 50_000;
@@ -47,6 +47,7 @@ pub(super) struct Draft {
     pub(super) replaces_damaged: bool,
     pub(super) compresses_for_peers: bool,
     pub(super) speaks_http_to_peers: bool,
+    pub(super) backups: BackupSchedule,
     pub(super) learners_max: usize,
     pub(super) upkeep: UpkeepDraft,
     pub(super) read_leases: bool,
@@ -108,6 +109,7 @@ impl Default for Draft {
             replaces_damaged: server.replaces_damaged,
             compresses_for_peers: server.compresses_for_peers,
             speaks_http_to_peers: server.speaks_http_to_peers,
+            backups: server.backups,
             learners_max: server.learners_max,
             upkeep: UpkeepDraft::default(),
             read_leases: server.read_leases,
@@ -159,7 +161,7 @@ impl Draft {
         let data_dir = self.data_dir();
         let tls = self.tls(&data_dir)?;
         // Whatever else is there: a new file system has files of its own, and a first start may have been cut short.
-        let was_used = data_dir.join("identity").exists();
+        let was_used = data_dir.join("identity").exists() || EtcdDir::is_member(&data_dir);
         let joins = self.existing && !was_used;
         let auto_compaction = self.auto_compaction()?;
         let initial_cluster = self.cluster(was_used)?;
@@ -189,6 +191,7 @@ impl Draft {
             peer_tls: None,
             compresses_for_peers: self.compresses_for_peers,
             speaks_http_to_peers: self.speaks_http_to_peers,
+            backups: self.backups,
             learners_max: self.learners_max,
             changes_need_connections: self.upkeep.changes_need_connections,
             corruption_checks: self.upkeep.corruption_checks(),
@@ -321,6 +324,32 @@ impl Draft {
             },
         })
     }
+}
+
+/// The members of a new cluster, by `--name`, `--initial-advertise-peer-urls` and `--initial-cluster`.
+///
+/// # Errors
+/// What a server would say of them.
+pub(crate) fn first_members(
+    name: &str,
+    own: &str,
+    all: Option<&str>,
+) -> Result<BTreeMap<String, Vec<String>>, String> {
+    let own = values::urls(own).map_err(|problem| {
+        format!("invalid value {own:?} for --initial-advertise-peer-urls: {problem}")
+    })?;
+    let read = |all| {
+        values::cluster(all)
+            .map_err(|problem| format!("invalid value {all:?} for --initial-cluster: {problem}"))
+    };
+    let initial_cluster = all.map(read).transpose()?.unwrap_or_default();
+    Draft {
+        name: name.to_owned(),
+        initial_advertise_peer_urls: own,
+        initial_cluster,
+        ..Draft::default()
+    }
+    .cluster(false)
 }
 
 /// The largest request that fits into a frame between members, with what is around it there.

@@ -4,6 +4,7 @@
 //! written for etcd works; one whose silent loss would be dangerous is refused instead.
 
 mod auth;
+mod backups;
 mod http;
 mod ignored;
 mod limits;
@@ -55,6 +56,7 @@ pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
         tls::FLAGS,
         auth::FLAGS,
         limits::FLAGS,
+        backups::FLAGS,
         ignored::FLAGS,
     ]
     .into_iter()

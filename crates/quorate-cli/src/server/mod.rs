@@ -8,8 +8,10 @@
 //! | `client-N` | connections of clients | requests, answers |
 //! | `peer-*` | connections of members | messages |
 //! | `tasks` | the clock's work of a leader | time |
+//! | `backups` | backups on a schedule | time, the disk |
 //! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one job beside | the disk, locks |
 
+mod backups;
 mod descriptors;
 mod joining;
 mod notify;
@@ -85,6 +87,7 @@ pub(crate) fn run(config: &ServerConfig, tls: &TlsPlans) -> anyhow::Result<()> {
     let client_tls = open(&tls.client).context("set up TLS for clients")?;
     let peer_tls = open(&tls.peer).context("set up TLS between members")?;
     let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
+    crate::etcd_dir::take_over(data_dir)?;
     let known_damage = replacing::make_up_for_noted(config);
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, &sender) {
@@ -161,6 +164,7 @@ impl Server {
             drive_tasks(tasks, &stop, &counted).map_or(Ok(()), |removed| Err(removed.into()))
         })?;
         peers.open(config, &handle).context("listen for peers")?;
+        backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
         let front = open_front(config, &handle, metrics)?;
         // Not before clients are listened to, which may take longer.
         let (member, cluster) = (handle.membership().me.0, handle.membership().cluster_id);

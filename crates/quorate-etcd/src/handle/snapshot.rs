@@ -1,9 +1,6 @@
 //! A snapshot of the state as a stream: pieces of 32 KiB, then the SHA-256 of them all.
 //!
-//! The shape of the stream is etcd's, so its clients save and check it; what is inside is Quorate's own snapshot format.
-//! etcd's clients take a file for one with a hash only if what is before the hash is a whole number of 512 byte blocks, as
-//! a file of pages is. So zeros fill the last block; they are hashed, and a reader of the format ignores what follows its
-//! end.
+//! Both the stream and what is inside are etcd's, so its tools save, check and restore it (`docs/formats/backup.md`).
 //!
 //! The state is read as the client takes it, on the thread that serves it and in turn with all other long work: a snapshot
 //! that nobody takes costs one chunk, and one whose client goes ends.
@@ -17,7 +14,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use quorate_proto::etcdserverpb::{ResponseHeader, SnapshotRequest, SnapshotResponse};
 use sha2::{Digest, Sha256};
 use tokio_stream::Stream;
@@ -32,9 +29,6 @@ use crate::{
 
 /// Bytes in each piece but the last. Source: etcd's `snapshotSendBufferSize`.
 const PIECE_BYTES: usize = 32 * 1024;
-
-/// The whole is filled up to a multiple of this.
-const BLOCK_BYTES: u64 = 512;
 
 type Item = Result<SnapshotResponse, ServerError>;
 
@@ -52,7 +46,7 @@ pub async fn snapshot<B: Backend>(
     let cutter = Cutter {
         header: front.header(),
         version: front.settings.minor_version(),
-        remaining_bytes: source.size_bytes.next_multiple_of(BLOCK_BYTES),
+        size_bytes: 0,
         sent_bytes: 0,
         hash: Sha256::new(),
         rest: BytesMut::new(),
@@ -104,7 +98,7 @@ impl<B: Backend> Stream for SnapshotPieces<B> {
 struct Cutter {
     header: ResponseHeader,
     version: String,
-    remaining_bytes: u64,
+    size_bytes: u64,
     sent_bytes: u64,
     hash: Sha256,
     /// Read, and less than a piece.
@@ -120,7 +114,10 @@ impl Cutter {
     /// whole.
     fn read(&mut self) {
         match self.source.as_mut().and_then(|source| source.chunks.next()) {
-            Some(Ok(chunk)) => self.rest.extend_from_slice(&chunk),
+            Some(Ok((chunk, size_bytes))) => {
+                self.size_bytes = size_bytes;
+                self.rest.extend_from_slice(&chunk);
+            }
             Some(Err(error)) => {
                 self.source = None;
                 self.ready.push_back(Err(error));
@@ -139,29 +136,20 @@ impl Cutter {
 
     /// The last piece, if it has anything, and the hash.
     fn seal(&mut self) {
-        let last = self.last_piece();
+        let rest = self.rest.split().freeze();
+        let last = self.piece(rest);
         let digest = Bytes::copy_from_slice(&self.hash.finalize_reset());
         let seal = SnapshotResponse { remaining_bytes: 0, blob: digest, ..last.clone() };
         let last = (!last.blob.is_empty()).then_some(last);
         self.ready.extend(last.into_iter().chain([seal]).map(Ok));
     }
 
-    /// What is left, filled up to a whole block.
-    fn last_piece(&mut self) -> SnapshotResponse {
-        let mut rest = std::mem::take(&mut self.rest);
-        let total = self.sent_bytes + rest.len() as u64;
-        let fill = total.next_multiple_of(BLOCK_BYTES) - total;
-        rest.put_bytes(0, usize::try_from(fill).unwrap_or_default());
-        self.piece(rest.freeze())
-    }
-
     fn piece(&mut self, blob: Bytes) -> SnapshotResponse {
         self.hash.update(&blob);
         self.sent_bytes += blob.len() as u64;
-        self.remaining_bytes = self.remaining_bytes.saturating_sub(blob.len() as u64);
         SnapshotResponse {
             header: Some(self.header),
-            remaining_bytes: self.remaining_bytes,
+            remaining_bytes: self.size_bytes.saturating_sub(self.sent_bytes),
             blob,
             version: self.version.clone(),
         }

@@ -40,6 +40,14 @@ macro_rules! families {
 families! {
     /// Whether this is a build for tests that can break its promises: 1 or 0.
     "quorate_breakable" breakable: Gauge;
+    /// Scheduled backups that were written and verified.
+    "quorate_backups_total" backups: Counter;
+    /// Scheduled backups that failed.
+    "quorate_backup_failures_total" backup_failures: Counter;
+    /// When the newest verified backup was taken; 0 if there is none.
+    "quorate_backup_last_success_timestamp_seconds" backup_seconds: Gauge;
+    /// The size of the newest backup since the start.
+    "quorate_backup_last_size_bytes" backup_bytes: Gauge;
     /// Changes of leadership seen since the start, the first election included.
     "etcd_server_leader_changes_seen_total" leader_changes_seen: Counter;
     /// Times that this member, as the leader, was more than a heartbeat interval behind its timer.

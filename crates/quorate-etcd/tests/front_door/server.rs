@@ -30,7 +30,7 @@ use tonic::{Code, Status, transport::Channel};
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0xa1 };
 pub(crate) const TERM: u64 = 7;
 /// What the server's snapshot holds: more than one piece, and not a whole number of them.
-pub(crate) const SNAPSHOT_BYTES: usize = 100_000;
+pub(crate) const SNAPSHOT_BYTES: usize = 100_352;
 
 struct Inner {
     store: Mutex<Store>,
@@ -263,9 +263,9 @@ impl Backend for Memory {
     }
 
     fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
-        let chunks = std::iter::repeat_n(Bytes::from_static(&[7; 1000]), SNAPSHOT_BYTES / 1000);
+        let chunks = std::iter::repeat_n(Bytes::from_static(&[7; 3584]), SNAPSHOT_BYTES / 3584);
         let size_bytes = SNAPSHOT_BYTES as u64;
-        Ok(SnapshotStream { size_bytes, chunks: Box::new(chunks.map(Ok)) })
+        Ok(SnapshotStream { chunks: Box::new(chunks.map(move |chunk| Ok((chunk, size_bytes)))) })
     }
 }
 

@@ -1,6 +1,7 @@
 //! A few whole members, driven by hand: what must hold between their sides.
 
 mod auth;
+mod backups;
 mod directories;
 mod flight;
 mod held;

@@ -1,0 +1,167 @@
+//! A state as etcd's database, in chunks: it is read once to measure the file, and once to write it.
+
+use std::{collections::BTreeMap, path::Path};
+
+use anyhow::Context;
+use bytes::Bytes;
+use quorate_kv::{
+    Budget, Error, Reader,
+    transfer::{Bucket, Dump, revision_bytes},
+};
+use quorate_proto::etcdserverpb::Member;
+use quorate_storage::vfs::{Open, Vfs};
+use sha2::{Digest, Sha256};
+
+use crate::{
+    bolt::{BoltWriter, Layout},
+    schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
+};
+
+/// What is read for one chunk, in steps of a [`Budget`]: some 64 KiB, and one pair. A thread that serves clients may be the reader.
+const EXPORT_SLICE_STEPS: usize = 128;
+/// A file is synced whenever it has grown by this much, so that no sync of a log on the same disk waits for more.
+const EXPORT_SYNC_BYTES: u64 = 8 << 20;
+
+/// What a backup says of the cluster that it comes from.
+#[derive(Clone, Debug, Default)]
+pub struct Provenance {
+    /// Its members. A restore replaces them.
+    pub members: Vec<Member>,
+    /// The version of etcd that it stands in for; the newest known, if this is none or a later one.
+    pub version: String,
+}
+
+/// The database of one state, without the hash behind it. Chunks are empty as long as it measures; none follows an error.
+#[derive(Debug)]
+pub struct Export {
+    reader: Reader,
+    cluster_rows: Rows,
+    /// `None` behind the end.
+    pass: Option<(Dump, BoltWriter)>,
+    layout: Option<Layout>,
+}
+
+/// Values by bucket and key.
+type Rows = BTreeMap<(&'static str, Vec<u8>), Vec<u8>>;
+
+impl Export {
+    /// Reads nothing yet.
+    pub fn new(reader: Reader, provenance: Provenance) -> Self {
+        let cluster_rows = cluster_rows(&reader, provenance);
+        let mut export = Self { reader, cluster_rows, pass: None, layout: None };
+        export.begin_pass();
+        export
+    }
+
+    /// The size of the database; 0 as long as it measures.
+    pub fn size_bytes(&self) -> u64 {
+        self.layout.map_or(0, Layout::size_bytes)
+    }
+
+    /// Writes all of it and its hash to `path`, and says the file's size. The content is durable then, the name is not.
+    ///
+    /// # Errors
+    /// The state can't be read; those of the disk.
+    pub fn save(self, vfs: &dyn Vfs, path: &Path) -> anyhow::Result<u64> {
+        let save = || {
+            let file = vfs.open(path, Open::Create)?;
+            file.set_len(0)?;
+            let (mut hash, mut written, mut synced) = (Sha256::new(), 0, 0);
+            for chunk in self {
+                let chunk = chunk?;
+                hash.update(&chunk);
+                file.write_all_at(&chunk, written)?;
+                written += chunk.len() as u64;
+                if written - synced >= EXPORT_SYNC_BYTES {
+                    file.sync_data()?;
+                    synced = written;
+                }
+            }
+            file.write_all_at(&hash.finalize(), written)?;
+            file.sync_data()?;
+            anyhow::Ok(file.size_bytes()?)
+        };
+        save().with_context(|| format!("write {}", path.display()))
+    }
+
+    fn begin_pass(&mut self) {
+        let buckets = Bucket::ALL.map(Bucket::name).into_iter().chain(CLUSTER_BUCKETS);
+        let mut writer = BoltWriter::new(buckets, self.layout);
+        for ((bucket, key), value) in &self.cluster_rows {
+            writer.put(bucket, key, value);
+        }
+        self.pass = Some((Dump::new(self.reader.clone()), writer));
+    }
+
+    fn advance(&mut self, mut dump: Dump, mut writer: BoltWriter) -> Result<Bytes, Error> {
+        let budget = &mut Budget::new(EXPORT_SLICE_STEPS);
+        if !dump.advance(budget, &mut |bucket, key, value| writer.put(bucket.name(), key, value))? {
+            let chunk = writer.take();
+            self.pass = Some((dump, writer));
+            return Ok(chunk);
+        }
+        let layout = writer.finish();
+        match self.layout.replace(layout) {
+            None => self.begin_pass(),
+            Some(measured) => assert_eq!(measured, layout, "a view never changes"),
+        }
+        Ok(writer.take())
+    }
+}
+
+impl Iterator for Export {
+    type Item = Result<Bytes, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (dump, writer) = self.pass.take()?;
+        Some(self.advance(dump, writer))
+    }
+}
+
+fn cluster_rows(reader: &Reader, Provenance { members, version }: Provenance) -> Rows {
+    let mut rows = Rows::new();
+    let mut put = |bucket, key: &[u8], value: &[u8]| {
+        rows.insert((bucket, key.to_vec()), value.to_vec());
+    };
+    let known = schema::minor_version(&version).filter(|it| *it <= schema::VERSION_NEWEST);
+    let (major, minor) = known.unwrap_or(schema::VERSION_NEWEST);
+    let version = format!("{major}.{minor}.0");
+    put(CLUSTER, schema::CLUSTER_VERSION, version.as_bytes());
+    if (major, minor) >= schema::VERSIONED_SINCE {
+        put(META, schema::STORAGE_VERSION, version.as_bytes());
+    }
+    put(META, schema::CONSISTENT_INDEX, &reader.applied().index.to_be_bytes());
+    put(META, schema::TERM, &reader.applied().term.to_be_bytes());
+    if reader.compact_revision() >= 0 {
+        for key in [schema::SCHEDULED_COMPACTION, schema::FINISHED_COMPACTION] {
+            put(META, key, &revision_bytes(reader.compact_revision()));
+        }
+    }
+    let ids = |learners: bool| -> Vec<u64> {
+        members.iter().filter(|it| it.is_learner == learners).map(|it| it.id).collect()
+    };
+    let conf_state = serde_json::json!({ "voters": ids(false), "learners": ids(true) });
+    put(META, schema::CONF_STATE, conf_state.to_string().as_bytes());
+    for Member { id, name, peer_ur_ls, client_ur_ls, is_learner } in members {
+        let row =
+            MemberRow { id, peer_urls: peer_ur_ls, is_learner, name, client_urls: client_ur_ls };
+        put(MEMBERS, format!("{id:x}").as_bytes(), serde_json::json!(row).to_string().as_bytes());
+    }
+    rows
+}
+
+/// A number that two states share if a backup carries the same data of both.
+pub(crate) fn fingerprint(reader: &Reader) -> Result<u64, Error> {
+    let mut hash = Sha256::new();
+    hash.update(reader.revision().to_be_bytes());
+    hash.update(reader.compact_revision().to_be_bytes());
+    let mut add = |bucket: Bucket, key: &[u8], value: &[u8]| {
+        for part in [bucket.name().as_bytes(), key, value] {
+            hash.update((part.len() as u64).to_be_bytes());
+            hash.update(part);
+        }
+    };
+    let mut dump = Dump::new(reader.clone());
+    while !dump.advance(&mut Budget::unlimited(), &mut add)? {}
+    Ok(hash.finalize().first_chunk().map_or(0, |head| u64::from_be_bytes(*head)))
+}

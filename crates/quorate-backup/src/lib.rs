@@ -1,0 +1,34 @@
+//! Backups in etcd's format, restoring them, and moving between etcd and Quorate.
+//!
+//! A backup is what etcd calls a snapshot: a bbolt database with etcd's buckets, then its SHA-256 (`docs/formats/backup.md`).
+//!
+//! | From | To | By |
+//! |---|---|---|
+//! | a state | a backup | [`Export`]; verified and with retention, [`BackupDir`] |
+//! | a backup | a state | [`Database`] |
+//! | etcd's data directory | a state | [`EtcdMember`] |
+//! | Quorate's data directory | a state | [`StoppedMember`] |
+//! | a state | a new member's data directory | [`restore`] |
+//!
+//! Files may be hostile: what is wrong with them is an error that says where.
+//!
+//! What this crate does not know: sockets, flags, threads and clocks. Files are those of a `Vfs`.
+
+mod backup_dir;
+mod bolt;
+mod database;
+mod etcd_log;
+mod etcd_member;
+mod export;
+mod restoring;
+mod schema;
+mod stopped;
+#[cfg(test)]
+mod tests;
+
+pub use backup_dir::BackupDir;
+pub use database::{Database, DatabaseStatus};
+pub use etcd_member::EtcdMember;
+pub use export::{Export, Provenance};
+pub use restoring::{NewMember, Restored, restore};
+pub use stopped::StoppedMember;

@@ -1,0 +1,50 @@
+//! The buckets of etcd's database that speak of the cluster. Those with its data are [`quorate_kv::transfer`]'s.
+//!
+//! Source: etcd `server/storage/schema/bucket.go`, `server/etcdserver/api/membership/member.go`.
+
+use quorate_proto::etcdserverpb::Member;
+use serde::{Deserialize, Serialize};
+
+pub(crate) const CLUSTER: &str = "cluster";
+pub(crate) const MEMBERS: &str = "members";
+pub(crate) const META: &str = "meta";
+pub(crate) const CLUSTER_BUCKETS: [&str; 4] = [CLUSTER, MEMBERS, "members_removed", META];
+
+pub(crate) const CLUSTER_VERSION: &[u8] = b"clusterVersion";
+pub(crate) const CONF_STATE: &[u8] = b"confState";
+pub(crate) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
+pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
+pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
+pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
+pub(crate) const TERM: &[u8] = b"term";
+
+/// The first version of etcd whose database says its version.
+pub(crate) const VERSIONED_SINCE: (u32, u32) = (3, 6);
+/// The newest whose database is known.
+pub(crate) const VERSION_NEWEST: (u32, u32) = (3, 7);
+
+/// A value of [`MEMBERS`], as JSON.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct MemberRow {
+    pub(crate) id: u64,
+    #[serde(rename = "peerURLs")]
+    pub(crate) peer_urls: Vec<String>,
+    #[serde(rename = "isLearner")]
+    pub(crate) is_learner: bool,
+    pub(crate) name: String,
+    #[serde(rename = "clientURLs")]
+    pub(crate) client_urls: Vec<String>,
+}
+
+impl From<MemberRow> for Member {
+    fn from(MemberRow { id, peer_urls, is_learner, name, client_urls }: MemberRow) -> Self {
+        Self { id, name, peer_ur_ls: peer_urls, client_ur_ls: client_urls, is_learner }
+    }
+}
+
+/// Major and minor of a version.
+pub(crate) fn minor_version(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    Some((numbers.next()??, numbers.next()??))
+}

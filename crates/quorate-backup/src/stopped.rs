@@ -1,0 +1,139 @@
+//! A stopped member of Quorate: its state, and what its log holds beyond it.
+//!
+//! All of that log counts, as when a new cluster is forced: a member that was killed can't tell how much of it was acknowledged. It is
+//! applied to a copy, since the member's cluster may still decide otherwise.
+
+use std::{
+    ops::{Bound, ControlFlow},
+    path::Path,
+    sync::Arc,
+};
+
+use anyhow::{Context, Result, ensure};
+use quorate_engine::{Batch, Direction, Durability, Engine, View};
+use quorate_host::{Remains, SYSTEM_GROUP, Seeding};
+use quorate_kv::{Committed, Rewritten, Store, TABLES};
+use quorate_node::{Envelope, LogStore};
+use quorate_raft::{EntryKind, EntryRange, Index, Term};
+use quorate_storage::{
+    EngineConfig, RedbEngine, Wal, WalConfig,
+    vfs::{Open, Vfs},
+};
+
+/// How much is copied, or read from the log, at a time.
+const COPIED_BYTES_MAX: usize = 4 << 20;
+
+/// A data directory that is open as its server would open it, and locked.
+#[derive(Debug)]
+pub struct StoppedMember {
+    log: Wal,
+    store: Store,
+    last: Index,
+}
+
+impl StoppedMember {
+    /// Opens `data_dir`.
+    ///
+    /// # Errors
+    /// It is no member's, a witness's, in use, or damaged.
+    pub fn open(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
+        let shown = data_dir.display();
+        ensure!(
+            !Seeding::is_unfinished(&**vfs, data_dir)?,
+            "a restore into {shown} was not finished"
+        );
+        let found = Remains::find(vfs, data_dir)
+            .with_context(|| format!("{shown} holds no member of Quorate"))?;
+        ensure!(!found.identity.me.is_witness(), "{shown} holds a witness, which has no data");
+        // Opening makes what is missing, and a server would not see any more that it was.
+        for part in ["state/state", "wal/marks"] {
+            vfs.open(&data_dir.join(part), Open::Read)
+                .with_context(|| format!("open {shown}/{part}"))?;
+        }
+        let (log, mut logs) =
+            Wal::open(Arc::clone(vfs), &data_dir.join("wal"), WalConfig::default()).with_context(
+                || format!("open the log of {shown}, whose server must be stopped"),
+            )?;
+        let engine =
+            RedbEngine::open(Arc::clone(vfs), &data_dir.join("state"), EngineConfig::default())?;
+        let installed = engine.installed_snapshot()?;
+        let store = Store::open(Box::new(engine))?;
+        let (entries, applied) = (logs.remove(&SYSTEM_GROUP).unwrap_or_default(), store.applied());
+        let index = Index(applied.index);
+        if entries.term_at(index) == Some(Term(applied.term)) {
+            return Ok(Self { log, store, last: entries.last_index() });
+        }
+        // A crash came before the log heard of a snapshot.
+        let is_ahead = installed.is_some_and(|head| head.index == index.0)
+            && entries.hard_state.commit < index;
+        ensure!(is_ahead, "the state and the log in {shown} don't belong together");
+        Ok(Self { log, store, last: index })
+    }
+
+    /// Rewrites the state without its free space. Its size before and after, in bytes.
+    ///
+    /// # Errors
+    /// Those of the disk. The old file or the new one is whole.
+    pub fn defragment(mut self) -> Result<(u64, u64)> {
+        let before = self.store.size()?.total;
+        loop {
+            match self.store.rewrite(COPIED_BYTES_MAX)? {
+                Rewritten::Partly => {}
+                Rewritten::Wholly(_) => return Ok((before, self.store.size()?.total)),
+                Rewritten::Failed(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// The state after the log's last entry: the member's own, or, if that lacks entries, a copy in the empty engine `scratch`.
+    ///
+    /// # Errors
+    /// An entry can't be applied; those of the disk.
+    pub fn newest(self, mut scratch: Box<dyn Engine>) -> Result<Store> {
+        let Self { mut log, store, last } = self;
+        if store.applied().index == last.0 {
+            return Ok(store);
+        }
+        copy(&**store.reader().view(), &mut *scratch)?;
+        let mut store = Store::open(scratch)?;
+        while store.applied().index < last.0 {
+            let first = Index(store.applied().index).next();
+            let entries =
+                log.read(SYSTEM_GROUP, EntryRange { first, last }, COPIED_BYTES_MAX as u64)?;
+            let mut run = Vec::new();
+            for (index, entry) in (first.0..).zip(&entries) {
+                let open = || {
+                    Envelope::open(&entry.payload)
+                        .with_context(|| format!("entry {index} can't be read"))
+                };
+                let envelope = (entry.meta.kind == EntryKind::Normal).then(open).transpose()?;
+                let command = envelope.map(|envelope| envelope.command);
+                run.push(Committed { index, term: entry.meta.term.0, command, reply_bytes_max: 0 });
+            }
+            store.apply(&run, Durability::Relaxed)?;
+        }
+        Ok(store)
+    }
+}
+
+fn copy(from: &dyn View, to: &mut dyn Engine) -> Result<()> {
+    let (mut batch, mut bytes) = (Batch::new(), 0);
+    for table in TABLES {
+        let mut done = Ok(());
+        from.scan(
+            table,
+            (Bound::Unbounded, Bound::Unbounded),
+            Direction::Forward,
+            &mut |key, value| {
+                batch.put(table, key.to_vec(), value.to_vec());
+                bytes += key.len() + value.len();
+                if bytes >= COPIED_BYTES_MAX {
+                    (done, bytes) = (to.commit(std::mem::take(&mut batch), Durability::Relaxed), 0);
+                }
+                if done.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            },
+        )?;
+        done?;
+    }
+    Ok(to.commit(batch, Durability::Relaxed)?)
+}

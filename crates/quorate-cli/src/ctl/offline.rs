@@ -1,0 +1,139 @@
+//! The verbs that work on files: etcdutl's, with its flags and formats, and `import` and `export`.
+//!
+//! They are verbs of `quorate` itself, and of the binary under the name `etcdutl`. Left out: `migrate`, which changes etcd's schema.
+
+mod inspect;
+mod moving;
+mod restore;
+
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use anyhow::Context;
+use clap::{Parser, Subcommand};
+use clap_complete::Shell;
+use quorate_backup::StoppedMember;
+use quorate_engine::Engine;
+use quorate_storage::{
+    EngineConfig, RedbEngine,
+    vfs::{RealVfs, Vfs},
+};
+use tempfile::TempDir;
+
+use super::{
+    Program,
+    args::{self, bad_arguments},
+    not_run, print, syntax,
+};
+use crate::{
+    Failure,
+    logging::{self, LogConfig, LogFormat},
+    output, version,
+};
+
+/// Backups and data directories, of Quorate and of etcd.
+#[derive(Debug, Parser)]
+struct Arguments {
+    /// Output format: fields, json, simple or table
+    #[arg(short, long, global = true, default_value = "simple")]
+    write_out: String,
+    /// No effect: a directory that is in use is refused at once
+    #[arg(long = "timeout", global = true, hide = true)]
+    _timeout: Option<String>,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Check and restore backups
+    #[command(subcommand)]
+    Snapshot(SnapshotVerb),
+    /// Print the hash of a backup's history, as a member would
+    Hashkv {
+        file: PathBuf,
+        /// The last revision that is hashed; 0 for the newest
+        #[arg(long, default_value_t = 0)]
+        rev: i64,
+    },
+    /// Give back the free space of a stopped member
+    Defrag {
+        /// Its data directory
+        #[arg(long)]
+        data_dir: PathBuf,
+    },
+    /// Make a member of etcd's data, with its revisions, history, leases and users
+    Import(Box<moving::ImportArgs>),
+    /// Write a backup of a stopped member, of Quorate or of etcd
+    Export(moving::ExportArgs),
+    /// Say which version of etcdutl this stands for
+    Version,
+    /// Print a script that completes commands in a shell
+    Completion { shell: Shell },
+}
+
+#[derive(Debug, Subcommand)]
+enum SnapshotVerb {
+    /// Make the data directory of a member of a new cluster
+    Restore(restore::RestoreArgs),
+    /// Check a backup, and print its hash, revision, keys, size and version
+    Status { file: Vec<PathBuf> },
+}
+
+/// Runs one command. `name` is `quorate` or `etcdutl`.
+///
+/// # Errors
+/// With etcdutl's exit code.
+pub(crate) fn run(name: &'static str, arguments: Vec<OsString>) -> Result<(), Failure> {
+    let grammar = || syntax::grammar::<Arguments>().name(name).bin_name(name);
+    let Arguments { write_out, verb, .. } = match syntax::parse(grammar(), arguments) {
+        Ok(arguments) => arguments,
+        Err(error) if name == "quorate" => return not_run(Program::Quorate, &error),
+        Err(error) => return not_run(Program::Etcdctl, &error),
+    };
+    let format = args::format(&write_out)?;
+    logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
+    match verb {
+        Verb::Snapshot(SnapshotVerb::Restore(args)) => restore::run(&args),
+        Verb::Snapshot(SnapshotVerb::Status { file }) => {
+            print::show(format, false, &inspect::status(only(&file, "status")?)?)
+        }
+        Verb::Hashkv { file, rev } => print::show(format, false, &inspect::hash_kv(&file, rev)?),
+        Verb::Defrag { data_dir } => Ok(defrag(&data_dir)?),
+        Verb::Import(args) => moving::import(*args),
+        Verb::Export(args) => Ok(moving::export(args)?),
+        Verb::Version => Ok(output::line(version::ETCDCTL.replace("etcdctl", name))?),
+        Verb::Completion { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut grammar(), name, &mut script);
+            Ok(output::line(String::from_utf8_lossy(&script))?)
+        }
+    }
+}
+
+fn defrag(data_dir: &Path) -> anyhow::Result<()> {
+    let (before_bytes, after_bytes) = StoppedMember::open(&disk(), data_dir)?.defragment()?;
+    tracing::info!(path = %data_dir.display(), before_bytes, after_bytes, "finished defragmenting directory");
+    Ok(())
+}
+
+fn only<'f>(files: &'f [PathBuf], verb: &str) -> Result<&'f Path, Failure> {
+    match files {
+        [file] => Ok(file),
+        _ => Err(bad_arguments(format!("snapshot {verb} requires exactly one argument"))),
+    }
+}
+
+fn disk() -> Arc<dyn Vfs> {
+    Arc::new(RealVfs)
+}
+
+/// An empty engine below `dir`, which goes with its directory.
+fn scratch(dir: &Path) -> anyhow::Result<(TempDir, Box<dyn Engine>)> {
+    let home = TempDir::with_prefix_in(".quorate-", dir).context("make a temporary directory")?;
+    let engine = RedbEngine::open(disk(), home.path(), EngineConfig::default())?;
+    Ok((home, Box::new(engine)))
+}

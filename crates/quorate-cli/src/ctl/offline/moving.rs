@@ -1,0 +1,190 @@
+//! `import` and `export`: all data of a cluster that has stopped, with no revision changed.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use quorate_backup::{Database, Export, Provenance, Restored, StoppedMember, restore};
+use quorate_engine::Engine;
+use quorate_kv::{Applied, HashKv, Store};
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_storage::vfs::{RealVfs, Vfs};
+use tempfile::TempDir;
+
+use super::{
+    disk,
+    restore::{MemberArgs, tell_members},
+};
+use crate::{
+    Failure,
+    ctl::{
+        Program,
+        args::Global,
+        session::{self, Session},
+        snapshot,
+    },
+    etcd_dir::EtcdDir,
+    output,
+};
+
+/// `import`
+#[derive(Debug, Args)]
+pub(super) struct ImportArgs {
+    /// A snapshot, the data directory of a stopped etcd, or the client URL of one that runs. If --data-dir holds a stopped member of etcd,
+    /// the new member takes its place
+    source: PathBuf,
+    /// The --wal-dir of the etcd whose data directory is read, if it had one
+    #[arg(long)]
+    etcd_wal_dir: Option<PathBuf>,
+    #[command(flatten)]
+    member: MemberArgs,
+    #[command(flatten)]
+    client: Global,
+}
+
+/// `export`
+#[derive(Debug, Args)]
+pub(super) struct ExportArgs {
+    /// The backup that is written
+    file: PathBuf,
+    /// The member's data directory
+    #[arg(long)]
+    data_dir: PathBuf,
+    /// Its --wal-dir, if it is a member of etcd and had one
+    #[arg(long)]
+    etcd_wal_dir: Option<PathBuf>,
+}
+
+enum Source {
+    File(Database),
+    Directory(EtcdDir),
+}
+
+pub(super) fn import(args: ImportArgs) -> Result<(), Failure> {
+    let ImportArgs { source, etcd_wal_dir, member, client } = args;
+    let wal_dir = etcd_wal_dir.as_deref();
+    let Some(url) = source.to_str().filter(|source| source.contains("://")) else {
+        import_files(&source, wal_dir, &member)?;
+        return Ok(());
+    };
+    let client = Global { endpoints: vec![url.to_owned()], ..client };
+    let session = Session::new(Program::Quorate, client, "Password: ")?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let data_dir = member.data_dir();
+    let home = RealVfs.create_dir_all(&data_dir).and_then(|()| TempDir::new_in(&data_dir));
+    let home = home.with_context(|| format!("write to {}", data_dir.display()))?;
+    let file = home.path().join("snapshot.db");
+    // After this the member has all that was acknowledged.
+    runtime.block_on(cluster_revision(&session))?;
+    runtime.block_on(snapshot::save(&session, &file))?;
+    let imported = import_files(&file, wal_dir, &member)?;
+    let revision = runtime.block_on(cluster_revision(&session))?;
+    if revision > imported {
+        tracing::warn!(
+            imported,
+            revision,
+            "the source is still written to: what came after the snapshot is not imported"
+        );
+    }
+    Ok(())
+}
+
+async fn cluster_revision(session: &Session) -> Result<i64, Failure> {
+    let mut client = session::kv(session.connect().await?);
+    let request = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
+    Ok(session.call(client.range(request)).await?.header.unwrap_or_default().revision)
+}
+
+/// The revision that it came to.
+fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Result<i64> {
+    let source = if path.is_dir() {
+        let etcd = open_etcd(path, wal_dir)?;
+        Source::Directory(
+            etcd.with_context(|| format!("{} holds no member of etcd", path.display()))?,
+        )
+    } else {
+        Source::File(member.open(path)?)
+    };
+    let (data_dir, load) = (member.data_dir(), |engine| source.load(engine));
+    let restored @ Restored { hash, .. } = match EtcdDir::open(&data_dir, wal_dir)? {
+        Some(etcd) => {
+            ensure!(
+                member.initial_cluster.is_none(),
+                "{} says who the members are: leave out --initial-cluster",
+                data_dir.display()
+            );
+            source.check_covers(&etcd)?;
+            etcd.replace(load)?
+        }
+        None => restore(&disk(), &data_dir, member.new_member(0)?, load)?,
+    };
+    tell_members(&restored);
+    tell("Imported into", &data_dir, hash)?;
+    Ok(hash.hash_revision)
+}
+
+impl Source {
+    fn load(&self, engine: Box<dyn Engine>) -> Result<Store> {
+        match self {
+            Self::File(database) => database.load(engine),
+            Self::Directory(etcd) => etcd.member.load(engine),
+        }
+    }
+
+    /// Raft's rule for votes: data that a majority takes in place of its own has every committed entry.
+    fn check_covers(&self, replaced: &EtcdDir) -> Result<()> {
+        let (last, provenance) = match self {
+            Self::File(database) => (database.last(), database.provenance()),
+            Self::Directory(etcd) => (etcd.member.last(), etcd.member.provenance()),
+        };
+        let ids = |of: Provenance| of.members.into_iter().map(|it| (it.id, it.is_learner));
+        ensure!(
+            ids(provenance).eq(ids(replaced.member.provenance())),
+            "the source has other members than the etcd in --data-dir: import into an empty directory"
+        );
+        let Applied { index, term } = replaced.member.last();
+        ensure!(
+            (last.term, last.index) >= (term, index),
+            "the etcd in --data-dir is at term {term}, index {index}, and the source at term {}, index {}: writes could be lost. Export this \
+             member, and import that on all",
+            last.term,
+            last.index
+        );
+        Ok(())
+    }
+}
+
+pub(super) fn export(ExportArgs { file, data_dir, etcd_wal_dir }: ExportArgs) -> Result<()> {
+    let draft = snapshot::draft_of(&file)?;
+    let (_home, engine) = super::scratch(snapshot::directory_of(&file))?;
+    let (store, provenance) = match open_etcd(&data_dir, etcd_wal_dir.as_deref())? {
+        Some(etcd) => (etcd.member.load(engine)?, etcd.member.provenance()),
+        None => (StoppedMember::open(&disk(), &data_dir)?.newest(engine)?, Provenance::default()),
+    };
+    Export::new(store.reader(), provenance).save(&RealVfs, draft.path())?;
+    snapshot::publish(draft, &file)?;
+    let Applied { index, term } = store.applied();
+    tell(&format!("Exported term {term}, index {index} to"), &file, store.reader().hash_kv(0)?)
+}
+
+fn open_etcd(dir: &Path, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>> {
+    let Some(etcd) = EtcdDir::open(dir, wal_dir)? else { return Ok(None) };
+    etcd.member.check_log()?;
+    if !etcd.member.is_complete() {
+        tracing::warn!(
+            "one of several members: only that with the highest term, and then index, is sure to have every write"
+        );
+    }
+    Ok(Some(etcd))
+}
+
+fn tell(
+    what: &str,
+    path: &Path,
+    HashKv { hash, compact_revision, hash_revision }: HashKv,
+) -> Result<()> {
+    let path = path.display();
+    Ok(output::line(format_args!(
+        "{what} {path}: revision {hash_revision}, compacted {compact_revision}, HashKV {hash}"
+    ))?)
+}

@@ -1,0 +1,78 @@
+//! Backups on a schedule. The thread is not waited for when the server stops: what it leaves half done has no backup's name.
+
+use std::{
+    sync::Arc,
+    thread,
+    time::{Duration, Instant, SystemTime},
+};
+
+use anyhow::{Context, ensure};
+use quorate_backup::BackupDir;
+use quorate_etcd::{backend::Backend, metrics::Metrics};
+use quorate_host::Remains;
+use quorate_server::{Handle, ServerConfig};
+use quorate_storage::vfs::{RealVfs, Vfs};
+
+/// After a failure the next try comes no later than this.
+const BACKUP_RETRY_MAX: Duration = Duration::from_mins(1);
+
+/// Begins to take the backups that `config` asks for. A restart does not put the next one off.
+///
+/// # Errors
+/// Their directory can't be made.
+pub(super) fn begin(
+    config: &ServerConfig,
+    handle: &Handle,
+    metrics: &Arc<Metrics>,
+) -> anyhow::Result<()> {
+    let has_data = !handle.membership().me.is_witness();
+    let Some(dir) = config.backups.dir.clone().filter(|_| has_data) else { return Ok(()) };
+    let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
+    let own = Remains::find(&vfs, &config.data_dir).context("read the data directory's number")?;
+    let dir = BackupDir { vfs, dir, series: own.directory.0, keep: config.backups.keep };
+    let (newest, interval) = (dir.newest_seconds()?.unwrap_or(0), config.backups.interval);
+    metrics.backup_seconds.set(newest.cast_signed());
+    let mut pause =
+        interval.saturating_sub(Duration::from_secs(now_seconds().saturating_sub(newest)));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let backups = Backups { dir, runtime, handle: handle.clone(), metrics: Arc::clone(metrics) };
+    let work = move || loop {
+        thread::sleep(pause);
+        pause = interval;
+        if let Err(error) = backups.take() {
+            backups.metrics.backup_failures.increment();
+            tracing::error!(error = format!("{error:#}"), "a backup failed");
+            pause = interval.min(BACKUP_RETRY_MAX);
+        }
+    };
+    thread::Builder::new().name("backups".into()).spawn(work).context("start a thread")?;
+    Ok(())
+}
+
+struct Backups {
+    dir: BackupDir,
+    runtime: tokio::runtime::Runtime,
+    handle: Handle,
+    metrics: Arc<Metrics>,
+}
+
+impl Backups {
+    fn take(&self) -> anyhow::Result<()> {
+        let (seconds, begun) = (now_seconds(), Instant::now());
+        // A member that is cut off must not pass an old state for a new backup.
+        self.runtime.block_on(self.handle.read_barrier()).context("catch up with the cluster")?;
+        let reader = self.handle.reader();
+        ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
+        let revision = reader.revision();
+        let (path, size_bytes) = self.dir.take(reader, self.handle.provenance(), seconds)?;
+        self.metrics.backup_seconds.set(seconds.cast_signed());
+        self.metrics.backup_bytes.set(size_bytes.cast_signed());
+        self.metrics.backups.increment();
+        tracing::info!(path = %path.display(), revision, size_bytes, took = ?begun.elapsed(), "saved and verified a backup");
+        Ok(())
+    }
+}
+
+fn now_seconds() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
