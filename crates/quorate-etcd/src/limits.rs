@@ -174,7 +174,7 @@ impl Admission {
     }
 
     /// What each holds, by its name.
-    pub(crate) fn loads(&self) -> [(&'static str, Load); 12] {
+    pub(crate) fn loads(&self) -> [(&'static str, Load); 13] {
         [
             ("slices", self.slices.load()),
             ("long_reads", self.long_reads.load()),
