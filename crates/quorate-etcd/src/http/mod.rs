@@ -2,7 +2,7 @@
 //!
 //! They answer on HTTP/1.1 and HTTP/2 alike, with the very bodies of etcd: load balancers, kubelets and scripts match them.
 //!
-//! Left out: `/debug/vars`, and compressed pages of metrics.
+//! Left out: Go's part of `/debug/vars`, and compressed pages of metrics.
 //!
 //! Source: etcd `server/etcdserver/api/etcdhttp/`.
 
@@ -139,7 +139,7 @@ async fn route<B: Backend>(front: &Front<B>, link: &Link, request: &Parts) -> Re
     if path == "/metrics" {
         return answer(StatusCode::OK, METRICS, metrics::render(front));
     }
-    if !matches!(path, "/health" | "/version") && probe.is_none() {
+    if !matches!(path, "/health" | "/version" | "/debug/vars") && probe.is_none() {
         return answer(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
     }
     if request.method != Method::GET {
@@ -151,6 +151,7 @@ async fn route<B: Backend>(front: &Front<B>, link: &Link, request: &Parts) -> Re
     match (path, probe) {
         (_, Some(probe)) => probe::run(front, path, probe, &query).await,
         ("/health", _) => health::health(front, &query).await,
+        ("/debug/vars", _) => answer(StatusCode::OK, JSON, variables(front)),
         _ => answer(StatusCode::OK, JSON, version(front)),
     }
 }
@@ -172,6 +173,19 @@ fn version<B: Backend>(front: &Front<B>) -> String {
     let minor = front.settings.minor_version();
     let server = &front.settings.version;
     format!(r#"{{"etcdserver":"{server}","etcdcluster":"{minor}","storage":"{minor}"}}"#)
+}
+
+/// Where Raft stands, under etcd's names.
+fn variables<B: Backend>(front: &Front<B>) -> String {
+    let status = front.backend.status();
+    let raft = serde_json::json!({
+        "id": format!("{:x}", front.backend.identity().member_id),
+        "lead": format!("{:x}", status.leader.unwrap_or_default()),
+        "term": status.raft_term,
+        "commit": status.commit_index,
+        "applied": status.applied_index,
+    });
+    format!("{{\"raft.status\":{raft}}}\n")
 }
 
 /// A complete response.

@@ -58,6 +58,7 @@ fn a_healthy_member_says_so_everywhere() {
     let all = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n\
         [+]non_learner ok\nok\n";
     assert_eq!(get("/readyz?verbose"), (200, all.into()));
+    assert!(get("/debug/vars").1.contains(r#""lead":"a1""#));
     let version = r#"{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
     assert_eq!(get("/version"), (200, version.into()));
 }
