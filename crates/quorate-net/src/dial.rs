@@ -34,6 +34,9 @@ use crate::{
     wire::{self, Body},
 };
 
+/// Of how many reasons why a peer can't be reached the log warns, until it is reached again.
+const REASONS_TOLD_MAX: usize = 8;
+
 /// Why a connection did not come about, or ended.
 #[derive(Debug, thiserror::Error)]
 enum DialError {
@@ -78,12 +81,12 @@ pub(crate) fn keep(shared: &Arc<Shared>, node: NodeId, peer: &Arc<Peer>, lane: L
     let limits = &shared.config.limits;
     let queue = &peer.connection(lane).queue;
     let mut wait = limits.redial_wait_min;
-    let mut complained = false;
+    let mut told = Vec::new();
     while !shared.stopping.load(SeqCst) && !peer.is_retired() {
         match dial(shared, node, peer, lane) {
             Ok((stream, receiver)) => {
                 peer.note_dialled();
-                complained = false;
+                told.clear();
                 let begun = Instant::now();
                 serve(shared, node, peer, lane, &stream, receiver);
                 // Two processes with one identity take each other's connections.
@@ -101,8 +104,7 @@ pub(crate) fn keep(shared: &Arc<Shared>, node: NodeId, peer: &Arc<Peer>, lane: L
                 if let Some(event) = error.event() {
                     shared.tell(node, event);
                 }
-                complain(&error, node, &peer.address(), lane, complained);
-                complained = true;
+                complain(&error, node, &peer.address(), lane, &mut told);
             }
         }
         queue.pause(wait);
@@ -110,12 +112,14 @@ pub(crate) fn keep(shared: &Arc<Shared>, node: NodeId, peer: &Arc<Peer>, lane: L
     }
 }
 
-/// Warns once for each time a peer is lost; the attempts after that are for those who debug.
-fn complain(error: &DialError, node: NodeId, address: &str, lane: Lane, again: bool) {
+/// Warns once of each reason, for each time a peer is lost; the attempts after that are for those who debug.
+fn complain(error: &DialError, node: NodeId, address: &str, lane: Lane, told: &mut Vec<String>) {
     let cause = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
-    if again {
+    let reason = format!("{error}: {cause}");
+    if told.contains(&reason) || told.len() >= REASONS_TOLD_MAX {
         debug!(peer = %format_args!("{:x}", node.0), address, %lane, %error, cause, "no connection to peer");
     } else {
+        told.push(reason);
         warn!(peer = %format_args!("{:x}", node.0), address, %lane, %error, cause, "no connection to peer");
     }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_tls::Tls;
+use quorate_tls::{Tls, explained};
 use rustls::{ClientConnection, Connection, ServerConnection, pki_types::ServerName};
 use socket2::Socket;
 
@@ -125,7 +125,7 @@ fn shake(mut socket: &Socket, tls: &mut Connection, patience: Duration) -> io::R
         if let Err(error) = tls.process_new_packets() {
             // The other side may want to know why; if it is gone, it does not.
             let _ = tls.write_tls(&mut socket);
-            return Err(io::Error::other(error));
+            return Err(io::Error::other(explained(&error)));
         }
     }
 }
@@ -144,7 +144,7 @@ impl Read for &PeerStream {
             if !sealed.is_empty() {
                 let opened = tls.read_tls(&mut sealed.as_slice())?;
                 sealed.drain(..opened);
-                tls.process_new_packets().map_err(io::Error::other)?;
+                tls.process_new_packets().map_err(|error| io::Error::other(explained(&error)))?;
                 continue;
             }
             drop(held);

@@ -7,6 +7,7 @@
 //!
 //! It opens no sockets.
 
+mod callers;
 mod names;
 mod policy;
 mod self_signed;
@@ -23,6 +24,7 @@ use std::{
 use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig, pki_types::CertificateDer};
 
+pub use callers::explained;
 pub use names::common_name;
 pub use policy::{Policy, TlsVersion, key_exchange};
 pub use self_signed::self_signed;
@@ -93,7 +95,7 @@ pub enum TlsError {
     #[error("{0}")]
     Config(String),
     /// A good certificate of somebody who is not let in.
-    #[error("the certificate names {found}, and {expected} is let in")]
+    #[error("client certificate authentication failed: it names {found}, and {expected} is let in")]
     NotAllowed {
         /// Whom it names.
         found: String,
@@ -175,10 +177,8 @@ impl Tls {
         if let (Some(own), Some(remote), true) = (own, remote, self.config.checks_address) {
             names::check_address(own, remote)?;
         }
-        if self.config.requires_server_cert && own.is_some_and(|own| !names::is_for_server(own)) {
-            return Err(TlsError::OnlyClient);
-        }
-        names::check(own, &self.config.allowed_cns, &self.config.allowed_hostnames)
+        // The handshake has not checked a caller without a certificate.
+        callers::check(&self.config, own)
     }
 
     fn with_sides<T>(&self, take: impl FnOnce(&Sides) -> T) -> T {

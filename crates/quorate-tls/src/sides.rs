@@ -16,7 +16,7 @@ use rustls::{
     server::WebPkiClientVerifier,
 };
 
-use crate::{CertificateFiles, TlsConfig, TlsError};
+use crate::{CertificateFiles, TlsConfig, TlsError, callers::AllowedCallers};
 
 /// Of HTTP/2, which gRPC needs, and its predecessor.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -65,7 +65,10 @@ fn server(
             .allow_unknown_revocation_status()
             .build()
             .map_err(|error| TlsError::Config(error.to_string()))?;
-        builder.with_client_cert_verifier(verifier)
+        builder.with_client_cert_verifier(Arc::new(AllowedCallers {
+            chains: verifier,
+            config: config.clone(),
+        }))
     } else {
         builder.with_no_client_auth()
     };

@@ -114,6 +114,11 @@ impl Draft {
         }
         let makes_own = draft.makes_own && identity.is_none();
         if identity.is_none() && !makes_own {
+            if self.listen_metrics_urls.contains(url) {
+                return Err(format!(
+                    "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url {url}"
+                ));
+            }
             return Err(format!(
                 "TLS key/cert (--{prefix}cert-file, --{prefix}key-file) must be provided for {name} url {url} with HTTPS scheme"
             ));

@@ -246,12 +246,8 @@ fn ghsa_q7fx_wm2p_qfj8_a_peer_with_a_certificate_for_another_host_is_not_believe
     site.issue("member", &["elsewhere.example"], &[]);
     let _impostor = site.alone(CLIENT, "");
     let own = "unixs://@/localhost:2";
-    let mut caller = site.start(
-        "b",
-        "unix://@/plain",
-        own,
-        &format!("--initial-cluster alone={PEER},b={own} --log-level debug"),
-    );
+    let mut caller =
+        site.start("b", "unix://@/plain", own, &format!("--initial-cluster alone={PEER},b={own}"));
     lines_until(&mut caller.stderr, "certificate not valid for name");
 }
 

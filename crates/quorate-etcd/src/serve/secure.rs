@@ -65,6 +65,8 @@ impl Secure {
         let shaken = timeout(HANDSHAKE_WAIT, self.shake(socket, remote, purpose)).await;
         shaken.unwrap_or_else(|late| Err(late.into())).inspect_err(|error| {
             if let Some(count) = self.failures.lock().due_count(Instant::now()) {
+                let of_tls = error.get_ref().and_then(|cause| cause.downcast_ref());
+                let error = of_tls.map_or_else(|| error.to_string(), quorate_tls::explained);
                 let remote = remote.map(tracing::field::display);
                 tracing::warn!(remote, %error, count, "rejected connection on client endpoint");
             }
