@@ -9,7 +9,7 @@ Jobs, all by default, in this order:
   ctl            the quorate binary as etcdctl: the same output as the real one; make-mirror and check
   differential   the same random requests to etcd 3.7.2 and to Quorate; every reply, event and hash compared
   gateway        the same JSON requests to etcd 3.7.2 and to Quorate, every route compared; the client etcd3gw
-  suite          etcd's tests/common, for key-values, transactions, watches, leases, compaction, endpoints, hashes and members
+  suite          etcd's tests/common and tests/e2e: those that are listed as passing, a share of them, or all that apply
   members        members come, leave, move and are replaced under writes
   moving         from etcd to Quorate and back, backups and restores, with equal HashKV
   damage         one bit flipped anywhere in a member's directory
@@ -202,15 +202,21 @@ def job_gateway(options):
 
 
 def job_suite(options):
+    modules = subprocess.run(["go", "mod", "download", "-json", "go.etcd.io/etcd/tests/v3", "go.etcd.io/etcd/v3"], cwd=HERE / "suite",
+                             check=True, capture_output=True, text=True).stdout
+    folders = [Path(json.loads(line.split(":", 1)[1].rstrip(","))) for line in modules.splitlines() if '"Dir":' in line]
     with tempfile.TemporaryDirectory(prefix="quorate-suite-") as home:
         os.symlink(options.binary, f"{home}/etcd")
-        for program in (etcdctl(), etcdutl()):
-            os.symlink(program, f"{home}/{program.name}")
-        test = BUILD / "bin" / "common.test"
-        sh("go", "test", "-c", "-tags", "e2e", "-o", test, "go.etcd.io/etcd/tests/v3/common", cwd=HERE / "suite")
-        where = subprocess.run(["go", "list", "-f", "{{.Dir}}", "go.etcd.io/etcd/tests/v3/common"], cwd=HERE / "suite",
-                               check=True, capture_output=True, text=True).stdout.strip()
-        yield "suite/common", etcd_suite.run(test, where, home, HERE / "suite" / "common.txt")
+        for name, theirs in {"etcdctl": etcdctl, "etcdutl": etcdutl}.items():
+            os.symlink(options.binary if options.suite_own_tools else theirs(), f"{home}/{name}")
+        for name in ("common", "e2e"):
+            test = BUILD / "bin" / f"{name}.test"
+            sh("go", "test", "-c", "-vet=off", "-tags", "e2e", "-o", test, f"go.etcd.io/etcd/tests/v3/{name}", cwd=HERE / "suite")
+            suite = etcd_suite.Suite(name, test, Path(home), *folders)
+            if options.suite_all:
+                yield f"suite/{name}", suite.run_all(options.suite_only, options.suite_jobs)
+            else:
+                yield f"suite/{name}", suite.run_share(options.suite_only, options.suite_parts, options.seed, options.suite_jobs)
 
 
 def job_members(options):
@@ -287,6 +293,11 @@ def main():
     parser.add_argument("--port", type=int, default=24700, help="the first of the ports that the jobs use on loopback, but for the suite's")
     parser.add_argument("--flips", type=int, default=60, help="how many bits the damage job flips, one at a time")
     parser.add_argument("--seed", type=int, default=1, help="chooses the requests of the differential job and the bits of the damage job")
+    parser.add_argument("--suite-parts", type=int, default=1, help="run one of so many parts of etcd's tests, chosen by --seed")
+    parser.add_argument("--suite-jobs", type=int, default=1, help="how many of them run side by side, where network namespaces are allowed")
+    parser.add_argument("--suite-only", default="", metavar="REGEX", help="only the tests with such a name")
+    parser.add_argument("--suite-all", action="store_true", help="run all that apply, and write the lists of those that pass")
+    parser.add_argument("--suite-own-tools", action="store_true", help="the binary is etcdctl and etcdutl too")
     parser.add_argument("jobs", nargs="*", choices=[[], *JOBS], help="which jobs to run")
     options = parser.parse_args()
     options.binary = (options.binary or build_quorate()).resolve()
