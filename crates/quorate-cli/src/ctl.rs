@@ -25,6 +25,7 @@ mod mirror;
 mod move_leader;
 pub(crate) mod offline;
 mod print;
+mod registry;
 mod role;
 mod session;
 mod snapshot;
@@ -43,6 +44,7 @@ use clap_complete::Shell;
 
 use crate::{Failure, output, version};
 use args::Global;
+pub(crate) use registry::Registry;
 use session::Session;
 
 /// etcdctl's exit codes, besides 1; and one of our own.

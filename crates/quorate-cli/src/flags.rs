@@ -18,14 +18,14 @@ use std::{collections::BTreeMap, ffi::OsString, path::Path};
 
 use quorate_server::ServerConfig;
 
-use crate::logging::LogConfig;
+use crate::{discovery::Discovery, logging::LogConfig};
 use command_line::Given;
 use config_file::Setting;
 use settings::Draft;
 pub(crate) use settings::first_members;
 use table::{Effect, Flag};
 pub(crate) use tls::TlsPlans;
-pub(crate) use values::duration;
+pub(crate) use values::{cluster, duration};
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -45,6 +45,8 @@ pub(crate) struct Settings {
     pub(crate) server: ServerConfig,
     /// What is spoken at its ports.
     pub(crate) tls: TlsPlans,
+    /// How it finds the first members, if they are not given.
+    pub(crate) discovery: Discovery,
     /// Where its log goes.
     pub(crate) log: LogConfig,
     /// What was given and has no effect.

@@ -7,6 +7,7 @@
 
 mod ctl;
 mod demo;
+mod discovery;
 mod etcd_dir;
 mod flags;
 mod log;
@@ -105,7 +106,7 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), Fail
 fn serve(program: &str, arguments: Vec<OsString>) -> Result<(), Failure> {
     let environment = std::env::vars_os().collect();
     let asked = flags::read(program, arguments, environment).map_err(Failure::Usage)?;
-    let settings = match asked {
+    let mut settings = match asked {
         flags::Asked::Serve(settings) => settings,
         flags::Asked::Help => return Ok(output::line(flags::help(program))?),
         flags::Asked::Version(reported) => return Ok(output::line(version::as_etcd(&reported))?),
@@ -115,6 +116,7 @@ fn serve(program: &str, arguments: Vec<OsString>) -> Result<(), Failure> {
     for warning in &settings.warnings {
         tracing::warn!(warning, "a setting has no effect");
     }
+    settings.discovery.complete(&mut settings.server)?;
     server::run(&settings.server, &settings.tls).map_err(|error| {
         tracing::error!(error = format!("{error:#}"), "the server stopped");
         Failure::Silent(1)

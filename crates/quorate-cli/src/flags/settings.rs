@@ -12,7 +12,7 @@ use quorate_server::{AutoCompaction, BackupSchedule, ServerConfig};
 use quorate_tls::Policy;
 
 use super::{Settings, tls::TlsDraft, upkeep::UpkeepDraft, values};
-use crate::{etcd_dir::EtcdDir, logging::LogConfig};
+use crate::{discovery::Discovery, etcd_dir::EtcdDir, logging::LogConfig};
 
 /// The longest election timeout, in milliseconds (etcd's limit).
 const ELECTION_MS_MAX: u64 = 50_000;
@@ -50,6 +50,7 @@ pub(super) struct Draft {
     pub(super) backups: BackupSchedule,
     pub(super) learners_max: usize,
     pub(super) upkeep: UpkeepDraft,
+    pub(super) discovery: Discovery,
     pub(super) read_leases: bool,
     pub(super) heartbeat_ms: u64,
     pub(super) election_ms: u64,
@@ -112,6 +113,7 @@ impl Default for Draft {
             backups: server.backups,
             learners_max: server.learners_max,
             upkeep: UpkeepDraft::default(),
+            discovery: Discovery::default(),
             read_leases: server.read_leases,
             adaptive_timeout: server.adaptive_timeout,
             heartbeat_ms: 100,
@@ -151,6 +153,7 @@ impl Draft {
         self.check_times()?;
         self.check_sizes()?;
         self.log.check()?;
+        self.discovery.check(!self.initial_cluster.is_empty())?;
         if self.given.contains("listen-client-urls")
             && !self.given.contains("advertise-client-urls")
         {
@@ -231,7 +234,13 @@ impl Draft {
             breaks: self.breaks,
             name: self.name,
         };
-        Ok(Settings { server, tls, log: self.log, warnings: self.warnings })
+        Ok(Settings {
+            server,
+            tls,
+            log: self.log,
+            discovery: if was_used { Discovery::default() } else { self.discovery },
+            warnings: self.warnings,
+        })
     }
 
     fn check_times(&self) -> Result<(), String> {

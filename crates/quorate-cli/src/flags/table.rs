@@ -5,6 +5,7 @@
 
 mod auth;
 mod backups;
+mod discovery;
 mod http;
 mod ignored;
 mod limits;
@@ -52,6 +53,7 @@ pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
     [
         used::FLAGS,
         upkeep::FLAGS,
+        discovery::FLAGS,
         http::FLAGS,
         tls::FLAGS,
         auth::FLAGS,

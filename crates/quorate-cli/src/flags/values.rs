@@ -165,7 +165,7 @@ pub(super) fn is_secure(url: &str) -> bool {
 }
 
 /// Reads `name=url,name=url`; a member with several URLs stands there several times.
-pub(super) fn cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, Problem> {
+pub(crate) fn cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, Problem> {
     let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.trim().is_empty()) {
         let (name, address) =

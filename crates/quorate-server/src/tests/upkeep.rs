@@ -21,7 +21,8 @@ fn put(key: u8, bytes: usize) -> Command {
 
 /// A cluster with the keys from 1 to `keys`.
 fn filled(size: usize, config: &ServerConfig, keys: u8, bytes: usize) -> Cluster {
-    let mut cluster = Cluster::new(size, config);
+    let mut cluster =
+        Cluster::new(size, &ServerConfig { wal_segment_bytes: Some(2 << 20), ..config.clone() });
     cluster.leader();
     for key in 1..=keys {
         cluster.propose(0, &put(key, bytes)).unwrap();

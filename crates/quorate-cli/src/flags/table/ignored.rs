@@ -7,7 +7,7 @@ const ONE_DIRECTORY: &str = "the log lies inside of --data-dir";
 const V2: &str = "etcd's version 2 API and store do not exist here";
 const FIXED_LIMIT: &str = "connections have fixed limits in this version";
 const ALWAYS_ON: &str = "it is always on";
-const NO_DISCOVERY: &str = "members are named by --initial-cluster only";
+const NO_DISCOVERY: &str = "discovery by etcd's version 2 API is gone; see --discovery-endpoints";
 const NO_GO: &str = "there is no Go runtime to profile";
 const NO_TRACING: &str = "distributed tracing is not available in this version";
 const NO_DOWNGRADE: &str = "there is no earlier version to go back to";
@@ -59,23 +59,8 @@ pub(super) const FLAGS: &[Flag] = &[
     ignored("pre-vote", Kind::Bool, "'true'", ALWAYS_ON),
     // Bootstrap by discovery.
     refused("discovery", Kind::Text, "''", &[""], NO_DISCOVERY),
-    refused("discovery-endpoints", Kind::Text, "''", &[""], NO_DISCOVERY),
-    refused("discovery-srv", Kind::Text, "''", &[""], NO_DISCOVERY),
-    ignored("discovery-token", Kind::Text, "''", NO_DISCOVERY),
-    ignored("discovery-dial-timeout", Kind::Duration, "''", NO_DISCOVERY),
-    ignored("discovery-request-timeout", Kind::Duration, "''", NO_DISCOVERY),
-    ignored("discovery-keepalive-time", Kind::Duration, "''", NO_DISCOVERY),
-    ignored("discovery-keepalive-timeout", Kind::Duration, "''", NO_DISCOVERY),
-    ignored("discovery-insecure-transport", Kind::Bool, "''", NO_DISCOVERY),
-    ignored("discovery-insecure-skip-tls-verify", Kind::Bool, "''", NO_DISCOVERY),
-    ignored("discovery-cert", Kind::Text, "''", NO_DISCOVERY),
-    ignored("discovery-key", Kind::Text, "''", NO_DISCOVERY),
-    ignored("discovery-cacert", Kind::Text, "''", NO_DISCOVERY),
-    ignored("discovery-user", Kind::Text, "''", NO_DISCOVERY),
-    ignored("discovery-password", Kind::Text, "''", NO_DISCOVERY),
     ignored("discovery-fallback", Kind::Text, "''", NO_DISCOVERY),
     ignored("discovery-proxy", Kind::Text, "''", NO_DISCOVERY),
-    ignored("discovery-srv-name", Kind::Text, "''", NO_DISCOVERY),
     // Watching the server.
     ignored("enable-pprof", Kind::Bool, "'false'", NO_GO),
     ignored("enable-distributed-tracing", Kind::Bool, "'false'", NO_TRACING),
