@@ -303,10 +303,7 @@ fn has_room_for_witness(membership: &Membership) -> bool {
 }
 
 fn check_urls(list: &[Member], id: u64, peer_urls: &[String]) -> Result<(), MembersError> {
-    // Members speak in one way, so whoever is new speaks as the others do.
-    let known = list.iter().flat_map(|member| &member.peer_ur_ls);
-    let is_secure = |url: &String| url.starts_with("https://") || url.starts_with("unixs://");
-    let is_tls = known.clone().any(is_secure);
+    // The scheme decides nothing: members under TLS dial everybody under TLS.
     let is_address = |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
     let is_url = |url: &String| {
         let names_place = match url.split_once("://") {
@@ -314,7 +311,7 @@ fn check_urls(list: &[Member], id: u64, peer_urls: &[String]) -> Result<(), Memb
             Some(("unix" | "unixs", path)) => !path.is_empty(),
             _ => false,
         };
-        names_place && url.len() <= PEER_URLS_MAX.1 && (is_secure(url) || !is_tls)
+        names_place && url.len() <= PEER_URLS_MAX.1
     };
     if peer_urls.is_empty() || peer_urls.len() > PEER_URLS_MAX.0 || !peer_urls.iter().all(is_url) {
         return Err(MembersError::BadUrls);
