@@ -8,5 +8,6 @@ import (
 	_ "go.etcd.io/etcd/etcdutl/v3"
 	_ "go.etcd.io/etcd/tests/v3/common"
 	_ "go.etcd.io/etcd/tests/v3/framework/e2e"
+	_ "go.etcd.io/etcd/tests/v3/robustness/report"
 	_ "go.etcd.io/etcd/v3/tools/benchmark"
 )
