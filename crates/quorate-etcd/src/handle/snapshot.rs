@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use quorate_proto::etcdserverpb::{ResponseHeader, SnapshotRequest, SnapshotResponse};
+use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use sha2::{Digest, Sha256};
 use tokio_stream::Stream;
 
@@ -44,7 +44,6 @@ pub async fn snapshot<B: Backend>(
     let file_bytes = front.backend.status().file_bytes;
     let source = front.backend.snapshot()?;
     let cutter = Cutter {
-        header: front.header(),
         version: front.settings.minor_version(),
         size_bytes: 0,
         sent_bytes: 0,
@@ -96,7 +95,6 @@ impl<B: Backend> Stream for SnapshotPieces<B> {
 /// Cuts a snapshot into pieces and hashes it on the way.
 #[derive(Debug)]
 struct Cutter {
-    header: ResponseHeader,
     version: String,
     size_bytes: u64,
     sent_bytes: u64,
@@ -148,7 +146,7 @@ impl Cutter {
         self.hash.update(&blob);
         self.sent_bytes += blob.len() as u64;
         SnapshotResponse {
-            header: Some(self.header),
+            header: None,
             remaining_bytes: self.size_bytes.saturating_sub(self.sent_bytes),
             blob,
             version: self.version.clone(),
