@@ -52,13 +52,13 @@ class Server:
     def note(self, asked, answer, own=()):
         self.transcript.append((asked, masked(answer, OWN | set(own))))
 
-    def call(self, route, request="", own=(), ours=(), method="POST", prefix="/v3/"):
-        """`own` fields have each server's own values; `ours` are those that only Quorate sends."""
+    def call(self, route, request="", own=(), skipped=(), method="POST", prefix="/v3/"):
+        """`own` fields have each server's own values; `skipped` ones may be missing on one side."""
         body = request if isinstance(request, str) else json.dumps(request)
         self.connection.request(method, prefix + route, body, self.headers)
         response = self.connection.getresponse()
         lines = [json.loads(line) for line in response.read().splitlines()]
-        lines = [{name: value for name, value in line.items() if name not in ours} for line in lines]
+        lines = [{name: value for name, value in line.items() if name not in skipped} for line in lines]
         headers = [response.getheader(name) for name in ("content-type", "access-control-allow-origin", "www-authenticate")]
         self.note(f"{method} {route} {body[:300]}", [response.status, headers, lines], own)
         return lines[0] if lines else None
@@ -152,7 +152,7 @@ def watches(server, **options):
 
 def locks(server):
     server.call("lease/grant", {"ID": 77, "TTL": 600})
-    held = server.call("lock/lock", {"name": b64("lock"), "lease": 77}, ours=["create_revision"])
+    held = server.call("lock/lock", {"name": b64("lock"), "lease": 77}, skipped=["create_revision"])
     server.call("lock/unlock", {"key": held["key"]})
     name = {"name": b64("election")}
     server.call("election/leader", name)
@@ -171,7 +171,8 @@ def cluster(server):
     server.call("cluster/member/add", {"peerURLs": ["nonsense"]})
     for verb in ("remove", "update", "promote"):
         server.call(f"cluster/member/{verb}", {"ID": 2**64 - 1, "peerURLs": ["http://127.0.0.1:1"]})
-    server.call("maintenance/status", own=["version", "dbSize", "dbSizeInUse", "leader", "raftIndex", "raftTerm", "raftAppliedIndex"])
+    # etcd learns its storage version some time after it has begun to serve.
+    server.call("maintenance/status", skipped=["storageVersion"], own=["version", "dbSize", "dbSizeInUse", "leader", "raftIndex", "raftTerm", "raftAppliedIndex"])
     for action in ("ACTIVATE", "GET", "DEACTIVATE"):
         server.call("maintenance/alarm", {"action": action, "memberID": 1, "alarm": "NOSPACE"})
     server.call("maintenance/hash", own=["hash"])
