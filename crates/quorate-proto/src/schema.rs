@@ -4,7 +4,7 @@ use std::fmt;
 
 #[allow(clippy::unreadable_literal, reason = "generated code")]
 mod tables {
-    use super::{Field, File, Kind, MessageType, Rpc};
+    use super::{Field, FieldKind, File, MessageType, Rpc};
     include!("generated/schema.rs");
 }
 
@@ -63,7 +63,7 @@ pub struct Field {
     /// Its name in lower camel case.
     pub json_name: &'static str,
     /// The type of its values.
-    pub kind: Kind,
+    pub kind: FieldKind,
     /// Whether it is a list.
     pub is_repeated: bool,
     /// Which `oneof` of its message it belongs to.
@@ -72,7 +72,7 @@ pub struct Field {
 
 /// The types of fields that the protocol uses.
 #[derive(Clone, Copy, Debug)]
-pub enum Kind {
+pub enum FieldKind {
     /// `bool`.
     Bool,
     /// `int32`.

@@ -49,7 +49,7 @@ fn message(scope: &str, described: &DescriptorProto, out: &mut String) -> Result
     for field in &described.field {
         writeln!(
             out,
-            "    Field {{ number: {}, name: {:?}, json_name: {:?}, kind: Kind::{}, is_repeated: {}, oneof: {:?} }},",
+            "    Field {{ number: {}, name: {:?}, json_name: {:?}, kind: FieldKind::{}, is_repeated: {}, oneof: {:?} }},",
             field.number(),
             field.name(),
             field.json_name(),

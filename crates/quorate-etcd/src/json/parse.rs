@@ -7,7 +7,7 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 use prost::encoding::{WireType, encode_key, encode_varint};
-use quorate_proto::schema::{Field, Kind, MessageType};
+use quorate_proto::schema::{Field, FieldKind, MessageType};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
@@ -73,7 +73,7 @@ struct FieldValue<'a> {
 
 impl FieldValue<'_> {
     /// The type of the single value that is expected; `None`: a list is.
-    fn kind(&self) -> Option<Kind> {
+    fn kind(&self) -> Option<FieldKind> {
         (self.is_element || !self.field.is_repeated).then_some(self.field.kind)
     }
 
@@ -95,11 +95,15 @@ impl FieldValue<'_> {
     /// `None`: the field can't hold it.
     fn put_integer(&mut self, value: i128) -> Option<()> {
         self.put_varint(match self.kind()? {
-            Kind::Int32 | Kind::Enum(_) => i64::from(i32::try_from(value).ok()?).cast_unsigned(),
-            Kind::Int64 => i64::try_from(value).ok()?.cast_unsigned(),
-            Kind::Uint32 => u32::try_from(value).ok()?.into(),
-            Kind::Uint64 => u64::try_from(value).ok()?,
-            Kind::Bool | Kind::String | Kind::Bytes | Kind::Message(_) => return None,
+            FieldKind::Int32 | FieldKind::Enum(_) => {
+                i64::from(i32::try_from(value).ok()?).cast_unsigned()
+            }
+            FieldKind::Int64 => i64::try_from(value).ok()?.cast_unsigned(),
+            FieldKind::Uint32 => u32::try_from(value).ok()?.into(),
+            FieldKind::Uint64 => u64::try_from(value).ok()?,
+            FieldKind::Bool | FieldKind::String | FieldKind::Bytes | FieldKind::Message(_) => {
+                return None;
+            }
         });
         Some(())
     }
@@ -107,19 +111,19 @@ impl FieldValue<'_> {
     /// `None`: the field can't hold it.
     fn put_text(&mut self, text: &str) -> Option<()> {
         match self.kind()? {
-            Kind::String => self.put_bytes(text.as_bytes()),
-            Kind::Bytes => self.put_bytes(&from_base64(text)?),
+            FieldKind::String => self.put_bytes(text.as_bytes()),
+            FieldKind::Bytes => self.put_bytes(&from_base64(text)?),
             // An unknown name is dropped, as an unknown field is.
-            Kind::Enum(values) => {
+            FieldKind::Enum(values) => {
                 if let Some((_, number)) = values.iter().find(|(name, _)| *name == text) {
                     self.put_integer((*number).into())?;
                 }
             }
-            Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 => {
+            FieldKind::Int32 | FieldKind::Int64 | FieldKind::Uint32 | FieldKind::Uint64 => {
                 let number: serde_json::Number = text.parse().ok()?;
                 self.put_integer(number.as_i128().or_else(|| whole(number.as_f64()?))?)?;
             }
-            Kind::Bool | Kind::Message(_) => return None,
+            FieldKind::Bool | FieldKind::Message(_) => return None,
         }
         Some(())
     }
@@ -145,7 +149,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
     }
 
     fn visit_bool<E: Error>(mut self, value: bool) -> Result<(), E> {
-        let Some(Kind::Bool) = self.kind() else { return Err(self.invalid(value)) };
+        let Some(FieldKind::Bool) = self.kind() else { return Err(self.invalid(value)) };
         self.put_varint(value.into());
         Ok(())
     }
@@ -176,7 +180,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, map: A) -> Result<(), A::Error> {
-        let Some(Kind::Message(message)) = self.kind() else {
+        let Some(FieldKind::Message(message)) = self.kind() else {
             return Err(self.invalid("an object"));
         };
         self.put_bytes(&Object(message).visit_map(map)?);

@@ -4,7 +4,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use prost::encoding::{WireType, decode_varint};
-use quorate_proto::schema::{Field, Kind, MessageType};
+use quorate_proto::schema::{Field, FieldKind, MessageType};
 use serde_json::Value;
 
 /// How fields are named.
@@ -112,7 +112,7 @@ impl Printer {
         if key & 7 != WireType::LengthDelimited as u64 || end > object.end {
             return Err(bad);
         }
-        if let Kind::Message(message) = field.kind {
+        if let FieldKind::Message(message) = field.kind {
             object.begin_value(field, self.names, out);
             out.push('{');
             self.open.push(OpenObject { message, end, last: None });
@@ -148,12 +148,12 @@ impl OpenObject {
 }
 
 /// Prints bytes, a string, or packed numbers.
-fn delimited(kind: Kind, mut content: &[u8], out: &mut String) -> Option<()> {
-    if let Kind::Bytes = kind {
+fn delimited(kind: FieldKind, mut content: &[u8], out: &mut String) -> Option<()> {
+    if let FieldKind::Bytes = kind {
         out.push('"');
         STANDARD.encode_string(content, out);
         out.push('"');
-    } else if let Kind::String = kind {
+    } else if let FieldKind::String = kind {
         out.push_str(&Value::from(str::from_utf8(content).ok()?).to_string());
     } else {
         while !content.is_empty() {
@@ -164,17 +164,17 @@ fn delimited(kind: Kind, mut content: &[u8], out: &mut String) -> Option<()> {
     Some(())
 }
 
-fn scalar(kind: Kind, varint: u64) -> Option<String> {
+fn scalar(kind: FieldKind, varint: u64) -> Option<String> {
     let signed = varint.cast_signed();
     Some(match kind {
-        Kind::Bool => (varint != 0).to_string(),
-        Kind::Int32 | Kind::Uint32 => signed.to_string(),
-        Kind::Int64 => format!("\"{signed}\""),
-        Kind::Uint64 => format!("\"{varint}\""),
-        Kind::Enum(values) => {
+        FieldKind::Bool => (varint != 0).to_string(),
+        FieldKind::Int32 | FieldKind::Uint32 => signed.to_string(),
+        FieldKind::Int64 => format!("\"{signed}\""),
+        FieldKind::Uint64 => format!("\"{varint}\""),
+        FieldKind::Enum(values) => {
             let known = values.iter().find(|(_, number)| i64::from(*number) == signed);
             known.map_or_else(|| signed.to_string(), |(name, _)| format!("\"{name}\""))
         }
-        Kind::String | Kind::Bytes | Kind::Message(_) => return None,
+        FieldKind::String | FieldKind::Bytes | FieldKind::Message(_) => return None,
     })
 }
