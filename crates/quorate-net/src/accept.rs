@@ -98,7 +98,7 @@ fn serve(shared: &Shared, socket: &Socket, number: u64) {
         Ok(None) => {}
         Err(error) => {
             if let Some(more) = shared.may_log_stranger() {
-                warn!(remote = address.map(tracing::field::display), %error, more, "peer connection without a good handshake is closed");
+                warn!(remote = address.map(tracing::field::display), %error, more, "rejected connection on peer endpoint");
             }
         }
     }

@@ -154,6 +154,9 @@ async fn metrics_have_etcds_names_and_true_values() {
         "# TYPE etcd_disk_wal_fsync_duration_seconds histogram".to_owned(),
         "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.001\"} 0".to_owned(),
         "etcd_server_version{server_version=\"3.7.1\"} 1".to_owned(),
+        r#"etcd_server_request_duration_seconds_count{success="false",type="Put"} 1"#.to_owned(),
+        r#"etcd_server_client_requests_total{client_api_version="unknown",type="unary"} 2"#
+            .to_owned(),
         format!("grpc_server_started_total{{{labels}}} 2"),
         format!("grpc_server_msg_sent_total{{{labels}}} 1"),
         format!("grpc_server_handled_total{{grpc_code=\"OK\",{labels}}} 1"),

@@ -108,26 +108,36 @@ fn keys_are_counted_anew_after_a_start() {
     cluster.run_until(|cluster| cluster.handle(0).key_count() == Some(6));
 }
 
-/// Its state is that of its twin in a cluster that was told other values.
+/// Three members, and which of them has just started with the disk of its twin in a cluster that was told other values.
+fn diverged(corruption_checks: CorruptionChecks) -> (Cluster, usize) {
+    let config = ServerConfig { corruption_checks, ..ServerConfig::default() };
+    let [mut cluster, twin] = [10, 11].map(|bytes| {
+        let mut cluster = filled(3, &config, 5, bytes);
+        make_room(&mut cluster, 5);
+        cluster.propose(0, &put(2, 1)).unwrap();
+        cluster.pass_ms(2_000);
+        assert!(!cluster.handle(0).reader().is_corrupt());
+        cluster
+    });
+    let odd = if cluster.leader() == 1 { 2 } else { 1 };
+    cluster.put_back(odd, twin.copy_disk(odd));
+    (cluster, odd)
+}
+
+#[test]
+#[should_panic(expected = "found data inconsistency with peers")]
+fn a_member_that_starts_with_another_history_ends() {
+    diverged(CorruptionChecks { at_start: true, ..CorruptionChecks::default() }).0.pass_ms(5_000);
+}
+
 #[test]
 fn a_member_with_another_history_gets_the_alarm() {
     let (second, never) = (Duration::from_secs(1), CorruptionChecks::default());
-    for corruption_checks in [
+    for checks in [
         CorruptionChecks { history_interval: second, ..never },
         CorruptionChecks { compaction_interval: second, ..never },
     ] {
-        let config = ServerConfig { corruption_checks, ..ServerConfig::default() };
-        let [mut cluster, twin] = [10, 11].map(|bytes| {
-            let mut cluster = filled(3, &config, 5, bytes);
-            make_room(&mut cluster, 5);
-            cluster.pass_ms(6_000);
-            assert!(!cluster.handle(0).reader().is_corrupt());
-            cluster
-        });
-        let odd = if cluster.leader() == 1 { 2 } else { 1 };
-        cluster.put_back(odd, twin.copy_disk(odd));
-        make_room(&mut cluster, 4);
-        cluster.propose(0, &put(1, 1)).unwrap();
+        let (mut cluster, odd) = diverged(checks);
         cluster.run_until(|cluster| cluster.handle(0).reader().is_corrupt());
         let member_id = cluster.handle(odd).identity().member_id;
         let expected = AlarmMember { member_id, alarm: AlarmType::Corrupt.into() };
