@@ -20,7 +20,7 @@ TIMEOUT = "8m"
 BY_LEAF = re.compile("Test(Member(Add|Remove|Promote)|RuntimeReconfig.*|CtlV3MemberAddAsLearnerWithOneMemberDown|ForceNewCluster.*)/")
 # These load the machine or measure time. They run with nothing beside them, and are in no share.
 HEAVY = re.compile("TestWatchDelay|TestCurlV3_MaxStreams|TestEtcdHealthyWithTiny|TestCtlV3AuthCertCNWithWithConcurrent"
-                   "|TestCtlV3ConsistentMemberList|TestTxnRangeConsistency")
+                   "|TestCtlV3ConsistentMemberList|TestTxnRangeConsistency|TestAuthority")
 
 
 @dataclass

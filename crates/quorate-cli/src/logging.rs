@@ -17,6 +17,7 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use quorate_etcd::serve::HTTP2_DEBUG;
 use tracing::{Level, level_filters::LevelFilter};
 use tracing_subscriber::{
     Layer, filter::Targets, fmt::MakeWriter, layer::SubscriberExt, util::SubscriberInitExt,
@@ -96,9 +97,11 @@ pub(crate) fn start(config: &LogConfig) -> anyhow::Result<()> {
         .collect::<anyhow::Result<Vec<_>>>()?;
     let ours = LevelFilter::from_level(config.level);
     let others = LevelFilter::WARN.min(ours);
+    let debugs_http2 = std::env::var("GODEBUG").is_ok_and(|all| all.contains("http2debug=2"));
     let targets = Targets::new()
         .with_default(others)
         .with_target("quorate", ours)
+        .with_target(HTTP2_DEBUG, debugs_http2.then_some(Level::TRACE))
         // What it warns of is what strangers do, a line each time.
         .with_target("h2", LevelFilter::ERROR.min(ours));
     let lines = tracing_subscriber::fmt::layer()

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
+use quorate_etcd::serve::HTTP2_DEBUG;
 use serde_json::{Map, Number, Value};
 use tracing::{
     Event, Level, Metadata, Subscriber,
@@ -51,6 +52,8 @@ where
         }
         let now = Timestamp::now();
         let line = match self.format {
+            // In etcd these are not its logger's, and stand plain among the others.
+            _ if event.metadata().target() == HTTP2_DEBUG => format!("{now} {}", parts.message),
             LogFormat::Json => json(event.metadata(), &now.to_string(), parts),
             LogFormat::Console => console(event.metadata(), &now.to_string(), parts),
         };

@@ -49,6 +49,9 @@ use crate::{
     metrics::Metrics,
 };
 
+/// The target of the log lines that say which `:authority` clients name, in the words of Go's `GODEBUG=http2debug=2`.
+pub const HTTP2_DEBUG: &str = "http2debug";
+
 /// Connections that wait for a serving thread, for each thread.
 const HANDOVER_MAX: usize = 256;
 

@@ -21,6 +21,9 @@ const STAND_IN: u8 = b'a';
 /// How many symbols have a code of 5, 6, ... 30 bits. The last one of 30 is missing: it ends no string.
 const CODES: [u32; 26] =
     [10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19, 29, 0, 3];
+/// The symbols of up to 13 bits in the order of their codes: all that an authority may hold.
+const SYMBOLS: &[u8] =
+    b"012aceiost %-./3456789=A_bdfghlmnpru:BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz&*,;XZ!\"()?'+|#>\0$@[]~";
 /// The shortest code.
 const CODE_BITS_MIN: u32 = 5;
 
@@ -49,6 +52,16 @@ pub(super) fn without_authority(block: &[u8]) -> Option<Vec<u8>> {
         }
     }
     replaced
+}
+
+/// The first `:authority` that a block spells out, for whoever debugs a client or a proxy.
+pub(super) fn authority(mut block: &[u8]) -> Option<String> {
+    loop {
+        if let Field::Authority(value) = walk_field(*block.first()?, &mut block)? {
+            let text = if value.huffman { decode(value.letters)? } else { value.letters.to_vec() };
+            return Some(String::from_utf8_lossy(&text).into_owned());
+        }
+    }
 }
 
 /// A field of a block.
@@ -95,7 +108,7 @@ fn walk_field<'a>(first: u8, rest: &mut &'a [u8]) -> Option<Field<'a>> {
 
 /// The field with its value replaced; `None` if that is not possible, or the value is empty.
 fn stand_in(field: &[u8], value: &Value<'_>) -> Option<Vec<u8>> {
-    let len = if value.huffman { decoded_len(value.letters)? } else { value.letters.len() };
+    let len = if value.huffman { decode(value.letters)?.len() } else { value.letters.len() };
     if len == 0 {
         return None;
     }
@@ -154,19 +167,20 @@ fn put_len(len: usize, out: &mut Vec<u8>) {
     out.push(byte(more));
 }
 
-/// How many symbols these bits are; `None` if they are no code, or end in more than a byte of padding.
-fn decoded_len(letters: &[u8]) -> Option<usize> {
-    let mut count = 0;
+/// The symbols that these bits are, a rare one as `?`; `None` if they are no code, or end in more than a byte of padding.
+fn decode(letters: &[u8]) -> Option<Vec<u8>> {
+    let mut text = Vec::new();
     let mut code = Code::default();
     for byte in letters {
         for bit in (0..8).rev() {
             if code.is_complete_with((byte >> bit) & 1)? {
-                count += 1;
+                let rank = code.shorter + (code.value - code.first);
+                text.push(SYMBOLS.get(rank as usize).copied().unwrap_or(b'?'));
                 code = Code::default();
             }
         }
     }
-    (code.bits < 8).then_some(count)
+    (code.bits < 8).then_some(text)
 }
 
 /// The beginning of a symbol's code.
@@ -176,6 +190,8 @@ struct Code {
     value: u32,
     /// The first code of this length.
     first: u32,
+    /// How many symbols have shorter codes.
+    shorter: u32,
 }
 
 impl Code {
@@ -192,6 +208,7 @@ impl Code {
             return Some(true);
         }
         self.first += count;
+        self.shorter += count;
         Some(false)
     }
 }
@@ -206,6 +223,13 @@ mod tests {
         block.extend(authority);
         block.extend(b"\x00\x02te\x08trailers");
         block
+    }
+
+    /// RFC 7541, C.4.1.
+    #[test]
+    fn an_authority_is_read_for_the_log() {
+        let coded = b"\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";
+        assert_eq!(authority(&block(coded)).as_deref(), Some("www.example.com"));
     }
 
     fn plain(text: &[u8]) -> Vec<u8> {
@@ -230,9 +254,9 @@ mod tests {
     fn letters_in_the_code_are_counted() {
         let coded = b"\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";
         assert_eq!(without_authority(&block(coded)), Some(block(&plain(&[b'a'; 15]))));
-        assert_eq!(decoded_len(b"\xff\xff\xff\xff"), None);
-        assert_eq!(decoded_len(&[0xff]), None);
-        assert_eq!(decoded_len(&[]), Some(0));
+        assert_eq!(decode(b"\xff\xff\xff\xff").map(|text| text.len()), None);
+        assert_eq!(decode(&[0xff]).map(|text| text.len()), None);
+        assert_eq!(decode(&[]).map(|text| text.len()), Some(0));
         assert_eq!(CODES.iter().sum::<u32>(), 256);
     }
 

@@ -11,8 +11,10 @@
 //! Source: RFC 9113, 4.1 (frames), 6.1 (DATA), 6.2 (HEADERS), 6.10 (CONTINUATION).
 
 use bytes::{Buf, BufMut, BytesMut};
+use tracing::Level;
 
 use super::header_block;
+use crate::serve::HTTP2_DEBUG;
 
 /// What an HTTP/2 client says first.
 const PREFACE_BYTES: usize = 24;
@@ -272,6 +274,11 @@ fn unpadded(head: Head, payload: &[u8]) -> Option<&[u8]> {
 fn put_block(head: Head, block: &[u8], output: &mut BytesMut) {
     let start = if head.flags & PRIORITY != 0 { PRIORITY_BYTES } else { 0 };
     let (priority, fields) = block.split_at_checked(start).unwrap_or((block, &[]));
+    if tracing::enabled!(target: HTTP2_DEBUG, Level::TRACE)
+        && let Some(said) = header_block::authority(fields)
+    {
+        tracing::trace!(target: HTTP2_DEBUG, "http2: decoded hpack field header field \":authority\" = {said:?}");
+    }
     let replaced = header_block::without_authority(fields);
     let fields = replaced.as_deref().unwrap_or(fields);
     let mut rest = Buf::chain(priority, fields);
