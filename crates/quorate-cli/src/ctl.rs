@@ -4,7 +4,7 @@
 //! errors say more where etcdctl's say little. Each verb has its file: its flags, its requests, its formats
 //! ([`mod@print`] knows the formats' common parts).
 //!
-//! Left out: finding endpoints in DNS. `docs/book/ctl.md` lists what differs.
+//! `docs/book/ctl.md` lists what differs.
 
 mod alarm;
 mod args;

@@ -67,7 +67,8 @@ impl Discovery {
         }
         let own = config.initial_cluster.get(&config.name).cloned().unwrap_or_default();
         config.initial_cluster = if self.token.is_empty() {
-            let found = self.look_up().and_then(|urls| name_urls(urls, &config.name, &own));
+            let found = urls_in_dns("etcd-server", &self.service_suffix, &self.domain)
+                .and_then(|urls| name_urls(urls, &config.name, &own));
             found.with_context(|| format!("--discovery-srv {}", self.domain))?
         } else {
             config.initial_cluster_token.clone_from(&self.token);
@@ -75,21 +76,6 @@ impl Discovery {
         };
         tracing::info!(members = ?config.initial_cluster, "discovered the first members");
         Ok(())
-    }
-
-    /// The peer URLs in the domain's records.
-    fn look_up(&self) -> anyhow::Result<Vec<String>> {
-        let Self { domain, service_suffix, .. } = self;
-        let dash = if service_suffix.is_empty() { "" } else { "-" };
-        let (mut urls, mut problems) = (Vec::new(), Vec::new());
-        for (service, scheme) in [("etcd-server-ssl", "https"), ("etcd-server", "http")] {
-            match srv::look_up(&format!("_{service}{dash}{service_suffix}._tcp.{domain}")) {
-                Ok(found) => urls.extend(found.iter().map(|target| format!("{scheme}://{target}"))),
-                Err(error) => problems.push(format!("{error:#}")),
-            }
-        }
-        ensure!(!urls.is_empty(), "{}", problems.join("; "));
-        Ok(urls)
     }
 
     fn register(&self, config: &ServerConfig, own: &[String]) -> Result<Members, Failure> {
@@ -109,6 +95,24 @@ impl Discovery {
             thread::sleep(LOOK_INTERVAL);
         }
     }
+}
+
+/// The URLs that a domain's records give for a service, those under TLS first.
+pub(crate) fn urls_in_dns(
+    service: &str,
+    suffix: &str,
+    domain: &str,
+) -> anyhow::Result<Vec<String>> {
+    let dash = if suffix.is_empty() { "" } else { "-" };
+    let (mut urls, mut problems) = (Vec::new(), Vec::new());
+    for (ssl, scheme) in [("-ssl", "https"), ("", "http")] {
+        match srv::look_up(&format!("_{service}{ssl}{dash}{suffix}._tcp.{domain}")) {
+            Ok(found) => urls.extend(found.iter().map(|target| format!("{scheme}://{target}"))),
+            Err(error) => problems.push(format!("{error:#}")),
+        }
+    }
+    ensure!(!urls.is_empty(), "{}", problems.join("; "));
+    Ok(urls)
 }
 
 /// Those that registered first, once they are as many as the cluster is to have.

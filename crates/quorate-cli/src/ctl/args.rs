@@ -7,7 +7,7 @@ use clap::Args;
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 
 use super::{exit, print::Format};
-use crate::{Failure, flags};
+use crate::{Failure, discovery, flags};
 
 /// The largest request, unless a flag says otherwise: etcdctl's.
 const CTL_REQUEST_BYTES_MAX: usize = 2 << 20;
@@ -85,13 +85,13 @@ pub(super) struct Global {
     /// Tell each connection and call on standard error
     #[arg(long, global = true, env = "ETCDCTL_DEBUG")]
     pub(super) debug: bool,
-    /// Refused: endpoints are not looked up in DNS SRV records
+    /// Take the endpoints from the SRV records of this domain
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV", short, default_value = "")]
     pub(super) discovery_srv: String,
-    /// No effect
+    /// A suffix of the service in these records
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV_NAME", default_value = "")]
     pub(super) discovery_srv_name: String,
-    /// No effect
+    /// If false, take only endpoints under TLS whose certificates name that domain
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", default_value_t = true)]
     pub(super) insecure_discovery: bool,
 }
@@ -124,6 +124,26 @@ impl Global {
         };
         let tls = is_asked.then(|| Tls::open(config)).transpose();
         tls.map_err(|error| Failure::Failed(error.into()))
+    }
+
+    /// Replaces the endpoints by those in DNS, if a domain was given.
+    pub(super) fn discover(&mut self) -> Result<(), Failure> {
+        let domain = &self.discovery_srv;
+        if domain.is_empty() {
+            return Ok(());
+        }
+        self.endpoints = discovery::urls_in_dns("etcd-client", &self.discovery_srv_name, domain)?;
+        self.endpoints.retain(|url| self.insecure_discovery || url.starts_with("https://"));
+        if self.endpoints.is_empty() {
+            return Err(coded(1, format!("--discovery-srv {domain}: no endpoint is under TLS")));
+        }
+        Ok(())
+    }
+
+    /// What certificates must name in place of their host, where DNS is not trusted to name hosts.
+    pub(super) fn server_name(&self) -> Option<String> {
+        (!self.insecure_discovery && !self.discovery_srv.is_empty())
+            .then(|| self.discovery_srv.clone())
     }
 
     /// The largest request that is sent.

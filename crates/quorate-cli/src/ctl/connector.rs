@@ -28,18 +28,22 @@ pub(super) struct Connector {
     tls: Option<Arc<Tls>>,
     /// A socket in the file system, which is dialled instead of the target.
     path: Option<String>,
+    /// What the server's certificate must name, if not its host.
+    server_name: Option<String>,
     spoke: Arc<Mutex<Option<oneshot::Sender<()>>>>,
 }
 
 impl Connector {
     /// A connector, under TLS or not, and what resolves when the server of its first connection has spoken; an error when that one has ended
     /// before.
-    pub(super) fn new(tls: Option<Arc<Tls>>, path: Option<&str>) -> (Self, oneshot::Receiver<()>) {
+    pub(super) fn new(
+        tls: Option<Arc<Tls>>,
+        path: Option<&str>,
+        server_name: Option<String>,
+    ) -> (Self, oneshot::Receiver<()>) {
         let (sender, spoke) = oneshot::channel();
-        (
-            Self { tls, path: path.map(str::to_owned), spoke: Arc::new(Mutex::new(Some(sender))) },
-            spoke,
-        )
+        let (path, sender) = (path.map(str::to_owned), Arc::new(Mutex::new(Some(sender))));
+        (Self { tls, path, server_name, spoke: sender }, spoke)
     }
 }
 
@@ -54,7 +58,7 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, target: Uri) -> Self::Future {
         let (first, tls) = (self.spoke.lock().take(), self.tls.clone());
-        let path = self.path.clone();
+        let (path, server_name) = (self.path.clone(), self.server_name.clone());
         Box::pin(async move {
             let (host, stream): (_, Box<dyn Stream>) = if let Some(path) = &path {
                 (quorate_net::host_of(path), Box::new(UnixStream::connect(path).await?))
@@ -67,7 +71,8 @@ impl Service<Uri> for Connector {
             let stream: Box<dyn Stream> = match tls {
                 None => stream,
                 Some(tls) => {
-                    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+                    let name = server_name.unwrap_or_else(|| host.to_owned());
+                    let name = ServerName::try_from(name).map_err(io::Error::other)?;
                     Box::new(TlsConnector::from(tls.client()).connect(name, stream).await?)
                 }
             };

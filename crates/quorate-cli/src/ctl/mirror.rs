@@ -94,6 +94,7 @@ impl MirrorArgs {
             user: self.dest_user,
             password: self.dest_password,
             auth_jwt_token: String::new(),
+            discovery_srv: String::new(),
             ..Global::clone(&source.global)
         };
         Session::new(source.program, global, "Destination Password: ")

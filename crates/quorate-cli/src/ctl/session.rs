@@ -107,9 +107,7 @@ impl Session {
     /// # Errors
     /// For flags that can't be followed.
     pub(super) fn new(program: Program, mut global: Global, prompt: &str) -> Result<Self, Failure> {
-        if !global.discovery_srv.is_empty() {
-            return Err(coded(exit::FEATURE, "--discovery-srv is not supported: give --endpoints"));
-        }
+        global.discover()?;
         if global.dial_timeout.is_zero() {
             global.dial_timeout = global.command_timeout;
         }
@@ -215,7 +213,7 @@ impl Session {
         // The connector knows better than the library what is spoken.
         let uri = Uri::try_from(format!("http://{address}")).map_err(|error| error.to_string())?;
         let is_secure = tls.is_some();
-        let (connector, spoke) = Connector::new(tls, path);
+        let (connector, spoke) = Connector::new(tls, path, self.global.server_name());
         Ok(Target { uri, connector, is_secure, spoke })
     }
 
