@@ -1,10 +1,12 @@
-//! Differences that are not mistakes. `docs/compatibility.md` has the same list. What is not even sent is in
+//! Differences that are not mistakes. `docs/compatibility.md` and `docs/book/authentication.md` list them. What is not even sent is in
 //! [`overlap`](crate::overlap).
 
 use quorate_proto::{etcdserverpb as pb, mvccpb};
+use tonic::Code;
 
 use crate::{
     call::{Answer, Call},
+    services::{AuthCall, TurnCall},
     watch::Item,
 };
 
@@ -19,6 +21,11 @@ pub const ANSWERS: &[(&str, fn(&Call, &Answer, &Answer) -> bool)] = &[
     ),
     ("leases are listed by the time they have left, and equal ones in any order", lease_order),
     ("pairs with equal sort values come in any order: etcd's sort is not stable", ties),
+    ("each server makes its own tokens", tokens),
+    ("etcd's lock and election services lose the code of an error", lost_code),
+    ("etcd ends the stream of an observer that it refuses without an error", silent_refusal),
+    ("Quorate tells whether authentication is on whatever the token", status_for_all),
+    ("etcd takes a transaction that names no key from anybody", anonymous_txn),
 ];
 
 /// Whether a watcher's items may differ, and why: etcd reads the previous value when it sends an event, and by then it
@@ -39,6 +46,40 @@ pub fn same_item(left: &Item, right: &Item, compacted: i64) -> bool {
 /// Whether two answers agree, or differ in an accepted way.
 pub fn agree(call: &Call, left: &Answer, right: &Answer) -> bool {
     left == right || ANSWERS.iter().any(|(_, accepts)| accepts(call, left, right))
+}
+
+fn tokens(_: &Call, left: &Answer, right: &Answer) -> bool {
+    matches!((left, right), (Answer::Token(left), Answer::Token(right)) if left.header == right.header)
+}
+
+fn lost_code(call: &Call, left: &Answer, right: &Answer) -> bool {
+    let (Call::Turn(_), Answer::Failed { message, .. }) = (call, right) else { return false };
+    *left == Answer::Failed { code: Code::Unknown, message: message.clone() }
+}
+
+fn silent_refusal(call: &Call, left: &Answer, right: &Answer) -> bool {
+    matches!(
+        (call, left, right),
+        (Call::Turn(TurnCall::Observe(_)), Answer::Ended, Answer::Failed { .. })
+    )
+}
+
+fn status_for_all(call: &Call, left: &Answer, right: &Answer) -> bool {
+    matches!((call, right), (Call::Auth(AuthCall::Status), Answer::Shown(_)))
+        && matches!(left, Answer::Failed { code: Code::Unauthenticated, .. })
+}
+
+fn anonymous_txn(call: &Call, left: &Answer, right: &Answer) -> bool {
+    let (Call::Txn(txn), Answer::Txn(_), Answer::Failed { message, .. }) = (call, left, right)
+    else {
+        return false;
+    };
+    message == "etcdserver: user name is empty" && names_no_key(txn)
+}
+
+fn names_no_key(txn: &pb::TxnRequest) -> bool {
+    let is_hollow = |op: &pb::RequestOp| matches!(&op.request, Some(pb::request_op::Request::RequestTxn(inner)) if names_no_key(inner));
+    txn.compare.is_empty() && txn.success.iter().chain(&txn.failure).all(is_hollow)
 }
 
 fn lease_state(_: &Call, left: &Answer, right: &Answer) -> bool {

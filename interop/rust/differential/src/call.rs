@@ -1,12 +1,45 @@
 //! One request, and what came back.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use quorate_proto::{
     etcdserverpb as pb,
     grpc::{kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient},
 };
-use tonic::{Status, Streaming, transport::Channel};
+use tonic::{
+    Request, Status, Streaming,
+    metadata::AsciiMetadataValue,
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::Channel,
+};
+
+use crate::services::{AdminCall, AuthCall, TurnCall, create_watch};
+
+/// An answer that takes longer is none.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A connection whose calls show a token, or none.
+pub type Caller = InterceptedService<Channel, Token>;
+
+/// What a caller shows.
+#[derive(Clone, Debug, Default)]
+pub struct Token(Option<AsciiMetadataValue>);
+
+impl Token {
+    /// This text, if it fits into a header.
+    pub fn of(text: &str) -> Self {
+        Self(text.parse().ok())
+    }
+}
+
+impl Interceptor for Token {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(token) = &self.0 {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        Ok(request)
+    }
+}
 
 /// A request that one client sends and waits for.
 #[derive(Clone, Debug)]
@@ -24,6 +57,10 @@ pub enum Call {
     LeaseLeases,
     Alarms,
     HashKv(i64),
+    CreateWatch(pb::WatchCreateRequest),
+    Auth(AuthCall),
+    Turn(TurnCall),
+    Admin(AdminCall),
 }
 
 impl Call {
@@ -75,7 +112,15 @@ pub enum Answer {
     LeaseLeases(pb::LeaseLeasesResponse),
     Alarms(pb::AlarmResponse),
     HashKv(pb::HashKvResponse),
-    Failed { code: tonic::Code, message: String },
+    Token(pb::AuthenticateResponse),
+    /// Any other message, as text.
+    Shown(String),
+    /// A stream ended well, without a message.
+    Ended,
+    Failed {
+        code: tonic::Code,
+        message: String,
+    },
 }
 
 impl fmt::Debug for Answer {
@@ -93,6 +138,9 @@ impl fmt::Debug for Answer {
             Self::LeaseLeases(it) => it.fmt(f),
             Self::Alarms(it) => it.fmt(f),
             Self::HashKv(it) => it.fmt(f),
+            Self::Token(it) => it.fmt(f),
+            Self::Ended => f.write_str("ended"),
+            Self::Shown(text) => f.write_str(text),
             Self::Failed { code, message } => write!(f, "{code:?} {message:?}"),
         }
     }
@@ -113,7 +161,7 @@ impl Answer {
 }
 
 /// Ids and terms differ by nature; whether they are there must not.
-fn blank(header: &mut Option<pb::ResponseHeader>) {
+pub fn blank(header: &mut Option<pb::ResponseHeader>) {
     if let Some(header) = header {
         header.cluster_id = header.cluster_id.min(1);
         header.member_id = header.member_id.min(1);
@@ -138,8 +186,19 @@ fn blank_txn(txn: &mut pb::TxnResponse) {
 
 /// Sends a request to one member and waits for its answer.
 pub async fn send(channel: &Channel, call: Call) -> Answer {
-    match try_send(channel.clone(), call).await {
+    send_as(channel, Token::default(), call).await
+}
+
+/// The same with a token.
+pub async fn send_as(channel: &Channel, token: Token, call: Call) -> Answer {
+    let answer =
+        tokio::time::timeout(PATIENCE, try_send(Caller::new(channel.clone(), token), call));
+    match answer.await.unwrap_or_else(|_| Err(Status::internal("differential: no answer"))) {
         Ok(answer) => answer,
+        // What broke on the way is told with its causes.
+        Err(status) if std::error::Error::source(&status).is_some() => {
+            Answer::Shown(format!("{status:?}"))
+        }
         Err(status) => Answer::Failed { code: status.code(), message: status.message().to_owned() },
     }
 }
@@ -153,11 +212,11 @@ macro_rules! answer {
     }};
 }
 
-async fn try_send(channel: Channel, call: Call) -> Result<Answer, Status> {
+async fn try_send(channel: Caller, call: Call) -> Result<Answer, Status> {
     let limit = usize::MAX;
     let mut kv = KvClient::new(channel.clone()).max_decoding_message_size(limit);
     let mut lease = LeaseClient::new(channel.clone());
-    let mut maintenance = MaintenanceClient::new(channel);
+    let mut maintenance = MaintenanceClient::new(channel.clone());
     Ok(match call {
         Call::Range(it) => answer!(Range, kv.range(it)),
         Call::RangeStream(it) => {
@@ -177,6 +236,10 @@ async fn try_send(channel: Channel, call: Call) -> Result<Answer, Status> {
         Call::LeaseKeepAlive(it) => Answer::LeaseKeepAlive(kept_alive(lease, it).await?),
         Call::LeaseLeases => answer!(LeaseLeases, lease.lease_leases(pb::LeaseLeasesRequest {})),
         Call::Alarms => answer!(Alarms, maintenance.alarm(pb::AlarmRequest::default())),
+        Call::CreateWatch(it) => create_watch(channel, it).await?,
+        Call::Auth(it) => it.send(channel).await?,
+        Call::Turn(it) => it.send(channel).await?,
+        Call::Admin(it) => it.send(channel).await?,
         Call::HashKv(revision) => {
             answer!(HashKv, maintenance.hash_kv(pb::HashKvRequest { revision }))
         }
@@ -205,7 +268,7 @@ async fn joined(
 
 /// One keep-alive on a stream of its own.
 async fn kept_alive(
-    mut lease: LeaseClient<Channel>,
+    mut lease: LeaseClient<Caller>,
     request: pb::LeaseKeepAliveRequest,
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let (requests, stream) = tokio::sync::mpsc::channel(1);

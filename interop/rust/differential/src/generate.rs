@@ -22,6 +22,9 @@ pub struct Generator {
     pub revision: i64,
     /// The newest compacted revision asked for.
     pub compacted: i64,
+    /// Requests have callers. Then no lease is short, since the next caller may have no right to revoke it; and no range ends
+    /// before it begins, since the two servers ask other permissions for those.
+    pub has_callers: bool,
     /// A lease with a short time to live that must go before it runs out.
     short_lease: Option<i64>,
 }
@@ -29,7 +32,18 @@ pub struct Generator {
 impl Generator {
     /// A generator that makes the same requests for the same seed and answers.
     pub fn new(seed: u64) -> Self {
-        Self { dice: Dice::new(seed), revision: 1, compacted: 0, short_lease: None }
+        Self {
+            dice: Dice::new(seed),
+            revision: 1,
+            compacted: 0,
+            has_callers: false,
+            short_lease: None,
+        }
+    }
+
+    /// Whether a lease is about to run out, which the next request revokes.
+    pub fn has_short_lease(&self) -> bool {
+        self.short_lease.is_some()
     }
 
     /// The next request.
@@ -79,7 +93,10 @@ impl Generator {
                 let prefix = self.dice.one(&[&b"a/"[..], b"b/", b"b/1", b"c\0", b"\xff"]);
                 (Bytes::from_static(prefix), successor(prefix))
             }
-            2 => (key, self.key()),
+            2 => match self.key() {
+                end if self.has_callers && end <= key => (key, Bytes::new()),
+                end => (key, end),
+            },
             3 => (key, Bytes::from_static(b"\0")),
             4 => (Bytes::from_static(b"\0"), Bytes::from_static(b"\0")),
             _ => (Bytes::new(), Bytes::from_static(b"\0")),
@@ -99,7 +116,8 @@ impl Generator {
         }
     }
 
-    fn value(&mut self) -> Bytes {
+    /// A value.
+    pub fn value(&mut self) -> Bytes {
         match self.dice.weighted(&[10, 80, 10]) {
             0 => Bytes::new(),
             1 => format!("v{}", self.dice.below(50)).into(),
@@ -107,7 +125,8 @@ impl Generator {
         }
     }
 
-    fn lease(&mut self) -> i64 {
+    /// The id of a lease, which may exist.
+    pub fn lease(&mut self) -> i64 {
         self.dice.between(1, LEASES)
     }
 
@@ -270,7 +289,7 @@ impl Generator {
 
     fn lease_grant(&mut self) -> pb::LeaseGrantRequest {
         let id = self.lease();
-        let ttl = match self.dice.weighted(&[92, 4, 4]) {
+        let ttl = match self.dice.weighted(&[92, 4, 4 * u32::from(!self.has_callers)]) {
             0 => LONG_TTL + self.dice.between(0, 100),
             1 => 9_000_000_000 + self.dice.between(0, 1),
             _ => {

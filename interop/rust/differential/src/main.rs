@@ -1,25 +1,29 @@
 //! Sends the same random requests to etcd and to Quorate, and compares everything they answer.
 //!
-//! usage: differential --etcd PATH --quorate PATH [--nodes N] [--requests N] [--seed N] [--differences-max N] [--plant N]
+//! usage: differential --etcd PATH --quorate PATH [--nodes N] [--requests N] [--access-requests N] [--seed N] [--differences-max N] [--plant N]
 //!
 //! Requests go to both sides at once and one by one, so every reply is determined: it is compared field by field, but
 //! for ids and terms and what `accepted.rs` lists. Watchers come and go meanwhile; at intervals everything they got is
 //! compared, progress is asked for, and `HashKV` of all members. A difference is printed with its request; the same seed shows it again.
+//! Then come `--access-requests` of users with random permissions (`access.rs`).
 //! `--quorate` may be a second etcd (a file named `etcd`). `--plant N` alters the answer to request N on the right, to see that it is found.
 //!
 //! The last line is `requests=N watches=N events=N differences=N`.
 
 mod accepted;
+mod access;
 mod call;
 mod dice;
 mod generate;
 mod overlap;
 mod server;
+mod services;
 mod watch;
 mod watchers;
 
 use std::{path::PathBuf, process::ExitCode, time::Instant};
 
+use access::Access;
 use anyhow::{Context, Result, bail};
 use call::{Answer, Call, send};
 use generate::Generator;
@@ -38,6 +42,7 @@ struct Options {
     quorate: PathBuf,
     nodes: usize,
     requests: u64,
+    access_requests: u64,
     seed: u64,
     differences_max: u64,
     plant: Option<u64>,
@@ -50,6 +55,7 @@ impl Options {
             quorate: PathBuf::new(),
             nodes: 1,
             requests: 100_000,
+            access_requests: 0,
             seed: 1,
             differences_max: 1,
             plant: None,
@@ -62,6 +68,7 @@ impl Options {
                 "--quorate" => options.quorate = value.into(),
                 "--nodes" => options.nodes = value.parse()?,
                 "--requests" => options.requests = value.parse()?,
+                "--access-requests" => options.access_requests = value.parse()?,
                 "--seed" => options.seed = value.parse()?,
                 "--differences-max" => options.differences_max = value.parse()?,
                 "--plant" => options.plant = Some(value.parse()?),
@@ -121,7 +128,7 @@ async fn main() -> Result<ExitCode> {
 
 impl Run {
     async fn all(&mut self) -> Result<()> {
-        while self.requests < self.options.requests
+        while (self.requests < self.options.requests || self.generator.has_short_lease())
             && self.differences < self.options.differences_max
         {
             self.requests += 1;
@@ -133,7 +140,13 @@ impl Run {
                 self.compare_all().await?;
             }
         }
-        self.compare_all().await
+        self.compare_all().await?;
+        if self.options.access_requests > 0 {
+            self.watchers.close();
+            Access::new(self).all().await?;
+            self.compare_all().await?;
+        }
+        Ok(())
     }
 
     /// One random request to both sides.
@@ -149,27 +162,31 @@ impl Run {
         } else {
             self.generator.dice.below(self.options.nodes)
         };
-        let (left, mut right) = tokio::join!(
+        let (left, right) = tokio::join!(
             send(&self.left.channels[0], call.clone()),
             send(&self.right.channels[member], call.clone())
         );
         if call.is_write() && !matches!(right, Answer::Failed { .. }) {
             self.writer = member;
         }
+        self.judge(&call, &format!("at member {member}"), &left, right);
+        Ok(())
+    }
+
+    /// Compares two answers, and tells the generator what they say of the state.
+    fn judge(&mut self, call: &Call, whence: &str, left: &Answer, mut right: Answer) {
         if self.options.plant == Some(self.requests) {
             right = planted(right);
         }
-        if !accepted::agree(&call, &left, &right) {
-            self.differs(
-                &format!("{call:?} at member {member}"),
-                &first_line_that_differs(&left, &right),
-            );
+        if !accepted::agree(call, left, &right) {
+            self.differs(&format!("{call:?} {whence}"), &first_line_that_differs(left, &right));
         }
         self.generator.revision = self.generator.revision.max(left.revision());
-        if let (Call::Compact(request), Answer::Compact(_)) = (&call, &left) {
+        if let (Call::Compact(request), Answer::Compact(_)) = (call, left) {
             self.generator.compacted = request.revision;
+            // Revocations and locks make revisions that no answer has told yet.
+            self.generator.revision = self.generator.revision.max(request.revision);
         }
-        Ok(())
     }
 
     async fn watch(&mut self) -> Result<()> {

@@ -25,6 +25,7 @@ pub struct Cluster {
     pub name: &'static str,
     /// One connection for each member.
     pub channels: Vec<Channel>,
+    endpoints: Vec<Endpoint>,
     members: Vec<Child>,
     logs: Vec<PathBuf>,
 }
@@ -57,8 +58,13 @@ impl Cluster {
             .collect();
         let initial: Vec<String> =
             members.iter().map(|member| format!("{}={}", member.name, member.peer)).collect();
-        let mut cluster =
-            Self { name, channels: Vec::new(), members: Vec::new(), logs: Vec::new() };
+        let mut cluster = Self {
+            name,
+            channels: Vec::new(),
+            endpoints: Vec::new(),
+            members: Vec::new(),
+            logs: Vec::new(),
+        };
         for member in &members {
             let log = home.join(format!("{name}-{}.log", member.name));
             let output = File::create(&log)?;
@@ -70,10 +76,16 @@ impl Cluster {
             cluster.logs.push(log);
         }
         for member in &members {
-            cluster.channels.push(Endpoint::from_shared(member.client.clone())?.connect_lazy());
+            cluster.endpoints.push(Endpoint::from_shared(member.client.clone())?);
         }
+        cluster.connect();
         cluster.await_ready().await?;
         Ok(cluster)
+    }
+
+    /// Takes new connections.
+    pub fn connect(&mut self) {
+        self.channels = self.endpoints.iter().map(Endpoint::connect_lazy).collect();
     }
 
     async fn await_ready(&mut self) -> Result<()> {
@@ -151,7 +163,7 @@ fn command(binary: &Path, member: &Member, initial: &str, home: &Path, name: &st
         &member.peer,
     ]);
     command.args(["--initial-cluster", initial, "--initial-cluster-token", "differential"]);
-    command.args(["--log-level", "warn"]);
+    command.args(["--log-level", "warn", "--bcrypt-cost", "4", "--auth-token-ttl", "100000"]);
     command
 }
 

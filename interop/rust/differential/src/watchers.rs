@@ -66,6 +66,11 @@ pub struct Members<'a> {
 }
 
 impl Watchers {
+    /// Ends all streams; the counts stay.
+    pub fn close(&mut self) {
+        *self = Self { watches: self.watches, events: self.events, ..Self::default() };
+    }
+
     /// Does something random: opens, closes, creates, cancels. `Err` in the result is a difference.
     pub async fn step(
         &mut self,
