@@ -6,7 +6,8 @@ usage: run.py [--binary PATH] [--breakable PATH] [--kill-seconds N] [--quake-sec
 
 Jobs, all by default, in this order:
   clients        the scripts of the Go, Python, npm and Rust clients and of etcdctl, against three members
-  ctl            the quorate binary as etcdctl: the same output as the real one; make-mirror and check
+  secured        those scripts and one of jetcd, under authentication and TLS, and through the leader's death
+  ctl            the quorate binary as etcdctl: the same output as the real one; make-mirror, check, fencing tokens
   differential   the same random requests to etcd 3.7.2 and to Quorate; every reply, event and hash compared
   gateway        the same JSON requests to etcd 3.7.2 and to Quorate, every route compared; the client etcd3gw
   suite          etcd's tests/common and tests/e2e: those that are listed as passing, a share of them, or all that apply
@@ -37,8 +38,10 @@ import ctl
 import damage
 import etcd_suite
 import etcdctl_script
+import fencing
 import members
 import moving
+import secured
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
@@ -158,15 +161,9 @@ def await_health(endpoint, home):
 
 def job_clients(options):
     """Each client runs its own script; yields (name, passed)."""
-    programs = {
-        "go": lambda all_, one: [go_program("go-clients", "go", "./clients"), all_],
-        "python": lambda all_, one: [python_with_etcd3(), HERE / "python" / "clients.py", one],
-        "node": lambda all_, one: [node(), HERE / "node" / "clients.mjs", all_],
-        "rust": lambda all_, one: [rust_program("clients"), all_],
-    }
     with cluster(options.binary, options.port) as endpoints:
-        for name, command in programs.items():
-            line = [str(part) for part in command(",".join(endpoints), endpoints[1])]
+        for name in ("go", "python", "node", "rust"):
+            line = [*SCRIPTS[name](), endpoints[1] if name == "python" else ",".join(endpoints)]
             yield f"clients/{name}", subprocess.run(line, timeout=180).returncode == 0
         yield "clients/etcdctl", etcdctl_script.run(etcdctl(), endpoints)
 
@@ -177,6 +174,31 @@ def node():
     return "node"
 
 
+def jetcd():
+    """Its class path."""
+    home = BUILD / "java"
+    if not home.exists():
+        sh("mvn", "--batch-mode", "--quiet", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies", f"-DoutputDirectory={home}", cwd=HERE / "java")
+    return home / "*"
+
+
+# How each client's script is started, but for its endpoints.
+SCRIPTS = {
+    "go": lambda: [go_program("go-clients", "go", "./clients")],
+    "python": lambda: [python_with_etcd3(), HERE / "python" / "clients.py"],
+    "node": lambda: [node(), HERE / "node" / "clients.mjs"],
+    "rust": lambda: [rust_program("clients")],
+    "java": lambda: ["java", "-XX:TieredStopAtLevel=1", "-Dslf4j.internal.verbosity=ERROR", "-cp", jetcd(), HERE / "java" / "Clients.java"],
+}
+
+
+def job_secured(options):
+    """The Rust client is built without TLS, which would take a crypto library more."""
+    program = etcdctl()
+    for name, script in SCRIPTS.items():
+        yield f"secured/{name}", secured.run(options.binary, program, options.port, script(), tls=name != "rust")
+
+
 def job_ctl(options):
     with tempfile.TemporaryDirectory(prefix="quorate-ctl-") as home:
         ours, port = f"{home}/etcdctl", options.port + 6
@@ -185,13 +207,14 @@ def job_ctl(options):
         with cluster(options.binary, port, members=1) as (endpoint,):
             yield "ctl/make-mirror", ctl.mirrors(ours, endpoint)
             yield "ctl/check", ctl.checks(ours, endpoint)
+            yield "ctl/fencing", fencing.run(options.binary, endpoint)
 
 
 def job_differential(options):
     program = rust_program("differential")
     for nodes in (1, 3):
         share = options.requests // 2
-        line = [program, "--etcd", etcd(), "--quorate", options.binary, "--nodes", nodes, "--requests", share, "--seed", options.seed]
+        line = [program, "--etcd", etcd(), "--quorate", options.binary, "--nodes", nodes, "--requests", share - share // 5, "--access-requests", share // 5, "--seed", options.seed]
         yield f"differential/{nodes}", subprocess.run([str(part) for part in line], timeout=1200).returncode == 0
 
 
@@ -279,7 +302,7 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "suite": job_suite, "members": job_members, "moving": job_moving, "damage": job_damage, "crowds": job_crowds, "kill": job_kill, "quake": job_quake}
+JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "suite": job_suite, "members": job_members, "moving": job_moving, "damage": job_damage, "crowds": job_crowds, "kill": job_kill, "quake": job_quake}
 
 
 def main():

@@ -3,10 +3,17 @@
 // usage: node clients.mjs HOST:PORT[,HOST:PORT...]
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { Etcd3, EtcdLeaseInvalidError, EtcdLockFailedError } from "etcd3";
+import { readFileSync } from "node:fs";
+import { Etcd3, EtcdAuthenticationFailedError, EtcdLeaseInvalidError, EtcdLockFailedError, EtcdPermissionDeniedError } from "etcd3";
 
-const hosts = process.argv[2].split(",").map((endpoint) => `http://${endpoint}`);
-const client = new Etcd3({ hosts });
+// Both are set under ../secured.py.
+const { INTEROP_PASSWORD: rootPassword, INTEROP_CA: ca } = process.env;
+// Node warns of an address as a server's name.
+const url = (endpoint) => (ca ? `https://${endpoint.replace("127.0.0.1", "localhost")}` : `http://${endpoint}`);
+const hosts = process.argv[2].split(",").map(url);
+const credentials = ca && { rootCertificate: readFileSync(ca) };
+const connect = (username, password) => new Etcd3({ hosts, credentials, auth: password && { username, password } });
+const client = connect("root", rootPassword);
 
 const steps = {
   async "put and get"() {
@@ -115,6 +122,52 @@ const steps = {
     assert.ok(members.length >= 1);
   },
 };
+
+// These need a cluster of their own.
+const securedSteps = {
+  async "users and roles"() {
+    const permission = { permission: "Readwrite", range: client.range({ prefix: "app/" }) };
+    const role = await client.role("app").create();
+    await role.grant(permission);
+    const user = await client.user("ann").create("pw");
+    await user.addRole(role);
+    const names = (all) => all.map(({ name }) => name);
+    assert.deepEqual(names(await client.getUsers()), ["ann", "root"]);
+    assert.deepEqual(names(await client.getRoles()), ["app", "root"]);
+    assert.deepEqual(names(await user.roles()), ["app"]);
+    assert.equal((await role.permissions()).length, 1);
+    await assert.rejects(connect("ann", "wrong").get("app/k").string(), EtcdAuthenticationFailedError);
+    const ann = connect("ann", "pw");
+    await ann.put("app/k").value("v");
+    await assert.rejects(ann.get("other").string(), EtcdPermissionDeniedError);
+    // This spoils her token, and the client fetches another.
+    await user.setPassword("pw");
+    assert.equal(await ann.get("app/k").string(), "v");
+    await user.removeRole(role);
+    await assert.rejects(ann.get("app/k").string(), EtcdPermissionDeniedError);
+    await role.delete();
+    await user.delete();
+  },
+
+  async "members, alarms, defragment"() {
+    const { ID } = (await client.cluster.memberAdd({ peerURLs: ["http://127.0.0.1:1"], isLearner: true })).member;
+    await client.cluster.memberUpdate({ ID, peerURLs: ["http://127.0.0.1:2"] });
+    assert.equal((await client.cluster.memberRemove({ ID })).members.length, 3);
+    assert.deepEqual((await client.maintenance.alarm({})).alarms, []);
+    await client.maintenance.defragment();
+  },
+
+  async "leader change"() {
+    const watcher = await client.watch().key("js/turn").only("delete").create();
+    const held = await client.lock("js/turn").ttl(600).acquire();
+    console.log("kill the leader");
+    await once(process.stdin, "data");
+    await assert.rejects(client.lock("js/turn").acquire(), EtcdLockFailedError);
+    await Promise.all([once(watcher, "delete"), held.release()]);
+    await watcher.cancel();
+  },
+};
+if (rootPassword) Object.assign(steps, securedSteps);
 
 let failed = 0;
 for (const [name, run] of Object.entries(steps)) {

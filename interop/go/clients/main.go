@@ -15,7 +15,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
-	"go.uber.org/zap"
 )
 
 // step is one named part of the script.
@@ -51,12 +50,15 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: clients ENDPOINT[,ENDPOINT...]")
 		os.Exit(2)
 	}
-	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Args[1], ","), DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
+	client, err := connect(strings.Split(os.Args[1], ","), "root", password)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 	defer client.Close()
+	if password != "" {
+		steps = append(steps, securedSteps...)
+	}
 	failed := 0
 	for _, s := range steps {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

@@ -4,12 +4,13 @@
 
 mod leases;
 mod pairs;
+mod secured;
 mod watches;
 
 use std::{future::Future, pin::Pin, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, DeleteOptions, Error};
+use etcd_client::{Client, ConnectOptions, DeleteOptions, Error};
 
 /// How long one step may take.
 const STEP: Duration = Duration::from_secs(30);
@@ -45,13 +46,21 @@ const STEPS: &[(&str, Step)] = &[
     step!("status, members, hash", leases::maintenance),
 ];
 
+const SECURED_STEPS: &[(&str, Step)] = &[
+    step!("users and roles", secured::users_and_roles),
+    step!("election", secured::election),
+    step!("members, alarms, defragment", secured::administration),
+    step!("lock and leader change", secured::leader_change),
+];
+
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
-    let endpoints = std::env::args().nth(1).context("usage: clients ENDPOINT[,ENDPOINT...]")?;
-    let endpoints: Vec<&str> = endpoints.split(',').collect();
+    let password = std::env::var("INTEROP_PASSWORD").ok();
+    let steps = [STEPS, if password.is_some() { SECURED_STEPS } else { &[] }].concat();
+    let options = password.map(|password| ConnectOptions::new().with_user("root", password));
     let mut failed = 0;
-    for (name, run) in STEPS {
-        let client = Client::connect(&endpoints, None).await?;
+    for (name, run) in &steps {
+        let client = Client::connect(endpoints()?, options.clone()).await?;
         client.kv_client().delete(PREFIX, Some(DeleteOptions::new().with_prefix())).await?;
         let outcome = tokio::time::timeout(STEP, run(client)).await.context("took too long");
         if let Err(error) = outcome.and_then(|result| result) {
@@ -59,8 +68,13 @@ async fn main() -> Result<ExitCode> {
             println!("FAILED {name}: {error:#}");
         }
     }
-    println!("rust: {} passed, {failed} failed", STEPS.len() - failed);
+    println!("rust: {} passed, {failed} failed", steps.len() - failed);
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn endpoints() -> Result<Vec<String>> {
+    let endpoints = std::env::args().nth(1).context("usage: clients ENDPOINT[,ENDPOINT...]")?;
+    Ok(endpoints.split(',').map(str::to_owned).collect())
 }
 
 /// A key of this script.

@@ -62,14 +62,16 @@ pub async fn watch(mut client: Client) -> Result<()> {
 
 pub async fn from_the_past(mut client: Client) -> Result<()> {
     let first = put(&mut client, "p/0", "0").await?;
+    // Not all that follow: another client's lease may end meanwhile.
+    let mut written = vec![first];
     for number in 1..1500 {
-        put(&mut client, &format!("p/{}", number % 7), &number.to_string()).await?;
+        written.push(put(&mut client, &format!("p/{}", number % 7), &number.to_string()).await?);
     }
     let options = WatchOptions::new().with_prefix().with_start_revision(first);
     let mut stream = client.watch(key("p/"), Some(options)).await?;
     let seen: Vec<i64> =
         events(&mut stream, 1500).await?.into_iter().map(|(_, _, revision, _)| revision).collect();
-    expect("every revision once and in order", seen, (first..first + 1500).collect())
+    expect("every revision once and in order", seen, written)
 }
 
 pub async fn progress(mut client: Client) -> Result<()> {
