@@ -10,7 +10,7 @@ use rustls::{
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
 
-use crate::{TlsConfig, TlsError, names};
+use crate::{TlsConfig, TlsError, anchors::Anchors, names};
 
 /// Whether the owner of a good certificate, or of none, is let in, wherever it calls from.
 pub(crate) fn check(config: &TlsConfig, own: Option<&CertificateDer<'_>>) -> Result<(), TlsError> {
@@ -36,6 +36,7 @@ pub fn explained(error: &Error) -> String {
 #[derive(Debug)]
 pub(crate) struct AllowedCallers {
     pub(crate) chains: Arc<dyn ClientCertVerifier>,
+    pub(crate) anchors: Anchors,
     pub(crate) config: TlsConfig,
 }
 
@@ -46,7 +47,11 @@ impl ClientCertVerifier for AllowedCallers {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.chains.verify_client_cert(own, intermediates, now)?;
+        let verified = if self.anchors.include(own, now, |uses| uses.client_auth) {
+            ClientCertVerified::assertion()
+        } else {
+            self.chains.verify_client_cert(own, intermediates, now)?
+        };
         check(&self.config, Some(own))
             .map_err(|why| CertificateError::Other(OtherError(Arc::new(why))))?;
         Ok(verified)

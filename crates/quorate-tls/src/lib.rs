@@ -7,6 +7,7 @@
 //!
 //! It opens no sockets.
 
+mod anchors;
 mod callers;
 mod names;
 mod policy;

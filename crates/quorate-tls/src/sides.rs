@@ -16,7 +16,11 @@ use rustls::{
     server::WebPkiClientVerifier,
 };
 
-use crate::{CertificateFiles, TlsConfig, TlsError, callers::AllowedCallers};
+use crate::{
+    CertificateFiles, TlsConfig, TlsError,
+    anchors::{Anchors, TrustedServers},
+    callers::AllowedCallers,
+};
 
 /// Of HTTP/2, which gRPC needs, and its predecessor.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -67,6 +71,7 @@ fn server(
             .map_err(|error| TlsError::Config(error.to_string()))?;
         builder.with_client_cert_verifier(Arc::new(AllowedCallers {
             chains: verifier,
+            anchors: anchors(config)?,
             config: config.clone(),
         }))
     } else {
@@ -93,11 +98,12 @@ fn client(
         let is_trusting = config.trusts_any_server;
         Arc::new(AnyServer { provider: Arc::clone(provider), is_trusting })
     } else {
-        WebPkiServerVerifier::builder_with_provider(trusted, Arc::clone(provider))
+        let chains = WebPkiServerVerifier::builder_with_provider(trusted, Arc::clone(provider))
             .with_crls(revoked)
             .allow_unknown_revocation_status()
             .build()
-            .map_err(|error| TlsError::Config(error.to_string()))?
+            .map_err(|error| TlsError::Config(error.to_string()))?;
+        Arc::new(TrustedServers { chains, anchors: anchors(config)? })
     };
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let mut client = match config.client_identity.as_ref().or(config.identity.as_ref()) {
@@ -139,6 +145,11 @@ fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
         })?;
     }
     Ok(Arc::new(store))
+}
+
+fn anchors(config: &TlsConfig) -> Result<Anchors, TlsError> {
+    let file = config.trusted_ca_file.as_deref().filter(|_| config.crl_file.is_none());
+    file.map_or(Ok(Vec::new()), |path| all(path, "certificate")).map(Anchors)
 }
 
 /// As PEM, or as etcd has it: one list as it is (DER).

@@ -166,3 +166,35 @@ fn changed_files_are_read_again_and_broken_ones_are_not_used() {
     authority.issue(directory.path(), "one");
     assert_ne!(shown(), first);
 }
+
+#[test]
+fn a_trusted_authority_may_show_its_own_certificate() {
+    let directory = tempfile::tempdir().unwrap();
+    let own = |host: &str, until: i32| {
+        let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(until, 1, 1);
+        let key = KeyPair::generate().unwrap();
+        let [cert_file, key_file] =
+            ["cert", "key"].map(|kind| directory.path().join(format!("{host}{until}.{kind}")));
+        fs::write(&cert_file, params.self_signed(&key).unwrap().pem()).unwrap();
+        fs::write(&key_file, key.serialize_pem()).unwrap();
+        CertificateFiles { cert_file, key_file }
+    };
+    let side = |shown: &CertificateFiles, trusted: &CertificateFiles| {
+        open(TlsConfig {
+            identity: Some(shown.clone()),
+            trusted_ca_file: Some(trusted.cert_file.clone()),
+            requires_client_cert: true,
+            ..TlsConfig::default()
+        })
+    };
+    let (good, stranger, expired) =
+        (own("localhost", 4000), own("localhost", 4001), own("localhost", 2001));
+    let elsewhere = own("elsewhere", 4000);
+    shake(&side(&good, &good), &side(&good, &good)).unwrap();
+    shake(&side(&stranger, &good), &side(&good, &good)).unwrap_err();
+    shake(&side(&good, &good), &side(&stranger, &good)).unwrap_err();
+    shake(&side(&expired, &good), &side(&good, &expired)).unwrap_err();
+    shake(&side(&good, &elsewhere), &side(&elsewhere, &good)).unwrap_err();
+}
