@@ -95,9 +95,9 @@ fn is_for(certificate: &ParsedCertificate<'_>, hostname: &str) -> bool {
     name.is_ok_and(|name| verify_server_name(certificate, &name).is_ok())
 }
 
-/// The first common name in a certificate's subject.
+/// The common name in a certificate's subject; of several the last, as Go takes it.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let name = parsed.subject().iter_common_name().next()?;
+    let name = parsed.subject().iter_common_name().last()?;
     name.as_str().ok().map(str::to_owned)
 }

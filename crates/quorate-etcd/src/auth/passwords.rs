@@ -1,4 +1,4 @@
-//! bcrypt, on threads that serve nobody, a few at a time and in turn by connection. A password that was right is known again at once.
+//! bcrypt, on threads that serve nobody, a few at a time and in turn by connection. A password that was right is known again without it.
 
 use std::sync::OnceLock;
 
@@ -74,13 +74,10 @@ pub(crate) async fn fits<B: Backend>(
             .map(|_| false);
     };
     let digest = front.authenticator.passwords.digest(&hash, &password)?;
-    if front.authenticator.passwords.right.lock().get(&digest).is_some() {
-        return Ok(true);
-    }
     let shared = std::sync::Arc::clone(&front.authenticator);
     aside(front, move || {
         let right = &shared.passwords.right;
-        // Of a crowd that logs in as one user, only the first pays.
+        // Only here, in turn: an answer before it would let whoever fills the line try passwords for nothing.
         let is_known = right.lock().get(&digest).is_some();
         let fits = is_known
             || bcrypt::verify(&*password, &String::from_utf8_lossy(&hash)).unwrap_or(false);

@@ -70,9 +70,9 @@ impl Deframer {
         } else {
             self.partial.split_to(end).freeze()
         };
-        if self.partial.is_empty() {
-            // Or a stream would keep the buffer of its largest message.
-            self.partial = BytesMut::new();
+        if self.partial.len() < end {
+            // Or a few bytes would keep the buffer of a large message.
+            self.partial = BytesMut::from(&*self.partial);
         }
         message.advance(PREFIX_BYTES);
         if compressed {
@@ -235,6 +235,14 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+
+#[test]
+fn a_byte_behind_a_large_message_does_not_keep_its_buffer() {
+let mut deframer = Deframer::new(1 << 20, Encoding::Identity);
+deframer.push(Bytes::from_static(&[0, 0, 1, 0, 0]));
+deframer.push(vec![0; (1 << 16) + 1].into());
+assert!(deframer.next().unwrap().unwrap().is_unique());
+}
 
     fn framed(payloads: &[&[u8]]) -> Vec<u8> {
         let mut bytes = Vec::new();

@@ -8,7 +8,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use quorate_kv::{auth::Right, check, lessor::ttl_min_seconds};
+use quorate_kv::{ReadError, auth::{Access, Right}, check, lessor::ttl_min_seconds};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -64,7 +64,7 @@ pub async fn keep_alive<B: Backend>(
     front: &Front<B>,
     ids: Vec<i64>,
 ) -> Result<Vec<LeaseKeepAliveResponse>, ServerError> {
-    front.permit(|access| ids.iter().try_for_each(|id| access.lease(Right::Write, *id))).await?;
+    front.permit(|access| may_renew(access, &ids)).await?;
     let header = Some(front.header());
     let ttls = front.backend.leases_renew(ids.clone()).await?;
     let answer = |(id, ttl): (i64, Option<i64>)| LeaseKeepAliveResponse {
@@ -74,6 +74,8 @@ pub async fn keep_alive<B: Backend>(
     };
     Ok(ids.into_iter().zip(ttls).map(answer).collect())
 }
+
+fn may_renew(access: Access<'_>, ids: &[i64]) -> Result<(), ReadError> { ids.iter().try_for_each(|id| access.lease(Right::Write, *id)) }
 
 /// Tells how long a lease still has; -1 if there is none.
 ///
@@ -133,6 +135,8 @@ pub struct KeepAlives<B, R, E> {
     front: Arc<Front<B>>,
     requests: R,
     renewals: Option<Renewals>,
+/// Requests that were read, from one on that may be refused: those before it are renewed first.
+deferred: Vec<i64>,
     answers: VecDeque<LeaseKeepAliveResponse>,
     /// How the requests ended; told once all before are answered.
     end: Option<Result<(), E>>,
@@ -142,7 +146,7 @@ impl<B: Backend, R, E> KeepAlives<B, R, E> {
     /// A stream of answers to `requests`; it ends with them.
     pub fn new(front: &Arc<Front<B>>, requests: R) -> Self {
         let answers = VecDeque::new();
-        Self { front: Arc::clone(front), requests, renewals: None, answers, end: None }
+        Self { front: Arc::clone(front), requests, renewals: None,deferred: Vec::new(), answers, end: None }
     }
 }
 
@@ -161,6 +165,7 @@ where
 {
     /// The leases whose requests are there.
     fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Vec<i64> {
+if !self.deferred.is_empty() { return std::mem::take(&mut self.deferred); }
         let mut ids = Vec::new();
         while ids.len() < RENEWALS_AT_ONCE_MAX && self.end.is_none() {
             match Pin::new(&mut self.requests).poll_next(cx) {
@@ -200,7 +205,7 @@ where
                 }
                 continue;
             }
-            let ids = this.poll_waiting(cx);
+            let mut ids = this.poll_waiting(cx);
             if ids.is_empty() {
                 return match this.end.take() {
                     Some(Ok(())) => Poll::Ready(None),
@@ -209,6 +214,11 @@ where
                 };
             }
             let front = Arc::clone(&this.front);
+let permits = |ids: &[i64]| front.permitted(|access| may_renew(access, ids)).is_ok();
+if !permits(&ids) {
+let permitted = ids.iter().take_while(|id| permits(&[**id])).count();
+this.deferred = ids.split_off(permitted.max(1));
+}
             this.renewals = Some(Box::pin(async move { keep_alive(&front, ids).await }));
         }
     }

@@ -8,7 +8,7 @@ use quorate_etcd::{
     Front, Settings,
     auth::{AuthSettings, Policy, policies},
     backend::{Backend, ServerError},
-    handle::watch::WatchSession,
+    handle::{lease::KeepAlives, watch::WatchSession},
 };
 use quorate_kv::{
     Command,
@@ -215,6 +215,18 @@ async fn a_watch_sees_nothing_that_is_written_after_its_permission_has_ended() {
     as_root(&server, AuthChange::RoleDelete("reader".into()));
     as_root(&server, put());
     assert!(matches!(session.next().await, Some(Err(ServerError::PermissionsChanged))));
+}
+
+#[tokio::test]
+async fn leases_before_a_forbidden_one_are_renewed() {
+let server = home().server;
+as_root(&server, Command::LeaseGrant(pb::LeaseGrantRequest { id: 1, ttl: 600 }));
+let front = Front::new(server, Settings::default(), Arc::default());
+let front = Arc::new(front.for_caller(Some(Caller::certified("stranger"))));
+let requests = [1, LEASE].map(|id| Ok::<_, ServerError>(pb::LeaseKeepAliveRequest { id }));
+let mut answers = KeepAlives::new(&front, tokio_stream::iter(requests));
+assert_eq!(answers.next().await.unwrap().unwrap().ttl, 600);
+assert!(answers.next().await.unwrap().is_err());
 }
 
 /// Messages as their bytes.
