@@ -64,10 +64,6 @@ pub struct Limits {
     pub concurrent_streams_max: u32,
     /// How many calls of the gateway may wait in line, half of them of one client.
     pub gateway_calls_waiting_max: u64,
-    /// How many large JSON requests (over 64 KiB) are read at a time; more wait in line, unread.
-    pub large_documents_max: u64,
-    /// How many of those may wait in line, half of them of one client.
-    pub large_documents_waiting_max: u64,
     /// How many connections one IP address may have; more are closed. 0: any number.
     pub connections_of_address_max: usize,
     /// How long a client may take nothing of a snapshot, a streamed range or a large answer that is ready for it; and how long it
@@ -108,8 +104,6 @@ impl Default for Limits {
             write_reads_bytes_max: 32 << 20,
             concurrent_streams_max: 1 << 20,
             gateway_calls_waiting_max: 16_384,
-            large_documents_max: 32,
-            large_documents_waiting_max: 1_024,
             connections_of_address_max: 16_384,
             stall_max: Duration::from_secs(30),
         }
@@ -124,7 +118,6 @@ pub(crate) struct Admission {
     pub(crate) long_reads: FairSemaphore,
     pub(crate) passwords: FairSemaphore,
     pub(crate) gateway_calls: FairSemaphore,
-    pub(crate) large_documents: FairSemaphore,
     pub(crate) partial_bytes: FairSemaphore,
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
@@ -146,10 +139,6 @@ impl Admission {
             gateway_calls: FairSemaphore::new(
                 limits.concurrent_streams_max.into(),
                 limits.gateway_calls_waiting_max,
-            ),
-            large_documents: FairSemaphore::new(
-                limits.large_documents_max,
-                limits.large_documents_waiting_max,
             ),
             partial_bytes: FairSemaphore::shared(
                 limits.partial_bytes_max,
@@ -174,13 +163,12 @@ impl Admission {
     }
 
     /// What each holds, by its name.
-    pub(crate) fn loads(&self) -> [(&'static str, Load); 13] {
-        [
+    pub(crate) fn loads(&self) -> Vec<(&'static str, Load)> {
+        vec![
             ("slices", self.slices.load()),
             ("long_reads", self.long_reads.load()),
             ("passwords", self.passwords.load()),
             ("gateway_calls", self.gateway_calls.load()),
-            ("large_documents", self.large_documents.load()),
             ("partial_bytes", self.partial_bytes.load()),
             ("hashes", self.hashes.load()),
             ("snapshots", self.snapshots.load()),

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::policy::Policy;
+use super::policy::MethodPolicy;
 use crate::{front::Front, grpc::method::Method, serve::Failures};
 
 /// How much of a subject or a name is told.
@@ -31,7 +31,7 @@ pub(crate) struct Audited<B> {
 impl Method {
     /// Whether a call may leave a line.
     pub(crate) fn is_audited(self) -> bool {
-        matches!(self, Self::Alarm | Self::Authenticate) || self.policy() == Policy::Root
+        matches!(self, Self::Alarm | Self::Authenticate) || self.policy() == MethodPolicy::Root
     }
 }
 

@@ -8,7 +8,7 @@ use quorate_kv::{
     auth::{Access, Caller},
 };
 
-use super::{policy::Policy, tokens};
+use super::{policy::MethodPolicy, tokens};
 use crate::{
     backend::{Backend, ServerError},
     front::Front,
@@ -43,7 +43,7 @@ impl<B: Backend> Front<B> {
     /// The same for one call, with its caller.
     pub(crate) async fn for_call(&self, method: Method, credentials: Option<Credentials>) -> Self {
         let mut front = self.for_caller(None);
-        match credentials.filter(|_| method.policy() != Policy::Anybody) {
+        match credentials.filter(|_| method.policy() != MethodPolicy::Anybody) {
             None => {}
             Some(Credentials::Certificate(name)) => front.caller = Some(Caller::certified(&name.0)),
             Some(Credentials::Token(token)) => {
@@ -63,9 +63,9 @@ impl<B: Backend> Front<B> {
     /// Holds the caller to the policy of `method`.
     pub(crate) async fn enter(&self, method: Method) -> Result<(), ServerError> {
         match method.policy() {
-            Policy::Anybody | Policy::ByRequest => Ok(()),
-            Policy::User => self.permit(|_| Ok(())).await,
-            Policy::Root => self.permit(|access| access.root()).await,
+            MethodPolicy::Anybody | MethodPolicy::ByRequest => Ok(()),
+            MethodPolicy::User => self.permit(|_| Ok(())).await,
+            MethodPolicy::Root => self.permit(|access| access.root()).await,
         }
     }
 

@@ -16,7 +16,7 @@ pub(crate) mod tokens;
 use std::{sync::Arc, time::Duration};
 
 pub use jwt::{Jwt, JwtError};
-pub use policy::{Policy, policies};
+pub use policy::{MethodPolicy, policies};
 
 /// How callers prove who they are. Names and defaults are etcd's.
 #[derive(Clone, Debug)]

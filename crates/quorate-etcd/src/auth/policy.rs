@@ -4,7 +4,7 @@ use crate::grpc::method::Method;
 
 /// What a method asks of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Policy {
+pub enum MethodPolicy {
     /// Nothing; a token is not even looked at.
     Anybody,
     /// To be some user.
@@ -16,7 +16,7 @@ pub enum Policy {
 }
 
 /// The gRPC path of every method, with its policy.
-pub fn policies() -> impl Iterator<Item = (String, Policy)> {
+pub fn policies() -> impl Iterator<Item = (String, MethodPolicy)> {
     Method::ALL.iter().map(|method| {
         let (service, name, _) = method.names();
         (format!("/{service}/{name}"), method.policy())
@@ -25,7 +25,7 @@ pub fn policies() -> impl Iterator<Item = (String, Policy)> {
 
 impl Method {
     /// Source: etcd `server/etcdserver/apply/auth.go`, `server/etcdserver/api/v3rpc/maintenance.go`.
-    pub(crate) fn policy(self) -> Policy {
+    pub(crate) fn policy(self) -> MethodPolicy {
         match self {
             Self::Authenticate
             | Self::AuthStatus
@@ -33,12 +33,12 @@ impl Method {
             | Self::ReflectionAlpha
             | Self::HealthCheck
             | Self::HealthList
-            | Self::HealthWatch => Policy::Anybody,
+            | Self::HealthWatch => MethodPolicy::Anybody,
             Self::Status
             | Self::MemberList
             | Self::LeaseGrant
             | Self::InspectRaft
-            | Self::InspectNetwork => Policy::User,
+            | Self::InspectNetwork => MethodPolicy::User,
             Self::Compact
             | Self::Defragment
             | Self::Hash
@@ -62,7 +62,7 @@ impl Method {
             | Self::RoleList
             | Self::RoleDelete
             | Self::RoleGrantPermission
-            | Self::RoleRevokePermission => Policy::Root,
+            | Self::RoleRevokePermission => MethodPolicy::Root,
             Self::Range
             | Self::RangeStream
             | Self::Put
@@ -82,7 +82,7 @@ impl Method {
             | Self::Proclaim
             | Self::Leader
             | Self::Observe
-            | Self::Resign => Policy::ByRequest,
+            | Self::Resign => MethodPolicy::ByRequest,
         }
     }
 }

@@ -236,13 +236,13 @@ where
 mod tests {
     use super::*;
 
-#[test]
-fn a_byte_behind_a_large_message_does_not_keep_its_buffer() {
-let mut deframer = Deframer::new(1 << 20, Encoding::Identity);
-deframer.push(Bytes::from_static(&[0, 0, 1, 0, 0]));
-deframer.push(vec![0; (1 << 16) + 1].into());
-assert!(deframer.next().unwrap().unwrap().is_unique());
-}
+    #[test]
+    fn a_byte_behind_a_large_message_does_not_keep_its_buffer() {
+        let mut deframer = Deframer::new(1 << 20, Encoding::Identity);
+        deframer.push(Bytes::from_static(&[0, 0, 1, 0, 0]));
+        deframer.push(vec![0; (1 << 16) + 1].into());
+        assert!(deframer.next().unwrap().unwrap().is_unique());
+    }
 
     fn framed(payloads: &[&[u8]]) -> Vec<u8> {
         let mut bytes = Vec::new();

@@ -8,7 +8,12 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use quorate_kv::{ReadError, auth::{Access, Right}, check, lessor::ttl_min_seconds};
+use quorate_kv::{
+    ReadError,
+    auth::{Access, Right},
+    check,
+    lessor::ttl_min_seconds,
+};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -75,7 +80,9 @@ pub async fn keep_alive<B: Backend>(
     Ok(ids.into_iter().zip(ttls).map(answer).collect())
 }
 
-fn may_renew(access: Access<'_>, ids: &[i64]) -> Result<(), ReadError> { ids.iter().try_for_each(|id| access.lease(Right::Write, *id)) }
+fn may_renew(access: Access<'_>, ids: &[i64]) -> Result<(), ReadError> {
+    ids.iter().try_for_each(|id| access.lease(Right::Write, *id))
+}
 
 /// Tells how long a lease still has; -1 if there is none.
 ///
@@ -135,8 +142,8 @@ pub struct KeepAlives<B, R, E> {
     front: Arc<Front<B>>,
     requests: R,
     renewals: Option<Renewals>,
-/// Requests that were read, from one on that may be refused: those before it are renewed first.
-deferred: Vec<i64>,
+    /// Requests that were read, from one on that may be refused: those before it are renewed first.
+    deferred: Vec<i64>,
     answers: VecDeque<LeaseKeepAliveResponse>,
     /// How the requests ended; told once all before are answered.
     end: Option<Result<(), E>>,
@@ -146,7 +153,14 @@ impl<B: Backend, R, E> KeepAlives<B, R, E> {
     /// A stream of answers to `requests`; it ends with them.
     pub fn new(front: &Arc<Front<B>>, requests: R) -> Self {
         let answers = VecDeque::new();
-        Self { front: Arc::clone(front), requests, renewals: None,deferred: Vec::new(), answers, end: None }
+        Self {
+            front: Arc::clone(front),
+            requests,
+            renewals: None,
+            deferred: Vec::new(),
+            answers,
+            end: None,
+        }
     }
 }
 
@@ -165,7 +179,9 @@ where
 {
     /// The leases whose requests are there.
     fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Vec<i64> {
-if !self.deferred.is_empty() { return std::mem::take(&mut self.deferred); }
+        if !self.deferred.is_empty() {
+            return std::mem::take(&mut self.deferred);
+        }
         let mut ids = Vec::new();
         while ids.len() < RENEWALS_AT_ONCE_MAX && self.end.is_none() {
             match Pin::new(&mut self.requests).poll_next(cx) {
@@ -214,11 +230,11 @@ where
                 };
             }
             let front = Arc::clone(&this.front);
-let permits = |ids: &[i64]| front.permitted(|access| may_renew(access, ids)).is_ok();
-if !permits(&ids) {
-let permitted = ids.iter().take_while(|id| permits(&[**id])).count();
-this.deferred = ids.split_off(permitted.max(1));
-}
+            let permits = |ids: &[i64]| front.permitted(|access| may_renew(access, ids)).is_ok();
+            if !permits(&ids) {
+                let permitted = ids.iter().take_while(|id| permits(&[**id])).count();
+                this.deferred = ids.split_off(permitted.max(1));
+            }
             this.renewals = Some(Box::pin(async move { keep_alive(&front, ids).await }));
         }
     }

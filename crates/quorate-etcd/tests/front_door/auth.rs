@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_etcd::{
     Front, Settings,
-    auth::{AuthSettings, Policy, policies},
+    auth::{AuthSettings, MethodPolicy, policies},
     backend::{Backend, ServerError},
     handle::{lease::KeepAlives, watch::WatchSession},
 };
@@ -149,11 +149,13 @@ async fn cve_2026_33413_every_method_holds_every_caller_to_its_policy() {
     for (path, policy) in policies() {
         let name = path.rsplit('/').next().unwrap();
         let (message, allowed) = match policy {
-            Policy::Anybody => (Vec::new(), "nobody forger deleted owner reader writer stranger"),
-            Policy::User => (Vec::new(), "owner reader writer stranger"),
-            Policy::Root if name == "UserAdd" => ("new".to_owned().encode_to_vec(), ""),
-            Policy::Root => (Vec::new(), ""),
-            Policy::ByRequest => by_request(name),
+            MethodPolicy::Anybody => {
+                (Vec::new(), "nobody forger deleted owner reader writer stranger")
+            }
+            MethodPolicy::User => (Vec::new(), "owner reader writer stranger"),
+            MethodPolicy::Root if name == "UserAdd" => ("new".to_owned().encode_to_vec(), ""),
+            MethodPolicy::Root => (Vec::new(), ""),
+            MethodPolicy::ByRequest => by_request(name),
         };
         for (caller, is_on) in cases.clone() {
             let home = home();
@@ -219,14 +221,14 @@ async fn a_watch_sees_nothing_that_is_written_after_its_permission_has_ended() {
 
 #[tokio::test]
 async fn leases_before_a_forbidden_one_are_renewed() {
-let server = home().server;
-as_root(&server, Command::LeaseGrant(pb::LeaseGrantRequest { id: 1, ttl: 600 }));
-let front = Front::new(server, Settings::default(), Arc::default());
-let front = Arc::new(front.for_caller(Some(Caller::certified("stranger"))));
-let requests = [1, LEASE].map(|id| Ok::<_, ServerError>(pb::LeaseKeepAliveRequest { id }));
-let mut answers = KeepAlives::new(&front, tokio_stream::iter(requests));
-assert_eq!(answers.next().await.unwrap().unwrap().ttl, 600);
-assert!(answers.next().await.unwrap().is_err());
+    let server = home().server;
+    as_root(&server, Command::LeaseGrant(pb::LeaseGrantRequest { id: 1, ttl: 600 }));
+    let front = Front::new(server, Settings::default(), Arc::default());
+    let front = Arc::new(front.for_caller(Some(Caller::certified("stranger"))));
+    let requests = [1, LEASE].map(|id| Ok::<_, ServerError>(pb::LeaseKeepAliveRequest { id }));
+    let mut answers = KeepAlives::new(&front, tokio_stream::iter(requests));
+    assert_eq!(answers.next().await.unwrap().unwrap().ttl, 600);
+    assert!(answers.next().await.unwrap().is_err());
 }
 
 /// Messages as their bytes.

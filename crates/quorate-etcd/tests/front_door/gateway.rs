@@ -254,19 +254,34 @@ fn a_request_that_stalls_is_given_up() {
 }
 
 #[test]
-fn large_requests_beyond_their_line_are_refused_and_small_ones_go_on() {
-    let limits =
-        Limits { large_documents_max: 1, large_documents_waiting_max: 0, ..Limits::default() };
+fn unfinished_requests_take_bounded_room_and_others_go_on() {
+    use crate::raw::{Connection, DATA, END_HEADERS, HEADERS, field, frame};
+    let limits = Limits {
+        partial_bytes_max: 3000,
+        stall_max: std::time::Duration::from_hours(1),
+        ..Limits::default()
+    };
     let home = Home::with(Settings { limits, ..Settings::default() }, WatchLimits::default());
-    let (tell, statuses) = std::sync::mpsc::channel();
-    for _ in 0..3 {
-        let (mut client, tell) = (Client::new(&home), tell.clone());
-        client.begin_chunked("/v3/kv/put");
-        client.write(format!("fffff\r\n{{{}", " ".repeat(64 << 10)));
-        std::thread::spawn(move || tell.send(client.stream.lines().next()));
+    let head =
+        [(":method", "POST"), (":scheme", "http"), (":path", "/v3/kv/put"), (":authority", "x")];
+    let head = head.map(|(name, value)| field(name, value)).concat();
+    // The document is unfinished, or only the body is.
+    for end in ["", "}"] {
+        let body = format!(r#"{{"key":"{}"{end}"#, "A".repeat(2000));
+        let mut connection = Connection::open(home.address);
+        for stream in [1, 3] {
+            connection.send(
+                &[
+                    frame(HEADERS, END_HEADERS, stream, &head),
+                    frame(DATA, 0, stream, body.as_bytes()),
+                ]
+                .concat(),
+            );
+        }
+        // Only a refusal comes before the end of a body.
+        connection.head();
+        assert_eq!(Client::new(&home).post("/v3/kv/put", KEY).0, 200);
     }
-    assert_eq!(statuses.recv().unwrap().unwrap().unwrap(), "HTTP/1.1 429 Too Many Requests");
-    assert_eq!(Client::new(&home).post("/v3/kv/put", KEY).0, 200);
 }
 
 /// Source: etcd pull request 9379.

@@ -17,13 +17,10 @@ use tonic::Status;
 
 use crate::{
     backend::Backend,
-    fair::{ClientId, FairSemaphore},
+    fair::{ClientId, FairSemaphore, Permit},
     front::{Front, Settings},
     json,
 };
-
-/// A document is not read beyond this without a place among the large ones.
-const SMALL_BYTES_MAX: usize = 64 << 10;
 
 /// Bytes as they come.
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
@@ -56,7 +53,7 @@ pub(super) struct Requests {
     unread: Bytes,
     bytes_max: usize,
     patience: Duration,
-    large: FairSemaphore,
+    rooms: FairSemaphore,
     client: ClientId,
 }
 
@@ -72,7 +69,7 @@ impl Requests {
             unread: Bytes::new(),
             bytes_max: document_bytes_max(&front.settings),
             patience: front.settings.limits.stall_max,
-            large: front.admission.large_documents.clone(),
+            rooms: front.admission.partial_bytes.clone(),
             client: front.client,
         }
     }
@@ -81,6 +78,7 @@ impl Requests {
     pub(super) async fn single(mut self) -> Result<Pieces, Status> {
         let read = within(self.patience, async {
             let first = self.next().await?;
+            let _room = self.room(first.as_ref().map_or(0, Bytes::len))?;
             self.discard_rest().await?;
             Ok(first.unwrap_or_else(|| framed(&[])))
         });
@@ -118,17 +116,13 @@ impl Requests {
 
     /// Reads up to the end of the document that has begun, or of the body.
     async fn document(&mut self) -> Result<Vec<u8>, Status> {
-        let (mut document, mut nesting, mut place) = (Vec::new(), Nesting::default(), None);
+        let (mut document, mut nesting) = (Vec::new(), Nesting::default());
         loop {
             let end = self.unread.iter().position(|byte| nesting.ends_with(*byte));
             let piece = self.unread.split_to(end.map_or(self.unread.len(), |last| last + 1));
             self.check_size(document.len() + piece.len())?;
             document.extend_from_slice(&piece);
-            if end.is_none() && document.len() > SMALL_BYTES_MAX && place.is_none() {
-                let full = |_| Status::resource_exhausted("too many large JSON requests at a time");
-                let turn = self.large.acquire(self.client, 1).map_err(full)?;
-                place = Some(turn.await);
-            }
+            let _room = end.is_none().then(|| self.room(document.len())).transpose()?;
             if end.is_some() || !self.read_piece().await? {
                 return Ok(document);
             }
@@ -150,6 +144,12 @@ impl Requests {
         let Some(piece) = self.body.next().await else { return Ok(false) };
         self.unread = piece?;
         Ok(true)
+    }
+
+    /// Room for what is kept until more of the body comes. Nobody waits for it: what is not read fills the window of the connection.
+    fn room(&self, bytes: usize) -> Result<Permit, Status> {
+        let full = || Status::resource_exhausted("too many unfinished requests at a time");
+        self.rooms.try_acquire_in_share(self.client, bytes as u64).ok_or_else(full)
     }
 
     fn check_size(&self, bytes: usize) -> Result<(), Status> {
