@@ -198,3 +198,12 @@ fn a_trusted_authority_may_show_its_own_certificate() {
     shake(&side(&expired, &good), &side(&good, &expired)).unwrap_err();
     shake(&side(&good, &elsewhere), &side(&elsewhere, &good)).unwrap_err();
 }
+
+#[test]
+fn of_several_common_names_the_last_counts() {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "root");
+    params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "ann");
+    let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    assert_eq!(common_name(certificate.der()).as_deref(), Some("ann"));
+}

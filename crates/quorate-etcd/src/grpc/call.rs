@@ -293,7 +293,10 @@ where
         })
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "whatever has no arm is not built")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the functions before have the other methods"
+    )]
     async fn auth_change(self) -> Result<AuthChange, Status> {
         let (front, method) = (Arc::clone(&self.front), self.method);
         Ok(match method {
@@ -316,7 +319,7 @@ where
             Method::UserRevokeRole => AuthChange::UserRevokeRole(self.message().await?),
             Method::RoleGrantPermission => AuthChange::RoleGrantPermission(self.message().await?),
             Method::RoleRevokePermission => AuthChange::RoleRevokePermission(self.message().await?),
-            unbuilt => return Err(Status::new(Code::Unimplemented, unbuilt.not_built())),
+            other => return Err(Status::unimplemented(format!("{other:?} has no handler"))),
         })
     }
 

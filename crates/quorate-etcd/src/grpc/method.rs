@@ -1,4 +1,4 @@
-//! Every gRPC method of etcd's API, and our own: its path, its kind, whether it is built.
+//! Every gRPC method of etcd's API, and our own: its path and its kind.
 
 macro_rules! methods {
     ($($service:literal { $($variant:ident $name:literal $kind:ident;)* })*) => {
@@ -167,12 +167,6 @@ impl Method {
     /// Whether its server sends more than one message.
     pub(crate) fn is_response_stream(self) -> bool {
         self.names().2 != "unary"
-    }
-
-    /// What a client is told of a method that is not built yet.
-    pub(crate) fn not_built(self) -> String {
-        let (service, name, _) = self.names();
-        format!("Quorate does not implement {service}/{name} yet")
     }
 }
 

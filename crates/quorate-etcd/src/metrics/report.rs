@@ -154,6 +154,11 @@ fn key_space<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
         "The revision of the last compaction in store.",
         reader.compact_revision(),
     );
+    page.gauge(
+        "etcd_debugging_auth_revision",
+        "The revision of users and roles.",
+        reader.auth().revision(),
+    );
 }
 
 fn watches<B: Backend>(page: &mut Page, front: &Front<B>) {

@@ -256,11 +256,8 @@ fn a_request_that_stalls_is_given_up() {
 #[test]
 fn unfinished_requests_take_bounded_room_and_others_go_on() {
     use crate::raw::{Connection, DATA, END_HEADERS, HEADERS, field, frame};
-    let limits = Limits {
-        partial_bytes_max: 3000,
-        stall_max: std::time::Duration::from_hours(1),
-        ..Limits::default()
-    };
+    let limits =
+        Limits { partial_bytes_max: 3000, stall_max: Duration::from_hours(1), ..Limits::default() };
     let home = Home::with(Settings { limits, ..Settings::default() }, WatchLimits::default());
     let head =
         [(":method", "POST"), (":scheme", "http"), (":path", "/v3/kv/put"), (":authority", "x")];
