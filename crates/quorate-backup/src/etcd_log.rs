@@ -74,6 +74,8 @@ struct HardState {
 struct Snapshot {
     #[prost(uint64, tag = "1")]
     index: u64,
+    #[prost(uint64, tag = "2")]
+    term: u64,
 }
 
 /// What a log holds beyond a database.
@@ -86,7 +88,12 @@ pub(crate) struct EtcdLog {
     /// The entries behind the applied one, without a gap.
     pub(crate) unapplied: Vec<EtcdEntry>,
     unapplied_bytes: usize,
-    applied: Applied,
+    /// The database's last entry. Its term is the log's where the database has none, as before etcd 3.5.
+    pub(crate) applied: Applied,
+    /// The term that the log last gave for that entry.
+    applied_term: u64,
+    /// The highest index of any entry or snapshot.
+    reached: u64,
     commit: u64,
     crc: u32,
 }
@@ -105,8 +112,18 @@ impl EtcdLog {
             read().with_context(|| format!("read {}", path.display()))?;
         }
         ensure!(log.owner.member != 0, "{} holds no log of etcd", dir.display());
+        ensure!(
+            log.reached >= applied.index,
+            "{} ends at entry {}, and the database is at {}: name the log that etcd used last, or start etcd on it once",
+            dir.display(),
+            log.reached,
+            applied.index
+        );
+        if applied.term == 0 {
+            log.applied.term = log.applied_term;
+        }
         // What a leader's snapshot has replaced stays in the files.
-        if log.unapplied.first().is_some_and(|first| first.term < applied.term) {
+        if log.unapplied.first().is_some_and(|first| first.term < log.applied.term) {
             log.unapplied.clear();
         }
         let (last, known) = (log.last(), log.commit);
@@ -178,7 +195,9 @@ impl EtcdLog {
             ENTRY => self.append(EtcdEntry::decode(data)?)?,
             STATE => HardState { term: self.term, commit: self.commit } = HardState::decode(data)?,
             SNAPSHOT => {
-                self.snapshot_index = self.snapshot_index.max(Snapshot::decode(data)?.index);
+                let Snapshot { index, term } = Snapshot::decode(data)?;
+                self.snapshot_index = self.snapshot_index.max(index);
+                self.reach(index, term);
             }
             CRC => {}
             kind => bail!("a record of kind {kind} is not known"),
@@ -186,8 +205,16 @@ impl EtcdLog {
         Ok(())
     }
 
+    fn reach(&mut self, index: u64, term: u64) {
+        self.reached = self.reached.max(index);
+        if index == self.applied.index {
+            self.applied_term = term;
+        }
+    }
+
     /// An entry replaces those at its index and behind it.
     fn append(&mut self, entry: EtcdEntry) -> Result<()> {
+        self.reach(entry.index, entry.term);
         while let Some(replaced) = self.unapplied.pop_if(|last| last.index >= entry.index) {
             self.unapplied_bytes -= replaced.held_bytes();
         }

@@ -20,7 +20,8 @@ use crate::{
 };
 
 /// What an operator does about an entry that can't be applied here.
-const REMEDY: &str = "start etcd once more, without clients, and stop it with SIGTERM";
+const REMEDY: &str =
+    "start etcd once more, without clients, put and delete one key, and stop it with SIGTERM";
 
 /// The files of a member of etcd, which are only read.
 #[derive(Debug)]
@@ -35,8 +36,9 @@ impl EtcdMember {
     /// # Errors
     /// One is missing or damaged; they don't belong together.
     pub fn open(vfs: &dyn Vfs, database: &Path, log: &Path) -> Result<Self> {
-        let database = Database::open(vfs, database)?;
+        let mut database = Database::open(vfs, database)?;
         let log = EtcdLog::read(vfs, log, database.head.applied)?;
+        database.head.applied = log.applied;
         Ok(Self { database, log })
     }
 

@@ -65,6 +65,7 @@ fn what_can_not_be_applied_is_refused() {
     for (record, words) in [
         (entry(2, NEXT + 1, "x"), "those between are lost"),
         ((SNAPSHOT, vec![8, 99]), "does not lead from there to 99"),
+        (entry(2, NEXT - 2, "x"), "ends at entry 10"),
         (raw(1, vec![]), "changes the members"),
         // Field 1100, empty: a user is added.
         (raw(0, vec![0xe2, 0x44, 0]), "changes users"),
@@ -76,6 +77,24 @@ fn what_can_not_be_applied_is_refused() {
 
 #[test]
 fn one_of_several_may_lack_writes() {
-    let is_complete = |members| member(&segment(&[]), members).unwrap().is_complete();
+    let is_complete =
+        |members| member(&segment(&[entry(2, NEXT - 1, "x")]), members).unwrap().is_complete();
     assert_eq!([1, 3].map(is_complete), [true, false]);
+}
+
+/// Or a stale member with one unapplied entry passes for the newest of its cluster.
+#[test]
+fn a_database_without_a_term_has_that_of_its_log() {
+    let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+    store
+        .apply(
+            &[Committed { index: 1, term: 0, command: None, reply_bytes_max: 0 }],
+            Durability::Relaxed,
+        )
+        .unwrap();
+    let vfs = saved(store.reader(), 3);
+    vfs.put(Path::new("wal/0-0.wal"), &segment(&[entry(2, 1, "replaced"), entry(3, 1, "x")]));
+    let member = EtcdMember::open(&vfs, Path::new(FILE), Path::new("wal")).unwrap();
+    let loaded = member.load(Box::new(MemoryEngine::new())).unwrap();
+    assert_eq!((member.last().term, loaded.applied().term), (3, 3));
 }

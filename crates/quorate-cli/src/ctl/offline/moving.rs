@@ -143,8 +143,14 @@ impl Source {
             "the source has other members than the etcd in --data-dir: import into an empty directory"
         );
         let Applied { index, term } = replaced.member.last();
+        // A snapshot of etcd 3.4 has no term, and only what was committed.
+        let covers = if last.term == 0 || term == 0 {
+            last.index >= index
+        } else {
+            (last.term, last.index) >= (term, index)
+        };
         ensure!(
-            (last.term, last.index) >= (term, index),
+            covers,
             "the etcd in --data-dir is at term {term}, index {index}, and the source at term {}, index {}: writes could be lost. Export this \
              member, and import that on all",
             last.term,
