@@ -19,7 +19,9 @@ use quorate_engine::{Direction, Durability, Engine, Table};
 use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 
 use crate::{
-    Applied, Budget, Error, Reader, Store, alarm, check,
+    Applied, Budget, Error, Reader, Store, alarm,
+    auth::AuthStore,
+    check,
     hash::etcd_key,
     index, lease,
     read_view::{decode_pair, split},
@@ -284,6 +286,9 @@ impl Loader {
         let revision = self.state.revision.saturating_add_unsigned(revisions.get());
         self.change(&revision_bytes(revision), &[])?;
         self.compact(revision);
+        // Tokens that were given out after the backup are of revisions that would come again.
+        let mut auth = AuthStore::load(&self.staged)?;
+        auth.skip_revisions(&mut self.staged, revisions.get());
         Ok(())
     }
 

@@ -40,6 +40,13 @@ impl AuthStore {
         Ok(store)
     }
 
+    /// Counts on, and makes all tokens of earlier revisions void.
+    pub(crate) fn skip_revisions(&mut self, staged: &mut Staged, revisions: u64) {
+        self.revision = self.revision.saturating_add(revisions);
+        self.tokens_from = self.revision;
+        self.put_head(staged);
+    }
+
     /// Writes all but users and roles.
     pub(super) fn put_head(&self, staged: &mut Staged) {
         staged.put(AUTH, ENABLED, vec![u8::from(self.is_enabled)]);
