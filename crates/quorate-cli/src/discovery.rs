@@ -144,7 +144,11 @@ fn registered(
 fn name_urls(urls: Vec<String>, name: &str, own: &[String]) -> anyhow::Result<Members> {
     let resolve = |url: &String| address(url).to_socket_addrs().into_iter().flatten();
     let addresses: Vec<_> = own.iter().flat_map(resolve).collect();
-    let is_own = |url: &String| own.contains(url) || resolve(url).any(|it| addresses.contains(&it));
+    let has_scheme =
+        |url: &String| own.iter().any(|own| own.split(':').next() == url.split(':').next());
+    let is_own = |url: &String| {
+        own.contains(url) || (has_scheme(url) && resolve(url).any(|it| addresses.contains(&it)))
+    };
     let (mine, others): (Vec<_>, Vec<_>) = urls.into_iter().partition(is_own);
     ensure!(mine.len() == 1, "one record must lead to {own:?}: {mine:?} do, and {others:?} don't");
     let others = others.into_iter().map(|url| (address(&url).to_owned(), vec![url]));

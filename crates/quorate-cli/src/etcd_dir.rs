@@ -73,6 +73,12 @@ impl EtcdDir {
         &self,
         load: impl FnOnce(Box<dyn Engine>) -> Result<Store>,
     ) -> Result<Restored> {
+        if [MEMBER, SET_ASIDE].iter().all(|name| self.dir.join(name).is_dir()) {
+            bail!(
+                "{} has {SET_ASIDE} of an earlier import beside {MEMBER}: move it away",
+                self.dir.display()
+            );
+        }
         restore(&(Arc::new(RealVfs) as _), &self.dir, self.member.successor()?, |engine| {
             let store = load(engine)?;
             self.set_aside().with_context(|| {
@@ -94,7 +100,9 @@ impl EtcdDir {
 
 /// Where etcd's member is, if `dir` has one.
 fn home(dir: &Path) -> Result<PathBuf> {
-    let is_aside = dir.join(SET_ASIDE).is_dir() && Seeding::is_unfinished(&RealVfs, dir)?;
+    let is_aside = !dir.join(MEMBER).is_dir()
+        && dir.join(SET_ASIDE).is_dir()
+        && Seeding::is_unfinished(&RealVfs, dir)?;
     Ok(dir.join(if is_aside { SET_ASIDE } else { MEMBER }))
 }
 
@@ -102,8 +110,8 @@ fn home(dir: &Path) -> Result<PathBuf> {
 ///
 /// # Errors
 /// Another member may have more: what to do. Those of the import.
-pub(crate) fn take_over(dir: &Path) -> Result<()> {
-    let Some(etcd) = EtcdDir::open(dir, None)? else { return Ok(()) };
+pub(crate) fn take_over(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
+    let Some(etcd) = EtcdDir::open(dir, wal_dir)? else { return Ok(()) };
     let shown = dir.display();
     if !etcd.member.is_complete() {
         let Applied { index, term } = etcd.member.last();

@@ -65,6 +65,10 @@ pub struct ServerConfig {
     pub corruption_checks: crate::CorruptionChecks,
     /// The file of the state is rewritten after the start if so many bytes of it are free; 0: it is not.
     pub start_defragment_bytes: u64,
+    /// Whether a file that a compaction has left mostly free is rewritten.
+    pub defragments_unasked: bool,
+    /// Where the etcd whose data directory this may be had its log, if not in there.
+    pub etcd_wal_dir: Option<PathBuf>,
     /// How much is told in metrics and in the log.
     pub reporting: Reporting,
     /// A leader answers linearizable reads alone for most of an election timeout after a write ([`Membership::lease_ms`]).
@@ -202,6 +206,8 @@ impl Default for ServerConfig {
             changes_need_connections: false,
             corruption_checks: crate::CorruptionChecks::default(),
             start_defragment_bytes: 0,
+            defragments_unasked: true,
+            etcd_wal_dir: None,
             reporting: Reporting::default(),
             read_leases: false,
             heartbeat_interval: Duration::from_millis(100),

@@ -124,6 +124,14 @@ pub(crate) fn hash(
     if others >= COMPARED_MAX || revision <= reader.compact_revision() {
         return done(Answer::TryAgain);
     }
+    if revision > reader.revision() {
+        // It has passed a read barrier, so it has lost a revision: an answer that fits nobody's.
+        return done(Answer::Hash(HashKv {
+            hash: 0,
+            compact_revision: reader.compact_revision(),
+            hash_revision: revision,
+        }));
+    }
     let job = move || {
         done(reader.hash_kv(revision).map_or(Answer::TryAgain, Answer::Hash));
         drop(counted);

@@ -24,6 +24,8 @@ use crate::shared::Shared;
 const STEP_BYTES: usize = 64 << 10;
 /// With less free than this, beside a quarter of what is live for the engine's own needs, there is nothing to give back.
 const FREE_BYTES_MIN: u64 = 2 << 20;
+/// What a copy leaves free on the disk, two segments of the log: a log without room ends the member.
+const DISK_RESERVE_BYTES: u64 = 128 << 20;
 /// A member rewrites by itself a file that is so many times what is live, and so many bytes more.
 const SPARSE: (u64, u64) = (4, 32 << 20);
 /// The file must have been so for this long: what fills it again at once is not worth it.
@@ -130,6 +132,22 @@ impl Defragmenter {
             );
             return self.end(shared, None);
         }
+        let needed_bytes = (2 * live_bytes).min(file_bytes) + DISK_RESERVE_BYTES;
+        if let Some(free_bytes) = shared.host.vfs.free_bytes(&shared.config.data_dir)
+            && free_bytes < needed_bytes
+        {
+            tracing::warn!(
+                free_bytes,
+                needed_bytes,
+                "Skipping defragmentation: no room for the copy"
+            );
+            return self.end(
+                shared,
+                Some(format!(
+                    "defragmenting needs {needed_bytes} bytes, and the disk has {free_bytes}"
+                )),
+            );
+        }
         tracing::info!(file_bytes, live_bytes, "defragmenting");
         shared.metrics.defragmenting.set(1);
         self.begun = Some(shared.host.clock.now());
@@ -168,7 +186,8 @@ impl SpaceWatch {
     pub(crate) fn look(&mut self, shared: &Shared) {
         let (sizes, now) = (&shared.state.sizes, shared.host.clock.now());
         let is_sparse = sizes.total.load(Relaxed) >= SPARSE.0 * sizes.live.load(Relaxed) + SPARSE.1;
-        self.sparse_since = is_sparse.then(|| self.sparse_since.unwrap_or(now));
+        self.sparse_since = (is_sparse && shared.config.defragments_unasked)
+            .then(|| self.sparse_since.unwrap_or(now));
         let has_lasted =
             self.sparse_since.is_some_and(|since| now.since(since) >= nanoseconds(SPARSE_LASTED));
         let compacted = shared.state.reader.load().compact_revision();

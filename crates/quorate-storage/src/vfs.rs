@@ -86,6 +86,11 @@ pub trait Vfs: fmt::Debug + Send + Sync {
     /// Those of the system.
     fn random(&self) -> io::Result<u64>;
 
+    /// How much more can be written in a directory, if that is known.
+    fn free_bytes(&self, _dir: &Path) -> Option<u64> {
+        None
+    }
+
     /// Takes the lock file at `path` for this process until the answer is dropped.
     ///
     /// # Errors

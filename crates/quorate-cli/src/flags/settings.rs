@@ -199,6 +199,8 @@ impl Draft {
             changes_need_connections: self.upkeep.changes_need_connections,
             corruption_checks: self.upkeep.corruption_checks(),
             start_defragment_bytes: self.upkeep.start_defragment_bytes,
+            defragments_unasked: self.upkeep.defragments_unasked,
+            etcd_wal_dir: self.upkeep.etcd_wal_dir.clone(),
             reporting: self.upkeep.reporting,
             read_leases: self.read_leases,
             adaptive_timeout: self.adaptive_timeout,

@@ -31,6 +31,8 @@ pub(super) struct UpkeepDraft {
     pub(super) history_interval: Duration,
     pub(super) compaction_interval: Duration,
     pub(super) start_defragment_bytes: u64,
+    pub(super) defragments_unasked: bool,
+    pub(super) etcd_wal_dir: Option<std::path::PathBuf>,
 }
 
 impl Default for UpkeepDraft {
@@ -43,6 +45,8 @@ impl Default for UpkeepDraft {
             history_interval: Duration::ZERO,
             compaction_interval: Duration::from_mins(1),
             start_defragment_bytes: 0,
+            defragments_unasked: true,
+            etcd_wal_dir: None,
         }
     }
 }

@@ -19,7 +19,7 @@ const BACKUP_RETRY_MAX: Duration = Duration::from_mins(1);
 /// Begins to take the backups that `config` asks for. A restart does not put the next one off.
 ///
 /// # Errors
-/// Their directory can't be made.
+/// There is no thread for it. A directory that can't be used is a backup that fails, and keeps no member from serving.
 pub(super) fn begin(
     config: &ServerConfig,
     handle: &Handle,
@@ -30,21 +30,10 @@ pub(super) fn begin(
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
     let own = Remains::find(&vfs, &config.data_dir).context("read the data directory's number")?;
     let dir = BackupDir { vfs, dir, series: own.directory.0, keep: config.backups.keep };
-    let (newest, interval) = (dir.newest_seconds()?.unwrap_or(0), config.backups.interval);
-    metrics.backup_seconds.set(newest.cast_signed());
-    let mut pause =
-        interval.saturating_sub(Duration::from_secs(now_seconds().saturating_sub(newest)));
+    let interval = config.backups.interval;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let backups = Backups { dir, runtime, handle: handle.clone(), metrics: Arc::clone(metrics) };
-    let work = move || loop {
-        thread::sleep(pause);
-        pause = interval;
-        if let Err(error) = backups.take() {
-            backups.metrics.backup_failures.increment();
-            tracing::error!(error = format!("{error:#}"), "a backup failed");
-            pause = interval.min(BACKUP_RETRY_MAX);
-        }
-    };
+    let work = move || backups.run(interval);
     thread::Builder::new().name("backups".into()).spawn(work).context("start a thread")?;
     Ok(())
 }
@@ -57,6 +46,22 @@ struct Backups {
 }
 
 impl Backups {
+    fn run(&self, interval: Duration) {
+        let newest = self.dir.newest_seconds().ok().flatten().unwrap_or(0);
+        self.metrics.backup_seconds.set(newest.cast_signed());
+        let mut pause =
+            interval.saturating_sub(Duration::from_secs(now_seconds().saturating_sub(newest)));
+        loop {
+            thread::sleep(pause);
+            pause = interval;
+            if let Err(error) = self.take() {
+                self.metrics.backup_failures.increment();
+                tracing::error!(error = format!("{error:#}"), "a backup failed");
+                pause = interval.min(BACKUP_RETRY_MAX);
+            }
+        }
+    }
+
     fn take(&self) -> anyhow::Result<()> {
         let (seconds, begun) = (now_seconds(), Instant::now());
         // A member that is cut off must not pass an old state for a new backup.

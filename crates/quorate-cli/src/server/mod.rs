@@ -87,7 +87,7 @@ pub(crate) fn run(config: &ServerConfig, tls: &TlsPlans) -> anyhow::Result<()> {
     let client_tls = open(&tls.client).context("set up TLS for clients")?;
     let peer_tls = open(&tls.peer).context("set up TLS between members")?;
     let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
-    crate::etcd_dir::take_over(data_dir)?;
+    crate::etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
     let known_damage = replacing::make_up_for_noted(config);
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, &sender) {

@@ -3,7 +3,6 @@
 use super::{Effect, Flag, Kind};
 
 const OTHER_STORAGE: &str = "the storage is another one and has no such knob";
-const ONE_DIRECTORY: &str = "the log lies inside of --data-dir";
 const V2: &str = "etcd's version 2 API and store do not exist here";
 const FIXED_LIMIT: &str = "connections have fixed limits in this version";
 const ALWAYS_ON: &str = "it is always on";
@@ -35,7 +34,6 @@ const fn refused(
 /// By subject.
 pub(super) const FLAGS: &[Flag] = &[
     // Storage: another log and another engine, without these knobs.
-    ignored("wal-dir", Kind::Text, "''", ONE_DIRECTORY),
     ignored("max-snapshots", Kind::Text, "'5'", OTHER_STORAGE),
     ignored("max-wals", Kind::Text, "'5'", OTHER_STORAGE),
     ignored("memory-mlock", Kind::Bool, "'false'", OTHER_STORAGE),

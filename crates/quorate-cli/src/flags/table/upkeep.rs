@@ -107,6 +107,20 @@ pub(super) const FLAGS: &[Flag] = &[
         OLD_NAME,
     ),
     flag(
+        "auto-defrag",
+        Kind::Bool,
+        "'true'",
+        auto_defragment,
+        "Give space back to the disk without being asked (Quorate's own flag).",
+    ),
+    flag(
+        "wal-dir",
+        Kind::Text,
+        "''",
+        wal_dir,
+        "Where etcd's log is read when its directory is taken over. Quorate's own lies in --data-dir.",
+    ),
+    flag(
         "strict-reconfig-check",
         Kind::Bool,
         "'true' under the name etcd, else 'false'",
@@ -173,6 +187,23 @@ fn history_interval(draft: &mut Draft, value: &str) -> Result<(), Problem> {
 
 fn compaction_interval(draft: &mut Draft, value: &str) -> Result<(), Problem> {
     draft.upkeep.compaction_interval = values::duration(value)?;
+    Ok(())
+}
+
+fn auto_defragment(draft: &mut Draft, value: &str) -> Result<(), Problem> {
+    draft.upkeep.defragments_unasked = values::boolean(value)?;
+    Ok(())
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "as every flag")]
+fn wal_dir(draft: &mut Draft, value: &str) -> Result<(), Problem> {
+    if !value.is_empty() {
+        draft.warnings.push(
+            "--wal-dir is only read to import etcd's data: the log lies inside of --data-dir"
+                .to_owned(),
+        );
+        draft.upkeep.etcd_wal_dir = Some(value.into());
+    }
     Ok(())
 }
 
