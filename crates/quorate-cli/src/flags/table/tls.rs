@@ -6,6 +6,7 @@ use super::{
         values::{self, Problem},
     },
     Effect, Flag, Kind,
+    upkeep::OLD_NAME,
 };
 
 type Set = fn(&mut Draft, &str) -> Result<(), Problem>;
@@ -101,6 +102,11 @@ pub(in super::super) const FLAGS: &[Flag] = &[
         "peer-skip-client-san-verification",
         |draft, value| turn(&mut draft.peer_tls.skips_address, value),
         "Members may call from addresses that are not in their certificates.",
+    ),
+    switch(
+        "experimental-peer-skip-client-san-verification",
+        |draft, value| turn(&mut draft.peer_tls.skips_address, value),
+        OLD_NAME,
     ),
     switch(
         "peer-auto-tls",

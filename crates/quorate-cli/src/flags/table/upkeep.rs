@@ -13,7 +13,7 @@ use super::{
     Effect, Flag, Kind,
 };
 
-const OLD_NAME: &str = "The same, by its name before etcd 3.6.";
+pub(super) const OLD_NAME: &str = "The same, by its name before etcd 3.6.";
 
 pub(super) const fn flag(
     name: &'static str,

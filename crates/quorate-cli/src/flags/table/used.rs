@@ -10,6 +10,7 @@ use super::{
         values::{self, Problem},
     },
     Effect, Flag, Kind,
+    upkeep::OLD_NAME,
 };
 use crate::logging::{LogFormat, LogOutput};
 
@@ -45,6 +46,7 @@ pub(super) const FLAGS: &[Flag] = &[
         snapshot_catchup,
         "Entries kept for followers that lag a little.",
     ),
+    text("experimental-snapshot-catchup-entries", "'5000'", snapshot_catchup, OLD_NAME),
     text(
         "heartbeat-interval",
         "'100'",
@@ -156,6 +158,7 @@ pub(super) const FLAGS: &[Flag] = &[
         ),
     },
     text("max-learners", "'1'", max_learners, "How many members there may be that only learn."),
+    text("experimental-max-learners", "'1'", max_learners, OLD_NAME),
     text(
         "initial-cluster-token",
         "'etcd-cluster'",
