@@ -75,6 +75,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// wants a leader.
     fn leaderless_for(&self) -> Option<Duration>;
 
+    /// Resolves once the list of members says where clients find this one, or after an election timeout. A probe waits for it: whoever
+    /// finds all members healthy goes on to ask them by that list.
+    fn published(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+
     /// Whether this member votes and has no data.
     fn is_witness(&self) -> bool {
         false

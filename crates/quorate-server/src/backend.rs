@@ -173,6 +173,20 @@ impl Backend for Handle {
         Some(Duration::from_nanos(self.0.host.clock.now().since(since)))
     }
 
+    async fn published(&self) {
+        let Shared { host, config, .. } = &*self.0;
+        let is_stale = |member: &Member| {
+            member.id == host.identity.me.0 && member.client_ur_ls != config.advertise_client_urls
+        };
+        let deadline = host.clock.now().after(nanoseconds(config.election_timeout));
+        while !self.is_witness()
+            && self.members().iter().any(is_stale)
+            && host.clock.now() < deadline
+        {
+            host.clock.sleep_until(host.clock.now().after(nanoseconds(ASK_AGAIN_AFTER))).await;
+        }
+    }
+
     fn is_witness(&self) -> bool {
         self.0.host.identity.me.is_witness()
     }

@@ -71,7 +71,11 @@ pub(super) async fn read<B: Backend>(
         serializable,
         ..RangeRequest::default()
     };
-    kv::range(&front.for_probe(), request).await.map(|_| ())
+    kv::range(&front.for_probe(), request).await?;
+    if !serializable {
+        front.backend.published().await;
+    }
+    Ok(())
 }
 
 fn alarm_reason(kind: AlarmType) -> &'static str {
