@@ -13,7 +13,7 @@ use quorate_etcd::{
 };
 use quorate_kv::Command;
 use quorate_proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, SnapshotRequest};
-use tokio_stream::Stream;
+use tokio_stream::{Stream, StreamExt};
 
 use crate::{ServerConfig, testing::Cluster};
 
@@ -62,7 +62,7 @@ fn a_client_that_stands_still_does_not_make_the_file_grow_for_ever() {
     };
     let mut dripping = cluster.wait(range_stream(&front, all.clone())).unwrap();
     let mut stalled = cluster.wait(snapshot(&front, SnapshotRequest {})).unwrap();
-    assert!(matches!(next(&mut stalled), Poll::Ready(Some(Ok(_)))));
+    cluster.wait(stalled.next()).unwrap().unwrap();
     assert_eq!(cluster.handle(0).views().len(), 2);
     let mut most_bytes = 0;
     for _ in 0..12 {
