@@ -169,7 +169,11 @@ enum Verb {
 /// # Errors
 /// With etcdctl's exit code.
 pub(crate) fn run(program: Program, arguments: Vec<OsString>) -> Result<(), Failure> {
-    let Arguments { global, task } = match syntax::parse(program.grammar(), arguments) {
+    let parse = |arguments| syntax::parse(program.grammar(), arguments);
+    let parsed = parse(arguments.clone()).or_else(|error| {
+        verb_first(&program.grammar(), arguments).and_then(|moved| parse(moved).ok()).ok_or(error)
+    });
+    let Arguments { global, task } = match parsed {
         Ok(arguments) => arguments,
         Err(error) => return not_run(program, &error),
     };
@@ -179,6 +183,21 @@ pub(crate) fn run(program: Program, arguments: Vec<OsString>) -> Result<(), Fail
         Task::Completion { shell } => Ok(output::line(completion(program, shell))?),
         Task::Options => Ok(output::line(program.grammar().render_help())?),
     }
+}
+
+/// The same line with the verb before all flags: etcdctl takes a verb's own flags in front of it, too.
+fn verb_first(grammar: &clap::Command, mut arguments: Vec<OsString>) -> Option<Vec<OsString>> {
+    let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
+    let flag = arguments.iter().position(is_flag)?;
+    let verb = arguments.iter().position(|word| grammar.find_subcommand(word).is_some())?;
+    let passed = arguments.get_mut(flag..=verb)?;
+    // Right behind a flag the word may be its value.
+    let [.., before, _] = &*passed else { return None };
+    if is_flag(before) && !before.as_encoded_bytes().contains(&b'=') {
+        return None;
+    }
+    passed.rotate_right(1);
+    Some(arguments)
 }
 
 /// Help was asked for, or the line makes no sense.

@@ -188,7 +188,8 @@ pub(super) fn is_serializable(text: &str) -> Result<bool, Failure> {
 
 fn sort(order: &str, target: &str) -> Result<(SortOrder, SortTarget), Failure> {
     let sort_order = match order.to_uppercase().as_str() {
-        "" | "ASCEND" => SortOrder::Ascend,
+        "" => SortOrder::None,
+        "ASCEND" => SortOrder::Ascend,
         "DESCEND" => SortOrder::Descend,
         _ => return Err(coded(exit::FEATURE, format!("bad sort order {order}"))),
     };
