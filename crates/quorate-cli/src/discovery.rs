@@ -104,14 +104,20 @@ pub(crate) fn urls_in_dns(
     domain: &str,
 ) -> anyhow::Result<Vec<String>> {
     let dash = if suffix.is_empty() { "" } else { "-" };
-    let (mut urls, mut problems) = (Vec::new(), Vec::new());
+    let name = |ssl: &str| format!("_{service}{ssl}{dash}{suffix}._tcp.{domain}");
+    let urls = urls_of_both(|ssl| srv::look_up(&name(ssl)))?;
+    ensure!(!urls.is_empty(), "no SRV record of {} or {}", name("-ssl"), name(""));
+    Ok(urls)
+}
+
+/// Both lookups must be answered: a part of the records would make another cluster than all of them.
+fn urls_of_both(
+    look_up: impl Fn(&str) -> anyhow::Result<Vec<String>>,
+) -> anyhow::Result<Vec<String>> {
+    let mut urls = Vec::new();
     for (ssl, scheme) in [("-ssl", "https"), ("", "http")] {
-        match srv::look_up(&format!("_{service}{ssl}{dash}{suffix}._tcp.{domain}")) {
-            Ok(found) => urls.extend(found.iter().map(|target| format!("{scheme}://{target}"))),
-            Err(error) => problems.push(format!("{error:#}")),
-        }
+        urls.extend(look_up(ssl)?.iter().map(|target| format!("{scheme}://{target}")));
     }
-    ensure!(!urls.is_empty(), "{}", problems.join("; "));
     Ok(urls)
 }
 
@@ -186,5 +192,17 @@ mod tests {
         let members = name_urls(urls(), "me", &["http://127.0.0.1:2".into()]).unwrap();
         assert_eq!((members.len(), &*members["me"][0]), (2, "http://localhost:2"));
         assert!(name_urls(urls(), "me", &["http://127.0.0.1:3".into()]).is_err());
+        assert!(name_urls(urls(), "me", &["https://127.0.0.1:2".into()]).is_err());
+    }
+
+    #[test]
+    fn a_lookup_that_times_out_gives_no_partial_list() {
+        for silent in ["", "-ssl"] {
+            let look_up = |ssl: &str| {
+                ensure!(ssl != silent, "timed out");
+                Ok(vec!["a:1".to_owned()])
+            };
+            urls_of_both(look_up).unwrap_err();
+        }
     }
 }

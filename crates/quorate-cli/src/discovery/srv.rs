@@ -9,17 +9,19 @@ use std::{
 };
 
 use anyhow::{anyhow, ensure};
-use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, TYPE, header_buffer, rdata::RData};
+use simple_dns::{
+    CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer, rdata::RData,
+};
 
 const HEADER_BYTES: usize = 12;
 const PORT: u16 = 53;
 /// How long one answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// `host:port` of each record of this name, or else of the name in one of the search domains.
+/// `host:port` of each record of this name, or else of the name in one of the search domains; none if the servers say so.
 ///
 /// # Errors
-/// There is none.
+/// No server says whether there are any.
 pub(super) fn look_up(name: &str) -> anyhow::Result<Vec<String>> {
     let settings = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let values = |key| {
@@ -29,18 +31,27 @@ pub(super) fn look_up(name: &str) -> anyhow::Result<Vec<String>> {
             .flat_map(str::split_whitespace)
     };
     let searched = values("search").map(|domain| format!("{name}.{domain}"));
-    let mut first_error = None;
+    let servers = values("nameserver").filter_map(|server| server.parse().ok());
+    let servers: Vec<_> = servers.map(|server| SocketAddr::new(server, PORT)).collect();
     for whole in [name.to_owned()].into_iter().chain(searched) {
-        for server in values("nameserver").filter_map(|server| server.parse().ok()) {
-            match ask(SocketAddr::new(server, PORT), &whole) {
-                Ok(targets) => return Ok(targets),
-                Err(error) => {
-                    _ = first_error.get_or_insert(error.context(format!("{whole} at {server}")));
-                }
-            }
+        let targets = ask_any(&servers, &whole)?;
+        if !targets.is_empty() {
+            return Ok(targets);
         }
     }
-    Err(first_error.unwrap_or_else(|| anyhow!("/etc/resolv.conf names no name server")))
+    Ok(Vec::new())
+}
+
+/// The answer of the first server that has one.
+fn ask_any(servers: &[SocketAddr], name: &str) -> anyhow::Result<Vec<String>> {
+    let mut failure = anyhow!("/etc/resolv.conf names no name server");
+    for server in servers {
+        match ask(*server, name) {
+            Ok(targets) => return Ok(targets),
+            Err(error) => failure = error.context(format!("{name} at {server}")),
+        }
+    }
+    Err(failure)
 }
 
 fn ask(server: SocketAddr, name: &str) -> anyhow::Result<Vec<String>> {
@@ -65,13 +76,13 @@ fn ask(server: SocketAddr, name: &str) -> anyhow::Result<Vec<String>> {
     };
     let answer = Packet::parse(&answer)?;
     ensure!(answer.id() == query.id(), "the answer is to another question");
+    let code = answer.rcode();
+    ensure!(matches!(code, RCODE::NoError | RCODE::NameError), "the answer is {code:?}");
     let targets = answer.answers.iter().filter_map(|record| {
         let RData::SRV(srv) = &record.rdata else { return None };
         Some(format!("{}:{}", srv.target, srv.port))
     });
-    let targets: Vec<_> = targets.collect();
-    ensure!(!targets.is_empty(), "no SRV record ({:?})", answer.rcode());
-    Ok(targets)
+    Ok(targets.collect())
 }
 
 fn over_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
@@ -104,18 +115,36 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn records_become_addresses() {
+    /// What comes of a server's reply.
+    fn answered(fill: impl FnOnce(&mut Packet<'_>)) -> anyhow::Result<Vec<String>> {
         let server = UdpSocket::bind("127.0.0.1:0").unwrap();
         let (address, mut query) = (server.local_addr().unwrap(), [0; 512]);
         let asking = std::thread::spawn(move || ask(address, "_etcd-server._tcp.example.com"));
         let (length, client) = server.recv_from(&mut query).unwrap();
         let mut reply = Packet::parse(&query[..length]).unwrap().into_reply();
-        let srv =
-            SRV { priority: 0, weight: 0, port: 2380, target: Name::new("a.example.com").unwrap() };
-        let name = reply.questions[0].qname.clone();
-        reply.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(srv)));
+        fill(&mut reply);
         server.send_to(&reply.build_bytes_vec_compressed().unwrap(), client).unwrap();
-        assert_eq!(asking.join().unwrap().unwrap(), ["a.example.com:2380"]);
+        asking.join().unwrap()
+    }
+
+    #[test]
+    fn a_server_that_fails_does_not_say_that_there_is_no_record() {
+        assert!(answered(|reply| *reply.rcode_mut() = RCODE::NameError).unwrap().is_empty());
+        answered(|reply| *reply.rcode_mut() = RCODE::ServerFailure).unwrap_err();
+    }
+
+    #[test]
+    fn records_become_addresses() {
+        let found = answered(|reply| {
+            let srv = SRV {
+                priority: 0,
+                weight: 0,
+                port: 2380,
+                target: Name::new("a.example.com").unwrap(),
+            };
+            let name = reply.questions[0].qname.clone();
+            reply.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(srv)));
+        });
+        assert_eq!(found.unwrap(), ["a.example.com:2380"]);
     }
 }
