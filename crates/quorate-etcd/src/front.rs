@@ -73,8 +73,12 @@ impl Default for Settings {
 impl Settings {
     /// The version up to its minor number, as etcd tells that of a cluster and of a store: `3.7.1` gives `3.7.0`.
     pub(crate) fn minor_version(&self) -> String {
-        let minor = self.version.rsplit_once('.').map_or(self.version.as_str(), |(minor, _)| minor);
-        format!("{minor}.0")
+        format!("{}.0", self.cluster_version())
+    }
+
+    /// The same in two numbers: `3.7`.
+    pub(crate) fn cluster_version(&self) -> &str {
+        self.version.rsplit_once('.').map_or(self.version.as_str(), |(minor, _)| minor)
     }
 
     /// The largest gRPC message.

@@ -187,7 +187,9 @@ where
             Method::Defragment => {
                 done(front, method, &maintenance::defragment(front, self.message().await?).await?)
             }
-            Method::Downgrade => return Err(maintenance::downgrade(&self.message().await?).into()),
+            Method::Downgrade => {
+                done(front, method, &maintenance::downgrade(front, &self.message().await?)?)
+            }
             Method::MoveLeader => {
                 done(front, method, &maintenance::move_leader(front, self.message().await?).await?)
             }

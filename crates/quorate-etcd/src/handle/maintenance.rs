@@ -4,10 +4,11 @@ use std::time::Instant;
 
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    DowngradeInfo, DowngradeRequest, HashKvRequest, HashKvResponse, HashRequest, HashResponse,
-    MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse,
+    DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
+    HashResponse, MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse,
     alarm_request::AlarmAction, downgrade_request::DowngradeAction,
 };
+use tonic::Status;
 
 use crate::{
     backend::{Backend, ServerError},
@@ -90,19 +91,34 @@ pub async fn defragment<B: Backend>(
     Ok(DefragmentResponse { header: None })
 }
 
-/// Why a downgrade is refused. Every one is: no version of etcd can start on these files, or talk to these members.
-pub fn downgrade(request: &DowngradeRequest) -> EtcdError {
-    let numbers = request.version.split(['-', '+']).next().unwrap_or_default().split('.');
+/// Answers as etcd does while no downgrade is under way, but takes no target: no etcd can start on these files, or talk to these members.
+///
+/// # Errors
+/// For all but cancelling.
+pub fn downgrade<B: Backend>(
+    front: &Front<B>,
+    request: &DowngradeRequest,
+) -> Result<DowngradeResponse, Status> {
+    match DowngradeAction::try_from(request.action) {
+        Ok(DowngradeAction::Cancel) => Ok(DowngradeResponse {
+            header: Some(front.header()),
+            version: front.settings.cluster_version().to_owned(),
+        }),
+        Ok(DowngradeAction::Validate | DowngradeAction::Enable) => {
+            Err(refused_target(&request.version).into())
+        }
+        Err(_) => Err(Status::unknown("etcdserver: unknown method")),
+    }
+}
+
+fn refused_target(version: &str) -> EtcdError {
+    let numbers = version.split(['-', '+']).next().unwrap_or_default().split('.');
     let is_version = matches!(numbers.clone().count(), 2 | 3)
         && numbers.map(str::parse::<u64>).all(|number| number.is_ok());
-    match request.action() {
-        DowngradeAction::Cancel => EtcdError::NoInflightDowngrade,
-        DowngradeAction::Validate | DowngradeAction::Enable if is_version => {
-            EtcdError::InvalidDowngradeTargetVersion
-        }
-        DowngradeAction::Validate | DowngradeAction::Enable => {
-            EtcdError::WrongDowngradeVersionFormat
-        }
+    if is_version {
+        EtcdError::InvalidDowngradeTargetVersion
+    } else {
+        EtcdError::WrongDowngradeVersionFormat
     }
 }
 
@@ -179,16 +195,9 @@ mod tests {
 
     #[test]
     fn there_is_no_version_to_go_down_to() {
-        let ask = |action: DowngradeAction, version: &str| {
-            downgrade(&DowngradeRequest { action: action.into(), version: version.into() })
-        };
-        assert_eq!(ask(DowngradeAction::Validate, "3.6"), EtcdError::InvalidDowngradeTargetVersion);
-        assert_eq!(
-            ask(DowngradeAction::Enable, "3.6.0-rc.1"),
-            EtcdError::InvalidDowngradeTargetVersion
-        );
-        assert_eq!(ask(DowngradeAction::Enable, "3"), EtcdError::WrongDowngradeVersionFormat);
-        assert_eq!(ask(DowngradeAction::Cancel, ""), EtcdError::NoInflightDowngrade);
+        assert_eq!(refused_target("3.6"), EtcdError::InvalidDowngradeTargetVersion);
+        assert_eq!(refused_target("3.6.0-rc.1"), EtcdError::InvalidDowngradeTargetVersion);
+        assert_eq!(refused_target("3"), EtcdError::WrongDowngradeVersionFormat);
     }
 
     #[test]

@@ -36,7 +36,6 @@ fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
     let identity = front.backend.identity();
     let leads = status.leader == Some(identity.member_id);
     let flag = u8::from;
-    let minor_version = front.settings.minor_version();
     page.gauge(
         "etcd_server_has_leader",
         "Whether or not a leader exists. 1 is existence, 0 is not.",
@@ -79,7 +78,7 @@ fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
         "etcd_cluster_version",
         "Which version is running. 1 for 'cluster_version' label with current cluster version.",
         "cluster_version",
-        minor_version.strip_suffix(".0").unwrap_or(&minor_version),
+        front.settings.cluster_version(),
     );
     label(
         page,
