@@ -52,6 +52,12 @@ pub fn restore(
     if let Some(revisions) = NonZeroU64::new(bump_revisions) {
         loader.bump(revisions).with_context(|| format!("bump the revision by {revisions}"))?;
     }
+    // They speak of other members' files and quotas, so nobody here would take them back.
+    if loader.clear_space_alarms()? > 0 {
+        tracing::info!(
+            "the alarm NOSPACE is left behind: a member that is out of quota raises it anew"
+        );
+    }
     let is_alone = identity.members.len() == 1;
     let first = Applied { index: 1, term: if is_alone { term.max(1) } else { 1 } };
     let store = loader.finish(first)?;

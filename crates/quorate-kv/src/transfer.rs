@@ -292,6 +292,20 @@ impl Loader {
         Ok(())
     }
 
+    /// Clears the alarms NOSPACE, and says how many there were.
+    ///
+    /// # Errors
+    /// [`Error::Engine`], [`Error::Malformed`].
+    pub fn clear_space_alarms(&mut self) -> Result<usize, Error> {
+        let mut raised = alarm::all(&self.staged)?;
+        raised.retain(|raised| raised.alarm() == pb::AlarmType::Nospace);
+        for &pb::AlarmMember { member_id, alarm } in &raised {
+            let action = AlarmAction::Deactivate.into();
+            alarm::apply(&mut self.staged, pb::AlarmRequest { action, member_id, alarm })?;
+        }
+        Ok(raised.len())
+    }
+
     /// How many changes were left out because the same transaction changed their key again, which etcd lets some do.
     pub fn merged(&self) -> u64 {
         self.merged

@@ -13,7 +13,7 @@ use quorate_proto::{
 use crate::{ServerConfig, testing::Cluster};
 
 /// With one lease of two seconds; and who leads.
-fn guarded() -> (Cluster, usize) {
+pub(super) fn guarded() -> (Cluster, usize) {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
     let leader = cluster.leader();
     for command in [

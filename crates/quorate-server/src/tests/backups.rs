@@ -5,8 +5,13 @@ use std::{path::Path, sync::Arc};
 use quorate_backup::{Database, NewMember, Restored, StoppedMember, restore};
 use quorate_engine::MemoryEngine;
 use quorate_etcd::backend::{Backend, MembersChange};
-use quorate_kv::{Command, HashKv};
-use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
+use quorate_kv::{
+    Command, HashKv,
+    auth::{Caller, ROOT},
+};
+use quorate_proto::etcdserverpb::{
+    AlarmRequest, AlarmType, PutRequest, RangeRequest, alarm_request::AlarmAction,
+};
 use quorate_storage::vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
 use crate::{
@@ -32,10 +37,14 @@ fn hash(cluster: &Cluster, number: usize) -> HashKv {
 fn backup(key: u8) -> (Database, HashKv) {
     let mut cluster = Cluster::new(1, &small());
     put(&mut cluster, key);
+    snapshot(&cluster)
+}
+
+fn snapshot(cluster: &Cluster) -> (Database, HashKv) {
     let chunks = cluster.handle(0).snapshot().unwrap().chunks;
     let (vfs, path) = (MemoryVfs::new(), Path::new("backup"));
     vfs.put(path, &chunks.flat_map(|chunk| chunk.unwrap().0).collect::<Vec<u8>>());
-    (Database::open(&vfs, path).unwrap(), hash(&cluster, 0))
+    (Database::open(&vfs, path).unwrap(), hash(cluster, 0))
 }
 
 fn restored(
@@ -133,4 +142,28 @@ fn a_member_that_was_killed_is_exported_with_what_only_its_log_has() {
     assert_eq!(store.reader().hash_kv(0).unwrap(), hash(&cluster, 0));
     let server = try_start(disk, &Arc::default(), config).unwrap();
     assert_eq!(server.handle.reader().revision(), 1, "its own state is as it was");
+}
+
+#[test]
+fn a_restore_leaves_the_space_alarm_behind_and_no_other() {
+    let (mut cluster, disk) = (Cluster::new(1, &small()), MemoryVfs::new());
+    cluster.leader();
+    for alarm in [AlarmType::Nospace, AlarmType::Corrupt].map(i32::from) {
+        let raise = AlarmRequest { action: AlarmAction::Activate.into(), member_id: 7, alarm };
+        cluster.propose(0, &Command::Alarm(raise)).unwrap();
+    }
+    restored(&disk, &small(), &snapshot(&cluster).0, 0).unwrap();
+    let reader = started(&disk).unwrap().handle.reader();
+    assert!(!reader.is_out_of_space() && reader.is_corrupt());
+}
+
+#[test]
+fn a_bump_ends_the_tokens_from_after_the_backup() {
+    let ((mut cluster, _), disk) = (super::auth::guarded(), MemoryVfs::new());
+    cluster.run_until(|cluster| cluster.handle(0).reader().auth().is_enabled());
+    restored(&disk, &small(), &snapshot(&cluster).0, 100).unwrap();
+    let reader = started(&disk).unwrap().handle.reader();
+    let holds = |revision| reader.access(Some(&Caller { user: ROOT.into(), revision })).is_ok();
+    assert!(!holds(cluster.handle(0).reader().auth().revision() + 5));
+    assert!(holds(reader.auth().revision()));
 }
