@@ -34,6 +34,9 @@ use crate::{Failure, output};
 /// What etcdctl says when there is no answer in time.
 const LATE: &str = "context deadline exceeded";
 
+/// Go's gRPC library pings no more often whatever the flag says, and etcd hangs up on who pings more than every 5 s.
+const ETCDCTL_PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
+
 /// How long to wait before a broken stream is taken up again, at the next endpoint.
 pub(super) const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
@@ -110,6 +113,9 @@ impl Session {
         global.discover()?;
         if global.dial_timeout.is_zero() {
             global.dial_timeout = global.command_timeout;
+        }
+        if program == Program::Etcdctl && !global.keepalive_time.is_zero() {
+            global.keepalive_time = global.keepalive_time.max(ETCDCTL_PING_INTERVAL_MIN);
         }
         let format = super::args::format(&global.write_out)?;
         let tls = global.tls()?.map(Arc::new);
@@ -210,6 +216,10 @@ impl Session {
                 return Err(format!("{scheme} is none of http, https, unix and unixs"));
             }
         };
+        // An endpoint from the list of members: a password must not go there in the clear.
+        if tls.is_none() && ["https:", "unixs:"].iter().any(|scheme| endpoint.starts_with(scheme)) {
+            return Err("it speaks TLS: give --cacert, or --insecure-transport=false".to_owned());
+        }
         // The connector knows better than the library what is spoken.
         let uri = Uri::try_from(format!("http://{address}")).map_err(|error| error.to_string())?;
         let is_secure = tls.is_some();
