@@ -199,6 +199,7 @@ fn auth_refusal(error: AuthError) -> Status {
         AuthError::NoPasswordUser | AuthError::PasswordTooLong | AuthError::VerifyOnly => {
             return Status::unknown(error.to_string());
         }
+        AuthError::PasswordTooShort(_) => return Status::invalid_argument(error.to_string()),
         AuthError::Full => return Status::resource_exhausted(format!("etcdserver: {error}")),
     })
 }

@@ -320,3 +320,43 @@ fn cve_2021_28235_no_password_is_written_anywhere() {
     };
     assert_eq!((is_stored("sparrow"), is_stored("canary")), (true, false));
 }
+
+#[test]
+fn cve_2020_15115_a_short_password_is_refused() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let _server =
+        start_with(home.path(), port, &["--auth-password-min-length=4", "--bcrypt-cost=4"]);
+    let add = |user: &[&str]| ctl(&format!("127.0.0.1:{port}"), &[&["user", "add"], user].concat());
+    for short in ["ann:", "ann:abc", "ann:\u{e4}\u{f6}\u{fc}"] {
+        assert!(add(&[short]).unwrap_err().contains("at least 4 characters"));
+    }
+    add(&["ann:abcd"]).unwrap();
+    add(&["bob", "--no-password"]).unwrap();
+}
+
+#[test]
+fn a_member_serves_while_its_backup_directory_is_down_and_uses_it_when_it_is_back() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let backups = home.path().join("backups");
+    std::fs::write(&backups, "no directory").unwrap();
+    let flags = ["--backup-dir", text(&backups), "--backup-interval=1s"];
+    let (mut server, _) = start_with(&home.path().join("data"), port, &flags);
+    lines_until(&mut server.stderr, "a backup failed");
+    ctl(&format!("127.0.0.1:{port}"), &["put", "key", "value"]).unwrap();
+    std::fs::remove_file(&backups).unwrap();
+    lines_until(&mut server.stderr, "-2.db");
+}
+
+#[test]
+fn a_member_that_is_listed_under_tls_is_not_asked_without_it() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let endpoint = format!("127.0.0.1:{port}");
+    let _server =
+        start_with(home.path(), port, &[&format!("--advertise-client-urls=https://{endpoint}")]);
+    let began = std::time::Instant::now();
+    while !ctl(&endpoint, &["member", "list"]).unwrap().contains("https://") {
+        assert!(began.elapsed() < PATIENCE, "its URL is not in the list");
+    }
+    let refusal = ctl(&endpoint, &["endpoint", "status", "--cluster"]).unwrap_err();
+    assert!(refusal.contains("--cacert"), "{refusal}");
+}

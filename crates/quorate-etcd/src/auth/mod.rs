@@ -16,6 +16,7 @@ pub(crate) mod tokens;
 use std::{sync::Arc, time::Duration};
 
 pub use jwt::{Jwt, JwtError};
+pub use passwords::PASSWORD_BYTES_MAX;
 pub use policy::{MethodPolicy, policies};
 
 /// How callers prove who they are. Names and defaults are etcd's.
@@ -27,6 +28,8 @@ pub struct AuthSettings {
     pub token_ttl: Duration,
     /// What hashing a new password costs: 2 to this power rounds, from 4 to 31.
     pub bcrypt_cost: u32,
+    /// The fewest characters of a new password. etcd has no such setting.
+    pub password_chars_min: u8,
     /// Whether a caller without a token is the user that its certificate's common name names.
     pub client_cert_auth: bool,
 }
@@ -37,6 +40,7 @@ impl Default for AuthSettings {
             jwt: None,
             token_ttl: Duration::from_mins(5),
             bcrypt_cost: 10,
+            password_chars_min: 0,
             client_cert_auth: false,
         }
     }

@@ -18,8 +18,8 @@ use crate::{
     front::Front,
 };
 
-/// bcrypt looks at no more.
-const PASSWORD_BYTES_MAX: usize = 72;
+/// The longest password: bcrypt looks at no more.
+pub const PASSWORD_BYTES_MAX: usize = 72;
 
 /// The pairs of hash and password that were found to fit, under a key that only this process has.
 #[derive(Debug, Default)]
@@ -48,6 +48,10 @@ pub(crate) async fn hash<B: Backend>(
     brought: &str,
 ) -> Result<Bytes, ServerError> {
     let password = Zeroizing::new(password);
+    let chars_min = front.settings.auth.password_chars_min;
+    if password.chars().count() < chars_min.into() {
+        return Err(AuthError::PasswordTooShort(chars_min).into());
+    }
     if password.is_empty() && !brought.is_empty() {
         let hash = BASE64_STANDARD.decode(brought).ok().and_then(|it| String::from_utf8(it).ok());
         let hash = hash.filter(|hash| hash.parse::<bcrypt::HashParts>().is_ok());

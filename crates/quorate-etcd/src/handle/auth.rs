@@ -59,7 +59,10 @@ pub(crate) async fn new_password<B: Backend>(
 }
 
 /// Gives a token for a password. One that is changed meanwhile makes the token void: it has the revision of the hash that was compared.
-pub(crate) async fn authenticate<B: Backend>(
+///
+/// # Errors
+/// The password does not fit; too many wait to have theirs checked; those of a read.
+pub async fn authenticate<B: Backend>(
     front: &Front<B>,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, ServerError> {

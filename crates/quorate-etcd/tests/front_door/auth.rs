@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_etcd::{
-    Front, Settings,
+    Front, Limits, Settings,
     auth::{AuthSettings, MethodPolicy, policies},
     backend::{Backend, ServerError},
-    handle::{lease::KeepAlives, watch::WatchSession},
+    handle::{auth::authenticate, lease::KeepAlives, watch::WatchSession},
 };
 use quorate_kv::{
     Command,
@@ -202,6 +202,40 @@ async fn logging_in_writes_nothing_and_an_old_password_is_not_remembered() {
         let text = "etcdserver: authentication failed, invalid user ID or password";
         assert_refused(log_in(&home, name, password).await, Code::InvalidArgument, text);
     }
+}
+
+#[test]
+fn a_full_line_does_not_tell_a_right_password_from_a_wrong_one() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(1)
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let limits = Limits { passwords_max: 1, passwords_waiting_max: 0, ..Limits::default() };
+        let front =
+            Front::new(home().server, Settings { limits, ..Settings::default() }, Arc::default());
+        let guess = |password: &str| {
+            authenticate(
+                &front,
+                pb::AuthenticateRequest { name: "owner".into(), password: password.into() },
+            )
+        };
+        guess("owner").await.unwrap();
+        // With the only thread taken, whoever comes first keeps the turn.
+        let (release, held) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || held.recv());
+        let behind = async {
+            let answers = [guess("owner").await, guess("wrong").await];
+            drop(release);
+            answers
+        };
+        let (_, answers) = tokio::join!(biased; guess("first"), behind);
+        assert!(
+            answers.iter().all(|it| matches!(it, Err(ServerError::TooManyRequests))),
+            "{answers:?}"
+        );
+    });
 }
 
 #[tokio::test]

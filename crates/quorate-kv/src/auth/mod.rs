@@ -95,6 +95,9 @@ pub enum AuthError {
     /// bcrypt would not look at all of it.
     #[error("bcrypt: password length exceeds 72 bytes")]
     PasswordTooLong,
+    /// A new password has fewer characters than this, or comes as a hash, which does not tell.
+    #[error("auth: a password of at least {0} characters is required")]
+    PasswordTooShort(u8),
     /// This member has no key to sign a token with.
     #[error("auth: token signing attempted with verify-only key")]
     VerifyOnly,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
-use quorate_etcd::auth::{AuthSettings, Jwt};
+use quorate_etcd::auth::{AuthSettings, Jwt, PASSWORD_BYTES_MAX};
 
 use super::{
     super::{
@@ -29,6 +29,12 @@ pub(in super::super) const FLAGS: &[Flag] = &[
         "'300'",
         token_ttl,
         "Seconds that a simple token lasts when it is not used.",
+    ),
+    text(
+        "auth-password-min-length",
+        "'0'",
+        password_min_length,
+        "The fewest characters of a new password (Quorate's own flag).",
     ),
 ];
 
@@ -82,5 +88,14 @@ fn token_ttl(draft: &mut Draft, value: &str) -> Result<(), Problem> {
         0 => AuthSettings::default().token_ttl,
         seconds => Duration::from_secs(seconds),
     };
+    Ok(())
+}
+
+fn password_min_length(draft: &mut Draft, value: &str) -> Result<(), Problem> {
+    let chars: u8 = values::number(value)?;
+    if usize::from(chars) > PASSWORD_BYTES_MAX {
+        return Err(format!("no password is longer than {PASSWORD_BYTES_MAX}"));
+    }
+    draft.auth.password_chars_min = chars;
     Ok(())
 }
