@@ -65,6 +65,8 @@ pub struct ServerConfig {
     pub corruption_checks: crate::CorruptionChecks,
     /// The file of the state is rewritten after the start if so many bytes of it are free; 0: it is not.
     pub start_defragment_bytes: u64,
+    /// For tests: what one step of a rewrite copies, in bytes, and a file with nothing to give back is rewritten too.
+    pub defragment_step_bytes: Option<usize>,
     /// Whether a file that a compaction has left mostly free is rewritten.
     pub defragments_unasked: bool,
     /// Where the etcd whose data directory this may be had its log, if not in there.
@@ -206,6 +208,7 @@ impl Default for ServerConfig {
             changes_need_connections: false,
             corruption_checks: crate::CorruptionChecks::default(),
             start_defragment_bytes: 0,
+            defragment_step_bytes: None,
             defragments_unasked: true,
             etcd_wal_dir: None,
             reporting: Reporting::default(),

@@ -92,7 +92,7 @@ impl Defragmenter {
             self.begin(shared, before);
             return Ok(None);
         };
-        match store.rewrite(STEP_BYTES)? {
+        match store.rewrite(shared.config.defragment_step_bytes.unwrap_or(STEP_BYTES))? {
             Rewritten::Partly => {}
             Rewritten::Wholly(old) => {
                 let (after, took) = (store.size()?, shared.host.clock.elapsed(begun));
@@ -122,9 +122,9 @@ impl Defragmenter {
         self.taken = shared.defragments.asked.load(SeqCst);
         let SizeBytes { total: file_bytes, in_use: live_bytes } = size;
         let is_as_left = |left: SizeBytes| file_bytes <= left.total && live_bytes >= left.in_use;
-        if file_bytes < live_bytes + live_bytes / 4 + FREE_BYTES_MIN
-            || self.left.is_some_and(is_as_left)
-        {
+        let is_dense = file_bytes < live_bytes + live_bytes / 4 + FREE_BYTES_MIN
+            || self.left.is_some_and(is_as_left);
+        if is_dense && shared.config.defragment_step_bytes.is_none() {
             tracing::info!(
                 file_bytes,
                 live_bytes,

@@ -229,6 +229,7 @@ impl Draft {
             wal_segment_bytes: None,
             apply_bytes_max: None,
             run_bytes_max: None,
+            defragment_step_bytes: None,
             lower_limits: None,
             flight_recorder_bytes: self.flight_recorder_bytes,
             unsafe_no_fsync: self.unsafe_no_fsync,

@@ -97,6 +97,10 @@ impl Vfs for PowerCutVfs {
         RealVfs.sync_dir(dir)
     }
 
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        RealVfs.free_bytes(dir)
+    }
+
     fn random(&self) -> io::Result<u64> {
         RealVfs.random()
     }

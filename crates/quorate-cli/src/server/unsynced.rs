@@ -35,6 +35,10 @@ impl Vfs for UnsyncedVfs {
         Ok(())
     }
 
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        RealVfs.free_bytes(dir)
+    }
+
     fn random(&self) -> io::Result<u64> {
         RealVfs.random()
     }

@@ -8,6 +8,7 @@ use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest,
     alarm_request::AlarmAction,
 };
+use quorate_storage::vfs::Faults;
 
 use crate::{CorruptionChecks, ServerConfig, testing::Cluster};
 
@@ -84,6 +85,33 @@ fn defragmenting_gives_space_back_under_writes_and_readers() {
 }
 
 #[test]
+fn defragmenting_does_not_begin_on_a_disk_without_room() {
+    let config = ServerConfig { defragment_step_bytes: Some(100), ..ServerConfig::default() };
+    let mut cluster = filled(1, &config, 3, 100);
+    let disk = cluster.copy_disk(0);
+    disk.set_faults(Faults { capacity_bytes: Some(100 << 20), ..Faults::default() });
+    cluster.put_back(0, disk.clone());
+    let handle = cluster.handle(0);
+    let refusal = cluster.wait(handle.defragment()).unwrap_err();
+    assert!(format!("{refusal:?}").contains("the disk has"), "{refusal:?}");
+    disk.set_faults(Faults::default());
+    cluster.wait(handle.defragment()).unwrap();
+}
+
+#[test]
+fn a_probe_waits_until_the_member_is_listed_with_its_urls() {
+    let urls = vec!["http://m0:2379".to_owned()];
+    let mut cluster = Cluster::new(
+        1,
+        &ServerConfig { advertise_client_urls: urls.clone(), ..ServerConfig::default() },
+    );
+    let handle = cluster.handle(0);
+    assert_ne!(handle.members()[0].client_ur_ls, urls);
+    cluster.wait(handle.published());
+    assert_eq!(handle.members()[0].client_ur_ls, urls);
+}
+
+#[test]
 fn a_file_that_is_mostly_free_shrinks_unasked() {
     let mut cluster = filled(1, &ServerConfig::default(), 40, 1_000_000);
     // What is written last lies at the end of the file, which can't simply be cut then.
@@ -143,6 +171,28 @@ fn a_member_with_another_history_gets_the_alarm() {
         let expected = AlarmMember { member_id, alarm: AlarmType::Corrupt.into() };
         assert_eq!(cluster.handle(0).reader().alarms().unwrap(), [expected]);
     }
+}
+
+#[test]
+fn a_member_that_lacks_a_revision_gets_the_alarm() {
+    let corruption_checks = CorruptionChecks {
+        history_interval: Duration::from_secs(1),
+        ..CorruptionChecks::default()
+    };
+    let config = ServerConfig { corruption_checks, ..ServerConfig::default() };
+    // The same entries, but the twin's last one deletes nothing.
+    let [mut cluster, twin] = [1, 9].map(|key| {
+        let mut cluster = filled(3, &config, 2, 1);
+        let request = DeleteRangeRequest { key: vec![key].into(), ..DeleteRangeRequest::default() };
+        cluster.propose(0, &Command::DeleteRange(request)).unwrap();
+        cluster.pass_ms(2_000);
+        cluster
+    });
+    let odd = if cluster.leader() == 1 { 2 } else { 1 };
+    cluster.put_back(odd, twin.copy_disk(odd));
+    cluster.run_until(|cluster| cluster.handle(0).reader().is_corrupt());
+    let alarms = cluster.handle(0).reader().alarms().unwrap();
+    assert_eq!(alarms[0].member_id, cluster.handle(odd).identity().member_id);
 }
 
 #[test]

@@ -368,6 +368,11 @@ impl Vfs for MemoryVfs {
         Ok(())
     }
 
+    fn free_bytes(&self, _: &Path) -> Option<u64> {
+        let disk = self.disk();
+        Some(disk.faults.capacity_bytes?.saturating_sub(disk.used_bytes()))
+    }
+
     fn random(&self) -> io::Result<u64> {
         Ok(self.disk().random.as_mut().map_or(0, |choices| choices.up_to(u64::MAX)))
     }
