@@ -53,6 +53,9 @@ pub(super) struct ExportArgs {
     /// Its --wal-dir, if it is a member of etcd and had one
     #[arg(long)]
     etcd_wal_dir: Option<PathBuf>,
+    /// The etcd that is to start on the backup: none takes that of a later version
+    #[arg(long, value_parser = ["3.5", "3.6", "3.7"])]
+    etcd_version: Option<String>,
 }
 
 enum Source {
@@ -160,13 +163,17 @@ impl Source {
     }
 }
 
-pub(super) fn export(ExportArgs { file, data_dir, etcd_wal_dir }: ExportArgs) -> Result<()> {
+pub(super) fn export(
+    ExportArgs { file, data_dir, etcd_wal_dir, etcd_version }: ExportArgs,
+) -> Result<()> {
     let draft = snapshot::draft_of(&file)?;
     let (_home, engine) = super::scratch(snapshot::directory_of(&file))?;
     let (store, provenance) = match open_etcd(&data_dir, etcd_wal_dir.as_deref())? {
         Some(etcd) => (etcd.member.load(engine)?, etcd.member.provenance()),
         None => (StoppedMember::open(&disk(), &data_dir)?.newest(engine)?, Provenance::default()),
     };
+    let provenance =
+        Provenance { version: etcd_version.unwrap_or(provenance.version), ..provenance };
     Export::new(store.reader(), provenance).save(&RealVfs, draft.path())?;
     snapshot::publish(draft, &file)?;
     let Applied { index, term } = store.applied();
