@@ -2,7 +2,7 @@
 
 use std::{
     future::Future,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -14,7 +14,7 @@ use quorate_check::revision::{Reply, Request};
 use quorate_etcd::{
     Front,
     backend::ServerError,
-    handle::{kv, lease},
+    handle::{kv, lease, maintenance},
 };
 use quorate_kv::auth::AuthChange;
 use quorate_proto::etcdserverpb as pb;
@@ -29,6 +29,8 @@ pub(super) enum Ask {
     Keys(Request, i64),
     /// Forget the history before this revision.
     Compact(i64),
+    /// Rewrite the file of the state. The client does not wait for the end, which has no time limit.
+    Defragment,
     /// A lease of this id and time to live, in seconds.
     Grant(i64, i64),
     /// Its time anew.
@@ -58,7 +60,7 @@ pub(super) enum Answer {
 impl Ask {
     /// Whether the answer shows everything that was acknowledged before.
     pub(super) fn is_linearizable(&self) -> bool {
-        !matches!(self, Self::Keys(Request::Read { serializable: true, .. }, _))
+        !matches!(self, Self::Keys(Request::Read { serializable: true, .. }, _) | Self::Defragment)
     }
 }
 
@@ -132,6 +134,11 @@ async fn serve(front: Arc<Front<Handle>>, ask: Ask) -> Outcome {
         Ask::Compact(revision) => {
             let request = pb::CompactionRequest { revision, physical: false };
             kv::compact(&front, request).await.map(|_| Answer::Done)
+        }
+        Ask::Defragment => {
+            let call = pin!(maintenance::defragment(&front, pb::DefragmentRequest {}));
+            let _ = call.poll(&mut Context::from_waker(Waker::noop()));
+            Ok(Answer::Done)
         }
         Ask::Grant(id, ttl) => {
             let request = pb::LeaseGrantRequest { id, ttl };

@@ -11,7 +11,7 @@ use crate::core::Options;
 pub const HEAD: &str = "quorate-sim full 1";
 
 /// What can be made simpler, each with its simplest values: the first that does is taken, in this order.
-pub(super) const SIMPLER: [(&str, u64); 31] = [
+pub(super) const SIMPLER: [(&str, u64); 32] = [
     ("seconds", 2),
     ("seconds", 5),
     ("seconds", 10),
@@ -29,6 +29,7 @@ pub(super) const SIMPLER: [(&str, u64); 31] = [
     ("clients", 2),
     ("keys", 1),
     ("compacts", 0),
+    ("defragments", 0),
     ("warden", 0),
     ("lost-ppm", 0),
     ("twice-ppm", 0),
@@ -62,6 +63,7 @@ impl Plan {
             "askers-of-much" => self.load.askers_of_much = count,
             "keys" => self.load.keys = value.max(1),
             "warden" => self.load.has_warden = value > 0,
+            "defragments" => self.load.defragments = value > 0,
             "compacts" => self.load.compacts = value > 0,
             "pause-ms" => self.load.pause_ns = value.checked_mul(MS)?,
             "lost-ppm" => self.network.lost_ppm = u32::try_from(value).ok()?,

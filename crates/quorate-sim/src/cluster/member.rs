@@ -38,6 +38,8 @@ use crate::rng::{Rng, mix};
 
 /// What a flight recorder keeps, in bytes: enough to wrap around in a long run.
 const FLIGHT_BYTES: usize = 256 << 10;
+/// So little that writes, snapshots and crashes come between the steps of a rewrite.
+const DEFRAGMENT_STEP_BYTES: usize = 500;
 
 /// How further groups are set, and who notes what they do.
 pub(super) type FurtherPlan = (GroupConfig, Ledger);
@@ -189,6 +191,7 @@ impl Member {
                 lower_limits: plan.lower_limits,
                 apply_bytes_max: Some(plan.apply_bytes_max),
                 run_bytes_max: Some(plan.run_bytes_max),
+                defragment_step_bytes: Some(DEFRAGMENT_STEP_BYTES),
                 flight_recorder_bytes: FLIGHT_BYTES,
                 limits: plan.limits.clone(),
                 lease_checkpoint_interval: Duration::from_secs(plan.lease_checkpoint_seconds),

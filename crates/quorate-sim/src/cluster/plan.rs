@@ -143,6 +143,8 @@ pub(super) struct Load {
     pub(super) keys: u64,
     /// Whether history is compacted now and then.
     pub(super) compacts: bool,
+    /// Whether members are asked to defragment now and then.
+    pub(super) defragments: bool,
 }
 
 /// What can go wrong.
@@ -246,6 +248,7 @@ impl Plan {
         let faults = InjectedFault::ALL.into_iter().filter(|_| rng.chance(500_000)).collect();
         let load = Load {
             dawdlers: Rng::fork(seed, 0xda_3d1e).position(3),
+            defragments: options.mutant == 0 && Rng::fork(seed, 0xdef4a9).chance(250_000),
             has_warden: Rng::fork(seed, 0xa0_7b).chance(200_000),
             askers_of_much: usize::from(Rng::fork(seed, 0x1a_49e).chance(200_000)),
             renewals_max: one_of(
@@ -482,6 +485,7 @@ impl Plan {
             dawdlers: 0,
             askers_of_much: 0,
             has_warden: false,
+            defragments: false,
             lessees: rng.position(4),
             renewals_max: RENEWALS_MAX,
             appenders: rng.position(3),

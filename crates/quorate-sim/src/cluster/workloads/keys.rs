@@ -18,6 +18,9 @@ pub(in crate::cluster) struct Keys(pub(in crate::cluster) Load);
 
 impl Workload for Keys {
     fn ask(&mut self, who: &mut Who, _: u64) -> Ask {
+        if self.0.defragments && who.rng.chance(50_000) {
+            return Ask::Defragment;
+        }
         if self.0.compacts && who.rng.chance(60_000) {
             return Ask::Compact(who.revision - who.rng.below(10).cast_signed());
         }
