@@ -16,17 +16,17 @@ SCRIPT_SECONDS = 240
 
 
 class Cluster:
-    def __init__(self, binary, etcdctl, home, port, tls):
+    def __init__(self, binary, etcdctl, home, port):
         self.binary, self.etcdctl, self.home = binary, etcdctl, home
-        self.ca = certificate(home) if tls else ""
+        self.ca = certificate(home)
         self.endpoints = [f"127.0.0.1:{port + 2 * i}" for i in range(3)]
         self.peers = [f"http://127.0.0.1:{port + 2 * i + 1}" for i in range(3)]
         self.processes = [self.start(member) for member in range(3)]
 
     def start(self, member):
-        url = f"{'https' if self.ca else 'http'}://{self.endpoints[member]}"
+        url = f"https://{self.endpoints[member]}"
         verb = [] if self.binary.name == "etcd" else ["server"]
-        tls = ["--cert-file", self.ca, "--key-file", f"{self.home}/key.pem"] if self.ca else []
+        tls = ["--cert-file", self.ca, "--key-file", f"{self.home}/key.pem"]
         initial = ",".join(f"n{i}={peer}" for i, peer in enumerate(self.peers))
         with open(f"{self.home}/n{member}.log", "ab") as log:
             return subprocess.Popen(
@@ -35,7 +35,7 @@ class Cluster:
                  "--listen-peer-urls", self.peers[member], "--initial-advertise-peer-urls", self.peers[member]], stdout=log, stderr=log)
 
     def ctl(self, member, *arguments, check=True):
-        tls = ["--cacert", self.ca] if self.ca else []
+        tls = ["--cacert", self.ca]
         line = [self.etcdctl, "--endpoints", self.endpoints[member], *tls, "--user", f"root:{PASSWORD}", *arguments]
         return subprocess.run(line, capture_output=True, text=True, timeout=WAIT_SECONDS, check=check)
 
@@ -70,8 +70,9 @@ class Cluster:
 
 
 def certificate(home):
-    """One that is signed by itself."""
+    """One that is signed by itself. It is no authority's, which the Rust client would not take from a server."""
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=localhost",
+                    "-addext", "basicConstraints=critical,CA:FALSE",
                     "-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost", "-keyout", f"{home}/key.pem", "-out", f"{home}/cert.pem"], check=True, capture_output=True)
     return f"{home}/cert.pem"
 
@@ -95,10 +96,10 @@ def attend(cluster, command):
     return script.returncode == 0 and killed
 
 
-def run(binary, etcdctl, port, command, tls):
+def run(binary, etcdctl, port, command):
     """Whether the script passes on a cluster of its own."""
     with tempfile.TemporaryDirectory(prefix="quorate-secured-") as home:
-        cluster = Cluster(binary, etcdctl, home, port, tls)
+        cluster = Cluster(binary, etcdctl, home, port)
         try:
             cluster.await_serving(range(3))
             cluster.ctl(0, "user", "add", f"root:{PASSWORD}")

@@ -10,7 +10,7 @@ mod watches;
 use std::{future::Future, pin::Pin, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, ConnectOptions, DeleteOptions, Error};
+use etcd_client::{Certificate, Client, ConnectOptions, DeleteOptions, Error, TlsOptions};
 
 /// How long one step may take.
 const STEP: Duration = Duration::from_secs(30);
@@ -57,7 +57,7 @@ const SECURED_STEPS: &[(&str, Step)] = &[
 async fn main() -> Result<ExitCode> {
     let password = std::env::var("INTEROP_PASSWORD").ok();
     let steps = [STEPS, if password.is_some() { SECURED_STEPS } else { &[] }].concat();
-    let options = password.map(|password| ConnectOptions::new().with_user("root", password));
+    let options = password.map(|password| secured_as("root", &password)).transpose()?;
     let mut failed = 0;
     for (name, run) in &steps {
         let client = Client::connect(endpoints()?, options.clone()).await?;
@@ -70,6 +70,14 @@ async fn main() -> Result<ExitCode> {
     }
     println!("rust: {} passed, {failed} failed", steps.len() - failed);
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// How a user connects to a cluster with authentication and TLS.
+fn secured_as(user: &str, password: &str) -> Result<ConnectOptions> {
+    let trusted = Certificate::from_pem(std::fs::read(std::env::var("INTEROP_CA")?)?);
+    Ok(ConnectOptions::new()
+        .with_user(user, password)
+        .with_tls(TlsOptions::new().ca_certificate(trusted)))
 }
 
 fn endpoints() -> Result<Vec<String>> {

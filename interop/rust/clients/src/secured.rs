@@ -1,9 +1,9 @@
-//! Steps that need a cluster of their own, with authentication: see `interop/secured.py`.
+//! Steps that need a cluster of their own, with authentication and TLS: see `interop/secured.py`.
 
 use anyhow::{Context, Result};
 use etcd_client::{
-    AlarmAction, AlarmType, Client, ConnectOptions, LockOptions, MemberAddOptions, Permission,
-    ProclaimOptions, ResignOptions, RoleRevokePermissionOptions,
+    AlarmAction, AlarmType, Client, LockOptions, MemberAddOptions, Permission, ProclaimOptions,
+    ResignOptions, RoleRevokePermissionOptions,
 };
 use tonic::Code;
 
@@ -17,7 +17,7 @@ pub async fn users_and_roles(mut root: Client) -> Result<()> {
     root.user_grant_role("ann", "app").await?;
     expect("users", &*root.user_list().await?.users().join(" "), "ann root")?;
     expect("roles", &*root.role_list().await?.roles().join(" "), "app root")?;
-    let options = ConnectOptions::new().with_user("ann", "pw");
+    let options = crate::secured_as("ann", "pw")?;
     let mut ann = Client::connect(crate::endpoints()?, Some(options)).await?;
     expect("her roles", &*ann.user_get("ann").await?.roles().join(" "), "app")?;
     expect("her permissions", ann.role_get("app").await?.permissions().len(), 1)?;

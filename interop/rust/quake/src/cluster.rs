@@ -17,6 +17,7 @@ use crate::{
     options::Options,
     proxy,
     session::connect,
+    tls,
 };
 
 /// How long a cluster may take to elect its first leader.
@@ -47,17 +48,19 @@ impl Cluster {
     /// Ports are taken, or the program cannot be started.
     pub async fn start(options: &Options) -> Result<Self> {
         let home = tempfile::Builder::new().prefix("quorate-quake-").tempdir()?;
+        let secured = if options.tls { tls::enable(home.path())? } else { Vec::new() };
         let members: Vec<Member> = (0..options.members)
             .map(|at| {
                 let first = options.port + u16::try_from(3 * at).unwrap_or(0);
                 Member::new(format!("n{at}"), home.path(), [first, first + 1, first + 2])
             })
             .collect();
-        let cluster = members.iter().map(|one| format!("{}=http://{}", one.name, one.advertised));
+        let cluster =
+            members.iter().map(|one| format!("{}={}", one.name, tls::url(one.advertised)));
         let launch = Launch {
             binary: options.binary.clone(),
             cluster: cluster.collect::<Vec<_>>().join(","),
-            arguments: arguments(options),
+            arguments: [arguments(options), secured].concat(),
             library: library(),
         };
         let links = Arc::new(Links::new(options.members));
@@ -93,7 +96,7 @@ impl Cluster {
 
     /// Each member's client URL.
     pub fn endpoints(&self) -> Vec<String> {
-        self.members.iter().map(|one| format!("http://{}", one.client)).collect()
+        self.members.iter().map(|one| tls::url(one.client)).collect()
     }
 
     /// Waits for a leader and learns everybody's id.

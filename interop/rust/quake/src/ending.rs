@@ -13,10 +13,7 @@ use quorate_check::{
     etcd::{Range, StepReply},
 };
 
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
     cluster::Cluster,
@@ -24,6 +21,7 @@ use crate::{
     judge::Ending,
     member::Held,
     session::{Freshness, PATIENCE, Session, connect},
+    tls,
     work::{SET, everything},
 };
 
@@ -108,7 +106,7 @@ const GAUGES: [&str; 1] = ["etcd_server_proposals_pending"];
 
 async fn metrics(at: SocketAddr) -> Result<Vec<String>> {
     let ask = async {
-        let mut stream = TcpStream::connect(at).await?;
+        let mut stream = tls::dial(at).await?;
         let request = format!("GET /metrics HTTP/1.1\r\nHost: {at}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut said = String::new();

@@ -45,6 +45,8 @@ pub enum Fault {
     DiskFull,
     /// The disk of one member takes nothing for seconds, and then goes on.
     FreezeDisk,
+    /// All members are asked to defragment, and one is killed soon after.
+    Defragment,
     /// A bit turns in a file of a member that is down.
     BitFlip,
     /// A member starts with an empty directory, which the others must not take for it.
@@ -86,6 +88,7 @@ impl Fault {
         Self::DamageLinks,
         Self::DiskFull,
         Self::FreezeDisk,
+        Self::Defragment,
         Self::BitFlip,
         Self::Wipe,
         Self::Replace,
@@ -119,6 +122,7 @@ impl Fault {
             Self::DamageLinks => "damage-links",
             Self::DiskFull => "disk-full",
             Self::FreezeDisk => "freeze-disk",
+            Self::Defragment => "defragment",
             Self::BitFlip => "bit-flip",
             Self::Wipe => "wipe",
             Self::Replace => "replace",
@@ -136,6 +140,8 @@ impl Fault {
         let fits = |fault: &Self| match fault {
             Self::CutHalves | Self::Ring => !few,
             Self::VoteTwice => few,
+            // With such a clock a member rightly finds every certificate out of date.
+            Self::ClockStrobe => !options.tls,
             Self::Wipe => options.wipe,
             // A broken server may never make the change.
             Self::Replace | Self::DamagedLog => options.breaks.is_none(),

@@ -7,7 +7,7 @@
 //!
 //! One seed decides the order of faults and what clients draw; what the machine does in between is its own.
 //!
-//! Left out: clusters that grow and shrink, compaction, TLS, networks that are not loopback.
+//! Left out: clusters that grow and shrink, compaction, networks that are not loopback.
 
 mod auth;
 mod cluster;
@@ -25,6 +25,7 @@ mod nemesis;
 mod options;
 mod proxy;
 mod session;
+mod tls;
 mod work;
 
 use std::{

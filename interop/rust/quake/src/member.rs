@@ -11,6 +11,8 @@ use std::{
 
 use anyhow::{Context, Result};
 
+use crate::tls;
+
 /// How often a process that should end is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
@@ -73,10 +75,10 @@ impl Member {
         let mut command = Command::new(&launch.binary);
         command.arg("server").args(["--name", &self.name, "--data-dir"]).arg(&self.dir);
         for (flag, address) in [("client", self.client), ("peer", self.peer)] {
-            command.arg(format!("--listen-{flag}-urls")).arg(format!("http://{address}"));
+            command.arg(format!("--listen-{flag}-urls")).arg(tls::url(address));
         }
-        command.arg("--advertise-client-urls").arg(format!("http://{}", self.client));
-        command.arg("--initial-advertise-peer-urls").arg(format!("http://{}", self.advertised));
+        command.arg("--advertise-client-urls").arg(tls::url(self.client));
+        command.arg("--initial-advertise-peer-urls").arg(tls::url(self.advertised));
         command.args(["--initial-cluster", &launch.cluster, "--initial-cluster-token", "quake"]);
         command.args(&launch.arguments);
         if let Some(library) = &launch.library {

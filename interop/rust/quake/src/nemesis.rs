@@ -154,6 +154,7 @@ impl<'a> Nemesis<'a> {
             Fault::DamageLinks => self.damage(leader).await,
             Fault::DiskFull => self.fill_disk().await,
             Fault::FreezeDisk => self.freeze_disk(leader).await,
+            Fault::Defragment => self.defragment().await,
             Fault::BitFlip => self.flip_bit(leader).await,
             Fault::Wipe => self.wipe(leader).await,
             Fault::Replace => Ok(self.replace(leader).await),

@@ -6,13 +6,13 @@ use anyhow::{Context, Result, bail};
 
 /// How to call it.
 pub const USAGE: &str = "usage: quake --binary QUORATE [--members 3|5] [--seed N] [--seconds N] [--ops N] [--faults N]
-             [--only FAULT[,FAULT...]] [--port N] [--report DIR] [--power-cut] [--wipe] [--auth]
+             [--only FAULT[,FAULT...]] [--port N] [--report DIR] [--power-cut] [--wipe] [--auth] [--tls]
              [--break no-fsync|stale-reads|vote-not-persisted]
 
 Runs real members under real clients, breaks what can be broken, and judges what the clients saw. The run ends after --seconds, once
 --ops requests were answered or not and --faults faults are over; a machine that needs three times as long has failed.
 --wipe lets members start with an empty directory, too: one that is let in may vote again where it has voted, and loses data.
---auth turns authentication on; not with --break.
+--auth turns authentication on, and --tls certificates for clients and between members; neither goes with --break.
 --power-cut and --break need a server that was built with the feature `breakable`. A broken server has to be convicted: it is run with
 one seed after the other until it is, for two minutes; then the end is 1, and 0 if it never was.";
 
@@ -95,6 +95,8 @@ pub struct Options {
     pub wipe: bool,
     /// Whether clients have to show a token.
     pub auth: bool,
+    /// Whether all connections are under TLS.
+    pub tls: bool,
     /// What the server is told to break.
     pub breaks: Option<Break>,
 }
@@ -118,6 +120,7 @@ impl Options {
             power_cut: false,
             wipe: false,
             auth: false,
+            tls: false,
             breaks: None,
         };
         while let Some(flag) = arguments.next() {
@@ -137,6 +140,7 @@ impl Options {
         match flag {
             "--power-cut" => self.power_cut = true,
             "--auth" => self.auth = true,
+            "--tls" => self.tls = true,
             "--wipe" => self.wipe = true,
             _ => return false,
         }

@@ -12,17 +12,17 @@ use quorate_net::{
     handshake::{HANDSHAKE_BYTES_MAX, Hello},
 };
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{
-        TcpListener, TcpStream,
-        tcp::{OwnedReadHalf, OwnedWriteHalf},
-    },
+    io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split},
+    net::{TcpListener, TcpStream},
     sync::{mpsc, watch},
     task::JoinSet,
     time::Instant,
 };
 
-use crate::links::{Cut, Links, Rule};
+use crate::{
+    links::{Cut, Links, Rule},
+    tls::{self, Stream},
+};
 
 const PIECE_BYTES: usize = 16 << 10;
 const PIECES_MAX: usize = 32;
@@ -51,21 +51,19 @@ pub async fn serve(listener: TcpListener, to: usize, real: SocketAddr, links: Ar
 }
 
 async fn carry(
-    mut dialler: TcpStream,
+    dialler: TcpStream,
     to: usize,
     real: SocketAddr,
     links: Arc<Links>,
 ) -> io::Result<()> {
+    let mut dialler = tokio::time::timeout(OPENING_WAIT, tls::accept(dialler)).await??;
     let (hello, opening) = tokio::time::timeout(OPENING_WAIT, hear_hello(&mut dialler)).await??;
     let (sender, bulk) = (hello.from.0, hello.lane == Lane::Bulk);
     let away = Direction::new(&links, Party::Id(sender), Party::Place(to), bulk);
     let back = Direction::new(&links, Party::Place(to), Party::Id(sender), bulk);
     away.gate().open().await?;
-    let member = TcpStream::connect(real).await?;
-    dialler.set_nodelay(true)?;
-    member.set_nodelay(true)?;
-    let (from_dialler, to_dialler) = dialler.into_split();
-    let (from_member, to_member) = member.into_split();
+    let (from_dialler, to_dialler) = split(dialler);
+    let (from_member, to_member) = split(tls::dial(real).await?);
     tokio::select! {
         ended = pump(from_dialler, to_member, away, opening) => ended,
         ended = pump(from_member, to_dialler, back, Vec::new()) => ended,
@@ -73,7 +71,7 @@ async fn carry(
 }
 
 /// What the dialling side says first, and all bytes that came with it.
-async fn hear_hello(dialler: &mut TcpStream) -> io::Result<(Hello, Vec<u8>)> {
+async fn hear_hello(dialler: &mut Stream) -> io::Result<(Hello, Vec<u8>)> {
     let mut receiver = Receiver::new(HANDSHAKE_BYTES_MAX);
     let mut opening = Vec::new();
     loop {
@@ -182,8 +180,8 @@ type Piece = (Instant, Vec<u8>);
 
 /// Carries one direction until it ends.
 async fn pump(
-    from: OwnedReadHalf,
-    to: OwnedWriteHalf,
+    from: ReadHalf<Stream>,
+    to: WriteHalf<Stream>,
     direction: Direction,
     opening: Vec<u8>,
 ) -> io::Result<()> {
@@ -193,7 +191,7 @@ async fn pump(
 }
 
 async fn take(
-    mut from: OwnedReadHalf,
+    mut from: ReadHalf<Stream>,
     direction: &Direction,
     pieces: mpsc::Sender<Piece>,
     opening: Vec<u8>,
@@ -208,7 +206,11 @@ async fn take(
         piece = Vec::new();
         let mut buffer = vec![0; PIECE_BYTES];
         let read = tokio::select! {
-            read = from.read(&mut buffer) => read?,
+            read = from.read(&mut buffer) => match read {
+                // A process that dies does not end its TLS; what it has sent still arrives.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
+                read => read?,
+            },
             closed = gate.closed() => { closed?; continue }
         };
         if read == 0 {
@@ -224,7 +226,7 @@ async fn take(
 }
 
 async fn give(
-    mut to: OwnedWriteHalf,
+    mut to: WriteHalf<Stream>,
     direction: &Direction,
     mut pieces: mpsc::Receiver<Piece>,
 ) -> io::Result<()> {
@@ -238,6 +240,7 @@ async fn give(
             tokio::time::sleep(Duration::from_nanos(nanoseconds)).await;
         }
         to.write_all(&piece).await?;
+        to.flush().await?;
     }
     to.shutdown().await
 }

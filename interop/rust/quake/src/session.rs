@@ -23,6 +23,7 @@ use crate::{
     convert::{self, Fate},
     dice::Dice,
     history::{Clock, Counts, History, Timed},
+    tls,
 };
 
 /// How long a client waits for an answer.
@@ -235,7 +236,7 @@ impl Session {
 /// An address that is none.
 pub async fn connect(url: &str) -> Result<Client> {
     let endpoint = Endpoint::from_shared(url.to_owned()).context("a client URL")?;
-    let endpoint = endpoint.connect_timeout(PATIENCE).tcp_nodelay(true);
+    let endpoint = tls::secure(endpoint)?.connect_timeout(PATIENCE).tcp_nodelay(true);
     Ok(Client::from_channel(auth::with_token(endpoint.connect_lazy()), None).await?)
 }
 

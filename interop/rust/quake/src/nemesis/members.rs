@@ -13,6 +13,7 @@ use super::Nemesis;
 use crate::{
     disk,
     session::{PATIENCE, connect},
+    tls,
 };
 
 /// How long it may take until a change of the members is made, and until a new one votes.
@@ -58,7 +59,7 @@ impl Nemesis<'_> {
             self.cluster.members[victim].kill();
         }
         let other = (victim + 1) % members;
-        let mut client = connect(&format!("http://{}", self.cluster.members[other].client)).await?;
+        let mut client = connect(&tls::url(self.cluster.members[other].client)).await?;
         let began = Instant::now();
         if let Some(id) = self.cluster.links.id(victim) {
             Change::Remove(id).make(&mut client).await?;
@@ -69,7 +70,7 @@ impl Nemesis<'_> {
         let member = &mut self.cluster.members[victim];
         member.kill();
         fs::remove_dir_all(&member.dir)?;
-        let url = format!("http://{}", member.advertised);
+        let url = tls::url(member.advertised);
         let listed = Change::Add(&url).make(&mut client).await?;
         let new = listed.iter().find(|member| member.peer_urls().contains(&url));
         self.cluster.links.rename(victim, new.map_or(0, Member::id));
@@ -101,9 +102,9 @@ impl Nemesis<'_> {
         disk::damage_log(&member.dir)?;
         // It may have been replaced before, and there is only one day.
         let _ = fs::remove_file(member.dir.join("replaced"));
-        let url = format!("http://{}", member.advertised);
+        let url = tls::url(member.advertised);
         let other = (victim + 1) % self.cluster.members.len();
-        let mut client = connect(&format!("http://{}", self.cluster.members[other].client)).await?;
+        let mut client = connect(&tls::url(self.cluster.members[other].client)).await?;
         let began = Instant::now();
         self.cluster.restart(victim, &[])?;
         let listed = Change::Replaced(old).make(&mut client).await?;

@@ -1,8 +1,10 @@
 //! Faults of processes and their clocks.
 
 use anyhow::Result;
+use tokio::{task::JoinSet, time::timeout};
 
-use super::Nemesis;
+use super::{Nemesis, RESUME_MAX};
+use crate::session::connect;
 
 impl Nemesis<'_> {
     /// Kills some members, and starts them again after a while.
@@ -24,6 +26,22 @@ impl Nemesis<'_> {
         let time = self.dice.milliseconds(0, 300);
         tokio::time::sleep(time).await;
         Ok(format!("for {} ms", time.as_millis()))
+    }
+
+    /// Has all members defragment, and kills one meanwhile. One on the small disk refuses.
+    pub(super) async fn defragment(&mut self) -> Result<String> {
+        let mut calls = JoinSet::new();
+        for url in self.cluster.endpoints() {
+            let mut client = connect(&url).await?;
+            calls.spawn(async move {
+                matches!(timeout(RESUME_MAX, client.defragment()).await, Ok(Ok(_)))
+            });
+        }
+        let (victim, time) = (self.dice.place(calls.len()), self.dice.milliseconds(0, 300));
+        tokio::time::sleep(time).await;
+        self.cluster.members[victim].kill();
+        let done = calls.join_all().await.into_iter().filter(|is_done| *is_done).count();
+        Ok(format!("{done} done, n{victim} killed after {} ms", time.as_millis()))
     }
 
     /// Stops a member, and lets it go on.
