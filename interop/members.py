@@ -99,6 +99,12 @@ class Cluster:
         assert "was removed from its cluster" in member.log.read_text(), f"{name} does not say why it ended"
 
 
+def scratch(prefix):
+    """A temporary directory for tests that are not about syncs: in memory, where that has 4 GiB of room."""
+    memory = Path("/dev/shm")
+    return tempfile.TemporaryDirectory(prefix=prefix, dir=memory if memory.is_dir() and shutil.disk_usage(memory).free > 4 << 30 else None)
+
+
 def until(is_so, complaint):
     deadline = time.monotonic() + WAIT_SECONDS
     while not is_so():

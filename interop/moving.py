@@ -2,16 +2,16 @@
 
 At each stop etcd's own etcdctl must see the same: HashKV, pairs now and at the compacted revision, leases with their keys, users and roles.
 """
+import itertools
 import json
 import re
 import shutil
 import signal
 import subprocess
-import tempfile
 import urllib.request
 from pathlib import Path
 
-from members import WAIT_SECONDS, Member, until
+from members import WAIT_SECONDS, Member, scratch, until
 
 ROOT = ("--user", "root:secret")
 
@@ -36,7 +36,8 @@ class Site:
     """Members with the same directories and flags, whichever program runs on them."""
 
     def __init__(self, programs, home, port, count):
-        self.quorate, self.etcd, self.etcdctl, self.etcdutl = programs
+        self.quorate, self.etcd, self.etcdctl, self.etcdutl, self.killer = programs
+        self.etcd_version = re.search(r"\d+\.\d+", ok(self.etcd, "--version")).group()
         self.home, self.user = Path(home), ()
         self.members = [Member(f"n{number}", home, port + 2 * number) for number in range(count)]
         self.first, self.ours, self.our_utl = self.members[0], self.home / "etcd", self.home / "etcdutl"
@@ -98,7 +99,7 @@ class Site:
         for member in self.members:
             seen[member.name, "pairs"] = self.answer("get", "--prefix", "", ask=member)["kvs"]
             hashed = self.answer("endpoint", "hashkv", ask=member)[0]["HashKV"]
-            seen[member.name, "HashKV"] = [hashed[name] for name in ("hash", "hash_revision", "compact_revision")]
+            seen[member.name, "HashKV"] = [hashed["hash"], hashed["header"]["revision"], hashed["compact_revision"]]
         seen["history"] = self.answer("get", "--prefix", "k/2/", "--rev", hashed["compact_revision"]).get("kvs")
         for lease in self.ctl("lease", "list").splitlines()[1:]:
             seen[lease] = re.sub(r"remaining\(\d+s\)", "", self.ctl("lease", "timetolive", lease, "--keys"))
@@ -139,7 +140,7 @@ def three_members_there_and_back(site):
     refused("writes could be lost", site.quorate, "import", early, "--data-dir", site.first.dir)
     for member in site.members:
         ok(site.quorate, "import", final, "--data-dir", member.dir)
-    site.start(site.ours)
+    site.start(site.ours, "--reported-version", f"{site.etcd_version}.0")
     site.expect(before)
 
     site.ctl("role", "grant-permission", "reader", "write", "other")
@@ -188,7 +189,7 @@ def one_member_killed_there_and_back(site):
     refused("must be stopped", site.quorate, "export", "--data-dir", site.first.dir, file)
     site.stop(signal.SIGKILL)
     ok(site.our_utl, "defrag", "--data-dir", site.first.dir)
-    ok(site.quorate, "export", "--data-dir", site.first.dir, file)
+    ok(site.quorate, "export", "--data-dir", site.first.dir, file, "--etcd-version", site.etcd_version)
 
     # Undone, etcd replays its log to the same.
     old = site.first.dir.rename(site.home / "old")
@@ -196,6 +197,14 @@ def one_member_killed_there_and_back(site):
     (old / "member.etcd").rename(site.first.dir / "member")
     site.start(site.etcd)
     site.expect(before)
+
+    # What an earlier import has left is neither read in place of etcd's files, nor written over.
+    site.stop()
+    (site.first.dir / "member.etcd").mkdir()
+    (site.first.dir / "restoring").touch()
+    assert ok(site.quorate, "export", "--data-dir", site.first.dir, site.home / "again.db").split()[-1] == copied.split()[-1]
+    refused("move it away", site.ours, *site.flags(site.first))
+
     site.restore(site.etcdutl, "snapshot", "restore", file)
     site.start(site.etcd)
     site.expect(after)
@@ -203,7 +212,7 @@ def one_member_killed_there_and_back(site):
 
 def backups_restore_as_in_etcd(site):
     backups, file, copy = site.home / "backups", site.home / "saved.db", site.home / "copy.db"
-    site.start(site.ours, "--backup-dir", backups, "--backup-interval", "1s", "--backup-keep", 1)
+    site.start(site.ours, "--backup-dir", backups, "--backup-interval", "1s", "--backup-keep", 1, "--reported-version", f"{site.etcd_version}.0")
     site.fill()
     before = site.picture()
     newest = f"-{before['n0', 'HashKV'][1]}.db"
@@ -230,10 +239,65 @@ def backups_restore_as_in_etcd(site):
     assert pictures[0] == pictures[1], "a bump differs from etcd's"
 
 
+def kills(site, *arguments, prepare):
+    """Runs quorate, killed at its first sync, then at its second, and so on until it gets through. Yields after each kill."""
+    for sync in itertools.count(1):
+        prepare()
+        done = call("env", f"LD_PRELOAD={site.killer}", f"QUAKE_KILL_AT_SYNC={sync}", site.quorate, *arguments)
+        if done.returncode != -signal.SIGKILL:
+            assert done.returncode == 0 and sync > 1, f"{arguments} at sync {sync}: {done.stderr}"
+            print(f"{arguments[0]}: killed at each of {sync - 1} syncs", flush=True)
+            return
+        yield
+
+
+def killed_at_every_sync(site):
+    """Of etcd's directory to a file, that in etcd's place, of Quorate's directory to a file, and that into a new directory."""
+    data, kept, file = site.first.dir, site.home / "kept", site.home / "moved.db"
+
+    def put_back():
+        shutil.rmtree(data)
+        subprocess.run(["cp", "-a", "--sparse=always", kept, data], check=True)
+
+    def export():
+        for _ in kills(site, "export", "--data-dir", data, file, prepare=lambda: file.unlink(missing_ok=True)):
+            assert not file.exists() or hashed in ok(site.quorate, "hashkv", file), "a part of a backup has its name"
+
+    def make_member(*arguments, prepare):
+        for _ in kills(site, *arguments, prepare=prepare):
+            # Only the last sync finds it done.
+            again = call(site.quorate, *arguments)
+            assert again.returncode == 0 or "not empty" in again.stderr, again.stderr
+            assert ok(site.quorate, "export", "--data-dir", data, site.home / "check.db").split()[-1] == hashed
+        site.start(site.ours)
+        site.expect(before)
+
+    def write_and_die():
+        for value in "ab":
+            site.ctl("put", "key", value)
+        site.ctl("compaction", "--physical", site.answer("put", "other", "1")["header"]["revision"])
+        site.ctl("put", "late", "1")
+        seen = site.picture()
+        site.stop(signal.SIGKILL)
+        return seen, str(seen["n0", "HashKV"][0])
+
+    site.start(site.etcd)
+    before, hashed = write_and_die()
+    subprocess.run(["cp", "-a", "--sparse=always", data, kept], check=True)
+    export()
+    make_member("import", file, "--data-dir", data, prepare=put_back)
+    before, hashed = write_and_die()
+    export()
+    make_member("snapshot", "restore", file, "--bump-revision", 0, *site.who(site.first), prepare=lambda: shutil.rmtree(data))
+
+
+STORIES = {three_members_there_and_back: 3, one_member_killed_there_and_back: 1, backups_restore_as_in_etcd: 1, killed_at_every_sync: 1}
+
+
 def run(programs, port):
-    """`programs` are quorate, etcd, etcdctl and etcdutl. Yields each story's name, and whether it went well."""
-    for story, count in ((three_members_there_and_back, 3), (one_member_killed_there_and_back, 1), (backups_restore_as_in_etcd, 1)):
-        with tempfile.TemporaryDirectory(prefix="quorate-moving-") as home:
+    """`programs` are quorate, etcd, etcdctl, etcdutl and quake's library. Yields each story's name, and whether it went well."""
+    for story, count in STORIES.items():
+        with scratch("quorate-moving-") as home:
             site, passed = Site(programs, home, port, count), True
             try:
                 story(site)

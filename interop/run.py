@@ -36,6 +36,7 @@ from pathlib import Path
 
 import ctl
 import damage
+import differential
 import etcd_suite
 import etcdctl_script
 import fencing
@@ -193,10 +194,9 @@ SCRIPTS = {
 
 
 def job_secured(options):
-    """The Rust client is built without TLS, which would take a crypto library more."""
     program = etcdctl()
     for name, script in SCRIPTS.items():
-        yield f"secured/{name}", secured.run(options.binary, program, options.port, script(), tls=name != "rust")
+        yield f"secured/{name}", secured.run(options.binary, program, options.port, script())
 
 
 def job_ctl(options):
@@ -211,17 +211,13 @@ def job_ctl(options):
 
 
 def job_differential(options):
-    program = rust_program("differential")
-    for nodes in (1, 3):
-        share = options.requests // 2
-        line = [program, "--etcd", etcd(), "--quorate", options.binary, "--nodes", nodes, "--requests", share - share // 5, "--access-requests", share // 5, "--seed", options.seed]
-        yield f"differential/{nodes}", subprocess.run([str(part) for part in line], timeout=1200).returncode == 0
+    yield "differential", differential.run(rust_program("differential"), etcd(), options.binary, options.requests, options.seed, options.port + 300)
 
 
 def job_gateway(options):
     script = [python_with_etcd3(), HERE / "python" / "gateway.py"]
     with cluster(etcd(), options.port + 14, members=1) as theirs, cluster(options.binary, options.port + 16, members=1) as ours:
-        yield "gateway", subprocess.run([*script, *theirs, *ours, str(options.seed)], timeout=180).returncode == 0
+        yield "gateway", subprocess.run([*script, *theirs, *ours, str(options.seed), str(options.requests // 20)], timeout=1200).returncode == 0
 
 
 def job_suite(options):
@@ -247,7 +243,7 @@ def job_members(options):
 
 
 def job_moving(options):
-    yield from moving.run((options.binary, etcd(), etcdctl(), etcdutl()), options.port + 230)
+    yield from moving.run((options.binary, options.moving_etcd or etcd(), etcdctl(), etcdutl(), rust_program("libquake_clock.so")), options.port + 230)
 
 
 def job_damage(options):
@@ -286,7 +282,7 @@ def job_quake(options):
     three = [*common, BUILD / "quake" / "three", "--binary", options.binary, "--seconds", seconds, "--ops", 700 * seconds, "--wipe"]
     yield "quake/three", quake(three, 3 * seconds)[0] == 0
     few = ["--seconds", seconds // 4, "--ops", 200 * seconds, "--faults", seconds // 8]
-    five = [*common, BUILD / "quake" / "five", "--binary", breakable, "--members", 5, "--power-cut", "--auth", *few]
+    five = [*common, BUILD / "quake" / "five", "--binary", breakable, "--members", 5, "--power-cut", "--auth", "--tls", *few]
     yield "quake/five", quake(five, 3 * seconds)[0] == 0
     for promise in BROKEN:
         line = [*common, BUILD / "quake" / promise, "--binary", breakable, "--break", promise]
@@ -310,9 +306,10 @@ def main():
     parser.add_argument("--binary", type=Path, help="the quorate binary; built in release when not given")
     parser.add_argument("--quake-seed", type=int, default=1, help="chooses the faults of the quake job, and what its clients do")
     parser.add_argument("--breakable", type=Path, help="a quorate binary with the feature `breakable`; built in release when not given")
+    parser.add_argument("--moving-etcd", type=Path, help="an earlier etcd for the moving job")
     parser.add_argument("--kill-seconds", type=int, default=120)
     parser.add_argument("--quake-seconds", type=int, default=100, help="how long three members are shaken at least; five for a quarter of it")
-    parser.add_argument("--requests", type=int, default=100_000, help="how many requests the differential test sends, half of them to one member and half to three")
+    parser.add_argument("--requests", type=int, default=100_000, help="how many requests the differential test sends, half of them to one member and half to three; the gateway gets a twentieth as many")
     parser.add_argument("--port", type=int, default=24700, help="the first of the ports that the jobs use on loopback, but for the suite's")
     parser.add_argument("--flips", type=int, default=60, help="how many bits the damage job flips, one at a time")
     parser.add_argument("--seed", type=int, default=1, help="chooses the requests of the differential job and the bits of the damage job")

@@ -1,6 +1,6 @@
 """The JSON gateway: the same requests to etcd and to Quorate, every answer compared; and the client etcd3gw against both.
 
-usage: gateway.py ETCD_ENDPOINT QUORATE_ENDPOINT SEED    (two new clusters of one member)
+usage: gateway.py ETCD_ENDPOINT QUORATE_ENDPOINT SEED RANDOM_REQUESTS    (two new clusters of one member)
 """
 import base64
 import hashlib
@@ -12,7 +12,6 @@ import sys
 import etcd3gw
 import websocket
 
-RANDOM_REQUESTS = 1000
 WAIT_SECONDS = 30
 # Fields whose values are each server's own. Their types are compared.
 OWN = {"cluster_id", "member_id", "raft_term", "token"}
@@ -102,9 +101,9 @@ def random_request(dice, depth=0):
     return name, {"compare": [compare], "success": operations(), **some(failure=operations())}
 
 
-def keys(server, seed):
+def keys(server, seed, count):
     dice = random.Random(seed)
-    for _ in range(RANDOM_REQUESTS):
+    for _ in range(count):
         name, request = random_request(dice)
         server.call("kv/" + name.replace("_", ""), request)
     for name in "ab":
@@ -178,7 +177,9 @@ def cluster(server):
     server.call("maintenance/hash", own=["hash"])
     server.call("maintenance/defragment")
     server.call("maintenance/transfer-leadership", {"targetID": 1})
-    server.call("maintenance/downgrade", {"action": "VALIDATE", "version": "nonsense"})
+    for action in ("VALIDATE", "ENABLE", "CANCEL", 7):
+        for version in ("nonsense", "3.5", "3.7.0"):
+            server.call("maintenance/downgrade", {"action": action, "version": version})
     snapshot = b"".join(base64.b64decode(line["result"].get("blob", "")) for line in server.stream("maintenance/snapshot", {}))
     assert hashlib.sha256(snapshot[:-32]).digest() == snapshot[-32:]
 
@@ -229,17 +230,17 @@ def with_etcd3gw(endpoint):
     assert client.delete_prefix("gw/") and not client.delete("gw/a")
 
 
-def transcript(endpoint, seed):
+def transcript(endpoint, seed, count):
     server = Server(endpoint)
-    keys(server, seed)
+    keys(server, seed, int(count))
     for part in (leases, watches, locks, cluster, auth):
         part(server)
     with_etcd3gw(endpoint)
     return server.transcript
 
 
-def main(etcd, quorate, seed):
-    pairs = list(zip(transcript(etcd, seed), transcript(quorate, seed), strict=True))
+def main(etcd, quorate, seed, count):
+    pairs = list(zip(transcript(etcd, seed, count), transcript(quorate, seed, count), strict=True))
     different = [(asked, theirs, ours) for (asked, theirs), (_, ours) in pairs if theirs != ours]
     for asked, theirs, ours in different[:20]:
         print(f"{asked}\n  etcd:    {theirs!s:.700}\n  quorate: {ours!s:.700}")

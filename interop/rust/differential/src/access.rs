@@ -2,6 +2,9 @@
 //! and off. Locks and elections are asked here too.
 //!
 //! Tokens are kept until they are refused, so those of deleted users and changed passwords are shown as well.
+//!
+//! JSON web tokens are swapped: each server is shown those that the other one has signed. They are fetched anew after each change of
+//! users or roles, which makes them void in etcd alone.
 
 mod generate;
 
@@ -110,7 +113,9 @@ impl<'a> Access<'a> {
             other => bail!("root can't read {name}: {other:?}"),
         };
         let holder = line.kvs.first();
-        let call = generate::turn(&mut self.run.generator, name, holder);
+        let options = &self.run.options;
+        let observes = self.run.requests > options.requests + options.access_requests * 4 / 5;
+        let call = generate::turn(&mut self.run.generator, name, holder, observes);
         let (lease, call) = (call.lease(), Call::Turn(call));
         let ([left, right], [left_root, right_root]) = (self.sides(caller), self.sides(ROOT));
         let ((left, waited), (right, _)) = tokio::join!(
@@ -135,8 +140,25 @@ impl<'a> Access<'a> {
         self.ask(ROOT, call).await
     }
 
-    /// Asks both sides; gives etcd's answer.
+    fn has_web_tokens(&self) -> bool {
+        self.run.options.auth_token.starts_with("jwt")
+    }
+
+    /// Logs in where a web token is missing, and asks.
     async fn ask(&mut self, caller: &str, call: Call) -> Answer {
+        if self.has_web_tokens() && caller != NOBODY && !self.tokens.contains_key(caller) {
+            self.ask_both(NOBODY, Call::Auth(login(caller))).await;
+        }
+        let is_change = matches!(&call, Call::Auth(call) if call.is_change());
+        let answer = self.ask_both(caller, call).await;
+        if self.has_web_tokens() && is_change && !matches!(answer, Answer::Failed { .. }) {
+            self.tokens.retain(|caller, _| caller == FORGER);
+        }
+        answer
+    }
+
+    /// Asks both sides; gives etcd's answer.
+    async fn ask_both(&mut self, caller: &str, call: Call) -> Answer {
         let [left, right] = self.sides(caller);
         let (left, right) = tokio::join!(left.send(call.clone()), right.send(call.clone()));
         if let (
@@ -145,8 +167,8 @@ impl<'a> Access<'a> {
             Answer::Token(right),
         ) = (&call, &left, &right)
         {
-            self.tokens
-                .insert(user.name.clone(), [Token::of(&left.token), Token::of(&right.token)]);
+            let shown = if self.has_web_tokens() { [right, left] } else { [left, right] };
+            self.tokens.insert(user.name.clone(), shown.map(|answer| Token::of(&answer.token)));
         }
         self.judge(caller, &call, &left, right);
         left

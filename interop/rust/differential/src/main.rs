@@ -1,6 +1,7 @@
 //! Sends the same random requests to etcd and to Quorate, and compares everything they answer.
 //!
 //! usage: differential --etcd PATH --quorate PATH [--nodes N] [--requests N] [--access-requests N] [--seed N] [--differences-max N] [--plant N]
+//!                     [--port N] [--auth-token simple|jwt,OPTIONS]
 //!
 //! Requests go to both sides at once and one by one, so every reply is determined: it is compared field by field, but
 //! for ids and terms and what `accepted.rs` lists. Watchers come and go meanwhile; at intervals everything they got is
@@ -27,7 +28,7 @@ use access::Access;
 use anyhow::{Context, Result, bail};
 use call::{Answer, Call, send};
 use generate::Generator;
-use server::Cluster;
+use server::{Cluster, Site};
 use watchers::{Members, Watchers, barrier};
 
 /// Requests between two comparisons of everything.
@@ -46,6 +47,10 @@ struct Options {
     seed: u64,
     differences_max: u64,
     plant: Option<u64>,
+    /// The first of the ports on loopback: two for etcd, and two for each node.
+    port: u16,
+    /// Both servers' flag of that name.
+    auth_token: String,
 }
 
 impl Options {
@@ -59,6 +64,8 @@ impl Options {
             seed: 1,
             differences_max: 1,
             plant: None,
+            port: 24_700,
+            auth_token: "simple".to_owned(),
         };
         let mut arguments = std::env::args().skip(1);
         while let Some(flag) = arguments.next() {
@@ -72,6 +79,8 @@ impl Options {
                 "--seed" => options.seed = value.parse()?,
                 "--differences-max" => options.differences_max = value.parse()?,
                 "--plant" => options.plant = Some(value.parse()?),
+                "--port" => options.port = value.parse()?,
+                "--auth-token" => options.auth_token = value,
                 _ => bail!("unknown flag {flag}"),
             }
         }
@@ -97,12 +106,14 @@ struct Run {
     differences: u64,
 }
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<ExitCode> {
     let options = Options::parse()?;
     let home = tempfile::Builder::new().prefix("quorate-differential-").tempdir()?;
-    let left = Cluster::start("etcd", &options.etcd, 1, home.path()).await?;
-    let right = Cluster::start("quorate", &options.quorate, options.nodes, home.path()).await?;
+    let site = |port| Site { home: home.path(), port, auth_token: &options.auth_token };
+    let left = Cluster::start("etcd", &options.etcd, 1, site(options.port)).await?;
+    let right =
+        Cluster::start("quorate", &options.quorate, options.nodes, site(options.port + 2)).await?;
     let generator = Generator::new(options.seed);
     let watchers = Watchers::default();
     let mut run =

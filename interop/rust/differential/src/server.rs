@@ -2,7 +2,6 @@
 
 use std::{
     fs::File,
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Child, Command},
     time::{Duration, Instant},
@@ -30,6 +29,17 @@ pub struct Cluster {
     logs: Vec<PathBuf>,
 }
 
+/// Where and how a cluster runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Site<'a> {
+    /// For its data and logs.
+    pub home: &'a Path,
+    /// The first of its ports.
+    pub port: u16,
+    /// Its `--auth-token`.
+    pub auth_token: &'a str,
+}
+
 /// One member's addresses.
 struct Member {
     name: String,
@@ -43,9 +53,9 @@ impl Cluster {
         name: &'static str,
         binary: &Path,
         nodes: usize,
-        home: &Path,
+        Site { home, port, auth_token }: Site<'_>,
     ) -> Result<Self> {
-        let ports = free_ports(2 * nodes)?;
+        let ports: Vec<u16> = (port..).take(2 * nodes).collect();
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let members: Vec<Member> = ports
             .chunks(2)
@@ -69,6 +79,7 @@ impl Cluster {
             let log = home.join(format!("{name}-{}.log", member.name));
             let output = File::create(&log)?;
             let mut command = command(binary, member, &initial.join(","), home, name);
+            command.args(["--auth-token", auth_token]);
             command.stdout(output.try_clone()?).stderr(output);
             cluster
                 .members
@@ -163,16 +174,6 @@ fn command(binary: &Path, member: &Member, initial: &str, home: &Path, name: &st
         &member.peer,
     ]);
     command.args(["--initial-cluster", initial, "--initial-cluster-token", "differential"]);
-    command.args(["--log-level", "warn", "--bcrypt-cost", "4", "--auth-token-ttl", "100000"]);
+    command.args(["--log-level", "error", "--bcrypt-cost", "4", "--auth-token-ttl", "100000"]);
     command
-}
-
-/// Ports that were free a moment ago.
-fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let held: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-    Ok(held
-        .iter()
-        .map(|listener| listener.local_addr().map(|address| address.port()))
-        .collect::<Result<_, _>>()?)
 }

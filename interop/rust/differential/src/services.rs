@@ -63,6 +63,8 @@ pub enum AdminCall {
     MemberList,
     MemberRemove,
     MemberUpdate,
+    MemberPromote,
+    CancelDowngrade,
 }
 
 /// A message as it is compared.
@@ -80,6 +82,19 @@ macro_rules! message {
 }
 
 impl AuthCall {
+    /// Whether it changes users, roles or whether they count.
+    pub fn is_change(&self) -> bool {
+        !matches!(
+            self,
+            Self::Status
+                | Self::Authenticate(_)
+                | Self::UserGet(_)
+                | Self::UserList
+                | Self::RoleGet(_)
+                | Self::RoleList
+        )
+    }
+
     /// Sends it.
     pub async fn send(self, caller: Caller) -> Result<Answer, Status> {
         let mut auth = AuthClient::new(caller);
@@ -164,6 +179,15 @@ impl AdminCall {
             Self::MemberList => drop(cluster.member_list(pb::MemberListRequest::default()).await?),
             Self::MemberRemove => {
                 drop(cluster.member_remove(pb::MemberRemoveRequest { id }).await?)
+            }
+            Self::MemberPromote => {
+                drop(cluster.member_promote(pb::MemberPromoteRequest { id }).await?)
+            }
+            Self::CancelDowngrade => {
+                let action = pb::downgrade_request::DowngradeAction::Cancel.into();
+                maintenance
+                    .downgrade(pb::DowngradeRequest { action, version: String::new() })
+                    .await?;
             }
             Self::MemberUpdate => {
                 let peer_ur_ls = vec!["http://127.0.0.1:1".to_owned()];

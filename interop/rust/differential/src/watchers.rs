@@ -225,14 +225,18 @@ impl Watchers {
     pub async fn compare(&mut self, compacted: i64) -> Result<(), String> {
         let deadline = Instant::now() + PATIENCE;
         for pair in &mut self.pairs {
-            loop {
+            for looks in 1.. {
                 match pair.compare(compacted) {
-                    Ok(events) => break self.events += events,
+                    Ok(events) => {
+                        self.events += events;
+                        break;
+                    }
                     Err(difference) if Instant::now() > deadline => {
                         pair.forget();
                         return Err(difference);
                     }
-                    Err(_) => tokio::time::sleep(Duration::from_millis(1)).await,
+                    // Most of a run is spent here, until etcd takes up a watcher that starts in the past.
+                    Err(_) => tokio::time::sleep(Duration::from_millis(looks)).await,
                 }
             }
         }

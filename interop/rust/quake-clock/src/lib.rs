@@ -1,13 +1,17 @@
 //! A wall clock that jumps and a disk that stands still: loaded into a process by `LD_PRELOAD`, it stands before the system's
 //! `clock_gettime`, `fsync` and `fdatasync`.
 //!
-//! As long as the file that `QUAKE_FREEZE` names exists, no sync of the process returns.
+//! As long as the file that `QUAKE_FREEZE` names exists, no sync of the process returns. With `QUAKE_KILL_AT_SYNC=N` the process is
+//! killed when it asks for its Nth.
 //!
 //! Ten times a second the wall clock of the process is `QUAKE_CLOCK_JUMP_SECONDS` ahead, and ten times as much behind. The monotonic
 //! clocks are left alone: deadlines that a process hands to the kernel are of the kernel's clock, so one cannot be moved without
 //! the other from here. Clocks that drift are the simulator's part.
 
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::{
+    ffi::CStr,
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
+};
 
 /// How long the clock is on one side, in nanoseconds.
 const SIDE: libc::c_long = 50_000_000;
@@ -44,13 +48,18 @@ fn jump() -> i64 {
     if known >= 0 {
         return known;
     }
+    let value = variable(c"QUAKE_CLOCK_JUMP_SECONDS").max(0);
+    JUMP.store(value, Relaxed);
+    value
+}
+
+/// The number in a variable of the environment; 0 without it.
+fn variable(name: &CStr) -> i64 {
     // SAFETY: the name ends with 0; what `getenv` answers is a string that ends with 0, or null.
-    let value = unsafe {
-        let text = libc::getenv(c"QUAKE_CLOCK_JUMP_SECONDS".as_ptr());
+    unsafe {
+        let text = libc::getenv(name.as_ptr());
         if text.is_null() { 0 } else { libc::atol(text) }
-    };
-    JUMP.store(value.max(0), Relaxed);
-    value.max(0)
+    }
 }
 
 /// How often a sync looks whether it may go on, in nanoseconds.
@@ -62,6 +71,7 @@ const LOOK_EVERY: libc::c_long = 5_000_000;
 /// As the system's.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fsync(file: libc::c_int) -> libc::c_int {
+    kill_if_due();
     wait_for_the_disk();
     // SAFETY: it only takes a number.
     answer(unsafe { libc::syscall(libc::SYS_fsync, file) })
@@ -73,6 +83,7 @@ pub unsafe extern "C" fn fsync(file: libc::c_int) -> libc::c_int {
 /// As the system's.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fdatasync(file: libc::c_int) -> libc::c_int {
+    kill_if_due();
     wait_for_the_disk();
     // SAFETY: it only takes a number.
     answer(unsafe { libc::syscall(libc::SYS_fdatasync, file) })
@@ -80,6 +91,15 @@ pub unsafe extern "C" fn fdatasync(file: libc::c_int) -> libc::c_int {
 
 fn answer(answer: libc::c_long) -> libc::c_int {
     if answer == 0 { 0 } else { -1 }
+}
+
+/// Counts a sync, and ends the process if that is the one.
+fn kill_if_due() {
+    static SYNCS: AtomicI64 = AtomicI64::new(1);
+    if SYNCS.fetch_add(1, Relaxed) == variable(c"QUAKE_KILL_AT_SYNC") {
+        // SAFETY: it only takes a number.
+        unsafe { libc::raise(libc::SIGKILL) };
+    }
 }
 
 fn wait_for_the_disk() {

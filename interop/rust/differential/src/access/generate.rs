@@ -130,7 +130,15 @@ impl Accounts {
 }
 
 /// A request about the line `name`, in which it is `holder`'s turn.
-pub fn turn(generator: &mut Generator, name: &'static str, holder: Option<&KeyValue>) -> TurnCall {
+///
+/// Nobody waits in a line once the run `observes`: an observer that leaves at once may leave etcd's inner watch stream open with its own
+/// token, by which etcd then judges the next one who waits.
+pub fn turn(
+    generator: &mut Generator,
+    name: &'static str,
+    holder: Option<&KeyValue>,
+    observes: bool,
+) -> TurnCall {
     let (name, value) = (Bytes::from(name), generator.value());
     let (key, rev, held_by) = match holder {
         Some(holder) => (holder.key.clone(), holder.create_revision, holder.lease),
@@ -144,7 +152,8 @@ pub fn turn(generator: &mut Generator, name: &'static str, holder: Option<&KeyVa
     let leader = election::LeaderKey { name: name.clone(), key: key.clone(), rev, lease: held_by };
     let leader = dice.percent(95).then_some(leader);
     // Without a leader there is nothing to observe yet.
-    match dice.weighted(&[5, 1, 5, 3, 2, u32::from(holder.is_some()), 2]) {
+    let (claim, observe) = if observes && holder.is_some() { (0, 5) } else { (5, 0) };
+    match dice.weighted(&[claim, 1, claim, 3, 2, observe, 2]) {
         0 => TurnCall::Lock(lock::LockRequest { name, lease }),
         1 => TurnCall::Unlock(lock::UnlockRequest { key }),
         2 => TurnCall::Campaign(election::CampaignRequest { name, lease, value }),
@@ -158,7 +167,17 @@ pub fn turn(generator: &mut Generator, name: &'static str, holder: Option<&KeyVa
 /// A request of an operator's; seldom one that is slow.
 pub fn admin(generator: &mut Generator) -> AdminCall {
     use AdminCall::*;
-    let all =
-        [Status, Hash, Defragment, Snapshot, DisarmAlarm, MemberList, MemberRemove, MemberUpdate];
-    all[generator.dice.weighted(&[4, 2, 1, 1, 4, 4, 4, 4])]
+    let all = [
+        Status,
+        Hash,
+        Defragment,
+        Snapshot,
+        DisarmAlarm,
+        MemberList,
+        MemberRemove,
+        MemberUpdate,
+        MemberPromote,
+        CancelDowngrade,
+    ];
+    all[generator.dice.weighted(&[4, 2, 1, 1, 4, 4, 4, 4, 4, 4])]
 }
