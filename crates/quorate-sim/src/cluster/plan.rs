@@ -248,7 +248,7 @@ impl Plan {
         let faults = InjectedFault::ALL.into_iter().filter(|_| rng.chance(500_000)).collect();
         let load = Load {
             dawdlers: Rng::fork(seed, 0xda_3d1e).position(3),
-            defragments: options.mutant == 0 && Rng::fork(seed, 0xdef4a9).chance(250_000),
+            defragments: options.mutant == 0 && Rng::fork(seed, 0xde_f4a9).chance(250_000),
             has_warden: Rng::fork(seed, 0xa0_7b).chance(200_000),
             askers_of_much: usize::from(Rng::fork(seed, 0x1a_49e).chance(200_000)),
             renewals_max: one_of(
