@@ -2,7 +2,6 @@
 
 usage: differential.py DIFFERENTIAL ETCD QUORATE REQUESTS [SEED]
 """
-import itertools
 import math
 import os
 import re
@@ -13,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from members import scratch
 
 RUN_REQUESTS_MAX = 42_000
+RUNS_MIN = 4
 RUNS_AT_ONCE = 6
 PORTS_OF_A_RUN = 8
 
@@ -27,12 +27,13 @@ def web_tokens(home):
 def run(program, etcd, quorate, requests, seed, port):
     """Whether all replies were equal. A fifth of the requests have callers."""
     with scratch("quorate-differential-") as home:
-        kinds = list(itertools.product((1, 3), ("simple", web_tokens(home))))
-        runs = len(kinds) * math.ceil(requests / len(kinds) / RUN_REQUESTS_MAX)
+        kinds = ("simple", web_tokens(home))
+        runs = max(RUNS_MIN, math.ceil(requests / RUN_REQUESTS_MAX))
         fifth = math.ceil(requests / runs / 5)
 
         def one(number):
-            nodes, tokens = kinds[number % len(kinds)]
+            # Three members cost more than one: two runs of twelve have them.
+            nodes, tokens = 3 if number % 12 < 2 else 1, kinds[number % 2]
             line = [program, "--etcd", etcd, "--quorate", quorate, "--nodes", nodes, "--auth-token", tokens, "--requests", 4 * fifth,
                     "--access-requests", fifth, "--seed", seed + number, "--port", port + PORTS_OF_A_RUN * number]
             done = subprocess.run([str(part) for part in line], env={**os.environ, "TMPDIR": home}, stdout=subprocess.PIPE, text=True, timeout=1800)

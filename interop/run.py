@@ -309,7 +309,7 @@ def main():
     parser.add_argument("--moving-etcd", type=Path, help="an earlier etcd for the moving job")
     parser.add_argument("--kill-seconds", type=int, default=120)
     parser.add_argument("--quake-seconds", type=int, default=100, help="how long three members are shaken at least; five for a quarter of it")
-    parser.add_argument("--requests", type=int, default=100_000, help="how many requests the differential test sends, half of them to one member and half to three; the gateway gets a twentieth as many")
+    parser.add_argument("--requests", type=int, default=100_000, help="how many requests the differential test sends; the gateway gets a twentieth as many")
     parser.add_argument("--port", type=int, default=24700, help="the first of the ports that the jobs use on loopback, but for the suite's")
     parser.add_argument("--flips", type=int, default=60, help="how many bits the damage job flips, one at a time")
     parser.add_argument("--seed", type=int, default=1, help="chooses the requests of the differential job and the bits of the damage job")
