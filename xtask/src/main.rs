@@ -27,7 +27,7 @@ const USAGE: &str = "Usage: cargo xtask <task>
   fix              Format, apply what clippy can, and list the libraries' public API in docs/api
   test             All tests that need only Rust and a C compiler
   ci               All that must pass before a change lands: `.ci/run`
-  mutate           Plant faults in product code and tell which of them no test notices: --sample N --seed S --package NAME
+  mutate           Plant faults in product code and tell which of them no test notices: --sample N --seed S --path PREFIX --seconds N
   codegen          Write quorate-proto's code from its protocol definitions";
 
 /// A check that reads only.

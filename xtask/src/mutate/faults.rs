@@ -26,6 +26,11 @@ impl fmt::Display for Fault {
 }
 
 impl Fault {
+    /// What the names of the tests that are run contain. The log's take a fraction of the time of its crate's.
+    pub(super) fn test_filter(&self) -> &'static str {
+        if self.path.starts_with("crates/quorate-storage/src/wal") { "wal::" } else { "" }
+    }
+
     /// The same for the same fault wherever its line moves within the file.
     pub(super) fn fingerprint(&self) -> u64 {
         let bytes =

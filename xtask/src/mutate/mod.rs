@@ -1,7 +1,7 @@
 //! `cargo xtask mutate`: plants small faults in product code, one at a time, and runs the tests of the crate. A fault that no test
 //! notices is a survivor: a line that nobody judges, or one that does not matter.
 //!
-//! Everything happens in a copy of the repository (`target/mutate`), with a build directory of its own. What is planted is decided by
+//! Everything happens in a copy of the repository (`target/mutate`), which shares only the built dependencies with it. What is planted is decided by
 //! the seed. A fault that does not compile is no fault; another one is drawn.
 //!
 //! Source of the idea: "Hints on test data selection: help for the practicing programmer", IEEE Computer, 1978.
@@ -9,7 +9,10 @@
 mod faults;
 mod tree;
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, bail};
 
@@ -20,8 +23,13 @@ use self::{
 use crate::source;
 
 /// Where faults are planted when nobody says where: what must not lose data.
-const PACKAGES: [&str; 5] =
-    ["quorate-raft", "quorate-node", "quorate-kv", "quorate-storage", "quorate-net"];
+const PATHS: [&str; 5] = [
+    "crates/quorate-raft/",
+    "crates/quorate-node/",
+    "crates/quorate-kv/",
+    "crates/quorate-storage/src/wal",
+    "crates/quorate-net/",
+];
 /// How many are planted when nobody says how many.
 const SAMPLE: usize = 20;
 /// For one that is planted, so many may be drawn that do not compile.
@@ -32,48 +40,52 @@ const DRAWS_PER_FAULT: usize = 10;
 struct Order {
     sample: usize,
     seed: u64,
-    packages: Vec<String>,
+    paths: Vec<String>,
+    /// With one, only the crate of the first fault is built and tried.
+    deadline: Option<Instant>,
 }
 
-/// The task: `--sample N --seed S --package NAME` (more than once).
+/// The task: `--sample N --seed S --seconds N --path PREFIX` (more than once). Survivors are reported, and are no error.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let order = order(arguments)?;
     let mut faults = Vec::new();
     for source in source::all()? {
-        if order.packages.iter().any(|package| source.package() == Some(package)) {
+        if order.paths.iter().any(|path| source.path.starts_with(path)) {
             faults.extend(in_source(&source));
         }
     }
-    println!("{} faults in {}", faults.len(), order.packages.join(", "));
-    let tree = Tree::copy()?;
-    for package in &order.packages {
-        if tree.test(package)? != Verdict::Unnoticed {
-            bail!("the tests of {package} fail as it is");
-        }
+    println!("{} faults in {}", faults.len(), order.paths.join(", "));
+    let mut faults = shuffled(faults, order.seed);
+    if let Some(first) = faults.first().filter(|_| order.deadline.is_some()).cloned() {
+        faults.retain(|fault| fault.package == first.package);
     }
-    let verdicts = plant_all(&tree, shuffled(faults, order.seed), order.sample)?;
+    let verdicts = plant_all(&mut Tree::copy(order.deadline)?, faults, order.sample)?;
     report(&verdicts);
     Ok(())
 }
 
 fn order(arguments: &[String]) -> Result<Order> {
-    let mut order = Order { sample: SAMPLE, seed: 0, packages: Vec::new() };
+    let mut order = Order { sample: SAMPLE, seed: 0, paths: Vec::new(), deadline: None };
     for pair in arguments.chunks(2) {
         let [name, value] = pair else { bail!("{pair:?}: a name and a value, please") };
         match name.as_str() {
             "--sample" => order.sample = value.parse().context("--sample")?,
             "--seed" => order.seed = value.parse().context("--seed")?,
-            "--package" => order.packages.push(value.clone()),
-            _ => bail!("{name} is unknown: --sample N --seed S --package NAME"),
+            "--path" => order.paths.push(value.clone()),
+            "--seconds" => {
+                let seconds = Duration::from_secs(value.parse().context("--seconds")?);
+                order.deadline = Instant::now().checked_add(seconds);
+            }
+            _ => bail!("{name} is unknown: --sample N --seed S --path PREFIX --seconds N"),
         }
     }
-    if order.packages.is_empty() {
-        order.packages = PACKAGES.map(str::to_owned).to_vec();
+    if order.paths.is_empty() {
+        order.paths = PATHS.map(str::to_owned).to_vec();
     }
     Ok(order)
 }
 
-fn plant_all(tree: &Tree, faults: Vec<Fault>, sample: usize) -> Result<Vec<(Fault, Verdict)>> {
+fn plant_all(tree: &mut Tree, faults: Vec<Fault>, sample: usize) -> Result<Vec<(Fault, Verdict)>> {
     let mut verdicts = Vec::new();
     for fault in faults.into_iter().take(sample.saturating_mul(DRAWS_PER_FAULT)) {
         if verdicts.len() == sample {
@@ -81,6 +93,9 @@ fn plant_all(tree: &Tree, faults: Vec<Fault>, sample: usize) -> Result<Vec<(Faul
         }
         let verdict = tree.plant(&fault)?;
         println!("{verdict:?}: {fault}");
+        if verdict == Verdict::OutOfTime {
+            break;
+        }
         if verdict != Verdict::NoFault {
             verdicts.push((fault, verdict));
         }

@@ -1,9 +1,12 @@
 //! The copy of the repository in which faults are planted.
 
 use std::{
+    collections::BTreeMap,
     env, fs,
+    io::{BufRead, BufReader},
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
@@ -11,8 +14,10 @@ use anyhow::{Context, Result, ensure};
 use super::faults::Fault;
 use crate::source;
 
-/// How long the tests of a crate may take, in seconds: a fault that makes them hang is noticed.
-const TEST_SECONDS: &str = "900";
+/// How long a build, or tests without a fault, may take.
+const CARGO_TIME_MAX: Duration = Duration::from_mins(15);
+/// With a fault, tests hang when they take this much more than three times as long as without.
+const HUNG_AFTER: Duration = Duration::from_secs(20);
 /// With what `timeout` ends when the time was over.
 const TIMED_OUT: i32 = 124;
 
@@ -27,6 +32,8 @@ pub(super) enum Verdict {
     Unnoticed,
     /// It does not compile.
     NoFault,
+    /// The run ended first.
+    OutOfTime,
 }
 
 /// The copy.
@@ -34,14 +41,17 @@ pub(super) enum Verdict {
 pub(super) struct Tree {
     root: PathBuf,
     target: PathBuf,
+    deadline: Option<Instant>,
+    /// How long tests take without a fault, by crate and filter.
+    usual: BTreeMap<(String, &'static str), Duration>,
 }
 
 impl Tree {
     /// Makes the copy the same as the repository; files that are so already stay untouched, so that little is built again.
-    pub(super) fn copy() -> Result<Self> {
+    pub(super) fn copy(deadline: Option<Instant>) -> Result<Self> {
         let whole = source::root().canonicalize().context("find the repository")?;
-        let folder = whole.join("target/mutate");
-        let tree = Self { root: folder.join("tree"), target: folder.join("target") };
+        let target = whole.join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
+        let tree = Self { root: target.join("mutate"), target, deadline, usual: BTreeMap::new() };
         let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(&whole).output();
         let listed = listed.context("list the files with git")?;
         ensure!(listed.status.success(), "git ls-files: {}", listed.status);
@@ -55,7 +65,8 @@ impl Tree {
     }
 
     /// Plants a fault, runs the tests of its crate, and takes it out again.
-    pub(super) fn plant(&self, fault: &Fault) -> Result<Verdict> {
+    pub(super) fn plant(&mut self, fault: &Fault) -> Result<Verdict> {
+        let Some(usual) = self.usual_time(fault)? else { return Ok(Verdict::OutOfTime) };
         let path = self.root.join(&fault.path);
         let whole =
             fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
@@ -64,34 +75,64 @@ impl Tree {
         let line = line.filter(|line| **line == fault.before).context("the copy is another one")?;
         *line = &fault.after;
         self.write(&fault.path, lines.join("\n").as_bytes())?;
-        let verdict = self.test(&fault.package);
+        let verdict = self.test(fault, usual * 3 + HUNG_AFTER);
         self.write(&fault.path, whole.as_bytes())?;
-        verdict
+        Ok(verdict?.0)
     }
 
-    /// Builds and runs the tests of a crate.
-    pub(super) fn test(&self, package: &str) -> Result<Verdict> {
-        let mut build = self.cargo(&["test", "--quiet", "--no-run", "-p", package]);
-        if !build.status().context("run cargo")?.success() {
-            return Ok(Verdict::NoFault);
+    /// How long the tests that judge `fault` take without it; `None` if the run ends first.
+    fn usual_time(&mut self, fault: &Fault) -> Result<Option<Duration>> {
+        let tests = (fault.package.clone(), fault.test_filter());
+        if let Some(known) = self.usual.get(&tests) {
+            return Ok(Some(*known));
         }
-        let mut test = self.cargo(&["test", "--quiet", "-p", package]);
-        let status = test.status().context("run cargo")?;
-        Ok(match status.code() {
+        let (verdict, took) = self.test(fault, CARGO_TIME_MAX)?;
+        if verdict == Verdict::OutOfTime {
+            return Ok(None);
+        }
+        ensure!(verdict == Verdict::Unnoticed, "the tests of {} fail as it is", fault.package);
+        println!("the tests of {} take {took:.0?}", fault.package);
+        self.usual.insert(tests, took);
+        Ok(Some(took))
+    }
+
+    /// Builds and runs the tests that judge `fault`; with how long they ran.
+    fn test(&self, fault: &Fault, time_max: Duration) -> Result<(Verdict, Duration)> {
+        let built = self.cargo_test(fault, "--no-run", CARGO_TIME_MAX)?;
+        let begun = Instant::now();
+        let verdict = match built {
+            Verdict::Unnoticed => self.cargo_test(fault, fault.test_filter(), time_max)?,
+            Verdict::OutOfTime => built,
+            Verdict::Noticed | Verdict::Hung | Verdict::NoFault => Verdict::NoFault,
+        };
+        Ok((verdict, begun.elapsed()))
+    }
+
+    fn cargo_test(&self, fault: &Fault, argument: &str, time_max: Duration) -> Result<Verdict> {
+        let left = self.deadline.map_or(time_max, |end| end.duration_since(Instant::now()));
+        let mut command = Command::new("timeout");
+        command.arg(left.min(time_max).as_secs().max(1).to_string());
+        command.arg(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        command.args(["test", "--tests", "-p", &fault.package, argument]).current_dir(&self.root);
+        // Under a wrapper cargo keeps the workspace's own crates apart: no other build gets one with a fault.
+        command.env("CARGO_TARGET_DIR", &self.target).env("RUSTC_WORKSPACE_WRAPPER", "env");
+        command.env("CARGO_INCREMENTAL", "1").env("PROPTEST_MAX_SHRINK_ITERS", "0");
+        let mut child =
+            command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().context("run cargo")?;
+        let output = BufReader::new(child.stdout.take().context("read what cargo prints")?);
+        if output.lines().map_while(Result::ok).any(|line| line.ends_with("FAILED")) {
+            // One failure is enough. `timeout` passes this signal on to all that it started.
+            Command::new("sh")
+                .args(["-c", &format!("kill {}", child.id())])
+                .status()
+                .context("end the tests")?;
+        }
+        Ok(match child.wait().context("wait for cargo")?.code() {
             Some(0) => Verdict::Unnoticed,
+            Some(TIMED_OUT) if left < time_max => Verdict::OutOfTime,
             Some(TIMED_OUT) => Verdict::Hung,
             _ => Verdict::Noticed,
         })
-    }
-
-    fn cargo(&self, arguments: &[&str]) -> Command {
-        let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let mut command = Command::new("timeout");
-        command.arg(TEST_SECONDS).arg(cargo).args(arguments).current_dir(&self.root);
-        command.env("CARGO_TARGET_DIR", &self.target).env("CARGO_PROFILE_DEV_DEBUG", "0");
-        command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "1");
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        command
     }
 
     /// Writes a file of the copy, if it is another one.
