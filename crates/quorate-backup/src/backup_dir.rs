@@ -11,14 +11,21 @@
 use std::{
     num::NonZeroUsize,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use quorate_kv::{HashKv, Reader};
 use quorate_storage::{EngineConfig, RedbEngine, StateDir, vfs::Vfs};
 
-use crate::{Database, Export, Provenance, export::fingerprint};
+use crate::{
+    Database, Export, Provenance,
+    export::{fingerprint, save},
+};
 
 /// One series of backups.
 #[derive(Debug)]
@@ -33,6 +40,48 @@ pub struct BackupDir {
     pub keep: NonZeroUsize,
 }
 
+/// The state that a backup shows. Another thread can take it away while the backup's disk hangs: it keeps the space of all that was deleted since.
+#[derive(Debug)]
+pub struct BackupSource {
+    /// `None`: read to its end, or given up.
+    export: Mutex<Option<Export>>,
+    has_moved: AtomicBool,
+    revision: i64,
+    summary: (HashKv, u64),
+}
+
+impl BackupSource {
+    /// Reads the state once, to know what its backup has to restore to.
+    ///
+    /// # Errors
+    /// It can't be read.
+    pub fn new(reader: Reader, provenance: Provenance) -> Result<Self> {
+        let (revision, summary) = (reader.revision(), summary(&reader)?);
+        Ok(Self {
+            export: Some(Export::new(reader, provenance)).into(),
+            has_moved: false.into(),
+            revision,
+            summary,
+        })
+    }
+
+    /// Lets the state go if nothing of it was asked for since the last call; its backup fails then. Whether it did.
+    pub fn give_up_if_stalled(&self) -> bool {
+        !self.has_moved.swap(false, Relaxed)
+            && self.export.try_lock().is_ok_and(|mut export| export.take().is_some())
+    }
+
+    fn next_chunk(&self) -> Result<Option<Bytes>> {
+        let mut export = self.export.lock().unwrap_or_else(PoisonError::into_inner);
+        let chunk = export.as_mut().context("given up while the disk hung")?.next();
+        self.has_moved.store(true, Relaxed);
+        if chunk.is_none() {
+            *export = None;
+        }
+        Ok(chunk.transpose()?)
+    }
+}
+
 impl BackupDir {
     /// When the newest was taken, in seconds since 1970.
     ///
@@ -42,21 +91,16 @@ impl BackupDir {
         Ok(self.list()?.last().map(|(seconds, _)| *seconds))
     }
 
-    /// Takes a backup of `reader`, verifies it, and removes those that are too many. Its path and size.
+    /// Takes a backup of `source`, verifies it, and removes those that are too many. Its path and size.
     ///
     /// # Errors
     /// It does not restore to the same data; those of the disk.
-    pub fn take(
-        &self,
-        reader: Reader,
-        provenance: Provenance,
-        now_seconds: u64,
-    ) -> Result<(PathBuf, u64)> {
+    pub fn take(&self, source: &BackupSource, now_seconds: u64) -> Result<(PathBuf, u64)> {
         let Self { vfs, dir, series, keep } = self;
         let older = self.list()?;
-        let path = dir.join(format!("{series:016x}-{now_seconds}-{}.db", reader.revision()));
+        let path = dir.join(format!("{series:016x}-{now_seconds}-{}.db", source.revision));
         let draft = dir.join(format!(".{series:016x}.part"));
-        let size_bytes = self.write_verified(reader, provenance, &draft).inspect_err(|_| {
+        let size_bytes = self.write_verified(source, &draft).inspect_err(|_| {
             // The disk may be full. What stays, the next one writes over.
             let _ = vfs.remove(&draft);
         })?;
@@ -68,11 +112,12 @@ impl BackupDir {
         Ok((path, size_bytes))
     }
 
-    fn write_verified(&self, reader: Reader, provenance: Provenance, draft: &Path) -> Result<u64> {
+    fn write_verified(&self, source: &BackupSource, draft: &Path) -> Result<u64> {
         let scratch = draft.with_extension("verify");
         StateDir::remove_all(&*self.vfs, &scratch)?;
-        let expected = summary(&reader)?;
-        let size_bytes = Export::new(reader, provenance).save(&*self.vfs, draft)?;
+        let expected = source.summary;
+        let chunks = std::iter::from_fn(|| source.next_chunk().transpose());
+        let size_bytes = save(chunks, &*self.vfs, draft)?;
         let found = self.restored_summary(draft, &scratch);
         StateDir::remove_all(&*self.vfs, &scratch)?;
         let found = found.context("restore the backup to verify it")?;

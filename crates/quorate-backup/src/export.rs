@@ -63,25 +63,7 @@ impl Export {
     /// # Errors
     /// The state can't be read; those of the disk.
     pub fn save(self, vfs: &dyn Vfs, path: &Path) -> anyhow::Result<u64> {
-        let save = || {
-            let file = vfs.open(path, Open::Create)?;
-            file.set_len(0)?;
-            let (mut hash, mut written, mut synced) = (Sha256::new(), 0, 0);
-            for chunk in self {
-                let chunk = chunk?;
-                hash.update(&chunk);
-                file.write_all_at(&chunk, written)?;
-                written += chunk.len() as u64;
-                if written - synced >= EXPORT_SYNC_BYTES {
-                    file.sync_data()?;
-                    synced = written;
-                }
-            }
-            file.write_all_at(&hash.finalize(), written)?;
-            file.sync_data()?;
-            anyhow::Ok(file.size_bytes()?)
-        };
-        save().with_context(|| format!("write {}", path.display()))
+        save(self, vfs, path)
     }
 
     fn begin_pass(&mut self) {
@@ -164,4 +146,31 @@ pub(crate) fn fingerprint(reader: &Reader) -> Result<u64, Error> {
     let mut dump = Dump::new(reader.clone());
     while !dump.advance(&mut Budget::unlimited(), &mut add)? {}
     Ok(hash.finalize().first_chunk().map_or(0, |head| u64::from_be_bytes(*head)))
+}
+
+/// Writes the chunks of an export as [`Export::save`] does.
+pub(crate) fn save<E: Into<anyhow::Error>>(
+    chunks: impl Iterator<Item = Result<Bytes, E>>,
+    vfs: &dyn Vfs,
+    path: &Path,
+) -> anyhow::Result<u64> {
+    let save = || {
+        let file = vfs.open(path, Open::Create)?;
+        file.set_len(0)?;
+        let (mut hash, mut written, mut synced) = (Sha256::new(), 0, 0);
+        for chunk in chunks {
+            let chunk = chunk.map_err(E::into)?;
+            hash.update(&chunk);
+            file.write_all_at(&chunk, written)?;
+            written += chunk.len() as u64;
+            if written - synced >= EXPORT_SYNC_BYTES {
+                file.sync_data()?;
+                synced = written;
+            }
+        }
+        file.write_all_at(&hash.finalize(), written)?;
+        file.sync_data()?;
+        anyhow::Ok(file.size_bytes()?)
+    };
+    save().with_context(|| format!("write {}", path.display()))
 }

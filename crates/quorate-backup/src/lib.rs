@@ -26,7 +26,7 @@ mod stopped;
 #[cfg(test)]
 mod tests;
 
-pub use backup_dir::BackupDir;
+pub use backup_dir::{BackupDir, BackupSource};
 pub use database::{Database, DatabaseStatus};
 pub use etcd_member::EtcdMember;
 pub use export::{Export, Provenance};

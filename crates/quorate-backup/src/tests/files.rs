@@ -155,3 +155,9 @@ fn a_key_that_one_transaction_deleted_and_put_outlives_a_compaction() {
     while store.purge(9).unwrap() {}
     assert_eq!(store.reader().key_before(b"k", 4).unwrap(), Some(pair));
 }
+
+#[test]
+fn a_position_that_could_overflow_is_refused() {
+    let pairs = vec![(b"term".to_vec(), u64::MAX.to_be_bytes().to_vec())];
+    assert_refused(loaded(&holding(&written("meta", &pairs))), "term is no number up to");
+}

@@ -5,12 +5,12 @@ use std::{path::PathBuf, sync::Arc};
 use quorate_storage::vfs::{CrashStyle, Faults, Vfs};
 
 use super::*;
-use crate::BackupDir;
+use crate::{BackupDir, BackupSource};
 
 fn take(vfs: &MemoryVfs, (series, keep): (u64, usize), seconds: u64) -> anyhow::Result<PathBuf> {
     let (vfs, keep) = (Arc::new(vfs.clone()), keep.try_into().unwrap());
     let dir = BackupDir { vfs, dir: "backups".into(), series, keep };
-    Ok(dir.take(sample().reader(), Provenance::default(), seconds)?.0)
+    Ok(dir.take(&BackupSource::new(sample().reader(), Provenance::default())?, seconds)?.0)
 }
 
 fn paths(vfs: &MemoryVfs) -> Vec<PathBuf> {
@@ -46,4 +46,22 @@ fn a_power_cut_at_any_call_leaves_a_backup_and_none_that_is_not_whole() {
         let next = take(&vfs, (1, 1), 3).unwrap();
         assert_eq!(paths(&vfs), [next], "call {call}");
     }
+}
+
+#[test]
+fn a_backup_that_stalls_lets_its_state_go_and_leaves_no_file() {
+    let (vfs, reader) = (MemoryVfs::new(), sample().reader());
+    let view = Arc::downgrade(reader.view());
+    let source = BackupSource::new(reader, Provenance::default()).unwrap();
+    assert!(view.upgrade().is_some());
+    assert_eq!([(); 2].map(|()| source.give_up_if_stalled()), [true, false]);
+    assert!(view.upgrade().is_none());
+    let dir = BackupDir {
+        vfs: Arc::new(vfs.clone()),
+        dir: "backups".into(),
+        series: 1,
+        keep: 1.try_into().unwrap(),
+    };
+    assert!(format!("{:#}", dir.take(&source, 1).unwrap_err()).contains("given up"));
+    assert_eq!(paths(&vfs).len(), 0);
 }

@@ -1,13 +1,16 @@
 //! Backups on a schedule. The thread is not waited for when the server stops: what it leaves half done has no backup's name.
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        mpsc::{self, Receiver, RecvTimeoutError},
+    },
     thread,
     time::{Duration, Instant, SystemTime},
 };
 
 use anyhow::{Context, ensure};
-use quorate_backup::BackupDir;
+use quorate_backup::{BackupDir, BackupSource};
 use quorate_etcd::{backend::Backend, metrics::Metrics};
 use quorate_host::Remains;
 use quorate_server::{Handle, ServerConfig};
@@ -15,6 +18,8 @@ use quorate_storage::vfs::{RealVfs, Vfs};
 
 /// After a failure the next try comes no later than this.
 const BACKUP_RETRY_MAX: Duration = Duration::from_mins(1);
+/// A backup whose disk takes nothing for so long is given up.
+const BACKUP_STALL_MAX: Duration = Duration::from_mins(1);
 
 /// Begins to take the backups that `config` asks for. A restart does not put the next one off.
 ///
@@ -62,6 +67,16 @@ impl Backups {
         }
     }
 
+    /// Watches over a backup until it has ended. One that hangs counts as a failure at once, since it may never end.
+    fn guard(&self, source: &BackupSource, ended: &Receiver<()>) {
+        while ended.recv_timeout(BACKUP_STALL_MAX) == Err(RecvTimeoutError::Timeout) {
+            if source.give_up_if_stalled() {
+                self.metrics.backup_failures.increment();
+                tracing::error!(dir = %self.dir.dir.display(), "gave up a backup whose disk hangs");
+            }
+        }
+    }
+
     fn take(&self) -> anyhow::Result<()> {
         let (seconds, begun) = (now_seconds(), Instant::now());
         // A member that is cut off must not pass an old state for a new backup.
@@ -69,7 +84,14 @@ impl Backups {
         let reader = self.handle.reader();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
         let revision = reader.revision();
-        let (path, size_bytes) = self.dir.take(reader, self.handle.provenance(), seconds)?;
+        let source = &BackupSource::new(reader, self.handle.provenance())?;
+        let (path, size_bytes) = thread::scope(|scope| {
+            let (_running, ended) = mpsc::channel();
+            thread::Builder::new()
+                .spawn_scoped(scope, move || self.guard(source, &ended))
+                .context("start a thread")?;
+            self.dir.take(source, seconds)
+        })?;
         self.metrics.backup_seconds.set(seconds.cast_signed());
         self.metrics.backup_bytes.set(size_bytes.cast_signed());
         self.metrics.backups.increment();
