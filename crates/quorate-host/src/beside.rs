@@ -106,3 +106,27 @@ impl Drop for Served<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug)]
+    struct Never;
+
+    impl Jobs for Never {
+        fn run(&self, _: &'static str, _: crate::Job) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn whoever_finds_no_room_hears_so_at_once() {
+        let (beside, told) = (Beside::new("test", 2), Arc::new(Mutex::new(Vec::new())));
+        for told in [&told; 3].map(Arc::clone) {
+            beside.put(&Never, Box::new(move |has_room| told.lock().push(has_room)));
+        }
+        beside.empty();
+        assert_eq!(*told.lock(), [false, true, true]);
+    }
+}

@@ -321,3 +321,18 @@ fn encode_all(node: NodeId, peer: &Peer, batch: &mut VecDeque<Waiting>, outgoing
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_so_many_reasons_are_told_and_each_once() {
+        let mut told = Vec::new();
+        for reason in 0..40 {
+            complain(&DialError::WrongTarget(reason / 2), NodeId(2), "b:1", Lane::Bulk, &mut told);
+        }
+        told.dedup();
+        assert_eq!(told.len(), REASONS_TOLD_MAX);
+    }
+}

@@ -446,4 +446,12 @@ mod tests {
         let sizes: Vec<usize> = received(&stream).iter().map(Bytes::len).collect();
         assert_eq!(sizes, [10, 1990, 30]);
     }
+
+    #[test]
+    fn the_room_of_a_large_batch_is_given_back() {
+        let mut outgoing = Outgoing::new(1 << 20);
+        outgoing.scratch.resize(1 << 20, 0);
+        outgoing.clear();
+        assert!(outgoing.scratch.capacity() <= SCRATCH_BYTES_KEPT);
+    }
 }

@@ -187,4 +187,11 @@ mod tests {
         assert_eq!(held(&inbox), "");
         assert_eq!(inbox.take(SENDER, 2, proposals("c"), ROOM), Taken { next: 0, gap: true });
     }
+
+    #[test]
+    fn only_so_many_senders_are_remembered() {
+        let mut inbox = Inbox::default();
+        let taken = |run| inbox.take((NodeId(2), run), 0, proposals("."), ROOM).next;
+        assert_eq!((0..5_000).map(taken).sum::<u64>(), SENDERS_MAX as u64);
+    }
 }

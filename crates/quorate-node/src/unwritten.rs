@@ -116,6 +116,10 @@ mod tests {
 
     impl Stalled {
         fn new(members: u64) -> Self {
+            Self::with(members, |_| ())
+        }
+
+        fn with(members: u64, lower: fn(&mut NodeConfig)) -> Self {
             let start = |group| GroupStart {
                 group: GroupId(group),
                 log: GroupLog::default(),
@@ -126,8 +130,9 @@ mod tests {
                 config: GroupConfig { flight_bytes_max: 0, ..GroupConfig::default() },
             };
             let raft = Config { id: NodeId(1), ..Config::default() };
-            let config =
+            let mut config =
                 NodeConfig { unwritten_bytes_max: LIMIT_BYTES, ..NodeConfig::new(raft, 5) };
+            lower(&mut config);
             let node = Node::recover(config, (0..GROUPS).map(start), Mono(0), 1).unwrap();
             let (log, staged, sent) = (MemoryLogStore::default(), Vec::new(), Vec::new());
             Self { node, log, now: Mono(0), staged, sent }
@@ -299,5 +304,32 @@ mod tests {
         assert_eq!(follower.staged_bytes(), LIMIT_BYTES);
         follower.round([append(3, 30), append(4, 30)]);
         assert_eq!(follower.staged_bytes(), MOST_BYTES);
+    }
+
+    #[test]
+    fn only_so_many_messages_wait_for_a_write() {
+        let mut follower = Stalled::new(3);
+        (0..5_000).for_each(|_| follower.round([append(0, 1)]));
+        follower.sent.clear();
+        follower.write();
+        assert!((4_096..=4_097).contains(&follower.sent.len()), "{}", follower.sent.len());
+    }
+
+    #[test]
+    fn proposals_and_reads_beyond_their_limits_are_refused_at_once() {
+        let lowered: [fn(&mut NodeConfig); 3] = [
+            |config| config.proposals_max = 3,
+            |config| config.proposal_bytes_max = 3 * ENTRY_BYTES as u64,
+            |config| config.reads_max = 3,
+        ];
+        for (lower, refused) in lowered.into_iter().zip([(2, 0), (2, 0), (0, 2)]) {
+            let Stalled { mut node, mut log, now, .. } = Stalled::with(3, lower);
+            let mut out = NodeEffects::default();
+            for id in 0..5 {
+                node.step(now, propose(0, id, ENTRY_BYTES), &mut log, &mut out);
+                node.step(now, NodeEvent::Read { group: GroupId(0), id }, &mut log, &mut out);
+            }
+            assert_eq!((out.answers.len(), out.reads.len()), refused);
+        }
     }
 }

@@ -341,3 +341,19 @@ impl Fields {
         Ok(chunk)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_has_only_so_many_items() {
+        for count in [LIST_ITEMS_MAX, LIST_ITEMS_MAX + 1] {
+            let list = [&u32::try_from(count).unwrap().to_le_bytes()[..], &vec![0; count]].concat();
+            assert_eq!(
+                Fields(list.into()).list("items", 1, |_| Ok(())).is_ok(),
+                count == LIST_ITEMS_MAX
+            );
+        }
+    }
+}

@@ -522,3 +522,13 @@ fn pings_measure_the_round_trip() {
     }
     assert!(one.transport.stats()[0].round_trip.is_some_and(|wait| wait < PATIENCE));
 }
+
+#[test]
+fn a_peer_that_falls_silent_loses_its_connection() {
+    let (first, at_first) = listener();
+    let limits = Limits { idle_wait_max: Duration::from_millis(200), ..limits() };
+    let _one = start(ONE, first, (TWO, at_first), limits);
+    let (silent, welcome) = dial(at_first, &hello());
+    assert_eq!(welcome.verdict, HandshakeResult::Accepted);
+    assert_closed(silent);
+}
