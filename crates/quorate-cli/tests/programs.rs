@@ -24,3 +24,6 @@ mod process;
 #[cfg(test)]
 #[path = "programs/server.rs"]
 mod server;
+#[cfg(test)]
+#[path = "programs/watchers.rs"]
+mod watchers;

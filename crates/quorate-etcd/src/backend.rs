@@ -113,15 +113,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<Option<i64>>, ServerError>> + Send;
 
     /// How long the lease still has, by the leader's clock; `None` for a lease that is not there.
-    /// `keys` asks for the keys attached to it as well.
     ///
     /// # Errors
     /// [`ServerError::LeaderChanged`] when leadership moved meanwhile; [`ServerError::Timeout`] and its kin.
     fn lease_time_to_live(
         &self,
         id: i64,
-        keys: bool,
     ) -> impl Future<Output = Result<Option<LeaseTimeToLive>, ServerError>> + Send;
+
+    /// How many leases there are.
+    fn lease_count(&self) -> usize;
 
     /// How many keys there are; `None` while they are being counted.
     fn key_count(&self) -> Option<i64> {
@@ -278,8 +279,6 @@ pub struct LeaseTimeToLive {
     pub remaining_ttl: i64,
     /// Seconds it was granted.
     pub granted_ttl: i64,
-    /// The keys attached to it, in order; empty unless asked for.
-    pub keys: Vec<Bytes>,
 }
 
 /// A snapshot being read: etcd's database file, which is whole pages.
@@ -335,6 +334,9 @@ pub enum ServerError {
     /// More alarms are raised than a cluster can have; no other one was.
     #[error("too many alarms are raised")]
     TooManyAlarms,
+    /// The cluster, or this connection, has as many leases as it may; no other was granted.
+    #[error("too many leases")]
+    TooManyLeases,
     /// The encoded request is over the configured size; nothing was done.
     #[error("request is too large")]
     RequestTooLarge,

@@ -159,6 +159,7 @@ pub fn status_of(error: &ServerError) -> Status {
         ServerError::TxnTooHeavy(_)
         | ServerError::ReadsTooMuch(_)
         | ServerError::TooManyAlarms
+        | ServerError::TooManyLeases
         | ServerError::AnswerTooLarge => {
             return Status::new(Code::ResourceExhausted, format!("etcdserver: {error}"));
         }

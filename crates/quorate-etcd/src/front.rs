@@ -12,6 +12,7 @@ use quorate_kv::{Command, Cost, Reply, auth::Caller};
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 use crate::{
+    accounts::Account,
     auth::{AuthSettings, Authenticator, audit::Subject},
     backend::{Admitted, Backend, ServerError},
     fair::{ClientId, Load, Permit},
@@ -96,6 +97,7 @@ pub struct Front<B> {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) client: ClientId,
+    pub(crate) account: Arc<Account>,
     pub(crate) authenticator: Arc<Authenticator>,
     /// Who calls, if this is the front of one call and it has said so.
     pub(crate) caller: Option<Caller>,
@@ -132,9 +134,11 @@ impl<B: Backend> Front<B> {
         let lease_ids = AtomicU64::new(first_lease_id(backend.identity().member_id));
         let (streams, clients) = (AtomicU32::new(0), AtomicU64::new(1));
         let age_max = settings.serializable_age_max;
+        let admission = Arc::new(Admission::new(&settings.limits));
         Self {
             backend,
-            admission: Arc::new(Admission::new(&settings.limits)),
+            account: admission.ledger.open(0),
+            admission,
             settings: Arc::new(settings),
             metrics,
             client: 0,
@@ -151,7 +155,8 @@ impl<B: Backend> Front<B> {
     /// The same for another client: one connection.
     #[must_use]
     pub fn for_client(&self) -> Self {
-        Self { client: self.numbers.clients.fetch_add(1, Relaxed), ..self.for_caller(None) }
+        let client = self.numbers.clients.fetch_add(1, Relaxed);
+        Self { client, account: self.admission.ledger.open(client), ..self.for_caller(None) }
     }
 
     /// The same for a call of this client, of which it is known who makes it.
@@ -163,6 +168,7 @@ impl<B: Backend> Front<B> {
             metrics: Arc::clone(&self.metrics),
             admission: Arc::clone(&self.admission),
             client: self.client,
+            account: Arc::clone(&self.account),
             authenticator: Arc::clone(&self.authenticator),
             caller,
             token: None,

@@ -7,10 +7,11 @@
 //! - `grpc` and `http`: how requests come in and answers go out; [`json`]: messages as the gateway spells them;
 //! - [`auth`]: who calls, and whether they may;
 //! - [`serve`]: sockets and threads;
-//! - [`Limits`], `fair` and `long_work`: how much clients may take, and in which order;
+//! - [`Limits`], `accounts`, `fair` and `long_work`: how much clients may take, and in which order;
 //! - [`open_views`]: streams that a server can end when they cost it too much;
 //! - [`errors`]: the one table of codes and texts; [`metrics`]: what is counted; [`watches`]: the shared hub.
 
+mod accounts;
 pub mod auth;
 pub mod backend;
 pub mod errors;

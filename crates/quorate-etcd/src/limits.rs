@@ -1,8 +1,13 @@
 //! How much of a member clients may take, all named. Each is listed in `docs/limits.md`.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use crate::fair::{FairSemaphore, Load};
+use quorate_kv::{check::TXN_DEPTH_MAX, watch::WatchLimits};
+
+use crate::{
+    accounts::Ledger,
+    fair::{FairSemaphore, Load},
+};
 
 /// The limits of everything that clients make a member hold or do. Tests lower them to reach them.
 #[derive(Clone, Debug)]
@@ -39,6 +44,29 @@ pub struct Limits {
     pub partial_bytes_max: u64,
     /// Watchers of all clients.
     pub watchers_max: usize,
+    /// Watchers of one stream.
+    pub stream_watchers_max: usize,
+    /// What all connections hold together, in bytes. Beyond it the one that holds most is closed.
+    pub client_bytes_max: usize,
+    /// Leases of the cluster; this member proposes no more.
+    pub leases_max: usize,
+    /// Living leases that were granted over one connection.
+    pub leases_of_client_max: usize,
+    /// How deep transactions may be nested, the outermost counted; never more than [`TXN_DEPTH_MAX`].
+    pub txn_depth_max: usize,
+    /// Entries that are committed and not applied; beyond them writes are refused.
+    pub apply_lag_max: u64,
+    /// Connections at a time; more wait in the system's queue.
+    pub connections_max: usize,
+    /// Calls that a connection may take back in one turn; the rest is read after other connections had theirs.
+    pub pending_resets_max: usize,
+    /// How long a TLS handshake may take.
+    pub handshake_wait: Duration,
+    /// How long a client may take to say which protocol it speaks, and for the head of a request once it has begun it.
+    pub header_wait: Duration,
+    /// How long an HTTP/1.1 connection may take from a response to the end of the next request's head. Clients of the gateway keep
+    /// connections in pools, and lose a request that they send while one is being closed.
+    pub idle_wait: Duration,
     /// Of a range in key order so many bytes are kept. What follows is read twice: to tell its length, and as its client takes it.
     pub range_kept_bytes_max: usize,
     /// How many large answers may wait in line, half of them for one client.
@@ -66,7 +94,7 @@ pub struct Limits {
     pub gateway_calls_waiting_max: u64,
     /// How many connections one IP address may have; more are closed. 0: any number.
     pub connections_of_address_max: usize,
-    /// How long a client may take nothing of a snapshot, a streamed range or a large answer that is ready for it; and how long it
+    /// How long a client may take nothing, or on average less than 1 MiB, of a snapshot, a streamed range or a large answer that is ready for it; and how long it
     /// may take to send one JSON request.
     pub stall_max: Duration,
 }
@@ -92,7 +120,18 @@ impl Default for Limits {
             range_streams_waiting_max: 4_096,
             range_kept_bytes_max: 4 << 20,
             partial_bytes_max: 1 << 30,
-            watchers_max: quorate_kv::watch::WatchLimits::default().watchers_max,
+            watchers_max: WatchLimits::default().watchers_max,
+            stream_watchers_max: WatchLimits::default().stream_watchers_max,
+            client_bytes_max: 2 << 30,
+            leases_max: 4 << 20,
+            leases_of_client_max: 1 << 20,
+            txn_depth_max: TXN_DEPTH_MAX,
+            apply_lag_max: 5_000,
+            connections_max: 100_000,
+            pending_resets_max: 4,
+            handshake_wait: Duration::from_secs(5),
+            header_wait: Duration::from_secs(10),
+            idle_wait: Duration::from_mins(5),
             answer_bytes_max: 64 << 20,
             answers_waiting_max: 4_096,
             proposal_bytes_max: 16 << 20,
@@ -113,6 +152,7 @@ impl Default for Limits {
 /// Who may go on, of all the clients of a member.
 #[derive(Clone, Debug)]
 pub(crate) struct Admission {
+    pub(crate) ledger: Arc<Ledger>,
     /// Slices of long work.
     pub(crate) slices: FairSemaphore,
     pub(crate) long_reads: FairSemaphore,
@@ -132,6 +172,7 @@ pub(crate) struct Admission {
 impl Admission {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
+            ledger: Ledger::new(limits.client_bytes_max),
             // Whoever may ask for slices has been admitted before.
             slices: FairSemaphore::new(limits.slices_at_once, u64::MAX),
             long_reads: FairSemaphore::new(limits.long_reads_max, limits.long_reads_waiting_max),
@@ -165,6 +206,7 @@ impl Admission {
     /// What each holds, by its name.
     pub(crate) fn loads(&self) -> Vec<(&'static str, Load)> {
         vec![
+            ("client_bytes", self.ledger.load()),
             ("slices", self.slices.load()),
             ("long_reads", self.long_reads.load()),
             ("passwords", self.passwords.load()),

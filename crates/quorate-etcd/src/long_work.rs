@@ -153,6 +153,41 @@ impl Slices for LongCost {
     }
 }
 
+/// A list that `more` makes longer, a slice at a time, until it says that it is whole.
+pub(crate) struct Listing<T, F> {
+    items: Vec<T>,
+    bytes: usize,
+    more: F,
+}
+
+impl<T, F: FnMut(&mut Vec<T>, &mut Budget) -> Result<bool, ReadError>> Listing<T, F> {
+    pub(crate) fn new(more: F) -> Self {
+        Self { items: Vec::new(), bytes: 0, more }
+    }
+}
+
+impl<T: prost::Message, F: FnMut(&mut Vec<T>, &mut Budget) -> Result<bool, ReadError>> Slices
+    for Listing<T, F>
+{
+    type Answer = Vec<T>;
+
+    fn advance(&mut self, budget: &mut Budget) -> Result<Option<Vec<T>>, ReadError> {
+        let known = self.items.len();
+        let is_whole = (self.more)(&mut self.items, budget)?;
+        self.bytes += self
+            .items
+            .iter()
+            .skip(known)
+            .map(|item| size_of::<T>() + item.encoded_len())
+            .sum::<usize>();
+        Ok(is_whole.then(|| std::mem::take(&mut self.items)))
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
 /// An answer and, if it is large, its room among all the large ones. Who sends it gives the room back.
 #[derive(Debug)]
 pub(crate) struct Roomy<T> {

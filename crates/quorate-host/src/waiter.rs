@@ -19,6 +19,11 @@ pub enum Waiter<T> {
 }
 
 impl<T> Waiter<T> {
+    /// Whether the task that waited has gone.
+    pub fn is_abandoned(&self) -> bool {
+        matches!(self, Self::Task(slot) if Arc::strong_count(slot) == 1)
+    }
+
     /// Gives the answer.
     pub fn give(self, outcome: Result<T, Error>, batch: &mut WakeBatch) {
         match self {

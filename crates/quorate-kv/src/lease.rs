@@ -11,7 +11,7 @@ use quorate_engine::{Direction, View};
 use quorate_proto::etcdserverpb as pb;
 
 use crate::{
-    Error, LEASE_TTL_MIN_SECONDS, LeaseChange, LeaseRecord, ReadError, RequestError,
+    Budget, Error, LEASE_TTL_MIN_SECONDS, LeaseChange, LeaseRecord, ReadError, RequestError,
     schema::{self, LEASE, LEASE_KEY},
     staged::Staged,
 };
@@ -84,15 +84,52 @@ pub(crate) fn all(view: &dyn View) -> Result<Vec<(i64, LeaseRecord)>, Error> {
 
 /// The keys attached to a lease, ascending.
 pub(crate) fn keys(view: &dyn View, id: i64) -> Result<Vec<Bytes>, Error> {
-    let low = schema::lease_key(id);
+    let mut keys = Vec::new();
+    more_keys(view, id, &mut keys, &mut Budget::unlimited())?;
+    Ok(keys)
+}
+
+/// Appends the keys of a lease behind the last of `keys`, until `budget` is spent. Whether there are no more.
+pub(crate) fn more_keys(
+    view: &dyn View,
+    id: i64,
+    keys: &mut Vec<Bytes>,
+    budget: &mut Budget,
+) -> Result<bool, Error> {
+    // No key is empty.
+    let low = [&schema::lease_key(id)[..], keys.last().map_or(&[][..], |last| last)].concat();
     let high = id.checked_add(1).map(schema::lease_key);
     let high = high.as_ref().map_or(Bound::Unbounded, |high| Bound::Excluded(&high[..]));
-    let mut keys = Ok(Vec::new());
-    let range = (Bound::Included(&low[..]), high);
-    view.scan(LEASE_KEY, range, Direction::Forward, &mut |key, _| {
-        push(&mut keys, schema::parse_lease_key(key).map(|(_, key)| Bytes::copy_from_slice(key)))
+    let mut more = Ok(Vec::new());
+    view.scan(LEASE_KEY, (Bound::Excluded(&low[..]), high), Direction::Forward, &mut |key, _| {
+        push(&mut more, schema::parse_lease_key(key).map(|(_, key)| Bytes::copy_from_slice(key)))?;
+        spend(budget, key)
     })?;
-    keys
+    keys.extend(more?);
+    Ok(!budget.is_spent())
+}
+
+/// Appends the ids of the leases behind the last of `ids`, until `budget` is spent. Whether there are no more.
+pub(crate) fn more_ids(
+    view: &dyn View,
+    ids: &mut Vec<i64>,
+    budget: &mut Budget,
+) -> Result<bool, Error> {
+    let last = ids.last().map(|id| schema::lease_key(*id));
+    let low = last.as_ref().map_or(Bound::Unbounded, |last| Bound::Excluded(&last[..]));
+    let mut more = Ok(Vec::new());
+    view.scan(LEASE, (low, Bound::Unbounded), Direction::Forward, &mut |key, _| {
+        push(&mut more, schema::parse_lease_key(key).map(|(id, _)| id))?;
+        spend(budget, key)
+    })?;
+    ids.extend(more?);
+    Ok(!budget.is_spent())
+}
+
+fn spend(budget: &mut Budget, key: &[u8]) -> ControlFlow<()> {
+    budget.spend_step();
+    budget.spend_bytes(key.len());
+    if budget.is_spent() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
 }
 
 /// The first key attached to a lease that is not before `from`.

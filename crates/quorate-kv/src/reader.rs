@@ -7,7 +7,8 @@ use quorate_engine::View;
 use quorate_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
-    Applied, LeaseRecord, MemberDirectory, MemberInfo, RangeStream, ReadError, RevisionEvents,
+    Applied, Budget, LeaseRecord, MemberDirectory, MemberInfo, RangeStream, ReadError,
+    RevisionEvents,
     alarm::{self, Raised},
     auth::{Access, AuthStore, Caller},
     history, lease, member, member_info, range,
@@ -157,6 +158,31 @@ impl Reader {
     /// [`ReadError::Store`] only.
     pub fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, ReadError> {
         Ok(lease::keys(&*self.view, id)?)
+    }
+
+    /// One slice of [`Reader::lease_keys`]: appends those behind the last of `keys`. Whether there are no more.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn more_lease_keys(
+        &self,
+        id: i64,
+        keys: &mut Vec<Bytes>,
+        budget: &mut Budget,
+    ) -> Result<bool, ReadError> {
+        Ok(lease::more_keys(&*self.view, id, keys, budget)?)
+    }
+
+    /// The same for the ids of [`Reader::leases`].
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn more_lease_ids(
+        &self,
+        ids: &mut Vec<i64>,
+        budget: &mut Budget,
+    ) -> Result<bool, ReadError> {
+        Ok(lease::more_ids(&*self.view, ids, budget)?)
     }
 
     /// The raised alarms, by kind and member.

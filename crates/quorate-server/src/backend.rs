@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use quorate_backup::{Export, Provenance};
 use quorate_etcd::{
     backend::{
@@ -259,11 +258,7 @@ impl Backend for Handle {
         }
     }
 
-    async fn lease_time_to_live(
-        &self,
-        id: i64,
-        keys: bool,
-    ) -> Result<Option<LeaseTimeToLive>, ServerError> {
+    async fn lease_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
         let left = match self.ask_leader(&Call::TimeToLive { id }).await? {
             Answer::TimeToLive(left) => left,
             Answer::Failed(words) => return Err(ServerError::Internal(words)),
@@ -271,9 +266,15 @@ impl Backend for Handle {
                 return Err(ServerError::LeaderChanged);
             }
         };
-        let Some(TimeLeft { remaining_ttl, granted_ttl }) = left else { return Ok(None) };
-        let keys = if keys { self.keys_of_lease(id).await? } else { Some(Vec::new()) };
-        Ok(keys.map(|keys| LeaseTimeToLive { remaining_ttl, granted_ttl, keys }))
+        Ok(left.map(|TimeLeft { remaining_ttl, granted_ttl }| LeaseTimeToLive {
+            remaining_ttl,
+            granted_ttl,
+        }))
+    }
+
+    fn lease_count(&self) -> usize {
+        // The lessor may be locked for seconds.
+        usize::try_from(self.0.metrics.leases.get()).unwrap_or(0)
     }
 
     fn key_count(&self) -> Option<i64> {
@@ -394,13 +395,6 @@ impl Handle {
         let slot = Slot::here();
         self.0.propose_admitted(command, Waiter::Task(Arc::clone(&slot)), admitted);
         reply(Wait(slot).await)
-    }
-
-    /// The keys attached to a lease, read from this member's state and by whoever asks; `None` if the lease has ended.
-    async fn keys_of_lease(&self, id: i64) -> Result<Option<Vec<Bytes>>, ServerError> {
-        self.read_barrier().await?;
-        let reader = self.reader();
-        Ok(if reader.lease(id)?.is_some() { Some(reader.lease_keys(id)?) } else { None })
     }
 
     /// Asks the leader, this node or another, until it answers or the time of a request is over.

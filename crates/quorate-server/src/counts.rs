@@ -13,6 +13,11 @@ use quorate_raft::NodeId;
 
 use crate::shared::Shared;
 
+/// Tells how many leases there are.
+pub(crate) fn count_leases(metrics: &Metrics, count: usize) {
+    metrics.leases.set(i64::try_from(count).unwrap_or(i64::MAX));
+}
+
 /// Counts how long one run of the state machine took, and logs a slow one.
 pub(crate) fn time_applied(shared: &Shared, output: &ApplyOutput, took: Duration) {
     let (metrics, commands) = (&shared.metrics, output.names.len());

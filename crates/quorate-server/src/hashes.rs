@@ -71,3 +71,17 @@ pub(crate) fn start(
     };
     jobs.run("hash", Box::new(work))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_hashes_go() {
+        let hashes = CompactionHashes::default();
+        for hash_revision in 1..=12 {
+            hashes.keep(HashKv { hash: 0, compact_revision: 0, hash_revision });
+        }
+        assert!((1..=12).filter(|revision| hashes.at(*revision).is_some()).eq(3..=12));
+    }
+}

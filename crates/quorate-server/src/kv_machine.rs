@@ -180,6 +180,9 @@ impl StateMachine for KvMachine {
         for input in inputs {
             match input {
                 MachineInput::Purged(revision, waiter) => {
+                    if self.purge_waiters.len() == self.purge_waiters.capacity() {
+                        self.purge_waiters.retain(|(_, waiter)| !waiter.is_abandoned());
+                    }
                     self.purge_waiters.push((revision, waiter));
                 }
                 MachineInput::Hashed(outcome) => {

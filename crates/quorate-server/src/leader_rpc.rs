@@ -17,7 +17,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
 };
 
@@ -87,10 +87,53 @@ pub(crate) struct TimeLeft {
 /// How often a call waits for the lessor. Whoever asks does so again.
 const WAITS_MAX: u32 = 4;
 
+/// What the calls that this member serves may take together, its own and those of others. Whoever finds no room asks again.
+const SERVED_BYTES_MAX: usize = 64 << 20;
+/// What a call takes beside its lists.
+const CALL_BYTES: usize = 512;
+
+/// A call's part of [`SERVED_BYTES_MAX`], until it is dropped.
+struct Served {
+    all: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Served {
+    fn admit(all: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
+        let served = Self { all: Arc::clone(all), bytes };
+        (all.fetch_add(bytes, Relaxed) + bytes <= SERVED_BYTES_MAX).then_some(served)
+    }
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.all.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
 impl Call {
     /// Does it on this node if it leads, and hands the answer to `done`: now, or later on another thread.
     pub(crate) fn serve(self, shared: &Arc<Shared>, done: impl FnOnce(Answer) + Send + 'static) {
-        self.serve_after(shared, 0, done);
+        let Some(served) =
+            Served::admit(&shared.calls.served_bytes, CALL_BYTES + self.list_bytes())
+        else {
+            return done(Answer::TryAgain);
+        };
+        self.serve_after(shared, 0, move |answer| {
+            drop(served);
+            done(answer);
+        });
+    }
+
+    fn list_bytes(&self) -> usize {
+        match self {
+            Self::Renew { ids } => size_of_val(&**ids),
+            Self::Members(
+                _,
+                MembersChange::Add { peer_urls, .. } | MembersChange::Update { peer_urls, .. },
+            ) => peer_urls.iter().map(|url| size_of::<String>() + url.len()).sum(),
+            Self::Members(..) | Self::TimeToLive { .. } | Self::Hash { .. } => 0,
+        }
     }
 
     /// The same, after so many waits for the lessor.
@@ -421,6 +464,7 @@ fn time_to_live(shared: &Shared, term: Term, id: i64) -> Answer {
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
     next: AtomicU64,
+    served_bytes: Arc<AtomicUsize>,
     waiting: Mutex<HashMap<u64, Arc<Slot<Answer>>>>,
 }
 
@@ -570,5 +614,20 @@ mod tests {
         long.push(1);
         assert_eq!(Answer::decode(long.into()), None);
         assert_eq!(Answer::decode(Bytes::new()), None);
+    }
+
+    #[test]
+    fn calls_that_wait_to_be_served_take_bounded_room() {
+        let mut cluster = testing::Cluster::new(1, &ServerConfig::default());
+        cluster.leader();
+        let (handle, (answer, answers)) = (cluster.handle(0), std::sync::mpsc::channel());
+        let call = Call::Renew { ids: vec![0; SERVED_BYTES_MAX / 8 / 2].into() };
+        cluster.wait(quorate_etcd::backend::Backend::lease_time_to_live(&handle, 1)).unwrap();
+        assert_eq!(handle.0.calls.served_bytes.load(Relaxed), 0);
+        for refused in [None, Some(Answer::TryAgain)] {
+            let answer = answer.clone();
+            call.clone().serve(&handle.0, move |it| drop(answer.send(it)));
+            assert_eq!(answers.try_recv().ok(), refused);
+        }
     }
 }

@@ -20,6 +20,7 @@ use quorate_raft::Term;
 
 use crate::{
     bugs::Bug,
+    counts::count_leases,
     shared::{Answered, Shared},
 };
 
@@ -113,8 +114,12 @@ impl Publication {
                 for change in &changes {
                     lessor.apply(now.0, change);
                 }
+                count_leases(&shared.metrics, lessor.len());
             }
-            Self::AllLeases(leases) => shared.lessor.lock().load(leases),
+            Self::AllLeases(leases) => {
+                count_leases(&shared.metrics, leases.len());
+                shared.lessor.lock().load(leases);
+            }
             Self::Promotion(term) => {
                 let extend_ns = nanoseconds(shared.config.election_timeout);
                 shared.lessor.lock().promote(shared.host.clock.now().0, extend_ns, term.0);

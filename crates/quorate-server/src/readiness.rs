@@ -159,3 +159,16 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
     }
     ask(shared);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_so_many_wait_for_the_start() {
+        let readiness = Readiness::new(Mono(0));
+        assert_eq!((0..=WAITING_MAX).filter(|_| readiness.wait().is_ok()).count(), WAITING_MAX);
+        readiness.serve();
+        assert!(readiness.wait().unwrap().is_none());
+    }
+}

@@ -147,6 +147,7 @@ fn node_config(config: &ServerConfig, me: NodeId, incarnation: u64) -> NodeConfi
         ..Config::default()
     };
     let mut usual = NodeConfig::new(raft, incarnation);
+    usual.apply_lag_max = config.limits.apply_lag_max;
     if let Some(lower) = &config.lower_limits {
         lower.lower_node(&mut usual);
     }
@@ -189,10 +190,14 @@ fn share(
 ) -> anyhow::Result<Shared> {
     let reader = state.reader.load_full();
     let leases = reader.leases().context("read the leases")?;
+    crate::counts::count_leases(&metrics, leases.len());
     let checkpoint_seconds = config.lease_checkpoint_interval.as_secs();
     let checkpoint_seconds = u32::try_from(checkpoint_seconds).unwrap_or(u32::MAX);
-    let mut watch_limits =
-        WatchLimits { watchers_max: config.limits.watchers_max, ..WatchLimits::default() };
+    let mut watch_limits = WatchLimits {
+        watchers_max: config.limits.watchers_max,
+        stream_watchers_max: config.limits.stream_watchers_max,
+        ..WatchLimits::default()
+    };
     if let Some(lower) = &config.lower_limits {
         lower.lower_watches(&mut watch_limits);
     }

@@ -188,11 +188,11 @@ fn line_watch(line: &str) -> Result<Line, Failure> {
     Ok(Line::Watch(Watch::new(request, Reader::User { exec: watch.exec })))
 }
 
-fn input_lines() -> io::Result<mpsc::UnboundedReceiver<String>> {
-    let (sender, lines) = mpsc::unbounded_channel();
+fn input_lines() -> io::Result<mpsc::Receiver<String>> {
+    let (sender, lines) = mpsc::channel(1);
     let read = move || {
         for line in io::stdin().lock().lines().map_while(Result::ok) {
-            if sender.send(line).is_err() {
+            if sender.blocking_send(line).is_err() {
                 return;
             }
         }

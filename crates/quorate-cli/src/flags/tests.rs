@@ -283,3 +283,38 @@ fn the_largest_request_fits_into_a_frame_between_members() {
         assert!(size_bytes <= quorate_net::Limits::default().frame_bytes_max, "{size_bytes}");
     }
 }
+
+#[test]
+fn each_flag_for_a_limit_sets_its_own() {
+    for (flag, field) in [
+        ("max-client-bytes 7", "client_bytes_max: 7"),
+        ("max-connections 7", "connections_max: 7"),
+        ("max-pending-resets 7", "pending_resets_max: 7"),
+        ("max-watchers-per-stream 7", "stream_watchers_max: 7"),
+        ("max-leases 7", "leases_max: 7"),
+        ("max-leases-per-connection 7", "leases_of_client_max: 7"),
+        ("max-txn-depth 7", "txn_depth_max: 7"),
+        ("max-range-buffer-bytes 7", "range_kept_bytes_max: 7"),
+        ("max-apply-lag 7", "apply_lag_max: 7"),
+        ("client-handshake-timeout 7s", "handshake_wait: 7s"),
+        ("client-header-timeout 7s", "header_wait: 7s"),
+        ("client-idle-timeout 7s", "idle_wait: 7s"),
+        ("client-stall-timeout 7s", "stall_max: 7s"),
+    ] {
+        let limits = settings(&format!("--{flag}")).server.limits;
+        assert!(format!("{limits:?}").contains(field), "{flag}");
+        assert!(problem(&format!("--{}", flag.replace('7', "0"))).contains("must be"));
+    }
+}
+
+#[test]
+fn a_config_file_is_at_most_a_mebibyte() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (bytes, is_taken) in [(1 << 20, true), ((1 << 20) + 1, false)] {
+        std::fs::write(&file, format!("name: a\n{}", "#".repeat(bytes - 8))).unwrap();
+        assert_eq!(
+            asked(&format!("--config-file {}", file.path().display()), &[]).is_ok(),
+            is_taken
+        );
+    }
+}

@@ -297,7 +297,6 @@ fn open_front(
         tls: config.client_tls.clone(),
         settings: settings(config),
         metrics,
-        connections_max: descriptors::connections_max(ServeConfig::default().connections_max),
         ..ServeConfig::default()
     };
     let running = serve(handle.clone(), &serve_config).context("listen for clients")?;
@@ -321,7 +320,10 @@ fn settings(config: &ServerConfig) -> Settings {
         watch_progress_notify_interval: config.watch_progress_notify_interval,
         auth: config.auth.clone(),
         serializable_age_max: config.serializable_age_max,
-        limits: config.limits.clone(),
+        limits: quorate_etcd::Limits {
+            connections_max: descriptors::connections_max(config.limits.connections_max),
+            ..config.limits.clone()
+        },
     }
 }
 

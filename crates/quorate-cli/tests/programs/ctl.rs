@@ -236,3 +236,11 @@ fn who_is_interrupted_while_it_waits_for_a_lock_gives_its_lease_back() {
     assert_eq!(server.called::<()>().0, "/etcdserverpb.Lease/LeaseRevoke");
     assert_eq!(program.ended().1, "Error: context canceled\n");
 }
+
+#[test]
+fn tokens_are_not_fetched_for_ever() {
+    let expired = || Script::refused(Status::unauthenticated("etcdserver: invalid auth token"));
+    let server = FakeEtcd::start((0..9).flat_map(|_| [token(), expired()]).chain([token(), put()]));
+    let problem = ctl(&server.endpoint, &["--user=ann:pw", "put", "k", "v"]).unwrap_err();
+    assert!(problem.contains("invalid auth token"), "{problem}");
+}

@@ -30,6 +30,17 @@ pub(crate) enum ReplyBody {
     Plain(Bytes),
 }
 
+impl ReplyBody {
+    /// What is left of a body that was made whole. A stream accounts for itself.
+    pub(crate) fn made_bytes(&self) -> usize {
+        match self {
+            Self::Message(message) => message.len(),
+            Self::Plain(bytes) => bytes.len(),
+            Self::Empty | Self::Success | Self::Stream(_) => 0,
+        }
+    }
+}
+
 impl Body for ReplyBody {
     type Data = Bytes;
     type Error = Infallible;
@@ -75,7 +86,7 @@ impl Body for ReplyBody {
 }
 
 /// Trailers that say all went well.
-pub(super) fn success() -> HeaderMap {
+pub(crate) fn success() -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
     trailers

@@ -4,6 +4,7 @@ use std::{fmt::Display, sync::Arc};
 
 use bytes::Bytes;
 use http::{Request, Response};
+use http_body_util::BodyExt;
 use hyper::body::Body;
 use prost::Message;
 use quorate_kv::auth::AuthChange;
@@ -22,6 +23,7 @@ use super::{
     segments::Segments,
 };
 use crate::{
+    accounts::Charge,
     auth::{audit::Audited, gate::Credentials},
     backend::{Backend, ServerError},
     errors::EtcdError,
@@ -84,23 +86,36 @@ where
         front
     };
     let audited = method.is_audited().then(|| Audited::begin(&front, method));
-    let answer = Call { front, method, needs_leader, encoding, body }.run().await;
+    let mut charge = None;
+    let answer =
+        Call { front, method, needs_leader, encoding, body, charge: &mut charge }.run().await;
     if let Some(audited) = audited {
         audited.end(answer.as_ref().err());
     }
-    answer
+    // A stream may keep its request for as long as it lasts.
+    Ok(match (answer?, charge) {
+        (ReplyBody::Stream(body), Some(charge)) => {
+            ReplyBody::Stream(Box::pin(body.map_frame(move |frame| {
+                let _kept = &charge;
+                frame
+            })))
+        }
+        (body, _) => body,
+    })
 }
 
 /// A call whose message is not read yet.
-struct Call<B, T> {
+struct Call<'c, B, T> {
     front: Arc<Front<B>>,
     method: Method,
     needs_leader: bool,
     encoding: Encoding,
     body: T,
+    /// For its message, until it is answered.
+    charge: &'c mut Option<Charge>,
 }
 
-impl<B, T> Call<B, T>
+impl<B, T> Call<'_, B, T>
 where
     B: Backend,
     T: Body<Data = Bytes> + Send + Unpin + 'static,
@@ -149,7 +164,11 @@ where
                 let answers = KeepAlives::new(&front, self.messages());
                 Ok(stream(&front, method, answers, guard))
             }
-            _ => Box::pin(self.run_rare()).await,
+            _ => {
+                let rare = Box::pin(self.run_rare());
+                let _charge = front.account.charge(size_of_val(&*rare));
+                rare.await
+            }
         }
     }
 
@@ -173,10 +192,11 @@ where
                 done(front, method, &lease::revoke(front, self.message().await?).await?)
             }
             Method::LeaseTimeToLive => {
-                done(front, method, &lease::time_to_live(front, self.message().await?).await?)
+                let request = self.message().await?;
+                done_roomy(front, method, lease::time_to_live_with_room(front, request).await?)
             }
             Method::LeaseLeases => {
-                done(front, method, &lease::leases(front, self.message().await?).await?)
+                done_roomy(front, method, lease::leases(front, self.message().await?).await?)
             }
             Method::Status => {
                 done(front, method, &maintenance::status(front, self.message().await?)?)
@@ -327,20 +347,15 @@ where
 
     /// The call's only message.
     async fn message<M: Message + Default>(self) -> Result<M, Status> {
-        let message = Messages::new(self.body, &self.front, self.encoding).single().await;
-        if message.is_err()
-            && let Some(metrics) = self.front.metrics.grpc.method(self.method)
-        {
-            metrics.unread.increment();
-        }
-        message
+        let (message, charge) =
+            Messages::new(self.body, self.front, self.encoding).single(self.method).await?;
+        *self.charge = charge;
+        Ok(message)
     }
 
     /// The call's messages, as they come.
-    fn messages<M: Message + Default>(
-        self,
-    ) -> impl Stream<Item = Result<M, Status>> + Send + Unpin {
-        Counted::new(Messages::new(self.body, &self.front, self.encoding), self.front, self.method)
+    fn messages<M>(self) -> Counted<B, T, M> {
+        Counted::new(Messages::new(self.body, self.front, self.encoding), self.method)
     }
 
     /// A guard over the leader, if the call asked for one.
@@ -374,7 +389,7 @@ fn done_roomy<B: Backend, M: Message + 'static>(
 /// The answer to a unary call, which may be large.
 fn roomy<B: Backend>(front: &Front<B>, message: Segments, room: Option<Permit>) -> ReplyBody {
     match room {
-        Some(room) => reply::large(message, room, front.settings.limits.stall_max),
+        Some(room) => reply::large(message, room, front.patience()),
         None => ReplyBody::Message(message),
     }
 }

@@ -18,11 +18,12 @@ use prost::Message;
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
-use super::{encoding::Encoding, method::Method};
+use super::{encoding::Encoding, method::Method, txn_size};
 use crate::{
+    accounts::{Account, Charge, SMALL_BYTES},
     backend::Backend,
     errors::EtcdError,
-    fair::{ClientId, FairSemaphore, Permit},
+    fair::Permit,
     front::Front,
 };
 
@@ -81,8 +82,12 @@ impl Deframer {
         Ok(Some(message))
     }
 
+    fn len(&self) -> usize {
+        self.whole.len() + self.partial.len()
+    }
+
     fn is_empty(&self) -> bool {
-        self.whole.is_empty() && self.partial.is_empty()
+        self.len() == 0
     }
 }
 
@@ -103,87 +108,101 @@ fn read_prefix(prefix: [u8; PREFIX_BYTES], max: usize) -> Result<(bool, usize), 
 
 /// The messages of a request's body, as they come.
 #[derive(Debug)]
-pub(crate) struct Messages<M, B> {
+pub(crate) struct Messages<S, B> {
     body: B,
     deframer: Deframer,
     ended: bool,
-    /// Where a message that has come in part finds room, and what it has.
-    rooms: (FairSemaphore, ClientId),
+    front: Arc<Front<S>>,
+    /// Of a message that has come in part.
     room: Option<Permit>,
-    kind: PhantomData<fn() -> M>,
+    /// For what the deframer holds.
+    charge: Option<Charge>,
 }
 
-impl<M, B> Messages<M, B> {
+impl<S, B> Messages<S, B> {
     /// Reads `body`, within the limits of `front`.
-    pub(crate) fn new<S>(body: B, front: &Front<S>, encoding: Encoding) -> Self {
+    pub(crate) fn new(body: B, front: Arc<Front<S>>, encoding: Encoding) -> Self {
         let deframer = Deframer::new(front.settings.message_bytes_max(), encoding);
-        let rooms = (front.admission.partial_bytes.clone(), front.client);
-        Self { body, deframer, ended: false, rooms, room: None, kind: PhantomData }
+        Self { body, deframer, ended: false, front, room: None, charge: None }
     }
 
     /// Whether there is room to keep what has come until the rest does. Nobody waits for it: all might, each with a part.
     fn keeps_part(&mut self) -> bool {
         self.room = None;
-        let bytes = self.deframer.whole.len() + self.deframer.partial.len();
-        if bytes > 0 {
-            self.room = self.rooms.0.try_acquire_in_share(self.rooms.1, bytes as u64);
+        let bytes = self.deframer.len();
+        if bytes == 0 {
+            (self.deframer.whole, self.charge) = (Bytes::new(), None);
+        } else {
+            self.room = self
+                .front
+                .admission
+                .partial_bytes
+                .try_acquire_in_share(self.front.client, bytes as u64);
         }
         bytes == 0 || self.room.is_some()
     }
 }
 
-impl<M, B> Messages<M, B>
+impl<S, B> Messages<S, B>
 where
-    M: Message + Default,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
-    /// The only message of a unary call. What follows it is not read.
-    pub(crate) async fn single(mut self) -> Result<M, Status> {
-        let first = std::future::poll_fn(|cx| Pin::new(&mut self).poll_next(cx)).await;
-        first.unwrap_or_else(|| Err(Status::new(Code::Internal, "grpc: the call has no message")))
+    /// The only message of a unary call, with a charge if it is large. What follows it is not read.
+    pub(crate) async fn single<M: Message + Default>(
+        mut self,
+        method: Method,
+    ) -> Result<(M, Option<Charge>), Status> {
+        let first = std::future::poll_fn(|cx| self.poll_next(cx)).await;
+        let first = first.unwrap_or_else(|| Err(Status::internal("grpc: the call has no message")));
+        let front = &self.front;
+        let decoded = first.and_then(|encoded| {
+            let lists =
+                if method == Method::Txn { txn_size::decoded_bytes(front, &encoded)? } else { 0 };
+            // Its keys and values keep the buffer that they came in.
+            let bytes = lists + encoded.len().max(self.charge.take().map_or(0, |it| it.bytes()));
+            Ok((decode(encoded)?, charge_large(&front.account, bytes)))
+        });
+        if decoded.is_err()
+            && let Some(metrics) = front.metrics.grpc.method(method)
+        {
+            metrics.unread.increment();
+        }
+        decoded
     }
-}
 
-impl<M, B> Stream for Messages<M, B>
-where
-    M: Message + Default,
-    B: Body<Data = Bytes> + Unpin,
-    B::Error: Display,
-{
-    type Item = Result<M, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = &mut *self;
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
-            match this.deframer.next() {
-                Ok(Some(message)) => return Poll::Ready(Some(decode(message))),
-                Ok(None) if this.ended => return Poll::Ready(None),
-                Ok(None) if this.keeps_part() => {}
+            match self.deframer.next() {
+                Ok(Some(message)) => return Poll::Ready(Some(Ok(message))),
+                Ok(None) if self.ended => return Poll::Ready(None),
+                Ok(None) if self.keeps_part() => {}
                 Ok(None) => {
-                    this.ended = true;
+                    self.ended = true;
                     return Poll::Ready(Some(Err(EtcdError::TooManyRequests.into())));
                 }
                 Err(status) => {
-                    this.ended = true;
+                    self.ended = true;
                     return Poll::Ready(Some(Err(status)));
                 }
             }
-            match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
+            match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
                 Some(Ok(frame)) => {
                     if let Ok(piece) = frame.into_data() {
-                        this.deframer.push(piece);
+                        self.deframer.push(piece);
+                        self.charge = None;
+                        self.charge = charge_large(&self.front.account, self.deframer.len());
                     }
                 }
                 Some(Err(error)) => {
-                    this.ended = true;
+                    self.ended = true;
                     let text = format!("the client's stream broke off: {error}");
                     return Poll::Ready(Some(Err(Status::new(Code::Cancelled, text))));
                 }
                 None => {
-                    this.ended = true;
-                    if !this.deframer.is_empty() {
-                        this.deframer = Deframer::new(0, Encoding::Identity);
+                    self.ended = true;
+                    if !self.deframer.is_empty() {
+                        self.deframer = Deframer::new(0, Encoding::Identity);
                         let text = "grpc: the call ends in the middle of a message";
                         return Poll::Ready(Some(Err(Status::new(Code::Internal, text))));
                     }
@@ -193,38 +212,44 @@ where
     }
 }
 
+fn charge_large(account: &Arc<Account>, bytes: usize) -> Option<Charge> {
+    (bytes > SMALL_BYTES).then(|| account.charge(bytes))
+}
+
 fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes).map_err(|error| {
         Status::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
     })
 }
 
-/// Counts the messages of a streamed call as they pass.
+/// Decodes and counts the messages of a streamed call as they pass.
 #[derive(Debug)]
-pub(crate) struct Counted<B, S> {
-    inner: S,
-    front: Arc<Front<B>>,
+pub(crate) struct Counted<S, B, M> {
+    inner: Messages<S, B>,
     method: Method,
+    kind: PhantomData<fn() -> M>,
 }
 
-impl<B: Backend, S> Counted<B, S> {
+impl<S, B, M> Counted<S, B, M> {
     /// Counts what `inner` gives as received by `method`.
-    pub(crate) fn new(inner: S, front: Arc<Front<B>>, method: Method) -> Self {
-        Self { inner, front, method }
+    pub(crate) fn new(inner: Messages<S, B>, method: Method) -> Self {
+        Self { inner, method, kind: PhantomData }
     }
 }
 
-impl<B, S, T> Stream for Counted<B, S>
+impl<S, B, M> Stream for Counted<S, B, M>
 where
-    B: Backend,
-    S: Stream<Item = Result<T, Status>> + Unpin,
+    S: Backend,
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+    M: Message + Default,
 {
-    type Item = Result<T, Status>;
+    type Item = Result<M, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let item = ready!(Pin::new(&mut self.inner).poll_next(cx));
+        let item = ready!(self.inner.poll_next(cx)).map(|message| message.and_then(decode));
         if matches!(item, Some(Ok(_)))
-            && let Some(metrics) = self.front.metrics.grpc.method(self.method)
+            && let Some(metrics) = self.inner.front.metrics.grpc.method(self.method)
         {
             metrics.received.increment();
         }

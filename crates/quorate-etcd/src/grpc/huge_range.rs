@@ -52,7 +52,7 @@ pub(super) fn body<B: Backend>(
         _room: room,
     };
     let view = (front.backend.views(), front.backend.status().file_bytes);
-    Ok(reply::in_pieces(StallGuard::with_view(pieces, front.settings.limits.stall_max, view)))
+    Ok(reply::in_pieces(StallGuard::with_view(pieces, front.patience(), view)))
 }
 
 struct Pieces<B> {

@@ -18,3 +18,4 @@ pub(crate) mod leader;
 pub(crate) mod method;
 pub(crate) mod reply;
 mod segments;
+mod txn_size;

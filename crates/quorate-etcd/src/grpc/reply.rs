@@ -5,7 +5,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -22,10 +22,11 @@ use super::{
     segments::Segments,
 };
 use crate::{
+    accounts::Charge,
     backend::{Backend, ServerError},
     fair::Permit,
     front::Front,
-    handle::stall::StallGuard,
+    handle::stall::{Patience, StallGuard},
     long_work::Paced,
 };
 
@@ -41,10 +42,10 @@ pub(crate) fn message<M: Message + 'static>(message: &M) -> ReplyBody {
 
 /// A response with one large message. Its room is given back as the client takes it, and taken away from a client that
 /// takes nothing.
-pub(crate) fn large(message: Segments, mut room: Permit, stall_max: Duration) -> ReplyBody {
+pub(crate) fn large(message: Segments, mut room: Permit, patience: Patience) -> ReplyBody {
     room.set_weight(message.len() as u64);
     let pieces = LargePieces { message, room };
-    in_pieces(StallGuard::new(pieces, stall_max))
+    in_pieces(StallGuard::new(pieces, patience))
 }
 
 /// A response with the one message that these pieces make.
@@ -128,6 +129,8 @@ pub(crate) struct Streamed<B: Backend, S> {
     leader: Option<LeaderGuard<B>>,
     /// Made, and not yet sent.
     made: Segments,
+    /// For what is left of that behind its first piece.
+    charges: Vec<Charge>,
     /// How it ended, once it has: told in the trailers.
     ended: Option<Result<(), Status>>,
     /// The trailers are out.
@@ -151,6 +154,7 @@ impl<B: Backend, S> Streamed<B, S> {
             messages,
             leader,
             made,
+            charges: Vec::new(),
             ended: None,
             finished: false,
             begun: Instant::now(),
@@ -234,6 +238,12 @@ where
             this.gather(cx);
         }
         if let Some(piece) = this.made.pop() {
+            if this.made.is_empty() {
+                // An idle stream keeps no buffer.
+                (this.made, this.charges) = Default::default();
+            } else if this.charges.is_empty() {
+                this.charges = this.made.charge(&this.front.account);
+            }
             // Gathering may have ended by asking for one message too many.
             this.messages.sending();
             return Poll::Ready(Some(Ok(Frame::data(piece))));

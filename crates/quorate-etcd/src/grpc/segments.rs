@@ -3,7 +3,7 @@
 //! A value of a megabyte that a thousand watches get is one piece of memory that a thousand answers point to. What is small is
 //! copied together, since a piece of its own costs more than a copy. The bytes are exactly those of `prost`.
 
-use std::{any::Any, collections::VecDeque};
+use std::{any::Any, collections::VecDeque, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::{
@@ -16,10 +16,11 @@ use quorate_proto::{
 };
 
 use super::deframe::PREFIX_BYTES;
-use crate::long_work::Pairs;
+use crate::{
+    accounts::{Account, Charge, SHARED_BYTES_MIN},
+    long_work::Pairs,
+};
 
-/// A value of this size is worth a piece of its own.
-const SHARED_BYTES_MIN: usize = 4 * 1024;
 /// Copied bytes are gathered up to this size.
 const COPIED_BYTES_MAX: usize = 64 * 1024;
 
@@ -49,12 +50,18 @@ impl Segments {
         self.bytes == 0
     }
 
+    /// Charges every piece.
+    pub(crate) fn charge(&mut self, account: &Arc<Account>) -> Vec<Charge> {
+        self.cut();
+        self.done.iter().map(|piece| account.charge_piece(piece)).collect()
+    }
+
     /// Takes the first piece.
     pub(crate) fn pop(&mut self) -> Option<Bytes> {
         let piece = match self.done.pop_front() {
             Some(piece) => piece,
             None if self.tail.is_empty() => return None,
-            None => self.tail.split().freeze(),
+            None => std::mem::take(&mut self.tail).freeze(),
         };
         self.bytes -= piece.len();
         Some(piece)

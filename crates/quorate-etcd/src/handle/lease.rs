@@ -22,18 +22,22 @@ use quorate_proto::etcdserverpb::{
 use tokio_stream::Stream;
 
 use crate::{
+    accounts::Charge,
     backend::{Backend, ServerError},
     front::{Front, proposed},
-    long_work::Paced,
+    long_work::{Listing, Paced, Roomy},
 };
 
 /// The time to live told for a lease that is not there.
 const TTL_UNKNOWN: i64 = -1;
 
+/// From so many leases of a connection on, each grant looks whether some of them have ended.
+const LEASES_UNCHECKED_MAX: usize = 256;
+
 /// Makes a lease. Picks an id for 0 and raises a time to live that an election could outlast.
 ///
 /// # Errors
-/// Those of [`check::lease_grant`] and of a proposal.
+/// Those of [`check::lease_grant`] and of a proposal; [`ServerError::TooManyLeases`].
 pub async fn grant<B: Backend>(
     front: &Front<B>,
     mut request: LeaseGrantRequest,
@@ -45,7 +49,35 @@ pub async fn grant<B: Backend>(
     if request.id == 0 {
         request.id = front.next_lease_id();
     }
-    Ok(proposed!(front, LeaseGrant, request))
+    check_lease_count(front)?;
+    let granted = proposed!(front, LeaseGrant, request);
+    front.account.leases.lock().push_back(granted.id);
+    Ok(granted)
+}
+
+/// Refuses one more lease where the cluster, or this connection, has all that it may. Grants that are on their way do not count yet.
+fn check_lease_count<B: Backend>(front: &Front<B>) -> Result<(), ServerError> {
+    let limits = &front.settings.limits;
+    let mut own = front.account.leases.lock();
+    let looks = match own.len() {
+        count if count >= limits.leases_of_client_max => count.min(LEASES_UNCHECKED_MAX),
+        // More than the one that is added, so that the list stays near what lives.
+        LEASES_UNCHECKED_MAX.. => 2,
+        _ => 0,
+    };
+    for _ in 0..looks {
+        if let Some(id) = own.pop_front()
+            && front.backend.reader().lease(id)?.is_some()
+        {
+            own.push_back(id);
+        }
+    }
+    if own.len() >= limits.leases_of_client_max || front.backend.lease_count() >= limits.leases_max
+    {
+        front.metrics.hit("leases");
+        return Err(ServerError::TooManyLeases);
+    }
+    Ok(())
 }
 
 /// Ends a lease and deletes its keys.
@@ -92,41 +124,66 @@ pub async fn time_to_live<B: Backend>(
     front: &Front<B>,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, ServerError> {
-    front
-        .permit(|access| if request.keys { access.lease(Right::Read, request.id) } else { Ok(()) })
-        .await?;
-    let known = front.backend.lease_time_to_live(request.id, request.keys).await?;
-    // More may hang on it by now.
-    let told = known.as_ref().map(|lease| &*lease.keys).unwrap_or_default();
-    front.permitted(|access| told.iter().try_for_each(|key| access.keys(Right::Read, key, &[])))?;
-    let header = Some(front.header());
+    Ok(time_to_live_with_room(front, request).await?.answer)
+}
+
+/// The same, with the room that many keys take. They are read from this member's state.
+pub(crate) async fn time_to_live_with_room<B: Backend>(
+    front: &Front<B>,
+    request: LeaseTimeToLiveRequest,
+) -> Result<Roomy<LeaseTimeToLiveResponse>, ServerError> {
     let id = request.id;
-    Ok(match known {
-        Some(lease) => LeaseTimeToLiveResponse {
-            header,
-            id,
-            ttl: lease.remaining_ttl,
-            granted_ttl: lease.granted_ttl,
-            keys: lease.keys,
-        },
-        None => LeaseTimeToLiveResponse { header, id, ttl: TTL_UNKNOWN, ..Default::default() },
-    })
+    let may_ask =
+        |access: Access<'_>| if request.keys { access.lease(Right::Read, id) } else { Ok(()) };
+    front.permit(may_ask).await?;
+    let mut known = front.backend.lease_time_to_live(id).await?;
+    let mut keys = Roomy { answer: Vec::new(), room: None };
+    if request.keys && known.is_some() {
+        front.backend.read_barrier().await?;
+        let begin = || {
+            let reader = front.permitted(may_ask)?;
+            Ok(Listing::new(move |keys, budget| reader.more_lease_keys(id, keys, budget)))
+        };
+        keys = front.short_or_long(begin).await?;
+        if keys.answer.is_empty() && front.backend.reader().lease(id)?.is_none() {
+            known = None;
+        }
+    }
+    let (ttl, granted_ttl) =
+        known.map_or((TTL_UNKNOWN, 0), |it| (it.remaining_ttl, it.granted_ttl));
+    let answer = LeaseTimeToLiveResponse {
+        header: Some(front.header()),
+        id,
+        ttl,
+        granted_ttl,
+        keys: keys.answer,
+    };
+    Ok(Roomy { answer, room: keys.room })
 }
 
 /// Lists all leases. Linearizable, where etcd lists what the member happens to know.
 ///
 /// # Errors
 /// Those of a read barrier and of the read.
-pub async fn leases<B: Backend>(
+pub(crate) async fn leases<B: Backend>(
     front: &Front<B>,
     _: LeaseLeasesRequest,
-) -> Result<LeaseLeasesResponse, ServerError> {
+) -> Result<Roomy<LeaseLeasesResponse>, ServerError> {
     front.settle(false).await?;
-    let leases = front.permitted(|_| Ok(()))?.leases()?;
-    front
-        .permitted(|access| leases.iter().try_for_each(|(id, _)| access.lease(Right::Read, *id)))?;
-    let leases = leases.into_iter().map(|(id, _)| LeaseStatus { id }).collect();
-    Ok(LeaseLeasesResponse { header: Some(front.header()), leases })
+    let begin = || {
+        let reader = front.permitted(|_| Ok(()))?;
+        Ok(Listing::new(move |ids, budget| {
+            let known = ids.len();
+            let is_whole = reader.more_lease_ids(ids, budget)?;
+            front.permitted(|access| {
+                ids.iter().skip(known).try_for_each(|id| access.lease(Right::Read, *id))
+            })?;
+            Ok(is_whole)
+        }))
+    };
+    let Roomy { answer, room } = front.short_or_long(begin).await?;
+    let leases = answer.into_iter().map(|id| LeaseStatus { id }).collect();
+    Ok(Roomy { answer: LeaseLeasesResponse { header: Some(front.header()), leases }, room })
 }
 
 /// Leases that one client has renewed together: what one answer of the leader holds.
@@ -145,6 +202,8 @@ pub struct KeepAlives<B, R, E> {
     /// Requests that were read, from one on that may be refused: those before it are renewed first.
     deferred: Vec<i64>,
     answers: VecDeque<LeaseKeepAliveResponse>,
+    /// For the renewals that were asked for last.
+    charge: Charge,
     /// How the requests ended; told once all before are answered.
     end: Option<Result<(), E>>,
 }
@@ -159,6 +218,7 @@ impl<B: Backend, R, E> KeepAlives<B, R, E> {
             renewals: None,
             deferred: Vec::new(),
             answers,
+            charge: front.account.charge(0),
             end: None,
         }
     }
@@ -216,7 +276,7 @@ where
                 let renewed = ready!(renewals.as_mut().poll(cx));
                 this.renewals = None;
                 match renewed {
-                    Ok(answers) => this.answers.extend(answers),
+                    Ok(answers) => this.answers = answers.into(),
                     Err(error) => return Poll::Ready(Some(Err(error.into()))),
                 }
                 continue;
@@ -235,6 +295,8 @@ where
                 let permitted = ids.iter().take_while(|id| permits(&[**id])).count();
                 this.deferred = ids.split_off(permitted.max(1));
             }
+            this.charge
+                .set((ids.len() + this.deferred.len()) * size_of::<LeaseKeepAliveResponse>());
             this.renewals = Some(Box::pin(async move { keep_alive(&front, ids).await }));
         }
     }

@@ -36,10 +36,9 @@ pub async fn range_stream<B: Backend>(
     let reader =
         front.permitted(|access| access.keys(Right::Read, &request.key, &request.range_end))?;
     let pieces = reader.range_stream(&request, CHUNK_BYTES)?;
-    let stall_max = front.settings.limits.stall_max;
     let chunks =
         RangeChunks { front: Arc::clone(front), pieces, turns: Turns::default(), _open: open };
-    Ok(StallGuard::with_view(chunks, stall_max, (front.backend.views(), file_bytes)))
+    Ok(StallGuard::with_view(chunks, front.patience(), (front.backend.views(), file_bytes)))
 }
 
 /// etcd tells sorting and filtering apart in its refusal.

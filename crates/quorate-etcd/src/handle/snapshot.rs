@@ -52,10 +52,9 @@ pub async fn snapshot<B: Backend>(
         source: Some(source),
         ready: VecDeque::new(),
     };
-    let stall_max = front.settings.limits.stall_max;
     let pieces =
         SnapshotPieces { front: Arc::clone(front), cutter, turns: Turns::default(), _open: open };
-    Ok(StallGuard::with_view(pieces, stall_max, (front.backend.views(), file_bytes)))
+    Ok(StallGuard::with_view(pieces, front.patience(), (front.backend.views(), file_bytes)))
 }
 
 /// The pieces of a snapshot, read as the client takes them.

@@ -1,10 +1,10 @@
-//! A stream that is taken away from a client that takes nothing.
+//! A stream that is taken away from a client that takes nothing, or next to nothing.
 //!
 //! A streamed answer holds a state, which keeps the space of everything that was deleted since. Nobody asks such a stream
 //! for anything while its client's window is closed, so it can't look at a clock by itself: a task beside does, and takes
 //! the source out of it. What is left is an error for whoever asks again.
 //!
-//! A client that is slow but takes something is left alone, until the server needs the space: see [`OpenViews`].
+//! A client that keeps up [`TAKEN_BYTES_MIN`] is left alone, until the server needs the space: see [`OpenViews`].
 
 use std::{
     pin::Pin,
@@ -19,12 +19,30 @@ use tokio_stream::Stream;
 
 use crate::{
     backend::ServerError,
+    front::Front,
     long_work::Paced,
+    metrics::Metrics,
     open_views::{HoldsView, NotedView, OpenViews},
 };
 
-/// What a client is told that took nothing for too long.
-const STALLED: &str = "the client took nothing of the stream for too long";
+/// What a client is told that was too slow.
+const STALLED: &str = "the client took too little of the stream for too long";
+
+/// What a client has to take, on average, from one look to the next. One that drips would keep its place for ever.
+const TAKEN_BYTES_MIN: usize = 1 << 20;
+
+/// How often a guard looks, and where it counts what it has taken away.
+#[derive(Default)]
+pub(crate) struct Patience {
+    stall_max: Duration,
+    metrics: Arc<Metrics>,
+}
+
+impl<B> Front<B> {
+    pub(crate) fn patience(&self) -> Patience {
+        Patience { stall_max: self.settings.limits.stall_max, metrics: Arc::clone(&self.metrics) }
+    }
+}
 
 /// See the [module](self).
 #[derive(Debug)]
@@ -41,6 +59,8 @@ struct State<S> {
     source: Option<S>,
     /// How often it gave something, or a piece of that went to the client.
     given: u64,
+    /// How far the client is ahead of the least that it has to take.
+    credit_bytes: usize,
     /// What it gave last was taken, and it was asked for more: whoever is slow, it is not the client. It may have been
     /// asked before that, too, which says nothing of the client.
     asked: bool,
@@ -52,9 +72,17 @@ struct State<S> {
 
 impl<S: Send + 'static> StallGuard<S> {
     /// Guards `source`, when there is a runtime to do it.
-    pub(crate) fn new(source: S, stall_max: Duration) -> Self {
+    pub(crate) fn new(source: S, patience: Patience) -> Self {
+        let Patience { stall_max, metrics } = patience;
         let end = Some(ServerError::Internal(STALLED.into()));
-        let state = State { source: Some(source), given: 0, asked: true, end, waker: None };
+        let state = State {
+            source: Some(source),
+            given: 0,
+            credit_bytes: TAKEN_BYTES_MIN,
+            asked: true,
+            end,
+            waker: None,
+        };
         let state = Arc::new(Mutex::new(state));
         let watched = Arc::clone(&state);
         let runtime = tokio::runtime::Handle::try_current().ok();
@@ -65,6 +93,7 @@ impl<S: Send + 'static> StallGuard<S> {
                     tokio::time::sleep(stall_max).await;
                     let taken = watched.lock().take_if_stalled(&mut seen);
                     if taken.is_some() {
+                        metrics.hit("stall_timeout");
                         return;
                     }
                 }
@@ -76,10 +105,10 @@ impl<S: Send + 'static> StallGuard<S> {
     /// The same for a source with a state that was taken when the file of the state had this size.
     pub(crate) fn with_view(
         source: S,
-        stall_max: Duration,
+        patience: Patience,
         (views, file_bytes): (&Arc<OpenViews>, u64),
     ) -> Self {
-        let mut guard = Self::new(source, stall_max);
+        let mut guard = Self::new(source, patience);
         let holder: Weak<dyn HoldsView> = Arc::downgrade(&guard.state) as _;
         guard.noted = Some(views.note(file_bytes, holder));
         guard
@@ -93,10 +122,17 @@ impl<S> State<S> {
         self.asked = false;
     }
 
-    /// Takes the source away when nothing was asked since the last look, which saw `seen`.
+    /// Takes the source away when nothing was asked since the last look, which saw `seen`, or too little in all.
     fn take_if_stalled(&mut self, seen: &mut u64) -> Option<S> {
         let before = std::mem::replace(seen, self.given);
-        if self.asked || before != self.given { None } else { self.source.take() }
+        if self.asked {
+            return None;
+        }
+        if before == self.given || self.credit_bytes < TAKEN_BYTES_MIN {
+            return self.source.take();
+        }
+        self.credit_bytes -= TAKEN_BYTES_MIN;
+        None
     }
 }
 
@@ -135,6 +171,7 @@ impl<S: Paced> Paced for StallGuard<S> {
 impl<S, T> Stream for StallGuard<S>
 where
     S: Stream<Item = Result<T, ServerError>> + Unpin,
+    T: prost::Message,
 {
     type Item = Result<T, ServerError>;
 
@@ -145,6 +182,9 @@ where
             return Poll::Ready(state.end.take().map(Err));
         };
         let next = Pin::new(source).poll_next(cx);
+        if let Poll::Ready(Some(Ok(item))) = &next {
+            state.credit_bytes += item.encoded_len();
+        }
         if next.is_ready() {
             state.gave();
         } else {
@@ -170,7 +210,7 @@ mod tests {
     }
 
     impl Stream for Numbers {
-        type Item = Result<(), ServerError>;
+        type Item = Result<Vec<u8>, ServerError>;
 
         fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
             self.gives = !self.gives;
@@ -178,7 +218,7 @@ mod tests {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            Poll::Ready(Some(Ok(())))
+            Poll::Ready(Some(Ok(vec![0; TAKEN_BYTES_MIN])))
         }
     }
 
@@ -189,7 +229,7 @@ mod tests {
     fn whose_state_is_taken_back_hears_of_it_at_once() {
         let (held, views) = (Arc::new(()), Arc::default());
         let source = Numbers { _held: Arc::clone(&held), gives: false };
-        let mut stream = StallGuard::with_view(source, Duration::MAX, (&views, 100));
+        let mut stream = StallGuard::with_view(source, Patience::default(), (&views, 100));
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(Arc::clone(&woken));
         assert!(Pin::new(&mut stream).poll_next(&mut Context::from_waker(&waker)).is_pending());
@@ -215,7 +255,7 @@ mod tests {
         }
     }
 
-    fn poll(stream: &mut StallGuard<Numbers>) -> Poll<Option<Result<(), ServerError>>> {
+    fn poll(stream: &mut StallGuard<Numbers>) -> Poll<Option<Result<Vec<u8>, ServerError>>> {
         Pin::new(stream).poll_next(&mut Context::from_waker(Waker::noop()))
     }
 
@@ -223,8 +263,10 @@ mod tests {
     fn a_source_goes_when_its_client_takes_nothing_and_not_before() {
         let held = Arc::new(());
         // Without a runtime nobody looks but this test.
-        let mut stream =
-            StallGuard::new(Numbers { _held: Arc::clone(&held), gives: false }, Duration::MAX);
+        let mut stream = StallGuard::new(
+            Numbers { _held: Arc::clone(&held), gives: false },
+            Patience::default(),
+        );
         let mut seen = u64::MAX;
         let look = |stream: &StallGuard<Numbers>, seen: &mut u64| {
             drop(stream.state.lock().take_if_stalled(seen));
@@ -234,7 +276,7 @@ mod tests {
             look(&stream, &mut seen);
             look(&stream, &mut seen);
             assert_eq!(Arc::strong_count(&held), 2, "it is slow itself");
-            assert!(matches!(poll(&mut stream), Poll::Ready(Some(Ok(())))));
+            assert!(matches!(poll(&mut stream), Poll::Ready(Some(Ok(_)))));
             look(&stream, &mut seen);
             assert_eq!(Arc::strong_count(&held), 2, "it gave something since the last look");
         }
@@ -249,13 +291,35 @@ mod tests {
     fn to_be_asked_before_the_client_took_anything_counts_for_nothing() {
         let held = Arc::new(());
         let source = Numbers { _held: Arc::clone(&held), gives: false };
-        let mut stream = StallGuard::new(source, Duration::MAX);
+        let mut stream = StallGuard::new(source, Patience::default());
         assert!(poll(&mut stream).is_pending());
         stream.sending();
         let mut seen = u64::MAX;
         for left in [2, 1] {
             drop(stream.state.lock().take_if_stalled(&mut seen));
             assert_eq!(Arc::strong_count(&held), left);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_drips_loses_its_stream_and_a_slow_one_keeps_it() {
+        use tokio_stream::StreamExt;
+        for (bytes, lost) in [(1 << 10, 1), (TAKEN_BYTES_MIN / 4, 0)] {
+            let metrics = Arc::<Metrics>::default();
+            let patience =
+                Patience { stall_max: Duration::from_secs(30), metrics: Arc::clone(&metrics) };
+            let mut stream = StallGuard::new(
+                tokio_stream::iter((0..25).map(move |_| Ok(vec![0_u8; bytes]))),
+                patience,
+            );
+            let (mut pace, mut errors) = (tokio::time::interval(Duration::from_secs(7)), 0);
+            while let Some(piece) = stream.next().await {
+                errors += u64::from(piece.is_err());
+                pace.tick().await;
+            }
+            metrics
+                .limit_hits
+                .feed(["stall_timeout"], |hits| assert_eq!((errors, hits.get()), (lost, lost)));
         }
     }
 }

@@ -15,15 +15,18 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use prost::Message;
 use quorate_kv::{ReadError, Reader, auth::Right, watch::WatchStream};
 use quorate_proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
+use quorate_proto::mvccpb::Event;
 use tokio::time::Sleep;
 use tokio_stream::Stream;
 
 use crate::{
+    accounts::Charge,
     backend::{Backend, ServerError},
     errors::status_of,
     front::Front,
@@ -40,6 +43,17 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Requests read in one go, before the client is given what they led to.
 const REQUESTS_AT_ONCE_MAX: usize = 64;
+
+/// What a stream is charged beside its call, and a watcher beside its keys.
+const STREAM_BYTES: usize = 4 << 10;
+const WATCHER_BYTES: usize = 1 << 10;
+
+/// An upper bound on the bytes of the keys that a stream watches.
+#[derive(Default)]
+struct WatchedBytes {
+    all: usize,
+    longest: usize,
+}
 
 /// One client's watch stream.
 pub struct WatchSession<B: Backend, R> {
@@ -66,6 +80,9 @@ pub struct WatchSession<B: Backend, R> {
     interval: Duration,
     /// The revision of users and roles by which all of its watches were last permitted.
     permitted_at: u64,
+    watched: WatchedBytes,
+    /// For its watchers and the responses that are ready, without the values that those share.
+    charge: Charge,
 }
 
 impl<B: Backend, R> WatchSession<B, R> {
@@ -90,6 +107,8 @@ impl<B: Backend, R> WatchSession<B, R> {
             woken: false,
             progress: None,
             permitted_at: 0,
+            watched: WatchedBytes::default(),
+            charge: front.account.charge(STREAM_BYTES),
         }
     }
 }
@@ -157,7 +176,7 @@ where
                 Poll::Pending => return Ok(any),
                 Poll::Ready(None) => self.requests_open = false,
                 Poll::Ready(Some(request)) => {
-                    self.take_request(&request?);
+                    self.take_request(request?);
                     any = true;
                 }
             }
@@ -166,7 +185,15 @@ where
         Ok(any)
     }
 
-    fn take_request(&mut self, request: &WatchRequest) {
+    fn take_request(&mut self, mut request: WatchRequest) {
+        if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union {
+            // Or a short key would keep the buffer that it came in.
+            create.key = Bytes::copy_from_slice(&create.key);
+            create.range_end = Bytes::copy_from_slice(&create.range_end);
+            let bytes = create.key.len() + create.range_end.len();
+            self.watched.all += bytes;
+            self.watched.longest = self.watched.longest.max(bytes);
+        }
         if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
             && let Some(reason) = refusal(&self.front, create)
             && let Some(stream) = &mut self.stream
@@ -180,8 +207,16 @@ where
             self.progress = Some(Box::pin(tokio::time::sleep(self.interval)));
         }
         if let Some(stream) = &mut self.stream {
-            self.front.backend.watches().with_hub(|hub| stream.handle(hub, request));
+            self.front.backend.watches().with_hub(|hub| stream.handle(hub, &request));
         }
+    }
+
+    fn update_charge(&mut self) {
+        let watchers = self.stream.as_ref().map_or(0, WatchStream::watchers);
+        self.watched.all = self.watched.all.min(watchers.saturating_mul(self.watched.longest));
+        let ready = self.ready.capacity() * size_of::<WatchResponse>()
+            + events_in(&self.ready) * size_of::<Event>();
+        self.charge.set(STREAM_BYTES + watchers * WATCHER_BYTES + self.watched.all + ready);
     }
 
     /// Lets the watches know of each interval that has passed. Whether one has.
@@ -275,6 +310,7 @@ where
             Ok(asked) => asked,
             Err(error) => return Poll::Ready(Some(Err(error))),
         };
+        this.update_charge();
         let due = this.progress_due(cx);
         this.woken |= asked || due || this.slot.take(cx);
         let reads_history = this.stream.as_ref().is_some_and(WatchStream::reads_history);
@@ -289,6 +325,7 @@ where
             if reads_history { Some(ready!(this.turns.poll(&this.front, cx))) } else { None };
         this.woken = false;
         let made = this.make_ready();
+        this.update_charge();
         if let Some(turn) = turn {
             this.turns.pass_on(turn);
         }

@@ -98,6 +98,11 @@ pub struct PeerMetrics {
 }
 
 impl Metrics {
+    /// Counts that a client has met a limit.
+    pub(crate) fn hit(&self, limit: &str) {
+        self.limit_hits.feed([limit], Counter::increment);
+    }
+
     /// The counters of `peer`, made at the first call.
     pub fn peer(&self, peer: u64) -> Arc<PeerMetrics> {
         Arc::clone(self.peers.lock().entry(peer).or_default())

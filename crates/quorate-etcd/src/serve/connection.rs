@@ -1,9 +1,9 @@
 //! One connection: find its protocol, then serve its requests until it ends.
 //!
-//! Pings are answered and never counted against a client: etcd's clients ping as often as they are told to, and a server
+//! Pings are answered however often they come, unless they come in heaps: etcd's clients ping as often as they are told to, and a server
 //! that answers `too_many_pings` would lose them.
 
-use std::{convert::Infallible, fmt::Display, pin::pin, sync::Arc, time::Duration};
+use std::{convert::Infallible, fmt::Display, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use http::{Request, Response, Version, header::CONTENT_TYPE};
@@ -36,13 +36,6 @@ use crate::{
     http::{self as endpoints, WebSocket},
 };
 
-/// How long a client may take to say which protocol it speaks, and for the head of a request once it has begun it.
-const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long an HTTP/1.1 connection may take from a response to the end of the next request's head. Clients of the gateway keep
-/// connections in pools, and lose a request that they send while one is being closed.
-const HTTP1_IDLE_TIMEOUT: Duration = Duration::from_mins(5);
-
 /// What an HTTP/1.1 client may send before it is read: all of a request's head.
 const HTTP1_BUFFER_BYTES: usize = 256 * 1024;
 /// Headers in it.
@@ -60,10 +53,10 @@ impl<B: Backend> Server<B> {
         let mut http1 = http1::Builder::new();
         http1
             .timer(TokioTimer::new())
-            .header_read_timeout(HTTP1_IDLE_TIMEOUT)
+            .header_read_timeout(front.settings.limits.idle_wait)
             .max_headers(HTTP1_HEADERS_MAX)
             .max_buf_size(HTTP1_BUFFER_BYTES);
-        let http2 = http2::settings(front.settings.limits.concurrent_streams_max);
+        let http2 = http2::settings(&front.settings.limits);
         Self { front, http1, http2 }
     }
 
@@ -74,18 +67,26 @@ impl<B: Backend> Server<B> {
     {
         let metrics = Arc::clone(&self.front.metrics);
         metrics.connections.add(1);
+        let header_wait = self.front.settings.limits.header_wait;
         let detected = tokio::select! {
-            detected = timeout(HEADER_READ_TIMEOUT, protocol_detect::read(&mut stream)) => detected,
+            detected = timeout(header_wait, protocol_detect::read(&mut stream)) => detected,
             () = stopped(&mut stop) => Ok(Ok((Protocol::Unknown, Bytes::new()))),
         };
         match detected {
             Ok(Ok((Protocol::Unknown, _))) => tracing::debug!("a connection does not speak HTTP"),
             Ok(Ok((protocol, first))) => {
                 let io = CountedIo::new(stream, first, Arc::clone(&metrics));
-                self.speak(Arc::new(self.front.for_client()), link, protocol, io, stop).await;
+                let front = Arc::new(self.front.for_client());
+                tokio::select! {
+                    () = self.speak(Arc::clone(&front), link, protocol, io, stop) => {}
+                    () = front.account.evicted() => {
+                        metrics.hit("client_bytes");
+                        tracing::warn!("clients hold more than --max-client-bytes: closed the connection that held most");
+                    }
+                }
             }
             Ok(Err(error)) => tracing::debug!(%error, "a connection broke before it spoke HTTP"),
-            Err(_) => tracing::debug!("a connection said nothing for too long"),
+            Err(_) => metrics.hit("header_timeout"),
         }
         metrics.connections.add(-1);
     }
@@ -103,7 +104,7 @@ impl<B: Backend> Server<B> {
         match protocol {
             Protocol::Unknown => {}
             Protocol::Http1 => {
-                let (io, left) = hangup::watched(io, HTTP1_IDLE_TIMEOUT);
+                let (io, left) = hangup::watched(io, front.settings.limits.idle_wait);
                 tokio::select! {
                     () = self.speak_http1(front, link, io, stop) => {}
                     left = left => tell(left),
@@ -111,7 +112,10 @@ impl<B: Backend> Server<B> {
             }
             Protocol::Http2 => {
                 let answer = |request| answer(Arc::clone(&front), link.clone(), request);
-                let ended = http2::serve(io, &self.http2, HEADER_READ_TIMEOUT, answer, stop).await;
+                let ended = http2::serve(io, &self.http2, &front, answer, stop).await;
+                if let Some(limit) = ended.as_ref().err().and_then(http2::limit_of) {
+                    front.metrics.hit(limit);
+                }
                 tell(ended);
             }
         }
@@ -138,13 +142,18 @@ impl<B: Backend> Server<B> {
             pin!(self.http1.serve_connection(TokioIo::new(io), service).with_upgrades());
         let ended = tokio::select! {
             ended = connection.as_mut() => Some(ended),
-            late @ Err(_) = timeout(HEADER_READ_TIMEOUT, asked.notified()) => return tell(late),
+            Err(_) = timeout(front.settings.limits.header_wait, asked.notified()) => {
+                return front.metrics.hit("header_timeout");
+            }
             () = stopped(&mut stop) => None,
         };
         let Some(ended) = ended else {
             UpgradeableConnection::graceful_shutdown(connection.as_mut());
             return tell(connection.await);
         };
+        if ended.as_ref().is_err_and(hyper::Error::is_timeout) {
+            front.metrics.hit("idle_timeout");
+        }
         tell(ended);
         let Some(websocket) = websocket.lock().take() else { return };
         tokio::select! {
@@ -180,7 +189,9 @@ where
         }
         return call::serve(front, request).await;
     }
-    Box::pin(endpoints::serve(front, link, request)).await
+    let served = Box::pin(endpoints::serve(Arc::clone(&front), link, request));
+    let _charge = front.account.charge(size_of_val(&*served));
+    served.await
 }
 
 /// Whether a content type is gRPC's own; its relative for browsers is another protocol.

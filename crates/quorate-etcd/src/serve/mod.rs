@@ -66,8 +66,6 @@ pub struct ServeConfig {
     pub listen_metrics: Vec<ListenAddress>,
     /// Number of serving threads; 0 means one for each core.
     pub threads: usize,
-    /// Most connections at a time; more wait in the system's queue.
-    pub connections_max: usize,
     /// How long open calls may go on after [`Running::stop`].
     pub drain: Duration,
     /// What is spoken at `https://` addresses; none: nobody is served there.
@@ -85,7 +83,6 @@ impl Default for ServeConfig {
             listen_http: Vec::new(),
             listen_metrics: Vec::new(),
             threads: 0,
-            connections_max: 100_000,
             drain: Duration::from_millis(500),
             tls: None,
             settings: Settings::default(),
@@ -166,8 +163,12 @@ pub fn serve<B: Backend>(backend: B, config: &ServeConfig) -> Result<Running, Se
         let worker = Worker::new(Arc::clone(&front), config, arrivals, stop.clone());
         running.threads.push(start(format!("client-{number}"), worker.run())?);
     }
-    let of_address_max = config.settings.limits.connections_of_address_max;
-    let places = Places::new(config.connections_max, of_address_max, Arc::clone(&config.metrics));
+    let limits = &config.settings.limits;
+    let places = Places::new(
+        limits.connections_max,
+        limits.connections_of_address_max,
+        Arc::clone(&config.metrics),
+    );
     let accepting = listen::accept_all(listeners, handovers, places, stop);
     running.threads.push(start("client-accept".into(), accepting)?);
     Ok(running)

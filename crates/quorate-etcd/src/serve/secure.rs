@@ -18,9 +18,6 @@ use super::{
 };
 use crate::metrics::{Counter, Metrics};
 
-/// How long a client may take to show who it is, and to agree on keys.
-const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
-
 /// The first byte of a client under TLS: a record of the handshake. Source: RFC 8446, 5.1.
 const HANDSHAKE_RECORD: u8 = 22;
 
@@ -29,27 +26,37 @@ pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// Whether a client is to be served under TLS. Where it may choose, its first byte tells.
-pub(super) async fn speaks_tls(stream: &TcpStream, security: Security) -> io::Result<bool> {
-    if security != Security::Either {
-        return Ok(security == Security::Tls);
-    }
-    let mut first = [0];
-    timeout(HANDSHAKE_WAIT, stream.peek(&mut first)).await??;
-    Ok(first == [HANDSHAKE_RECORD])
-}
-
 /// Turns connections into secure ones.
 #[derive(Debug)]
 pub(super) struct Secure {
     tls: Option<Arc<Tls>>,
     metrics: Arc<Metrics>,
     failures: Mutex<Failures>,
+    /// How long a client may take to show who it is, and to agree on keys.
+    wait: Duration,
 }
 
 impl Secure {
-    pub(super) fn new(tls: Option<Arc<Tls>>, metrics: Arc<Metrics>) -> Self {
-        Self { tls, metrics, failures: Mutex::default() }
+    pub(super) fn new(tls: Option<Arc<Tls>>, metrics: Arc<Metrics>, wait: Duration) -> Self {
+        Self { tls, metrics, failures: Mutex::default(), wait }
+    }
+
+    /// Whether a client is to be served under TLS. Where it may choose, its first byte tells.
+    pub(super) async fn speaks_tls(
+        &self,
+        stream: &TcpStream,
+        security: Security,
+    ) -> io::Result<bool> {
+        if security != Security::Either {
+            return Ok(security == Security::Tls);
+        }
+        let mut first = [0];
+        self.in_time(stream.peek(&mut first)).await?;
+        Ok(first == [HANDSHAKE_RECORD])
+    }
+
+    async fn in_time<T>(&self, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        timeout(self.wait, step).await.inspect_err(|_| self.metrics.hit("handshake_timeout"))?
     }
 
     /// The same connection under TLS.
@@ -62,8 +69,7 @@ impl Secure {
         remote: Option<SocketAddr>,
         purpose: Purpose,
     ) -> io::Result<(Box<dyn Socket>, Link)> {
-        let shaken = timeout(HANDSHAKE_WAIT, self.shake(socket, remote, purpose)).await;
-        shaken.unwrap_or_else(|late| Err(late.into())).inspect_err(|error| {
+        self.in_time(self.shake(socket, remote, purpose)).await.inspect_err(|error| {
             if let Some(count) = self.failures.lock().due_count(Instant::now()) {
                 let of_tls = error.get_ref().and_then(|cause| cause.downcast_ref());
                 let error = of_tls.map_or_else(|| error.to_string(), quorate_tls::explained);
@@ -106,7 +112,8 @@ mod tests {
             self_signed(home.path(), &["localhost".into()], Duration::from_hours(24)).unwrap();
         let tls =
             Tls::open(TlsConfig { identity: Some(identity), ..TlsConfig::default() }).unwrap();
-        let secure = Arc::new(Secure::new(Some(Arc::new(tls)), Arc::default()));
+        let wait = crate::Limits::default().handshake_wait;
+        let secure = Arc::new(Secure::new(Some(Arc::new(tls)), Arc::default(), wait));
         let (began, mut handshakes) = (Instant::now(), JoinSet::new());
         for _ in 0..10_000 {
             let secure = Arc::clone(&secure);
@@ -117,6 +124,10 @@ mod tests {
             });
         }
         handshakes.join_all().await;
-        assert!(began.elapsed() < 2 * HANDSHAKE_WAIT);
+        assert_eq!(began.elapsed().as_secs(), 5);
+        secure
+            .metrics
+            .limit_hits
+            .feed(["handshake_timeout"], |hits| assert_eq!(hits.get(), 10_000));
     }
 }

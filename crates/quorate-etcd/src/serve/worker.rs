@@ -14,7 +14,7 @@ use super::{
     connection::Server,
     link::Link,
     listen::{Arrival, ArrivedStream, Security},
-    secure::{Secure, Socket, speaks_tls},
+    secure::{Secure, Socket},
     stopped,
 };
 use crate::{backend::Backend, front::Front};
@@ -38,7 +38,8 @@ impl<B: Backend> Worker<B> {
         stop: watch::Receiver<bool>,
     ) -> Self {
         let server = Arc::new(Server::new(front));
-        let secure = Arc::new(Secure::new(config.tls.clone(), Arc::clone(&config.metrics)));
+        let wait = config.settings.limits.handshake_wait;
+        let secure = Arc::new(Secure::new(config.tls.clone(), Arc::clone(&config.metrics), wait));
         Self { server, secure, arrivals, stop, drain: config.drain, connections: JoinSet::new() }
     }
 
@@ -88,7 +89,7 @@ async fn serve<B: Backend>(
     let (socket, remote): (Box<dyn Socket>, _) = match stream {
         ArrivedStream::Tcp(stream, remote) => {
             let stream = TcpStream::from_std(stream)?;
-            if !speaks_tls(&stream, security).await? {
+            if !secure.speaks_tls(&stream, security).await? {
                 server.serve(stream, Link::plain(purpose), stop).await;
                 return Ok(());
             }

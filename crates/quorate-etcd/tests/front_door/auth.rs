@@ -301,3 +301,20 @@ impl Decoder for Raw {
         Ok(Some(from.copy_to_bytes(from.remaining())))
     }
 }
+
+#[test]
+fn only_so_many_passwords_are_tried_at_a_time() {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+    let _inside = runtime.enter();
+    // The only thread for hashing is busy until the test ends.
+    let (_running, ended) = std::sync::mpsc::channel::<()>();
+    runtime.spawn_blocking(move || ended.recv());
+    let limits = Limits { passwords_max: 1, passwords_waiting_max: 4, ..Limits::default() };
+    let front =
+        Front::new(home().server, Settings { limits, ..Settings::default() }, Arc::default());
+    let guess = || pb::AuthenticateRequest { name: ROOT.into(), password: "guess".into() };
+    let mut tries = [(); 4].map(|()| Box::pin(authenticate(&front, guess())));
+    let answers = tries.each_mut().map(futures_util::FutureExt::now_or_never);
+    assert!(matches!(answers, [None, None, None, Some(Err(ServerError::TooManyRequests))]));
+}

@@ -16,7 +16,7 @@ use crate::server::{Home, Memory};
 const KEY: &str = r#"{"key":"YQ=="}"#;
 const WATCH: &str = r#"{"create_request":{"key":"YQ=="}}"#;
 /// With the key of RFC 6455, 1.3.
-const UPGRADE: &str = "GET /v3/watch HTTP/1.1\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
+pub(crate) const UPGRADE: &str = "GET /v3/watch HTTP/1.1\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
     sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
 
 struct Client {

@@ -123,14 +123,14 @@ async fn renewals_that_wait_are_made_together() {
     let grant = Command::LeaseGrant(LeaseGrantRequest { ttl: 30, id: 5 });
     home.server.apply(&grant).unwrap();
     let front = Arc::new(Front::new(home.server.clone(), Settings::default(), Arc::default()));
-    let requests = (0..3000).map(|n| Ok::<_, Status>(LeaseKeepAliveRequest { id: 5 + n % 2 }));
+    let requests = (0..5000).map(|n| Ok::<_, Status>(LeaseKeepAliveRequest { id: 5 + n % 2 }));
     let mut answers = KeepAlives::new(&front, AllThere(requests));
-    for n in 0..3000 {
+    for n in 0..5000 {
         let answer = answers.next().await.unwrap().unwrap();
         assert_eq!((answer.id, answer.ttl), if n % 2 == 0 { (5, 30) } else { (6, 0) });
     }
     assert!(answers.next().await.is_none());
-    assert_eq!(home.server.renewals(), 1);
+    assert_eq!(home.server.renewals(), 2, "4,096 at a time");
 }
 
 #[tokio::test]

@@ -9,7 +9,9 @@
     reason = "a test fails by panicking"
 )]
 
+mod abuse;
 mod auth;
+mod counts;
 mod crowd_of_watches;
 mod fairness;
 mod frames;

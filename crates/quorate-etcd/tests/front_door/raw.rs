@@ -9,6 +9,7 @@ use std::{
 pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;
 const RESET: u8 = 3;
+pub(crate) const PING: u8 = 6;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
@@ -52,6 +53,17 @@ pub(crate) fn call(path: &str, authority: &str, more: &[(&str, &str)]) -> Vec<u8
     out
 }
 
+/// The first words of a client that has room for `bytes` of each answer.
+pub(crate) fn greeting(bytes: u32) -> Vec<u8> {
+    let window = [&[0, 4], &bytes.to_be_bytes()[..]].concat();
+    [
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
+        frame(SETTINGS, 0, 0, &window),
+        frame(WINDOW_UPDATE, 0, 0, &[0x7f, 0, 0, 0]),
+    ]
+    .concat()
+}
+
 /// A gRPC message.
 pub(crate) fn message(flag: u8, bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![flag];
@@ -85,10 +97,7 @@ impl Connection {
         let mut stream = TcpStream::connect(address).unwrap();
         // Only a server that never answers is waited for so long.
         stream.set_read_timeout(Some(Duration::from_mins(1))).unwrap();
-        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
-        let window = [&[0, 4], &bytes.to_be_bytes()[..]].concat();
-        stream.write_all(&frame(SETTINGS, 0, 0, &window)).unwrap();
-        stream.write_all(&frame(WINDOW_UPDATE, 0, 0, &[0x7f, 0, 0, 0])).unwrap();
+        stream.write_all(&greeting(bytes)).unwrap();
         Self(stream)
     }
 

@@ -233,16 +233,15 @@ impl Backend for Memory {
         Ok(ids.into_iter().map(renewed).collect())
     }
 
-    async fn lease_time_to_live(
-        &self,
-        id: i64,
-        keys: bool,
-    ) -> Result<Option<LeaseTimeToLive>, ServerError> {
+    async fn lease_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
         let reader = self.reader();
         let Some(record) = reader.lease(id)? else { return Ok(None) };
-        let keys = if keys { reader.lease_keys(id)? } else { Vec::new() };
         let remaining_ttl = self.0.lessor.lock().unwrap().remaining(self.now_ns(), id).unwrap();
-        Ok(Some(LeaseTimeToLive { remaining_ttl, granted_ttl: record.ttl, keys }))
+        Ok(Some(LeaseTimeToLive { remaining_ttl, granted_ttl: record.ttl }))
+    }
+
+    fn lease_count(&self) -> usize {
+        self.0.lessor.lock().unwrap().len()
     }
 
     fn watches(&self) -> &Arc<Watches> {

@@ -1,11 +1,13 @@
 //! The time of leases through changes of leadership.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorate_etcd::backend::Backend;
+use quorate_etcd::{Front, Settings, backend::Backend, handle::lease};
 use quorate_kv::Command;
-use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
+use quorate_proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
+};
 
 use crate::{SYSTEM_GROUP, ServerConfig, testing::Cluster};
 
@@ -24,7 +26,7 @@ fn grant(cluster: &mut Cluster, member: usize, ttl: i64) {
 /// The seconds that a lease has left, by the leader; `None`: it is gone.
 fn seconds_left(cluster: &mut Cluster, member: usize) -> Option<i64> {
     let handle = cluster.handle(member);
-    let lease = cluster.wait(handle.lease_time_to_live(LEASE, false)).unwrap();
+    let lease = cluster.wait(handle.lease_time_to_live(LEASE)).unwrap();
     lease.map(|lease| lease.remaining_ttl)
 }
 
@@ -113,11 +115,15 @@ fn the_keys_of_a_lease_are_read_by_who_is_asked_for_them() {
     }
     for member in [leader, (leader + 1) % 3] {
         let handle = cluster.handle(member);
-        let lease = cluster.wait(handle.lease_time_to_live(LEASE, true)).unwrap().unwrap();
+        assert_eq!(handle.lease_count(), 1);
+        let front = Front::new(handle, Settings::default(), Arc::default());
+        let request = LeaseTimeToLiveRequest { id: LEASE, keys: true };
+        let lease = cluster.wait(lease::time_to_live(&front, request)).unwrap();
         assert_eq!((lease.granted_ttl, &lease.keys), (100, &keys));
     }
     assert!((1..50).contains(&cluster.leader_answer_bytes_max));
     cluster.propose(leader, &Command::LeaseRevoke(LeaseRevokeRequest { id: LEASE })).unwrap();
     let handle = cluster.handle((leader + 1) % 3);
-    assert_eq!(cluster.wait(handle.lease_time_to_live(LEASE, true)).unwrap(), None);
+    assert_eq!(cluster.wait(handle.lease_time_to_live(LEASE)).unwrap(), None);
+    assert_eq!(cluster.handle(leader).lease_count(), 0);
 }

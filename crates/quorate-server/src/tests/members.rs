@@ -150,6 +150,15 @@ fn what_would_do_harm_or_makes_no_sense_is_refused() {
     };
     assert_eq!(refusal(add("http://m1:2380", false)), MembersError::UrlExists);
     assert_eq!(refusal(add("m9:2380", false)), MembersError::BadUrls);
+    assert_eq!(
+        refusal(add(&format!("http://{}:1", "m".repeat(300)), false)),
+        MembersError::BadUrls
+    );
+    let peer_urls = (1..=17).map(|port| format!("http://m9:{port}")).collect();
+    assert_eq!(
+        refusal(MembersChange::Add { peer_urls, is_learner: false, is_witness: false }),
+        MembersError::BadUrls
+    );
     assert_eq!(refusal(MembersChange::Remove(7)), MembersError::NotFound);
     assert_eq!(refusal(MembersChange::Promote(7)), MembersError::NotFound);
     let (one_id, other_id) = (id(&cluster, one), id(&cluster, other));

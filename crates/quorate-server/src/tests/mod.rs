@@ -7,6 +7,7 @@ mod flight;
 mod held;
 mod install;
 mod leases;
+mod limits;
 mod log_side;
 mod members;
 mod older_copy;

@@ -12,6 +12,7 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use crate::{
+    accounts::Charge,
     fair::Permit,
     grpc::body::ReplyBody,
     json::{Names, Printer},
@@ -33,6 +34,8 @@ pub(super) struct Answers {
     printer: Option<Printer>,
     /// Among the calls of the gateway.
     _place: Permit,
+    /// For what is not printed yet, and the text that went out last.
+    charge: Charge,
 }
 
 impl Answers {
@@ -41,6 +44,7 @@ impl Answers {
         is_stream: bool,
         response: Response<ReplyBody>,
         place: Permit,
+        charge: Charge,
     ) -> Self {
         let failure = failure(response.headers());
         let body = Some(response.into_body());
@@ -52,6 +56,7 @@ impl Answers {
             unprinted: BytesMut::new(),
             printer: None,
             _place: place,
+            charge,
         }
     }
 
@@ -63,9 +68,14 @@ impl Answers {
     /// Of a stream the next line, whole: clients parse each HTTP chunk by itself. Of a unary call the next piece.
     pub(super) async fn next(&mut self) -> Option<Result<String, Status>> {
         let mut text = String::new();
+        self.charge.set(0);
         while !self.has_ended() {
             match self.print(&mut text) {
-                Ok(true) => return Some(Ok(text)),
+                Ok(true) => {
+                    let unread = self.body.as_ref().map_or(0, ReplyBody::made_bytes);
+                    self.charge.set(text.len() + self.unprinted.len() + unread);
+                    return Some(Ok(text));
+                }
                 Ok(false) => self.read().await,
                 Err(status) => (self.body, self.failure) = (None, Some(status)),
             }

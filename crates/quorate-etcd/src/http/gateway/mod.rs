@@ -117,7 +117,13 @@ impl JsonCall {
         *request.uri_mut() = Uri::from_static(self.rpc.path);
         *request.headers_mut() = self.metadata;
         let response = call::serve(Arc::clone(front), request).await;
-        Ok(Answers::new(self.rpc.response, self.method.is_response_stream(), response, place))
+        Ok(Answers::new(
+            self.rpc.response,
+            self.method.is_response_stream(),
+            response,
+            place,
+            front.account.charge(0),
+        ))
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{
+    accounts::Charge,
     backend::Backend,
     fair::{ClientId, FairSemaphore, Permit},
     front::{Front, Settings},
@@ -51,6 +52,8 @@ pub(super) struct Requests {
     body: stream::Fuse<Pieces>,
     /// What is left of the last piece.
     unread: Bytes,
+    /// For that piece.
+    charge: Charge,
     bytes_max: usize,
     patience: Duration,
     rooms: FairSemaphore,
@@ -67,6 +70,7 @@ impl Requests {
             message,
             body: body.fuse(),
             unread: Bytes::new(),
+            charge: front.account.charge(0),
             bytes_max: document_bytes_max(&front.settings),
             patience: front.settings.limits.stall_max,
             rooms: front.admission.partial_bytes.clone(),
@@ -122,6 +126,7 @@ impl Requests {
             let piece = self.unread.split_to(end.map_or(self.unread.len(), |last| last + 1));
             self.check_size(document.len() + piece.len())?;
             document.extend_from_slice(&piece);
+            let _charge = self.charge.account().charge(document.len());
             let _room = end.is_none().then(|| self.room(document.len())).transpose()?;
             if end.is_some() || !self.read_piece().await? {
                 return Ok(document);
@@ -141,8 +146,11 @@ impl Requests {
 
     /// Replaces what is unread by the next piece; false at the end of the body.
     async fn read_piece(&mut self) -> Result<bool, Status> {
+        self.unread = Bytes::new();
+        self.charge.set(0);
         let Some(piece) = self.body.next().await else { return Ok(false) };
         self.unread = piece?;
+        self.charge.set(self.unread.len());
         Ok(true)
     }
 

@@ -5,7 +5,13 @@
 //!
 //! Source: RFC 6455; `tmc/grpc-websocket-proxy`, which etcd uses.
 
-use std::{future::poll_fn, pin::Pin, sync::Arc};
+use std::{
+    future::poll_fn,
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -22,7 +28,11 @@ use http::{
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use sha1::{Digest, Sha1};
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{
+    io::{AsyncRead, Join, ReadBuf, ReadHalf, WriteHalf, join, split},
+    sync::mpsc,
+    time::timeout,
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_websockets::{Error as SocketError, Limits, Message, ServerBuilder, WebSocketStream};
 use tonic::Status;
@@ -33,12 +43,43 @@ use super::{
     refusal,
     requests::{Pieces, document_bytes_max},
 };
-use crate::{backend::Backend, front::Front, grpc::body::ReplyBody};
+use crate::{accounts::Charge, backend::Backend, front::Front, grpc::body::ReplyBody};
 
 /// What a client's key is hashed with. Source: RFC 6455, 1.3.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-type Socket = WebSocketStream<TokioIo<Upgraded>>;
+/// What stands before the payload of a client's ping or pong. Source: RFC 6455, 5.2.
+const CONTROL_HEAD_BYTES: usize = 6;
+
+type Socket = WebSocketStream<Join<Charged, WriteHalf<TokioIo<Upgraded>>>>;
+
+/// Charges what is read: the library keeps it until its message is whole.
+struct Charged {
+    reader: ReadHalf<TokioIo<Upgraded>>,
+    charge: Charge,
+}
+
+impl AsyncRead for Charged {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.reader).poll_read(cx, buf);
+        self.charge.add(buf.filled().len() - before);
+        read
+    }
+}
+
+impl Charged {
+    /// A message is whole. One with requests stays charged until the next, since the call may not take it.
+    fn received(&mut self, message: &Message) {
+        let bytes = message.as_payload().len();
+        let others = self.charge.bytes().saturating_sub(CONTROL_HEAD_BYTES + bytes);
+        self.charge.set(if message.is_text() || message.is_binary() { bytes } else { others });
+    }
+}
 
 /// Whether a request asks for a websocket.
 pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
@@ -92,9 +133,11 @@ pub(crate) struct WebSocket {
 impl WebSocket {
     /// Serves the call until it ends or the client leaves.
     pub(crate) async fn serve<B: Backend>(self, front: &Arc<Front<B>>) -> Result<(), SocketError> {
-        let upgraded = self.upgrade.await.map_err(std::io::Error::other)?;
+        let upgraded = self.upgrade.await.map_err(io::Error::other)?;
         let limits = Limits::default().max_payload_len(Some(document_bytes_max(&front.settings)));
-        let mut socket = ServerBuilder::new().limits(limits).serve(TokioIo::new(upgraded));
+        let (reader, writer) = split(TokioIo::new(upgraded));
+        let reader = Charged { reader, charge: front.account.charge(0) };
+        let mut socket = ServerBuilder::new().limits(limits).serve(join(reader, writer));
         let (requests, received) = mpsc::channel(1);
         let (lines, answers) = mpsc::channel(1);
         let count = if self.call.method.is_request_stream() { usize::MAX } else { 1 };
@@ -104,7 +147,7 @@ impl WebSocket {
             () = run(self.call, front, json, lines) => {}
         }
         let close = poll_fn(|cx| Pin::new(&mut socket).poll_close(cx));
-        timeout(front.settings.limits.stall_max, close).await.map_err(std::io::Error::from)?
+        timeout(front.settings.limits.stall_max, close).await.map_err(io::Error::from)?
     }
 }
 
@@ -140,6 +183,7 @@ async fn carry(
         tokio::select! {
             (room, message) = receive => {
                 let Some(message) = message.transpose()? else { return Ok(()) };
+                socket.get_mut().reader_mut().received(&message);
                 if let Ok(room) = room && (message.is_text() || message.is_binary()) {
                     room.send(message.into_payload().into());
                 }

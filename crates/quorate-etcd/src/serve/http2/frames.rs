@@ -5,7 +5,7 @@ use std::{
     pin::{Pin, pin},
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -34,6 +34,7 @@ pub(super) struct Turn {
     heard_bytes: AtomicU64,
     left_bytes: AtomicUsize,
     left_frames: AtomicUsize,
+    is_write_blocked: AtomicBool,
 }
 
 impl Turn {
@@ -51,6 +52,16 @@ impl Turn {
     /// Bytes read since the beginning.
     pub(super) fn heard_bytes(&self) -> u64 {
         self.heard_bytes.load(Relaxed)
+    }
+
+    /// Whether the socket took nothing when it was last written to.
+    pub(super) fn is_write_blocked(&self) -> bool {
+        self.is_write_blocked.load(Relaxed)
+    }
+
+    fn note_write<T>(&self, written: Poll<T>) -> Poll<T> {
+        self.is_write_blocked.store(written.is_pending(), Relaxed);
+        written
     }
 
     fn take_bytes(&self, bytes: usize) {
@@ -93,6 +104,12 @@ impl<T> Frames<T> {
         }
     }
 
+    /// The same, with turns that end after so many resets.
+    pub(super) fn resetting(mut self, resets_max: usize) -> Self {
+        self.rewriter.reset_weight = TURN_FRAMES.div_ceil(resets_max.max(1));
+        self
+    }
+
     /// How much was read, and may be. Whoever drives the connection begins each turn, the first one too.
     pub(super) fn turn(&self) -> Arc<Turn> {
         Arc::clone(&self.turn)
@@ -119,7 +136,7 @@ impl<T: AsyncRead + Unpin> Frames<T> {
         while !self.turn.is_used_up() {
             let frames_max = self.turn.left_frames.load(Relaxed);
             let frames = self.rewriter.advance(&mut self.input, &mut self.output, frames_max);
-            let frames = frames.map_err(|error| IoError::new(ErrorKind::InvalidData, error))?;
+            let frames = frames.map_err(|error| IoError::new(error.kind(), error))?;
             self.turn.take_frames(frames);
             if !self.output.is_empty() {
                 if !self.rewriter.is_owed() {
@@ -178,7 +195,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Frames<T> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<IoResult<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.turn.note_write(written)
     }
 
     fn poll_write_vectored(
@@ -186,7 +204,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Frames<T> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<IoResult<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+        self.turn.note_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -194,7 +213,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Frames<T> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<IoResult<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let written = Pin::new(&mut self.stream).poll_flush(cx);
+        self.turn.note_write(written)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<IoResult<()>> {
@@ -275,8 +295,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_turn_ends_though_there_are_more_frames() {
-        let ping = [0, 0, 8, 6, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
-        let said = [PREFACE, SETTINGS, &ping.repeat(10_000)].concat();
+        let window_update = [0, 0, 4, 8, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+        let said = [PREFACE, SETTINGS, &window_update.repeat(10_000)].concat();
         let (mut frames, client) = after(&said).await;
         drop(client);
         let mut turns = 0;
@@ -303,5 +323,14 @@ mod tests {
         // One frame was the settings.
         assert_eq!(turns, 10_001 / TURN_FRAMES);
         assert_eq!(frames.turn.heard_bytes(), said.len() as u64);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_turn_ends_after_a_few_resets() {
+        let reset = [0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8];
+        let (frames, _client) = after(&[PREFACE, SETTINGS, &reset.repeat(100)].concat()).await;
+        let mut read = Vec::new();
+        assert!(timeout(PATIENCE, frames.resetting(4).read_to_end(&mut read)).await.is_err());
+        assert_eq!((read.len() - PREFACE.len() - SETTINGS.len()).div_ceil(reset.len()), 4);
     }
 }

@@ -4,9 +4,9 @@
 //! `docs/decisions/0012-http2-without-a-wrapper.md`.
 //!
 //! A connection is driven by one task and each call by another, on the same thread. The connection reads a bounded amount,
-//! then the calls have their turn: what they do not read meanwhile waits in the library, frame by frame, and is bounded by
-//! the windows in bytes and by [`SMALL_FRAMES_BUDGET_BYTES`] in number.
+//! then the calls have their turn: what they do not read is bounded by the windows, and charged to the connection's account.
 
+mod answer;
 mod body;
 mod frames;
 mod header_block;
@@ -14,19 +14,16 @@ mod pings;
 mod rewriter;
 
 use std::{
-    pin::{Pin, pin},
+    io::ErrorKind,
     sync::Arc,
-    task::{Context, Poll, ready},
-    time::Duration,
+    task::{Context, Poll},
 };
 
-use bytes::Bytes;
 use h2::{
-    Error as H2Error,
+    Error as H2Error, RecvStream,
     server::{Builder, Connection as H2Connection, SendResponse},
 };
-use http::{HeaderValue, Request, Response, header::CONTENT_LENGTH};
-use hyper::body::Body;
+use http::{Request, Response, request::Parts};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::watch,
@@ -34,10 +31,13 @@ use tokio::{
 
 pub(super) use self::body::RequestBody;
 use self::{
+    answer::{OpenCall, Piece},
     frames::{Frames, Turn},
     pings::Pings,
 };
-use crate::{grpc::body::ReplyBody, serve::stopped};
+use crate::{
+    Front, Limits, accounts::Charge, grpc::body::ReplyBody, long_work::give_way, serve::stopped,
+};
 
 /// What a client may send on one call before it is read.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -47,23 +47,29 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 const SEND_BUFFER_BYTES: usize = 256 * 1024;
 /// How many calls a client may take back before they were looked at: more than fit into one turn.
 const RESET_PENDING_MAX: usize = 8192;
+/// What an open call is charged beside its headers: its task, its state in the library, a small request and a small answer.
+const CALL_BYTES: usize = 8 << 10;
+/// What a header takes beside its name and value.
+const HEADER_BYTES: usize = 128;
+/// The charges of the calls that may begin while the socket takes nothing; then the client is not read until it reads. Answers that are
+/// only headers need no window, and would pile up in the library.
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
 /// How many calls of a connection may be reset because of what the client did on them, in its whole life. A client that
 /// goes on writing to calls that have ended is one of many, not an attacker: what it costs is bounded by what it sends.
 const RESETS_MAX: usize = 1 << 20;
 /// Frames of less than 256 bytes that lie unread on a connection take from this what they lack: about 32,000 of them may.
-/// What one turn reads is a fifth of that, and calls that read leave nothing lying. Each frame can hold on to the 8 KiB it
-/// was read with, so that a hostile connection costs 256 MiB at worst.
+/// What one turn reads is a fifth of that, and calls leave nothing lying.
 const SMALL_FRAMES_BUDGET_BYTES: usize = 8 << 20;
 /// The most headers of a call.
 const HEADER_LIST_BYTES: u32 = 64 * 1024;
 
-/// The settings of connections that carry at most `concurrent_streams_max` calls at a time.
-pub(super) fn settings(concurrent_streams_max: u32) -> Builder {
+/// The settings of connections within `limits`.
+pub(super) fn settings(limits: &Limits) -> Builder {
     let mut settings = Builder::new();
     settings
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(concurrent_streams_max)
+        .max_concurrent_streams(limits.concurrent_streams_max)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEADER_LIST_BYTES)
         .max_pending_accept_reset_streams(RESET_PENDING_MAX)
@@ -72,17 +78,28 @@ pub(super) fn settings(concurrent_streams_max: u32) -> Builder {
     settings
 }
 
+/// The name of the limit at which a connection was closed, if it was.
+pub(super) fn limit_of(error: &H2Error) -> Option<&'static str> {
+    let kind = error.get_io().map(std::io::Error::kind);
+    let is_flood = kind == Some(ErrorKind::QuotaExceeded)
+        || (error.is_library() && error.reason() == Some(h2::Reason::ENHANCE_YOUR_CALM));
+    if is_flood {
+        Some("frames")
+    } else {
+        (kind == Some(ErrorKind::TimedOut)).then_some("header_timeout")
+    }
+}
+
 /// Serves a connection until the client leaves or `stop`; then open calls are finished first.
 ///
-/// `answer` is asked for each request. The client may take `patience` for its preface, and for the headers of a call once
-/// it has begun them.
+/// `answer` is asked for each request.
 ///
 /// # Errors
 /// What the library or the socket has against the client.
-pub(super) async fn serve<T, A, F>(
+pub(super) async fn serve<B, T, A, F>(
     stream: T,
     settings: &Builder,
-    patience: Duration,
+    front: &Front<B>,
     answer: A,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), H2Error>
@@ -91,12 +108,14 @@ where
     A: Fn(Request<RequestBody>) -> F,
     F: Future<Output = Response<ReplyBody>> + Send + 'static,
 {
-    let frames = Frames::new(stream, HEADER_LIST_BYTES as usize, patience);
+    let limits = &front.settings.limits;
+    let frames = Frames::new(stream, HEADER_LIST_BYTES as usize, limits.header_wait)
+        .resetting(limits.pending_resets_max);
     let turn = frames.turn();
     turn.begin();
     let mut connection = settings.handshake(frames).await?;
     let pings = Pings::new(connection.ping_pong(), Arc::clone(&turn));
-    let mut driver = Driver { connection, turn, pings, answer };
+    let mut driver = Driver { connection, turn, pings, answer, backlog: front.account.charge(0) };
     let ended = tokio::select! {
         ended = std::future::poll_fn(|cx| driver.poll(cx)) => Some(ended),
         () = stopped(&mut stop) => None,
@@ -110,7 +129,9 @@ where
 
 /// A connection after its preface.
 struct Driver<T, A> {
-    connection: H2Connection<Frames<T>, Bytes>,
+    connection: H2Connection<Frames<T>, Piece>,
+    /// See [`BACKLOG_BYTES_MAX`].
+    backlog: Charge,
     turn: Arc<Turn>,
     pings: Pings,
     answer: A,
@@ -124,7 +145,9 @@ where
 {
     /// Reads and writes until there is nothing to do; starts a task for each call.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), H2Error>> {
-        self.turn.begin();
+        if self.may_read() {
+            self.turn.begin();
+        }
         if self.pings.poll_lost(cx).is_ready() {
             self.connection.abrupt_shutdown(h2::Reason::NO_ERROR);
         }
@@ -132,92 +155,39 @@ where
             match self.connection.poll_accept(cx) {
                 Poll::Ready(Some(accepted)) => {
                     let (request, reply) = accepted?;
-                    let answer = (self.answer)(request.map(RequestBody::from));
-                    tokio::spawn(carry(answer, reply));
+                    self.begin(request, reply);
                 }
                 Poll::Ready(None) => return Poll::Ready(Ok(())),
                 Poll::Pending => break,
             }
         }
-        if self.turn.is_used_up() {
-            cx.waker().wake_by_ref();
+        if !self.turn.is_write_blocked() {
+            self.backlog.set(0);
+        }
+        if self.turn.is_used_up() && self.may_read() {
+            give_way(cx);
         }
         Poll::Pending
     }
-}
 
-/// Carries the answer to a call to its client. A client that takes the call back ends it.
-async fn carry(answer: impl Future<Output = Response<ReplyBody>>, mut reply: SendResponse<Bytes>) {
-    let answered = {
-        let mut answer = pin!(answer);
-        std::future::poll_fn(|cx| {
-            if let Poll::Ready(response) = answer.as_mut().poll(cx) {
-                return Poll::Ready(Some(response));
-            }
-            // Resolves when the connection ends, too.
-            reply.poll_reset(cx).map(|_| None)
-        })
-        .await
-    };
-    let Some(response) = answered else { return };
-    if let Err(error) = send(response, &mut reply).await {
-        tracing::trace!(%error, "a client left before its answer was sent");
+    fn may_read(&self) -> bool {
+        self.backlog.bytes() < BACKLOG_BYTES_MAX
     }
-}
 
-/// Sends a response: its head, then its body as the client takes it.
-async fn send(
-    response: Response<ReplyBody>,
-    reply: &mut SendResponse<Bytes>,
-) -> Result<(), H2Error> {
-    let (head, mut body) = response.into_parts();
-    let mut response = Response::from_parts(head, ());
-    if let ReplyBody::Plain(bytes) = &body {
-        response.headers_mut().entry(CONTENT_LENGTH).or_insert(HeaderValue::from(bytes.len()));
-    }
-    let only_head = body.is_end_stream();
-    let mut stream = reply.send_response(response, only_head)?;
-    if only_head {
-        return Ok(());
-    }
-    loop {
-        let next = std::future::poll_fn(|cx| {
-            if let Poll::Ready(frame) = Pin::new(&mut body).poll_frame(cx) {
-                return Poll::Ready(Ok(frame));
-            }
-            let reset = ready!(stream.poll_reset(cx));
-            Poll::Ready(Err(reset.map_or_else(|error| error, H2Error::from)))
-        });
-        let Some(Ok(frame)) = next.await? else {
-            return stream.send_data(Bytes::new(), true);
-        };
-        match frame.into_data() {
-            Ok(data) => send_data(data, &mut stream).await?,
-            Err(other) => {
-                if let Ok(trailers) = other.into_trailers() {
-                    stream.reserve_capacity(0);
-                    return stream.send_trailers(trailers);
-                }
-            }
+    fn begin(&mut self, request: Request<RecvStream>, reply: SendResponse<Piece>) {
+        let (head, stream) = request.into_parts();
+        let mut charge = self.backlog.account().charge(CALL_BYTES + head_bytes(&head));
+        if self.turn.is_write_blocked() {
+            self.backlog.add(charge.bytes());
         }
+        let body = RequestBody::new(stream, &mut charge);
+        let call = OpenCall { charge, inbox: body.inbox() };
+        tokio::spawn(call.carry((self.answer)(Request::from_parts(head, body)), reply));
     }
 }
 
-/// Sends a piece once its stream has room for a part of it. All of it is then the library's to keep, so no more is made
-/// until that has gone.
-async fn send_data(data: Bytes, stream: &mut h2::SendStream<Bytes>) -> Result<(), H2Error> {
-    // A claim on one byte holds nothing of the connection's window back from other calls.
-    stream.reserve_capacity(1);
-    std::future::poll_fn(|cx| {
-        while stream.capacity() == 0 {
-            match ready!(stream.poll_capacity(cx)) {
-                Some(Ok(_)) => {}
-                Some(Err(error)) => return Poll::Ready(Err(error)),
-                None => return Poll::Ready(Err(h2::Reason::CANCEL.into())),
-            }
-        }
-        Poll::Ready(Ok(()))
-    })
-    .await?;
-    stream.send_data(data, false)
+fn head_bytes(head: &Parts) -> usize {
+    let headers =
+        head.headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
+    headers.sum::<usize>() + head.uri.path_and_query().map_or(0, |path| path.as_str().len())
 }

@@ -10,6 +10,8 @@
 //!
 //! Source: RFC 9113, 4.1 (frames), 6.1 (DATA), 6.2 (HEADERS), 6.10 (CONTINUATION).
 
+use std::io::ErrorKind;
+
 use bytes::{Buf, BufMut, BytesMut};
 use tracing::Level;
 
@@ -23,9 +25,14 @@ const HEAD_BYTES: usize = 9;
 /// The most that a frame may carry: what we tell clients in our settings.
 pub(super) const FRAME_BYTES_MAX: usize = 16_384;
 
+/// Pings that may be read at once. A client has one or two open, however often it asks.
+const PINGS_AT_ONCE_MAX: usize = 32;
+
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
+const PING: u8 = 6;
 const CONTINUATION: u8 = 9;
 
 const END_STREAM: u8 = 0x1;
@@ -44,12 +51,27 @@ pub(super) enum FrameError {
     /// A header block is larger than everything in it may be together.
     #[error("a header block of more than {0} bytes")]
     BlockTooLarge(usize),
+    /// The client does not wait for the answers to its pings.
+    #[error("more than {PINGS_AT_ONCE_MAX} pings at once")]
+    TooManyPings,
+}
+
+impl FrameError {
+    /// As which error of the socket it passes through the library.
+    pub(super) fn kind(self) -> ErrorKind {
+        match self {
+            Self::Interrupted => ErrorKind::InvalidData,
+            Self::BlockTooLarge(_) | Self::TooManyPings => ErrorKind::QuotaExceeded,
+        }
+    }
 }
 
 /// Changes frames as they pass.
 #[derive(Debug)]
 pub(super) struct Rewriter {
     header_bytes_max: usize,
+    /// As how many frames a reset counts: a client that takes its calls back waits for no answer, so only short turns slow it down.
+    pub(super) reset_weight: usize,
     state: State,
     settings_seen: bool,
     /// The beginning of a header block lies in the input.
@@ -89,6 +111,7 @@ impl Rewriter {
     pub(super) fn new(header_bytes_max: usize) -> Self {
         Self {
             header_bytes_max,
+            reset_weight: 1,
             state: State::Preface(PREFACE_BYTES),
             settings_seen: false,
             headers_begun: false,
@@ -112,7 +135,7 @@ impl Rewriter {
         frames_max: usize,
     ) -> Result<usize, FrameError> {
         let mut open = None;
-        let mut frames = 0;
+        let (mut frames, mut pings) = (0, 0);
         self.headers_begun = false;
         while !input.is_empty() && frames < frames_max {
             match &mut self.state {
@@ -133,7 +156,15 @@ impl Rewriter {
                     }
                     // What became part of the frame before costs next to nothing.
                     let joined = at.is_some() && at == open.map(|open| open.at);
-                    frames += usize::from(!joined);
+                    frames += if head.kind == RST_STREAM {
+                        self.reset_weight
+                    } else {
+                        usize::from(!joined)
+                    };
+                    pings += usize::from(head.kind == PING);
+                    if pings > PINGS_AT_ONCE_MAX {
+                        return Err(FrameError::TooManyPings);
+                    }
                 }
             }
         }

@@ -1,0 +1,245 @@
+//! One budget of memory for all connections.
+//!
+//! Whatever a client makes a member hold is [charged](Charge) to its connection's [`Account`]: open calls, requests, answers that it has not
+//! taken, watchers. A charge never waits and is never refused. When all accounts together pass the budget, the connection that holds
+//! most is evicted, so one that holds less than an equal part never is.
+//!
+//! The sum of all accounts moves in steps of [`STEP_BYTES`] for each, so that a small call touches nothing that threads share.
+//!
+//! See `docs/decisions/0030-one-budget-for-all-connections.md`.
+
+use std::{
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::fair::{ClientId, Load};
+
+/// A request or an answer of up to this size is paid for by the charge of its call.
+pub(crate) const SMALL_BYTES: usize = 1 << 10;
+/// What an account may hold more than the sum knows.
+const STEP_BYTES: usize = 16 << 10;
+/// From this size on a value is not copied into each answer, and counts once in the sum.
+pub(crate) const SHARED_BYTES_MIN: usize = 4 << 10;
+
+/// The accounts of all connections.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    bytes_max: usize,
+    /// Below zero for a moment, when one thread takes off what another has not added yet.
+    bytes: AtomicIsize,
+    accounts: Mutex<BTreeMap<ClientId, Weak<Account>>>,
+    /// How often each shared piece is charged, by its address and length.
+    shared: Mutex<BTreeMap<(usize, usize), usize>>,
+}
+
+/// What one connection holds.
+#[derive(Debug)]
+pub(crate) struct Account {
+    ledger: Arc<Ledger>,
+    client: ClientId,
+    own_bytes: AtomicUsize,
+    shared_bytes: AtomicUsize,
+    is_evicted: AtomicBool,
+    eviction: Notify,
+    /// The leases that it was granted, and that are not known to have ended.
+    pub(crate) leases: Mutex<VecDeque<i64>>,
+}
+
+/// Bytes on an account, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    account: Arc<Account>,
+    bytes: usize,
+    /// Kept, so that no other piece gets its address.
+    shared: Option<Box<Bytes>>,
+}
+
+impl Ledger {
+    pub(crate) fn new(bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self { bytes_max, ..Self::default() })
+    }
+
+    /// An empty account.
+    pub(crate) fn open(self: &Arc<Self>, client: ClientId) -> Arc<Account> {
+        let account = Arc::new(Account {
+            ledger: Arc::clone(self),
+            client,
+            own_bytes: 0.into(),
+            shared_bytes: 0.into(),
+            is_evicted: false.into(),
+            eviction: Notify::new(),
+            leases: Mutex::default(),
+        });
+        self.accounts.lock().insert(client, Arc::downgrade(&account));
+        account
+    }
+
+    /// What all hold.
+    pub(crate) fn load(&self) -> Load {
+        Load { used: self.held_bytes() as u64, waiting: 0 }
+    }
+
+    fn held_bytes(&self) -> usize {
+        usize::try_from(self.bytes.load(Relaxed)).unwrap_or(0)
+    }
+
+    /// One part of the sum has another size.
+    fn shift(&self, from: usize, to: usize) {
+        if from != to {
+            self.bytes.fetch_add(to.wrapping_sub(from).cast_signed(), Relaxed);
+        }
+        if to > from && self.held_bytes() > self.bytes_max {
+            self.evict();
+        }
+    }
+
+    /// Evicts the largest, unless those that are on their way out make room.
+    fn evict(&self) {
+        let accounts: Vec<_> = self.accounts.lock().values().filter_map(Weak::upgrade).collect();
+        let (leaving, staying): (Vec<_>, Vec<_>) = accounts.iter().partition(|it| it.is_evicted());
+        let leaving_bytes: usize = leaving.iter().map(|it| it.held_bytes()).sum();
+        if self.held_bytes().saturating_sub(leaving_bytes) > self.bytes_max
+            && let Some(largest) = staying.iter().max_by_key(|it| it.held_bytes())
+        {
+            largest.is_evicted.store(true, Relaxed);
+            largest.eviction.notify_one();
+        }
+    }
+
+    fn share(&self, piece: &Bytes) {
+        let holders =
+            *self.shared.lock().entry(identity(piece)).and_modify(|it| *it += 1).or_insert(1);
+        if holders == 1 {
+            self.shift(0, piece.len());
+        }
+    }
+
+    fn unshare(&self, piece: &Bytes) {
+        if let Entry::Occupied(mut holders) = self.shared.lock().entry(identity(piece)) {
+            *holders.get_mut() -= 1;
+            if *holders.get() == 0 {
+                holders.remove();
+                self.shift(piece.len(), 0);
+            }
+        }
+    }
+}
+
+fn identity(piece: &Bytes) -> (usize, usize) {
+    (piece.as_ptr().addr(), piece.len())
+}
+
+impl Account {
+    /// Charges bytes that only this connection holds.
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        let mut charge = Charge { account: Arc::clone(self), bytes: 0, shared: None };
+        charge.set(bytes);
+        charge
+    }
+
+    /// Charges a piece of an answer, which other answers may have too.
+    pub(crate) fn charge_piece(self: &Arc<Self>, piece: &Bytes) -> Charge {
+        if piece.len() < SHARED_BYTES_MIN {
+            return self.charge(piece.len());
+        }
+        self.shared_bytes.fetch_add(piece.len(), Relaxed);
+        self.ledger.share(piece);
+        Charge { account: Arc::clone(self), bytes: 0, shared: Some(Box::new(piece.clone())) }
+    }
+
+    /// Whether its connection is to be closed. Nothing more is to be made for it.
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.is_evicted.load(Relaxed)
+    }
+
+    /// Resolves when it is, for the one task that serves the connection.
+    pub(crate) async fn evicted(&self) {
+        self.eviction.notified().await;
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.own_bytes.load(Relaxed) + self.shared_bytes.load(Relaxed)
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.ledger.accounts.lock().remove(&self.client);
+    }
+}
+
+impl Charge {
+    pub(crate) fn account(&self) -> &Arc<Account> {
+        &self.account
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn add(&mut self, bytes: usize) {
+        self.set(self.bytes + bytes);
+    }
+
+    pub(crate) fn set(&mut self, bytes: usize) {
+        let difference = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
+        if difference != 0 {
+            let before = self.account.own_bytes.fetch_add(difference, Relaxed);
+            let in_steps = |bytes: usize| bytes - bytes % STEP_BYTES;
+            self.account.ledger.shift(in_steps(before), in_steps(before.wrapping_add(difference)));
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+        if let Some(piece) = &self.shared {
+            self.account.ledger.unshare(piece);
+            self.account.shared_bytes.fetch_sub(piece.len(), Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_is_evicted_whoever_passes_the_budget() {
+        let ledger = Ledger::new(10 * STEP_BYTES);
+        let accounts = [1, 2, 3].map(|client| ledger.open(client));
+        let evicted = || accounts.each_ref().map(|account| account.is_evicted());
+        let mut charges =
+            [(0, 1), (1, 6), (2, 3)].map(|(at, steps)| accounts[at].charge(steps * STEP_BYTES));
+        assert_eq!(evicted(), [false; 3]);
+        for _ in 0..6 {
+            charges[0].add(STEP_BYTES);
+            assert_eq!(evicted(), [false, true, false]);
+        }
+        charges[2].add(STEP_BYTES);
+        assert_eq!(evicted(), [true, true, false]);
+        drop((charges, accounts));
+        assert_eq!((ledger.bytes.load(Relaxed), ledger.accounts.lock().len()), (0, 0));
+    }
+
+    #[test]
+    fn a_shared_value_counts_once_until_its_last_holder_goes() {
+        let (ledger, value) = (Ledger::new(100_000), Bytes::from(vec![0; 100_000]));
+        let mut charges: Vec<_> =
+            (0..9).map(|client| ledger.open(client).charge_piece(&value)).collect();
+        while !charges.is_empty() {
+            assert_eq!(ledger.held_bytes(), 100_000);
+            assert!(!charges.remove(0).account.is_evicted());
+        }
+        assert_eq!(ledger.held_bytes(), 0);
+    }
+}
