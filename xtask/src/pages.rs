@@ -3,6 +3,7 @@
 //! - `` `path/to/file.rs::function` `` in a page names a function of that file; `file.rs::Type::function` does, too.
 //! - `etcd-semantics#name` anywhere cites the rule under that heading of `docs/etcd-semantics.md`. Each rule there has
 //!   lines that name its source in etcd and a test of ours.
+//! - Each row of a table of `docs/limits.md` with a column of tests names a function that exists, or has a dash.
 //! - A link to a file, and a page cited by its path, lead somewhere.
 
 use std::{collections::BTreeSet, fs, path::Path};
@@ -13,6 +14,9 @@ use crate::source::{self, Source};
 
 /// The page of etcd's rules.
 const RULES: &str = "docs/etcd-semantics.md";
+
+/// The page of limits.
+const LIMITS: &str = "docs/limits.md";
 
 /// What stands before the name of a cited rule.
 const CITATION: &str = "etcd-semantics#";
@@ -31,6 +35,8 @@ pub(crate) fn check() -> Result<()> {
     }
     let read = |path: &str| fs::read_to_string(source::root().join(path)).ok();
     problems.extend(pages.iter().flat_map(|page| absent_functions(page, &read)));
+    let limits = pages.iter().filter(|page| page.path == LIMITS);
+    problems.extend(limits.flat_map(|page| absent_tests(page, &sources)));
     if problems.is_empty() { Ok(()) } else { bail!("{}", problems.join("\n")) }
 }
 
@@ -86,6 +92,22 @@ fn absent_functions(page: &Source, read: &dyn Fn(&str) -> Option<String>) -> Vec
             !read(&format!("{file}.rs")).is_some_and(|text| defines(&text, item))
         })
         .map(|(quoted, _)| format!("{}: there is no {quoted}", page.path))
+        .collect()
+}
+
+/// Rows whose last cell is to be a test, and is neither that nor a dash.
+fn absent_tests(page: &Source, sources: &[Source]) -> Vec<String> {
+    let heads = sources.iter().flat_map(|source| source.text.split("fn ").skip(1));
+    let functions: BTreeSet<_> = heads.map(|head| leading(head, |c| c != '(')).collect();
+    let tables = page.text.split("| Test |\n").skip(1);
+    let rows =
+        tables.flat_map(|table| table.lines().skip(1).take_while(|row| row.starts_with('|')));
+    rows.filter_map(|row| row.rsplit('|').nth(1))
+        .map(|cell| cell.trim_matches([' ', '`']))
+        .filter(|name| *name != "-" && !functions.contains(name))
+        .map(|name| {
+            format!("{}: a row ends with {name:?}, which is no test and no dash", page.path)
+        })
         .collect()
 }
 
@@ -174,5 +196,13 @@ mod tests {
         assert_eq!(absent("README.md", "[a](docs/a.md), `docs/a.md`. `docs/b/`"), [""; 0]);
         assert_eq!(absent("x/a.rs", "// `docs/a.md`, `c.md`"), ["x/a.rs: there is no c.md"]);
         assert_eq!(absent("docs/b.md", "[c](c.md)"), ["docs/b.md: there is no c.md"]);
+    }
+
+    #[test]
+    fn the_test_of_a_limit_exists() {
+        let page =
+            "| What | Test |\n|---|---|\n| a | `here` |\n| b | - |\n| c | `gone` |\n\n| d | e |";
+        let absent = absent_tests(&source("p.md", page), &[source("a.rs", "fn here() {}")]);
+        assert!(matches!(&absent[..], [one] if one.contains("gone")));
     }
 }
