@@ -219,4 +219,15 @@ mod tests {
         }
         assert!((0..packed.len()).all(|cut| unpack(&packed[..cut]).is_none()));
     }
+
+    #[test]
+    fn a_sound_block_that_makes_too_much_is_refused() {
+        // One byte, repeated 19 times and 255 more for each of `runs`; then five bytes.
+        let packed = |runs: usize| {
+            let length = u32::try_from(25 + 255 * runs).unwrap().to_le_bytes();
+            [&[COMPRESSED][..], &length, b"\x1fa\x01\0", &vec![255; runs], b"\0\x50aaaaa"].concat()
+        };
+        assert_eq!(unpack(&packed(1)).unwrap(), vec![b'a'; 280]);
+        assert!(unpack(&packed(BODY_BYTES_MAX / 255 + 1)).is_none());
+    }
 }

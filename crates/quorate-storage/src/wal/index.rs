@@ -443,4 +443,14 @@ mod tests {
         let other = Change::State { hard_state, base: Some(&base(4)), next: Index(9) };
         assert!(index.apply(GROUP, &other, place(3)).is_err());
     }
+
+    #[test]
+    fn compaction_gives_the_memory_of_spans_back() {
+        let mut index = LogIndex::default();
+        (1..=1000).for_each(|first| save(&mut index, first, 1, 1).unwrap());
+        let capacity = |index: &LogIndex| index.group(GROUP).unwrap().spans.0.capacity();
+        assert!(capacity(&index) >= 1000);
+        index.apply(GROUP, &Change::Compacted { base: &base(990) }, place(2)).unwrap();
+        assert!(capacity(&index) <= SPANS_KEPT);
+    }
 }
