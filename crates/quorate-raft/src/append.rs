@@ -135,7 +135,8 @@ impl Core {
         }
         let lease_ns = self.configurations.lease_ns(self.commit);
         let first = Index(batch.prev.index.0 + 1 + skip as u64);
-        if first <= self.log.last().index {
+        let replaces = first <= self.log.last().index;
+        if replaces {
             self.log.truncate_from(first);
             if !self.config.has(Mutant::ReplacedChangeCounts) {
                 self.configurations.truncate_from(first);
@@ -151,7 +152,9 @@ impl Core {
         }
         let range = crate::EntryRange { first, last: self.log.last().index };
         self.stage_append(range, Origin::Received { skip }, ctx);
-        self.take_memberships(batch, first);
+        if replaces || !batch.memberships.is_empty() {
+            self.take_memberships(batch, first);
+        }
         self.respect_lease(lease_ns, ctx.now);
     }
 
