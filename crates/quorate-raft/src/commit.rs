@@ -9,11 +9,9 @@ use crate::machine::{Core, StepContext};
 use crate::{EntryRange, Index, Mono, Mutant};
 
 impl Core {
-    /// A leader counts again, unless another one may hold a lease. Says whether the commit index moved.
+    /// A leader counts again, and commits unless another one may hold a lease. Says whether the commit index moved.
     pub(crate) fn advance_commit(&mut self, now: Mono) -> bool {
-        if self.is_held(now) {
-            return false;
-        }
+        let is_held = self.is_held(now);
         let (id, durable) = (self.config.id, self.durability.durable());
         let State::Leader(lead) = &mut self.state else { return false };
         let durable = if self.config.has(Mutant::OwnCopyBeforeDurable) {
@@ -27,14 +25,20 @@ impl Core {
             let best = lead.peers.iter().map(|peer| peer.match_index).max();
             reached = best.unwrap_or(durable).min(durable);
         }
+        if reached <= self.commit {
+            return false;
+        }
         let foreign = self.log.term_at(reached) != Some(self.term)
             && !self.config.has(Mutant::EarlierTermCounted);
-        if reached <= self.commit || foreign {
+        if foreign {
+            return false;
+        }
+        lead.lease.follow_quorum(reached);
+        if is_held {
             return false;
         }
         let bytes = self.log.bytes_between(self.commit, reached);
         lead.uncommitted_bytes = lead.uncommitted_bytes.saturating_sub(bytes);
-        lead.lease.follow_commit(reached);
         self.commit = reached;
         true
     }

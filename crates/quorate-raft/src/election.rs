@@ -80,6 +80,11 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
+    /// Whether `commit` covers all that earlier leaders may have committed.
+    pub(crate) fn knows_all(&self, commit: Index) -> bool {
+        commit.next() >= self.term_start
+    }
+
     /// The members with data that vote, beside the leader.
     fn with_data<'a>(&'a self, quorum: &'a Quorum) -> impl Iterator<Item = &'a Progress> {
         let has_data = |peer: &&Progress| !peer.node.is_witness() && quorum.contains(peer.node);

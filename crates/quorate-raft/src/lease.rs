@@ -17,8 +17,10 @@
 //!
 //! A membership without a lease costs nothing. While a change is not committed, the longest lease counts that it and those before it name.
 //!
-//! While it waits, a new leader answers reads [by asking a quorum](crate::read), if its log had nothing open when it was elected. Left out: where it
-//! had, those reads that what is open has nothing to do with (`LeaseGuard`'s "limbo region"): only the state machine could tell them apart.
+//! While it waits out the lease that it inherited, a new leader reads if its log had nothing open when it was elected: by
+//! [asking a quorum](crate::read) until its first entry is durable on one, and alone from then on. Every later leader holds that entry and waits for
+//! it, and an earlier one can commit nothing more. Left out: reads that open entries have nothing to do with (`LeaseGuard`'s "limbo region");
+//! `docs/decisions/0028-an-inherited-lease-needs-no-common-clock.md`.
 
 use std::collections::VecDeque;
 
@@ -29,9 +31,9 @@ use crate::{Index, Membership, Mono, Mutant, Origin};
 /// A leader's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lease {
-    /// Entries that it made and that are not committed, with the moment of each: one in an eighth of a lease.
+    /// Entries that it made and that no quorum holds, with the moment of each: one in an eighth of a lease.
     pub(crate) made: VecDeque<(Index, Mono)>,
-    /// When the newest of those that are committed was made.
+    /// When the newest of those that a quorum holds was made.
     pub(crate) since: Option<Mono>,
     /// Somebody was told to take over.
     pub(crate) is_given_up: bool,
@@ -49,9 +51,9 @@ impl Lease {
         }
     }
 
-    /// The commit index of its leader moved.
-    pub(crate) fn follow_commit(&mut self, commit: Index) {
-        while let Some((_, at)) = self.made.pop_front_if(|(index, _)| *index <= commit) {
+    /// A quorum holds its leader's log up to `reached`, durably.
+    pub(crate) fn follow_quorum(&mut self, reached: Index) {
+        while let Some((_, at)) = self.made.pop_front_if(|(index, _)| *index <= reached) {
             self.since = Some(at);
         }
     }
@@ -73,7 +75,7 @@ impl Core {
         let lasts = |since: Mono| now.since(since) < lease_ns - lease_ns / 8;
         !is_changing
             && (!lead.lease.is_given_up || self.config.has(Mutant::LeaseOutlivesTransfer))
-            && self.commit >= lead.term_start
+            && (lead.knows_all(self.commit) || self.config.has(Mutant::InheritedLeaseIgnoresOpen))
             && lead.lease.since.is_some_and(lasts)
     }
 

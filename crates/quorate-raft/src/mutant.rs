@@ -95,6 +95,7 @@ mutants! {
     LearnerLooksForNobody = 59: "who has no leader and can't lead waits for a quiet one for ever", "Quorate";
     TermUnbounded = 60: "one message uses up the terms", "Quorate";
     WitnessKnowsMost = 61: "a witness gets what no other member has on its disk", "Quorate";
+    InheritedLeaseIgnoresOpen = 62: "a new leader reads by its lease past entries that its predecessor may have committed", "LeaseGuard, arXiv 2512.15659";
 }
 
 impl Mutant {

@@ -233,7 +233,7 @@ impl Core {
     pub(crate) fn ask_round(&mut self, ctx: &mut StepContext<'_>) {
         match (&self.state, self.leader) {
             (State::Leader(lead), _) => {
-                let knows_all = self.commit.next() >= lead.term_start;
+                let knows_all = lead.knows_all(self.commit);
                 let may_ask = knows_all || self.config.has(Mutant::ReadBeforeTermCommit);
                 if may_ask && self.reads.begin(self.commit) {
                     self.send_round(ctx);

@@ -20,9 +20,9 @@ pub(crate) const MEMBERS_MAX: usize = 8;
 const OF_LATE_ANSWERS: u16 = 21;
 
 /// Bugs of the core that show only where the membership changes.
-const BUGS_OF_CHANGES: [u16; 7] = [47, 48, 51, 52, 53, 54, 55];
+const BUGS_OF_CHANGES: [u16; 8] = [47, 48, 51, 52, 53, 54, 55, 62];
 /// Those of them that show only where leaders hold leases.
-const BUGS_OF_LEASES: [u16; 3] = [53, 54, 55];
+const BUGS_OF_LEASES: [u16; 4] = [53, 54, 55, 62];
 
 /// Those that show only where groups fall silent.
 const BUGS_OF_QUIET: [u16; 3] = [57, 58, 59];
