@@ -1,6 +1,8 @@
 //! Groups that fall silent, and what wakes their members.
 
-use quorate_raft::{Config, EntryId, Event, Fault, Index, Message, NodeId, Role, Term, Verdict};
+use quorate_raft::{
+    Config, EntryId, Event, Fault, Index, Membership, Message, NodeId, Role, Term, Verdict,
+};
 
 use crate::solo::{Solo, config, id, recovered};
 
@@ -181,4 +183,26 @@ fn a_follower_whose_disk_is_full_falls_silent_with_the_others() {
     solo.give(Event::Fault(Fault::DiskFull));
     solo.hear(LEADER.0, heartbeat(1, true));
     assert!(solo.core.view().is_quiet);
+}
+
+/// It never hears that it was removed, and asks for votes for as long as it runs.
+#[test]
+fn a_removed_member_that_still_runs_keeps_nobody_awake() {
+    let mut solo = quiet_leader();
+    let membership = Membership::of_voters([1, 2].map(NodeId));
+    solo.give(Event::ChangeMembership { membership: &membership });
+    for index in 2..=3 {
+        solo.sync();
+        solo.matched(2, index);
+    }
+    assert_eq!(solo.core.view().membership, &membership);
+    let falls_silent = (0..100).any(|_| {
+        solo.hear(2, Message::HeartbeatReply { term: Term(1), round: 0 });
+        assert!(!solo.answers_candidate());
+        solo.wake();
+        solo.core.view().is_quiet
+    });
+    assert!(falls_silent);
+    assert!(!solo.answers_candidate());
+    assert_eq!((solo.core.view().role, solo.core.next_deadline()), (Role::Leader, None));
 }
