@@ -8,8 +8,8 @@ use crc32c::{crc32c, crc32c_append};
 /// What a segment starts with.
 pub(super) const SEGMENT_MAGIC: [u8; 8] = *b"QRTWLOG\0";
 /// The version of the format that this code writes.
-pub(super) const VERSION: u32 = 3;
-/// The oldest version that it reads: the same, but without records of removed groups.
+pub(super) const VERSION: u32 = 4;
+/// The oldest version that it reads: the same, but without records of removed groups, and without short rows.
 const VERSION_LEAST: u32 = 2;
 /// Length of a segment's header.
 pub(super) const SEGMENT_HEADER_BYTES: usize = 72;

@@ -29,12 +29,15 @@ const HAS_HARD_STATE: u8 = 1;
 const HAS_VOTE: u8 = 2;
 /// The record holds the start of the log.
 const HAS_BASE: u8 = 4;
+/// All entries of a save are normal ones of its hard state's term: a row is only a length.
+const HAS_SHORT_ROWS: u8 = 8;
 
 /// Entries of one save are cut into records of about this size, so that reading a few of them stays cheap.
 pub(super) const RECORD_BYTES_TARGET: usize = 256 * 1024;
 
 const HARD_STATE_BYTES: usize = 24;
 const ENTRY_BYTES: usize = 20;
+const SHORT_ENTRY_BYTES: usize = 4;
 const FIRST_BYTES: usize = 8;
 const META_BYTES: usize = 32;
 const MEMBER_BYTES: usize = 8;
@@ -55,21 +58,24 @@ pub(super) enum Decoded<'a> {
 pub(super) struct Entries<'a> {
     pub first: Index,
     pub count: u32,
+    /// The term of all of them, if rows are short.
+    term: Option<Term>,
     table: &'a [u8],
     payloads: &'a [u8],
 }
 
 impl<'a> Entries<'a> {
-    fn decode(fields: &mut Fields<'a>, count: u32) -> Result<Self, Flaw> {
+    fn decode(fields: &mut Fields<'a>, count: u32, term: Option<Term>) -> Result<Self, Flaw> {
         let first = Index(fields.u64()?);
         first.0.checked_add(u64::from(count)).ok_or("entries end behind the last index")?;
-        let table_bytes = (count as usize).checked_mul(ENTRY_BYTES).ok_or("too many entries")?;
+        let table_bytes =
+            (count as usize).checked_mul(row_bytes(term.is_some())).ok_or("too many entries")?;
         let table = fields.take(table_bytes)?;
-        let entries = Self { first, count, table, payloads: fields.0 };
+        let entries = Self { first, count, term, table, payloads: fields.0 };
         let mut total = 0_usize;
         let mut rows = Fields(table);
         for _ in 0..count {
-            total = total.saturating_add(Row::decode(&mut rows)?.payload_bytes);
+            total = total.saturating_add(Row::decode(&mut rows, term)?.payload_bytes);
         }
         fields.0 = &[];
         if total == entries.payloads.len() { Ok(entries) } else { Err("lengths of entries") }
@@ -79,7 +85,7 @@ impl<'a> Entries<'a> {
     pub(super) fn iter(self) -> impl Iterator<Item = (EntryMeta, &'a [u8])> {
         let (mut table, mut payloads) = (Fields(self.table), Fields(self.payloads));
         std::iter::from_fn(move || {
-            let row = Row::decode(&mut table).ok()?;
+            let row = Row::decode(&mut table, self.term).ok()?;
             Some((row.meta, payloads.take(row.payload_bytes).ok()?))
         })
     }
@@ -91,7 +97,11 @@ struct Row {
 }
 
 impl Row {
-    fn decode(fields: &mut Fields<'_>) -> Result<Self, Flaw> {
+    fn decode(fields: &mut Fields<'_>, term: Option<Term>) -> Result<Self, Flaw> {
+        if let Some(term) = term {
+            let meta = EntryMeta { term, kind: EntryKind::Normal, bytes: fields.u32()? };
+            return Ok(Self { meta, payload_bytes: meta.bytes as usize });
+        }
         let (term, bytes) = (Term(fields.u64()?), fields.u32()?);
         let payload_bytes = fields.u32()? as usize;
         let kind = match fields.u32()? {
@@ -122,7 +132,12 @@ pub(super) fn decode<'a>(raw: &Raw<'a>) -> Result<Decoded<'a>, Flaw> {
             } else {
                 Some(decode_hard_state(&mut fields, raw.flags)?)
             };
-            Decoded::Save { hard_state, entries: Entries::decode(&mut fields, raw.count)? }
+            let term = if raw.flags & HAS_SHORT_ROWS == 0 {
+                None
+            } else {
+                Some(hard_state.ok_or("short rows without a hard state")?.term)
+            };
+            Decoded::Save { hard_state, entries: Entries::decode(&mut fields, raw.count, term)? }
         }
         INSTALL => Decoded::Install {
             hard_state: decode_hard_state(&mut fields, raw.flags)?,
@@ -134,7 +149,7 @@ pub(super) fn decode<'a>(raw: &Raw<'a>) -> Result<Decoded<'a>, Flaw> {
             next: Index(fields.u64()?),
             base: if raw.flags & HAS_BASE == 0 { None } else { Some(decode_meta(&mut fields)?) },
         },
-        REWRITTEN => Decoded::Rewritten { entries: Entries::decode(&mut fields, raw.count)? },
+        REWRITTEN => Decoded::Rewritten { entries: Entries::decode(&mut fields, raw.count, None)? },
         REMOVED => Decoded::Removed,
         _ => return Err("unknown kind of record"),
     };
@@ -233,7 +248,8 @@ impl Plain<'_> {
         let count = |entries: &[Entry]| u32::try_from(entries.len()).unwrap_or(u32::MAX);
         match self {
             Self::Save { hard_state, entries, .. } => {
-                (SAVE, hard_state.as_ref().map_or(0, hard_state_flags), count(entries))
+                let rows = if self.has_short_rows() { HAS_SHORT_ROWS } else { 0 };
+                (SAVE, hard_state.as_ref().map_or(0, hard_state_flags) | rows, count(entries))
             }
             Self::Install { hard_state, .. } => (INSTALL, hard_state_flags(hard_state), 0),
             Self::Compacted { .. } => (COMPACTED, 0, 0),
@@ -246,16 +262,25 @@ impl Plain<'_> {
         }
     }
 
+    fn has_short_rows(&self) -> bool {
+        let Self::Save { hard_state: Some(HardState { term, .. }), entries, .. } = self else {
+            return false;
+        };
+        entries.iter().all(|Entry { meta, payload }| {
+            (meta.term, meta.kind, meta.bytes as usize) == (*term, EntryKind::Normal, payload.len())
+        })
+    }
+
     pub(super) fn body_bytes(&self) -> usize {
         match self {
             Self::Save { hard_state, entries, .. } => {
                 let hard_state = if hard_state.is_some() { HARD_STATE_BYTES } else { 0 };
-                hard_state + FIRST_BYTES + entries_bytes(entries)
+                hard_state + FIRST_BYTES + entries_bytes(entries, self.has_short_rows())
             }
             Self::Install { base, .. } => HARD_STATE_BYTES + meta_bytes(base),
             Self::Compacted { base } => meta_bytes(base),
             Self::State { base, .. } => HARD_STATE_BYTES + FIRST_BYTES + base.map_or(0, meta_bytes),
-            Self::Rewritten { entries, .. } => FIRST_BYTES + entries_bytes(entries),
+            Self::Rewritten { entries, .. } => FIRST_BYTES + entries_bytes(entries, false),
             Self::Removed => 0,
         }
     }
@@ -266,7 +291,7 @@ impl Plain<'_> {
                 if let Some(hard_state) = hard_state {
                     encode_hard_state(hard_state, buffer);
                 }
-                encode_entries(*first, entries, buffer);
+                encode_entries(*first, entries, self.has_short_rows(), buffer);
             }
             Self::Install { hard_state, base } => {
                 encode_hard_state(hard_state, buffer);
@@ -280,23 +305,27 @@ impl Plain<'_> {
                     encode_meta(base, buffer);
                 }
             }
-            Self::Rewritten { first, entries } => encode_entries(*first, entries, buffer),
+            Self::Rewritten { first, entries } => encode_entries(*first, entries, false, buffer),
             Self::Removed => {}
         }
     }
 }
 
-fn entry_bytes(entry: &Entry) -> usize {
-    ENTRY_BYTES + entry.payload.len()
+fn row_bytes(is_short: bool) -> usize {
+    if is_short { SHORT_ENTRY_BYTES } else { ENTRY_BYTES }
 }
 
-fn entries_bytes(entries: &[Entry]) -> usize {
-    entries.iter().map(entry_bytes).sum()
+fn entries_bytes(entries: &[Entry], is_short: bool) -> usize {
+    entries.iter().map(|entry| row_bytes(is_short) + entry.payload.len()).sum()
 }
 
-fn encode_entries(first: Index, entries: &[Entry], buffer: &mut Vec<u8>) {
+fn encode_entries(first: Index, entries: &[Entry], is_short: bool, buffer: &mut Vec<u8>) {
     buffer.extend_from_slice(&first.0.to_le_bytes());
     for Entry { meta, payload } in entries {
+        if is_short {
+            buffer.extend_from_slice(&meta.bytes.to_le_bytes());
+            continue;
+        }
         buffer.extend_from_slice(&meta.term.0.to_le_bytes());
         buffer.extend_from_slice(&meta.bytes.to_le_bytes());
         buffer.extend_from_slice(&u32::try_from(payload.len()).unwrap_or(u32::MAX).to_le_bytes());
@@ -311,7 +340,7 @@ fn encode_entries(first: Index, entries: &[Entry], buffer: &mut Vec<u8>) {
 pub(super) fn split_record(entries: &[Entry]) -> (&[Entry], &[Entry]) {
     let mut bytes = 0_usize;
     let fits = |entry: &&Entry| {
-        bytes += entry_bytes(entry);
+        bytes += ENTRY_BYTES + entry.payload.len();
         bytes <= RECORD_BYTES_TARGET
     };
     let count = entries.iter().take_while(fits).count().max(1).min(entries.len());

@@ -290,3 +290,26 @@ fn garbage_is_read_without_harm() {
         let _ = decode_segment(&image[..cut]);
     }
 }
+
+#[test]
+fn entries_of_the_current_term_have_short_rows_and_come_back_the_same() {
+    let written = |last: Entry| {
+        let (vfs, mut model) = (MemoryVfs::new(), MemoryLogStore::new());
+        let (mut wal, _) = open(&vfs).unwrap();
+        let (hard_state, entries) = (Some(hard_state(2, None)), vec![entry(2, 1, 8), last]);
+        let steps = [Step::Save { group: 0, hard_state, first: 1, entries }];
+        append(&mut model, &steps).unwrap();
+        append(&mut wal, &steps).unwrap();
+        wal.sync().unwrap();
+        let bytes = wal.stats().written_bytes;
+        drop(wal);
+        assert_eq!(open(&vfs).unwrap().1, all_of(&model, 1));
+        bytes
+    };
+    let normal = entry(2, 2, 8);
+    let with = |meta| Entry { meta, ..normal.clone() };
+    let membership = with(EntryMeta { kind: EntryKind::Membership, ..normal.meta });
+    let of_witness = with(EntryMeta { bytes: 99, ..normal.meta });
+    let long = written(normal) + 2 * 16;
+    assert_eq!([entry(3, 2, 8), membership, of_witness].map(written), [long; 3]);
+}

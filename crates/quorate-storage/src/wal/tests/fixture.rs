@@ -6,7 +6,7 @@ use std::{fs, path::PathBuf};
 
 use super::*;
 
-const THIS: &str = "v3";
+const THIS: &str = "v4";
 
 fn fixture(version: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(version)
@@ -66,7 +66,7 @@ fn kept(version: &str) -> MemoryVfs {
 /// Groups 0 to 2 are the same in all of them.
 #[test]
 fn a_log_of_any_version_opens() {
-    for version in ["v2", THIS] {
+    for version in ["v2", "v3", THIS] {
         let (_, groups) = open(&kept(version)).unwrap();
         assert_eq!(groups, written().1, "{version}");
     }
