@@ -232,6 +232,9 @@ def story_of_witness(cluster):
     writes = itertools.count()
     write = lambda: cluster.run("put", f"members/{next(writes)}", "")
 
+    judged = cluster.run("endpoint", "invariants", "--cluster", program=ours)
+    assert "members=3 silent=0" in judged, f"the witness is not judged: {judged}"
+
     print("each of two members and a witness is killed", flush=True)
     for member in [*first, witness, *first]:
         write()

@@ -64,6 +64,18 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// [`ServerError::Internal`] when there is no core to look at.
     fn raft(&self) -> impl Future<Output = Result<RaftResponse, ServerError>> + Send;
 
+    /// The same of a witness, which is asked over the peer connection.
+    ///
+    /// # Errors
+    /// [`MembersError::NotFound`]: it is no witness of this cluster. [`ServerError::Timeout`]: it did not answer.
+    fn raft_of_witness(
+        &self,
+        id: u64,
+    ) -> impl Future<Output = Result<RaftResponse, ServerError>> + Send {
+        let _ = id;
+        async { Err(ServerError::Members(MembersError::NotFound)) }
+    }
+
     /// Hands leadership to the member `to`, and resolves when this member knows it as the leader.
     ///
     /// # Errors

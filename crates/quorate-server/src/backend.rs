@@ -145,6 +145,10 @@ impl Backend for Handle {
         Wait(slot).await.map(inspection::response).map_err(server_error)
     }
 
+    async fn raft_of_witness(&self, id: u64) -> Result<RaftResponse, ServerError> {
+        inspection::ask_witness(&self.0, NodeId(id)).await
+    }
+
     async fn move_leader(&self, to: u64) -> Result<(), ServerError> {
         let Shared { host, replica, config, .. } = &*self.0;
         let (status, clock) = (&replica.status, &host.clock);
@@ -239,9 +243,11 @@ impl Backend for Handle {
             Answer::Members(Changed::Refused(error)) => Err(error.into()),
             Answer::Members(_) => Err(ServerError::Timeout),
             Answer::Failed(words) => Err(ServerError::Internal(words)),
-            Answer::TryAgain | Answer::Hash(_) | Answer::Renewed(_) | Answer::TimeToLive(_) => {
-                Err(ServerError::LeaderChanged)
-            }
+            Answer::TryAgain
+            | Answer::Hash(_)
+            | Answer::Inspected(_)
+            | Answer::Renewed(_)
+            | Answer::TimeToLive(_) => Err(ServerError::LeaderChanged),
         }
     }
 
@@ -253,6 +259,7 @@ impl Backend for Handle {
             Answer::Renewed(_)
             | Answer::TryAgain
             | Answer::Hash(_)
+            | Answer::Inspected(_)
             | Answer::TimeToLive(_)
             | Answer::Members(_) => Err(ServerError::LeaderChanged),
         }
@@ -262,7 +269,11 @@ impl Backend for Handle {
         let left = match self.ask_leader(&Call::TimeToLive { id }).await? {
             Answer::TimeToLive(left) => left,
             Answer::Failed(words) => return Err(ServerError::Internal(words)),
-            Answer::TryAgain | Answer::Hash(_) | Answer::Renewed(_) | Answer::Members(_) => {
+            Answer::TryAgain
+            | Answer::Hash(_)
+            | Answer::Inspected(_)
+            | Answer::Renewed(_)
+            | Answer::Members(_) => {
                 return Err(ServerError::LeaderChanged);
             }
         };

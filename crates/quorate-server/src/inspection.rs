@@ -1,10 +1,47 @@
 //! What the Raft side knows, as `quorate ctl endpoint invariants` is told it.
 
-use quorate_host::Inspection;
+use std::sync::Arc;
+
+use prost::Message as _;
+use quorate_etcd::backend::{MembersError, ServerError};
+use quorate_host::{
+    Inspection, Waiter, nanoseconds,
+    oneshot::{Slot, Wait},
+};
 use quorate_proto::inspect::{self, RaftResponse};
 use quorate_raft::{EntryId, NodeId, Role};
 
-/// The same as a message.
+use crate::{
+    leader_rpc::{Answer, Asked, Call},
+    shared::Shared,
+};
+
+/// Asks a witness, which clients can't find, and waits for an election timeout.
+pub(crate) async fn ask_witness(
+    shared: &Arc<Shared>,
+    witness: NodeId,
+) -> Result<RaftResponse, ServerError> {
+    if !witness.is_witness() || !shared.replica.members().contains(witness) {
+        return Err(ServerError::Members(MembersError::NotFound));
+    }
+    let (slot, mut asked) = (Slot::here(), Asked::new(shared));
+    shared.calls.ask(shared, (witness, &Call::Inspect), &slot, &mut asked);
+    let clock = &shared.host.clock;
+    let deadline = clock.now().after(nanoseconds(shared.config.election_timeout));
+    let Some(Answer::Inspected(encoded)) = clock.before(deadline, Wait(slot)).await else {
+        return Err(ServerError::Timeout);
+    };
+    RaftResponse::decode(encoded).map_err(|_| ServerError::Timeout)
+}
+
+/// Answers a member that asks so.
+pub(crate) fn tell(shared: &Shared, done: impl FnOnce(Answer) + Send + 'static) {
+    let answer = |found| Answer::Inspected(response(found).encode_to_vec().into());
+    let then = move |found: Result<_, _>| done(found.map_or(Answer::TryAgain, answer));
+    shared.replica.inspect(Waiter::Call(Box::new(then)));
+}
+
+/// What was found, as a message.
 pub(crate) fn response(found: Inspection) -> RaftResponse {
     RaftResponse {
         header: None,

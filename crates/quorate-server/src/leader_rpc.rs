@@ -9,7 +9,7 @@
 //! The keys of a lease, of which there may be very many, are no matter of the leader's: whoever asks for them reads them from its
 //! own state.
 //!
-//! One call is for any member: its hash, which [`corruption`] compares.
+//! Two calls are for any member: its hash, which [`corruption`] compares, and its [`inspection`].
 //!
 //! Bodies are a byte that says what it is, then fixed little-endian numbers.
 
@@ -38,7 +38,7 @@ use quorate_raft::{NodeId, Term};
 
 use crate::{
     bugs::Bug,
-    corruption,
+    corruption, inspection,
     member_changes::{self, Changed},
     shared::Shared,
 };
@@ -57,6 +57,8 @@ pub(crate) enum Call {
     Members(u64, MembersChange),
     /// The hash of the history up to this revision.
     Hash { revision: i64 },
+    /// What its Raft side knows. Needs no leader.
+    Inspect,
 }
 
 /// The leader's answer.
@@ -72,6 +74,8 @@ pub(crate) enum Answer {
     Members(Changed),
     /// The member's hash.
     Hash(HashKv),
+    /// An encoded `RaftResponse`.
+    Inspected(Bytes),
     /// The leader's state can't be read: its words for it.
     Failed(String),
 }
@@ -114,6 +118,9 @@ impl Drop for Served {
 impl Call {
     /// Does it on this node if it leads, and hands the answer to `done`: now, or later on another thread.
     pub(crate) fn serve(self, shared: &Arc<Shared>, done: impl FnOnce(Answer) + Send + 'static) {
+        if self == Self::Inspect {
+            return inspection::tell(shared, done);
+        }
         let Some(served) =
             Served::admit(&shared.calls.served_bytes, CALL_BYTES + self.list_bytes())
         else {
@@ -132,7 +139,7 @@ impl Call {
                 _,
                 MembersChange::Add { peer_urls, .. } | MembersChange::Update { peer_urls, .. },
             ) => peer_urls.iter().map(|url| size_of::<String>() + url.len()).sum(),
-            Self::Members(..) | Self::TimeToLive { .. } | Self::Hash { .. } => 0,
+            Self::Members(..) | Self::TimeToLive { .. } | Self::Hash { .. } | Self::Inspect => 0,
         }
     }
 
@@ -149,7 +156,10 @@ impl Call {
             (Ok(()), Some(term)) => self.perform(&server, (term, waits), done),
             (Ok(()), None) => match self {
                 Self::Hash { revision } => corruption::hash(&server, revision, done),
-                Self::Renew { .. } | Self::TimeToLive { .. } | Self::Members(..) => {
+                Self::Renew { .. }
+                | Self::TimeToLive { .. }
+                | Self::Members(..)
+                | Self::Inspect => {
                     done(Answer::TryAgain);
                 }
             },
@@ -176,6 +186,7 @@ impl Call {
                 }
                 None => done(Answer::TryAgain),
             },
+            Self::Inspect => inspection::tell(shared, done),
             Self::Hash { revision } => corruption::hash(shared, revision, done),
             Self::TimeToLive { id } => {
                 beside(shared, done, move |server, done| done(time_to_live(server, term, id)));
@@ -212,6 +223,7 @@ impl Call {
                 out.put_u8(4);
                 out.put_i64_le(*revision);
             }
+            Self::Inspect => out.put_u8(5),
         }
         out.freeze()
     }
@@ -232,6 +244,7 @@ impl Call {
                 Some(Self::Members(id, change_of(id, body)?))
             }
             4 => Some(Self::Hash { revision: i64::from_le_bytes(body.try_into().ok()?) }),
+            5 => body.is_empty().then_some(Self::Inspect),
             _ => None,
         }
     }
@@ -258,6 +271,10 @@ impl Answer {
                 out.put_u32_le(hashed.hash);
                 out.put_i64_le(hashed.compact_revision);
                 out.put_i64_le(hashed.hash_revision);
+            }
+            Self::Inspected(encoded) => {
+                out.put_u8(8);
+                out.put_slice(encoded);
             }
             Self::Failed(words) => {
                 out.put_u8(5);
@@ -303,6 +320,7 @@ impl Answer {
                     hash_revision,
                 }))
             }
+            8 => Some(Self::Inspected(body)),
             5 => Some(Self::Failed(String::from_utf8_lossy(&body).into_owned())),
             _ => None,
         }

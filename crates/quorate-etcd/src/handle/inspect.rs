@@ -15,12 +15,15 @@ use crate::{
 /// Tells what the member's core knows at one moment. Answers without a leader, too.
 ///
 /// # Errors
-/// Those of [`Backend::raft`].
+/// Those of [`Backend::raft`] and [`Backend::raft_of_witness`].
 pub async fn raft<B: Backend>(
     front: &Front<B>,
-    _: RaftRequest,
+    request: RaftRequest,
 ) -> Result<RaftResponse, ServerError> {
-    let picture = front.backend.raft().await?;
+    let picture = match request.witness {
+        0 => front.backend.raft().await?,
+        witness => front.backend.raft_of_witness(witness).await?,
+    };
     Ok(RaftResponse { header: Some(front.header()), ..picture })
 }
 

@@ -61,7 +61,7 @@ async fn the_raft_side_is_told_without_a_leader_under_a_header() {
     let home = Home::open();
     home.server.set_leader(false);
     let mut client = InspectClient::new(home.channel().await);
-    let picture = client.raft(RaftRequest {}).await.unwrap().into_inner();
+    let picture = client.raft(RaftRequest::default()).await.unwrap().into_inner();
     assert_eq!((picture.term, picture.voters), (TERM, vec![IDENTITY.member_id]));
     let header = picture.header.unwrap();
     assert_eq!((header.cluster_id, header.member_id), (IDENTITY.cluster_id, IDENTITY.member_id));

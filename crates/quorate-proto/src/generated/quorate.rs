@@ -29,7 +29,11 @@ pub struct PeerLink {
     pub phi_milli: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RaftRequest {}
+pub struct RaftRequest {
+    /// A witness to ask in place of the member that is called: it has no client URLs. 0: none.
+    #[prost(uint64, tag = "1")]
+    pub witness: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RaftResponse {
     #[prost(message, optional, tag = "1")]

@@ -220,6 +220,12 @@ fn a_witness_keeps_a_cluster_of_two_going() {
     let third = cluster.join_as(first, "w");
     assert!(witness.is_witness() && cluster.handle(third).is_witness());
     cluster.run_until(|cluster| membership(cluster, first).voters.contains(&witness));
+    let (through, direct) = (cluster.handle(first), cluster.handle(third));
+    cluster.wait(async move {
+        let told = through.raft_of_witness(witness.0).await.unwrap();
+        assert_eq!(told.incarnation, direct.raft().await.unwrap().incarnation);
+        assert!(through.raft_of_witness(witness.0 ^ 1).await.is_err());
+    });
 
     let mut key = 1;
     for gone in [1 - first, first, third, first, 1 - first, 0, 1] {

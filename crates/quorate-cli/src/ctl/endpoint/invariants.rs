@@ -37,10 +37,13 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 const HASH_TRIES: usize = 5;
 
 /// An endpoint that answered.
+#[derive(Clone)]
 struct Member {
     endpoint: String,
     channel: Channel,
     id: u64,
+    /// The same id if it is a witness that is asked through another member; otherwise 0.
+    witness: u64,
     cluster: u64,
     revision: i64,
 }
@@ -57,6 +60,7 @@ pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(),
         return Err(coded(exit::UNKNOWN, cluster.missing.join("; ")));
     }
     one_cluster(&members)?;
+    meet_witnesses(session, &mut members, &mut cluster).await;
     tokio::time::sleep(ASK_AGAIN_AFTER).await;
     go_on(session, &mut members, &mut cluster).await;
     // Witnesses have no state.
@@ -111,14 +115,31 @@ async fn begin(session: &Session, endpoints: Vec<String>, cluster: &mut Cluster)
     members
 }
 
+/// Witnesses name no client URLs: each is asked through the first member that reaches it.
+async fn meet_witnesses(session: &Session, members: &mut Vec<Member>, cluster: &mut Cluster) {
+    let direct = members.clone();
+    'witnesses: for id in cluster.silent().into_iter().filter(|id| NodeId(*id).is_witness()) {
+        let endpoint = format!("witness {id:x}");
+        for through in &direct {
+            let Ok(answer) = ask(session, &endpoint, &through.channel, id).await else { continue };
+            let first = Picture::from(&answer);
+            members.push(Member { endpoint: endpoint.clone(), id, witness: id, ..through.clone() });
+            cluster.members.push(Seen { id, endpoint, first, second: None });
+            continue 'witnesses;
+        }
+        cluster.missing.push(format!("{endpoint}: no member reaches it"));
+    }
+}
+
 async fn meet(session: &Session, endpoint: &str) -> Result<(Member, RaftResponse), CallError> {
     let channel = session.connect_to(endpoint).await?;
-    let answer = ask(session, endpoint, &channel).await?;
+    let answer = ask(session, endpoint, &channel, 0).await?;
     let header = answer.header.unwrap_or_default();
     let member = Member {
         endpoint: endpoint.to_owned(),
         channel,
         id: header.member_id,
+        witness: 0,
         cluster: header.cluster_id,
         revision: header.revision,
     };
@@ -130,9 +151,10 @@ async fn ask(
     session: &Session,
     endpoint: &str,
     channel: &Channel,
+    witness: u64,
 ) -> Result<RaftResponse, CallError> {
     let mut client = InspectClient::new(channel.clone());
-    let call = async { client.raft(RaftRequest {}).await.map_err(not_ours) };
+    let call = async { client.raft(RaftRequest { witness }).await.map_err(not_ours) };
     session.call(call).await.map_err(|error| at(endpoint, &error))
 }
 
@@ -153,7 +175,7 @@ fn not_ours(status: Status) -> Status {
 /// Asks those who answered again.
 async fn go_on(session: &Session, members: &mut [Member], cluster: &mut Cluster) {
     for (member, seen) in members.iter_mut().zip(&mut cluster.members) {
-        match ask(session, &member.endpoint, &member.channel).await {
+        match ask(session, &member.endpoint, &member.channel, member.witness).await {
             Ok(answer) => {
                 member.revision = answer.header.unwrap_or_default().revision;
                 seen.second = Some(Picture::from(&answer));
@@ -183,7 +205,9 @@ async fn hash(session: &Session, members: &mut [Member], cluster: &mut Cluster) 
         }
         tokio::time::sleep(ASK_AGAIN_AFTER).await;
         for member in &mut *members {
-            if let Ok(answer) = ask(session, &member.endpoint, &member.channel).await {
+            if let Ok(answer) =
+                ask(session, &member.endpoint, &member.channel, member.witness).await
+            {
                 member.revision = answer.header.unwrap_or_default().revision;
             }
         }

@@ -7,8 +7,6 @@
 //! What a member tells is durable there, but for `commit` and `applied`, which a restart may take back.
 //!
 //! Source: Raft paper, figure 3; the names of the first five are its own.
-//!
-//! Left out: a change of members between the answers; there is none yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -348,7 +346,11 @@ fn is_same_run(first: &Picture, second: &Picture) -> bool {
 /// What somebody knew to be committed lies in the durable logs of a quorum, now and for ever.
 fn committed_is_durable(cluster: &Cluster) -> Verdict {
     broken_by(cluster.members.iter().filter_map(|seen| {
-        let Picture { commit, voters, log, .. } = &seen.first;
+        let Picture { commit, voters, voters_since, log, .. } = &seen.first;
+        if commit < voters_since {
+            // Other voters committed it.
+            return None;
+        }
         let term = log.term_at(*commit);
         let later = cluster.members.iter().filter(|other| voters.contains(&other.id));
         let lacks = |other: &&Seen| {

@@ -78,8 +78,17 @@ fn named(cluster: &Cluster, word: &str) -> Vec<(&'static str, String)> {
 
 #[test]
 fn honest_clusters_are_let_go() {
-    let honest_ones: [(&str, Change); 12] = [
+    let honest_ones: [(&str, Change); 13] = [
         ("at rest", |_| {}),
+        ("voters change while one lags", |cluster| {
+            both(cluster, 1, |picture| {
+                (picture.voters, picture.voters_since) = ([1, 3].into(), 10);
+            });
+            both(cluster, 3, |picture| {
+                picture.log.last = entry((8, 5));
+                (picture.commit, picture.durable, picture.applied) = (7, 8, 7);
+            });
+        }),
         ("one lags", |cluster| {
             both(cluster, 3, |picture| {
                 picture.vote = None;
