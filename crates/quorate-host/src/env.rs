@@ -71,6 +71,13 @@ pub enum Observed {
     LogSynced(Duration),
     /// A write to the log took so long, without its sync.
     LogAppended(Duration),
+    /// Entries of any groups were made durable by one sync.
+    LogBatch {
+        /// How many; at least one.
+        entries: u64,
+        /// Their content.
+        bytes: u64,
+    },
     /// The Raft side came to its timer so much too late, while this process led its first group.
     LeaderLate(Duration),
     /// Something long has begun.

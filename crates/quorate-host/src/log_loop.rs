@@ -55,6 +55,9 @@ impl LogLoop {
         let outcome = job.perform(appended);
         if outcome.is_ok() {
             host.observer.observe(Observed::LogWritten(job.log.stats().written_bytes));
+            if let Some(batch) = job.work.batch() {
+                host.observer.observe(batch);
+            }
         }
         host.log.done();
         host.raft.put(RaftInput::Written(Box::new(Written { job, outcome })));
@@ -77,6 +80,21 @@ pub(crate) enum Work {
     Write(Vec<NodeIo>),
     /// Ranges to be read.
     Read(Vec<Wanted>),
+}
+
+impl Work {
+    /// The size of what is written, if it has entries.
+    fn batch(&self) -> Option<Observed> {
+        let Self::Write(io) = self else { return None };
+        let (mut entries, mut bytes) = (0, 0);
+        for one in io {
+            if let NodeIo::Save { entries: saved, .. } = one {
+                entries += saved.len() as u64;
+                bytes += content_bytes(saved);
+            }
+        }
+        (entries > 0).then_some(Observed::LogBatch { entries, bytes })
+    }
 }
 
 /// Entries that the Raft side lacks.

@@ -87,6 +87,10 @@ impl Observer for Counted {
             Observed::LogSynced(took) => metrics.wal_fsync_seconds.observe(took),
             Observed::LogAppended(took) => metrics.wal_write_seconds.observe(took),
             Observed::LogWritten(bytes) => metrics.wal_write_bytes.set(bytes.cast_signed()),
+            Observed::LogBatch { entries, bytes } => {
+                metrics.batch_entries.observe_size(entries);
+                metrics.batch_bytes.observe_size(bytes);
+            }
             Observed::LeaderLate(by) => {
                 metrics.heartbeats_late.add((by > self.heartbeat_interval).into());
             }

@@ -64,6 +64,10 @@ families! {
     "quorate_commands_refused_total" commands_refused: Counter;
     /// Messages of members that claimed a term too far ahead.
     "quorate_raft_term_jumps_total" term_jumps: Counter;
+    /// Entries that each sync of the log made durable.
+    "quorate_raft_batch_entries" batch_entries: Histogram = Histogram::doubling(1.0, 14);
+    /// Content of the entries that each sync of the log made durable.
+    "quorate_raft_batch_bytes" batch_bytes: Histogram = Histogram::doubling(256.0, 17);
     /// Learners that were given a vote by a request to this member.
     "etcd_server_learner_promote_successes" promotions: Counter;
     /// Requests to this member for a learner's vote that failed.

@@ -59,7 +59,7 @@ impl Gauge {
     }
 }
 
-/// How often durations of different lengths occurred.
+/// How often different durations, or sizes, occurred.
 #[derive(Debug)]
 pub struct Histogram {
     /// Upper bounds, ascending, and how many durations fell under each but over the one before.
@@ -89,7 +89,15 @@ impl Histogram {
 
     /// Takes in one duration.
     pub fn observe(&self, duration: Duration) {
-        let units = duration.as_secs_f64() * self.units_per_second;
+        self.add(duration.as_secs_f64() * self.units_per_second);
+    }
+
+    /// Takes in one size, where the bounds are sizes.
+    pub fn observe_size(&self, size: u64) {
+        self.add(u32::try_from(size).unwrap_or(u32::MAX).into());
+    }
+
+    fn add(&self, units: f64) {
         let bucket = self.buckets.iter().find(|(bound, _)| units <= *bound);
         bucket.map_or(&self.over, |(_, count)| count).fetch_add(1, Relaxed);
         let mut bits = self.sum.load(Relaxed);
