@@ -88,11 +88,14 @@ pub(crate) fn run(config: &ServerConfig, tls: &TlsPlans) -> anyhow::Result<()> {
     let peer_tls = open(&tls.peer).context("set up TLS between members")?;
     let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
     crate::etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
-    let known_damage = replacing::make_up_for_noted(config);
+    let Ok(known_damage) = replacing::make_up_for_noted(config, &news) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, &sender) {
         Err(damage) if config.replaces_damaged && is_damage(&damage) => {
-            if let Err(error) = replacing::replace(config, &format!("{damage:#}")) {
+            if let Err(error) = replacing::replace(config, &format!("{damage:#}"), &news) {
+                if error.is::<replacing::Interrupted>() {
+                    return Ok(());
+                }
                 return Err(damage.context(format!("this member can't be replaced: {error:#}")));
             }
             // What the old member's files lacked is nothing to the new one.

@@ -9,10 +9,9 @@
 
 use std::{
     collections::BTreeSet,
-    fs, io,
+    fmt, fs, io,
     path::Path,
-    sync::Arc,
-    thread,
+    sync::{Arc, mpsc::Receiver},
     time::{Duration, Instant},
 };
 
@@ -23,6 +22,9 @@ use quorate_raft::NodeId;
 use quorate_server::{MemberFate, ServerConfig, fate};
 use quorate_storage::vfs::{RealVfs, Vfs};
 use quorate_tls::Tls;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::News;
 
 const DAMAGED_FILE: &str = "damaged";
 const REPLACED_FILE: &str = "replaced";
@@ -36,6 +38,16 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(300);
 /// How long a disk has to keep what it was given.
 const KEEPS_AT_LEAST: Duration = Duration::from_hours(24);
+
+/// The process was told to stop while it asked. Its note stays, so the next one goes on asking.
+#[derive(Debug)]
+pub(super) struct Interrupted;
+
+impl fmt::Display for Interrupted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("told to stop")
+    }
+}
 
 /// Notes that a file of `member` is damaged: the same bytes may not be read by the next start, or the others may have replaced the member
 /// already when this process dies.
@@ -54,33 +66,46 @@ pub(super) fn note_end(config: &ServerConfig, member: NodeId, damage: &anyhow::E
 }
 
 /// Has the member replaced if the last process ended since it met damage. If that can't be, this one goes on with what it has: the damage.
-pub(super) fn make_up_for_noted(config: &ServerConfig) -> Option<String> {
-    let noted = fs::read_to_string(config.data_dir.join(DAMAGED_FILE)).ok()?;
+pub(super) fn make_up_for_noted(
+    config: &ServerConfig,
+    news: &Receiver<News>,
+) -> Result<Option<String>, Interrupted> {
+    let Ok(noted) = fs::read_to_string(config.data_dir.join(DAMAGED_FILE)) else { return Ok(None) };
     let (member, damage) = noted.split_once('\n').unwrap_or_default();
     let remains = Remains::find(&disk(), &config.data_dir);
     // The one that was replaced may have been another one.
     let is_own = remains.is_some_and(|it| format!("{:x}", it.identity.me.0) == member);
     if !config.replaces_damaged || !is_own {
         forget(&config.data_dir);
-        return None;
+        return Ok(None);
     }
-    let error = replace(config, damage.trim()).err()?;
+    let Err(error) = replace(config, damage.trim(), news) else { return Ok(None) };
+    if error.is::<Interrupted>() {
+        return Err(Interrupted);
+    }
     tracing::warn!(error = format!("{error:#}"), "goes on, though a file was found damaged");
-    Some(damage.trim().to_owned())
+    Ok(Some(damage.trim().to_owned()))
 }
 
 /// Has the others replace this member, whose files have `damage`. The data directory is the new member's when it returns.
 ///
 /// # Errors
-/// Nobody does, or may: why.
-pub(super) fn replace(config: &ServerConfig, damage: &str) -> anyhow::Result<()> {
+/// Nobody does, or may: why. [`Interrupted`] by `news`.
+pub(super) fn replace(
+    config: &ServerConfig,
+    damage: &str,
+    news: &Receiver<News>,
+) -> anyhow::Result<()> {
     let data_dir = &config.data_dir;
     let remains = Remains::find(&disk(), data_dir).context("it is not known whose they are")?;
     let old = remains.identity.me;
     let member = format!("{:x}", old.0);
     tracing::warn!(member, damage, "files of this member are damaged");
     note(data_dir, old, damage);
-    let replaced = check_disk(data_dir).and_then(|()| ask(config, &remains));
+    let replaced = check_disk(data_dir).and_then(|()| ask(config, &remains, news));
+    if replaced.as_ref().is_err_and(anyhow::Error::is::<Interrupted>) {
+        bail!(Interrupted);
+    }
     let given = replaced.and_then(|new| {
         let new_member = format!("{:x}", new.me.0);
         remains.leave_to(new, &disk(), data_dir)?;
@@ -171,7 +196,11 @@ impl<'a> Others<'a> {
 }
 
 /// Asks until the member is replaced, or can't be.
-fn ask(config: &ServerConfig, remains: &Remains) -> anyhow::Result<Identity> {
+fn ask(
+    config: &ServerConfig,
+    remains: &Remains,
+    news: &Receiver<News>,
+) -> anyhow::Result<Identity> {
     let Remains { identity, directory } = remains;
     let (cluster_id, member) = (identity.cluster_id, identity.me);
     let damaged = Damaged { cluster_id, member, directory: *directory };
@@ -196,6 +225,10 @@ fn ask(config: &ServerConfig, remains: &Remains) -> anyhow::Result<Identity> {
                 }
             }
         }
-        thread::sleep(PAUSE);
+        // No server runs yet: all news are signals.
+        if let Ok(News::Signal(signal @ (SIGINT | SIGTERM))) = news.recv_timeout(PAUSE) {
+            tracing::info!(signal, "stopping");
+            bail!(Interrupted);
+        }
     }
 }

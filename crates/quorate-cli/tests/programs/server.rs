@@ -3,6 +3,7 @@
 use std::{
     io::{Read, Write},
     net::TcpStream,
+    os::unix::fs::FileExt,
     path::Path,
     process::Stdio,
 };
@@ -98,6 +99,51 @@ fn a_build_that_can_break_its_promises_says_so_and_no_other() {
     assert_eq!(warned, breakable, "{lines:#?}");
     let gauge = format!("\nquorate_breakable {}\n", u8::from(breakable));
     assert!(metrics(port).contains(&gauge));
+}
+
+#[test]
+fn batches_are_counted_by_entries_and_bytes() {
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let _server = start(home.path(), port);
+    ctl(&format!("127.0.0.1:{port}"), &["put", "key", &"v".repeat(50_000)]).unwrap();
+    let page = metrics(port);
+    let value = |name| page.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
+    assert!(value("quorate_raft_batch_entries_sum ") >= Some(2.0), "{page}");
+    assert!(value("quorate_raft_batch_bytes_sum ") > Some(50_000.0), "{page}");
+}
+
+/// It once went on asking for up to 15 s.
+#[test]
+fn a_member_that_asks_to_be_replaced_stops_when_it_is_told_to() {
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let [client, own, other] = [0, 1, 101].map(|more| format!("http://127.0.0.1:{}", port + more));
+    let arguments = [
+        "server".to_owned(),
+        format!("--data-dir={}", text(home.path())),
+        format!("--listen-client-urls={client}"),
+        format!("--advertise-client-urls={client}"),
+        format!("--listen-peer-urls={own}"),
+        format!("--initial-advertise-peer-urls={own}"),
+        format!("--initial-cluster=default={own},other={other}"),
+    ];
+    let run_until = |line| {
+        let mut program = Program::start(&arguments.each_ref().map(String::as_str));
+        lines_until(&mut program.stderr, line);
+        program.tell_to_stop();
+        program.ended()
+    };
+    run_until("serving client traffic");
+    let log = home.path().join("wal/0000000000000001.wal");
+    let log = std::fs::File::options().write(true).open(log).unwrap();
+    log.write_all_at(b"damage", 4096).unwrap();
+    // The second time it starts from its note.
+    for _ in 0..2 {
+        let (status, said) = run_until("files of this member are damaged");
+        assert!(status.success(), "{said}");
+        assert!(home.path().join("damaged").exists(), "the others may replace it meanwhile");
+    }
 }
 
 #[test]
