@@ -28,6 +28,7 @@ use crate::{
     queue::{Queue, Source},
     receiving::Ask,
     replica::{Replica, Replicas},
+    send_rate::SendRate,
     snapshots::{ReceivedChunk, Snapshots},
     waiter::Waiter,
 };
@@ -43,6 +44,8 @@ pub struct HostConfig {
     pub request_timeout: Duration,
     /// The size of a chunk of a snapshot between members, in bytes.
     pub snapshot_chunk_bytes: usize,
+    /// How fast snapshots are sent, all together, before compression; zero: as fast as links carry them.
+    pub snapshot_bytes_per_second: u64,
     /// The oldest and the newest version of commands that this build can apply.
     pub command_versions: (u8, u8),
     /// A majority is lost for good: make a new cluster of this process alone of what the directory holds. Has no effect if the last start had
@@ -119,6 +122,7 @@ pub struct Host {
     pub(crate) transferring: Mutex<BTreeSet<GroupId>>,
     /// How much of snapshots came and is not written yet, in bytes.
     pub(crate) chunk_bytes: Arc<AtomicU64>,
+    pub(crate) send_rate: Mutex<SendRate>,
     /// The pace of lines about snapshots that failed.
     pub(crate) failed_transfers: Mutex<Throttle>,
 }

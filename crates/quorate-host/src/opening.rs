@@ -122,6 +122,7 @@ impl Opening {
             making: parking_lot::Mutex::default(),
             transferring: parking_lot::Mutex::default(),
             chunk_bytes: Arc::default(),
+            send_rate: parking_lot::Mutex::default(),
             failed_transfers: parking_lot::Mutex::default(),
         };
         let (host, groups) = (Arc::new(host), Vec::new());

@@ -65,6 +65,8 @@ pub(crate) struct Sending {
     /// Everything before was sent, at least once.
     furthest: u64,
     pace: Pace,
+    /// No chunk is read before: the process's [rate](crate::send_rate) is used up.
+    read_at: Mono,
     /// When it was last heard of, or the first of what is under way was sent.
     heard_at: Mono,
     /// When it last got further.
@@ -116,6 +118,7 @@ impl Sending {
             next: 0,
             furthest: 0,
             pace: Pace::new(WINDOW, WINDOW_BOUNDS, nanoseconds(RESEND_AFTER)),
+            read_at: now,
             heard_at: now,
             progressed_at: now,
             counted: UnderWay::begin(
@@ -126,10 +129,10 @@ impl Sending {
         })
     }
 
-    /// Lends what the next chunks are to be read from, if some are lacking and nobody reads.
-    pub(crate) fn lend(&mut self) -> Option<SnapshotWriter> {
+    /// Lends what the next chunks are to be read from, if some are lacking and due, and nobody reads.
+    pub(crate) fn lend(&mut self, now: Mono) -> Option<SnapshotWriter> {
         let is_lacking = (self.kept.len() as u64) < self.window();
-        self.source.take_if(|_| is_lacking)
+        self.source.take_if(|_| is_lacking && self.read_at <= now)
     }
 
     /// Takes what was read, with what it was read from.
@@ -143,6 +146,9 @@ impl Sending {
         if !chunk.last {
             self.source = Some(source);
         }
+        let host = &replica.host;
+        let (now, rate) = (host.clock.now(), host.config.snapshot_bytes_per_second);
+        self.read_at = host.send_rate.lock().charge(now, chunk.bytes.len(), rate);
         self.kept.push_back(chunk);
         self.send_window(replica);
         Ok(Going::On)
@@ -347,6 +353,24 @@ mod tests {
             Some((number, data))
         };
         process.sent().into_iter().filter_map(chunk).collect()
+    }
+
+    #[test]
+    fn a_transfer_waits_while_others_have_used_up_the_rate() {
+        let process = Process::new();
+        let replica = &process.replica;
+        replica.host.send_rate.lock().charge(replica.host.clock.now(), 1, 1);
+        begin(replica, TWO, &watched(replica));
+        process.around.jobs.begin();
+        assert_eq!(arrived(&process).len(), 1);
+        Snapshots::take_ack(replica, TWO, TRANSFER, SnapshotProgress::Expect(1));
+        Snapshots::take_names(replica, (TWO, TRANSFER), 0, (&[], true));
+        for goes_on in [false, true] {
+            process.pass(Duration::from_millis(500));
+            Snapshots::tick(replica);
+            process.around.jobs.begin();
+            assert_eq!(!arrived(&process).is_empty(), goes_on);
+        }
     }
 
     /// A lost chunk once had the whole state read again from its beginning, with the transfers locked: every acknowledgement

@@ -247,7 +247,7 @@ impl Snapshots {
         let outcome = act(sending);
         let (to, snapshot) = (sending.order.to, sending.snapshot.clone());
         match outcome {
-            Ok(Going::On) => return sending.lend(),
+            Ok(Going::On) => return sending.lend(replica.host.clock.now()),
             Ok(Going::Done) => {
                 tracing::info!(to = format!("{:x}", to.0), last = %snapshot.last, "sent database snapshot");
                 replica.snapshots.pauses.lock().sent(to);

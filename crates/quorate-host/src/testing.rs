@@ -180,6 +180,7 @@ pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, Around) {
         election_timeout: Duration::from_secs(1),
         request_timeout: Duration::from_secs(7),
         snapshot_chunk_bytes: 500,
+        snapshot_bytes_per_second: crate::SNAPSHOT_BYTES_PER_SECOND,
         command_versions: (1, 2),
         forces_new_cluster: forces,
         #[cfg(feature = "breakable")]

@@ -77,6 +77,8 @@ pub struct ServerConfig {
     ///
     /// [`Membership::lease_ms`]: quorate_raft::Membership::lease_ms
     pub read_leases: bool,
+    /// How fast snapshots are sent to other members, all together; zero: no limit.
+    pub snapshot_bytes_per_second: u64,
     /// How often a leader gives a sign of life.
     pub heartbeat_interval: Duration,
     /// How long a follower waits for one, at least.
@@ -213,6 +215,7 @@ impl Default for ServerConfig {
             etcd_wal_dir: None,
             reporting: Reporting::default(),
             read_leases: false,
+            snapshot_bytes_per_second: quorate_host::SNAPSHOT_BYTES_PER_SECOND,
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),
             adaptive_timeout: true,

@@ -127,6 +127,7 @@ fn host_config(config: &ServerConfig) -> HostConfig {
         election_timeout: config.election_timeout,
         request_timeout: config.request_timeout(),
         snapshot_chunk_bytes: lower.unwrap_or(CHUNK_BYTES),
+        snapshot_bytes_per_second: config.snapshot_bytes_per_second,
         command_versions: (COMMAND_VERSION_FIRST, COMMAND_VERSION),
         forces_new_cluster: config.forces_new_cluster,
         #[cfg(feature = "breakable")]

@@ -141,6 +141,7 @@ impl Config {
             election_timeout: self.election_timeout,
             request_timeout: self.request_timeout.unwrap_or(usual),
             snapshot_chunk_bytes: CHUNK_BYTES,
+            snapshot_bytes_per_second: quorate_host::SNAPSHOT_BYTES_PER_SECOND,
             command_versions: (COMMAND_VERSION, COMMAND_VERSION),
             forces_new_cluster: false,
         }

@@ -1,4 +1,4 @@
-//! Quorate's own flags for what clients may take; `docs/limits.md` says what happens at each.
+//! Quorate's own flags for what clients and snapshots may take; `docs/limits.md` says what happens at each.
 
 use std::{num::ParseIntError, str::FromStr, time::Duration};
 
@@ -32,6 +32,12 @@ pub(in super::super) const FLAGS: &[Flag] = &[
         "'67108864'",
         |draft, value| set(&mut draft.limits.answer_bytes_max, value),
         "Large answers that clients have not taken yet; more wait (Quorate's own flag).",
+    ),
+    text(
+        "max-snapshot-bytes-per-second",
+        "'134217728'",
+        |draft, value| values::number(value).map(|rate| draft.snapshot_bytes_per_second = rate),
+        "How fast snapshots are sent to other members; 0 is no limit (Quorate's own flag).",
     ),
     text(
         "max-txn-keys",
