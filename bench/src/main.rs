@@ -6,6 +6,7 @@
 //! usage: cargo run --release [-- ENTRIES]
 
 mod omnipaxos;
+mod openraft;
 mod ours;
 mod raft_rs;
 
@@ -38,18 +39,21 @@ fn main() {
         let mut plain = Vec::new();
         let mut batched = Vec::new();
         let mut omni = Vec::new();
+        let mut open = Vec::new();
         for _ in 0..ROUNDS {
             ours.push(measure(&mut ours::Trio::new(false), batch, entries));
             recorded.push(measure(&mut ours::Trio::new(true), batch, entries));
             plain.push(measure(&mut raft_rs::Trio::new(false), batch, entries / 4));
             batched.push(measure(&mut raft_rs::Trio::new(true), batch, entries / 4));
             omni.push(measure(&mut omnipaxos::Trio::new(), batch, entries));
+            open.push(measure(&mut openraft::Trio::new(), batch, entries / 20));
         }
         report("quorate-raft", batch, ours);
         report("quorate-raft, recorded", batch, recorded);
         report("raft 0.7, propose", batch, plain);
         report("raft 0.7, batch_append", batch, batched);
         report("omnipaxos 0.2", batch, omni);
+        report("openraft 0.9", batch, open);
     }
 }
 

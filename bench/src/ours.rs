@@ -20,7 +20,8 @@ struct Member {
     core: Core,
     base: u64,
     log: VecDeque<Entry>,
-    effects: Effects,
+    /// Boxed, since each step takes it out and puts it back.
+    effects: Option<Box<Effects>>,
     recorder: Option<Recorder>,
     metas: Vec<EntryMeta>,
     applied: u64,
@@ -65,7 +66,7 @@ impl Trio {
                 core,
                 base: 0,
                 log: VecDeque::new(),
-                effects: Effects::default(),
+                effects: None,
                 recorder: is_recorded.then(|| Recorder::new(RING_BYTES_DEFAULT)),
                 metas: Vec::new(),
                 applied: 0,
@@ -127,8 +128,7 @@ impl Trio {
 
     /// One step, and at once all that it asks for; the disk is memory, so every write is done when it is made.
     fn step(&mut self, at: usize, event: Event<'_>, mut content: Content) -> Verdict {
-        let mut effects = std::mem::take(&mut self.members[at].effects);
-        effects.clear();
+        let mut effects = self.members[at].effects.take().unwrap_or_default();
         let verdict = self.members[at].step(self.now, event, &mut effects);
         loop {
             let mut done = None;
@@ -142,7 +142,7 @@ impl Trio {
             let Some(token) = done else { break };
             self.members[at].step(self.now, Event::IoDone { token }, &mut effects);
         }
-        self.members[at].effects = effects;
+        self.members[at].effects = Some(effects);
         verdict
     }
 

@@ -5,7 +5,7 @@
 //!
 //! usage: cargo run --release --bin wal [-- GROUPS ROUNDS BYTES]
 
-use std::{fs, path::Path, sync::Arc, time::Instant};
+use std::{fs, io::Write, path::Path, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use quorate_node::{Entry, LogRecord, LogStore};
@@ -95,6 +95,18 @@ impl Log for RaftEngine {
     }
 }
 
+/// No log: only the content, appended to a file and synced. It shows the kernel's share.
+struct PlainFile(fs::File, Vec<u8>);
+
+impl Log for PlainFile {
+    fn round(&mut self, _: u64, groups: u64, payload: &Bytes) {
+        self.1.resize(groups as usize * payload.len(), 7);
+        self.0.write_all(&self.1).and_then(|()| self.0.sync_data()).expect("a disk");
+    }
+
+    fn cut(&mut self, _: u64, _: u64) {}
+}
+
 /// Microseconds of CPU for each entry, bytes on the disk for each of content, and milliseconds for each round.
 fn measure(log: &mut dyn Log, (groups, rounds, payload): (u64, u64, &Bytes)) -> [f64; 3] {
     log.round(1, groups, payload);
@@ -114,6 +126,10 @@ fn open(name: &str, folder: &Path) -> Box<dyn Log> {
     if name == "quorate-storage" {
         let (wal, _) = Wal::open(Arc::new(RealVfs), folder, WalConfig::default()).expect("a disk");
         return Box::new(Ours(wal));
+    }
+    if name == "a plain file" {
+        let file = fs::File::create(folder.join("plain")).expect("a disk");
+        return Box::new(PlainFile(file, Vec::new()));
     }
     let dir = folder.to_string_lossy().into_owned();
     // Without compression, which costs time and saves nothing of random bytes.
@@ -140,7 +156,7 @@ fn measure_all([groups, rounds, bytes]: [u64; 3]) {
     let payload: Bytes = (0..bytes).map(|_| random()).collect();
     println!("{groups} groups append {bytes} bytes each, and one sync follows; {rounds} rounds");
     for _ in 0..3 {
-        for name in ["quorate-storage", "raft-engine 0.4"] {
+        for name in ["quorate-storage", "raft-engine 0.4", "a plain file"] {
             let folder = std::env::current_dir().expect("a directory").join("target/wal-bench");
             let _ = fs::remove_dir_all(&folder);
             fs::create_dir_all(&folder).expect("a directory");
