@@ -10,6 +10,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/interop/cluster"
 )
 
 // settleTime is how long the members run together between two ends of a leader.
@@ -17,17 +19,17 @@ const settleTime = 2 * time.Second
 
 // failovers ends the leader so many times, by kill -9 or by a stop that nobody can see, and measures for each client of the other members
 // how long after that its first write is acknowledged that it began later.
-func failovers(c *cluster, admin *clientv3.Client, count int, silent bool) error {
+func failovers(c *cluster.Cluster, admin *clientv3.Client, count int, silent bool) error {
 	if err := awaitLeader(admin); err != nil {
 		return err
 	}
 	var resumed []time.Duration
 	failed := 0
 	for range count {
-		leader := c.leader(admin)
+		leader := c.Leader(admin)
 		for leader == nil {
 			time.Sleep(20 * time.Millisecond)
-			leader = c.leader(admin)
+			leader = c.Leader(admin)
 		}
 		took, errors, err := failover(c, leader, silent)
 		if err != nil {
@@ -35,8 +37,8 @@ func failovers(c *cluster, admin *clientv3.Client, count int, silent bool) error
 		}
 		resumed = append(resumed, took...)
 		failed += errors
-		leader.kill()
-		if err := c.start(leader); err != nil {
+		leader.Kill()
+		if err := c.Start(leader); err != nil {
 			return err
 		}
 		time.Sleep(settleTime)
@@ -62,17 +64,17 @@ func awaitLeader(admin *clientv3.Client) error {
 }
 
 // failover ends one leader under writes to the others.
-func failover(c *cluster, leader *member, silent bool) (took []time.Duration, failed int, err error) {
+func failover(c *cluster.Cluster, leader *cluster.Member, silent bool) (took []time.Duration, failed int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), resumeLimit)
 	defer cancel()
 	var ended, errors atomic.Int64
 	var writers sync.WaitGroup
 	var lock sync.Mutex
-	for _, m := range c.members {
+	for _, m := range c.Members {
 		if m == leader {
 			continue
 		}
-		client, err := connect(m.client)
+		client, err := cluster.Connect(m.Client)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -82,7 +84,7 @@ func failover(c *cluster, leader *member, silent bool) (took []time.Duration, fa
 			defer client.Close()
 			for ctx.Err() == nil {
 				begun := time.Now().UnixNano()
-				if _, err := client.Put(ctx, "failover/"+m.name, "x"); err != nil {
+				if _, err := client.Put(ctx, "failover/"+m.Name, "x"); err != nil {
 					errors.Add(1)
 				} else if at := ended.Load(); at > 0 && begun > at {
 					lock.Lock()
@@ -96,16 +98,16 @@ func failover(c *cluster, leader *member, silent bool) (took []time.Duration, fa
 	time.Sleep(200 * time.Millisecond)
 	ended.Store(time.Now().UnixNano())
 	if silent {
-		err = leader.process.Process.Signal(syscall.SIGSTOP)
+		err = leader.Process.Process.Signal(syscall.SIGSTOP)
 	} else {
-		leader.strike()
+		leader.Strike()
 	}
 	writers.Wait()
 	return took, int(errors.Load()), err
 }
 
 // transfers has leadership handed over so many times while a client of each member writes. No write may fail.
-func transfers(c *cluster, admin *clientv3.Client, count int) error {
+func transfers(c *cluster.Cluster, admin *clientv3.Client, count int) error {
 	if err := awaitLeader(admin); err != nil {
 		return err
 	}
@@ -113,8 +115,8 @@ func transfers(c *cluster, admin *clientv3.Client, count int) error {
 	defer cancel()
 	var writes, failed, slowest atomic.Int64
 	var writers sync.WaitGroup
-	for _, m := range c.members {
-		client, err := connect(m.client)
+	for _, m := range c.Members {
+		client, err := cluster.Connect(m.Client)
 		if err != nil {
 			return err
 		}
@@ -124,7 +126,7 @@ func transfers(c *cluster, admin *clientv3.Client, count int) error {
 			defer client.Close()
 			for ctx.Err() == nil {
 				begun := time.Now()
-				if _, err := client.Put(context.Background(), "transfer/"+m.name, "x"); err != nil {
+				if _, err := client.Put(context.Background(), "transfer/"+m.Name, "x"); err != nil {
 					failed.Add(1)
 				}
 				writes.Add(1)
@@ -134,12 +136,12 @@ func transfers(c *cluster, admin *clientv3.Client, count int) error {
 	}
 	refused := 0
 	for round := range count {
-		leader := c.leader(admin)
+		leader := c.Leader(admin)
 		for leader == nil {
 			time.Sleep(time.Millisecond)
-			leader = c.leader(admin)
+			leader = c.Leader(admin)
 		}
-		successor := c.members[(slices.Index(c.members, leader)+1+round%2)%3]
+		successor := c.Members[(slices.Index(c.Members, leader)+1+round%2)%3]
 		if err := moveLeader(ctx, leader, successor); err != nil {
 			refused++
 		}
@@ -154,13 +156,13 @@ func transfers(c *cluster, admin *clientv3.Client, count int) error {
 	return nil
 }
 
-func moveLeader(ctx context.Context, leader, successor *member) error {
-	client, err := connect(leader.client)
+func moveLeader(ctx context.Context, leader, successor *cluster.Member) error {
+	client, err := cluster.Connect(leader.Client)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	status, err := client.Status(ctx, successor.client)
+	status, err := client.Status(ctx, successor.Client)
 	if err != nil {
 		return err
 	}

@@ -21,6 +21,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/interop/cluster"
 )
 
 // resumeLimit bounds how long after a kill the first write is acknowledged again. Three starts at once count the clients' own
@@ -58,12 +60,12 @@ func main() {
 }
 
 func run(o options) error {
-	c := newCluster(o.binary, o.dir, o.port)
-	if err := c.startAll(); err != nil {
+	c := cluster.New(o.binary, o.dir, o.port)
+	if err := c.StartAll(); err != nil {
 		return err
 	}
-	defer c.killAll()
-	admin, err := connect(c.endpoints()...)
+	defer c.KillAll()
+	admin, err := cluster.Connect(c.Endpoints()...)
 	if err != nil {
 		return err
 	}
@@ -92,13 +94,13 @@ func run(o options) error {
 }
 
 // begin starts writers, readers and observers, spread over the members.
-func begin(loadCtx, watchCtx context.Context, load *sync.WaitGroup, c *cluster, w *workload) ([]*observer, error) {
+func begin(loadCtx, watchCtx context.Context, load *sync.WaitGroup, c *cluster.Cluster, w *workload) ([]*observer, error) {
 	for i := range writers + readers {
-		connected, err := connect(c.members[i%3].client)
+		connected, err := cluster.Connect(c.Members[i%3].Client)
 		if err != nil {
 			return nil, err
 		}
-		client := &session{Client: connected, member: c.members[i%3]}
+		client := &session{Client: connected, member: c.Members[i%3]}
 		load.Add(1)
 		go func() {
 			defer load.Done()
@@ -111,12 +113,12 @@ func begin(loadCtx, watchCtx context.Context, load *sync.WaitGroup, c *cluster, 
 		}()
 	}
 	var observers []*observer
-	for _, m := range c.members {
-		client, err := connect(m.client)
+	for _, m := range c.Members {
+		client, err := cluster.Connect(m.Client)
 		if err != nil {
 			return nil, err
 		}
-		o := &observer{member: m.name, endpoint: m.client}
+		o := &observer{member: m.Name, endpoint: m.Client}
 		observers = append(observers, o)
 		go func() {
 			defer client.Close()
@@ -127,7 +129,7 @@ func begin(loadCtx, watchCtx context.Context, load *sync.WaitGroup, c *cluster, 
 }
 
 // killLoop kills in turn the leader, a follower, the leader, all three, and measures how soon writes resume.
-func killLoop(c *cluster, w *workload, admin *clientv3.Client, duration time.Duration) (kills int, slowest time.Duration) {
+func killLoop(c *cluster.Cluster, w *workload, admin *clientv3.Client, duration time.Duration) (kills int, slowest time.Duration) {
 	if _, resumed := awaitWrite(w, time.Now()); !resumed {
 		w.violate("no write was acknowledged at the start")
 		return 0, 0
@@ -136,10 +138,10 @@ func killLoop(c *cluster, w *workload, admin *clientv3.Client, duration time.Dur
 	for round := 0; time.Now().Before(end); round++ {
 		victims := choose(c, admin, round)
 		for _, m := range victims {
-			m.strike()
+			m.Strike()
 		}
 		for _, m := range victims {
-			m.kill()
+			m.Kill()
 		}
 		kills++
 		killed := time.Now()
@@ -160,23 +162,23 @@ func killLoop(c *cluster, w *workload, admin *clientv3.Client, duration time.Dur
 	return kills, slowest
 }
 
-func choose(c *cluster, admin *clientv3.Client, round int) []*member {
+func choose(c *cluster.Cluster, admin *clientv3.Client, round int) []*cluster.Member {
 	if round%4 == 3 {
-		return c.members
+		return c.Members
 	}
-	leader := c.leader(admin)
-	for _, m := range c.members {
+	leader := c.Leader(admin)
+	for _, m := range c.Members {
 		if leader == nil || (m == leader) == (round%2 == 0) {
-			return []*member{m}
+			return []*cluster.Member{m}
 		}
 	}
-	return c.members[:1]
+	return c.Members[:1]
 }
 
-func restart(c *cluster, w *workload, victims []*member) {
+func restart(c *cluster.Cluster, w *workload, victims []*cluster.Member) {
 	for _, m := range victims {
-		if err := c.start(m); err != nil {
-			w.violate("start %s: %v", m.name, err)
+		if err := c.Start(m); err != nil {
+			w.violate("start %s: %v", m.Name, err)
 		}
 	}
 }
@@ -193,7 +195,7 @@ func awaitWrite(w *workload, since time.Time) (time.Duration, bool) {
 }
 
 // settle compares the final state of all members with what was acknowledged, and waits until the observers have seen it all.
-func settle(c *cluster, w *workload, admin *clientv3.Client, observers []*observer) {
+func settle(c *cluster.Cluster, w *workload, admin *clientv3.Client, observers []*observer) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	final, err := admin.Get(ctx, prefix, clientv3.WithPrefix())
@@ -228,7 +230,7 @@ func settle(c *cluster, w *workload, admin *clientv3.Client, observers []*observ
 func secondOpinion(o *observer) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	client, err := connect(o.endpoint)
+	client, err := cluster.Connect(o.endpoint)
 	if err != nil {
 		return err.Error()
 	}
@@ -243,15 +245,15 @@ func secondOpinion(o *observer) string {
 	return strings.Join(append(said, fmt.Sprintf("a new watch gets %d events (open %v, error %v)", len(response.Events), open, response.Err())), ", ")
 }
 
-func compareHashes(ctx context.Context, c *cluster, w *workload, admin *clientv3.Client, revision int64) {
+func compareHashes(ctx context.Context, c *cluster.Cluster, w *workload, admin *clientv3.Client, revision int64) {
 	hashes := map[uint32][]string{}
-	for _, m := range c.members {
-		response, err := admin.HashKV(ctx, m.client, revision)
+	for _, m := range c.Members {
+		response, err := admin.HashKV(ctx, m.Client, revision)
 		if err != nil {
-			w.violate("hash of %s: %v", m.name, err)
+			w.violate("hash of %s: %v", m.Name, err)
 			continue
 		}
-		hashes[response.Hash] = append(hashes[response.Hash], m.name)
+		hashes[response.Hash] = append(hashes[response.Hash], m.Name)
 	}
 	if len(hashes) != 1 {
 		w.violate("members disagree at revision %d: %v", revision, hashes)

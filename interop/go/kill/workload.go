@@ -11,6 +11,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/interop/cluster"
 )
 
 const (
@@ -61,17 +63,17 @@ func (w *workload) violate(format string, args ...any) {
 // session is a client that stays with one member, as a client that is not balanced does.
 type session struct {
 	*clientv3.Client
-	member *member
+	member *cluster.Member
 }
 
 // timed runs one request and notes how long a member that lived all the while took to answer it.
 func (w *workload) timed(ctx context.Context, on *session, what string, request func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
-	start, life := time.Now(), on.member.lives.Load()
+	start, life := time.Now(), on.member.Lives.Load()
 	err := request(limited)
 	took := time.Since(start)
-	if ctx.Err() != nil || life%2 == 0 || on.member.lives.Load() != life {
+	if ctx.Err() != nil || life%2 == 0 || on.member.Lives.Load() != life {
 		return err
 	}
 	for {
@@ -81,7 +83,7 @@ func (w *workload) timed(ctx context.Context, on *session, what string, request 
 		}
 	}
 	if took > w.wait {
-		w.violate("%s at %s waited %v for its answer, more than %v; it began at %s and got %v", what, on.member.name, took, w.wait,
+		w.violate("%s at %s waited %v for its answer, more than %v; it began at %s and got %v", what, on.member.Name, took, w.wait,
 			start.UTC().Format("15:04:05.000"), err)
 	}
 	return err
