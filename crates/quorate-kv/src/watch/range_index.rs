@@ -6,59 +6,54 @@
 //!
 //! Equal ranges of many subscribers share one entry; a subscriber may hold the same range several times.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
 use super::interval_tree::{Bounds, IntervalTree};
 
+/// A copy: a request's key would keep the whole buffer that it came in, for as long as it is watched.
+type WatchedKey = Arc<[u8]>;
+
 /// The keys somebody watches, in etcd's convention for `key` and `range_end`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum KeySet {
     /// One key.
-    Single(Bytes),
+    Single(WatchedKey),
     /// Every key that begins with these bytes; none of them means every key.
-    Prefix(Bytes),
-    /// Keys from `start` up to but not including `end`; no `end` means no upper bound.
-    Range {
-        /// Smallest key inside.
-        start: Bytes,
-        /// Smallest key above.
-        end: Option<Bytes>,
-    },
+    Prefix(WatchedKey),
+    /// Any other range.
+    Range(Box<Bounds>),
 }
 
 impl KeySet {
     /// Reads a request's bounds: no `range_end` is one key, `"\0"` is no upper bound. `None` if nothing lies inside.
     ///
     /// An empty `key` means the smallest key, as etcd has it for watches.
-    pub(super) fn from_request(key: &Bytes, range_end: &Bytes) -> Option<Self> {
-        let start = if key.is_empty() { Bytes::from_static(b"\0") } else { key.clone() };
-        if range_end.is_empty() {
-            return Some(Self::Single(start));
+    pub(super) fn from_request(key: &[u8], range_end: &[u8]) -> Option<Self> {
+        let start = if key.is_empty() { b"\0" } else { key };
+        let up_to = |end: Option<&[u8]>| {
+            Self::Range(Box::new((Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice))))
+        };
+        match range_end {
+            [] => Some(Self::Single(start.into())),
+            [0] if start == [0] => Some(Self::Prefix(WatchedKey::default())),
+            [0] => Some(up_to(None)),
+            end if start >= end => None,
+            end if successor(start).as_deref() == Some(end) => Some(Self::Prefix(start.into())),
+            end => Some(up_to(Some(end))),
         }
-        if range_end.as_ref() == b"\0" {
-            let everything = start.as_ref() == b"\0";
-            let open = Self::Range { start, end: None };
-            return Some(if everything { Self::Prefix(Bytes::new()) } else { open });
-        }
-        if start >= *range_end {
-            return None;
-        }
-        if successor(&start).is_some_and(|end| end == *range_end) {
-            return Some(Self::Prefix(start));
-        }
-        Some(Self::Range { start, end: Some(range_end.clone()) })
     }
 
     /// The `key` and `range_end` that name it.
     pub(super) fn to_request(&self) -> (Bytes, Bytes) {
         let zero = || Bytes::from_static(b"\0");
+        let shared = |key| Bytes::from_owner(WatchedKey::clone(key));
         match self {
-            Self::Single(key) => (key.clone(), Bytes::new()),
+            Self::Single(key) => (shared(key), Bytes::new()),
             Self::Prefix(prefix) => successor(prefix)
-                .map_or_else(|| (zero(), zero()), |end| (prefix.clone(), end.into())),
-            Self::Range { start, end } => (start.clone(), end.clone().unwrap_or_else(zero)),
+                .map_or_else(|| (zero(), zero()), |end| (shared(prefix), end.into())),
+            Self::Range(bounds) => (bounds.0.clone(), bounds.1.clone().unwrap_or_else(zero)),
         }
     }
 }
@@ -70,16 +65,59 @@ fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     Some([head, &[last + 1]].concat())
 }
 
-/// How often each subscriber holds one key set.
-type Holders<T> = BTreeMap<T, usize>;
+/// How often each subscriber holds one key set. Most have one holding, for which a map would take 200 bytes.
+#[derive(Debug, Default)]
+enum Holders<T> {
+    #[default]
+    None,
+    One(T),
+    #[allow(clippy::box_collection, reason = "keeps the usual case at two words")]
+    Many(Box<BTreeMap<T, usize>>),
+}
+
+impl<T: Ord + Copy> Holders<T> {
+    fn add(&mut self, subscriber: T) {
+        match self {
+            Self::None => *self = Self::One(subscriber),
+            Self::One(first) => {
+                *self = Self::Many(Box::new([(*first, 1)].into()));
+                self.add(subscriber);
+            }
+            Self::Many(counts) => *counts.entry(subscriber).or_default() += 1,
+        }
+    }
+
+    /// Whether none is left.
+    fn remove(&mut self, subscriber: T) -> bool {
+        match self {
+            Self::One(only) if *only != subscriber => false,
+            Self::None | Self::One(_) => {
+                *self = Self::None;
+                true
+            }
+            Self::Many(counts) => {
+                drop_holding_count(counts, &subscriber);
+                counts.is_empty()
+            }
+        }
+    }
+
+    fn visit(&self, found: &mut impl FnMut(T)) {
+        match self {
+            Self::None => {}
+            Self::One(only) => found(*only),
+            Self::Many(counts) => counts.keys().copied().for_each(found),
+        }
+    }
+}
 
 /// Subscribers by the keys they care about.
 ///
 /// Invariant: no entry is empty, and `prefix_lengths` counts the keys of `prefixes` by their length.
 #[derive(Debug)]
 pub(super) struct RangeIndex<T> {
-    singles: BTreeMap<Bytes, Holders<T>>,
-    prefixes: BTreeMap<Bytes, Holders<T>>,
+    singles: BTreeMap<WatchedKey, Holders<T>>,
+    prefixes: BTreeMap<WatchedKey, Holders<T>>,
     prefix_lengths: BTreeMap<usize, usize>,
     ranges: IntervalTree<Holders<T>>,
 }
@@ -106,12 +144,10 @@ impl<T: Ord + Copy> RangeIndex<T> {
                 }
                 Some(self.prefixes.entry(prefix.clone()).or_default())
             }
-            KeySet::Range { start, end } => {
-                self.ranges.get_or_insert(&(start.clone(), end.clone()), Holders::default)
-            }
+            KeySet::Range(bounds) => self.ranges.get_or_insert(bounds, Holders::default),
         };
         if let Some(holders) = holders {
-            *holders.entry(subscriber).or_default() += 1;
+            holders.add(subscriber);
         }
     }
 
@@ -121,8 +157,8 @@ impl<T: Ord + Copy> RangeIndex<T> {
             KeySet::Single(key) => {
                 drop_holding(&mut self.singles, key, subscriber);
             }
-            KeySet::Range { start, end } => {
-                self.drop_span(&(start.clone(), end.clone()), subscriber);
+            KeySet::Range(bounds) => {
+                self.drop_span(bounds, subscriber);
             }
             KeySet::Prefix(prefix) => {
                 let gone = drop_holding(&mut self.prefixes, prefix, subscriber);
@@ -135,16 +171,14 @@ impl<T: Ord + Copy> RangeIndex<T> {
 
     fn drop_span(&mut self, bounds: &Bounds, subscriber: T) {
         let Some(holders) = self.ranges.get_mut(bounds) else { return };
-        drop_holding_count(holders, &subscriber);
-        if holders.is_empty() {
+        if holders.remove(subscriber) {
             self.ranges.remove(bounds);
         }
     }
 
     /// Calls `found` for each subscriber of `key`; one that holds it through several ranges is named several times.
     pub(super) fn visit(&self, key: &[u8], mut found: impl FnMut(T)) {
-        let mut all =
-            |holders: &Holders<T>| holders.keys().for_each(|subscriber| found(*subscriber));
+        let mut all = |holders: &Holders<T>| holders.visit(&mut found);
         if let Some(holders) = self.singles.get(key) {
             all(holders);
         }
@@ -164,8 +198,7 @@ fn drop_holding<K: Ord, T: Ord + Copy>(
     subscriber: T,
 ) -> bool {
     let Some(holders) = map.get_mut(keys) else { return false };
-    drop_holding_count(holders, &subscriber);
-    if !holders.is_empty() {
+    if !holders.remove(subscriber) {
         return false;
     }
     map.remove(keys);
@@ -189,22 +222,19 @@ mod tests {
     use super::*;
 
     fn keys(key: &[u8], end: &[u8]) -> Option<KeySet> {
-        KeySet::from_request(&Bytes::copy_from_slice(key), &Bytes::copy_from_slice(end))
+        KeySet::from_request(key, end)
     }
 
     #[test]
     fn bounds_are_read_as_etcd_reads_them() {
-        let bytes = |text: &'static [u8]| Bytes::from_static(text);
+        let bytes = |text: &'static [u8]| WatchedKey::from(text);
         assert_eq!(keys(b"a", b""), Some(KeySet::Single(bytes(b"a"))));
         assert_eq!(keys(b"", b""), Some(KeySet::Single(bytes(b"\0"))));
-        assert_eq!(keys(b"", b"\0"), Some(KeySet::Prefix(Bytes::new())));
+        assert_eq!(keys(b"", b"\0"), Some(KeySet::Prefix(bytes(b""))));
         assert_eq!(keys(b"a", b"b"), Some(KeySet::Prefix(bytes(b"a"))));
         assert_eq!(keys(b"a\xff", b"b"), Some(KeySet::Prefix(bytes(b"a\xff"))));
-        assert_eq!(
-            keys(b"a", b"c"),
-            Some(KeySet::Range { start: bytes(b"a"), end: Some(bytes(b"c")) })
-        );
-        assert_eq!(keys(b"a", b"\0"), Some(KeySet::Range { start: bytes(b"a"), end: None }));
+        assert_eq!(keys(b"a", b"c"), Some(KeySet::Range(Box::new(("a".into(), Some("c".into()))))));
+        assert_eq!(keys(b"a", b"\0"), Some(KeySet::Range(Box::new(("a".into(), None)))));
         assert_eq!(keys(b"b", b"a"), None);
         assert_eq!(keys(b"a", b"a"), None);
     }
@@ -238,7 +268,7 @@ mod tests {
     #[test]
     fn a_range_held_twice_stays_until_both_are_gone() {
         let mut index = RangeIndex::default();
-        let set = KeySet::Prefix(Bytes::from_static(b"a"));
+        let set = keys(b"a", b"b").unwrap();
         index.insert(&set, 1);
         index.insert(&set, 1);
         index.remove(&set, 1);
