@@ -25,7 +25,7 @@ fuzz_target!(|data: &[u8]| {
 });
 
 fn config() -> EngineConfig {
-    EngineConfig { cache_bytes: 1 << 20 }
+    EngineConfig { cache_bytes: 1 << 20, ..EngineConfig::default() }
 }
 
 /// The files of a small store, made once.
@@ -37,7 +37,7 @@ fn pristine() -> &'static Vec<(std::path::PathBuf, Vec<u8>)> {
             .expect("a fresh store");
         let mut batch = Batch::new();
         for key in 0..KEYS {
-            batch.put(TABLE, key.to_be_bytes().to_vec(), value(key));
+            batch.put(TABLE, key.to_be_bytes(), value(key));
         }
         engine.commit(batch, Durability::Durable).expect("a good disk");
         drop(engine);

@@ -125,7 +125,7 @@ fn copy(from: &dyn View, to: &mut dyn Engine) -> Result<()> {
             (Bound::Unbounded, Bound::Unbounded),
             Direction::Forward,
             &mut |key, value| {
-                batch.put(table, key.to_vec(), value.to_vec());
+                batch.put(table, key, value);
                 bytes += key.len() + value.len();
                 if bytes >= COPIED_BYTES_MAX {
                     (done, bytes) = (to.commit(std::mem::take(&mut batch), Durability::Relaxed), 0);

@@ -1,34 +1,27 @@
-//! One atomic change to an engine.
+//! One atomic change to an engine; and, as many of them laid over each other, an engine's memtable.
+//!
+//! Each table is a stack of sorted runs, and small runs are merged into larger ones as they come (the logarithmic method of Bentley
+//! and Saxe). A run that is shared never changes, so a copy of a batch costs a pointer for each run and needs no lock.
 
-use bytes::Bytes;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicUsize},
+};
 
-use crate::Table;
+use crate::{
+    ALL_KEYS, Direction, KeyBounds, Table,
+    sorted_run::{MergedWrites, SORTED_RUN_BYTES_MAX, SortedRun, Write},
+};
 
-/// One write of a [`Batch`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Write {
-    /// Sets `key` to `value`.
-    Put {
-        /// Where.
-        table: Table,
-        /// Which key.
-        key: Bytes,
-        /// To what.
-        value: Bytes,
-    },
-    /// Removes `key`; nothing happens when it is not there.
-    Delete {
-        /// Where.
-        table: Table,
-        /// Which key.
-        key: Bytes,
-    },
-}
+/// A run is merged with those above it unless it is so many times as large as they are. More means fewer runs to search, and more
+/// copying.
+const GROWTH: usize = 2;
 
-/// Writes that become visible together. Later writes to a key win over earlier ones.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// Writes that become visible together. Later writes to a key win over earlier ones. Keys and values are below 2 GiB.
+#[derive(Clone, Debug, Default)]
 pub struct Batch {
-    writes: Vec<Write>,
+    /// Oldest run first; none is empty.
+    tables: BTreeMap<Table, Vec<Arc<SortedRun>>>,
 }
 
 impl Batch {
@@ -37,33 +30,180 @@ impl Batch {
         Self::default()
     }
 
-    /// Adds a put.
-    pub fn put(&mut self, table: Table, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        self.writes.push(Write::Put { table, key: key.into(), value: value.into() });
+    /// Sets `key` to `value`. Cheapest in key order.
+    pub fn put(&mut self, table: Table, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        self.insert(table, (key.as_ref(), Some(value.as_ref())));
     }
 
-    /// Adds a delete.
-    pub fn delete(&mut self, table: Table, key: impl Into<Bytes>) {
-        self.writes.push(Write::Delete { table, key: key.into() });
+    /// Removes `key`; nothing happens when it is not there.
+    pub fn delete(&mut self, table: Table, key: impl AsRef<[u8]>) {
+        self.insert(table, (key.as_ref(), None));
     }
 
-    /// How many writes it holds.
-    pub fn len(&self) -> usize {
-        self.writes.len()
+    /// Adds all writes of `later`. Copies a megabyte for each table at most, however large either is.
+    pub fn append(&mut self, later: Self) {
+        for (table, later) in later.tables {
+            let runs = self.tables.entry(table).or_default();
+            runs.extend(later);
+            merge_newest(runs);
+        }
     }
 
-    /// Whether it holds none.
+    /// Whether it holds no write.
     pub fn is_empty(&self) -> bool {
-        self.writes.is_empty()
+        self.tables.is_empty()
     }
 
-    /// The writes, in order.
-    pub fn writes(&self) -> &[Write] {
-        &self.writes
+    /// The tables that it writes to, by name.
+    pub fn tables(&self) -> impl Iterator<Item = Table> {
+        self.tables.keys().copied()
     }
 
-    /// The writes, in order, by value.
-    pub fn into_writes(self) -> Vec<Write> {
-        self.writes
+    /// The last write to each key of `table`, in key order.
+    pub fn writes(&self, table: Table) -> impl Iterator<Item = Write<'_>> {
+        self.writes_in(table, ALL_KEYS, Direction::Forward)
+    }
+
+    /// The memory that its writes fill, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.runs().map(|run| run.held_bytes()).sum()
+    }
+
+    /// At least the bytes of the keys and values that it puts: some that were written over may count too.
+    pub fn put_bytes(&self) -> usize {
+        self.runs().map(|run| run.put_bytes).sum()
+    }
+
+    /// Keeps the [held bytes](Self::held_bytes) of what it has now in `ledger`, until no copy has them any more. What copies share
+    /// counts once, in the first ledger that it was given.
+    pub fn count_in(&self, ledger: &Arc<AtomicUsize>) {
+        self.runs().for_each(|run| run.count_in(ledger));
+    }
+
+    pub(crate) fn get(&self, table: Table, key: &[u8]) -> Option<Write<'_>> {
+        self.tables.get(&table)?.iter().rev().find_map(|run| run.get(key))
+    }
+
+    pub(crate) fn writes_in(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+    ) -> MergedWrites<'_> {
+        MergedWrites::new(self.tables.get(&table).map_or(&[], Vec::as_slice), range, direction)
+    }
+
+    fn runs(&self) -> impl Iterator<Item = &Arc<SortedRun>> {
+        self.tables.values().flatten()
+    }
+
+    fn insert(&mut self, table: Table, write: Write<'_>) {
+        let runs = self.tables.entry(table).or_default();
+        while !runs.last_mut().and_then(Arc::get_mut).is_some_and(|run| run.try_insert(write)) {
+            merge_newest(runs);
+            runs.push(Arc::default());
+        }
+    }
+}
+
+impl PartialEq for Batch {
+    fn eq(&self, other: &Self) -> bool {
+        self.tables().eq(other.tables())
+            && self.tables().all(|table| self.writes(table).eq(other.writes(table)))
+    }
+}
+
+/// Makes one run of the newest ones, as far down as they are of like size.
+fn merge_newest(runs: &mut Vec<Arc<SortedRun>>) {
+    let mut above_bytes = 0;
+    let joining = runs.iter().rev().take_while(|run| {
+        let is_alike = above_bytes == 0 || run.held_bytes() <= GROWTH * above_bytes;
+        above_bytes += run.held_bytes();
+        is_alike && above_bytes <= SORTED_RUN_BYTES_MAX
+    });
+    let staying = runs.len() - joining.count();
+    if let Some(newest @ [_, _, ..]) = runs.get(staying..) {
+        let merged = SortedRun::merge(newest);
+        runs.truncate(staying);
+        runs.push(Arc::new(merged));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{ops::RangeBounds, sync::atomic::Ordering::Relaxed};
+
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    const T: Table = Table("t");
+
+    fn one_put(number: u32, value_bytes: usize) -> Batch {
+        let mut batch = Batch::new();
+        batch.put(T, number.reverse_bits().to_be_bytes(), vec![0; value_bytes]);
+        batch
+    }
+
+    #[test]
+    fn many_small_batches_leave_few_runs_and_none_that_is_large() {
+        let mut all = Batch::new();
+        for number in 0..10_000 {
+            all.append(one_put(number, 400));
+            assert!(all.runs().count() <= 20, "{number}");
+        }
+        assert!(all.runs().all(|run| run.held_bytes() <= SORTED_RUN_BYTES_MAX));
+        assert_eq!((all.writes(T).count(), all.put_bytes()), (10_000, 4_040_000));
+    }
+
+    #[test]
+    fn memory_counts_until_the_last_copy_is_gone() {
+        let (ledger, mut batch) = (Arc::default(), one_put(1, 100));
+        batch.count_in(&ledger);
+        batch.put(T, [0xff], "behind the first, which must stay as it was counted");
+        let copy = batch.clone();
+        batch.count_in(&ledger);
+        drop(batch);
+        assert_eq!(ledger.load(Relaxed), copy.held_bytes());
+        drop(copy);
+        assert_eq!(ledger.load(Relaxed), 0);
+    }
+
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        vec(0..6_u8, 0..6)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn every_copy_stays_the_map_that_it_was(
+            batches in vec(
+                prop_oneof![4 => 0..9_usize, 1 => 0..1_500_usize]
+                    .prop_flat_map(|writes| (vec((key(), prop::option::of(key())), writes), any::<bool>())),
+                1..12,
+            ),
+            (low, high) in (any::<std::ops::Bound<()>>(), any::<std::ops::Bound<()>>()),
+            (from, to) in (key(), key()),
+        ) {
+            let (mut all, mut model, mut copies) = (Batch::new(), BTreeMap::new(), Vec::new());
+            for (writes, is_direct) in &batches {
+                let mut later = Batch::new();
+                for (key, value) in writes {
+                    if *is_direct { &mut all } else { &mut later }.insert(T, (key, value.as_deref()));
+                    model.insert(&key[..], value.as_deref());
+                }
+                all.append(later);
+                copies.push((all.clone(), model.clone()));
+            }
+            let range = (low.map(|()| &from[..]), high.map(|()| &to[..]));
+            for (copy, model) in copies {
+                prop_assert_eq!(copy.get(T, &from).is_some(), model.contains_key(&from[..]));
+                prop_assert!(model.iter().all(|(key, value)| copy.get(T, key) == Some((key, *value))));
+                let within: Vec<_> = model.into_iter().filter(|(key, _)| RangeBounds::<[u8]>::contains(&range, *key)).collect();
+                prop_assert!(copy.writes_in(T, range, Direction::Forward).eq(within.iter().copied()));
+                prop_assert!(copy.writes_in(T, range, Direction::Reverse).eq(within.into_iter().rev()));
+            }
+        }
     }
 }

@@ -14,16 +14,21 @@
 
 mod batch;
 mod memory;
+mod sorted_run;
+mod staged;
 
 use std::{
+    cmp::Ordering,
     fmt,
     ops::{Bound, ControlFlow},
     sync::{Arc, Weak},
 };
 
-pub use batch::{Batch, Write};
+pub use batch::Batch;
 use bytes::Bytes;
-pub use memory::MemoryEngine;
+pub use memory::{MemoryEngine, is_empty_range};
+pub use sorted_run::Write;
+pub use staged::Staged;
 
 /// A named ordered map inside an engine. The names are part of the on-disk format: never renamed, never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -32,7 +37,7 @@ pub struct Table(pub &'static str);
 /// How far a commit must have got when it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Seen by later views; lost by a crash, together with every later commit that was not durable.
+    /// Seen by later views. A crash before the next flush loses it, together with every later commit.
     Relaxed,
     /// On disk, with everything committed before it, when the call returns.
     Durable,
@@ -40,6 +45,12 @@ pub enum Durability {
 
 /// A range of keys as two bounds on byte strings.
 pub type KeyBounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
+/// The range of all keys.
+pub const ALL_KEYS: KeyBounds<'static> = (Bound::Unbounded, Bound::Unbounded);
+
+/// Makes earlier commits durable, on whichever thread calls it, while later ones go on. [`Engine::end_flush`] tells how it went.
+pub type Flush = Box<dyn FnOnce() + Send>;
 
 /// Called for each pair in a scan; [`ControlFlow::Break`] ends it.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
@@ -51,6 +62,24 @@ pub enum Direction {
     Forward,
     /// Largest key first.
     Reverse,
+}
+
+impl Direction {
+    /// The next of `items`, which ascend.
+    pub fn next<T>(self, items: &mut impl DoubleEndedIterator<Item = T>) -> Option<T> {
+        match self {
+            Self::Forward => items.next(),
+            Self::Reverse => items.next_back(),
+        }
+    }
+
+    /// Less for the key that comes first.
+    fn compare(self, one: &[u8], other: &[u8]) -> Ordering {
+        match self {
+            Self::Forward => one.cmp(other),
+            Self::Reverse => other.cmp(one),
+        }
+    }
 }
 
 /// What an engine could not do. Never retried: a node that meets one stops, loudly.
@@ -136,6 +165,28 @@ pub trait Engine: Send + fmt::Debug {
         self.commit(batch, Durability::Durable)
     }
 
+    /// Whether so much waits in memory that a flush should begin. If none does, a later commit waits for the disk.
+    fn wants_flush(&self) -> bool {
+        false
+    }
+
+    /// Begins to make all commits so far durable; waits for the flush before, if that has not ended.
+    ///
+    /// # Errors
+    /// As [`Engine::commit`].
+    fn begin_flush(&mut self) -> Result<Flush, Error> {
+        self.commit(Batch::new(), Durability::Durable)?;
+        Ok(Box::new(|| {}))
+    }
+
+    /// Whether every flush that was begun is done. Never waits. After `false`, ask again whenever a [`Flush`] has returned.
+    ///
+    /// # Errors
+    /// As [`Engine::commit`]: the flush failed.
+    fn end_flush(&mut self) -> Result<bool, Error> {
+        Ok(true)
+    }
+
     /// A view of everything committed so far.
     ///
     /// # Errors
@@ -205,6 +256,8 @@ impl PartialEq for Version {
 pub struct SizeBytes {
     /// Space taken on disk (in memory for [`MemoryEngine`]).
     pub total: u64,
-    /// Space in use by live data.
+    /// Space in use by live data. What is replaced or removed may count until the next flush.
     pub in_use: u64,
+    /// Memory that only older views keep.
+    pub pinned: u64,
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 use bytes::Bytes;
 
 use crate::{
-    Batch, Direction, Durability, Engine, Error, KeyBounds, SizeBytes, Table, View, Visitor, Write,
+    Batch, Direction, Durability, Engine, Error, KeyBounds, SizeBytes, Table, View, Visitor,
 };
 
 type Tables = BTreeMap<Table, Arc<BTreeMap<Bytes, Bytes>>>;
@@ -25,14 +25,13 @@ impl MemoryEngine {
 
 impl Engine for MemoryEngine {
     fn commit(&mut self, batch: Batch, _durability: Durability) -> Result<(), Error> {
-        for write in batch.into_writes() {
-            match write {
-                Write::Put { table, key, value } => {
-                    Arc::make_mut(self.tables.entry(table).or_default()).insert(key, value);
-                }
-                Write::Delete { table, key } => {
-                    Arc::make_mut(self.tables.entry(table).or_default()).remove(&key);
-                }
+        for table in batch.tables() {
+            let pairs = Arc::make_mut(self.tables.entry(table).or_default());
+            for (key, value) in batch.writes(table) {
+                match value {
+                    Some(value) => pairs.insert(key.to_vec().into(), value.to_vec().into()),
+                    None => pairs.remove(key),
+                };
             }
         }
         Ok(())
@@ -50,7 +49,7 @@ impl Engine for MemoryEngine {
     fn size_bytes(&self) -> Result<SizeBytes, Error> {
         let pair = |(key, value): (&Bytes, &Bytes)| (key.len() + value.len()) as u64;
         let total = self.tables.values().flat_map(|table| table.iter().map(pair)).sum();
-        Ok(SizeBytes { total, in_use: total })
+        Ok(SizeBytes { total, in_use: total, pinned: 0 })
     }
 }
 
@@ -76,11 +75,7 @@ impl View for MemoryView {
             return Ok(());
         };
         let mut found = pairs.range::<[u8], _>(range);
-        let mut next = || match direction {
-            Direction::Forward => found.next(),
-            Direction::Reverse => found.next_back(),
-        };
-        while let Some((key, value)) = next() {
+        while let Some((key, value)) = direction.next(&mut found) {
             if visit(key, value) == ControlFlow::Break(()) {
                 break;
             }
@@ -90,7 +85,7 @@ impl View for MemoryView {
 }
 
 /// Whether no key can lie in `range` (`BTreeMap::range` panics on inverted bounds).
-fn is_empty_range((low, high): KeyBounds<'_>) -> bool {
+pub fn is_empty_range((low, high): KeyBounds<'_>) -> bool {
     use std::ops::Bound::{Excluded, Included, Unbounded};
     match (low, high) {
         (Unbounded, _) | (_, Unbounded) => false,

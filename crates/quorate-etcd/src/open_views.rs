@@ -42,12 +42,21 @@ impl OpenViews {
     /// Takes back every stream that began before the file grew to `file_bytes`, but for those that are being read just now. How
     /// many there were.
     pub fn take_back(&self, file_bytes: u64) -> usize {
+        self.take_back_oldest(usize::MAX, file_bytes)
+    }
+
+    /// The same for the older half of all streams. One that is alone stays.
+    pub fn take_back_older_half(&self) -> usize {
+        self.take_back_oldest(self.len() / 2, u64::MAX)
+    }
+
+    fn take_back_oldest(&self, streams_max: usize, file_bytes: u64) -> usize {
         let open = self.0.lock();
         let older = open.streams.values().filter(|view| view.file_bytes < file_bytes);
         let holders: Vec<_> = older.filter_map(|view| view.holder.upgrade()).collect();
         drop(open);
         // Without the lock: whoever is let go may be on its way out of here.
-        holders.iter().filter(|holder| holder.let_go()).count()
+        holders.iter().filter(|holder| holder.let_go()).take(streams_max).count()
     }
 
     /// How many there are.

@@ -3,10 +3,16 @@
 //! It takes all committed ranges that wait and applies them as one run: one atomic write with the applied index inside. Then
 //! others see what it did, one thing after another, and nothing else happens before all of it is visible.
 //!
-//! The write of a run isn't synced; the log can replay it. A checkpoint syncs the state every few seconds, and then the log may be
-//! cut behind it. No group waits for another's apply side.
+//! The write of a run isn't synced; the log can replay it. A checkpoint syncs the state every few seconds, beside the apply side where
+//! the state machine can, and then the log may be cut behind it. No group waits for another's apply side.
 
-use std::{collections::VecDeque, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    fmt,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::Context;
 use quorate_engine::Engine;
@@ -23,10 +29,9 @@ use crate::{
     state_machine::StateMachine,
 };
 
-/// The longest that applied entries stay without a checkpoint. Each one holds back the answers of a moment; a start replays what
-/// is behind the last.
+/// The longest that applied entries stay without a checkpoint. A start replays what is behind the last.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
-/// The most runs without a checkpoint: the engine keeps the pages they freed until then.
+/// The most runs without a checkpoint.
 const CHECKPOINT_RUNS_MAX: u64 = 50_000;
 /// The most content of one run, in bytes.
 const RUN_BYTES_MAX: usize = 4 << 20;
@@ -34,6 +39,8 @@ const RUN_BYTES_MAX: usize = 4 << 20;
 const REPLACED_MAX: usize = 2;
 /// How often it is looked whether such a state still has readers, when nothing else happens.
 const REPLACED_LOOK: Duration = Duration::from_secs(1);
+
+const NOT_DURABLE: &str = "the state can't be made durable";
 
 /// What the apply side is given, in the order in which it must happen.
 #[derive(Debug)]
@@ -60,6 +67,8 @@ pub struct ApplyLoop<M> {
     entries: VecDeque<(Index, Entry)>,
     runs_unsynced: u64,
     last_checkpoint: Mono,
+    /// What the checkpoint under way makes durable.
+    checkpointing: Option<Index>,
     /// States that a snapshot or a rewrite has replaced and somebody still reads, oldest first.
     replaced: VecDeque<Box<dyn Engine>>,
     /// When they were last looked at.
@@ -88,6 +97,7 @@ impl<M: StateMachine> ApplyLoop<M> {
             entries: VecDeque::new(),
             runs_unsynced: 0,
             last_checkpoint,
+            checkpointing: None,
             replaced: VecDeque::new(),
             replaced_looked_at: last_checkpoint,
             installed: false,
@@ -109,8 +119,8 @@ impl<M: StateMachine> ApplyLoop<M> {
     /// When a round is due at the latest.
     pub fn next_deadline(&self) -> Option<Mono> {
         let checkpoint = self.last_checkpoint.after(nanoseconds(CHECKPOINT_INTERVAL));
-        let may_write = self.runs_unsynced > 0 && !self.replica.snapshots.heals();
-        let checkpoint = may_write.then_some(checkpoint);
+
+        let checkpoint = self.may_checkpoint().then_some(checkpoint);
         let look = self.replaced_looked_at.after(nanoseconds(REPLACED_LOOK));
         let look = (!self.replaced.is_empty()).then_some(look);
         checkpoint.into_iter().chain(look).min()
@@ -151,7 +161,7 @@ impl<M: StateMachine> ApplyLoop<M> {
             if !self.step()? {
                 self.machine.end_round();
                 self.drop_replaced();
-                if self.stopping || self.must_checkpoint() {
+                if self.stopping {
                     self.checkpoint()?;
                 }
                 return Ok(self.stopping);
@@ -174,7 +184,7 @@ impl<M: StateMachine> ApplyLoop<M> {
 
     /// Does the next thing that waits. Whether there was one.
     fn step(&mut self) -> anyhow::Result<bool> {
-        if self.work(false)? {
+        if self.tend_checkpoint()? || self.work(false)? {
             return Ok(true);
         }
         if !self.entries.is_empty() {
@@ -274,28 +284,69 @@ impl<M: StateMachine> ApplyLoop<M> {
     }
 
     /// A damaged state is left alone while a snapshot comes that takes its place.
-    fn must_checkpoint(&self) -> bool {
-        if self.replica.snapshots.heals() {
-            return false;
-        }
-        let lasted = self.replica.host.clock.now().since(self.last_checkpoint);
-        let due = self.runs_unsynced > 0 && lasted >= nanoseconds(CHECKPOINT_INTERVAL);
-        due || self.runs_unsynced >= CHECKPOINT_RUNS_MAX
+    fn may_checkpoint(&self) -> bool {
+        self.runs_unsynced > 0 && self.checkpointing.is_none() && !self.replica.snapshots.heals()
     }
 
+    fn is_checkpoint_due(&self) -> bool {
+        let lasted = self.replica.host.clock.now().since(self.last_checkpoint);
+        lasted >= nanoseconds(CHECKPOINT_INTERVAL)
+            || self.runs_unsynced >= CHECKPOINT_RUNS_MAX
+            || self.machine.wants_checkpoint()
+    }
+
+    /// Ends the checkpoint under way if it is done, or begins one that is due. Whether it did either.
+    fn tend_checkpoint(&mut self) -> anyhow::Result<bool> {
+        if let Some(index) = self.checkpointing
+            && !self.replica.snapshots.heals()
+            && self.machine.end_checkpoint().context(NOT_DURABLE)?
+        {
+            self.checkpointing = None;
+            let is_wrong = self.replica.host.makes(Bug::CheckpointOvertaken);
+            self.tell_checkpoint(if is_wrong { self.machine.applied().index } else { index });
+            return Ok(true);
+        }
+        let begins = self.may_checkpoint() && self.is_checkpoint_due();
+        if begins {
+            self.begin_checkpoint()?;
+        }
+        Ok(begins)
+    }
+
+    fn begin_checkpoint(&mut self) -> anyhow::Result<()> {
+        if self.replica.host.makes(Bug::CheckpointUnsynced) {
+            return self.checkpoint();
+        }
+        let Some(flush) = self.machine.begin_checkpoint().context(NOT_DURABLE)? else {
+            return self.checkpoint();
+        };
+        self.checkpointing = Some(self.machine.applied().index);
+        (self.runs_unsynced, self.last_checkpoint) = (0, self.replica.host.clock.now());
+        let replica = Arc::clone(&self.replica);
+        let job = move || {
+            // The state machine tells of a panic as of any other failure, once it is asked.
+            let _ = catch_unwind(AssertUnwindSafe(flush));
+            replica.wake_machine();
+        };
+        self.replica.host.jobs.run("flush", Box::new(job)).or_else(|_| self.checkpoint())
+    }
+
+    /// Makes one now, and waits for it.
     fn checkpoint(&mut self) -> anyhow::Result<()> {
-        let Replica { host, group, .. } = &*self.replica;
-        let index = if host.makes(Bug::CheckpointUnsynced) {
+        let index = if self.replica.host.makes(Bug::CheckpointUnsynced) {
             self.machine.applied().index
         } else {
-            self.machine.checkpoint().context("the state can't be made durable")?
+            self.machine.checkpoint().context(NOT_DURABLE)?
         };
-        self.runs_unsynced = 0;
-        self.last_checkpoint = host.clock.now();
-        let log_bytes_max = self.machine.log_bytes_max();
-        let event = NodeEvent::Checkpointed { group: *group, index, log_bytes_max };
-        host.raft.put(RaftInput::Event(event));
+        (self.runs_unsynced, self.last_checkpoint) = (0, self.replica.host.clock.now());
+        self.tell_checkpoint(index);
         Ok(())
+    }
+
+    fn tell_checkpoint(&self, index: Index) {
+        let (group, log_bytes_max) = (self.replica.group, self.machine.log_bytes_max());
+        let event = NodeEvent::Checkpointed { group, index, log_bytes_max };
+        self.replica.host.raft.put(RaftInput::Event(event));
     }
 }
 

@@ -22,6 +22,8 @@ pub enum Bug {
     GroupsMixed,
     /// The log is cut behind a state that is not durable.
     CheckpointUnsynced,
+    /// The log is cut behind what is applied when a checkpoint ends, not when it began.
+    CheckpointOvertaken,
     /// A state that a snapshot replaces is closed while somebody still reads it.
     ReplacedStateCloses,
     /// A member that comes back from another data directory is talked to as if it were the old one. Ours.

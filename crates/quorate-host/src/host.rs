@@ -36,6 +36,8 @@ use crate::{
 /// The settings of a process that are no group's own.
 #[derive(Clone, Debug)]
 pub struct HostConfig {
+    /// What the engine of each state may use.
+    pub engine: quorate_storage::EngineConfig,
     /// Where everything durable lives; made if it is missing.
     pub data_dir: PathBuf,
     /// How long a follower waits for a leader, at least. A disk that hangs for so long is told of.
@@ -145,7 +147,7 @@ impl Host {
         let _alone = self.making.lock();
         self.replicas.check_free(group).with_context(|| format!("make group {group}"))?;
         group_files::make(&*self.vfs, &self.config.data_dir, group)?;
-        open_state(&self.vfs, &group_files::state(&self.config.data_dir, group))
+        open_state(&self.vfs, &group_files::state(&self.config.data_dir, group), self.config.engine)
     }
 
     /// Puts a group of `replica`'s members on this process, which has none with its id, and whose state is empty. The same is to be

@@ -158,7 +158,11 @@ impl Opening {
         if group != SYSTEM_GROUP && !self.logs.contains_key(&group) {
             return self.host.make_state(group);
         }
-        open_state(&self.host.vfs, &group_files::state(&self.host.config.data_dir, group))
+        open_state(
+            &self.host.vfs,
+            &group_files::state(&self.host.config.data_dir, group),
+            self.host.config.engine,
+        )
     }
 
     /// One more group to start with, whose state has applied entries up to `applied`, and began with the snapshot `installed`.
@@ -232,9 +236,12 @@ impl Opening {
     }
 }
 
-pub(crate) fn open_state(vfs: &Arc<dyn Vfs>, path: &Path) -> anyhow::Result<OpenState> {
-    let (dir, engine) =
-        StateDir::open(Arc::clone(vfs), path, EngineConfig::default()).context("open the state")?;
+pub(crate) fn open_state(
+    vfs: &Arc<dyn Vfs>,
+    path: &Path,
+    config: EngineConfig,
+) -> anyhow::Result<OpenState> {
+    let (dir, engine) = StateDir::open(Arc::clone(vfs), path, config).context("open the state")?;
     let installed = engine.installed_snapshot().context("open the state")?;
     let read = |head: SnapshotHead| {
         read_head(&head)

@@ -392,7 +392,7 @@ mod tests {
         let mut engine = MemoryEngine::new();
         let mut batch = Batch::new();
         for number in 0..pairs {
-            batch.put(KEYS, number.to_be_bytes().to_vec(), vec![7; 3_996]);
+            batch.put(KEYS, number.to_be_bytes(), vec![7; 3_996]);
         }
         engine.commit(batch, Durability::Relaxed)?;
         let head = SnapshotHead { header: told, ..head(&SnapshotMeta::default(), 0) };

@@ -62,7 +62,11 @@ impl Seeding {
             removed => removed.with_context(|| format!("remove {}", identity.display()))?,
         }
         remains::clear(&**vfs, dir, || Ok(true))?;
-        let state = open_state(vfs, &group_files::state(dir, SYSTEM_GROUP))?;
+        let state = open_state(
+            vfs,
+            &group_files::state(dir, SYSTEM_GROUP),
+            quorate_storage::EngineConfig::default(),
+        )?;
         Ok((Self { vfs: Arc::clone(vfs), dir: dir.to_owned(), _held: held }, state.engine))
     }
 

@@ -6,6 +6,8 @@ use quorate_engine::Engine;
 use quorate_node::{Entry, RoleChange};
 use quorate_raft::{EntryId, Index};
 
+use crate::Job;
+
 /// Committed entries that are applied together, oldest first, with their indexes.
 pub type Run = Vec<(Index, Entry)>;
 
@@ -46,6 +48,28 @@ pub trait StateMachine: fmt::Debug + Send {
     /// # Errors
     /// The disk failed.
     fn checkpoint(&mut self) -> anyhow::Result<Index>;
+
+    /// Whether a checkpoint should begin before its time.
+    fn wants_checkpoint(&self) -> bool {
+        false
+    }
+
+    /// Begins a checkpoint that is made beside applying, by the job that it gives. One at a time. `None`: it makes none so, and is
+    /// asked for a [plain one](Self::checkpoint).
+    ///
+    /// # Errors
+    /// The disk failed.
+    fn begin_checkpoint(&mut self) -> anyhow::Result<Option<Job>> {
+        Ok(None)
+    }
+
+    /// Whether all that was applied when that checkpoint began is durable. Never waits.
+    ///
+    /// # Errors
+    /// The disk failed.
+    fn end_checkpoint(&mut self) -> anyhow::Result<bool> {
+        Ok(true)
+    }
 
     /// How much of the log before a checkpoint is worth keeping for members that lag, in bytes of content: beyond it a snapshot costs
     /// less. The number of entries is bounded as well, by the group's settings.

@@ -176,6 +176,7 @@ pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, Around) {
         }),
     };
     let config = HostConfig {
+        engine: quorate_storage::EngineConfig::default(),
         data_dir: "data".into(),
         election_timeout: Duration::from_secs(1),
         request_timeout: Duration::from_secs(7),

@@ -7,13 +7,12 @@
 use std::ops::Bound;
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{Direction, View};
+use quorate_engine::{Direction, Staged, View};
 use quorate_proto::etcdserverpb::{self as pb, AlarmMember, AlarmType, alarm_request::AlarmAction};
 
 use crate::{
     Error, RequestError, lease,
     schema::{self, ALARM},
-    staged::Staged,
 };
 
 /// Which kinds of alarm are raised by anybody.

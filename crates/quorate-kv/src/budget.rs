@@ -40,9 +40,9 @@ impl Budget {
         self.left
     }
 
-    /// Takes what one version costs that a scan passed.
-    pub(crate) const fn spend_step(&mut self) {
-        self.left = self.left.saturating_sub(1);
+    /// Takes what so many versions cost that a scan passed.
+    pub(crate) const fn spend_steps(&mut self, steps: usize) {
+        self.left = self.left.saturating_sub(steps);
     }
 
     /// Takes what a lookup costs that gave this many bytes.

@@ -32,6 +32,10 @@ impl StampCache {
         (*slot.key == *key).then_some(slot.meta)
     }
 
+    pub(crate) fn clear(&mut self) {
+        self.slots.fill_with(|| None);
+    }
+
     pub(crate) fn set(&mut self, key: &[u8], meta: KeyMeta) {
         if key.len() > KEY_BYTES_MAX {
             return;

@@ -1,21 +1,25 @@
 //! One command's changes: everything in it gets the same main revision.
 
+use std::{ops::ControlFlow, sync::Arc};
+
 use bytes::Bytes;
 use prost::Message;
+use quorate_engine::Staged;
 use quorate_proto::{
     etcdserverpb as pb,
     mvccpb::{Event, KeyValue, event::EventType},
 };
 
 use crate::{
-    Budget, Error, KeyRange, ReadError, RequestError,
+    Budget, Deletions, Error, KeyRange, ReadError, RequestError, RevisionEvents, StoreLimits,
     cache::StampCache,
+    history,
     index::{self, IndexRange},
+    key_counts::KeyCounts,
     lease,
     range::{self, RangeWork},
     read_view::{self, ReadView},
     schema::{self, IDX, KeyMeta, LEASE_KEY, REV, Rev, State},
-    staged::Staged,
 };
 
 /// How much of a range is read in one go for a reply, in steps of a [`Budget`]: about a megabyte.
@@ -61,39 +65,55 @@ impl ReplyRoom {
     }
 }
 
+/// What a store has in memory beside its engine, and every change keeps right.
+#[derive(Debug)]
+pub(crate) struct Known {
+    stamps: StampCache,
+    pub(crate) counts: Arc<KeyCounts>,
+    pub(crate) limits: StoreLimits,
+}
+
+impl Known {
+    /// Nothing yet, of a store at `revision`.
+    pub(crate) fn new(revision: i64, limits: StoreLimits) -> Self {
+        let counts = KeyCounts::new(revision, limits.count_span_steps, limits.count_bytes_max);
+        Self { stamps: StampCache::new(), counts: Arc::new(counts), limits }
+    }
+}
+
 /// Makes changes at the revision after the current one. Sub revisions count them
 /// (etcd-semantics#one-revision-per-txn); without any, the revision is not used up
 /// (etcd-semantics#no-change-no-revision).
 pub(crate) struct Change<'r> {
     staged: &'r mut Staged,
-    cache: &'r mut StampCache,
+    known: &'r mut Known,
     /// The revision before this change.
     begin: i64,
     compact_revision: i64,
-    events: Vec<Event>,
+    made: RevisionEvents,
     reply: &'r mut ReplyRoom,
 }
 
 impl<'r> Change<'r> {
     pub(crate) fn new(
         staged: &'r mut Staged,
-        cache: &'r mut StampCache,
+        known: &'r mut Known,
         state: &State,
         reply: &'r mut ReplyRoom,
     ) -> Self {
         Self {
             staged,
-            cache,
+            known,
             begin: state.revision,
             compact_revision: state.compact_revision,
-            events: Vec::new(),
+            made: RevisionEvents::new(state.revision + 1, Vec::new()),
             reply,
         }
     }
 
     /// What was changed, in order.
-    pub(crate) fn into_events(self) -> Vec<Event> {
-        self.events
+    pub(crate) fn into_events(self) -> RevisionEvents {
+        self.made
     }
 
     /// What an operation that comes now reads.
@@ -102,12 +122,13 @@ impl<'r> Change<'r> {
             view: &*self.staged,
             revision: self.revision(),
             compact_revision: self.compact_revision,
+            counts: None,
         }
     }
 
     /// The current revision as this change sees it: its own as soon as it has changed something.
     pub(crate) fn revision(&self) -> i64 {
-        if self.events.is_empty() { self.begin } else { self.begin + 1 }
+        if self.made.changes() == 0 { self.begin } else { self.begin + 1 }
     }
 
     /// Whether a put would be refused for what the store holds: a lease that is not there, or, second, a flag that needs
@@ -156,22 +177,21 @@ impl<'r> Change<'r> {
         &mut self,
         request: &pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Error> {
-        let old = self.live_in(KeyRange::new(&request.key, &request.range_end))?;
-        let mut response = pb::DeleteRangeResponse {
-            deleted: i64::try_from(old.len()).unwrap_or(i64::MAX),
-            ..pb::DeleteRangeResponse::default()
-        };
+        let key_range = KeyRange::new(&request.key, &request.range_end);
         let is_told = request.prev_kv && self.reply.is_awaited();
-        for (_, meta) in old.iter().filter(|_| is_told) {
-            let pair = self.read_view().load(*meta)?;
-            self.reply.tell(&pair, true);
-            response.prev_kvs.push(pair);
+        let prev_kvs =
+            if is_told { self.tell_gone(&IndexRange::new(key_range))? } else { Vec::new() };
+        let before = self.made.changes();
+        match key_range.single() {
+            Some(key) => self.delete(Bytes::copy_from_slice(key))?,
+            None => self.delete_all(&IndexRange::new(key_range))?,
         }
-        for (key, meta) in old {
-            self.remove(key, meta.lease);
-        }
-        response.header = Some(read_view::header(self.revision()));
-        Ok(response)
+        let deleted = i64::try_from(self.made.changes() - before).unwrap_or(i64::MAX);
+        Ok(pb::DeleteRangeResponse {
+            header: Some(read_view::header(self.revision())),
+            deleted,
+            prev_kvs,
+        })
     }
 
     /// Deletes one key, if it is there.
@@ -206,32 +226,53 @@ impl<'r> Change<'r> {
 
     /// The newest version of `key`, if it is alive.
     fn live(&mut self, key: &Bytes) -> Result<Option<KeyMeta>, Error> {
-        let newest = if let Some(newest) = self.cache.get(key) {
+        let newest = if let Some(newest) = self.known.stamps.get(key) {
             newest
         } else {
             let newest = index::newest(&*self.staged, key, i64::MAX)?.unwrap_or(KeyMeta::ABSENT);
-            self.cache.set(key, newest);
+            self.known.stamps.set(key, newest);
             newest
         };
         Ok((!newest.tombstone).then_some(newest))
     }
 
-    fn live_in(&mut self, key_range: KeyRange<'_>) -> Result<Vec<(Bytes, KeyMeta)>, Error> {
-        if let Some(key) = key_range.single() {
-            let key = Bytes::copy_from_slice(key);
-            return Ok(self.live(&key)?.map(|meta| (key, meta)).into_iter().collect());
-        }
-        let mut found = Vec::new();
-        index::scan(&*self.staged, &IndexRange::new(key_range), i64::MAX, &mut |hit| {
-            found.push((hit.key()?, hit.meta()?));
-            Ok(std::ops::ControlFlow::Continue(()))
+    /// The pairs that are about to be deleted, for the reply.
+    fn tell_gone(&mut self, range: &IndexRange) -> Result<Vec<KeyValue>, Error> {
+        let mut pairs = Vec::new();
+        index::scan(&*self.staged, range, i64::MAX, &mut |found| {
+            pairs.push(self.read_view().load(found.meta()?)?);
+            Ok(ControlFlow::Continue(()))
         })?;
-        Ok(found)
+        for pair in &pairs {
+            self.reply.tell(pair, true);
+        }
+        Ok(pairs)
+    }
+
+    fn delete_all(&mut self, range: &IndexRange) -> Result<(), Error> {
+        let deletions = Deletions::of(&*self.staged, range, self.next_rev())?;
+        if deletions.count() == 0 {
+            return Ok(());
+        }
+        self.staged.append(deletions.writes.clone());
+        self.known.counts.emptied(range, self.made.revision);
+        if deletions.count() > self.known.limits.listed_deletions_max {
+            self.known.stamps.clear();
+            self.made.unlisted.append(deletions);
+            return Ok(());
+        }
+        for key in deletions.keys() {
+            let rev = self.next_rev();
+            self.known.stamps.set(key, KeyMeta::deletion(rev));
+            let kv = KeyValue { key: Bytes::copy_from_slice(key), ..KeyValue::default() };
+            self.made.events.push(history::event(rev, true, kv));
+        }
+        Ok(())
     }
 
     /// Where the next change stands.
     fn next_rev(&self) -> Rev {
-        Rev { main: self.begin + 1, sub: u32::try_from(self.events.len()).unwrap_or(u32::MAX) }
+        Rev { main: self.begin + 1, sub: u32::try_from(self.made.changes()).unwrap_or(u32::MAX) }
     }
 
     fn set(&mut self, key: Bytes, value: Bytes, lease: i64, old: Option<KeyMeta>) {
@@ -251,8 +292,8 @@ impl<'r> Change<'r> {
             value,
             lease,
         };
-        self.write(&kv.key, meta, kv.encode_to_vec());
-        self.events.push(Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None });
+        self.write(&kv, meta, old.is_none().into());
+        self.made.events.push(Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None });
     }
 
     /// Deletes a key that is alive. The next put of it starts at version 1
@@ -261,17 +302,20 @@ impl<'r> Change<'r> {
         self.move_lease(&key, lease, 0);
         let rev = self.next_rev();
         let meta = KeyMeta::deletion(rev);
-        let mut kv = KeyValue { key, ..KeyValue::default() };
-        self.write(&kv.key, meta, kv.encode_to_vec());
-        kv.mod_revision = rev.main;
-        self.events.push(Event { r#type: EventType::Delete.into(), kv: Some(kv), prev_kv: None });
+        let kv = KeyValue { key, ..KeyValue::default() };
+        self.write(&kv, meta, -1);
+        self.made.events.push(history::event(rev, true, kv));
     }
 
-    fn write(&mut self, key: &Bytes, meta: KeyMeta, pair: Vec<u8>) {
+    fn write(&mut self, pair: &KeyValue, meta: KeyMeta, more_keys: i64) {
+        let key = &pair.key;
         let index_key = schema::index_key(schema::index_prefix(key), meta.rev.main);
-        self.staged.put(REV, meta.rev_key(), pair);
-        self.staged.put(IDX, index_key, meta.encode());
-        self.cache.set(key, meta);
+        self.staged.put(REV, meta.rev_key(), pair.encode_to_vec());
+        self.staged.put(IDX, &index_key, meta.encode());
+        self.known.stamps.set(key, meta);
+        if more_keys != 0 {
+            self.known.counts.changed(&index_key, meta.rev.main, more_keys);
+        }
     }
 
     /// Detaches the key from its old lease and attaches it to the new one; 0 is none

@@ -131,7 +131,7 @@ impl HashWork {
                     stopped_at = Some(rev);
                     return Ok(ControlFlow::Break(()));
                 }
-                budget.spend_step();
+                budget.spend_steps(1);
                 budget.spend_bytes(value.len());
                 let is_new = rev.main > hashed.compact_revision;
                 if is_new || is_kept(read_view, keep_at, rev, (key, value), budget)? {
@@ -212,7 +212,7 @@ fn table(
     let low = begun.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let mut outcome = Ok(());
     view.scan(table, (low, Bound::Unbounded), Direction::Forward, &mut |key, value| {
-        budget.spend_step();
+        budget.spend_steps(1);
         outcome = visit(key, value);
         if outcome.is_err() || budget.is_spent() {
             *after = Some(key.to_vec());

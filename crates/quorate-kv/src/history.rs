@@ -36,7 +36,7 @@ pub(crate) fn events(
         match gathered.last_mut() {
             Some(last) if !begins => last.events.push(event),
             Some(_) | None => {
-                gathered.push(RevisionEvents { revision: rev.main, events: vec![event] });
+                gathered.push(RevisionEvents::new(rev.main, vec![event]));
             }
         }
         Ok(ControlFlow::Continue(()))
@@ -44,7 +44,7 @@ pub(crate) fn events(
     Ok(gathered.into_iter().map(Arc::new).collect())
 }
 
-fn event(rev: Rev, tombstone: bool, pair: KeyValue) -> Event {
+pub(crate) fn event(rev: Rev, tombstone: bool, pair: KeyValue) -> Event {
     let kind = if tombstone { EventType::Delete } else { EventType::Put };
     let kv = KeyValue { mod_revision: rev.main, ..pair };
     Event { r#type: kind.into(), kv: Some(kv), prev_kv: None }

@@ -15,14 +15,14 @@ const PASSED_MAX: usize = 8;
 
 /// A key that is alive at the revision of the scan. The key and its metadata are decoded only when asked for.
 pub(crate) struct Found<'a> {
-    prefix: &'a [u8],
+    pub(crate) prefix: &'a [u8],
     main: i64,
     value: &'a [u8],
 }
 
 impl Found<'_> {
     pub(crate) fn key(&self) -> Result<Bytes, Error> {
-        schema::user_key(self.prefix)
+        Ok(schema::user_key(self.prefix)?.into_owned().into())
     }
 
     pub(crate) fn meta(&self) -> Result<KeyMeta, Error> {
@@ -33,8 +33,8 @@ impl Found<'_> {
 /// The `idx` keys that hold the versions of some user keys: from `low`, up to and without `high`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IndexRange {
-    low: Vec<u8>,
-    high: Option<Vec<u8>>,
+    pub(crate) low: Vec<u8>,
+    pub(crate) high: Option<Vec<u8>>,
 }
 
 impl IndexRange {
@@ -54,7 +54,7 @@ impl IndexRange {
         ends_behind(self, &other.low) && ends_behind(other, &self.low)
     }
 
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.high.as_ref().is_some_and(|high| *high <= self.low)
     }
 }
@@ -117,6 +117,14 @@ impl Scan {
         let next = (!index_range.is_empty()).then(|| Bound::Included(index_range.low.clone()));
         let place = Place { revision, current: Vec::new(), decided: false, passed: 0 };
         Self { next, high: index_range.high.clone(), place }
+    }
+
+    /// The keys that it has not come to, while it stands behind one that it has decided about, and not at its end.
+    pub(crate) fn rest(&self) -> Option<IndexRange> {
+        (self.next.is_some() && self.place.decided).then(|| IndexRange {
+            low: schema::behind(self.place.current.clone()),
+            high: self.high.clone(),
+        })
     }
 
     /// Goes on until the end, the end of `budget`, or the visitor's break. After an error it must not be asked again.
@@ -182,7 +190,7 @@ impl Place {
         budget: &mut Budget,
         visit: &mut VisitFound<'_>,
     ) -> Result<Next, Error> {
-        budget.spend_step();
+        budget.spend_steps(1);
         let next = self.look(key, value, budget, visit)?;
         match next {
             Next::Step if budget.is_spent() => Ok(Next::Pause(Pause::Spent, key.to_vec())),

@@ -7,13 +7,12 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_engine::{Direction, View};
+use quorate_engine::{Direction, Staged, View};
 use quorate_proto::etcdserverpb as pb;
 
 use crate::{
     Budget, Error, LEASE_TTL_MIN_SECONDS, LeaseChange, LeaseRecord, ReadError, RequestError,
     schema::{self, LEASE, LEASE_KEY},
-    staged::Staged,
 };
 
 #[derive(Clone, PartialEq, Message)]
@@ -127,7 +126,7 @@ pub(crate) fn more_ids(
 }
 
 fn spend(budget: &mut Budget, key: &[u8]) -> ControlFlow<()> {
-    budget.spend_step();
+    budget.spend_steps(1);
     budget.spend_bytes(key.len());
     if budget.is_spent() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
 }

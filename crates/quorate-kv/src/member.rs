@@ -6,12 +6,11 @@
 use std::ops::Bound;
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{Direction, View};
+use quorate_engine::{Direction, Staged, View};
 
 use crate::{
     Error, lease,
     schema::{self, MEMBER},
-    staged::Staged,
 };
 
 /// The data directory of one member.

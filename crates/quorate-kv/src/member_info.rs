@@ -9,12 +9,11 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_engine::{Direction, View};
+use quorate_engine::{Direction, Staged, View};
 
 use crate::{
     Error, lease,
     schema::{self, MEMBER_INFO},
-    staged::Staged,
 };
 
 /// What the group knows of one member.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_proto::{etcdserverpb as pb, mvccpb};
 
-use crate::RequestError;
+use crate::{Deletions, RequestError};
 
 /// How far the log has been applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,9 +63,30 @@ pub enum Reply {
 pub struct RevisionEvents {
     /// The revision that all of its events share.
     pub revision: i64,
-    /// Its events: at least one, and at most one a key. `prev_kv` is not filled. A DELETE's `kv`
+    /// Its events, at most one a key. `prev_kv` is not filled. A DELETE's `kv`
     /// has only `key` and `mod_revision` (etcd-semantics#delete-event).
     pub events: Vec<mvccpb::Event>,
+    /// Deletions that are too many to be among the events while everybody waits. Only in an [`ApplyOutput`]: whom such a revision
+    /// concerns reads it from history, where it is whole.
+    pub unlisted: Deletions,
+}
+
+impl RevisionEvents {
+    /// A revision with all its events.
+    pub fn new(revision: i64, events: Vec<mvccpb::Event>) -> Self {
+        Self { revision, events, unlisted: Deletions::default() }
+    }
+
+    /// How many keys it changes.
+    pub fn changes(&self) -> usize {
+        self.events.len() + self.unlisted.count()
+    }
+
+    /// The keys that it changes.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        let listed = self.events.iter().filter_map(|event| Some(&event.kv.as_ref()?.key[..]));
+        listed.chain(self.unlisted.keys())
+    }
 }
 
 /// A change of a lease that keepers of time must hear of.

@@ -12,9 +12,9 @@
 //!
 //! Source: etcd `server/storage/mvcc/kvstore_compaction.go`, `key_index.go`; issues 18089 and 19179.
 
-use std::{collections::BTreeSet, ops::ControlFlow};
+use std::ops::ControlFlow;
 
-use quorate_engine::{Batch, View, Write};
+use quorate_engine::{Batch, View};
 
 use crate::{
     Error, history, index,
@@ -30,13 +30,9 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    /// How many versions of keys it removes. A deletion that is superseded too stands in the batch twice.
+    /// How many versions of keys it removes.
     pub(crate) fn versions(&self) -> usize {
-        let removed = self.batch.writes().iter().filter_map(|write| match write {
-            Write::Delete { table, key } => (*table == REV).then_some(key),
-            Write::Put { .. } => None,
-        });
-        removed.collect::<BTreeSet<_>>().len()
+        self.batch.writes(REV).count()
     }
 }
 

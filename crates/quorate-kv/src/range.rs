@@ -21,7 +21,8 @@ use quorate_proto::{
 
 use crate::{
     Budget, Error, KeyRange, ReadError, check,
-    index::{Found, IndexRange, Pause, Scan},
+    index::{Found, IndexRange, Pause},
+    key_counts::CountedScan,
     read_view::{self, ReadView},
     schema::KeyMeta,
 };
@@ -51,13 +52,9 @@ struct Hit {
 #[derive(Debug)]
 pub(crate) struct RangeWork {
     request: pb::RangeRequest,
-    scan: Scan,
+    scan: CountedScan,
     in_order: bool,
     limit: usize,
-    /// Keys in the range.
-    count: i64,
-    /// Pairs given out, when they are given in key order.
-    given: usize,
     /// Bytes of the pairs that were read.
     bytes: usize,
     /// Keys that the answer may hold, when they are not.
@@ -84,13 +81,19 @@ impl RangeWork {
         let revision = read_view.resolve(request.revision)?;
         let index_range = IndexRange::new(KeyRange::new(&request.key, &request.range_end));
         let limit = usize::try_from(request.limit).unwrap_or(0);
+        let limit = if limit == 0 { usize::MAX } else { limit };
+        let in_order = request.count_only || is_in_key_order(request);
+        let visits_max = match (in_order, request.count_only) {
+            (true, true) => 0,
+            (true, false) => limit,
+            (false, _) => hits_max(request),
+        };
         Ok(Self {
-            scan: Scan::new(&index_range, revision),
-            in_order: request.count_only || is_in_key_order(request),
-            limit: if limit == 0 { usize::MAX } else { limit },
+            scan: CountedScan::new(index_range, revision, visits_max),
+            in_order,
+            limit,
             request: request.clone(),
-            count: 0,
-            given: 0,
+
             bytes: 0,
             hits: Vec::new(),
             sorted: None,
@@ -110,7 +113,7 @@ impl RangeWork {
                 return Ok(None);
             }
             if self.in_order {
-                let more = self.count > i64::try_from(self.limit).unwrap_or(i64::MAX);
+                let more = self.scan.count > i64::try_from(self.limit).unwrap_or(i64::MAX);
                 return Ok(Some(self.end(read_view, more && !self.request.count_only)));
             }
             self.sorted = Some(self.sort());
@@ -146,17 +149,14 @@ impl RangeWork {
         budget: &mut Budget,
         kvs: &mut Vec<KeyValue>,
     ) -> Result<Pause, Error> {
-        let Self { request, scan, in_order, limit, count, given, bytes, hits, .. } = self;
-        let hits_max = hits_max(request);
-        scan.advance(read_view.view, budget, &mut |found, budget| {
-            *count += 1;
+        let Self { request, scan, in_order, bytes, hits, .. } = self;
+        scan.advance(read_view, budget, &mut |found, budget| {
             if !*in_order {
                 let meta = found.meta()?;
-                if hits.len() < hits_max && passes(request, &meta) {
+                if passes(request, &meta) {
                     hits.push(Hit { key: found.key()?, meta });
                 }
-            } else if !request.count_only && *given < *limit {
-                *given += 1;
+            } else {
                 let kv = found_pair(read_view, request.keys_only, found, budget)?;
                 *bytes += pair_bytes(&kv);
                 kvs.push(kv);
@@ -208,7 +208,7 @@ impl RangeWork {
             header: Some(read_view::header(read_view.revision)),
             kvs: Vec::new(),
             more,
-            count: self.count,
+            count: self.scan.count,
         }
     }
 }

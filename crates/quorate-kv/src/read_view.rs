@@ -7,7 +7,8 @@ use quorate_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
     Error, ReadError, RequestError, index,
-    schema::{self, KeyMeta, REV, State},
+    key_counts::KeyCounts,
+    schema::{self, KeyMeta, REV},
 };
 
 /// What a read sees: the engine's view, the current revision and the compacted one. Inside a
@@ -18,13 +19,11 @@ pub(crate) struct ReadView<'a> {
     pub view: &'a dyn View,
     pub revision: i64,
     pub compact_revision: i64,
+    /// None for the writer: what is replicated never depends on what a member's readers have counted.
+    pub counts: Option<&'a KeyCounts>,
 }
 
-impl<'a> ReadView<'a> {
-    pub(crate) fn new(view: &'a dyn View, state: &State) -> Self {
-        Self { view, revision: state.revision, compact_revision: state.compact_revision }
-    }
-
+impl ReadView<'_> {
     /// The revision that a request means: none and negative ones mean the current one
     /// (etcd-semantics#range-revision).
     pub(crate) fn resolve(&self, requested: i64) -> Result<i64, RequestError> {

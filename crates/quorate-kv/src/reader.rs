@@ -11,7 +11,9 @@ use crate::{
     RevisionEvents,
     alarm::{self, Raised},
     auth::{Access, AuthStore, Caller},
-    history, lease, member, member_info, range,
+    history,
+    key_counts::KeyCounts,
+    lease, member, member_info, range,
     read_view::ReadView,
     schema::State,
     txn,
@@ -27,6 +29,7 @@ pub struct Reader {
     state: State,
     raised: Raised,
     auth: Arc<AuthStore>,
+    counts: Arc<KeyCounts>,
 }
 
 impl Reader {
@@ -35,8 +38,9 @@ impl Reader {
         state: State,
         raised: Raised,
         auth: Arc<AuthStore>,
+        counts: Arc<KeyCounts>,
     ) -> Self {
-        Self { view, state, raised, auth }
+        Self { view, state, raised, auth, counts }
     }
 
     /// The newest revision; 1 in an empty store.
@@ -225,6 +229,7 @@ impl Reader {
     }
 
     pub(crate) fn read_view(&self) -> ReadView<'_> {
-        ReadView::new(&*self.view, &self.state)
+        let State { revision, compact_revision, .. } = self.state;
+        ReadView { view: &*self.view, revision, compact_revision, counts: Some(&self.counts) }
     }
 }

@@ -3,26 +3,24 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_engine::{Batch, View};
-use quorate_proto::{etcdserverpb as pb, mvccpb::Event};
+use quorate_engine::{Batch, Staged, View};
+use quorate_proto::etcdserverpb as pb;
 
 use crate::{
     Applied, ApplyOutput, Command, Committed, Error, LeaseChange, ReadError, Reply, RequestError,
     RevisionEvents,
     alarm::{self, Raised},
     auth::{Access, AuthStore, Caller},
-    cache::StampCache,
-    change::{Change, ReplyRoom},
+    change::{Change, Known, ReplyRoom},
     check, lease, member, member_info, read_view,
     schema::{META, STATE_KEY, State},
-    staged::Staged,
     txn,
 };
 
 /// Applies entry after entry to writes that nobody sees yet.
 pub(crate) struct Run<'s> {
     staged: Staged,
-    cache: &'s mut StampCache,
+    known: &'s mut Known,
     state: State,
     raised: Raised,
     auth: &'s mut Arc<AuthStore>,
@@ -44,7 +42,7 @@ pub(crate) struct Finished {
 impl<'s> Run<'s> {
     pub(crate) fn new(
         view: Arc<dyn View>,
-        cache: &'s mut StampCache,
+        known: &'s mut Known,
         state: State,
         raised: Raised,
         auth: &'s mut Arc<AuthStore>,
@@ -52,7 +50,7 @@ impl<'s> Run<'s> {
         let (staged, output) = (Staged::new(view), ApplyOutput::default());
         Self {
             staged,
-            cache,
+            known,
             state,
             raised,
             auth,
@@ -177,18 +175,17 @@ impl<'s> Run<'s> {
         &mut self,
         make: impl FnOnce(&mut Change<'_>) -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
-        let mut change = Change::new(&mut self.staged, self.cache, &self.state, &mut self.reply);
+        let mut change = Change::new(&mut self.staged, self.known, &self.state, &mut self.reply);
         let value = make(&mut change)?;
         let events = change.into_events();
         self.record(events);
         Ok(value)
     }
 
-    fn record(&mut self, events: Vec<Event>) {
-        if !events.is_empty() {
-            self.state.revision += 1;
-            let revision = self.state.revision;
-            self.output.revisions.push(Arc::new(RevisionEvents { revision, events }));
+    fn record(&mut self, made: RevisionEvents) {
+        if made.changes() > 0 {
+            self.state.revision = made.revision;
+            self.output.revisions.push(Arc::new(made));
         }
     }
 

@@ -23,7 +23,7 @@
 //! Left out: a table of only the newest versions. It would save a range the step over old versions, at the price of a
 //! third write for every change.
 
-use std::fmt::Write as _;
+use std::{borrow::Cow, fmt::Write as _, ops::Deref};
 
 use bytes::{Buf, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
@@ -178,16 +178,20 @@ impl KeyMeta {
     }
 
     /// The value of an `idx` entry.
-    pub(crate) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(16);
+        self.encode_into(&mut out);
+        out
+    }
+
+    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
         out.push(if self.tombstone { TOMBSTONE_FLAG } else { 0 });
-        encode_varint(u64::from(self.rev.sub), &mut out);
+        encode_varint(u64::from(self.rev.sub), out);
         if !self.tombstone {
             for field in [self.create_revision, self.version, self.lease] {
-                encode_varint(field.cast_unsigned(), &mut out);
+                encode_varint(field.cast_unsigned(), out);
             }
         }
-        out.into()
     }
 
     /// Reads the value of an `idx` entry whose key says `main`.
@@ -203,7 +207,7 @@ impl KeyMeta {
     }
 
     /// Its key in `rev`.
-    pub(crate) fn rev_key(&self) -> Vec<u8> {
+    pub(crate) fn rev_key(&self) -> RevKey {
         rev_key(self.rev, self.tombstone)
     }
 }
@@ -214,14 +218,30 @@ pub(crate) fn is_tombstone(value: &[u8]) -> bool {
 }
 
 /// A key of `rev`. Without the mark it is also the lower bound of that revision.
-pub(crate) fn rev_key(rev: Rev, tombstone: bool) -> Vec<u8> {
-    let mut key = Vec::with_capacity(13);
-    key.extend_from_slice(&rev.main.to_be_bytes());
-    key.extend_from_slice(&rev.sub.to_be_bytes());
-    if tombstone {
-        key.push(TOMBSTONE_MARK);
+pub(crate) struct RevKey {
+    marked: [u8; 13],
+    tombstone: bool,
+}
+
+impl Deref for RevKey {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        if self.tombstone { &self.marked } else { &self.marked[..12] }
     }
-    key
+}
+
+impl AsRef<[u8]> for RevKey {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
+pub(crate) fn rev_key(rev: Rev, tombstone: bool) -> RevKey {
+    let mut marked = [TOMBSTONE_MARK; 13];
+    marked[..8].copy_from_slice(&rev.main.to_be_bytes());
+    marked[8..12].copy_from_slice(&rev.sub.to_be_bytes());
+    RevKey { marked, tombstone }
 }
 
 /// Takes a key of `rev` apart: where, and whether it is a deletion.
@@ -241,9 +261,9 @@ pub(crate) fn parse_rev_key(key: &[u8]) -> Result<(Rev, bool), Error> {
 /// The part of an `idx` key that all versions of `key` share.
 pub(crate) fn index_prefix(key: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(key.len() + 10);
-    for &byte in key {
-        out.push(byte);
-        if byte == 0 {
+    for piece in key.split_inclusive(|byte| *byte == 0) {
+        out.extend_from_slice(piece);
+        if piece.ends_with(&[0]) {
             out.push(0xff);
         }
     }
@@ -273,10 +293,10 @@ pub(crate) fn parse_index_key(key: &[u8]) -> Result<(&[u8], i64), Error> {
 }
 
 /// The user key behind an `idx` prefix.
-pub(crate) fn user_key(prefix: &[u8]) -> Result<Bytes, Error> {
+pub(crate) fn user_key(prefix: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
     let escaped = prefix.strip_suffix(&[0, 0]).ok_or_else(|| malformed(IDX, "key end", prefix))?;
     if !escaped.contains(&0) {
-        return Ok(Bytes::copy_from_slice(escaped));
+        return Ok(escaped.into());
     }
     let mut out = Vec::with_capacity(escaped.len());
     let mut bytes = escaped.iter();
@@ -328,7 +348,7 @@ mod tests {
         assert!(entries.is_sorted());
         for (entry, key) in entries.iter().step_by(2).zip(keys) {
             let (prefix, main) = parse_index_key(entry).unwrap();
-            assert_eq!((user_key(prefix).unwrap(), main), (Bytes::from_static(key), 9));
+            assert_eq!((user_key(prefix).unwrap(), main), (key.into(), 9));
             assert!(behind(prefix.to_vec()) > *entry);
         }
         assert!(behind(index_prefix(b"a")) < index_prefix(b"a\0"));

@@ -3,21 +3,42 @@
 use std::sync::Arc;
 
 use bytes::Buf;
-use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Rewrite, SizeBytes, View};
+use quorate_engine::{Batch, Durability, Engine, Flush, MemoryEngine, Rewrite, SizeBytes, View};
 
 use crate::{
     Applied, ApplyOutput, Committed, Error, Reader, TABLES,
     alarm::Raised,
     auth::AuthStore,
-    cache::StampCache,
+    change::Known,
     purge,
     run::{Finished, Run},
     schema::{self, META, SCHEMA_KEY, SCHEMA_VERSION, STATE_KEY, State},
 };
 
-/// What a run writes, and reads for replies, before its next entry waits for the next run: a small command may do both with large
-/// values.
-const RUN_BYTES_MAX: usize = 8 << 20;
+/// Limits of a [`Store`]. No answer depends on them; tests lower them to where they are reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreLimits {
+    /// What a run writes, and reads for replies, before its next entry waits for the next run: a small command may do both with
+    /// large values.
+    pub run_bytes_max: usize,
+    /// The deletion of a range with more keys is [unlisted](crate::RevisionEvents::unlisted).
+    pub listed_deletions_max: usize,
+    /// For how many entries of the index one number of keys is kept. A count walks about as many.
+    pub count_span_steps: usize,
+    /// Memory for those numbers. Beyond it, each stands for more entries.
+    pub count_bytes_max: usize,
+}
+
+impl Default for StoreLimits {
+    fn default() -> Self {
+        Self {
+            run_bytes_max: 8 << 20,
+            listed_deletions_max: 20_000,
+            count_span_steps: 256,
+            count_bytes_max: 8 << 20,
+        }
+    }
+}
 
 /// The key space over an engine.
 ///
@@ -29,10 +50,9 @@ pub struct Store {
     state: State,
     raised: Raised,
     auth: Arc<AuthStore>,
-    cache: StampCache,
+    known: Known,
     /// Whether the schema version stands in the engine.
     has_schema: bool,
-    run_bytes_max: usize,
     /// How many versions of keys were purged since it was opened.
     purged_versions: u64,
     /// A smaller engine in the making, which gets every commit too.
@@ -64,25 +84,23 @@ impl Store {
         };
         let raised = Raised::load(&*view)?;
         let auth = Arc::new(AuthStore::load(&*view)?);
-        let (cache, run_bytes_max) = (StampCache::new(), RUN_BYTES_MAX);
         Ok(Self {
             engine,
             view,
             state,
             raised,
             auth,
-            cache,
+            known: Known::new(state.revision, StoreLimits::default()),
             has_schema,
-            run_bytes_max,
             purged_versions: 0,
             rewrite: None,
         })
     }
 
-    /// The same with shorter runs, so that tests reach their end.
+    /// The same with other limits.
     #[must_use]
-    pub fn with_run_bytes_max(self, run_bytes_max: usize) -> Self {
-        Self { run_bytes_max: run_bytes_max.max(1), ..self }
+    pub fn with_limits(self, limits: StoreLimits) -> Self {
+        Self { known: Known::new(self.state.revision, limits), ..self }
     }
 
     /// The last applied entry. The next one that [`Store::apply`] takes is the one after it.
@@ -92,7 +110,8 @@ impl Store {
 
     /// The state after the last call that changed it.
     pub fn reader(&self) -> Reader {
-        Reader::new(Arc::clone(&self.view), self.state, self.raised, Arc::clone(&self.auth))
+        let (auth, counts) = (Arc::clone(&self.auth), Arc::clone(&self.known.counts));
+        Reader::new(Arc::clone(&self.view), self.state, self.raised, auth, counts)
     }
 
     /// Applies a run of entries as one engine commit that holds the applied entry as well. A run that comes to much is cut short:
@@ -110,15 +129,16 @@ impl Store {
         durability: Durability,
     ) -> Result<ApplyOutput, Error> {
         let auth_before = (self.auth.is_enabled(), self.auth.revision());
+        let run_bytes_max = self.known.limits.run_bytes_max.max(1);
         let mut applying = Run::new(
             Arc::clone(&self.view),
-            &mut self.cache,
+            &mut self.known,
             self.state,
             self.raised,
             &mut self.auth,
         );
         for entry in run {
-            if applying.made_bytes() >= self.run_bytes_max {
+            if applying.made_bytes() >= run_bytes_max {
                 break;
             }
             applying.entry(entry)?;
@@ -184,9 +204,32 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`].
     pub fn checkpoint(&mut self) -> Result<(), Error> {
-        let mut batch = Batch::new();
-        batch.put(META, STATE_KEY, self.state.encode());
-        self.commit(batch, Durability::Durable)
+        self.commit(Batch::new(), Durability::Durable)
+    }
+
+    /// Whether so much is not durable that a checkpoint should begin.
+    pub fn wants_checkpoint(&self) -> bool {
+        self.engine.wants_flush()
+    }
+
+    /// Begins a [checkpoint](Store::checkpoint) of the state as it is now, for another thread to carry out while this one applies.
+    ///
+    /// # Errors
+    /// [`Error::Engine`].
+    pub fn begin_checkpoint(&mut self) -> Result<Flush, Error> {
+        Ok(self.engine.begin_flush()?)
+    }
+
+    /// Whether the checkpoint that was begun is durable. Never waits. Readers taken from then on keep less in memory.
+    ///
+    /// # Errors
+    /// [`Error::Engine`]: it failed.
+    pub fn end_checkpoint(&mut self) -> Result<bool, Error> {
+        let is_done = self.engine.end_flush()?;
+        if is_done {
+            self.view = self.engine.view()?;
+        }
+        Ok(is_done)
     }
 
     /// How large the engine is.
@@ -210,7 +253,7 @@ impl Store {
     ) -> Result<(), E> {
         self.rewrite = None;
         let old = std::mem::replace(&mut self.engine, Box::new(MemoryEngine::new()));
-        *self = Self::open(install(old)?)?.with_run_bytes_max(self.run_bytes_max);
+        *self = Self::open(install(old)?)?.with_limits(self.known.limits);
         Ok(())
     }
 
@@ -221,7 +264,7 @@ impl Store {
 
     fn commit(&mut self, mut batch: Batch, durability: Durability) -> Result<(), Error> {
         if !self.has_schema {
-            batch.put(META, SCHEMA_KEY, SCHEMA_VERSION.to_be_bytes().to_vec());
+            batch.put(META, SCHEMA_KEY, SCHEMA_VERSION.to_be_bytes());
         }
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.mirror(&batch);

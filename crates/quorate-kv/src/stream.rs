@@ -12,7 +12,8 @@ use quorate_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
     Budget, Error, KeyRange, ReadError, Reader, check,
-    index::{IndexRange, Pause, Scan},
+    index::{IndexRange, Pause},
+    key_counts::CountedScan,
     range::{self, RangeWork},
     read_view,
 };
@@ -44,7 +45,6 @@ pub struct RangeStream {
     chunk: Chunk,
     /// The first pair of the next chunk: it was met when the last one was full.
     ahead: Option<KeyValue>,
-    limit: usize,
     /// Pairs given so far, those of the chunk in the making included.
     returned: usize,
     /// Keys met so far.
@@ -55,7 +55,7 @@ pub struct RangeStream {
 #[derive(Debug)]
 enum Source {
     /// A scan in key order.
-    Keys(Scan),
+    Keys(Box<CountedScan>),
     /// A range by another target: it is sorted as a whole, and so is one chunk (etcd sorts each chunk by itself, and loses
     /// its place).
     Whole(Box<RangeWork>),
@@ -85,16 +85,16 @@ impl RangeStream {
     ) -> Result<Self, ReadError> {
         check::range_stream(request)?;
         let revision = reader.read_view().resolve(request.revision)?;
-        let source = if request.sort_target == i32::from(pb::range_request::SortTarget::Key) {
-            let index_range = IndexRange::new(KeyRange::new(&request.key, &request.range_end));
-            Source::Keys(Scan::new(&index_range, revision))
-        } else {
-            Source::Whole(Box::new(RangeWork::new(&reader.read_view(), request)?))
-        };
         let limit = match usize::try_from(request.limit) {
             _ if request.count_only => 0,
             Ok(0) | Err(_) => usize::MAX,
             Ok(limit) => limit,
+        };
+        let source = if request.sort_target == i32::from(pb::range_request::SortTarget::Key) {
+            let index_range = IndexRange::new(KeyRange::new(&request.key, &request.range_end));
+            Source::Keys(Box::new(CountedScan::new(index_range, revision, limit)))
+        } else {
+            Source::Whole(Box::new(RangeWork::new(&reader.read_view(), request)?))
         };
         Ok(Self {
             reader,
@@ -104,7 +104,6 @@ impl RangeStream {
             chunk_keys: CHUNK_KEYS_FIRST,
             chunk: Chunk::default(),
             ahead: None,
-            limit,
             returned: 0,
             count: 0,
         })
@@ -153,11 +152,7 @@ impl RangeStream {
         if let Some(kv) = ahead.take() {
             chunk.push(kv);
         }
-        scan.advance(read_view.view, budget, &mut |found, budget| {
-            self.count += 1;
-            if self.returned >= self.limit {
-                return Ok(ControlFlow::Continue(()));
-            }
+        let pause = scan.advance(&read_view, budget, &mut |found, budget| {
             self.returned += 1;
             let kv = range::found_pair(&read_view, self.request.keys_only, found, budget)?;
             if chunk.kvs.len() >= self.chunk_keys || chunk.bytes >= self.chunk_bytes {
@@ -166,7 +161,9 @@ impl RangeStream {
             }
             chunk.push(kv);
             Ok(ControlFlow::Continue(()))
-        })
+        });
+        self.count = scan.count;
+        pause
     }
 
     /// The chunk, which another one follows.

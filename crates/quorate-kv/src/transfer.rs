@@ -15,7 +15,7 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use prost::Message;
-use quorate_engine::{Direction, Durability, Engine, Table};
+use quorate_engine::{Direction, Durability, Engine, Staged, Table};
 use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 
 use crate::{
@@ -29,7 +29,6 @@ use crate::{
         self, AUTH, AUTH_ROLE, AUTH_USER, IDX, KeyMeta, LEASE, LEASE_KEY, META, REV, Rev,
         STATE_KEY, State,
     },
-    staged::Staged,
 };
 
 /// A loader commits when it has gathered this much.
@@ -190,7 +189,7 @@ impl Dump {
         let range = (low.as_ref().map(Vec::as_slice), high.as_ref().map(Vec::as_slice));
         let mut last = Ok(None);
         self.reader.view().scan(bucket.table(), range, Direction::Forward, &mut |key, value| {
-            budget.spend_step();
+            budget.spend_steps(1);
             budget.spend_bytes(value.len());
             let visited = self.row(*bucket, key, value, visit);
             last = visited.map(|()| budget.is_spent().then(|| key.to_vec()));
@@ -265,7 +264,7 @@ impl Loader {
             Bucket::Lease => self.lease(key, value)?,
             Bucket::Alarm => self.alarm(key)?,
             Bucket::Auth | Bucket::AuthRoles | Bucket::AuthUsers => {
-                self.staged.put(bucket.table(), key.to_vec(), value.to_vec());
+                self.staged.put(bucket.table(), key, value);
             }
         }
         if self.staged.bytes() >= LOADER_BYTES_MAX { self.commit() } else { Ok(()) }
@@ -339,7 +338,7 @@ impl Loader {
         if lease != 0 && !tombstone {
             self.staged.put(LEASE_KEY, schema::attachment_key(lease, &pair.key), Bytes::new());
         }
-        self.staged.put(REV, meta.rev_key(), value.to_vec());
+        self.staged.put(REV, meta.rev_key(), value);
         self.staged.put(
             IDX,
             schema::index_key(schema::index_prefix(&pair.key), rev.main),
@@ -355,7 +354,7 @@ impl Loader {
         }
         // The index has room for one change of a key in a revision.
         if old.rev.main == by.main {
-            self.staged.delete(REV, Bytes::from(old.rev_key()));
+            self.staged.delete(REV, old.rev_key());
             self.merged += 1;
         }
     }

@@ -120,8 +120,10 @@ pub struct ServerConfig {
     pub wal_segment_bytes: Option<u64>,
     /// How much committed content may wait for the state machine, in bytes; `None`: as much as usual.
     pub apply_bytes_max: Option<u64>,
-    /// What a run of the state machine writes, and reads for replies, before it ends, in bytes; `None`: as much as usual.
-    pub run_bytes_max: Option<usize>,
+    /// Limits of the key space that have no flag.
+    pub store_limits: quorate_kv::StoreLimits,
+    /// So many bytes of applied writes wait in memory before a checkpoint begins. A start replays at most about four times as many.
+    pub memtable_bytes: usize,
     /// Limits without a flag that are lower than the usual ones; `None`: none is.
     pub lower_limits: Option<crate::LowerLimits>,
     /// How much memory the flight recorder takes, in bytes; 0: there is none.
@@ -236,7 +238,8 @@ impl Default for ServerConfig {
             reported_version: "3.7.1".into(),
             wal_segment_bytes: None,
             apply_bytes_max: None,
-            run_bytes_max: None,
+            store_limits: quorate_kv::StoreLimits::default(),
+            memtable_bytes: quorate_storage::EngineConfig::default().memtable_bytes,
             lower_limits: None,
             flight_recorder_bytes: quorate_flight::RING_BYTES_DEFAULT,
             unsafe_no_fsync: false,

@@ -47,7 +47,8 @@ pub(crate) fn count_applied(metrics: &Metrics, output: &ApplyOutput) -> i64 {
     let is_txn = |reply: &&Result<Reply, _>| matches!(reply, Ok(Reply::Txn(_)));
     metrics.txns.add(output.replies.iter().filter(is_txn).count() as u64);
     let events = output.revisions.iter().flat_map(|revision| &revision.events);
-    let (mut puts, mut put_bytes, mut created, mut deletes) = (0, 0, 0, 0_u64);
+    let (mut puts, mut put_bytes, mut created) = (0, 0, 0);
+    let mut deletes: u64 = output.revisions.iter().map(|one| one.unlisted.count() as u64).sum();
     for event in events {
         if event.r#type == i32::from(EventType::Delete) {
             deletes += 1;

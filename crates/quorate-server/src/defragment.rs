@@ -120,7 +120,7 @@ impl Defragmenter {
 
     fn begin(&mut self, shared: &Shared, size: SizeBytes) {
         self.taken = shared.defragments.asked.load(SeqCst);
-        let SizeBytes { total: file_bytes, in_use: live_bytes } = size;
+        let SizeBytes { total: file_bytes, in_use: live_bytes, .. } = size;
         let is_as_left = |left: SizeBytes| file_bytes <= left.total && live_bytes >= left.in_use;
         let is_dense = file_bytes < live_bytes + live_bytes / 4 + FREE_BYTES_MIN
             || self.left.is_some_and(is_as_left);

@@ -9,7 +9,7 @@ use std::{fmt, sync::Arc};
 use anyhow::Context;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd::backend::Admitted;
-use quorate_host::{Install, Run, StateMachine, Waiter, oneshot::WakeBatch};
+use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_kv::{Committed, Reader, Store};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
 use quorate_raft::{EntryId, EntryKind, Index, Mono, NodeId, Role, Term};
@@ -56,6 +56,10 @@ pub struct KvMachine {
     hash_is_stale: bool,
     /// Since when there is something to purge.
     purging_since: Option<Mono>,
+    /// Since when a checkpoint is under way, and how many versions were purged before it.
+    checkpointing: Option<(Mono, u64)>,
+    /// How many were purged before the last one that has ended: only those have left the file, and its size.
+    purged_durably: u64,
     defragmenter: Defragmenter,
     /// A run was applied since the last step of a rewrite.
     owes_rewrite_step: bool,
@@ -115,7 +119,7 @@ impl StateMachine for KvMachine {
         self.made_bytes_most = self.made_bytes_most.max(output.made_bytes);
         self.shared.keys.add(counts::count_applied(&self.shared.metrics, &output));
         if self.purging {
-            let changes: usize = output.revisions.iter().map(|one| one.events.len()).sum();
+            let changes: usize = output.revisions.iter().map(|one| one.changes()).sum();
             self.purge_share += PURGE_SHARE * changes.max(run.len());
         }
         if output.members_changed {
@@ -135,12 +139,35 @@ impl StateMachine for KvMachine {
         let begun = self.shared.host.clock.now();
         self.store.checkpoint()?;
         self.shared.metrics.checkpoint_seconds.observe(self.shared.host.clock.elapsed(begun));
+        self.purged_durably = self.store.purged_versions();
         Ok(Index(self.store.applied().index))
+    }
+
+    fn wants_checkpoint(&self) -> bool {
+        self.store.wants_checkpoint() || (!self.purging && !self.is_purged())
+    }
+
+    fn begin_checkpoint(&mut self) -> anyhow::Result<Option<Job>> {
+        self.checkpointing = Some((self.shared.host.clock.now(), self.store.purged_versions()));
+        Ok(Some(self.store.begin_checkpoint()?))
+    }
+
+    fn end_checkpoint(&mut self) -> anyhow::Result<bool> {
+        if !self.store.end_checkpoint()? {
+            return Ok(false);
+        }
+        if let Some((begun, purged)) = self.checkpointing.take() {
+            self.shared.metrics.checkpoint_seconds.observe(self.shared.host.clock.elapsed(begun));
+            self.purged_durably = self.purged_durably.max(purged);
+        }
+        self.publish_state()?;
+        Ok(true)
     }
 
     /// Whoever reads the old state goes on with it.
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
         self.store.restore(install)?;
+        (self.checkpointing, self.purged_durably) = (None, 0);
         self.shared.keys.forget();
         let reader = self.store.reader();
         let revision = reader.revision();
@@ -206,7 +233,7 @@ impl StateMachine for KvMachine {
             return Ok(true);
         }
         if is_idle {
-            return if self.publications.is_empty() {
+            return if self.publications.is_empty() && self.purges_at_rest() {
                 self.purge(PURGE_KEYS_MAX)
             } else {
                 Ok(false)
@@ -220,7 +247,7 @@ impl StateMachine for KvMachine {
     }
 
     fn has_work(&self) -> bool {
-        self.purging || !self.publications.is_empty() || self.must_rewrite()
+        self.purges_at_rest() || !self.publications.is_empty() || self.must_rewrite()
     }
 
     fn take_replaced(&mut self) -> Option<Box<dyn Engine>> {
@@ -229,7 +256,7 @@ impl StateMachine for KvMachine {
 
     /// Tells those who wait that there is nothing left to purge.
     fn end_round(&mut self) {
-        if self.purging || self.hashing || self.purge_waiters.is_empty() {
+        if !self.is_purged() || self.hashing || self.purge_waiters.is_empty() {
             return;
         }
         let compacted = self.store.reader().compact_revision();
@@ -253,6 +280,8 @@ impl KvMachine {
             hashing: false,
             hash_is_stale: false,
             purging_since: None,
+            checkpointing: None,
+            purged_durably: 0,
             defragmenter: Defragmenter::default(),
             owes_rewrite_step: false,
             replaced: None,
@@ -308,6 +337,16 @@ impl KvMachine {
         Ok(())
     }
 
+    /// Whether all that compactions left is out of the file.
+    fn is_purged(&self) -> bool {
+        !self.purging && self.purged_durably == self.store.purged_versions()
+    }
+
+    /// During a checkpoint the room in the memtable is the writers'.
+    fn purges_at_rest(&self) -> bool {
+        self.purging && self.checkpointing.is_none()
+    }
+
     /// One step of removing what compaction left. Whether there was something to look at.
     fn purge(&mut self, keys_max: usize) -> anyhow::Result<bool> {
         if !self.purging {
@@ -332,7 +371,7 @@ impl KvMachine {
 
     /// A rewrite waits for a purge, which leaves less to copy, and for a hash, which reads the old file.
     fn must_rewrite(&self) -> bool {
-        self.defragmenter.is_due(&self.shared, !self.purging && !self.hashing)
+        self.defragmenter.is_due(&self.shared, self.is_purged() && !self.hashing)
     }
 
     /// One step of rewriting the file of the state, if one is due. Whether the state is in another file now.

@@ -40,6 +40,8 @@ const PERIOD_MAX: Duration = Duration::from_hours(1);
 /// How many quotas the file of the state may take before clients lose the old states that keep space in it. What is live, and
 /// what the engine puts around it, has room in it when no key or value is very small.
 const STATE_FILE_QUOTAS_MAX: u64 = 2;
+/// Old states may keep so many times `--memtable-bytes` in memory.
+const OLD_MEMTABLES_MAX: u64 = 32;
 /// How long a member with known damage leads, once it has to again, before it hands over for the second time; then longer and longer.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
 /// The longest of these times.
@@ -90,6 +92,7 @@ impl LeaderTasks {
         self.shared.host.tick();
         readiness::tick(&self.shared);
         self.bound_state_file();
+        self.bound_old_memtables();
         space_alarm::tick(&self.shared);
         self.space_watch.look(&self.shared);
         self.corruption_watch.look(&self.shared);
@@ -134,6 +137,22 @@ impl LeaderTasks {
         if streams > 0 {
             metrics.views_taken_back.add(streams as u64);
             tracing::warn!(file_bytes, bound_bytes, streams, "old states of clients taken back");
+        }
+    }
+
+    /// Old states keep the memtables of their time. When that is too much, the older half of the clients' are taken back.
+    fn bound_old_memtables(&self) {
+        let Shared { config, state, views, metrics, .. } = &*self.shared;
+        // Taken, so that nobody more loses a state before it was measured anew.
+        let pinned_bytes = state.sizes.pinned.swap(0, Relaxed);
+        let bound_bytes = (config.memtable_bytes as u64).saturating_mul(OLD_MEMTABLES_MAX);
+        if pinned_bytes <= bound_bytes {
+            return;
+        }
+        let streams = views.take_back_older_half();
+        if streams > 0 {
+            metrics.views_taken_back.add(streams as u64);
+            tracing::warn!(pinned_bytes, bound_bytes, streams, "old states of clients taken back");
         }
     }
 

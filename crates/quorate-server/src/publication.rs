@@ -106,6 +106,7 @@ impl Publication {
                 shared.state.reader.store(Arc::from(reader));
                 shared.state.sizes.total.store(size.total, Relaxed);
                 shared.state.sizes.live.store(size.in_use, Relaxed);
+                shared.state.sizes.pinned.store(size.pinned, Relaxed);
             }
             Self::Events(revisions) => shared.watches.publish(told(shared, &revisions)),
             Self::Restored(revision) => shared.watches.restored(revision),

@@ -142,6 +142,8 @@ pub(crate) struct Published {
 pub(crate) struct Sizes {
     pub(crate) total: AtomicU64,
     pub(crate) live: AtomicU64,
+    /// Memtables that only readers of older states keep in memory.
+    pub(crate) pinned: AtomicU64,
 }
 
 impl StateSource for Published {

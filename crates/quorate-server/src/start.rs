@@ -15,7 +15,7 @@ use quorate_kv::{
 };
 use quorate_node::{CommandPort, GroupConfig, NodeConfig};
 use quorate_raft::{Config, NodeId};
-use quorate_storage::{WalConfig, snapshot::CHUNK_BYTES};
+use quorate_storage::{EngineConfig, WalConfig, snapshot::CHUNK_BYTES};
 
 use crate::{
     ApplyLoop, ServerConfig,
@@ -81,13 +81,11 @@ pub fn start_with<T>(
     });
     let mut opening = Opening::open(host_config(&config), identity, wal, env, observer)?;
     let OpenState { dir, engine, installed } = opening.open_state(SYSTEM_GROUP)?;
-    let mut store = Store::open(engine).context("open the state")?;
-    let run_bytes_max = config.run_bytes_max;
-    let run_bytes_max =
-        if config.makes(Bug::RunsUnbounded) { Some(usize::MAX) } else { run_bytes_max };
-    if let Some(run_bytes_max) = run_bytes_max {
-        store = store.with_run_bytes_max(run_bytes_max);
+    let mut limits = config.store_limits;
+    if config.makes(Bug::RunsUnbounded) {
+        limits.run_bytes_max = usize::MAX;
     }
+    let store = Store::open(engine).context("open the state")?.with_limits(limits);
     let agreed = store.reader().member_directories().context("read the members")?;
     opening.host().learn_directories(agreed.iter().map(directory))?;
     let host = Arc::clone(opening.host());
@@ -123,6 +121,7 @@ pub fn start_with<T>(
 fn host_config(config: &ServerConfig) -> HostConfig {
     let lower = config.lower_limits.map(|lower| lower.snapshot_chunk_bytes);
     HostConfig {
+        engine: EngineConfig { memtable_bytes: config.memtable_bytes, ..EngineConfig::default() },
         data_dir: config.data_dir.clone(),
         election_timeout: config.election_timeout,
         request_timeout: config.request_timeout(),
@@ -178,7 +177,7 @@ fn commands(config: &ServerConfig) -> CommandPort {
 
 fn published(store: &Store) -> anyhow::Result<Published> {
     let size = store.size().context("measure the state")?;
-    let sizes = Sizes { total: size.total.into(), live: size.in_use.into() };
+    let sizes = Sizes { total: size.total.into(), live: size.in_use.into(), pinned: 0.into() };
     Ok(Published { reader: ArcSwap::from_pointee(store.reader()), sizes })
 }
 

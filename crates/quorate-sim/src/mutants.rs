@@ -103,6 +103,7 @@ const OUTSIDE_THE_CORE: &[KnownBug] = &[
     of(203, "the log is cut behind a state that is not durable", "etcd#13766"),
     of(204, "leases are not read again from a snapshot", "etcd#13205"),
     of(205, "a read is answered without asking anybody", "etcd before 2.3; Jepsen 2014"),
+    of(206, "a checkpoint claims what was applied while it was written", "as etcd#13766"),
     of(210, "after a crash in an install, log and state are compared by index alone", "Quorate"),
     of(211, "whoever forges headers of the log knows its salt", "Quorate"),
     of(260, "of leases renewed together only the first is", "this code, when it learnt to"),

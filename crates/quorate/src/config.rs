@@ -137,6 +137,7 @@ impl Config {
         let elections = self.election_timeout.saturating_mul(2);
         let usual = Duration::from_secs(5).saturating_add(elections);
         HostConfig {
+            engine: quorate_storage::EngineConfig::default(),
             data_dir: self.data_dir.clone(),
             election_timeout: self.election_timeout,
             request_timeout: self.request_timeout.unwrap_or(usual),

@@ -187,12 +187,12 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             (Bound::Unbounded, Bound::Unbounded),
             Direction::Forward,
             &mut |key, _| {
-                batch.delete(PIECES, key.to_vec());
+                batch.delete(PIECES, key);
                 ControlFlow::Continue(())
             },
         )?;
         for (number, piece) in (0_u64..).zip(snapshot.chunks(PIECE_BYTES)) {
-            batch.put(PIECES, number.to_be_bytes().to_vec(), piece.to_vec());
+            batch.put(PIECES, number.to_be_bytes(), piece);
         }
         let EntryId { term, index } = self.applied;
         let head = [term.0.to_le_bytes(), index.0.to_le_bytes()].concat();

@@ -70,6 +70,7 @@ pub(super) struct Draft {
     pub(super) cluster_ready_wait: Duration,
     pub(super) reported_version: String,
     pub(super) flight_recorder_bytes: usize,
+    pub(super) memtable_bytes: usize,
     pub(super) unsafe_no_fsync: bool,
     #[cfg(feature = "breakable")]
     pub(super) breaks: quorate_server::Breaks,
@@ -134,6 +135,7 @@ impl Default for Draft {
             serializable_age_max: server.serializable_age_max,
             reported_version: server.reported_version,
             flight_recorder_bytes: server.flight_recorder_bytes,
+            memtable_bytes: server.memtable_bytes,
             unsafe_no_fsync: false,
             #[cfg(feature = "breakable")]
             breaks: quorate_server::Breaks::default(),
@@ -231,8 +233,9 @@ impl Draft {
             reported_version: self.reported_version,
             wal_segment_bytes: None,
             apply_bytes_max: None,
-            run_bytes_max: None,
             defragment_step_bytes: None,
+            store_limits: quorate_kv::StoreLimits::default(),
+            memtable_bytes: self.memtable_bytes,
             lower_limits: None,
             flight_recorder_bytes: self.flight_recorder_bytes,
             unsafe_no_fsync: self.unsafe_no_fsync,

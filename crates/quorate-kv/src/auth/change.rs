@@ -4,13 +4,14 @@ use std::fmt;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_engine::Staged;
 use quorate_proto::{
     authpb::{self, Permission},
     etcdserverpb as pb,
 };
 
 use super::{AuthError, AuthStore, ROOT, User};
-use crate::{Command, KeyRange, staged::Staged};
+use crate::{Command, KeyRange};
 
 /// Nothing is added to users and roles that take this much: every member holds them in memory.
 pub const AUTH_BYTES_MAX: usize = 32 << 20;

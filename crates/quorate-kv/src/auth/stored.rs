@@ -4,14 +4,13 @@ use std::{ops::Bound, sync::Arc};
 
 use bytes::{Buf, Bytes};
 use prost::Message;
-use quorate_engine::{Direction, Table, View};
+use quorate_engine::{Direction, Staged, Table, View};
 use quorate_proto::authpb;
 
 use super::{AuthStore, Role, User};
 use crate::{
     Error, lease,
     schema::{self, AUTH, AUTH_ROLE, AUTH_TOKEN, AUTH_USER},
-    staged::Staged,
 };
 
 const ENABLED: &[u8] = b"authEnabled";
@@ -50,8 +49,8 @@ impl AuthStore {
     /// Writes all but users and roles.
     pub(super) fn put_head(&self, staged: &mut Staged) {
         staged.put(AUTH, ENABLED, vec![u8::from(self.is_enabled)]);
-        staged.put(AUTH, REVISION, self.revision.to_be_bytes().to_vec());
-        staged.put(AUTH_TOKEN, TOKENS_FROM, self.tokens_from.to_be_bytes().to_vec());
+        staged.put(AUTH, REVISION, self.revision.to_be_bytes());
+        staged.put(AUTH_TOKEN, TOKENS_FROM, self.tokens_from.to_be_bytes());
         match &self.token_key {
             Some(key) => staged.put(AUTH_TOKEN, TOKEN_KEY, key.clone()),
             None => staged.delete(AUTH_TOKEN, TOKEN_KEY),
@@ -61,7 +60,7 @@ impl AuthStore {
     pub(super) fn put_user(&mut self, staged: &mut Staged, user: User) {
         let name = user.record.name.clone();
         staged.put(AUTH_USER, name.clone(), user.record.encode_to_vec());
-        staged.put(AUTH_TOKEN, tokens_of(&name), user.tokens_from.to_be_bytes().to_vec());
+        staged.put(AUTH_TOKEN, tokens_of(&name), user.tokens_from.to_be_bytes());
         self.users.insert(name, Arc::new(user));
     }
 

@@ -104,9 +104,7 @@ impl WatchHub {
         let mut woken = Vec::new();
         for revision in revisions.iter().filter(|entry| entry.revision > self.revision) {
             self.ring.push(revision);
-            let keys =
-                revision.events.iter().filter_map(|event| event.kv.as_ref()).map(|kv| &kv.key);
-            for key in keys {
+            for key in revision.keys().take_while(|_| self.watchers > 0) {
                 self.interest.visit(key, |stream| {
                     if let Some(first @ None) = self.pending.get_mut(&stream) {
                         *first = Some(revision.revision);

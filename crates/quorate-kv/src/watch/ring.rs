@@ -34,6 +34,9 @@ impl Ring {
 
     /// Adds the next revision and drops the oldest ones beyond the limits, itself if it alone is too large.
     pub(super) fn push(&mut self, revision: &Arc<RevisionEvents>) {
+        if revision.unlisted.count() > 0 {
+            return self.clear();
+        }
         let follows =
             self.revisions.back().is_none_or(|last| last.revision + 1 == revision.revision);
         if !follows {
@@ -94,7 +97,7 @@ mod tests {
     use super::*;
 
     fn revision(revision: i64) -> Arc<RevisionEvents> {
-        Arc::new(RevisionEvents { revision, events: vec![quorate_proto::mvccpb::Event::default()] })
+        Arc::new(RevisionEvents::new(revision, vec![quorate_proto::mvccpb::Event::default()]))
     }
 
     fn ring(revisions_max: usize, last: i64) -> Ring {

@@ -322,7 +322,9 @@ fn a_run_ends_when_it_has_made_much() {
     world.put("large", &"v".repeat(1_000));
     let kept = pb::PutRequest { ignore_value: true, ..put("large", "") };
     let kept = Command::Put(kept).encode();
-    let mut store = world.store.with_run_bytes_max(4_500);
+    let mut store = world
+        .store
+        .with_limits(quorate_kv::StoreLimits { run_bytes_max: 4_500, ..Default::default() });
     let first = store.applied().index + 1;
     let entry = |index| Committed { index, term: 1, command: Some(&kept), reply_bytes_max: 0 };
     let run: Vec<_> = (first..first + 10).map(entry).collect();
@@ -350,7 +352,7 @@ fn an_unreadable_command_is_fatal() {
 fn data_of_a_later_schema_is_refused() {
     let mut engine = MemoryEngine::new();
     let mut batch = Batch::new();
-    batch.put(Table("meta"), "schema", 9_u64.to_be_bytes().to_vec());
+    batch.put(Table("meta"), "schema", 9_u64.to_be_bytes());
     engine.commit(batch, Durability::Durable).unwrap();
     let opened = Store::open(Box::new(engine));
     assert!(matches!(opened, Err(Error::SchemaVersion { found: 9, supported: 1 })));

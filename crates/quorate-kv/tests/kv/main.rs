@@ -13,6 +13,7 @@
 mod alarms;
 mod auth;
 mod compaction;
+mod counts;
 mod fixture;
 mod hash;
 mod keys;

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::select};
-use quorate_kv::{Command, RequestError};
+use quorate_kv::{Command, RequestError, StoreLimits};
 use quorate_proto::{
     etcdserverpb::{
         self as pb, Compare, RequestOp,
@@ -217,8 +217,10 @@ proptest! {
     #[test]
     fn every_answer_is_the_models(
         steps in vec((step(), vec(range(), 3)), 1..25),
+        (listed_deletions_max, count_span_steps) in (0..4_usize, 1..4_usize),
     ) {
-        let (mut world, mut model) = (World::new(), Model::new());
+        let limits = StoreLimits { listed_deletions_max, count_span_steps, ..Default::default() };
+        let (mut world, mut model) = (World::with_limits(limits), Model::new());
         for (step, ranges) in steps {
             world = take(world, &mut model, step);
             check(&world, &model, &ranges);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_kv::{
     ApplyOutput, Command, Committed, LeaseChange, ReadError, Reader, Reply, RequestError,
-    RevisionEvents, Store,
+    RevisionEvents, Store, StoreLimits,
 };
 use quorate_proto::{
     etcdserverpb::{
@@ -32,6 +32,11 @@ impl World {
             leases: Vec::new(),
             log: Vec::new(),
         }
+    }
+
+    pub(crate) fn with_limits(limits: StoreLimits) -> Self {
+        let world = Self::new();
+        Self { store: world.store.with_limits(limits), ..world }
     }
 
     pub(crate) fn apply(&mut self, command: &Command) -> Result<Reply, RequestError> {

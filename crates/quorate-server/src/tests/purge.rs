@@ -18,7 +18,8 @@ fn put(cluster: &mut Cluster, round: u64) {
 /// An apply side that finds something new in each round never has an idle one.
 #[test]
 fn a_busy_apply_side_purges_too() {
-    let mut cluster = Cluster::new(1, &ServerConfig::default());
+    let mut cluster =
+        Cluster::new(1, &ServerConfig { memtable_bytes: 10_000, ..ServerConfig::default() });
     cluster.leader();
     (0..1_500).for_each(|round| put(&mut cluster, round));
     let full = cluster.members[0].handle.status().db_size_bytes;

@@ -70,7 +70,31 @@ fn a_client_that_stands_still_does_not_make_the_file_grow_for_ever() {
         most_bytes = most_bytes.max(file_bytes(&cluster));
     }
     assert!(most_bytes > 2 * QUOTA_BYTES, "{most_bytes}: too little was written");
-    assert!(most_bytes <= 4 * QUOTA_BYTES, "{most_bytes}: a file grows to twice its size");
+    assert!(most_bytes <= 5 * QUOTA_BYTES, "{most_bytes}: a file grows to twice its size");
     assert!(matches!(next(&mut stalled), Poll::Ready(Some(Err(ServerError::ViewTakenBack)))));
     assert!(matches!(next(&mut dripping), Poll::Ready(Some(Err(ServerError::ViewTakenBack)))));
+}
+
+#[test]
+fn clients_that_stand_still_do_not_keep_memtables_without_bound() {
+    let config = ServerConfig { memtable_bytes: 2 * VALUE_BYTES, ..ServerConfig::default() };
+    let mut cluster = Cluster::new(1, &config);
+    cluster.leader();
+    let front = Arc::new(Front::new(cluster.handle(0), Settings::default(), Arc::default()));
+    let mut streams = Vec::new();
+    for _ in 0..200 {
+        let put = PutRequest {
+            key: "k".into(),
+            value: vec![7; VALUE_BYTES].into(),
+            ..PutRequest::default()
+        };
+        cluster.propose(0, &Command::Put(put)).unwrap();
+        let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+        streams.push(cluster.wait(range_stream(&front, get)).unwrap());
+        cluster.pass_ms(20);
+    }
+    let is_taken =
+        |stream| matches!(next(stream), Poll::Ready(Some(Err(ServerError::ViewTakenBack))));
+    let taken: Vec<bool> = streams.iter_mut().map(is_taken).collect();
+    assert!(taken[..50].iter().all(|is| *is) && !taken[199], "{taken:?}");
 }

@@ -142,7 +142,7 @@ fn diverged(corruption_checks: CorruptionChecks) -> (Cluster, usize) {
     let [mut cluster, twin] = [10, 11].map(|bytes| {
         let mut cluster = filled(3, &config, 5, bytes);
         make_room(&mut cluster, 5);
-        cluster.propose(0, &put(2, 1)).unwrap();
+        cluster.propose(0, &put(2, bytes)).unwrap();
         cluster.pass_ms(2_000);
         assert!(!cluster.handle(0).reader().is_corrupt());
         cluster
@@ -166,6 +166,11 @@ fn a_member_with_another_history_gets_the_alarm() {
         CorruptionChecks { compaction_interval: second, ..never },
     ] {
         let (mut cluster, odd) = diverged(checks);
+        // Hashes of compactions are kept in memory, and it has just started.
+        let revision = cluster.handle(0).reader().revision();
+        cluster
+            .propose(0, &Command::Compaction(CompactionRequest { revision, physical: false }))
+            .unwrap();
         cluster.run_until(|cluster| cluster.handle(0).reader().is_corrupt());
         let member_id = cluster.handle(odd).identity().member_id;
         let expected = AlarmMember { member_id, alarm: AlarmType::Corrupt.into() };

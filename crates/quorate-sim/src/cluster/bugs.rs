@@ -82,6 +82,7 @@ const BUGS: &[(u16, Bug)] = &[
     (203, Bug::Host(HostBug::CheckpointUnsynced)),
     (204, Bug::LeasesNotReloaded),
     (205, Bug::ReadUnconfirmed),
+    (206, Bug::Host(HostBug::CheckpointOvertaken)),
     (OF_INSTALLS, Bug::Host(HostBug::InstallByIndex)),
     (260, Bug::RenewalsShort),
     (250, Bug::RoomGivenBackEarly),

@@ -190,8 +190,9 @@ impl Member {
                 wal_segment_bytes: Some(plan.segment_bytes),
                 lower_limits: plan.lower_limits,
                 apply_bytes_max: Some(plan.apply_bytes_max),
-                run_bytes_max: Some(plan.run_bytes_max),
                 defragment_step_bytes: Some(DEFRAGMENT_STEP_BYTES),
+                store_limits: plan.store_limits,
+                memtable_bytes: plan.memtable_bytes,
                 flight_recorder_bytes: FLIGHT_BYTES,
                 limits: plan.limits.clone(),
                 lease_checkpoint_interval: Duration::from_secs(plan.lease_checkpoint_seconds),
@@ -307,7 +308,7 @@ impl Member {
         );
         let (planned, busy_until) = ([None; 4], 0);
         let proposals_max = (self.config.limits.proposal_bytes_max / PROPOSAL_BYTES).max(1);
-        let run_bytes_max = self.config.run_bytes_max.unwrap_or(0) + COMMAND_BYTES_MAX;
+        let run_bytes_max = self.config.store_limits.run_bytes_max + COMMAND_BYTES_MAX;
         let views = Views::default();
         Ok(Running {
             handle,

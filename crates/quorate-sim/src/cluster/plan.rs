@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use quorate_etcd::Limits;
+use quorate_kv::StoreLimits;
 use quorate_server::LowerLimits;
 
 use super::bugs;
@@ -61,8 +62,8 @@ pub(super) struct Plan {
     pub(super) catchup_entries: u64,
     /// How much committed content may wait for a state machine, in bytes.
     pub(super) apply_bytes_max: u64,
-    /// What a run of a state machine makes before it ends, in bytes.
-    pub(super) run_bytes_max: usize,
+    pub(super) store_limits: StoreLimits,
+    pub(super) memtable_bytes: usize,
     /// How long it takes until the state is a snapshot that has arrived.
     pub(super) install_ns: u64,
     /// How long work beside may wait for its turn, at most.
@@ -282,7 +283,8 @@ impl Plan {
             snapshot_count: one_of(&mut rng, &[3, 20, 60, 200, 10_000]),
             catchup_entries: one_of(&mut rng, &[0, 5, 20, 100]),
             apply_bytes_max: one_of(&mut rng, &[100, 1_000, 64 << 20]),
-            run_bytes_max: Self::run_bytes(&mut Rng::fork(seed, 0x4b_b17e)),
+            memtable_bytes: Self::memtable_bytes(&mut Rng::fork(seed, 0x3e3_7ab1e)),
+            store_limits: Self::store_limits(&mut Rng::fork(seed, 0x4b_b17e)),
             install_ns: one_of(&mut Rng::fork(seed, 0x1257), &[0, 0, 300 * MS, 4 * SECOND]),
             job_delay_ns: one_of(&mut rng, &[MS, 100 * MS, 15 * SECOND]),
             lower_limits: Self::lower_limits(&mut Rng::fork(seed, 0x10_3e8)),
@@ -364,7 +366,7 @@ impl Plan {
         self.load.has_warden = false;
         if self.mutant == bugs::OF_READS {
             self.load.askers_of_much = 2;
-            self.run_bytes_max = 2_000;
+            self.store_limits.run_bytes_max = 2_000;
             self.limits = Limits { write_reads_bytes_max: u64::MAX, ..usual_limits() };
         }
         // A client in no hurry shows nothing else.
@@ -405,8 +407,18 @@ impl Plan {
         });
     }
 
-    fn run_bytes(rng: &mut Rng) -> usize {
-        usize::try_from(one_of(rng, &[1, 2_000, 8 << 20])).unwrap_or(1)
+    fn store_limits(rng: &mut Rng) -> StoreLimits {
+        let mut size = |of: &[u64]| usize::try_from(one_of(rng, of)).unwrap_or(1);
+        StoreLimits {
+            run_bytes_max: size(&[1, 2_000, 8 << 20]),
+            listed_deletions_max: size(&[0, 2, 20_000]),
+            count_span_steps: size(&[1, 3, 256]),
+            count_bytes_max: size(&[400, 8 << 20]),
+        }
+    }
+
+    fn memtable_bytes(rng: &mut Rng) -> usize {
+        usize::try_from(one_of(rng, &[2_000, 20_000, 4 << 20, 4 << 20])).unwrap_or(1)
     }
 
     /// In half of the seeds so little that clients reach it.

@@ -1,7 +1,7 @@
 //! A file of checksummed blocks, as redb's storage backend.
 //!
 //! redb writes while it holds locks that its readers need, and it reads on threads that serve clients. So a write only leaves its
-//! blocks in memory. They go to the file in a sync, or between two commits ([`BlockFile::relieve`]), when redb holds nothing: a disk
+//! blocks in memory. They go to the file in a sync, or between two calls of redb ([`BlockFile::relieve`]), when redb holds nothing: a disk
 //! that hangs in a write or a sync keeps nobody from reading.
 
 use std::{
@@ -26,7 +26,7 @@ use super::{
 };
 use crate::vfs::VfsFile;
 
-/// Between two commits, this much that waits for the file goes there.
+/// Between two calls of redb, this much that waits for the file goes there.
 const RELIEVED_BYTES: usize = 4 << 20;
 /// A commit that leaves more than this writes it itself, with redb's locks: a few pages can't be read if the disk hangs in that.
 const STAGED_BYTES_MAX: usize = 16 << 20;
@@ -305,7 +305,7 @@ impl BlockFile {
         Ok(())
     }
 
-    /// Writes what waits for the file, if it is much. To be called between two commits, when redb keeps nobody from reading.
+    /// Writes what waits for the file, if it is much. To be called between two calls of redb, when it keeps nobody from reading.
     ///
     /// # Errors
     /// Those of the file: final.

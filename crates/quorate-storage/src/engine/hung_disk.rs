@@ -113,7 +113,7 @@ impl VfsFile for AskingFile {
 fn filled(keys: std::ops::Range<u32>) -> Batch {
     let mut batch = Batch::new();
     for key in keys {
-        batch.put(T, key.to_be_bytes().to_vec(), vec![7; 300]);
+        batch.put(T, key.to_be_bytes(), vec![7; 300]);
     }
     batch
 }
@@ -124,7 +124,7 @@ fn every_key_can_be_read_at_every_write_and_sync() {
     for cache_bytes in [64 << 10, 16 << 20] {
         let asked = Arc::new(Asked::default());
         let vfs = Arc::new(AskingVfs(MemoryVfs::new(), Arc::clone(&asked)));
-        let config = EngineConfig { cache_bytes };
+        let config = EngineConfig { cache_bytes, ..EngineConfig::default() };
         let mut engine = RedbEngine::open(vfs, Path::new("/d"), config).unwrap();
         engine.commit(filled(0..KEYS / 2), Durability::Durable).unwrap();
         engine.commit(filled(KEYS / 2..KEYS), Durability::Relaxed).unwrap();

@@ -37,7 +37,7 @@ pub(super) fn load(
         }
     }
     loading.flush()?;
-    engine.note_installed(&head)?;
+    engine.note_installed(&head);
     Ok(engine.commit(Batch::new(), Durability::Durable)?)
 }
 
@@ -71,7 +71,10 @@ impl Loading<'_> {
     }
 
     fn flush(&mut self) -> Result<(), Error> {
+        if self.pairs.is_empty() {
+            return Ok(());
+        }
         self.bytes = 0;
-        self.engine.load(&self.table, std::mem::take(&mut self.pairs))
+        self.engine.load(&self.table, &std::mem::take(&mut self.pairs))
     }
 }

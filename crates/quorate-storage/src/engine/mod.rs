@@ -1,23 +1,23 @@
 //! The engine on disk: redb over checksummed blocks.
 //!
-//! One writer, any number of readers. A commit is one redb transaction: *relaxed* ones stay in redb's bounded write buffer
-//! and are lost by a crash, a *durable* one makes itself and everything before it durable, and records what redb needs to
-//! open without a walk over the file ("quick repair"). After a crash the store is exactly what the last durable commit
-//! made it.
+//! One writer, any number of readers. A commit goes into a memtable, and is lost by a crash. A flush freezes the memtable and writes it
+//! as one durable redb transaction, on any thread, while commits go into the next one. Each flush records what redb needs to open
+//! without a walk over the file. After a crash the store is exactly what the last flush made it.
 //!
-//! Source of the two kinds of commit: "Non-durable commits" and "Quick-repair" in
-//! <https://github.com/cberner/redb/blob/master/docs/design.md>; the measurements behind the choice are in
-//! `docs/performance.md`.
+//! Source: "Quick-repair" in <https://github.com/cberner/redb/blob/master/docs/design.md>; the reasons are in
+//! `docs/decisions/0025-a-memtable-above-the-file.md`.
 //!
 //! Freed pages are used again. They go back to the system when the file is rewritten.
 
 mod error;
+mod flusher;
 #[cfg(test)]
 mod hung_disk;
 mod load;
 mod redb_engine;
 mod rewrite;
 mod state_dir;
+mod state_file;
 #[cfg(test)]
 mod tests;
 mod view;

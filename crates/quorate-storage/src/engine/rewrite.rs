@@ -14,7 +14,7 @@ use quorate_engine::{Batch, Direction, Durability, Engine, Error, Rewrite, Table
 use super::{RedbEngine, StateDir, state_dir::REWRITTEN_NAME};
 
 /// The copy is synced after this many bytes, so that no single sync is long: writes wait for each.
-const UNSYNCED_BYTES_MAX: usize = 4 << 20;
+const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
 /// A copy in the making.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl FileRewrite {
         let leftover = Leftover(dir.clone());
         let mut engine = dir.build(REWRITTEN_NAME)?;
         if let Some(head) = old.installed_snapshot()? {
-            engine.note_installed(&head)?;
+            engine.note_installed(&head);
         }
         Ok(Self {
             engine,
@@ -78,7 +78,7 @@ impl FileRewrite {
         let from = std::mem::replace(&mut self.next, Bound::Unbounded);
         let range = (from.as_ref().map(|key| &**key), Bound::Included(last.as_slice()));
         newest.scan(*table, range, Direction::Forward, &mut |key, value| {
-            batch.put(*table, key.to_vec(), value.to_vec());
+            batch.put(*table, key, value);
             bytes += key.len() + value.len();
             if bytes < bytes_max {
                 return ControlFlow::Continue(());

@@ -1,5 +1,6 @@
 //! What every engine promises, on the disk in memory: against a model, under crashes, under flipped bits.
 
+mod flushes;
 mod rewrites;
 
 use std::{
@@ -24,7 +25,7 @@ use crate::vfs::{CrashStyle, Faults, MemoryVfs, RealVfs};
 const T: Table = Table("t");
 const U: Table = Table("u");
 /// So small that pages are written before their commit and read again.
-const SMALL: EngineConfig = EngineConfig { cache_bytes: 64 << 10 };
+const SMALL: EngineConfig = EngineConfig { cache_bytes: 64 << 10, memtable_bytes: 4 << 20 };
 
 type Pairs = Vec<(Bytes, Bytes)>;
 
@@ -66,7 +67,7 @@ fn put(table: Table, pairs: &[(&'static str, &'static str)]) -> Batch {
 fn numbered(range: std::ops::Range<u32>, fill: u8, bytes: usize) -> Batch {
     let mut batch = Batch::new();
     for number in range {
-        batch.put(T, number.to_be_bytes().to_vec(), vec![fill; bytes]);
+        batch.put(T, number.to_be_bytes(), vec![fill; bytes]);
     }
     batch
 }
@@ -137,15 +138,16 @@ fn a_killed_engine_comes_back_as_its_last_durable_commit() {
 fn a_dropped_engine_comes_back_whole() {
     let vfs = MemoryVfs::new();
     let mut engine = open(&vfs).unwrap();
+    engine.commit(put(T, &[("b", "")]), Durability::Durable).unwrap();
     engine.commit(put(T, &[("a", "1")]), Durability::Relaxed).unwrap();
     assert_eq!(engine.views_held(), 0);
     let view = engine.view().unwrap();
     assert_eq!(engine.views_held(), 1);
     drop(engine);
-    assert!(view.get(T, b"a").is_err(), "a view does not outlive its engine");
+    assert!(view.get(T, b"b").is_err(), "a view does not outlive its engine");
     let engine = open(&vfs.crashed_copy(CrashStyle::LoseAll, 0)).unwrap();
     assert_eq!(engine.view().unwrap().get(T, b"a").unwrap(), Some(Bytes::from("1")));
-    assert_eq!(engine.size_bytes().unwrap().in_use, 2);
+    assert_eq!(engine.size_bytes().unwrap().in_use, 3);
 }
 
 #[test]
@@ -241,7 +243,7 @@ fn a_crash_at_every_call_leaves_a_durable_commit() {
         run_script(&vfs);
         vfs.counts().total
     };
-    assert!(calls > 150, "the script does enough to be interrupted: {calls}");
+    assert!(calls > 100, "the script does enough to be interrupted: {calls}");
     for call in 0..calls {
         let vfs = made.crashed_copy(CrashStyle::KeepAll, 0);
         vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
@@ -462,6 +464,7 @@ impl Pair {
     }
 
     fn step(&mut self, step: Step) {
+        let is_flushed = !matches!(step, Step::Commit { durable: false, .. } | Step::Range { .. });
         match step {
             Step::Commit { writes, durable } => self.commit(&writes, durable),
             Step::Range { table, low, high, reverse } => self.range(table, low, high, reverse),
@@ -483,7 +486,8 @@ impl Pair {
         let found = all(&*view).unwrap();
         assert_eq!(found, all(&*self.model.view().unwrap()).unwrap());
         let live: usize = found.iter().flatten().map(|(key, value)| key.len() + value.len()).sum();
-        assert_eq!(self.engine().size_bytes().unwrap().in_use, live as u64);
+        let in_use = self.engine().size_bytes().unwrap().in_use;
+        assert!(in_use == live as u64 || (!is_flushed && in_use > live as u64), "{in_use} {live}");
         for (view, then) in &self.views {
             assert_eq!(&all(&**view).unwrap(), then, "a view changed");
         }

@@ -2,28 +2,63 @@
 
 use std::{
     fmt,
-    ops::{Bound, ControlFlow},
+    ops::ControlFlow,
     sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
-use quorate_engine::{Direction, Error, KeyBounds, Table, Version, View, Visitor};
+use quorate_engine::{
+    Direction, Error, KeyBounds, Staged, Table, Version, View, Visitor, is_empty_range,
+};
 use redb::{ReadOnlyTable, ReadTransaction, TableDefinition, TableError};
 
-use super::{error::translate, redb_engine::TABLES_MAX};
+use super::error::translate;
 use crate::blocks::Report;
+
+/// How many tables an engine may have. Views keep a slot for each.
+const TABLES_MAX: usize = 16;
 
 type Pairs = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
+/// The memtables of one commit, over the file.
+#[derive(Debug)]
+pub(super) struct EngineView {
+    pub(super) staged: Staged,
+    pub(super) version: Version,
+    /// Counts the views of an engine.
+    pub(super) _held: Arc<()>,
+}
+
+impl View for EngineView {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.staged.get(table, key)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        self.staged.scan(table, range, direction, visit)
+    }
+
+    fn version(&self) -> Option<Version> {
+        Some(self.version.clone())
+    }
+
+    fn damage(&self) -> Option<Error> {
+        self.staged.damage()
+    }
+}
+
 /// One read transaction; each table is opened when it is first asked for and stays open.
-pub(super) struct RedbView {
+pub(super) struct FileView {
     transaction: ReadTransaction,
     /// Filled from the front, each once.
     tables: [OnceLock<Opened>; TABLES_MAX],
     report: Arc<Report>,
-    version: Version,
-    /// Counts the views of an engine.
-    _held: Arc<()>,
 }
 
 struct Opened {
@@ -32,24 +67,17 @@ struct Opened {
     pairs: Result<Option<Pairs>, String>,
 }
 
-impl fmt::Debug for RedbView {
+impl fmt::Debug for FileView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RedbView")
+        f.debug_struct("FileView")
             .field("location", &self.report.location())
             .finish_non_exhaustive()
     }
 }
 
-impl RedbView {
-    /// `held` counts the views of an engine, and one more.
-    pub(super) fn new(
-        transaction: ReadTransaction,
-        report: Arc<Report>,
-        (held, changes): (&Arc<()>, u64),
-    ) -> Self {
-        let tables = [const { OnceLock::new() }; TABLES_MAX];
-        let version = Version::new(held, changes);
-        Self { transaction, tables, report, version, _held: Arc::clone(held) }
+impl FileView {
+    pub(super) fn new(transaction: ReadTransaction, report: Arc<Report>) -> Self {
+        Self { transaction, tables: [const { OnceLock::new() }; TABLES_MAX], report }
     }
 
     fn table(&self, table: Table) -> Result<Option<&Pairs>, Error> {
@@ -83,11 +111,7 @@ impl RedbView {
     }
 }
 
-impl View for RedbView {
-    fn version(&self) -> Option<Version> {
-        Some(self.version.clone())
-    }
-
+impl View for FileView {
     fn damage(&self) -> Option<Error> {
         self.report.damage()
     }
@@ -112,29 +136,13 @@ impl View for RedbView {
         };
         let mut found = pairs.range::<&[u8]>(range).map_err(|error| self.fail(error))?;
         loop {
-            let next = match direction {
-                Direction::Forward => found.next(),
-                Direction::Reverse => found.next_back(),
-            };
-            let Some(pair) = next else {
+            let Some(pair) = direction.next(&mut found) else {
                 return Ok(());
             };
             let (key, value) = pair.map_err(|error| self.fail(error))?;
             if visit(key.value(), value.value()) == ControlFlow::Break(()) {
                 return Ok(());
             }
-        }
-    }
-}
-
-/// Whether no key can lie in `range`.
-fn is_empty_range((low, high): KeyBounds<'_>) -> bool {
-    use Bound::{Excluded, Included, Unbounded};
-    match (low, high) {
-        (Unbounded, _) | (_, Unbounded) => false,
-        (Included(low), Included(high)) => low > high,
-        (Included(low) | Excluded(low), Excluded(high)) | (Excluded(low), Included(high)) => {
-            low >= high
         }
     }
 }

@@ -106,7 +106,7 @@ impl Writes {
                 Some((changed, content)) => self.batch.put(table, changed, content),
                 None => {
                     self.bytes += key.len() + WRITE_BYTES;
-                    self.batch.delete(table, key.to_vec());
+                    self.batch.delete(table, key);
                 }
             }
             if self.are_too_many() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

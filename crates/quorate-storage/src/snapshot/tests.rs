@@ -26,7 +26,7 @@ const T: Table = Table("t");
 const U: Table = Table("u");
 const DIR: &str = "/d";
 const SALT: u64 = 0x5a17;
-const SMALL: EngineConfig = EngineConfig { cache_bytes: 64 << 10 };
+const SMALL: EngineConfig = EngineConfig { cache_bytes: 64 << 10, memtable_bytes: 4 << 20 };
 
 type Content = BTreeMap<(&'static str, Bytes), Bytes>;
 
@@ -51,7 +51,7 @@ fn content(view: &dyn View) -> Content {
 fn fill(pairs: u32) -> Batch {
     let mut batch = Batch::new();
     for number in 0..pairs {
-        batch.put(T, number.to_be_bytes().to_vec(), vec![7; (number * 37 % 400) as usize]);
+        batch.put(T, number.to_be_bytes(), vec![7; (number * 37 % 400) as usize]);
     }
     batch.put(U, "large", vec![9; 5000]);
     batch
@@ -308,7 +308,8 @@ fn a_full_disk_leaves_the_old_state() {
     let vfs = MemoryVfs::new();
     let (dir, _engine) = open(&vfs);
     let incoming = receive(&dir, &chunks(&sender(), CHUNK_BYTES)).unwrap();
-    vfs.set_faults(Faults { capacity_bytes: Some(300 << 10), ..Faults::default() });
+    let used_bytes: u64 = vfs.files().iter().map(|(_, bytes)| bytes).sum();
+    vfs.set_faults(Faults { capacity_bytes: Some(used_bytes + (50 << 10)), ..Faults::default() });
     let error = dir.install(incoming, None).unwrap_err();
     assert!(matches!(error, SnapshotError::Engine(_)), "{error}");
     let (_, engine) = open(&vfs.crashed_copy(CrashStyle::Tear, 3));

@@ -233,6 +233,12 @@ pub(super) const FLAGS: &[Flag] = &[
         "How many threads serve clients; 0: one for each core.",
     ),
     text(
+        "memtable-bytes",
+        "'4194304'",
+        memtable,
+        "Applied writes that wait in memory before they go to the state's file. Bounds what a start replays (Quorate's own flag).",
+    ),
+    text(
         "flight-recorder-bytes",
         "'4194304'",
         flight_recorder,
@@ -476,6 +482,11 @@ fn read_leases(draft: &mut Draft, value: &str) -> Result<(), Problem> {
 
 fn max_learners(draft: &mut Draft, value: &str) -> Result<(), Problem> {
     draft.learners_max = values::number(value)?;
+    Ok(())
+}
+
+fn memtable(draft: &mut Draft, value: &str) -> Result<(), Problem> {
+    draft.memtable_bytes = values::number(value)?;
     Ok(())
 }
 

@@ -114,7 +114,7 @@ impl World {
         let events: Vec<Event> =
             changes.iter().filter_map(|(key, value)| self.change(revision, key, *value)).collect();
         if !events.is_empty() {
-            let entry = Arc::new(RevisionEvents { revision, events });
+            let entry = Arc::new(RevisionEvents::new(revision, events));
             self.past.revisions.push(Arc::clone(&entry));
             self.held.push(entry);
         }

@@ -22,8 +22,8 @@ fn rewrite_under_writes(vfs: &MemoryVfs, may_be: &mut Vec<[Pairs; 2]>) -> Result
     while !rewrite.copy(&*old.view()?, 2_000)? {
         round += 1;
         let mut batch = numbered(round..round + 1, 9, 50);
-        batch.delete(T, (round * 17 % 30).to_be_bytes().to_vec());
-        batch.put(T, (100 + round).to_be_bytes().to_vec(), vec![1; 3_000]);
+        batch.delete(T, (round * 17 % 30).to_be_bytes());
+        batch.put(T, (100 + round).to_be_bytes(), vec![1; 3_000]);
         batch.put(U, "round", round.to_string());
         may_be.push(foresee(&batch));
         rewrite.mirror(&batch);
@@ -32,7 +32,8 @@ fn rewrite_under_writes(vfs: &MemoryVfs, may_be: &mut Vec<[Pairs; 2]>) -> Result
     assert!(round >= 3);
     let mut new = rewrite.finish()?;
     may_be.drain(..may_be.len() - 1);
-    assert_eq!(new.size_bytes()?.in_use, old.size_bytes()?.in_use);
+    let live_bytes = filled(&may_be[0]).put_bytes();
+    assert_eq!(new.size_bytes()?.in_use, live_bytes as u64);
     drop(old);
     let batch = put(U, &[("after", "it")]);
     may_be.push(foresee(&batch));
@@ -45,7 +46,7 @@ fn rewrite_under_writes(vfs: &MemoryVfs, may_be: &mut Vec<[Pairs; 2]>) -> Result
 fn a_crash_at_every_call_of_a_rewrite_loses_nothing_durable() {
     let made = MemoryVfs::new();
     let mut engine = open(&made).unwrap();
-    engine.note_installed(&head()).unwrap();
+    engine.note_installed(&head());
     engine.commit(numbered(0..30, 1, 300), Durability::Durable).unwrap();
     let first = all(&*engine.view().unwrap()).unwrap();
     drop(engine);

@@ -1,0 +1,239 @@
+//! Writes to one table in key order, packed into one buffer, and the walk over several such runs.
+
+use std::{
+    cmp::Ordering,
+    fmt,
+    ops::Bound,
+    slice,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use crate::{Direction, KeyBounds};
+
+/// A key and its new value; `None` removes it.
+pub type Write<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// A run takes no more writes beyond this size, and no merge makes a larger one: that bounds the longest copy.
+pub(crate) const SORTED_RUN_BYTES_MAX: usize = 1 << 20;
+/// A run with more writes takes new ones only at its end, since each one in the middle moves those behind it.
+const UNORDERED_WRITES_MAX: usize = 256;
+
+/// Where one write lies in the buffer: its key, and right behind that its value.
+#[derive(Clone, Copy)]
+struct Slot {
+    start: u32,
+    key_bytes: u32,
+    /// [`Slot::REMOVAL`] where there is none.
+    value_bytes: u32,
+}
+
+impl Slot {
+    const REMOVAL: u32 = u32::MAX;
+}
+
+/// Invariant: the keys of `slots` ascend strictly.
+#[derive(Default)]
+pub(crate) struct SortedRun {
+    buffer: Vec<u8>,
+    slots: Vec<Slot>,
+    /// Bytes of the keys and values that are put.
+    pub(crate) put_bytes: usize,
+    /// Where its memory is counted. It does not change from then on.
+    ledger: OnceLock<Arc<AtomicUsize>>,
+}
+
+impl SortedRun {
+    /// One run for several, oldest first.
+    pub(crate) fn merge(runs: &[Arc<Self>]) -> Self {
+        let mut merged = Self::default();
+        merged.buffer.reserve_exact(runs.iter().map(|run| run.buffer.len()).sum());
+        merged.slots.reserve_exact(runs.iter().map(|run| run.slots.len()).sum());
+        for write in MergedWrites::new(runs, crate::ALL_KEYS, Direction::Forward) {
+            let slot = merged.pack(write);
+            merged.slots.push(slot);
+        }
+        merged
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.buffer.len() + self.slots.len() * size_of::<Slot>()
+    }
+
+    /// Takes the write if that is cheap, as it always is for an empty run. Whether it did.
+    pub(crate) fn try_insert(&mut self, write: Write<'_>) -> bool {
+        if self.held_bytes() >= SORTED_RUN_BYTES_MAX || self.ledger.get().is_some() {
+            return false;
+        }
+        if self.slots.last().is_none_or(|last| self.key(last) < write.0) {
+            let slot = self.pack(write);
+            self.slots.push(slot);
+            return true;
+        }
+        if self.slots.len() >= UNORDERED_WRITES_MAX {
+            return false;
+        }
+        let slot = self.pack(write);
+        match self.find(write.0) {
+            Ok(at) => drop(self.slots.splice(at..=at, [slot])),
+            Err(at) => self.slots.insert(at, slot),
+        }
+        true
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Write<'_>> {
+        // Most keys that are looked for in a history are older than all of a run.
+        self.slots.first().filter(|first| self.key(first) <= key)?;
+        self.slots.get(self.find(key).ok()?).map(|slot| self.write(slot))
+    }
+
+    pub(crate) fn count_in(&self, ledger: &Arc<AtomicUsize>) {
+        self.ledger.get_or_init(|| {
+            ledger.fetch_add(self.held_bytes(), Relaxed);
+            Arc::clone(ledger)
+        });
+    }
+
+    fn find(&self, key: &[u8]) -> Result<usize, usize> {
+        self.slots.binary_search_by(|slot| self.key(slot).cmp(key))
+    }
+
+    fn pack(&mut self, (key, value): Write<'_>) -> Slot {
+        let narrow = |bytes| {
+            let bytes = i32::try_from(bytes).expect("no key or value has 2 GiB");
+            bytes.cast_unsigned()
+        };
+        let slot = Slot {
+            start: narrow(self.buffer.len()),
+            key_bytes: narrow(key.len()),
+            value_bytes: value.map_or(Slot::REMOVAL, |value| narrow(value.len())),
+        };
+        self.put_bytes += value.map_or(0, |value| key.len() + value.len());
+        let value = value.unwrap_or_default();
+        self.buffer.reserve(key.len() + value.len());
+        self.buffer.extend_from_slice(key);
+        self.buffer.extend_from_slice(value);
+        slot
+    }
+
+    fn bytes(&self, start: u32, bytes: u32) -> &[u8] {
+        let start = start as usize;
+        self.buffer.get(start..start + bytes as usize).expect("a slot lies in its buffer")
+    }
+
+    fn key(&self, slot: &Slot) -> &[u8] {
+        self.bytes(slot.start, slot.key_bytes)
+    }
+
+    fn write(&self, slot: &Slot) -> Write<'_> {
+        let value = || self.bytes(slot.start + slot.key_bytes, slot.value_bytes);
+        (self.key(slot), (slot.value_bytes != Slot::REMOVAL).then(value))
+    }
+
+    fn within(&self, (low, high): KeyBounds<'_>) -> &[Slot] {
+        let is_before = |slot: &Slot| match low {
+            Bound::Included(low) => self.key(slot) < low,
+            Bound::Excluded(low) => self.key(slot) <= low,
+            Bound::Unbounded => false,
+        };
+        let is_not_behind = |slot: &Slot| match high {
+            Bound::Included(high) => self.key(slot) <= high,
+            Bound::Excluded(high) => self.key(slot) < high,
+            Bound::Unbounded => true,
+        };
+        if self.slots.last().is_none_or(is_before) {
+            return &[];
+        }
+        let (_, from_low) = self.slots.split_at(self.slots.partition_point(is_before));
+        if !from_low.first().is_some_and(is_not_behind) {
+            return &[];
+        }
+        from_low.split_at(from_low.partition_point(is_not_behind)).0
+    }
+}
+
+impl Drop for SortedRun {
+    fn drop(&mut self) {
+        if let Some(ledger) = self.ledger.get() {
+            ledger.fetch_sub(self.held_bytes(), Relaxed);
+        }
+    }
+}
+
+impl fmt::Debug for SortedRun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SortedRun").field("writes", &self.slots.len()).finish_non_exhaustive()
+    }
+}
+
+/// The newest write to each key of several runs.
+pub(crate) struct MergedWrites<'a> {
+    /// Ordered so that the last has the next key, and of equal keys the newest write.
+    cursors: Vec<RunCursor<'a>>,
+    direction: Direction,
+}
+
+struct RunCursor<'a> {
+    run: &'a SortedRun,
+    /// Higher for a newer run.
+    rank: usize,
+    head: Write<'a>,
+    rest: slice::Iter<'a, Slot>,
+}
+
+impl RunCursor<'_> {
+    /// Whether there was a further write.
+    fn advance(&mut self, direction: Direction) -> bool {
+        direction.next(&mut self.rest).map(|slot| self.head = self.run.write(slot)).is_some()
+    }
+
+    /// Greater for the one whose turn comes first.
+    fn urgency(&self, other: &Self, direction: Direction) -> Ordering {
+        direction.compare(other.head.0, self.head.0).then(self.rank.cmp(&other.rank))
+    }
+}
+
+impl<'a> MergedWrites<'a> {
+    /// Over `runs`, oldest first.
+    pub(crate) fn new(
+        runs: &'a [Arc<SortedRun>],
+        range: KeyBounds<'_>,
+        direction: Direction,
+    ) -> Self {
+        let cursors = runs.iter().enumerate().filter_map(|(rank, run)| {
+            let mut rest = run.within(range).iter();
+            Some(RunCursor { run, rank, head: run.write(direction.next(&mut rest)?), rest })
+        });
+        let mut cursors: Vec<_> = cursors.collect();
+        cursors.sort_unstable_by(|one, other| one.urgency(other, direction));
+        Self { cursors, direction }
+    }
+
+    /// Moves the last cursor on, and to its place. Whether it is still the last.
+    fn step(&mut self) -> bool {
+        let Some((last, others)) = self.cursors.split_last_mut() else { return false };
+        if !last.advance(self.direction) {
+            self.cursors.pop();
+            return false;
+        }
+        let is_sooner = |other: &&RunCursor<'_>| other.urgency(last, self.direction).is_gt();
+        let sooner = others.iter().rev().take_while(is_sooner).count();
+        let place = others.len() - sooner;
+        if sooner > 0 {
+            self.cursors.split_at_mut(place).1.rotate_right(1);
+        }
+        sooner == 0
+    }
+}
+
+impl<'a> Iterator for MergedWrites<'a> {
+    type Item = Write<'a>;
+
+    fn next(&mut self) -> Option<Write<'a>> {
+        let write = self.cursors.last()?.head;
+        while !self.step() && self.cursors.last().is_some_and(|older| older.head.0 == write.0) {}
+        Some(write)
+    }
+}

@@ -1,0 +1,173 @@
+//! Writes over the view that they will change.
+
+use std::{ops::ControlFlow, sync::Arc};
+
+use bytes::Bytes;
+
+use crate::{Batch, Direction, Error, KeyBounds, Table, View, Visitor};
+
+/// A view with writes laid over it that it does not have: later commands of a run see what earlier ones did, and readers a memtable.
+#[derive(Debug)]
+pub struct Staged {
+    base: Arc<dyn View>,
+    batch: Batch,
+    bytes: usize,
+}
+
+impl Staged {
+    /// With no write yet.
+    pub fn new(base: Arc<dyn View>) -> Self {
+        Self::with(base, Batch::new())
+    }
+
+    /// With these writes.
+    pub fn with(base: Arc<dyn View>, batch: Batch) -> Self {
+        Self { base, batch, bytes: 0 }
+    }
+
+    /// As [`Batch::put`].
+    pub fn put(&mut self, table: Table, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        self.bytes += key.as_ref().len() + value.as_ref().len();
+        self.batch.put(table, key, value);
+    }
+
+    /// As [`Batch::delete`].
+    pub fn delete(&mut self, table: Table, key: impl AsRef<[u8]>) {
+        self.bytes += key.as_ref().len();
+        self.batch.delete(table, key);
+    }
+
+    /// As [`Batch::append`].
+    pub fn append(&mut self, later: Batch) {
+        self.bytes += later.put_bytes();
+        self.batch.append(later);
+    }
+
+    /// Bytes of all that was written since it was made, also of what was written again.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The writes as one change.
+    pub fn into_batch(self) -> Batch {
+        self.batch
+    }
+}
+
+impl View for Staged {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        match self.batch.get(table, key) {
+            Some((_, value)) => Ok(value.map(Bytes::copy_from_slice)),
+            None => self.base.get(table, key),
+        }
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        let mut staged = self.batch.writes_in(table, range, direction).peekable();
+        if staged.peek().is_none() {
+            return self.base.scan(table, range, direction, visit);
+        }
+        // What is staged before a pair of the base comes first, and what is staged at its key hides it.
+        let mut up_to = |key: &[u8], value: &[u8]| {
+            while let Some(write) = staged.next_if(|write| direction.compare(write.0, key).is_le())
+            {
+                write.1.map_or(ControlFlow::Continue(()), |value| visit(write.0, value))?;
+                if write.0 == key {
+                    return ControlFlow::Continue(());
+                }
+            }
+            visit(key, value)
+        };
+        let mut flow = ControlFlow::Continue(());
+        self.base.scan(table, range, direction, &mut |key, value| {
+            flow = up_to(key, value);
+            flow
+        })?;
+        if flow.is_continue() {
+            let mut behind = staged.filter_map(|(key, value)| Some((key, value?)));
+            let _ = behind.try_for_each(|(key, value)| visit(key, value));
+        }
+        Ok(())
+    }
+
+    fn damage(&self) -> Option<Error> {
+        self.base.damage()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Bound::{Excluded, Included, Unbounded};
+
+    use super::*;
+    use crate::{Durability, Engine, MemoryEngine};
+
+    const T: Table = Table("t");
+
+    /// Base holds b, d, f; staged are a and d anew, f removed, g.
+    fn staged() -> Staged {
+        let mut engine = MemoryEngine::new();
+        let mut batch = Batch::new();
+        for key in ["b", "d", "f"] {
+            batch.put(T, key, "old");
+        }
+        engine.commit(batch, Durability::Relaxed).unwrap();
+        let mut staged = Staged::new(engine.view().unwrap());
+        for key in ["a", "d", "g"] {
+            staged.put(T, key, "new");
+        }
+        staged.delete(T, "f");
+        staged
+    }
+
+    fn keys(range: KeyBounds<'_>, direction: Direction, max: usize) -> String {
+        let mut found = String::new();
+        staged()
+            .scan(T, range, direction, &mut |key, value| {
+                found.push_str(std::str::from_utf8(key).unwrap());
+                found.push(if value == b"new" { '+' } else { ' ' });
+                if found.len() >= 2 * max {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            })
+            .unwrap();
+        found
+    }
+
+    #[test]
+    fn scans_merge_staged_writes() {
+        assert_eq!(keys((Unbounded, Unbounded), Direction::Forward, 9), "a+b d+g+");
+        assert_eq!(keys((Unbounded, Unbounded), Direction::Reverse, 9), "g+d+b a+");
+        assert_eq!(keys((Included(b"b"), Excluded(b"g")), Direction::Forward, 9), "b d+");
+        assert_eq!(keys((Included(b"c"), Included(b"a")), Direction::Forward, 9), "");
+    }
+
+    #[test]
+    fn a_break_ends_the_scan_on_either_side() {
+        for (max, expected) in [(1, "a+"), (2, "a+b "), (3, "a+b d+")] {
+            assert_eq!(keys((Unbounded, Unbounded), Direction::Forward, max), expected);
+        }
+    }
+
+    #[test]
+    fn gets_see_staged_writes_first() {
+        let staged = staged();
+        assert_eq!(staged.get(T, b"d").unwrap(), Some(Bytes::from("new")));
+        assert_eq!(staged.get(T, b"f").unwrap(), None);
+        assert_eq!(staged.get(T, b"b").unwrap(), Some(Bytes::from("old")));
+    }
+
+    #[test]
+    fn the_batch_holds_every_write_in_key_order() {
+        let batch = staged().into_batch();
+        assert!(batch.writes(T).map(|(key, _)| key).eq([b"a", b"d", b"f", b"g"]));
+    }
+}

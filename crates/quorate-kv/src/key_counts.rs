@@ -1,0 +1,304 @@
+//! Counting the keys of a range without walking over all of them.
+//!
+//! The index is cut into spans of some hundred entries. Each knows the last revision at which a key of it was created or deleted,
+//! and may know how many are alive since. A count adds up the spans that are right for its revision and walks the others, and the two
+//! ends. What it walks it notes, so the spans are made by those who need them, cost nothing where nobody counts, and are never stored.
+//!
+//! The writer tells every creation and deletion before any reader can see its revision. So one structure serves readers of all
+//! ages: a span that has changed after a reader's revision is of no use to it, and it can't spoil that span either.
+//!
+//! Positions are keys of `idx` that lie between the versions of two user keys.
+
+use std::{
+    collections::BTreeMap,
+    ops::{
+        Bound::{Excluded, Included, Unbounded},
+        ControlFlow,
+    },
+    sync::{Mutex, MutexGuard},
+};
+
+use crate::{
+    Budget, Error,
+    index::{IndexRange, Pause, Scan, VisitFound},
+    read_view::ReadView,
+};
+
+/// What a span takes in memory beside its position, about.
+const SPAN_BYTES: usize = 80;
+/// So many spans are added up in one go, while the writer waits for the lock.
+const SPANS_AT_ONCE_MAX: usize = 2_048;
+
+/// The spans of one store, shared by its writer and its readers.
+#[derive(Debug)]
+pub(crate) struct KeyCounts {
+    spans: Mutex<CountedSpans>,
+    /// A walk makes a span of so many entries.
+    span_steps: usize,
+    bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct CountedSpans {
+    /// Each reaches up to the next. The first begins at the empty position.
+    by_start: BTreeMap<Box<[u8]>, CountedSpan>,
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct CountedSpan {
+    /// No key of it was created or deleted after this revision.
+    since: i64,
+    /// How many are alive from then on.
+    keys: Option<i64>,
+}
+
+impl KeyCounts {
+    /// Knows nothing of a store that stands at `revision`.
+    pub(crate) fn new(revision: i64, span_steps: usize, bytes_max: usize) -> Self {
+        let by_start = [(Box::default(), CountedSpan { since: revision, keys: None })].into();
+        Self { spans: Mutex::new(CountedSpans { by_start, bytes: 0 }), span_steps, bytes_max }
+    }
+
+    /// The key of this `idx` entry is created (`more` is 1) or deleted (-1) at `revision`.
+    pub(crate) fn changed(&self, index_key: &[u8], revision: i64, more: i64) {
+        let mut spans = self.spans();
+        let (_, span) = spans.around(index_key);
+        *span = CountedSpan { since: revision, keys: span.keys.map(|keys| keys + more) };
+    }
+
+    /// Every key of `range` is deleted at `revision`, and there was one.
+    pub(crate) fn emptied(&self, range: &IndexRange, revision: i64) {
+        let mut spans = self.spans();
+        let (unknown, empty) =
+            [None, Some(0)].map(|keys| CountedSpan { since: revision, keys }).into();
+        *spans.around(&range.low).1 = unknown;
+        let bounds = (Excluded(&range.low[..]), range.high.as_deref().map_or(Unbounded, Excluded));
+        // The last one that begins inside may reach beyond.
+        for (at, (_, span)) in spans.by_start.range_mut::<[u8], _>(bounds).rev().enumerate() {
+            *span = if at == 0 { unknown } else { empty };
+        }
+    }
+
+    /// Takes from the front of `range` what is known at `revision`. Answers how many keys that has, and what must be walked next.
+    fn skip(
+        &self,
+        range: &mut IndexRange,
+        revision: i64,
+        budget: &mut Budget,
+    ) -> (i64, IndexRange) {
+        let spans = self.spans();
+        let mut later = spans.by_start.range::<[u8], _>((Excluded(&range.low[..]), Unbounded));
+        let is_inside = |end: &[u8]| range.high.as_deref().is_none_or(|high| end <= high);
+        let (mut low, mut span, mut sum) = (&range.low[..], spans.by_start.get(&range.low[..]), 0);
+        let mut high = Some(low);
+        for _ in 0..SPANS_AT_ONCE_MAX {
+            let next = later.next().filter(|(end, _)| is_inside(end));
+            high = next.map(|(end, _)| &end[..]).or(range.high.as_deref());
+            let known = span.filter(|span| span.since <= revision).and_then(|span| span.keys);
+            let Some(((end, next), keys)) = next.zip(known) else { break };
+            (low, span, sum) = (end, Some(next), sum + keys);
+        }
+        budget.spend_lookup(0);
+        let walk = IndexRange { low: low.to_vec(), high: high.map(<[u8]>::to_vec) };
+        range.low.clone_from(&walk.low);
+        (sum, walk)
+    }
+
+    /// A walk from `low` to `high` has found so many keys at `revision`. A short one is only of use where it is a whole span.
+    fn walked(&self, (low, high): (&[u8], &[u8]), revision: i64, keys: i64, is_long: bool) {
+        let mut spans = self.spans();
+        let is_span = spans.by_start.contains_key(low) && spans.by_start.contains_key(high);
+        let is_cut =
+            spans.by_start.range::<[u8], _>((Excluded(low), Excluded(high))).next().is_some();
+        if is_cut || !(is_span || is_long) {
+            return;
+        }
+        spans.split(high);
+        spans.split(low);
+        let (_, span) = spans.around(low);
+        if span.since <= revision {
+            span.keys = Some(keys);
+        }
+        while spans.bytes > self.bytes_max {
+            spans.join_pairs();
+        }
+    }
+
+    fn spans(&self) -> MutexGuard<'_, CountedSpans> {
+        self.spans.lock().expect("nothing panics while spans change")
+    }
+}
+
+impl CountedSpans {
+    fn around(&mut self, position: &[u8]) -> (&[u8], &mut CountedSpan) {
+        let mut before = self.by_start.range_mut::<[u8], _>((Unbounded, Included(position)));
+        let (start, span) = before.next_back().expect("the first span begins before all");
+        (start, span)
+    }
+
+    fn split(&mut self, position: &[u8]) {
+        let (start, span) = self.around(position);
+        if start != position {
+            span.keys = span.keys.filter(|keys| *keys == 0);
+            let second = *span;
+            self.by_start.insert(position.into(), second);
+            self.bytes += position.len() + SPAN_BYTES;
+        }
+    }
+
+    /// Halves their number. Counts stay right, and walk further at their ends.
+    fn join_pairs(&mut self) {
+        let mut spans = std::mem::take(&mut self.by_start).into_iter();
+        let joined = std::iter::from_fn(|| {
+            let (start, mut span) = spans.next()?;
+            if let Some((middle, second)) = spans.next() {
+                self.bytes -= middle.len() + SPAN_BYTES;
+                span.since = span.since.max(second.since);
+                span.keys = span.keys.zip(second.keys).map(|(first, second)| first + second);
+            }
+            Some((start, span))
+        });
+        self.by_start = joined.collect();
+    }
+}
+
+/// A scan that visits the first keys of a range, and counts all.
+#[derive(Clone, Debug)]
+pub(crate) struct CountedScan {
+    stage: Stage,
+    revision: i64,
+    visits_max: i64,
+    /// Keys met so far.
+    pub(crate) count: i64,
+}
+
+#[derive(Clone, Debug)]
+enum Stage {
+    Visiting(Scan),
+    Counting(Counting),
+}
+
+impl CountedScan {
+    pub(crate) fn new(range: IndexRange, revision: i64, visits_max: usize) -> Self {
+        let stage = match visits_max {
+            0 => Stage::Counting(Counting::new(range, revision)),
+            _ => Stage::Visiting(Scan::new(&range, revision)),
+        };
+        Self {
+            stage,
+            revision,
+            visits_max: i64::try_from(visits_max).unwrap_or(i64::MAX),
+            count: 0,
+        }
+    }
+
+    /// As [`Scan::advance`].
+    pub(crate) fn advance(
+        &mut self,
+        read_view: &ReadView<'_>,
+        budget: &mut Budget,
+        visit: &mut VisitFound<'_>,
+    ) -> Result<Pause, Error> {
+        let scan = match &mut self.stage {
+            Stage::Visiting(scan) => scan,
+            Stage::Counting(counting) => {
+                return counting.advance(read_view, budget, &mut self.count);
+            }
+        };
+        let pause = scan.advance(read_view.view, budget, &mut |found, budget| {
+            self.count += 1;
+            if self.count > self.visits_max {
+                Ok(ControlFlow::Break(()))
+            } else {
+                visit(found, budget)
+            }
+        })?;
+        if self.count <= self.visits_max {
+            return Ok(pause);
+        }
+        let rest = scan.rest().expect("it has stopped at a key");
+        self.stage = Stage::Counting(Counting::new(rest, self.revision));
+        self.advance(read_view, budget, visit)
+    }
+}
+
+/// The count of what a scan has not come to, slice by slice. Every call must see the same view.
+#[derive(Clone, Debug)]
+struct Counting {
+    /// From where the walk under way has begun.
+    rest: IndexRange,
+    revision: i64,
+    walk: Option<Walk>,
+}
+
+#[derive(Clone, Debug)]
+struct Walk {
+    scan: Scan,
+    high: Option<Vec<u8>>,
+    keys: i64,
+    steps: usize,
+}
+
+impl Counting {
+    fn new(rest: IndexRange, revision: i64) -> Self {
+        Self { rest, revision, walk: None }
+    }
+
+    /// Goes on within `budget`, and adds to `count`. Must not be asked again once it has ended.
+    fn advance(
+        &mut self,
+        read_view: &ReadView<'_>,
+        budget: &mut Budget,
+        count: &mut i64,
+    ) -> Result<Pause, Error> {
+        while !self.rest.is_empty() {
+            let mut walk = self.walk.take().unwrap_or_else(|| self.begin(read_view, budget, count));
+            let span_steps = read_view.counts.map_or(usize::MAX, |counts| counts.span_steps);
+            let has_ended = walk.advance(read_view, budget, span_steps)? == Pause::Ended;
+            let cut = if walk.steps >= span_steps { walk.scan.rest() } else { None };
+            if has_ended || cut.is_some() {
+                *count += walk.keys;
+                let Some(end) = cut.map(|rest| rest.low).or(walk.high) else { break };
+                if let Some(counts) = read_view.counts.filter(|_| self.rest.low < end) {
+                    counts.walked((&self.rest.low, &end), self.revision, walk.keys, !has_ended);
+                }
+                self.rest.low = end;
+            } else {
+                self.walk = Some(walk);
+            }
+            if budget.is_spent() {
+                return Ok(Pause::Spent);
+            }
+        }
+        Ok(Pause::Ended)
+    }
+
+    fn begin(&mut self, read_view: &ReadView<'_>, budget: &mut Budget, count: &mut i64) -> Walk {
+        let (skipped, next) = match read_view.counts {
+            Some(counts) => counts.skip(&mut self.rest, self.revision, budget),
+            None => (0, self.rest.clone()),
+        };
+        *count += skipped;
+        Walk { scan: Scan::new(&next, self.revision), high: next.high, keys: 0, steps: 0 }
+    }
+}
+
+impl Walk {
+    fn advance(
+        &mut self,
+        read_view: &ReadView<'_>,
+        budget: &mut Budget,
+        span_steps: usize,
+    ) -> Result<Pause, Error> {
+        let steps_max = span_steps.saturating_sub(self.steps).min(budget.left()).max(1);
+        let mut slice = Budget::new(steps_max);
+        let pause = self.scan.advance(read_view.view, &mut slice, &mut |_, _| {
+            self.keys += 1;
+            Ok(ControlFlow::Continue(()))
+        })?;
+        self.steps += steps_max - slice.left();
+        budget.spend_steps(steps_max - slice.left());
+        Ok(pause)
+    }
+}
