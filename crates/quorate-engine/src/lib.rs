@@ -55,6 +55,9 @@ pub type Flush = Box<dyn FnOnce() + Send>;
 /// Called for each pair in a scan; [`ControlFlow::Break`] ends it.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
+/// The same, and called without a value for a removed key that the scan had to pass.
+pub type WriteVisitor<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()> + 'a;
+
 /// The order in which a scan visits keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
@@ -136,6 +139,20 @@ pub trait View: Send + Sync + fmt::Debug {
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error>;
+
+    /// As [`View::scan`], for whoever must bound its work: between two pairs there may be any number of removals that wait for a flush.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn scan_with_removals(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut WriteVisitor<'_>,
+    ) -> Result<(), Error> {
+        self.scan(table, range, direction, &mut |key, value| visit(key, Some(value)))
+    }
 
     /// Which content this is; `None`: nobody can tell.
     fn version(&self) -> Option<Version> {

@@ -4,7 +4,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 
-use crate::{Batch, Direction, Error, KeyBounds, Table, View, Visitor};
+use crate::{Batch, Direction, Error, KeyBounds, Table, View, Visitor, WriteVisitor};
 
 /// A view with writes laid over it that it does not have: later commands of a run see what earlier ones did, and readers a memtable.
 #[derive(Debug)]
@@ -69,15 +69,27 @@ impl View for Staged {
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error> {
+        self.scan_with_removals(table, range, direction, &mut |key, value| {
+            value.map_or(ControlFlow::Continue(()), |value| visit(key, value))
+        })
+    }
+
+    fn scan_with_removals(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut WriteVisitor<'_>,
+    ) -> Result<(), Error> {
         let mut staged = self.batch.writes_in(table, range, direction).peekable();
         if staged.peek().is_none() {
-            return self.base.scan(table, range, direction, visit);
+            return self.base.scan_with_removals(table, range, direction, visit);
         }
         // What is staged before a pair of the base comes first, and what is staged at its key hides it.
-        let mut up_to = |key: &[u8], value: &[u8]| {
+        let mut up_to = |key: &[u8], value: Option<&[u8]>| {
             while let Some(write) = staged.next_if(|write| direction.compare(write.0, key).is_le())
             {
-                write.1.map_or(ControlFlow::Continue(()), |value| visit(write.0, value))?;
+                visit(write.0, write.1)?;
                 if write.0 == key {
                     return ControlFlow::Continue(());
                 }
@@ -85,13 +97,12 @@ impl View for Staged {
             visit(key, value)
         };
         let mut flow = ControlFlow::Continue(());
-        self.base.scan(table, range, direction, &mut |key, value| {
+        self.base.scan_with_removals(table, range, direction, &mut |key, value| {
             flow = up_to(key, value);
             flow
         })?;
         if flow.is_continue() {
-            let mut behind = staged.filter_map(|(key, value)| Some((key, value?)));
-            let _ = behind.try_for_each(|(key, value)| visit(key, value));
+            let _ = staged.try_for_each(|(key, value)| visit(key, value));
         }
         Ok(())
     }

@@ -20,6 +20,9 @@ pub(crate) trait HoldsView: Send + Sync {
     /// Lets the state go; the client hears why when it asks for more. Whether it did: there may be none left, and while it is
     /// being read, which may take as long as the disk does, nobody waits for it. Whoever still wants it back asks again.
     fn let_go(&self) -> bool;
+
+    /// Whether it still has its state. Does not wait either.
+    fn holds(&self) -> bool;
 }
 
 /// All streams of a server that show an old state.
@@ -42,21 +45,22 @@ impl OpenViews {
     /// Takes back every stream that began before the file grew to `file_bytes`, but for those that are being read just now. How
     /// many there were.
     pub fn take_back(&self, file_bytes: u64) -> usize {
-        self.take_back_oldest(usize::MAX, file_bytes)
+        self.holders(file_bytes).iter().filter(|holder| holder.let_go()).count()
     }
 
-    /// The same for the older half of all streams. One that is alone stays.
-    pub fn take_back_older_half(&self) -> usize {
-        self.take_back_oldest(self.len() / 2, u64::MAX)
+    /// The same for the older half of those that still have their state, as far as there are more than `spared`.
+    pub fn take_back_older_half(&self, spared: usize) -> usize {
+        let mut holders = self.holders(u64::MAX);
+        holders.retain(|holder| holder.holds());
+        holders.truncate(holders.len().saturating_sub(spared).div_ceil(2));
+        holders.iter().filter(|holder| holder.let_go()).count()
     }
 
-    fn take_back_oldest(&self, streams_max: usize, file_bytes: u64) -> usize {
+    /// Oldest first. They are asked without the lock: whoever is let go may be on its way out of here.
+    fn holders(&self, file_bytes: u64) -> Vec<Arc<dyn HoldsView>> {
         let open = self.0.lock();
         let older = open.streams.values().filter(|view| view.file_bytes < file_bytes);
-        let holders: Vec<_> = older.filter_map(|view| view.holder.upgrade()).collect();
-        drop(open);
-        // Without the lock: whoever is let go may be on its way out of here.
-        holders.iter().filter(|holder| holder.let_go()).take(streams_max).count()
+        older.filter_map(|view| view.holder.upgrade()).collect()
     }
 
     /// How many there are.
@@ -112,6 +116,10 @@ mod tests {
     struct Holder(AtomicBool);
 
     impl HoldsView for Holder {
+        fn holds(&self) -> bool {
+            !self.0.load(SeqCst)
+        }
+
         fn let_go(&self) -> bool {
             !self.0.swap(true, SeqCst)
         }
@@ -128,6 +136,7 @@ mod tests {
         let gone = || holders.each_ref().map(|(_, holder)| holder.0.load(SeqCst));
         assert_eq!((views.take_back(100), gone()), (1, [true, false, false]));
         assert_eq!((views.take_back(100), gone()), (0, [true, false, false]), "once");
+        assert_eq!(views.take_back_older_half(2), 0, "who has lost its state does not count");
         assert_eq!((views.take_back(201), gone()), (2, [true; 3]));
         let late = views.note(7, Weak::<Holder>::new());
         assert_eq!(views.len(), 4, "until each is dropped");

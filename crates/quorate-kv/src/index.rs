@@ -138,7 +138,7 @@ impl Scan {
             let low = low.as_ref().map(Vec::as_slice);
             let high = self.high.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
             let (place, mut next) = (&mut self.place, Ok(Next::End));
-            view.scan(IDX, (low, high), Direction::Forward, &mut |key, value| {
+            view.scan_with_removals(IDX, (low, high), Direction::Forward, &mut |key, value| {
                 next = place.step(key, value, budget, visit);
                 match next {
                     Ok(Next::Step) => {
@@ -186,12 +186,12 @@ impl Place {
     fn step(
         &mut self,
         key: &[u8],
-        value: &[u8],
+        value: Option<&[u8]>,
         budget: &mut Budget,
         visit: &mut VisitFound<'_>,
     ) -> Result<Next, Error> {
         budget.spend_steps(1);
-        let next = self.look(key, value, budget, visit)?;
+        let next = value.map_or(Ok(Next::Step), |value| self.look(key, value, budget, visit))?;
         match next {
             Next::Step if budget.is_spent() => Ok(Next::Pause(Pause::Spent, key.to_vec())),
             Next::Step | Next::Seek(_) | Next::Pause(..) | Next::End => Ok(next),
@@ -242,4 +242,21 @@ impl Place {
 
 fn decode(prefix: &[u8], main: i64, value: &[u8]) -> Result<KeyMeta, Error> {
     KeyMeta::decode(main, value).ok_or_else(|| schema::malformed(IDX, "key metadata", prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_engine::{Engine, MemoryEngine, Staged};
+
+    use super::*;
+
+    #[test]
+    fn removals_that_wait_for_a_flush_spend_the_budget() {
+        let mut view = Staged::new(MemoryEngine::new().view().unwrap());
+        (1..100)
+            .for_each(|main| view.delete(IDX, schema::index_key(schema::index_prefix(b"k"), main)));
+        let mut scan = Scan::new(&IndexRange::new(KeyRange::new(b"a", b"z")), 100);
+        let mut slice = || scan.advance(&view, &mut Budget::new(60), &mut |_, _| panic!()).unwrap();
+        assert_eq!([slice(), slice()], [Pause::Spent, Pause::Ended]);
+    }
 }

@@ -342,9 +342,9 @@ impl KvMachine {
         !self.purging && self.purged_durably == self.store.purged_versions()
     }
 
-    /// During a checkpoint the room in the memtable is the writers'.
+    /// During a checkpoint the second half of the memtable is the writers'.
     fn purges_at_rest(&self) -> bool {
-        self.purging && self.checkpointing.is_none()
+        self.purging && !(self.checkpointing.is_some() && self.store.wants_checkpoint())
     }
 
     /// One step of removing what compaction left. Whether there was something to look at.

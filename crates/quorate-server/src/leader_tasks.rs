@@ -42,6 +42,8 @@ const PERIOD_MAX: Duration = Duration::from_hours(1);
 const STATE_FILE_QUOTAS_MAX: u64 = 2;
 /// Old states may keep so many times `--memtable-bytes` in memory.
 const OLD_MEMTABLES_MAX: u64 = 32;
+/// So many streams keep their state all the same: a backup should not end because of one huge deletion that somebody else holds.
+const STREAMS_SPARED: usize = 8;
 /// How long a member with known damage leads, once it has to again, before it hands over for the second time; then longer and longer.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
 /// The longest of these times.
@@ -149,7 +151,7 @@ impl LeaderTasks {
         if pinned_bytes <= bound_bytes {
             return;
         }
-        let streams = views.take_back_older_half();
+        let streams = views.take_back_older_half(STREAMS_SPARED);
         if streams > 0 {
             metrics.views_taken_back.add(streams as u64);
             tracing::warn!(pinned_bytes, bound_bytes, streams, "old states of clients taken back");

@@ -30,6 +30,9 @@ pub(crate) struct SpaceAlarm {
     is_proposed: bool,
     /// How large the state was when it was full; `None`: no alarm is this member's to take back.
     full_bytes: Option<u64>,
+    /// The compacted revision when one large write was refused in a state that was not nearly full. Without a further compaction only
+    /// a checkpoint has made that smaller, by what counted twice.
+    refused_at: Option<i64>,
     room_since: Option<Mono>,
 }
 
@@ -39,7 +42,13 @@ pub(crate) fn raise(shared: &Arc<Shared>, live_bytes: u64) {
     if alarm.is_proposed || shared.state.reader.load().is_out_of_space() {
         return;
     }
-    *alarm = SpaceAlarm { is_proposed: true, full_bytes: Some(live_bytes), room_since: None };
+    let refused_at = Some(shared.state.reader.load().compact_revision());
+    *alarm = SpaceAlarm {
+        is_proposed: true,
+        refused_at,
+        full_bytes: Some(live_bytes),
+        room_since: None,
+    };
     drop(alarm);
     tracing::warn!(live_bytes, quota_bytes = shared.config.quota_bytes(), "out of quota");
     propose(shared, AlarmAction::Activate);
@@ -59,9 +68,11 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
     let (live_bytes, quota_bytes) =
         (shared.state.sizes.live.load(Relaxed), shared.config.quota_bytes());
     if live_bytes > quota_bytes - quota_bytes / FREE_PART {
-        alarm.full_bytes = Some(live_bytes);
+        (alarm.full_bytes, alarm.refused_at) = (Some(live_bytes), None);
     }
-    let (clock, has_room) = (&shared.host.clock, Some(live_bytes) < alarm.full_bytes);
+    let has_room =
+        Some(live_bytes) < alarm.full_bytes && alarm.refused_at < Some(reader.compact_revision());
+    let clock = &shared.host.clock;
     alarm.room_since = has_room.then(|| alarm.room_since.unwrap_or(clock.now()));
     if alarm.room_since.take_if(|since| clock.elapsed(*since) >= ROOM_LASTED).is_some() {
         alarm.is_proposed = true;

@@ -137,6 +137,10 @@ impl<S> State<S> {
 }
 
 impl<S: Send> HoldsView for Mutex<State<S>> {
+    fn holds(&self) -> bool {
+        self.try_lock().is_none_or(|state| state.source.is_some())
+    }
+
     fn let_go(&self) -> bool {
         let Some(mut state) = self.try_lock() else { return false };
         let Some(source) = state.source.take() else { return false };

@@ -103,12 +103,14 @@ impl StateFile {
         table: &mut OpenTable<'_>,
         mut writes: &[Write<'_>],
     ) -> Result<usize, redb::Error> {
+        let relieve = || self.blocks.relieve().map_err(redb::Error::Io);
         let mut replaced_bytes = 0;
         while !writes.is_empty() {
             let in_gap = writes_in_one_gap(table, writes)?;
             let (now, later) = writes.split_at(in_gap.max(STRETCH_WRITES).min(writes.len()));
             if in_gap >= STRETCH_WRITES {
                 fill_gap(table, now)?;
+                relieve()?;
             } else {
                 for (key, value) in now {
                     let old = match value {
@@ -116,9 +118,9 @@ impl StateFile {
                         None => table.remove(key)?,
                     };
                     replaced_bytes += old.map_or(0, |old| key.len() + old.value().len());
+                    relieve()?;
                 }
             }
-            self.blocks.relieve().map_err(redb::Error::Io)?;
             writes = later;
         }
         Ok(replaced_bytes)

@@ -8,7 +8,8 @@ use std::{
 
 use bytes::Bytes;
 use quorate_engine::{
-    Direction, Error, KeyBounds, Staged, Table, Version, View, Visitor, is_empty_range,
+    Direction, Error, KeyBounds, Staged, Table, Version, View, Visitor, WriteVisitor,
+    is_empty_range,
 };
 use redb::{ReadOnlyTable, ReadTransaction, TableDefinition, TableError};
 
@@ -42,6 +43,16 @@ impl View for EngineView {
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error> {
         self.staged.scan(table, range, direction, visit)
+    }
+
+    fn scan_with_removals(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut WriteVisitor<'_>,
+    ) -> Result<(), Error> {
+        self.staged.scan_with_removals(table, range, direction, visit)
     }
 
     fn version(&self) -> Option<Version> {
