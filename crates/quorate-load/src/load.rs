@@ -1,0 +1,166 @@
+//! What a load is, and how it is written on the command line.
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::ValueEnum;
+
+pub(crate) const HELP: &str = "\
+Kinds of load:
+  put           puts of random keys
+  get           linearizable ranges of `span` keys
+  serializable  the same, serializable
+  mixed         nine linearizable gets to one put
+  count         nine ranges over all keys with a limit of 1 to one put
+  swap          transactions that compare a client's key and put it
+  keep-alive    renewals of leases, a stream for each client
+  watch         one writer, and `clients` watchers of its key; latency is from the put to the event
+  slow-watch    the same beside a watcher that takes nothing
+  idle-watch    memory of `clients` watchers, each of a key of its own
+  delete        puts while one request deletes all `keys`
+  compact       puts while a compaction removes an old version of all `keys`
+  restart       time from kill -9 of every member to a linearizable read at each
+
+Settings:
+  members=3  clients=100  connections=(a tenth of the clients, 1 to 100)
+  keys=10000  written before the run; a key has 64 bytes
+  value=256   bytes
+  span=1      keys in a range
+  rate=0      requests a second of all clients. 0: each asks again when it has its answer. Otherwise latency counts
+              from when a request was due, so that a stall is not hidden by the clients that wait for it.
+A setting may have several values, as in put,clients=1/100/1000: each is a load.";
+
+const USUAL: [&str; 18] = [
+    "put,clients=1/100/1000",
+    "put,rate=2000",
+    "put,clients=10,keys=100,value=16/65536",
+    "get,clients=1/100/1000",
+    "serializable",
+    "get,span=100/1000",
+    "serializable,span=100/1000",
+    "mixed",
+    "swap",
+    "keep-alive",
+    "watch,clients=2000/10000",
+    "slow-watch,rate=200,value=16384,keys=1",
+    "idle-watch,members=1,clients=100000",
+    "count,members=1,keys=300000",
+    "get,members=1,clients=5,keys=300000,span=300000",
+    "delete,members=1,clients=8,keys=100000",
+    "compact,members=1,clients=8,keys=100000",
+    "restart,members=1,keys=1000000",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Kind {
+    Put,
+    Get,
+    Serializable,
+    Mixed,
+    Count,
+    Swap,
+    KeepAlive,
+    Watch,
+    SlowWatch,
+    IdleWatch,
+    Delete,
+    Compact,
+    Restart,
+}
+
+/// See [`HELP`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Load {
+    pub(crate) name: String,
+    pub(crate) kind: Kind,
+    pub(crate) members: u32,
+    pub(crate) clients: u32,
+    connections: Option<u32>,
+    pub(crate) keys: u32,
+    pub(crate) value_bytes: u32,
+    pub(crate) span_keys: u32,
+    pub(crate) rate: u32,
+}
+
+impl Load {
+    pub(crate) fn parse_all(given: &[String]) -> Result<Vec<Self>> {
+        let usual = USUAL.into_iter().filter(|_| given.is_empty());
+        let texts = given.iter().map(String::as_str).chain(usual);
+        let loads = texts.map(|text| Self::parse(text).with_context(|| format!("--load {text}")));
+        Ok(loads.collect::<Result<Vec<_>>>()?.concat())
+    }
+
+    pub(crate) fn connections(&self) -> u32 {
+        self.connections.unwrap_or((self.clients / 10).clamp(1, 100))
+    }
+
+    fn parse(text: &str) -> Result<Vec<Self>> {
+        let mut parts = text.split(',');
+        let name = parts.next().unwrap_or_default();
+        let kind = Kind::from_str(name, false)
+            .map_err(|_| anyhow!("no load is called {name}; see --help"))?;
+        let mut loads = vec![Self {
+            name: name.into(),
+            kind,
+            members: 3,
+            clients: 100,
+            connections: None,
+            keys: 10_000,
+            value_bytes: 256,
+            span_keys: 1,
+            rate: 0,
+        }];
+        for part in parts {
+            let (setting, values) = part.split_once('=').context("expected SETTING=N")?;
+            let each = loads
+                .iter()
+                .flat_map(|load| values.split('/').map(|value| load.clone().with(setting, value)));
+            loads = each.collect::<Result<_>>()?;
+        }
+        ensure!(loads.iter().all(|load| load.span_keys <= load.keys), "span is more than keys");
+        Ok(loads)
+    }
+
+    fn with(mut self, setting: &str, value: &str) -> Result<Self> {
+        let (field, allowed) = match setting {
+            "members" => (&mut self.members, 1..=9),
+            "clients" => (&mut self.clients, 1..=1_000_000),
+            "connections" => (self.connections.insert(1), 1..=10_000),
+            "keys" => (&mut self.keys, 1..=1_000_000_000),
+            "value" => (&mut self.value_bytes, 16..=1 << 20),
+            "span" => (&mut self.span_keys, 1..=1_000_000_000),
+            "rate" => (&mut self.rate, 0..=10_000_000),
+            _ => bail!("no setting is called {setting}; see --help"),
+        };
+        *field =
+            value.parse().ok().filter(|number| allowed.contains(number)).with_context(|| {
+                format!(
+                    "{setting} is a number from {} to {}, not {value}",
+                    allowed.start(),
+                    allowed.end()
+                )
+            })?;
+        self.name = format!("{},{setting}={value}", self.name);
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn several_values_are_several_loads() {
+        let loads = Load::parse("put,clients=1/500,value=16/99").unwrap();
+        let read: Vec<_> = loads.iter().map(|it| (it.connections(), it.value_bytes)).collect();
+        assert_eq!(read, [(1, 16), (1, 99), (50, 16), (50, 99)]);
+        assert_eq!(loads[2].name, "put,clients=500,value=16");
+    }
+
+    #[test]
+    fn the_usual_loads_have_every_kind_and_nonsense_is_refused() {
+        let usual = Load::parse_all(&[]).unwrap();
+        assert!(Kind::value_variants().iter().all(|kind| usual.iter().any(|it| it.kind == *kind)));
+        for text in ["", "putt", "put,clients", "put,clients=0", "put,x=1", "get,span=10001"] {
+            assert!(Load::parse(text).is_err(), "{text}");
+        }
+    }
+}

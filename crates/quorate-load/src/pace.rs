@@ -1,0 +1,103 @@
+//! When a client asks, and what counts as the time of its answer.
+//!
+//! A client that waits for each answer sends nothing during a stall, and so records one slow request where users would have had
+//! thousands (Tene's "coordinated omission"). With a rate, every request has its time on a schedule, and all that are due before the
+//! end are sent, however late.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use hdrhistogram::Histogram;
+
+/// The schedule of one client.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    due: Instant,
+    /// `None`: the next is due at once.
+    interval: Option<Duration>,
+    end: Instant,
+}
+
+impl Pace {
+    /// Of client `number` among so many, who take turns to ask `rate` times a second.
+    pub(crate) fn new(
+        begun: Instant,
+        lasts: Duration,
+        rate: u32,
+        (number, clients): (u32, u32),
+    ) -> Self {
+        let gap = Duration::from_secs(1).checked_div(rate);
+        Self {
+            due: begun + gap.unwrap_or_default() * number,
+            interval: gap.map(|gap| gap * clients),
+            end: begun + lasts,
+        }
+    }
+
+    /// Waits for the next request's time, and answers from when its latency counts. The lateness of the generator's own timer does not.
+    pub(crate) async fn next(&mut self) -> Option<Instant> {
+        let now = Instant::now();
+        let due = self.next_due(now)?;
+        if due <= now {
+            return Some(due);
+        }
+        tokio::time::sleep_until(due.into()).await;
+        Some(Instant::now().min(due + TIMER_RESOLUTION))
+    }
+
+    fn next_due(&mut self, now: Instant) -> Option<Instant> {
+        let due = self.interval.map_or(now, |_| self.due);
+        self.due += self.interval.unwrap_or_default();
+        (due < self.end).then_some(due)
+    }
+}
+
+/// Tokio rounds a deadline up to a millisecond, and so does the system call under it.
+const TIMER_RESOLUTION: Duration = Duration::from_millis(2);
+
+/// The latencies of all clients, in microseconds, to three digits.
+#[derive(Clone, Debug)]
+pub(crate) struct Latencies(Arc<Mutex<Histogram<u64>>>);
+
+impl Latencies {
+    pub(crate) fn new() -> Self {
+        let histogram =
+            Histogram::new_with_max(u32::MAX.into(), 3).expect("these bounds are valid");
+        Self(Arc::new(Mutex::new(histogram)))
+    }
+
+    pub(crate) fn record(&self, since: Instant) {
+        self.histogram()
+            .saturating_record(since.elapsed().as_micros().try_into().unwrap_or(u64::MAX));
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.histogram().len()
+    }
+
+    pub(crate) fn quantile_ms(&self, quantile: f64) -> f64 {
+        self.histogram().value_at_quantile(quantile) as f64 / 1e3
+    }
+
+    fn histogram(&self) -> MutexGuard<'_, Histogram<u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_takes_no_request_off_the_schedule() {
+        let (begun, second) = (Instant::now(), Duration::from_secs(1));
+        let mut paced = Pace::new(begun, second, 10, (1, 4));
+        let due = std::iter::from_fn(|| paced.next_due(begun + 9 * second));
+        assert!(due.map(|due| (due - begun).as_millis()).eq([100, 500, 900]));
+        let mut closed = Pace::new(begun, 2 * second, 0, (1, 4));
+        assert_eq!(closed.next_due(begun + second), Some(begun + second));
+        assert_eq!(closed.next_due(begun + 9 * second), None);
+    }
+}

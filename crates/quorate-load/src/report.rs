@@ -1,0 +1,144 @@
+//! Figures of several rounds as a table in Markdown: medians, and ratios with their spread.
+
+use std::{collections::BTreeMap, fmt};
+
+/// What is measured. An operation is a request, or an event at one watcher.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Figure {
+    Cpu,
+    Rate,
+    P50,
+    P99,
+    P999,
+    Slowest,
+    Took,
+    Memory,
+    IdleMemory,
+    Watcher,
+    Written,
+    Generator,
+}
+
+impl Figure {
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Cpu => "CPU us / operation",
+            Self::Rate => "operations / s",
+            Self::P50 => "p50 ms",
+            Self::P99 => "p99 ms",
+            Self::P999 => "p99.9 ms",
+            Self::Slowest => "slowest ms",
+            Self::Took => "took ms",
+            Self::Memory => "peak memory MB",
+            Self::IdleMemory => "idle memory MB",
+            Self::Watcher => "bytes / watcher",
+            Self::Written => "bytes written / byte",
+            Self::Generator => "generator, % of a core",
+        }
+    }
+}
+
+/// Of one run.
+pub(crate) type Figures = BTreeMap<Figure, f64>;
+
+/// Of one figure over the rounds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Spread {
+    pub(crate) least: f64,
+    pub(crate) median: f64,
+    pub(crate) most: f64,
+}
+
+impl Spread {
+    pub(crate) fn of(runs: &[Figures], figure: Figure) -> Option<Self> {
+        Self::over(runs.iter().filter_map(|run| run.get(&figure).copied()))
+    }
+
+    /// How many times better `runs` are than `first`, round by round.
+    fn of_ratios(first: &[Figures], runs: &[Figures], figure: Figure) -> Option<Self> {
+        let ratios = first.iter().zip(runs).filter_map(|(first, run)| {
+            let ratio = first.get(&figure)? / run.get(&figure)?;
+            Some(if figure == Figure::Rate { ratio.recip() } else { ratio })
+        });
+        Self::over(ratios.filter(|_| figure != Figure::Generator))
+    }
+
+    fn over(values: impl Iterator<Item = f64>) -> Option<Self> {
+        let mut sorted: Vec<f64> = values.filter(|value| value.is_finite()).collect();
+        sorted.sort_by(f64::total_cmp);
+        let (least, most) = (*sorted.first()?, *sorted.last()?);
+        let median = sorted.get((sorted.len() - 1) / 2)?.midpoint(*sorted.get(sorted.len() / 2)?);
+        Some(Self { least, median, most })
+    }
+}
+
+/// One load on all servers. Shown as rows of the table.
+#[derive(Debug)]
+pub(crate) struct Comparison {
+    pub(crate) load: String,
+    /// For each server, its rounds.
+    pub(crate) runs: Vec<Vec<Figures>>,
+}
+
+impl Comparison {
+    pub(crate) fn new(load: &str, servers: usize) -> Self {
+        Self { load: load.into(), runs: vec![Vec::new(); servers] }
+    }
+}
+
+impl fmt::Display for Comparison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some((first, others)) = self.runs.split_first() else { return Ok(()) };
+        let mut load = format!("`{}`", self.load);
+        for figure in first.iter().take(1).flat_map(Figures::keys) {
+            write!(f, "| {} | {} |", std::mem::take(&mut load), figure.label())?;
+            for runs in &self.runs {
+                let median = Spread::of(runs, *figure).map(|it| digits(it.median));
+                write!(f, " {} |", median.unwrap_or_default())?;
+            }
+            for runs in others {
+                if let Some(Spread { least, median, most }) =
+                    Spread::of_ratios(first, runs, *figure)
+                {
+                    write!(f, " {} ({} to {})", digits(median), digits(least), digits(most))?;
+                }
+                write!(f, " |")?;
+            }
+            writeln!(f)?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn head(names: &[&str]) -> String {
+    let ratios = names.iter().skip(1).map(|name| format!("{name} is better by"));
+    let columns: Vec<_> =
+        ["Load", "Figure"].iter().chain(names).map(ToString::to_string).chain(ratios).collect();
+    format!("| {} |\n|{}", columns.join(" | "), "---|".repeat(columns.len()))
+}
+
+/// About three of them.
+pub(crate) fn digits(value: f64) -> String {
+    let decimals = usize::from(value < 10.0) + usize::from(value < 100.0);
+    format!("{value:.decimals$}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ratio_is_taken_in_each_round_and_above_one_is_better() {
+        let run = |value| Figures::from([(Figure::Cpu, value), (Figure::Rate, value)]);
+        let runs =
+            [[10.0, 20.0, 400.0], [40.0, 20.0, 800.0]].map(|it| it.map(run).to_vec()).to_vec();
+        let rows = Comparison { load: "put".into(), runs }.to_string();
+        assert!(
+            rows.lines().eq([
+                "| `put` | CPU us / operation | 20.0 | 40.0 | 0.50 (0.25 to 1.00) |",
+                "|  | operations / s | 20.0 | 40.0 | 2.00 (1.00 to 4.00) |",
+            ]),
+            "{rows}"
+        );
+    }
+}
