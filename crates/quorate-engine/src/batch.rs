@@ -40,7 +40,7 @@ impl Batch {
         self.insert(table, (key.as_ref(), None));
     }
 
-    /// Adds all writes of `later`. Copies a megabyte for each table at most, however large either is.
+    /// Adds all writes of `later`. Copies 256 KiB for each table at most, however large either is.
     pub fn append(&mut self, later: Self) {
         for (table, later) in later.tables {
             let runs = self.tables.entry(table).or_default();
@@ -101,7 +101,7 @@ impl Batch {
         let runs = self.tables.entry(table).or_default();
         while !runs.last_mut().and_then(Arc::get_mut).is_some_and(|run| run.try_insert(write)) {
             merge_newest(runs);
-            runs.push(Arc::default());
+            runs.push(Arc::new(SortedRun::after(runs.last().map(Arc::as_ref))));
         }
     }
 }
@@ -150,7 +150,7 @@ mod tests {
         let mut all = Batch::new();
         for number in 0..10_000 {
             all.append(one_put(number, 400));
-            assert!(all.runs().count() <= 20, "{number}");
+            assert!(all.runs().count() <= 32, "{number}");
         }
         assert!(all.runs().all(|run| run.held_bytes() <= SORTED_RUN_BYTES_MAX));
         assert_eq!((all.writes(T).count(), all.put_bytes()), (10_000, 4_040_000));

@@ -17,7 +17,9 @@ use crate::{Direction, KeyBounds};
 pub type Write<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// A run takes no more writes beyond this size, and no merge makes a larger one: that bounds the longest copy.
-pub(crate) const SORTED_RUN_BYTES_MAX: usize = 1 << 20;
+pub(crate) const SORTED_RUN_BYTES_MAX: usize = 256 << 10;
+/// What a run begins with, unless it follows a full one.
+const FIRST_BYTES: usize = 512;
 /// A run with more writes takes new ones only at its end, since each one in the middle moves those behind it.
 const UNORDERED_WRITES_MAX: usize = 256;
 
@@ -46,6 +48,15 @@ pub(crate) struct SortedRun {
 }
 
 impl SortedRun {
+    /// An empty one for the writes that `before` did not take.
+    pub(crate) fn after(before: Option<&Self>) -> Self {
+        let mut run = Self::default();
+        let full = before.filter(|before| before.held_bytes() >= SORTED_RUN_BYTES_MAX);
+        run.buffer.reserve_exact(full.map_or(FIRST_BYTES, |_| SORTED_RUN_BYTES_MAX));
+        run.slots.reserve_exact(full.map_or(0, |full| full.slots.len()));
+        run
+    }
+
     /// One run for several, oldest first.
     pub(crate) fn merge(runs: &[Arc<Self>]) -> Self {
         let mut merged = Self::default();
@@ -143,7 +154,8 @@ impl SortedRun {
             Bound::Excluded(high) => self.key(slot) < high,
             Bound::Unbounded => true,
         };
-        if self.slots.last().is_none_or(is_before) {
+        if self.slots.last().is_none_or(is_before) || !self.slots.first().is_some_and(is_not_behind)
+        {
             return &[];
         }
         let (_, from_low) = self.slots.split_at(self.slots.partition_point(is_before));

@@ -27,7 +27,7 @@ use super::{
 use crate::vfs::VfsFile;
 
 /// Between two calls of redb, this much that waits for the file goes there.
-const RELIEVED_BYTES: usize = 4 << 20;
+const RELIEVED_BYTES: usize = 1 << 20;
 /// A commit that leaves more than this writes it itself, with redb's locks: a few pages can't be read if the disk hangs in that.
 const STAGED_BYTES_MAX: usize = 16 << 20;
 

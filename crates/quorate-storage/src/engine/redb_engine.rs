@@ -33,7 +33,7 @@ const INSTALLED_KEY: &[u8] = b"installed-snapshot";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineConfig {
     /// Memory for cached pages, in bytes; at most half of it for pages that are not written yet. What is on its way to the file
-    /// comes on top, usually 4 MiB and at most that half and 16 MiB, and sums of the blocks in use: a thousandth of the file, at
+    /// comes on top, usually 1 MiB and at most that half and 16 MiB, and sums of the blocks in use: a thousandth of the file, at
     /// most 16 MiB.
     pub cache_bytes: usize,
     /// With so many bytes of relaxed commits in memory it wants a flush, and with twice as many the next commit waits for the disk.
