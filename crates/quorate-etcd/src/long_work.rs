@@ -96,12 +96,11 @@ impl<P: Pairs> Slices for RangeInto<P> {
 
     fn advance(&mut self, budget: &mut Budget) -> Result<Option<Self::Answer>, ReadError> {
         if self.rest.is_none() && self.range.held_bytes() >= self.kept_bytes_max {
-            self.rest = self.range.fork().map(|range| Box::new(Rest { range, bytes: 0 }));
+            self.rest = self.range.split_off().map(|range| Box::new(Rest { range, bytes: 0 }));
         }
         let end = self.range.advance(budget, &mut self.slice)?;
         if let Some(rest) = &mut self.rest {
-            rest.bytes += prost::encoding::message::encoded_len_repeated(2, &self.slice);
-            self.slice.clear();
+            rest.bytes = self.range.measured_bytes();
         } else {
             self.pairs.take(&mut self.slice);
         }

@@ -277,20 +277,16 @@ impl<'r> Change<'r> {
 
     fn set(&mut self, key: Bytes, value: Bytes, lease: i64, old: Option<KeyMeta>) {
         let rev = self.next_rev();
+        let (create_revision, version) =
+            old.map_or((rev.main, 1), |old| (old.create_revision, old.version + 1));
+        let kv = KeyValue { key, create_revision, mod_revision: rev.main, version, value, lease };
         let meta = KeyMeta {
             rev,
-            create_revision: old.map_or(rev.main, |old| old.create_revision),
-            version: old.map_or(0, |old| old.version) + 1,
+            create_revision,
+            version,
             lease,
             tombstone: false,
-        };
-        let kv = KeyValue {
-            key,
-            create_revision: meta.create_revision,
-            mod_revision: rev.main,
-            version: meta.version,
-            value,
-            lease,
+            pair_bytes: kv.encoded_len(),
         };
         self.write(&kv, meta, old.is_none().into());
         self.made.events.push(Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None });

@@ -32,9 +32,17 @@ impl LongRange {
         Ok(self.work.advance(&self.reader.read_view(), budget, kvs)?)
     }
 
-    /// A second one that gives the very pairs that this one has yet to give; `None` for a range that is sorted or filtered.
-    pub fn fork(&self) -> Option<Self> {
-        Some(Self { work: self.work.fork()?, reader: self.reader.clone() })
+    /// A second one that gives the pairs that this one has yet to give, while this one only [measures](Self::measured_bytes) them.
+    /// `None` for a range that is sorted or filtered.
+    pub fn split_off(&mut self) -> Option<Self> {
+        let work = self.work.fork()?;
+        self.work.measured_bytes = Some(0);
+        Some(Self { work, reader: self.reader.clone() })
+    }
+
+    /// What the pairs that it has passed since it was [split](Self::split_off) take in an encoded answer.
+    pub fn measured_bytes(&self) -> usize {
+        self.work.measured_bytes.unwrap_or(0)
     }
 
     /// Bytes of the answer so far, roughly: of the pairs that were given, and of what must be held until the order is known.

@@ -14,6 +14,7 @@
 use std::{ops::ControlFlow, vec::IntoIter};
 
 use bytes::Bytes;
+use prost::Message;
 use quorate_proto::{
     etcdserverpb::{self as pb, range_request::SortOrder, range_request::SortTarget},
     mvccpb::KeyValue,
@@ -60,6 +61,8 @@ pub(crate) struct RangeWork {
     /// Keys that the answer may hold, when they are not.
     hits: Vec<Hit>,
     sorted: Option<Sorted>,
+    /// Once it only measures its pairs: what they take in an encoded answer.
+    pub(crate) measured_bytes: Option<usize>,
 }
 
 /// What is left to be given out once every key was seen.
@@ -97,6 +100,7 @@ impl RangeWork {
             bytes: 0,
             hits: Vec::new(),
             sorted: None,
+            measured_bytes: None,
         })
     }
 
@@ -149,13 +153,15 @@ impl RangeWork {
         budget: &mut Budget,
         kvs: &mut Vec<KeyValue>,
     ) -> Result<Pause, Error> {
-        let Self { request, scan, in_order, bytes, hits, .. } = self;
+        let Self { request, scan, in_order, bytes, hits, measured_bytes, .. } = self;
         scan.advance(read_view, budget, &mut |found, budget| {
             if !*in_order {
                 let meta = found.meta()?;
                 if passes(request, &meta) {
                     hits.push(Hit { key: found.key()?, meta });
                 }
+            } else if let Some(measured_bytes) = measured_bytes {
+                *measured_bytes += encoded_bytes(read_view, request.keys_only, found, budget)?;
             } else {
                 let kv = found_pair(read_view, request.keys_only, found, budget)?;
                 *bytes += pair_bytes(&kv);
@@ -289,6 +295,20 @@ pub(crate) fn pair_bytes(kv: &KeyValue) -> usize {
     kv.key.len() + kv.value.len() + size_of::<KeyValue>()
 }
 
+/// What the pair of a key takes in an encoded answer, with its tag and length. The index mostly knows.
+fn encoded_bytes(
+    read_view: &ReadView<'_>,
+    keys_only: bool,
+    found: &Found<'_>,
+    budget: &mut Budget,
+) -> Result<usize, Error> {
+    let bytes = match found.meta()?.pair_bytes {
+        bytes @ 1.. if !keys_only => bytes,
+        _ => found_pair(read_view, keys_only, found, budget)?.encoded_len(),
+    };
+    Ok(1 + prost::length_delimiter_len(bytes) + bytes)
+}
+
 /// The pair of a key that a scan came by.
 pub(crate) fn found_pair(
     read_view: &ReadView<'_>,
@@ -296,10 +316,11 @@ pub(crate) fn found_pair(
     found: &Found<'_>,
     budget: &mut Budget,
 ) -> Result<KeyValue, Error> {
-    let kv = pair(read_view, keys_only, found.key()?, found.meta()?)?;
-    if !keys_only {
-        budget.spend_lookup(kv.value.len());
+    if keys_only {
+        return pair(read_view, keys_only, found.key()?, found.meta()?);
     }
+    let kv = read_view.load(found.meta()?)?;
+    budget.spend_lookup(kv.value.len());
     Ok(kv)
 }
 

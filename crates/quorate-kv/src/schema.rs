@@ -5,7 +5,7 @@
 //! | `meta` | `schema` | 8 bytes big-endian: [`SCHEMA_VERSION`] |
 //! | | `state` | [`State`]: applied entry, revisions, purge cursor |
 //! | `rev` | main 8 bytes, sub 4 bytes, big-endian, then `t` if a deletion | protobuf `KeyValue`, byte for byte etcd's |
-//! | `idx` | escaped user key, `00 00`, inverted main 8 bytes big-endian | [`KeyMeta`]: flags, sub, create revision, version, lease |
+//! | `idx` | escaped user key, `00 00`, inverted main 8 bytes big-endian | [`KeyMeta`]: flags, sub, create revision, version, lease, size |
 //! | `lease` | id, sign flipped, 8 bytes big-endian | protobuf `{1: ttl, 2: remaining_ttl}` |
 //! | `lease_key` | lease id as above, user key | nothing |
 //! | `alarm` | kind 4 bytes, member 8 bytes, big-endian | nothing |
@@ -90,6 +90,8 @@ pub(crate) struct KeyMeta {
     pub version: i64,
     pub lease: i64,
     pub tombstone: bool,
+    /// The length of the encoded `KeyValue`; 0 where the entry does not say.
+    pub pair_bytes: usize,
 }
 
 /// The replicated counters, and this member's purge cursor.
@@ -170,6 +172,7 @@ impl KeyMeta {
         version: 0,
         lease: 0,
         tombstone: true,
+        pair_bytes: 0,
     };
 
     /// A deletion at `rev`.
@@ -179,7 +182,7 @@ impl KeyMeta {
 
     /// The value of an `idx` entry.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(16);
+        let mut out = Vec::with_capacity(24);
         self.encode_into(&mut out);
         out
     }
@@ -191,6 +194,7 @@ impl KeyMeta {
             for field in [self.create_revision, self.version, self.lease] {
                 encode_varint(field.cast_unsigned(), out);
             }
+            encode_varint(self.pair_bytes as u64, out);
         }
     }
 
@@ -203,7 +207,16 @@ impl KeyMeta {
             if tombstone { Some(0) } else { Some(decode_varint(&mut value).ok()?.cast_signed()) }
         };
         let (create_revision, version, lease) = (field()?, field()?, field()?);
-        Some(Self { rev: Rev { main, sub }, create_revision, version, lease, tombstone })
+        let pair_bytes =
+            if value.is_empty() { 0 } else { decode_varint(&mut value).ok()?.try_into().ok()? };
+        Some(Self {
+            rev: Rev { main, sub },
+            create_revision,
+            version,
+            lease,
+            tombstone,
+            pair_bytes,
+        })
     }
 
     /// Its key in `rev`.
@@ -357,14 +370,22 @@ mod tests {
     #[test]
     fn stamps_and_states_survive_their_encoding() {
         let rev = Rev { main: 7, sub: 300 };
-        let put = KeyMeta { rev, create_revision: 5, version: 2, lease: -3, tombstone: false };
-        let tombstone = KeyMeta { rev, create_revision: 0, version: 0, lease: 0, tombstone: true };
+        let put = KeyMeta {
+            rev,
+            create_revision: 5,
+            version: 2,
+            lease: -3,
+            tombstone: false,
+            pair_bytes: 200,
+        };
+        let tombstone = KeyMeta::deletion(rev);
         for meta in [put, tombstone] {
             assert_eq!(KeyMeta::decode(7, &meta.encode()), Some(meta));
             let parsed = parse_rev_key(&meta.rev_key()).unwrap();
             assert_eq!(parsed, (rev, meta.tombstone));
         }
         assert_eq!(KeyMeta::decode(7, &[0, 0x80]), None);
+        assert_eq!(KeyMeta::decode(7, &[0, 0, 5, 2, 0]).unwrap().pair_bytes, 0, "as first written");
         let state = State { purge_next: rev, ..State::default() };
         assert_eq!(State::decode(&state.encode()).unwrap(), state);
     }

@@ -334,7 +334,14 @@ impl Loader {
             self.supersede(&pair.key, old, rev);
         }
         let (create_revision, version, lease) = (pair.create_revision, pair.version, pair.lease);
-        let meta = KeyMeta { rev, create_revision, version, lease, tombstone };
+        let meta = KeyMeta {
+            rev,
+            create_revision,
+            version,
+            lease,
+            tombstone,
+            pair_bytes: pair.encoded_len(),
+        };
         if lease != 0 && !tombstone {
             self.staged.put(LEASE_KEY, schema::attachment_key(lease, &pair.key), Bytes::new());
         }

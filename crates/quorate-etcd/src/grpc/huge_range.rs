@@ -1,6 +1,6 @@
 //! One message of a gigabyte, of which a few megabytes are in memory.
 //!
-//! gRPC wants a message's length first. So the range was read once to measure it; here it is read again, from the same state, as its client
+//! gRPC wants a message's length first. So the range was measured in the index; here it is read, from the same state, as its client
 //! takes it. Until the end it keeps the room that its first part took, which bounds how many states are held so.
 
 use std::{

@@ -56,6 +56,23 @@ fn ranges() -> Vec<pb::RangeRequest> {
 const BUDGETS: [usize; 4] = [1, 3, 40, 10_000];
 
 #[test]
+fn what_is_measured_is_what_the_rest_takes() {
+    let world = world();
+    let mut splits = 0;
+    for request in ranges() {
+        let mut first = world.reader().long_range(&request).unwrap();
+        let Some(mut rest) = first.split_off() else { continue };
+        let mut kvs = Vec::new();
+        let ends = [&mut first, &mut rest]
+            .map(|it| it.advance(&mut Budget::unlimited(), &mut kvs).unwrap());
+        let bytes = prost::Message::encoded_len(&pb::RangeResponse { kvs, ..Default::default() });
+        assert_eq!((first.measured_bytes(), &ends[0]), (bytes, &ends[1]), "{request:?}");
+        splits += 1;
+    }
+    assert_eq!(splits, 8);
+}
+
+#[test]
 fn ranges_are_the_same_in_slices() {
     let world = world();
     for request in ranges() {
