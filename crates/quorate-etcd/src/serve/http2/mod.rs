@@ -182,7 +182,9 @@ where
         }
         let body = RequestBody::new(stream, &mut charge);
         let call = OpenCall { charge, inbox: body.inbox() };
-        tokio::spawn(call.carry((self.answer)(Request::from_parts(head, body)), reply));
+        // Boxed: its kilobytes would be copied several times on the way into the task, and stay there for as long as a stream lasts.
+        let answer = Box::pin((self.answer)(Request::from_parts(head, body)));
+        tokio::spawn(call.carry(answer, reply));
     }
 }
 
