@@ -12,6 +12,7 @@ Jobs, all by default, in this order:
   gateway        the same JSON requests to etcd 3.7.2 and to Quorate, every route compared; the client etcd3gw
   suite          etcd's tests/common and tests/e2e: those that are listed as passing, a share of them, or all that apply
   members        members come, leave, move and are replaced under writes
+  load           every kind of load of quorate-load, for a second each
   moving         from etcd to Quorate and back, backups and restores, with equal HashKV
   damage         one bit flipped anywhere in a member's directory
   crowds         one Go client with 20,000 leases, 100,000 watches, 20,000 streams: all of them served
@@ -57,7 +58,7 @@ def sh(*command, cwd=HERE, **options):
 
 def build_quorate(*features):
     """An example is built along, since dependencies have the features of the workspace's tests then, and none that these have built is built again."""
-    sh("cargo", "build", "--release", "--locked", "--workspace", "--bin", "quorate", "--example", "judge", *features, cwd=ROOT)
+    sh("cargo", "build", "--release", "--locked", "--workspace", "--bin", "quorate", "--bin", "quorate-load", "--example", "judge", *features, cwd=ROOT)
     target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     return target / "release" / "quorate"
 
@@ -257,6 +258,14 @@ def job_crowds(options):
         yield "crowds", subprocess.run([str(program), "-endpoint", endpoints[0]], timeout=600).returncode == 0
 
 
+def job_load(options):
+    """Every kind of load of the benchmark, briefly: it checks each answer. Its figures mean nothing here."""
+    kinds = "put get,span=9 serializable mixed count swap keep-alive watch slow-watch,rate=50 idle-watch delete,keys=30000 compact restart"
+    loads = [f"--load={kind},members=1,clients=10" for kind in kinds.split()]
+    line = [build_quorate().with_name("quorate-load"), f"quorate={options.binary}", "--rounds=1", "--seconds=1", *loads]
+    yield "load", subprocess.run(line, stdout=subprocess.DEVNULL, timeout=300).returncode == 0
+
+
 def job_kill(options):
     """Under load, and then how soon others write when the leader ends or hands over: without an error."""
     program = go_program("kill", "go", "./kill")
@@ -298,7 +307,7 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "suite": job_suite, "members": job_members, "moving": job_moving, "damage": job_damage, "crowds": job_crowds, "kill": job_kill, "quake": job_quake}
+JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "suite": job_suite, "members": job_members, "moving": job_moving, "damage": job_damage, "crowds": job_crowds, "load": job_load, "kill": job_kill, "quake": job_quake}
 
 
 def main():
