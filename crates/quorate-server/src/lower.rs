@@ -28,7 +28,7 @@ pub struct LowerLimits {
     pub unwritten_bytes_max: u64,
     /// The most content of entries in memory that are applied, in bytes.
     pub cache_bytes_max: u64,
-    /// The most revisions that watches find in memory.
+    /// The most revisions that watches find in memory, and the most events that a poll makes of one.
     pub watch_revisions_max: usize,
     /// The most that a watch takes in one go, in bytes.
     pub watch_pull_bytes_max: usize,
@@ -56,6 +56,7 @@ impl LowerLimits {
     /// Lowers those of watches.
     pub(crate) fn lower_watches(&self, limits: &mut WatchLimits) {
         limits.ring_revisions_max = self.watch_revisions_max;
+        limits.revision_events_max = self.watch_revisions_max;
         limits.pull_bytes_max = self.watch_pull_bytes_max;
     }
 }

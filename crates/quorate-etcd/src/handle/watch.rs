@@ -15,7 +15,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use prost::Message;
 use quorate_kv::{ReadError, Reader, auth::Right, watch::WatchStream};
 use quorate_proto::etcdserverpb::{
@@ -176,7 +175,7 @@ where
                 Poll::Pending => return Ok(any),
                 Poll::Ready(None) => self.requests_open = false,
                 Poll::Ready(Some(request)) => {
-                    self.take_request(request?);
+                    self.take_request(&request?);
                     any = true;
                 }
             }
@@ -185,11 +184,8 @@ where
         Ok(any)
     }
 
-    fn take_request(&mut self, mut request: WatchRequest) {
-        if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union {
-            // Or a short key would keep the buffer that it came in.
-            create.key = Bytes::copy_from_slice(&create.key);
-            create.range_end = Bytes::copy_from_slice(&create.range_end);
+    fn take_request(&mut self, request: &WatchRequest) {
+        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union {
             let bytes = create.key.len() + create.range_end.len();
             self.watched.all += bytes;
             self.watched.longest = self.watched.longest.max(bytes);
@@ -207,7 +203,7 @@ where
             self.progress = Some(Box::pin(tokio::time::sleep(self.interval)));
         }
         if let Some(stream) = &mut self.stream {
-            self.front.backend.watches().with_hub(|hub| stream.handle(hub, &request));
+            self.front.backend.watches().with_hub(|hub| stream.handle(hub, request));
         }
     }
 

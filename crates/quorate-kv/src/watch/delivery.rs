@@ -126,7 +126,10 @@ impl WatchStream {
     ) -> Result<(), ReadError> {
         while responses.bytes < budget_bytes.max(1) {
             let Some(revision) = self.feed.pop_front() else { break };
-            self.deliver(responses, &revision, Position::InStep)?;
+            if !self.deliver(responses, &revision, Position::InStep)? {
+                self.feed.push_front(revision);
+                break;
+            }
         }
         Ok(())
     }
@@ -173,7 +176,9 @@ impl WatchStream {
     ) -> Result<i64, ReadError> {
         let through = run.last().map_or(newest, |last| last.revision).min(self.in_step_from - 1);
         for revision in run.iter().take_while(|entry| entry.revision <= through) {
-            self.deliver(responses, revision, Position::Behind)?;
+            if !self.deliver(responses, revision, Position::Behind)? {
+                return Ok(revision.revision - 1);
+            }
             if responses.bytes >= budget_bytes {
                 return Ok(revision.revision);
             }
@@ -196,17 +201,26 @@ impl WatchStream {
         history.events(cursor, CATCH_UP_REVISIONS_MAX, bytes_max)
     }
 
-    /// Adds the events of one revision for every watcher in `position` that matches and has not had it.
+    /// Adds the events of one revision for every watcher in `position` that matches and has not had it. Whether all have it now.
     fn deliver<H: History + ?Sized>(
         &mut self,
         responses: &mut Responses<'_, H>,
         revision: &Arc<RevisionEvents>,
         position: Position,
-    ) -> Result<(), ReadError> {
+    ) -> Result<bool, ReadError> {
+        let mut count = 0;
         let mut matches: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
         for (at, event) in revision.events.iter().enumerate() {
             let Some(kv) = event.kv.as_ref() else { continue };
-            self.matching.visit(&kv.key, |id| matches.entry(id).or_default().push(at));
+            self.matching.visit(&kv.key, |id| {
+                count += 1;
+                if count <= self.limits.revision_events_max {
+                    matches.entry(id).or_default().push(at);
+                }
+            });
+            if count > self.limits.revision_events_max {
+                return self.deliver_to_some(responses, revision, position);
+            }
         }
         for (id, matching) in matches {
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
@@ -214,7 +228,37 @@ impl WatchStream {
                 responses.add(id, watcher, revision, &matching)?;
             }
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// The same where events times watchers are too many for one poll: each watcher looks for its keys, until there is enough. Who has
+    /// had the revision goes past it.
+    fn deliver_to_some<H: History + ?Sized>(
+        &mut self,
+        responses: &mut Responses<'_, H>,
+        revision: &Arc<RevisionEvents>,
+        position: Position,
+    ) -> Result<bool, ReadError> {
+        let mut by_key: Vec<(&[u8], usize)> = revision.keys().zip(0..).collect();
+        by_key.sort_unstable();
+        let mut count = 0;
+        for (id, watcher) in &mut self.watchers {
+            if watcher.position != position || watcher.next > revision.revision {
+                continue;
+            }
+            if count > self.limits.revision_events_max {
+                return Ok(false);
+            }
+            let mut matching: Vec<usize> = watcher.keys.among(&by_key).collect();
+            matching.sort_unstable();
+            count += matching.len();
+            responses.add(*id, watcher, revision, &matching)?;
+            if self.behind.remove(&(watcher.next, *id)) {
+                self.behind.insert((revision.revision + 1, *id));
+            }
+            watcher.next = revision.revision + 1;
+        }
+        Ok(true)
     }
 
     /// Moves every watcher behind up to `next`, and those that met the stream into step.

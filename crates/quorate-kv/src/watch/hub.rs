@@ -104,8 +104,8 @@ impl WatchHub {
         let mut woken = Vec::new();
         for revision in revisions.iter().filter(|entry| entry.revision > self.revision) {
             self.ring.push(revision);
-            for key in revision.keys().take_while(|_| self.watchers > 0) {
-                self.interest.visit(key, |stream| {
+            if self.watchers > 0 {
+                self.interest.visit_any(revision.keys(), |stream| {
                     if let Some(first @ None) = self.pending.get_mut(&stream) {
                         *first = Some(revision.revision);
                         woken.push(stream);

@@ -84,6 +84,8 @@ pub struct WatchLimits {
     pub response_bytes_max: usize,
     /// Size from which a response is divided for watchers that accept fragments.
     pub fragment_bytes: usize,
+    /// Most events that one poll makes of one revision, and those of one watcher more. The other watchers get it in later polls.
+    pub revision_events_max: usize,
     /// Most watchers of all streams.
     pub watchers_max: usize,
     /// Most watchers of one stream.
@@ -100,6 +102,7 @@ impl Default for WatchLimits {
             pull_bytes_max: 1 << 20,
             response_bytes_max: 1 << 20,
             fragment_bytes: FRAGMENT_BYTES,
+            revision_events_max: 1 << 16,
             watchers_max: 4 << 20,
             stream_watchers_max: 1 << 20,
             stream_answers_max: 1024,

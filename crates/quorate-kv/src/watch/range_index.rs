@@ -6,7 +6,10 @@
 //!
 //! Equal ranges of many subscribers share one entry; a subscriber may hold the same range several times.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 
@@ -43,6 +46,21 @@ impl KeySet {
             end if successor(start).as_deref() == Some(end) => Some(Self::Prefix(start.into())),
             end => Some(up_to(Some(end))),
         }
+    }
+
+    /// What stands beside its keys in a list that is sorted by key.
+    pub(super) fn among(&self, by_key: &[(&[u8], usize)]) -> impl Iterator<Item = usize> {
+        let start = match self {
+            Self::Single(start) | Self::Prefix(start) => start,
+            Self::Range(bounds) => &bounds.0[..],
+        };
+        let from_start = by_key.iter().skip(by_key.partition_point(|(key, _)| *key < start));
+        let inside = from_start.take_while(move |(key, _)| match self {
+            Self::Single(_) => *key == start,
+            Self::Prefix(_) => key.starts_with(start),
+            Self::Range(bounds) => bounds.1.as_deref().is_none_or(|end| *key < end),
+        });
+        inside.map(|(_, at)| *at)
     }
 
     /// The `key` and `range_end` that name it.
@@ -178,7 +196,26 @@ impl<T: Ord + Copy> RangeIndex<T> {
 
     /// Calls `found` for each subscriber of `key`; one that holds it through several ranges is named several times.
     pub(super) fn visit(&self, key: &[u8], mut found: impl FnMut(T)) {
-        let mut all = |holders: &Holders<T>| holders.visit(&mut found);
+        self.visit_sets(key, |holders| holders.visit(&mut found));
+    }
+
+    /// The same for any of `keys`. Many subscribers of one set are named once, however many of the keys it has.
+    pub(super) fn visit_any<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]>,
+        mut found: impl FnMut(T),
+    ) {
+        let mut named = BTreeSet::new();
+        for key in keys {
+            self.visit_sets(key, |holders| {
+                if matches!(holders, Holders::One(_)) || named.insert(std::ptr::from_ref(holders)) {
+                    holders.visit(&mut found);
+                }
+            });
+        }
+    }
+
+    fn visit_sets(&self, key: &[u8], mut all: impl FnMut(&Holders<T>)) {
         if let Some(holders) = self.singles.get(key) {
             all(holders);
         }
@@ -217,8 +254,6 @@ fn drop_holding_count<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     fn keys(key: &[u8], end: &[u8]) -> Option<KeySet> {
@@ -252,6 +287,11 @@ mod tests {
         let mut index = RangeIndex::default();
         let parsed: Vec<KeySet> = sets.iter().filter_map(|(key, end)| keys(key, end)).collect();
         parsed.iter().zip(0..).for_each(|(set, subscriber)| index.insert(set, subscriber));
+        let mut crowded = RangeIndex::default();
+        (0..3).for_each(|subscriber| crowded.insert(&parsed[1], subscriber));
+        let mut named = Vec::new();
+        crowded.visit_any([&b"a1"[..], b"a2"].into_iter(), |subscriber| named.push(subscriber));
+        assert_eq!(named, [0, 1, 2]);
         let found = |index: &RangeIndex<i32>, key: &[u8]| {
             let mut found = BTreeSet::new();
             index.visit(key, |subscriber| found.extend([subscriber]));

@@ -435,3 +435,24 @@ fn limits_refuse_watchers_and_stop_requests() {
     let refused = "refused -1 etcdserver: too many watchers on the watch stream";
     assert_eq!(story(&world.drain(&mut stream)), ["created 0 @1", refused]);
 }
+
+/// Ten thousand watchers of a prefix and a deletion of as many keys would have taken 20 GB.
+#[test]
+fn a_large_revision_reaches_many_watchers_in_several_polls() {
+    for ring_revisions_max in [0, 9] {
+        let mut world = World::new(WatchLimits {
+            revision_events_max: 4,
+            ring_revisions_max,
+            ..WatchLimits::default()
+        });
+        let mut stream = world.hub.open();
+        for _ in 0..5 {
+            world.watch(&mut stream, &on("a", "d", 0));
+        }
+        world.write(&["c", "a", "d", "b"].map(|key| (key, Some(""))));
+        let mut told = world.poll_once(&mut stream, usize::MAX);
+        assert_eq!(told.len(), 2);
+        told.extend(world.drain(&mut stream));
+        assert_eq!(story(&told), [0, 1, 2, 3, 4].map(|id| format!("events {id} @2: +c +a +b")));
+    }
+}

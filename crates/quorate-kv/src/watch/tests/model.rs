@@ -89,6 +89,7 @@ impl Run {
             ring_revisions_max: 6,
             pull_bytes_max: 1500,
             response_bytes_max: 300,
+            revision_events_max: 2,
             ..WatchLimits::default()
         };
         let mut world = World::new(limits);
