@@ -34,6 +34,8 @@ pub struct Limits {
     pub frame_bytes_max: usize,
     /// Larger bodies are compressed where that saves something, in bytes; `usize::MAX`: none is.
     pub compressed_bytes_min: usize,
+    /// They are only compressed on a connection whose pings have lately taken so long; zero: on all.
+    pub compressed_round_trip_min: Duration,
     /// Messages go out as HTTP requests with JSON bodies. Whatever the others do is understood.
     pub speaks_http: bool,
     /// Messages that wait for one connection, at most.
@@ -64,6 +66,7 @@ impl Default for Limits {
         Self {
             frame_bytes_max: 64 << 20,
             compressed_bytes_min: 512,
+            compressed_round_trip_min: Duration::ZERO,
             speaks_http: false,
             queue_messages_max: 4096,
             queue_bytes_max: 64 << 20,

@@ -29,6 +29,7 @@ use crate::{
     peer_connection::Waiting,
     queue::Taken,
     shared::{Peer, Shared},
+    slow_link::SlowLink,
     stats::Counters,
     stream::PeerStream,
     wire::{self, Body},
@@ -261,12 +262,15 @@ fn read_pongs(
     mut stream: impl Read,
     mut receiver: Receiver,
 ) -> io::Result<()> {
+    let (mut link, slow) = (SlowLink::default(), shared.config.limits.compressed_round_trip_min);
     loop {
         let frame = wire::read_frame(&mut stream, &mut receiver)?;
-        if let Body::Pong(sent_ns) = wire::decode(&frame).map_err(io::Error::other)?
-            && lane == Lane::Urgent
-        {
-            peer.counters.round_trips.lock().note(shared.now_ns().saturating_sub(sent_ns));
+        let Body::Pong(sent_ns) = wire::decode(&frame).map_err(io::Error::other)? else { continue };
+        let round_trip_ns = shared.now_ns().saturating_sub(sent_ns);
+        let is_slow = link.note(Duration::from_nanos(round_trip_ns), slow);
+        peer.connection(lane).is_slow.store(is_slow, Relaxed);
+        if lane == Lane::Urgent {
+            peer.counters.round_trips.lock().note(round_trip_ns);
         }
     }
 }
@@ -296,6 +300,7 @@ fn write_queued(
             stream.socket().write_all(&rest)?;
         }
         let outgoing = &mut writer.outgoing;
+        outgoing.skips_compression = !connection.is_slow.load(Relaxed);
         let count = batch.len();
         encode_all(node, peer, &mut batch, outgoing);
         if pinged.is_none_or(|at| at.elapsed() >= limits.ping_interval) {

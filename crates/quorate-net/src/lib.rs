@@ -46,6 +46,7 @@ mod peer_connection;
 mod quality;
 mod queue;
 mod shared;
+mod slow_link;
 mod stats;
 mod strangers;
 mod stream;

@@ -44,6 +44,8 @@ pub struct Outgoing {
     frame: Mark,
     /// None: every body stays as it is.
     compressor: Option<Compressor>,
+    /// For now every body stays as it is all the same.
+    pub(crate) skips_compression: bool,
     /// Frames are HTTP messages, of this side.
     http: Option<Side>,
 }
@@ -71,6 +73,7 @@ impl Outgoing {
             open: 0,
             frame: Mark::default(),
             compressor: None,
+            skips_compression: false,
             http: None,
         }
     }
@@ -184,7 +187,7 @@ impl Outgoing {
 
     /// Puts a compressed body in the place of the one that was put together, if that saves something: the new header.
     fn compress(&mut self) -> Option<[u8; HEADER_BYTES]> {
-        let mut compressor = self.compressor.take()?;
+        let mut compressor = self.compressor.take_if(|_| !self.skips_compression)?;
         let header = compressor.pack(self.body()).and_then(|packed| {
             let header = frame::header([packed].into_iter(), self.frame_bytes_max)?;
             self.scratch.truncate(self.frame.scratch + HEADER_BYTES);

@@ -7,7 +7,14 @@
 //! Invariant: only who holds the writer takes from the queue or writes. So when the writer is free and the queue is empty, every
 //! byte before is at the socket, and order holds.
 
-use std::{io, net::Shutdown, sync::Arc};
+use std::{
+    io,
+    net::Shutdown,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -50,6 +57,8 @@ pub(crate) struct Writer {
 pub(crate) struct PeerConnection {
     pub(crate) queue: Queue<Waiting>,
     writer: Mutex<Writer>,
+    /// As the reader of pongs found; the writer looks before it encodes.
+    pub(crate) is_slow: AtomicBool,
 }
 
 impl PeerConnection {
@@ -68,6 +77,7 @@ impl PeerConnection {
         Self {
             queue: Queue::new(limits.queue_messages_max, limits.queue_bytes_max),
             writer: Mutex::new(Writer { stream: None, outgoing }),
+            is_slow: limits.compressed_round_trip_min.is_zero().into(),
         }
     }
 
@@ -129,6 +139,7 @@ impl PeerConnection {
     ) -> Result<(), SendError> {
         let Writer { stream, outgoing } = writer;
         let Some(stream) = stream else { return Err(SendError::Disconnected) };
+        outgoing.skips_compression = !self.is_slow.load(Relaxed);
         let (mut count, mut encoded) = (0, Ok(()));
         for message in messages {
             match wire::encode(&Body::Message(message), outgoing) {

@@ -52,6 +52,8 @@ pub struct ServerConfig {
     pub peer_tls: Option<Arc<Tls>>,
     /// What is sent to other members is compressed where that saves something. For whoever opens the sockets.
     pub compresses_for_peers: bool,
+    /// But only on connections whose round trips have lately taken so long.
+    pub compressed_round_trip_min: Duration,
     /// What is sent to other members are HTTP requests with JSON bodies. For whoever opens the sockets.
     pub speaks_http_to_peers: bool,
     /// Backups that the member takes by itself. For whoever gives it threads.
@@ -207,6 +209,7 @@ impl Default for ServerConfig {
             client_tls: None,
             peer_tls: None,
             compresses_for_peers: true,
+            compressed_round_trip_min: Duration::from_millis(10),
             speaks_http_to_peers: false,
             backups: BackupSchedule::default(),
             learners_max: 1,

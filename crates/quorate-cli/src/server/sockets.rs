@@ -44,7 +44,11 @@ impl PeerSockets {
     /// The address can't be listened on.
     pub(super) fn open(&self, config: &ServerConfig, handle: &Handle) -> anyhow::Result<()> {
         let identity = handle.membership();
-        let mut limits = Limits { speaks_http: config.speaks_http_to_peers, ..Limits::default() };
+        let mut limits = Limits {
+            speaks_http: config.speaks_http_to_peers,
+            compressed_round_trip_min: config.compressed_round_trip_min,
+            ..Limits::default()
+        };
         if !config.compresses_for_peers {
             limits.compressed_bytes_min = usize::MAX;
         }

@@ -130,6 +130,12 @@ pub(super) const FLAGS: &[Flag] = &[
             "What is sent to other members are HTTP requests with JSON bodies, for people to read along (Quorate's own flag).",
         ),
     },
+    text(
+        "peer-compression-round-trip",
+        "'10ms'",
+        compressed_round_trip,
+        "Only connections to members that are so long, or so full, that a ping takes this long are compressed. 0s: all (Quorate's own flag).",
+    ),
     Flag {
         name: "peer-compression",
         default: "'true'",
@@ -467,6 +473,11 @@ fn adaptive_election_timeout(draft: &mut Draft, value: &str) -> Result<(), Probl
 
 fn peer_http_json(draft: &mut Draft, value: &str) -> Result<(), Problem> {
     draft.speaks_http_to_peers = values::boolean(value)?;
+    Ok(())
+}
+
+fn compressed_round_trip(draft: &mut Draft, value: &str) -> Result<(), Problem> {
+    draft.compressed_round_trip_min = values::duration(value)?;
     Ok(())
 }
 
