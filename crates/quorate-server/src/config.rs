@@ -125,7 +125,7 @@ pub struct ServerConfig {
     /// Limits of the key space that have no flag.
     pub store_limits: quorate_kv::StoreLimits,
     /// So many bytes of applied writes wait in memory before a checkpoint begins. A start replays four times as many at most,
-    /// and two runs of entries.
+    /// and a few runs of entries.
     pub memtable_bytes: usize,
     /// Limits without a flag that are lower than the usual ones; `None`: none is.
     pub lower_limits: Option<crate::LowerLimits>,

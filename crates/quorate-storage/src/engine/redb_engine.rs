@@ -37,7 +37,7 @@ pub struct EngineConfig {
     /// most 16 MiB.
     pub cache_bytes: usize,
     /// With so many bytes of relaxed commits in memory it wants a flush, and with twice as many the next commit waits for the disk.
-    /// Those that are being flushed come on top.
+    /// The largest of them, and those that are being flushed, come on top.
     pub memtable_bytes: usize,
 }
 
@@ -53,6 +53,8 @@ impl Default for EngineConfig {
 pub struct RedbEngine {
     /// Commits since the last flush began.
     memtable: Batch,
+    /// Of the largest of them. It takes no room: or all would wait for the disk behind one large deletion.
+    largest_bytes: usize,
     /// What the flush under way writes.
     frozen: Option<Batch>,
     /// Everything but the memtable.
@@ -154,6 +156,7 @@ impl RedbEngine {
         let file = StateFile::open(file, start, &report, dir.config.cache_bytes)?;
         Ok(Self {
             memtable: Batch::new(),
+            largest_bytes: 0,
             frozen: None,
             below: file.view()?,
             live_bytes: file.live_bytes,
@@ -175,7 +178,8 @@ impl RedbEngine {
 
     /// Waits for the disk while the memtable is full. The end of a flush is room enough where the next one is begun in time.
     fn make_room(&mut self) -> Result<(), Error> {
-        if self.memtable.held_bytes() / 2 < self.dir.config.memtable_bytes {
+        let held_bytes = self.memtable.held_bytes().saturating_sub(self.largest_bytes);
+        if held_bytes / 2 < self.dir.config.memtable_bytes {
             return self.check_alive();
         }
         if self.frozen.is_some() { self.take_flushed(Flusher::finish) } else { self.flush_now() }
@@ -225,6 +229,7 @@ impl Engine for RedbEngine {
             return Err(self.refuse("the engine's own table was written to"));
         }
         self.changes += u64::from(!batch.is_empty());
+        self.largest_bytes = self.largest_bytes.max(batch.held_bytes());
         self.memtable.append(batch);
         self.memtable.count_in(&self.held_bytes);
         match durability {
@@ -246,6 +251,7 @@ impl Engine for RedbEngine {
     fn begin_flush(&mut self) -> Result<Flush, Error> {
         self.take_flushed(Flusher::finish)?;
         let frozen = std::mem::take(&mut self.memtable);
+        self.largest_bytes = 0;
         self.below = Arc::new(Staged::with(Arc::clone(&self.below), frozen.clone()));
         self.frozen = Some(frozen.clone());
         Ok(self.flusher.begin(frozen))

@@ -28,7 +28,17 @@ fn a_commit_does_not_touch_the_disk_until_the_memtable_is_full() {
         engine.commit(numbered(commits..commits + 1, 0, 1_000), Durability::Relaxed).unwrap();
         commits += 1;
     }
-    assert_eq!((commits, after_crash(&vfs)[0].len()), (41, 40));
+    assert_eq!((commits, after_crash(&vfs)[0].len()), (42, 41));
+}
+
+#[test]
+fn nobody_waits_for_a_flush_because_of_one_large_commit() {
+    let mut engine = open_small(&MemoryVfs::new());
+    let _slow = engine.begin_flush().unwrap();
+    for keys in [0..500, 500..501] {
+        engine.commit(numbered(keys, 0, 1_000), Durability::Relaxed).unwrap();
+    }
+    assert!(!engine.end_flush().unwrap());
 }
 
 #[test]
