@@ -105,18 +105,27 @@ pub(crate) fn urls_in_dns(
 ) -> anyhow::Result<Vec<String>> {
     let dash = if suffix.is_empty() { "" } else { "-" };
     let name = |ssl: &str| format!("_{service}{ssl}{dash}{suffix}._tcp.{domain}");
-    let urls = urls_of_both(|ssl| srv::look_up(&name(ssl)))?;
+    let (servers, endings) = srv::servers_and_endings();
+    let urls = urls_of_both(&endings, |ssl, ending| srv::look_up(&servers, &(name(ssl) + ending)))?;
     ensure!(!urls.is_empty(), "no SRV record of {} or {}", name("-ssl"), name(""));
     Ok(urls)
 }
 
+/// The URLs under the first of `endings` that has any.
+///
 /// Both lookups must be answered: a part of the records would make another cluster than all of them.
 fn urls_of_both(
-    look_up: impl Fn(&str) -> anyhow::Result<Vec<String>>,
+    endings: &[String],
+    look_up: impl Fn(&str, &str) -> anyhow::Result<Vec<String>>,
 ) -> anyhow::Result<Vec<String>> {
     let mut urls = Vec::new();
-    for (ssl, scheme) in [("-ssl", "https"), ("", "http")] {
-        urls.extend(look_up(ssl)?.iter().map(|target| format!("{scheme}://{target}")));
+    for ending in endings {
+        for (ssl, scheme) in [("-ssl", "https"), ("", "http")] {
+            urls.extend(look_up(ssl, ending)?.iter().map(|target| format!("{scheme}://{target}")));
+        }
+        if !urls.is_empty() {
+            break;
+        }
     }
     Ok(urls)
 }
@@ -198,11 +207,20 @@ mod tests {
     #[test]
     fn a_lookup_that_times_out_gives_no_partial_list() {
         for silent in ["", "-ssl"] {
-            let look_up = |ssl: &str| {
+            let look_up = |ssl: &str, _: &str| {
                 ensure!(ssl != silent, "timed out");
                 Ok(vec!["a:1".to_owned()])
             };
-            urls_of_both(look_up).unwrap_err();
+            urls_of_both(&[String::new()], look_up).unwrap_err();
         }
+    }
+
+    #[test]
+    fn the_search_ends_at_the_first_domain_with_records() {
+        let urls = urls_of_both(&["", ".ours", ".broken"].map(String::from), |ssl, ending| {
+            ensure!(ending != ".broken", "server failure");
+            Ok(if (ssl, ending) == ("", ".ours") { vec!["a:1".to_owned()] } else { Vec::new() })
+        });
+        assert_eq!(urls.unwrap(), ["http://a:1"]);
     }
 }

@@ -18,11 +18,8 @@ const PORT: u16 = 53;
 /// How long one answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// `host:port` of each record of this name, or else of the name in one of the search domains; none if the servers say so.
-///
-/// # Errors
-/// No server says whether there are any.
-pub(super) fn look_up(name: &str) -> anyhow::Result<Vec<String>> {
+/// The name servers, and what to append to a name, in order: nothing, then each search domain.
+pub(super) fn servers_and_endings() -> (Vec<SocketAddr>, Vec<String>) {
     let settings = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let values = |key| {
         settings
@@ -30,20 +27,17 @@ pub(super) fn look_up(name: &str) -> anyhow::Result<Vec<String>> {
             .filter_map(move |line| line.strip_prefix(key))
             .flat_map(str::split_whitespace)
     };
-    let searched = values("search").map(|domain| format!("{name}.{domain}"));
+    let searched = values("search").map(|domain| format!(".{domain}"));
     let servers = values("nameserver").filter_map(|server| server.parse().ok());
     let servers: Vec<_> = servers.map(|server| SocketAddr::new(server, PORT)).collect();
-    for whole in [name.to_owned()].into_iter().chain(searched) {
-        let targets = ask_any(&servers, &whole)?;
-        if !targets.is_empty() {
-            return Ok(targets);
-        }
-    }
-    Ok(Vec::new())
+    (servers, [String::new()].into_iter().chain(searched).collect())
 }
 
-/// The answer of the first server that has one.
-fn ask_any(servers: &[SocketAddr], name: &str) -> anyhow::Result<Vec<String>> {
+/// `host:port` of each record of this name, from the first server that answers; none if it says so.
+///
+/// # Errors
+/// No server says whether there are any.
+pub(super) fn look_up(servers: &[SocketAddr], name: &str) -> anyhow::Result<Vec<String>> {
     let mut failure = anyhow!("/etc/resolv.conf names no name server");
     for server in servers {
         match ask(*server, name) {
