@@ -71,6 +71,11 @@ impl BackupSource {
             && self.export.try_lock().is_ok_and(|mut export| export.take().is_some())
     }
 
+    /// Whether the state is let go: read to its end, or given up.
+    pub fn is_released(&self) -> bool {
+        self.export.try_lock().is_ok_and(|export| export.is_none())
+    }
+
     fn next_chunk(&self) -> Result<Option<Bytes>> {
         let mut export = self.export.lock().unwrap_or_else(PoisonError::into_inner);
         let chunk = export.as_mut().context("given up while the disk hung")?.next();

@@ -20,6 +20,8 @@ use quorate_storage::vfs::{RealVfs, Vfs};
 const BACKUP_RETRY_MAX: Duration = Duration::from_mins(1);
 /// A backup whose disk takes nothing for so long is given up.
 const BACKUP_STALL_MAX: Duration = Duration::from_mins(1);
+/// Syncing, verifying and naming a backup show no progress. They may take so many times as long as writing it.
+const BACKUP_FINISH_FACTOR: u64 = 10;
 
 /// Begins to take the backups that `config` asks for. A restart does not put the next one off.
 ///
@@ -69,10 +71,17 @@ impl Backups {
 
     /// Watches over a backup until it has ended. One that hangs counts as a failure at once, since it may never end.
     fn guard(&self, source: &BackupSource, ended: &Receiver<()>) {
+        let mut looks_left = BACKUP_FINISH_FACTOR;
         while ended.recv_timeout(BACKUP_STALL_MAX) == Err(RecvTimeoutError::Timeout) {
-            if source.give_up_if_stalled() {
+            if source.is_released() {
+                looks_left -= 1;
+            } else {
+                looks_left += BACKUP_FINISH_FACTOR;
+            }
+            if looks_left == 0 || source.give_up_if_stalled() {
                 self.metrics.backup_failures.increment();
-                tracing::error!(dir = %self.dir.dir.display(), "gave up a backup whose disk hangs");
+                tracing::error!(dir = %self.dir.dir.display(), "the disk of a backup hangs");
+                return;
             }
         }
     }
