@@ -1,8 +1,8 @@
 //! One budget of memory for all connections.
 //!
 //! Whatever a client makes a member hold is [charged](Charge) to its connection's [`Account`]: open calls, requests, answers that it has not
-//! taken, watchers. A charge never waits and is never refused. When all accounts together pass the budget, the connection that holds
-//! most is evicted, so one that holds less than an equal part never is.
+//! taken, watchers. A charge never waits and is never refused. When all accounts together pass the budget, the connections that hold
+//! most are evicted until nine tenths are left, so one that holds less than an equal part of that never is.
 //!
 //! The sum of all accounts moves in steps of [`STEP_BYTES`] for each, so that a small call touches nothing that threads share.
 //!
@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
 };
 
@@ -36,9 +36,16 @@ pub(crate) struct Ledger {
     /// Below zero for a moment, when one thread takes off what another has not added yet.
     bytes: AtomicIsize,
     accounts: Mutex<BTreeMap<ClientId, Weak<Account>>>,
-    /// How often each shared piece is charged, by its address and length.
-    shared: Mutex<BTreeMap<(usize, usize), usize>>,
+    /// By how much the sum may grow, while evicted accounts keep it over the budget, before the others can have passed that.
+    slack_bytes: AtomicIsize,
+    evictor: Mutex<()>,
+    /// How many accounts hold each shared piece.
+    shared: Mutex<Holders>,
 }
+
+/// A count for each piece, by its address and length.
+#[derive(Debug, Default)]
+struct Holders(BTreeMap<(usize, usize), usize>);
 
 /// What one connection holds.
 #[derive(Debug)]
@@ -47,8 +54,12 @@ pub(crate) struct Account {
     client: ClientId,
     own_bytes: AtomicUsize,
     shared_bytes: AtomicUsize,
+    /// How many charges hold each shared piece.
+    shared: Mutex<Holders>,
     is_evicted: AtomicBool,
     eviction: Notify,
+    /// What it has taken of all its large answers, which share its link.
+    pub(crate) taken_bytes: Arc<AtomicU64>,
     /// The leases that it was granted, and that are not known to have ended.
     pub(crate) leases: Mutex<VecDeque<i64>>,
 }
@@ -74,6 +85,8 @@ impl Ledger {
             client,
             own_bytes: 0.into(),
             shared_bytes: 0.into(),
+            shared: Mutex::default(),
+            taken_bytes: Arc::default(),
             is_evicted: false.into(),
             eviction: Notify::new(),
             leases: Mutex::default(),
@@ -93,43 +106,53 @@ impl Ledger {
 
     /// One part of the sum has another size.
     fn shift(&self, from: usize, to: usize) {
-        if from != to {
-            self.bytes.fetch_add(to.wrapping_sub(from).cast_signed(), Relaxed);
+        if from == to {
+            return;
         }
-        if to > from && self.held_bytes() > self.bytes_max {
+        let growth = to.wrapping_sub(from).cast_signed();
+        self.bytes.fetch_add(growth, Relaxed);
+        if self.held_bytes() <= self.bytes_max {
+            self.slack_bytes.store(0, Relaxed);
+        } else if growth > 0 && self.slack_bytes.fetch_sub(growth, Relaxed) < growth {
             self.evict();
         }
     }
 
-    /// Evicts the largest, unless those that are on their way out make room.
+    /// Evicts the largest until a tenth of the budget is free, counting those that are on their way out as gone.
     fn evict(&self) {
+        let Some(_alone) = self.evictor.try_lock() else { return };
         let accounts: Vec<_> = self.accounts.lock().values().filter_map(Weak::upgrade).collect();
-        let (leaving, staying): (Vec<_>, Vec<_>) = accounts.iter().partition(|it| it.is_evicted());
+        let (leaving, mut staying): (Vec<_>, Vec<_>) =
+            accounts.iter().partition(|it| it.is_evicted());
+        staying.sort_by_cached_key(|it| it.held_bytes());
         let leaving_bytes: usize = leaving.iter().map(|it| it.held_bytes()).sum();
-        if self.held_bytes().saturating_sub(leaving_bytes) > self.bytes_max
-            && let Some(largest) = staying.iter().max_by_key(|it| it.held_bytes())
+        let mut left_bytes = self.held_bytes().saturating_sub(leaving_bytes);
+        while left_bytes > self.bytes_max - self.bytes_max / 10
+            && let Some(largest) = staying.pop()
         {
+            left_bytes = left_bytes.saturating_sub(largest.held_bytes());
             largest.is_evicted.store(true, Relaxed);
             largest.eviction.notify_one();
         }
+        self.slack_bytes.store(self.bytes_max.saturating_sub(left_bytes).cast_signed(), Relaxed);
+    }
+}
+
+impl Holders {
+    /// Whether it is the first.
+    fn add(&mut self, piece: &Bytes) -> bool {
+        *self.0.entry(identity(piece)).and_modify(|it| *it += 1).or_insert(1) == 1
     }
 
-    fn share(&self, piece: &Bytes) {
-        let holders =
-            *self.shared.lock().entry(identity(piece)).and_modify(|it| *it += 1).or_insert(1);
-        if holders == 1 {
-            self.shift(0, piece.len());
+    /// Whether it was the last.
+    fn remove(&mut self, piece: &Bytes) -> bool {
+        let Entry::Occupied(mut count) = self.0.entry(identity(piece)) else { return false };
+        *count.get_mut() -= 1;
+        let was_last = *count.get() == 0;
+        if was_last {
+            count.remove();
         }
-    }
-
-    fn unshare(&self, piece: &Bytes) {
-        if let Entry::Occupied(mut holders) = self.shared.lock().entry(identity(piece)) {
-            *holders.get_mut() -= 1;
-            if *holders.get() == 0 {
-                holders.remove();
-                self.shift(piece.len(), 0);
-            }
-        }
+        was_last
     }
 }
 
@@ -150,8 +173,12 @@ impl Account {
         if piece.len() < SHARED_BYTES_MIN {
             return self.charge(piece.len());
         }
-        self.shared_bytes.fetch_add(piece.len(), Relaxed);
-        self.ledger.share(piece);
+        if self.shared.lock().add(piece) {
+            self.shared_bytes.fetch_add(piece.len(), Relaxed);
+            if self.ledger.shared.lock().add(piece) {
+                self.ledger.shift(0, piece.len());
+            }
+        }
         Charge { account: Arc::clone(self), bytes: 0, shared: Some(Box::new(piece.clone())) }
     }
 
@@ -202,9 +229,14 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.set(0);
-        if let Some(piece) = &self.shared {
-            self.account.ledger.unshare(piece);
-            self.account.shared_bytes.fetch_sub(piece.len(), Relaxed);
+        let account = &self.account;
+        if let Some(piece) = &self.shared
+            && account.shared.lock().remove(piece)
+        {
+            if account.ledger.shared.lock().remove(piece) {
+                account.ledger.shift(piece.len(), 0);
+            }
+            account.shared_bytes.fetch_sub(piece.len(), Relaxed);
         }
     }
 }
@@ -241,5 +273,22 @@ mod tests {
             assert!(!charges.remove(0).account.is_evicted());
         }
         assert_eq!(ledger.held_bytes(), 0);
+    }
+
+    #[test]
+    fn a_value_on_many_streams_weighs_once_on_their_connection() {
+        let (ledger, value) = (Ledger::new(1_000_000), Bytes::from(vec![0; 100_000]));
+        let [honest, greedy] = [1, 2].map(|client| ledger.open(client));
+        let _streams = [(); 30].map(|()| honest.charge_piece(&value));
+        let _held = greedy.charge(950_000);
+        assert!(greedy.is_evicted() && !honest.is_evicted());
+    }
+
+    #[test]
+    fn one_eviction_frees_a_tenth() {
+        let ledger = Ledger::new(100 * STEP_BYTES);
+        let charges: Vec<_> =
+            (0..105).map(|client| ledger.open(client).charge(STEP_BYTES)).collect();
+        assert_eq!(charges.iter().filter(|it| it.account.is_evicted()).count(), 11);
     }
 }

@@ -8,7 +8,10 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -28,19 +31,26 @@ use crate::{
 /// What a client is told that was too slow.
 const STALLED: &str = "the client took too little of the stream for too long";
 
-/// What a client has to take, on average, from one look to the next. One that drips would keep its place for ever.
+/// What a connection has to take of all its guarded streams, on average, from one look to the next. One that drips would keep its place for ever.
 const TAKEN_BYTES_MIN: usize = 1 << 20;
+/// Looks that are closer than this ask for less, in proportion.
+const TAKEN_PERIOD_MILLIS: u128 = 30_000;
 
 /// How often a guard looks, and where it counts what it has taken away.
 #[derive(Default)]
 pub(crate) struct Patience {
     stall_max: Duration,
     metrics: Arc<Metrics>,
+    taken_bytes: Arc<AtomicU64>,
 }
 
 impl<B> Front<B> {
     pub(crate) fn patience(&self) -> Patience {
-        Patience { stall_max: self.settings.limits.stall_max, metrics: Arc::clone(&self.metrics) }
+        Patience {
+            stall_max: self.settings.limits.stall_max,
+            metrics: Arc::clone(&self.metrics),
+            taken_bytes: Arc::clone(&self.account.taken_bytes),
+        }
     }
 }
 
@@ -59,8 +69,11 @@ struct State<S> {
     source: Option<S>,
     /// How often it gave something, or a piece of that went to the client.
     given: u64,
-    /// How far the client is ahead of the least that it has to take.
-    credit_bytes: usize,
+    /// What its connection has taken.
+    taken_bytes: Arc<AtomicU64>,
+    /// What that has to be at the next look, and how much more at each after it.
+    due_bytes: u64,
+    step_bytes: u64,
     /// What it gave last was taken, and it was asked for more: whoever is slow, it is not the client. It may have been
     /// asked before that, too, which says nothing of the client.
     asked: bool,
@@ -73,12 +86,15 @@ struct State<S> {
 impl<S: Send + 'static> StallGuard<S> {
     /// Guards `source`, when there is a runtime to do it.
     pub(crate) fn new(source: S, patience: Patience) -> Self {
-        let Patience { stall_max, metrics } = patience;
+        let Patience { stall_max, metrics, taken_bytes } = patience;
+        let scaled = TAKEN_BYTES_MIN as u128 * stall_max.as_millis() / TAKEN_PERIOD_MILLIS;
         let end = Some(ServerError::Internal(STALLED.into()));
         let state = State {
             source: Some(source),
             given: 0,
-            credit_bytes: TAKEN_BYTES_MIN,
+            due_bytes: taken_bytes.load(Relaxed),
+            step_bytes: u64::try_from(scaled).unwrap_or(u64::MAX).min(TAKEN_BYTES_MIN as u64),
+            taken_bytes,
             asked: true,
             end,
             waker: None,
@@ -128,10 +144,10 @@ impl<S> State<S> {
         if self.asked {
             return None;
         }
-        if before == self.given || self.credit_bytes < TAKEN_BYTES_MIN {
+        if before == self.given || self.taken_bytes.load(Relaxed) < self.due_bytes {
             return self.source.take();
         }
-        self.credit_bytes -= TAKEN_BYTES_MIN;
+        self.due_bytes += self.step_bytes;
         None
     }
 }
@@ -187,7 +203,7 @@ where
         };
         let next = Pin::new(source).poll_next(cx);
         if let Poll::Ready(Some(Ok(item))) = &next {
-            state.credit_bytes += item.encoded_len();
+            state.taken_bytes.fetch_add(item.encoded_len() as u64, Relaxed);
         }
         if next.is_ready() {
             state.gave();
@@ -308,10 +324,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_drips_loses_its_stream_and_a_slow_one_keeps_it() {
         use tokio_stream::StreamExt;
-        for (bytes, lost) in [(1 << 10, 1), (TAKEN_BYTES_MIN / 4, 0)] {
+        for (bytes, on_other_streams, seconds, lost) in [
+            (1 << 10, 0, 30, 1),
+            (1 << 18, 0, 30, 0),
+            (1 << 18, 0, 10, 0),
+            (1 << 14, 15 << 14, 30, 0),
+        ] {
+            let taken_bytes = Arc::<AtomicU64>::default();
             let metrics = Arc::<Metrics>::default();
-            let patience =
-                Patience { stall_max: Duration::from_secs(30), metrics: Arc::clone(&metrics) };
+            let patience = Patience {
+                stall_max: Duration::from_secs(seconds),
+                metrics: Arc::clone(&metrics),
+                taken_bytes: Arc::clone(&taken_bytes),
+            };
             let mut stream = StallGuard::new(
                 tokio_stream::iter((0..25).map(move |_| Ok(vec![0_u8; bytes]))),
                 patience,
@@ -319,6 +344,7 @@ mod tests {
             let (mut pace, mut errors) = (tokio::time::interval(Duration::from_secs(7)), 0);
             while let Some(piece) = stream.next().await {
                 errors += u64::from(piece.is_err());
+                taken_bytes.fetch_add(on_other_streams, Relaxed);
                 pace.tick().await;
             }
             metrics

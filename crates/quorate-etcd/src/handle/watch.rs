@@ -45,7 +45,7 @@ const REQUESTS_AT_ONCE_MAX: usize = 64;
 
 /// What a stream is charged beside its call, and a watcher beside its keys.
 const STREAM_BYTES: usize = 4 << 10;
-const WATCHER_BYTES: usize = 1 << 10;
+const WATCHER_BYTES: usize = 512;
 
 /// An upper bound on the bytes of the keys that a stream watches.
 #[derive(Default)]

@@ -78,11 +78,13 @@ impl<B: Backend> Server<B> {
                 let io = CountedIo::new(stream, first, Arc::clone(&metrics));
                 let front = Arc::new(self.front.for_client());
                 tokio::select! {
-                    () = self.speak(Arc::clone(&front), link, protocol, io, stop) => {}
+                    // Its client is to see a lost connection, after which it resumes its watches, and no ends of calls.
+                    biased;
                     () = front.account.evicted() => {
                         metrics.hit("client_bytes");
                         tracing::warn!("clients hold more than --max-client-bytes: closed the connection that held most");
                     }
+                    () = self.speak(Arc::clone(&front), link, protocol, io, stop) => {}
                 }
             }
             Ok(Err(error)) => tracing::debug!(%error, "a connection broke before it spoke HTTP"),

@@ -135,7 +135,7 @@ async fn whatever_a_connection_holds_counts_against_one_budget() {
         ("answers without a window", calls(0, 4, RANGE, &get)),
         ("answers in the library", calls(1 << 20, 4, RANGE, &get)),
         ("unread requests", calls(0, 1, WATCH, &[watch(b"k", 0), vec![0; 600_000]].concat())),
-        ("watchers", calls(1 << 20, 1, WATCH, &watch(b"k", 0).repeat(300))),
+        ("watchers", calls(1 << 20, 1, WATCH, &watch(b"k", 0).repeat(600))),
         ("their keys", calls(1 << 20, 1, WATCH, &watch(&[b'k'; 10_000], 0).repeat(30))),
         ("events", calls(1 << 20, 1, WATCH, &watch(b"a", 1))),
         ("half a document", format!("{post}{{{}", " ".repeat(300_000)).into_bytes()),

@@ -103,7 +103,7 @@ impl Default for WatchLimits {
             response_bytes_max: 1 << 20,
             fragment_bytes: FRAGMENT_BYTES,
             revision_events_max: 1 << 16,
-            watchers_max: 4 << 20,
+            watchers_max: 2 << 20,
             stream_watchers_max: 1 << 20,
             stream_answers_max: 1024,
         }

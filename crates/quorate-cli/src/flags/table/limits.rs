@@ -11,7 +11,7 @@ use super::{
 pub(in super::super) const FLAGS: &[Flag] = &[
     text(
         "max-watchers",
-        "'4194304'",
+        "'2097152'",
         |draft, value| set(&mut draft.limits.watchers_max, value),
         "Watchers of all clients of this member (Quorate's own flag).",
     ),
@@ -127,7 +127,7 @@ pub(in super::super) const FLAGS: &[Flag] = &[
         "client-stall-timeout",
         "'30s'",
         |draft, value| set_time(&mut draft.limits.stall_max, value),
-        "Time to send a JSON request, or take 1 MiB of a large answer (Quorate's own flag).",
+        "Time to send a JSON request, or take more of a large answer (Quorate's own flag).",
     ),
 ];
 

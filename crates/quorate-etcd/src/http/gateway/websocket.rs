@@ -177,6 +177,7 @@ async fn carry(
     requests: mpsc::Sender<Bytes>,
     mut answers: mpsc::Receiver<String>,
 ) -> Result<(), SocketError> {
+    let mut unsent = socket.get_ref().reader().charge.account().charge(0);
     loop {
         // A call that takes no more requests has no room; the socket is read all the same, for pings and its end.
         let receive = async { (requests.reserve().await, socket.next().await) };
@@ -190,6 +191,8 @@ async fn carry(
             }
             line = answers.recv() => {
                 let Some(mut line) = line else { return Ok(()) };
+                // The call pays for a line only until it is taken from `answers`.
+                unsent.set(line.len());
                 line.truncate(line.trim_end().len());
                 poll_fn(|cx| Pin::new(&mut *socket).poll_ready(cx)).await?;
                 Pin::new(&mut *socket).start_send(Message::text(line))?;
@@ -197,5 +200,6 @@ async fn carry(
         }
         // Pongs too: they must not pile up for a client that reads nothing.
         poll_fn(|cx| Pin::new(&mut *socket).poll_flush(cx)).await?;
+        unsent.set(0);
     }
 }

@@ -21,6 +21,8 @@ use crate::{
 
 /// What the library needs to queue a frame, and its call if that has ended.
 const FRAME_COST_BYTES: usize = 512;
+/// Ends a call that its client has not reset. A dropped stream would say `CANCEL`, after which etcd's client resumes no watch.
+const GIVEN_UP: Reason = Reason::INTERNAL_ERROR;
 
 /// Bytes that stay on their account until the library has written them, which may be long after their call's task has ended.
 #[derive(Debug, Default)]
@@ -65,8 +67,9 @@ impl OpenCall {
             })
             .await
         };
-        let Ok(response) = answered else { return };
+        let Ok(response) = answered else { return reply.send_reset(GIVEN_UP) };
         if let Err(error) = self.send(response, &mut reply).await {
+            reply.send_reset(GIVEN_UP);
             tracing::trace!(%error, "a client left before its answer was sent");
         }
     }
@@ -139,7 +142,7 @@ impl OpenCall {
     ) -> impl Future<Output = Result<T, H2Error>> {
         poll_fn(move |cx| {
             if self.charge.account().is_evicted() {
-                return Poll::Ready(Err(Reason::ENHANCE_YOUR_CALM.into()));
+                return Poll::Ready(Err(GIVEN_UP.into()));
             }
             let polled = poll(cx);
             if polled.is_pending()

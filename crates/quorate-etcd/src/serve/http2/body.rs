@@ -63,6 +63,8 @@ impl Inbox {
         while let Poll::Ready(Some(Ok(data))) = self.stream.poll_data(cx) {
             self.unread.extend_from_slice(&data);
         }
+        // Nobody reads trailers, and a call may stay open long after them.
+        drop(self.stream.poll_trailers(cx));
         self.charge.set(self.unread.capacity());
     }
 

@@ -32,6 +32,7 @@ const TURN_FRAMES: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     heard_bytes: AtomicU64,
+    written_bytes: AtomicUsize,
     left_bytes: AtomicUsize,
     left_frames: AtomicUsize,
     is_write_blocked: AtomicBool,
@@ -57,6 +58,18 @@ impl Turn {
     /// Whether the socket took nothing when it was last written to.
     pub(super) fn is_write_blocked(&self) -> bool {
         self.is_write_blocked.load(Relaxed)
+    }
+
+    /// What the socket took since this was last asked.
+    pub(super) fn take_written_bytes(&self) -> usize {
+        self.written_bytes.swap(0, Relaxed)
+    }
+
+    fn count_write(&self, written: Poll<IoResult<usize>>) -> Poll<IoResult<usize>> {
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.written_bytes.fetch_add(bytes, Relaxed);
+        }
+        self.note_write(written)
     }
 
     fn note_write<T>(&self, written: Poll<T>) -> Poll<T> {
@@ -196,7 +209,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Frames<T> {
         bytes: &[u8],
     ) -> Poll<IoResult<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.turn.note_write(written)
+        self.turn.count_write(written)
     }
 
     fn poll_write_vectored(
@@ -205,7 +218,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Frames<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<IoResult<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
-        self.turn.note_write(written)
+        self.turn.count_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -52,7 +52,7 @@ const CALL_BYTES: usize = 8 << 10;
 /// What a header takes beside its name and value.
 const HEADER_BYTES: usize = 128;
 /// The charges of the calls that may begin while the socket takes nothing; then the client is not read until it reads. Answers that are
-/// only headers need no window, and would pile up in the library.
+/// only headers need no window, and would pile up in the library. Each byte written takes one off: a busy socket may never take all.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 /// How many calls of a connection may be reset because of what the client did on them, in its whole life. A client that
 /// goes on writing to calls that have ended is one of many, not an attacker: what it costs is bounded by what it sends.
@@ -161,9 +161,8 @@ where
                 Poll::Pending => break,
             }
         }
-        if !self.turn.is_write_blocked() {
-            self.backlog.set(0);
-        }
+        let left = self.backlog.bytes().saturating_sub(self.turn.take_written_bytes());
+        self.backlog.set(if self.turn.is_write_blocked() { left } else { 0 });
         if self.turn.is_used_up() && self.may_read() {
             give_way(cx);
         }
