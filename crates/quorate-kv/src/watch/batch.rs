@@ -41,6 +41,8 @@ pub(super) struct Responses<'a, H: ?Sized> {
     done: Vec<WatchResponse>,
     /// Rough size of all events taken in.
     pub(super) bytes: usize,
+    /// Of the previous values among them, which may be each watcher's own copy.
+    previous_bytes: usize,
 }
 
 impl<'a, H: History + ?Sized> Responses<'a, H> {
@@ -56,6 +58,7 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
             open: BTreeMap::new(),
             done: answers.into_iter().collect(),
             bytes: 0,
+            previous_bytes: 0,
         }
     }
 
@@ -93,6 +96,11 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
         batch.revisions += 1;
         batch.last_revision = revision.revision;
         Ok(())
+    }
+
+    /// Whether further watchers must wait for the next poll.
+    pub(super) fn has_read_enough(&self) -> bool {
+        self.previous_bytes > self.limits.previous_bytes_max
     }
 
     /// Adds a finished response behind everything added so far, events of all watchers included.
@@ -136,13 +144,14 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
     }
 
     /// Reads the value an event replaced, unless it created its key. The history may no longer have it.
-    fn fill_prev_kv(&self, event: &mut Event) -> Result<(), ReadError> {
+    fn fill_prev_kv(&mut self, event: &mut Event) -> Result<(), ReadError> {
         let Some(kv) = event.kv.as_ref() else { return Ok(()) };
         let is_put = event.r#type != i32::from(EventType::Delete);
         if is_put && kv.create_revision == kv.mod_revision {
             return Ok(());
         }
         event.prev_kv = self.history.key_before(&kv.key, kv.mod_revision)?;
+        self.previous_bytes += event.prev_kv.as_ref().map_or(0, Message::encoded_len);
         Ok(())
     }
 }

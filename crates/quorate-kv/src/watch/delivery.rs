@@ -225,14 +225,17 @@ impl WatchStream {
         for (id, matching) in matches {
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
             if watcher.position == position && revision.revision >= watcher.next {
+                if responses.has_read_enough() {
+                    return Ok(false);
+                }
                 responses.add(id, watcher, revision, &matching)?;
+                watcher.pass(id, revision.revision, &mut self.behind);
             }
         }
         Ok(true)
     }
 
-    /// The same where events times watchers are too many for one poll: each watcher looks for its keys, until there is enough. Who has
-    /// had the revision goes past it.
+    /// The same where events times watchers are too many for one poll: each watcher looks for its keys, until there is enough.
     fn deliver_to_some<H: History + ?Sized>(
         &mut self,
         responses: &mut Responses<'_, H>,
@@ -246,17 +249,14 @@ impl WatchStream {
             if watcher.position != position || watcher.next > revision.revision {
                 continue;
             }
-            if count > self.limits.revision_events_max {
+            if count > self.limits.revision_events_max || responses.has_read_enough() {
                 return Ok(false);
             }
             let mut matching: Vec<usize> = watcher.keys.among(&by_key).collect();
             matching.sort_unstable();
             count += matching.len();
             responses.add(*id, watcher, revision, &matching)?;
-            if self.behind.remove(&(watcher.next, *id)) {
-                self.behind.insert((revision.revision + 1, *id));
-            }
-            watcher.next = revision.revision + 1;
+            watcher.pass(*id, revision.revision, &mut self.behind);
         }
         Ok(true)
     }

@@ -86,6 +86,8 @@ pub struct WatchLimits {
     pub fragment_bytes: usize,
     /// Most events that one poll makes of one revision, and those of one watcher more. The other watchers get it in later polls.
     pub revision_events_max: usize,
+    /// The same for the bytes of previous values that a poll reads.
+    pub previous_bytes_max: usize,
     /// Most watchers of all streams.
     pub watchers_max: usize,
     /// Most watchers of one stream.
@@ -103,6 +105,7 @@ impl Default for WatchLimits {
             response_bytes_max: 1 << 20,
             fragment_bytes: FRAGMENT_BYTES,
             revision_events_max: 1 << 16,
+            previous_bytes_max: 16 << 20,
             watchers_max: 2 << 20,
             stream_watchers_max: 1 << 20,
             stream_answers_max: 1024,

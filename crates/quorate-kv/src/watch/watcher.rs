@@ -1,5 +1,7 @@
 //! One watcher: what it asked for and how far it has got.
 
+use std::collections::BTreeSet;
+
 use quorate_proto::{
     etcdserverpb::{WatchCreateRequest, watch_create_request::FilterType},
     mvccpb::{Event, event::EventType},
@@ -56,6 +58,14 @@ impl Watcher {
             puts: !unwanted(FilterType::Noput),
             deletes: !unwanted(FilterType::Nodelete),
         })
+    }
+
+    /// It has had `revision`, which others may get only in a later poll. Moves it among those `behind`, if it is one of them.
+    pub(super) fn pass(&mut self, id: i64, revision: i64, behind: &mut BTreeSet<(i64, i64)>) {
+        if behind.remove(&(self.next, id)) {
+            behind.insert((revision + 1, id));
+        }
+        self.next = revision + 1;
     }
 
     /// Whether the filters let the event through.

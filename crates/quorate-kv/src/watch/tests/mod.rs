@@ -456,3 +456,15 @@ fn a_large_revision_reaches_many_watchers_in_several_polls() {
         assert_eq!(story(&told), [0, 1, 2, 3, 4].map(|id| format!("events {id} @2: +c +a +b")));
     }
 }
+
+#[test]
+fn previous_values_are_read_for_some_watchers_at_a_time() {
+    let mut world = World::new(WatchLimits { previous_bytes_max: 150, ..WatchLimits::default() });
+    let mut stream = world.hub.open();
+    world.put("a", &"x".repeat(100));
+    for _ in 0..5 {
+        world.watch(&mut stream, &WatchCreateRequest { prev_kv: true, ..on("a", "", 0) });
+    }
+    world.delete("a");
+    assert_eq!([(); 4].map(|()| world.poll_once(&mut stream, usize::MAX).len()), [2, 2, 1, 0]);
+}

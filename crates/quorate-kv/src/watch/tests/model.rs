@@ -89,7 +89,8 @@ impl Run {
             ring_revisions_max: 6,
             pull_bytes_max: 1500,
             response_bytes_max: 300,
-            revision_events_max: 2,
+            revision_events_max: 4,
+            previous_bytes_max: 20,
             ..WatchLimits::default()
         };
         let mut world = World::new(limits);
