@@ -200,6 +200,10 @@ impl Account {
 impl Drop for Account {
     fn drop(&mut self) {
         self.ledger.accounts.lock().remove(&self.client);
+        if self.is_evicted() {
+            // It may have freed less than was counted on: others may still hold what it shared.
+            self.ledger.slack_bytes.store(0, Relaxed);
+        }
     }
 }
 
