@@ -42,7 +42,8 @@ pub(crate) fn raise(shared: &Arc<Shared>, live_bytes: u64) {
     if alarm.is_proposed || shared.state.reader.load().is_out_of_space() {
         return;
     }
-    let refused_at = Some(shared.state.reader.load().compact_revision());
+    let refused_at = (!is_nearly_full(shared, live_bytes))
+        .then(|| shared.state.reader.load().compact_revision());
     *alarm = SpaceAlarm {
         is_proposed: true,
         refused_at,
@@ -67,7 +68,7 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
     }
     let (live_bytes, quota_bytes) =
         (shared.state.sizes.live.load(Relaxed), shared.config.quota_bytes());
-    if live_bytes > quota_bytes - quota_bytes / FREE_PART {
+    if is_nearly_full(shared, live_bytes) {
         (alarm.full_bytes, alarm.refused_at) = (Some(live_bytes), None);
     }
     let has_room =
@@ -80,6 +81,11 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
         tracing::info!(live_bytes, quota_bytes, "room was made: the alarm NOSPACE is taken back");
         propose(shared, AlarmAction::Deactivate);
     }
+}
+
+fn is_nearly_full(shared: &Shared, live_bytes: u64) -> bool {
+    let quota_bytes = shared.config.quota_bytes();
+    live_bytes > quota_bytes - quota_bytes / FREE_PART
 }
 
 fn own(shared: &Shared) -> AlarmMember {
