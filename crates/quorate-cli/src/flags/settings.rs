@@ -289,6 +289,12 @@ impl Draft {
                 PeerLimits::default().frame_bytes_max
             ));
         }
+        let (held, least) = (self.limits.client_bytes_max, 4 * request);
+        if held < least {
+            return Err(format!(
+                "--max-client-bytes[{held}] should be at least {least}, four times --max-request-bytes: one request would close its connection"
+            ));
+        }
         Ok(())
     }
 

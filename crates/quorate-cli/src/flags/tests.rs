@@ -287,7 +287,7 @@ fn the_largest_request_fits_into_a_frame_between_members() {
 #[test]
 fn each_flag_for_a_limit_sets_its_own() {
     for (flag, field) in [
-        ("max-client-bytes 7", "client_bytes_max: 7"),
+        ("max-client-bytes 7000000", "client_bytes_max: 7000000"),
         ("max-connections 7", "connections_max: 7"),
         ("max-pending-resets 7", "pending_resets_max: 7"),
         ("max-watchers-per-stream 7", "stream_watchers_max: 7"),
