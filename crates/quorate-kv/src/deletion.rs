@@ -26,10 +26,12 @@ impl Deletions {
     pub(crate) fn of(view: &dyn View, range: &IndexRange, first: Rev) -> Result<Self, Error> {
         let (mut all, mut rev) = (Self::default(), first);
         let (mut pair, mut index_key, mut value) = (Vec::new(), Vec::new(), Vec::new());
+        // A batch with one table finds it sooner, and this is done for every key.
+        let (mut entries, mut attachments) = (Batch::new(), Batch::new());
         index::scan(view, range, i64::MAX, &mut |found| {
             let (key, lease) = (schema::user_key(found.prefix)?, found.meta()?.lease);
             if lease != 0 {
-                all.writes.delete(LEASE_KEY, schema::attachment_key(lease, &key));
+                attachments.delete(LEASE_KEY, schema::attachment_key(lease, &key));
             }
             pair.clear();
             pair.push(KEY_FIELD);
@@ -41,10 +43,12 @@ impl Deletions {
             index_key = schema::index_key(std::mem::take(&mut index_key), rev.main);
             value.clear();
             KeyMeta::deletion(rev).encode_into(&mut value);
-            all.writes.put(IDX, &index_key, &value);
+            entries.put(IDX, &index_key, &value);
             (all.count, rev.sub) = (all.count + 1, rev.sub.saturating_add(1));
             Ok(ControlFlow::Continue(()))
         })?;
+        all.writes.append(entries);
+        all.writes.append(attachments);
         Ok(all)
     }
 
