@@ -26,6 +26,7 @@ pub const ANSWERS: &[(&str, fn(&Call, &Answer, &Answer) -> bool)] = &[
     ("etcd ends the stream of an observer that it refuses without an error", silent_refusal),
     ("Quorate tells whether authentication is on whatever the token", status_for_all),
     ("etcd takes a transaction that names no key from anybody", anonymous_txn),
+    ("etcd takes a caller without a token for the user without a name", nameless_user),
 ];
 
 /// Whether a watcher's items may differ, and why: etcd reads the previous value when it sends an event, and by then it
@@ -75,6 +76,14 @@ fn anonymous_txn(call: &Call, left: &Answer, right: &Answer) -> bool {
         return false;
     };
     message == "etcdserver: user name is empty" && names_no_key(txn)
+}
+
+fn nameless_user(call: &Call, left: &Answer, right: &Answer) -> bool {
+    let says =
+        |answer: &Answer, text| matches!(answer, Answer::Failed { message, .. } if message == text);
+    matches!(call, Call::Auth(AuthCall::UserGet(user)) if user.name.is_empty())
+        && says(left, "etcdserver: user name not found")
+        && says(right, "etcdserver: user name is empty")
 }
 
 fn names_no_key(txn: &pb::TxnRequest) -> bool {
