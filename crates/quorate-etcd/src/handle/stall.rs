@@ -4,7 +4,7 @@
 //! for anything while its client's window is closed, so it can't look at a clock by itself: a task beside does, and takes
 //! the source out of it. What is left is an error for whoever asks again.
 //!
-//! A client that keeps up [`TAKEN_BYTES_MIN`] is left alone, until the server needs the space: see [`OpenViews`].
+//! A client that keeps up `TAKEN_BYTES_MIN` is left alone, until the server needs the space: see [`OpenViews`].
 
 use std::{
     pin::Pin,
