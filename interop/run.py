@@ -20,7 +20,7 @@ Jobs, all by default, in this order:
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
   damage         one bit flipped anywhere in a member's directory
   crowds         one Go client with 20,000 leases, 100,000 watches, 20,000 streams: all of them served
-  book           the commands of docs/book and the README's first ones, beside a demo on the default ports
+  book           the commands of docs/book and the README's first ones, beside a demo on the default ports, and what they print
   upgrade        from the version before to this one and back, member by member, under load; then the feature level is raised
   kill           kill -9 of leader, followers and all members under load
   quake          kill, pause, cut, slow, damage, fill and turn bits under load; and three broken servers that must be convicted
@@ -30,6 +30,7 @@ The last line is `N passed, N failed`.
 """
 import argparse
 import contextlib
+import functools
 import json
 import os
 import shutil
@@ -263,8 +264,13 @@ def job_moving(options):
 
 
 def job_book(options):
-    simulator = options.simulator or build_quorate("--bin", "quorate-sim").with_name("quorate-sim")
-    yield from book.run({"quorate": options.binary, "quorate-sim": simulator.resolve(), "etcdctl": etcdctl()}, options.book_only)
+    programs = {
+        "quorate": lambda: options.binary,
+        "quorate-sim": lambda: options.simulator or build_quorate("--bin", "quorate-sim").with_name("quorate-sim"),
+        "counter": lambda: options.counter or build_quorate("--example", "counter").parent / "examples" / "counter",
+        "etcd": etcd, "etcdctl": etcdctl, "etcdutl": etcdutl,
+    }
+    yield from book.run({name: functools.cache(find) for name, find in programs.items()}, options.book_only)
 
 
 def job_upgrade(options):
@@ -367,6 +373,7 @@ def main():
     parser.add_argument("--moving-etcd", type=Path, help="an earlier etcd for the moving job")
     parser.add_argument("--before", type=Path, help="the quorate binary to upgrade from; built from version-before.txt when not given")
     parser.add_argument("--simulator", type=Path, help="quorate-sim, for the book; built in release when not given")
+    parser.add_argument("--counter", type=Path, help="the library's example of that name, for the book; built in release when not given")
     parser.add_argument("--book-only", default="", metavar="REGEX", help="only the pages with such a path")
     parser.add_argument("--clean-root", type=Path, metavar="DIR", help="a minimal Debian for the packages job; debootstrap makes it if it is not there")
     parser.add_argument("--kill-seconds", type=int, default=120)
