@@ -21,9 +21,12 @@ const PREFIX_BYTES: usize = 5;
 pub(crate) const ANSWER_WAIT_MAX: Duration = Duration::from_mins(2);
 
 /// Makes connections to clusters that run already.
-pub trait Dial {
+pub trait Dial: Clone + Send + Sync + 'static {
     /// A new connection to `endpoint`, on which nothing has been said but TLS.
-    fn dial(&self, endpoint: &str) -> impl Future<Output = Result<Dialled>>;
+    fn dial(&self, endpoint: &str) -> impl Future<Output = Result<Dialled>> + Send;
+
+    /// What calls to `endpoint` show, if it is of an etcd cluster that has users.
+    fn token(&self, endpoint: &str) -> impl Future<Output = Result<Option<HeaderValue>>> + Send;
 }
 
 /// A connection, plain or not.
@@ -37,8 +40,6 @@ pub struct Dialled {
     pub socket: Box<dyn Socket>,
     /// Scheme and authority of every call.
     pub uri: Uri,
-    /// What every call shows, if the cluster has users.
-    pub token: Option<HeaderValue>,
 }
 
 impl fmt::Debug for Dialled {
@@ -69,19 +70,21 @@ impl Channel {
     pub(crate) async fn connect(address: SocketAddr) -> Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
-        Self::over(Dialled {
-            socket: Box::new(socket),
-            uri: format!("http://{address}").parse()?,
-            token: None,
-        })
-        .await
+        let uri = format!("http://{address}").parse()?;
+        Self::over(Dialled { socket: Box::new(socket), uri }).await
     }
 
+    /// As the user that `dial` knows.
     pub(crate) async fn dial(dial: &impl Dial, endpoint: &str) -> Result<Self> {
+        let channel = Self::dial_nameless(dial, endpoint).await?;
+        Ok(Self { token: patiently(dial.token(endpoint)).await?, ..channel })
+    }
+
+    pub(crate) async fn dial_nameless(dial: &impl Dial, endpoint: &str) -> Result<Self> {
         Self::over(patiently(dial.dial(endpoint)).await?).await
     }
 
-    async fn over(Dialled { socket, uri, token }: Dialled) -> Result<Self> {
+    async fn over(Dialled { socket, uri }: Dialled) -> Result<Self> {
         let (sender, connection) = h2::client::Builder::new()
             .initial_window_size(1 << 20)
             .initial_connection_window_size(16 << 20)
@@ -89,7 +92,7 @@ impl Channel {
             .handshake(socket)
             .await?;
         tokio::spawn(connection);
-        Ok(Self { sender, uri, token, allowance: None })
+        Ok(Self { sender, uri, token: None, allowance: None })
     }
 
     pub(crate) fn within(self, allowance: &Allowance) -> Self {

@@ -1,9 +1,6 @@
-//! A cluster under test: somebody's, or one that is started for the run.
+//! A cluster that speaks etcd's API: somebody's, or one that is started for the run.
 
-use std::{
-    path::{Path, PathBuf},
-    str::FromStr,
-};
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
@@ -15,65 +12,22 @@ use crate::{
     requests,
 };
 
-/// A column of the table, written as `NAME=ENDPOINT,ENDPOINT` or `NAME=DIRECTORY/PROGRAM`.
-#[derive(Clone, Debug)]
-pub struct Subject {
-    pub(crate) name: String,
-    pub(crate) source: Source,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum Source {
-    Endpoints(Vec<String>),
-    Program(PathBuf),
-}
-
-impl Subject {
-    /// A cluster that runs already.
-    pub fn running(name: &str, endpoints: Vec<String>) -> Self {
-        Self { name: name.into(), source: Source::Endpoints(endpoints) }
-    }
-
-    /// Its endpoints; none of one that is to be started.
-    pub fn endpoints(&self) -> &[String] {
-        match &self.source {
-            Source::Endpoints(endpoints) => endpoints,
-            Source::Program(_) => &[],
-        }
-    }
-}
-
-impl FromStr for Subject {
-    type Err = anyhow::Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        let (name, value) =
-            text.split_once('=').context("expected NAME=ENDPOINTS or NAME=PROGRAM")?;
-        if value.contains(':') {
-            return Ok(Self::running(name, value.split(',').map(Into::into).collect()));
-        }
-        let program = std::fs::canonicalize(value)
-            .with_context(|| format!("{value} is neither HOST:PORT nor a file"))?;
-        Ok(Self { name: name.into(), source: Source::Program(program) })
-    }
-}
-
-pub(crate) struct Cluster<'a, D> {
-    members: Members<'a, D>,
+pub(crate) struct Cluster<D> {
+    members: Members<D>,
     /// Whether the load's keys have been written.
     pub(crate) is_filled: bool,
 }
 
-enum Members<'a, D> {
-    Running(Vec<String>, &'a D, Allowance),
+enum Members<D> {
+    Running(Vec<String>, D, Allowance),
     Started(Processes),
 }
 
-impl<'a, D: Dial> Cluster<'a, D> {
+impl<D: Dial> Cluster<D> {
     /// Everything under the prefix is deleted afterwards, so nothing of anybody's may be there.
-    pub(crate) async fn join(endpoints: &[String], dial: &'a D, load: &Workload) -> Result<Self> {
+    pub(crate) async fn join(endpoints: &[String], dial: &D, load: &Workload) -> Result<Self> {
         let cluster = Self {
-            members: Members::Running(endpoints.to_vec(), dial, Allowance::default()),
+            members: Members::Running(endpoints.to_vec(), dial.clone(), Allowance::default()),
             is_filled: false,
         };
         let mut ids = Vec::new();
@@ -103,7 +57,7 @@ impl<'a, D: Dial> Cluster<'a, D> {
             Members::Running(endpoints, dial, allowance) => {
                 let mut members = Vec::new();
                 for endpoint in endpoints {
-                    let channel = Channel::dial(*dial, endpoint).await?;
+                    let channel = Channel::dial(dial, endpoint).await?;
                     members.push(patiently(requests::caught_up(&channel, load.key(0))).await?);
                 }
                 *allowance = Allowance::of(&members);
@@ -124,7 +78,7 @@ impl<'a, D: Dial> Cluster<'a, D> {
         match &self.members {
             Members::Running(endpoints, dial, allowance) => {
                 for endpoint in endpoints.iter().cycle().take(count as usize) {
-                    channels.push(Channel::dial(*dial, endpoint).await?.within(allowance));
+                    channels.push(Channel::dial(dial, endpoint).await?.within(allowance));
                 }
             }
             Members::Started(processes) => {
@@ -139,7 +93,7 @@ impl<'a, D: Dial> Cluster<'a, D> {
     /// Tries one endpoint after the other: the loss of a member may be what has ended the run.
     pub(crate) async fn clean_up(self, load: &Workload) -> Result<()> {
         let Members::Running(endpoints, dial, _) = self.members else { return Ok(()) };
-        let clear = async |at| requests::clear(&Channel::dial(dial, at).await?, load, 0).await;
+        let clear = async |at| requests::clear(&Channel::dial(&dial, at).await?, load, 0).await;
         let mut outcome = Ok(());
         for endpoint in &endpoints {
             outcome = clear(endpoint).await;

@@ -14,9 +14,11 @@ use tokio::task::JoinSet;
 
 use crate::{
     client::{self, Channel},
-    load::Workload,
+    load::{Scope, Workload},
     pace::Latencies,
-    processes, run,
+    processes,
+    requests::Asker,
+    run,
 };
 
 const TRIES: u16 = 500;
@@ -53,8 +55,9 @@ fn round_trip_ms() -> io::Result<f64> {
 
 /// Under the usual hundred clients, with the library that Quorate serves by.
 async fn call_cpu_us() -> Result<f64> {
-    let load =
-        Workload::parse_all(&["put".into()], "/", true)?.pop().context("there is no load")?;
+    let load = Workload::parse_all(&["put".into()], "/", Scope::Started)?
+        .pop()
+        .context("there is no load")?;
     let (listener, mut channels) = (TcpListener::bind("127.0.0.1:0")?, Vec::new());
     let mut sockets = Vec::new();
     for _ in 0..load.connections() {
@@ -69,7 +72,8 @@ async fn call_cpu_us() -> Result<f64> {
         });
         anyhow::Ok(processes::cpu("thread-self")?.saturating_sub(before))
     });
-    let calls = run::ask(&channels, &load, Duration::from_secs(1)).await?.count();
+    let calls =
+        run::ask(Asker::all(&channels, &load), &load, Duration::from_secs(1)).await?.count();
     drop(channels);
     Ok(server.await??.as_secs_f64() * 1e6 / calls as f64)
 }

@@ -1,4 +1,4 @@
-//! Runs the same loads on clusters that speak etcd's API, in turn, and compares them: `quorate bench`.
+//! Runs the same loads on clusters that speak etcd's API or TiKV's, in turn, and compares them: `quorate bench`.
 //!
 //! The generator is one thread that speaks HTTP/2 itself, so that it leaves most of a small machine to the servers. A cluster either runs
 //! already, or is started here with etcd's flags on loopback; then what it spends is read from `/proc`, which needs Linux. How endpoints
@@ -10,6 +10,7 @@ mod allowance;
 mod client;
 mod cluster;
 mod floor;
+mod keys;
 mod load;
 mod pace;
 mod plot;
@@ -17,26 +18,28 @@ mod processes;
 mod report;
 mod requests;
 mod run;
+mod subject;
+mod tikv;
 mod watchers;
 
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, bail};
 
-use crate::cluster::{Cluster, Source};
 pub use crate::{
     client::{Dial, Dialled, Socket},
-    cluster::Subject,
     load::Workload,
     report::Comparison,
+    subject::Subject,
 };
+use crate::{cluster::Cluster, load::Scope, report::Figures, subject::Source};
 
 /// What is measured, and how often.
 #[derive(Debug, clap::Args)]
 #[command(after_help = load::HELP)]
 pub struct Bench {
-    /// Clusters to compare, in place of --endpoints: NAME=ENDPOINT,ENDPOINT for one that runs, NAME=DIRECTORY/PROGRAM for one that is
-    /// started with etcd's flags
+    /// Clusters to compare, in place of --endpoints: NAME=ENDPOINT,ENDPOINT for one that speaks etcd's API; NAME=tikv://PD,PD for TiKV's raw
+    /// API and NAME=tikv+txn://PD,PD for its transactions; NAME=DIRECTORY/PROGRAM for one that is started with etcd's flags
     #[arg(value_name = "CLUSTER")]
     pub subjects: Vec<Subject>,
     /// A load; may be repeated. Without any, the usual ones are run
@@ -49,7 +52,7 @@ pub struct Bench {
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..))]
     seconds: u16,
     /// Where to write. No key may be there, and all are deleted afterwards
-    #[arg(long, default_value = "/quorate-bench/", value_parser = requests::prefix)]
+    #[arg(long, default_value = "/quorate-bench/", value_parser = keys::prefix)]
     prefix: String,
     /// Where started clusters have their data: this disk is measured [default: the temporary directory]
     #[arg(long)]
@@ -65,7 +68,7 @@ impl Bench {
     /// # Errors
     /// One can't be read, or would harm a cluster that was not started for it.
     pub fn loads(&self) -> Result<Vec<Workload>> {
-        Workload::parse_all(&self.loads, &self.prefix, self.starts_all())
+        Workload::parse_all(&self.loads, &self.prefix, self.scope())
     }
 
     /// How many runs one load takes.
@@ -75,7 +78,8 @@ impl Bench {
 
     /// What this machine allows at best, in words; `None` where the clusters may be on others.
     pub async fn floor(&self) -> Result<Option<String>> {
-        Ok(if self.starts_all() { Some(floor::measure(&self.dir()).await?) } else { None })
+        let is_here = self.scope() == Scope::Started;
+        Ok(if is_here { Some(floor::measure(&self.dir()).await?) } else { None })
     }
 
     /// The head of the table whose rows are [`Comparison`]s.
@@ -115,41 +119,44 @@ impl Bench {
         outcome
     }
 
-    async fn take_turns<'a, D: Dial>(
+    async fn take_turns<D: Dial>(
         &self,
         load: &Workload,
-        dial: &'a D,
+        dial: &D,
         ran: impl Fn(),
-        clusters: &mut [Option<Cluster<'a, D>>],
+        clusters: &mut [Option<Measured<D>>],
     ) -> Result<Comparison> {
         let mut comparison = Comparison::new(load, self.subjects.len());
         let lasts = Duration::from_secs(self.seconds.into());
         // All are looked at before any is written to: two of them may be members of one cluster.
         for (subject, kept) in self.subjects.iter().zip(&mut *clusters) {
-            if let Source::Endpoints(endpoints) = &subject.source {
-                *kept =
-                    Some(Cluster::join(endpoints, dial, load).await.context(subject.name.clone())?);
-            }
+            *kept =
+                Measured::join(&subject.source, dial, load).await.context(subject.name.clone())?;
         }
         for _ in 0..self.rounds {
             for ((subject, kept), runs) in
                 self.subjects.iter().zip(&mut *clusters).zip(&mut comparison.runs)
             {
                 if let (None, Source::Program(program)) = (&kept, &subject.source) {
-                    *kept = Some(Cluster::start(program, &self.dir(), load)?);
+                    *kept = Some(Measured::Etcd(Cluster::start(program, &self.dir(), load)?));
                 }
                 let Some(cluster) = kept else { bail!("{} has no cluster", subject.name) };
-                let figures = Box::pin(run::run(cluster, load, lasts)).await;
+                let figures = Box::pin(cluster.run(load, lasts)).await;
                 runs.push(figures.with_context(|| format!("{} on {}", load.name, subject.name))?);
-                kept.take_if(|cluster| cluster.processes().is_some() && !self.fill_once);
+                kept.take_if(|_| matches!(subject.source, Source::Program(_)) && !self.fill_once);
                 ran();
             }
         }
         Ok(comparison)
     }
 
-    fn starts_all(&self) -> bool {
-        self.subjects.iter().all(|subject| matches!(subject.source, Source::Program(_)))
+    fn scope(&self) -> Scope {
+        let scopes = self.subjects.iter().map(|subject| match subject.source {
+            Source::Tikv(..) => Scope::Tikv,
+            Source::Etcd(_) => Scope::Running,
+            Source::Program(_) => Scope::Started,
+        });
+        scopes.min().unwrap_or(Scope::Started)
     }
 
     fn dir(&self) -> PathBuf {
@@ -158,5 +165,38 @@ impl Bench {
 
     fn names(&self) -> Vec<&str> {
         self.subjects.iter().map(|subject| subject.name.as_str()).collect()
+    }
+}
+
+/// A cluster, by its API.
+enum Measured<D> {
+    Etcd(Cluster<D>),
+    Tikv(tikv::Cluster<D>),
+}
+
+impl<D: Dial> Measured<D> {
+    /// `None` for one that is to be started.
+    async fn join(source: &Source, dial: &D, load: &Workload) -> Result<Option<Self>> {
+        Ok(match source {
+            Source::Etcd(at) => Some(Self::Etcd(Cluster::join(at, dial, load).await?)),
+            Source::Tikv(at, mode) => {
+                Some(Self::Tikv(Box::pin(tikv::Cluster::join(at, *mode, dial, load)).await?))
+            }
+            Source::Program(_) => None,
+        })
+    }
+
+    async fn run(&mut self, load: &Workload, lasts: Duration) -> Result<Figures> {
+        match self {
+            Self::Etcd(cluster) => run::run(cluster, load, lasts).await,
+            Self::Tikv(cluster) => cluster.run(load, lasts).await,
+        }
+    }
+
+    async fn clean_up(self, load: &Workload) -> Result<()> {
+        match self {
+            Self::Etcd(cluster) => cluster.clean_up(load).await,
+            Self::Tikv(cluster) => cluster.clean_up(load).await,
+        }
     }
 }

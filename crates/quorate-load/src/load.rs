@@ -3,6 +3,8 @@
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
 
+use crate::tikv;
+
 pub(crate) const HELP: &str = "\
 Kinds of load:
   put           puts of random keys
@@ -15,6 +17,7 @@ Kinds of load:
   watch         one writer, and `clients` watchers of its key; latency is from the put to the event
   slow-watch    the same beside a watcher that takes nothing
   delete        puts while one request deletes all `keys`
+TiKV takes put, get, mixed and swap.
 Only on clusters that are started:
   idle-watch    memory of `clients` watchers, each of a key of its own
   disk          size of the state after a compaction, and after a defragmentation
@@ -33,6 +36,7 @@ A setting may have several values, as in put,clients=1/100/1000: each is a load.
 
 /// For clusters that run already.
 const FEW: [&str; 4] = ["put,clients=1/100", "get,clients=1/100", "swap", "watch,rate=100"];
+const FEW_FOR_TIKV: [&str; 3] = ["put,clients=1/100", "get,clients=1/100", "swap"];
 
 const USUAL: [&str; 19] = [
     "put,clients=1/100/1000",
@@ -74,6 +78,14 @@ pub(crate) enum Kind {
     Disk,
 }
 
+/// Which loads a cluster can be given, from the fewest to all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    Tikv,
+    Running,
+    Started,
+}
+
 /// What clients ask, how many, and how fast.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Workload {
@@ -93,8 +105,12 @@ pub struct Workload {
 }
 
 impl Workload {
-    pub(crate) fn parse_all(given: &[String], prefix: &str, starts: bool) -> Result<Vec<Self>> {
-        let usual = if starts { &USUAL[..] } else { &FEW };
+    pub(crate) fn parse_all(given: &[String], prefix: &str, scope: Scope) -> Result<Vec<Self>> {
+        let usual = match scope {
+            Scope::Tikv => &FEW_FOR_TIKV[..],
+            Scope::Running => &FEW,
+            Scope::Started => &USUAL,
+        };
         let texts = given
             .iter()
             .map(String::as_str)
@@ -102,15 +118,28 @@ impl Workload {
         let loads =
             texts.map(|text| Self::parse(text, prefix).with_context(|| format!("--load {text}")));
         let loads = loads.collect::<Result<Vec<_>>>()?.concat();
-        if let Some(load) = loads.iter().find(|load| load.needs_own_cluster() && !starts) {
-            bail!("--load {} is only for clusters that are started: NAME=PROGRAM", load.name);
+        match loads.iter().find(|load| load.scope() > scope) {
+            None => Ok(loads),
+            Some(load) if load.scope() == Scope::Started => {
+                bail!("--load {} is only for clusters that are started: NAME=PROGRAM", load.name)
+            }
+            Some(load) => {
+                bail!("--load {} is not for TiKV: put, get, mixed and swap are", load.name)
+            }
         }
-        Ok(loads)
     }
 
-    fn needs_own_cluster(&self) -> bool {
-        matches!(self.kind, Kind::Compact | Kind::Disk | Kind::Restart | Kind::IdleWatch)
+    /// The least that it needs.
+    fn scope(&self) -> Scope {
+        if matches!(self.kind, Kind::Compact | Kind::Disk | Kind::Restart | Kind::IdleWatch)
             || self.name.contains("members=")
+        {
+            Scope::Started
+        } else if tikv::KINDS.contains(&self.kind) {
+            Scope::Tikv
+        } else {
+            Scope::Running
+        }
     }
 
     pub(crate) fn connections(&self) -> u32 {
@@ -184,15 +213,23 @@ mod tests {
 
     #[test]
     fn nobody_elses_cluster_is_compacted() {
-        assert!(Workload::parse_all(&[], "p", false).is_ok());
+        assert!(Workload::parse_all(&[], "p", Scope::Running).is_ok());
         for text in ["compact", "disk", "restart", "idle-watch", "put,members=1"] {
-            assert!(Workload::parse_all(&[text.into()], "p", false).is_err(), "{text}");
+            assert!(Workload::parse_all(&[text.into()], "p", Scope::Running).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn tikv_is_given_only_what_it_has_requests_for() {
+        assert!(Workload::parse_all(&[], "p", Scope::Tikv).is_ok());
+        for text in ["watch", "keep-alive", "serializable", "compact"] {
+            assert!(Workload::parse_all(&[text.into()], "p", Scope::Tikv).is_err(), "{text}");
         }
     }
 
     #[test]
     fn the_usual_loads_have_every_kind_and_nonsense_is_refused() {
-        let usual = Workload::parse_all(&[], "p", true).unwrap();
+        let usual = Workload::parse_all(&[], "p", Scope::Started).unwrap();
         assert!(Kind::value_variants().iter().all(|kind| usual.iter().any(|it| it.kind == *kind)));
         for text in ["", "putt", "put,clients", "put,clients=0", "put,x=1", "get,span=10001"] {
             assert!(Workload::parse(text, "p").is_err(), "{text}");

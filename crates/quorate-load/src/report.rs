@@ -16,6 +16,7 @@ pub(crate) enum Figure {
     P99,
     P999,
     Slowest,
+    Retries,
     Took,
     Memory,
     IdleMemory,
@@ -35,6 +36,7 @@ impl Figure {
             Self::P99 => "p99 ms",
             Self::P999 => "p99.9 ms",
             Self::Slowest => "slowest ms",
+            Self::Retries => "retries",
             Self::Took => "took ms",
             Self::Memory => "peak memory MB",
             Self::IdleMemory => "idle memory MB",
@@ -69,7 +71,7 @@ impl Spread {
             let ratio = first.get(&figure)? / run.get(&figure)?;
             Some(if figure == Figure::Rate { ratio.recip() } else { ratio })
         });
-        Self::over(ratios.filter(|_| figure != Figure::Generator))
+        Self::over(ratios.filter(|_| !matches!(figure, Figure::Generator | Figure::Retries)))
     }
 
     fn over(values: impl Iterator<Item = f64>) -> Option<Self> {

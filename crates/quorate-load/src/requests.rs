@@ -1,15 +1,15 @@
-//! What the clients of each kind of load ask. Every answer is checked: a server that refuses is not a fast one.
+//! What the clients of each kind of load ask of etcd's API. Every answer is checked: a server that refuses is not a fast one.
 
 use std::{net::SocketAddr, ops::Range};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
-use tokio::task::JoinSet;
 
 use crate::{
-    client::{Call, Channel, all_succeed, patiently},
+    client::{Call, Channel, patiently},
     load::{Kind, Workload},
+    run::Asks,
 };
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
@@ -22,11 +22,6 @@ const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
-pub(crate) const KEY_BYTES: usize = 64;
-/// What is left of a key beside its number.
-const PREFIX_BYTES_MAX: usize = KEY_BYTES - 11;
-/// How many transactions fill a cluster at a time.
-const FILLERS: usize = 16;
 /// How many keys one request clears away: other clients' writes wait for it.
 const CLEARED_KEYS_MAX: u32 = 5_000;
 
@@ -37,27 +32,10 @@ struct RangeCount {
     count: u32,
 }
 
-/// Reads `--prefix`.
-pub(crate) fn prefix(text: &str) -> Result<String> {
-    ensure!(
-        (1..=PREFIX_BYTES_MAX).contains(&text.len()),
-        "a prefix has 1 to {PREFIX_BYTES_MAX} bytes"
-    );
-    Ok(text.into())
-}
-
-impl Workload {
-    pub(crate) fn key(&self, number: u32) -> Bytes {
-        let mut key = format!("{}{number:010}/", self.prefix).into_bytes();
-        key.resize(KEY_BYTES, b'k');
-        key.into()
-    }
-}
-
 /// Refuses a cluster that has keys where a load writes and deletes. Answers its id.
 pub(crate) async fn check_unused(channel: &Channel, load: &Workload) -> Result<u64> {
     let prefix = &load.prefix;
-    let (key, range_end) = (prefix.clone().into(), [prefix.as_bytes(), &[0xff]].concat().into());
+    let Range { start: key, end: range_end } = load.whole_prefix();
     let request = pb::RangeRequest { key, range_end, count_only: true, ..Default::default() };
     let pb::RangeResponse { count, header, .. } = channel.unary(RANGE, &request).await?;
     ensure!(
@@ -90,11 +68,8 @@ async fn delete(channel: &Channel, load: &Workload, keys: Range<u32>) -> Result<
     Ok(patiently(channel.unary::<pb::DeleteRangeResponse>(DELETE, &request)).await?.deleted)
 }
 
-/// With a value that does not compress.
 pub(crate) fn put(number: u32, load: &Workload) -> pb::PutRequest {
-    let mut value = vec![0; load.value_bytes as usize];
-    fastrand::Rng::new().fill(&mut value);
-    pb::PutRequest { key: load.key(number), value: value.into(), ..Default::default() }
+    pb::PutRequest { key: load.key(number), value: load.value(), ..Default::default() }
 }
 
 fn put_op(number: u32, load: &Workload) -> pb::RequestOp {
@@ -115,16 +90,12 @@ pub(crate) async fn leads(address: SocketAddr) -> Result<bool> {
 
 /// Writes so many keys of the load once.
 pub(crate) async fn fill(channel: &Channel, load: &Workload, keys: u32) -> Result<()> {
-    let (at_once, mut under_way) = (((1 << 19) / load.value_bytes).clamp(1, 100), JoinSet::new());
-    for first in (0..keys).step_by(at_once as usize) {
-        if under_way.len() == FILLERS {
-            under_way.join_next().await.transpose()?.transpose()?;
-        }
-        let success = (first..keys.min(first + at_once)).map(|it| put_op(it, load)).collect();
+    let write = |numbers: Range<u32>| {
+        let success = numbers.map(|number| put_op(number, load)).collect();
         let (channel, txn) = (channel.clone(), pb::TxnRequest { success, ..Default::default() });
-        under_way.spawn(async move { patiently(channel.write::<()>(TXN, &txn)).await });
-    }
-    all_succeed(under_way).await
+        async move { channel.write(TXN, &txn).await }
+    };
+    load.fill(keys, write).await
 }
 
 pub(crate) async fn delete_all(channel: &Channel, load: &Workload) -> Result<()> {
@@ -150,29 +121,38 @@ pub(crate) struct Asker {
     renewals: Option<(Call, pb::LeaseKeepAliveRequest)>,
 }
 
+impl Asks for Asker {
+    async fn ask(&mut self) -> Result<()> {
+        let Workload { kind, keys, span_keys, .. } = self.load;
+        self.asked += 1;
+        let turn = self.asked + self.own;
+        match kind {
+            _ if self.load.is_put(turn) => self.put(self.load.random_key(turn)).await,
+            Kind::Get | Kind::Serializable | Kind::Mixed => {
+                self.range(self.load.random_key(turn), span_keys, 0).await
+            }
+            Kind::Count | Kind::Restart | Kind::Disk => self.range(0, keys, 1).await,
+            Kind::Swap => self.swap().await,
+            Kind::KeepAlive => self.renew().await,
+            Kind::Put
+            | Kind::Delete
+            | Kind::Compact
+            | Kind::Watch
+            | Kind::SlowWatch
+            | Kind::IdleWatch => self.put(self.own).await,
+        }
+    }
+}
+
 impl Asker {
     pub(crate) fn new(channel: Channel, load: &Workload, number: u32) -> Self {
         Self { channel, load: load.clone(), own: load.keys + number, asked: 0, renewals: None }
     }
 
-    pub(crate) async fn ask(&mut self) -> Result<()> {
-        let Workload { kind, keys, span_keys, .. } = self.load;
-        self.asked += 1;
-        match kind {
-            Kind::Mixed | Kind::Count if (self.asked + self.own).is_multiple_of(10) => {
-                self.put(fastrand::u32(..keys)).await
-            }
-            Kind::Put => self.put(fastrand::u32(..keys)).await,
-            Kind::Get | Kind::Serializable | Kind::Mixed => {
-                self.range(fastrand::u32(..=keys - span_keys), span_keys, 0).await
-            }
-            Kind::Count | Kind::Restart | Kind::Disk => self.range(0, keys, 1).await,
-            Kind::Swap => self.swap().await,
-            Kind::KeepAlive => self.renew().await,
-            Kind::Delete | Kind::Compact | Kind::Watch | Kind::SlowWatch | Kind::IdleWatch => {
-                self.put(self.own).await
-            }
-        }
+    /// All clients of a load, who share the channels.
+    pub(crate) fn all(channels: &[Channel], load: &Workload) -> impl Iterator<Item = Self> {
+        let clients = (0..load.clients).zip(channels.iter().cycle());
+        clients.map(|(number, channel)| Self::new(channel.clone(), load, number))
     }
 
     async fn put(&self, number: u32) -> Result<()> {

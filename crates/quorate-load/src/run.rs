@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use crate::{
     client::{ANSWER_WAIT_MAX, Channel, Dial, all_succeed, patiently},
     cluster::Cluster,
+    keys::KEY_BYTES,
     load::{Kind, Workload},
     pace::{Latencies, Pace},
     processes::{self, Processes},
@@ -19,8 +20,15 @@ use crate::{
 /// How many keys are written again right before a kill, so that there is a log to replay.
 const REPLAYED_KEYS: u32 = 10_000;
 
+/// One client, with one operation under way at a time.
+pub(crate) trait Asks: Send + 'static {
+    /// Makes the next one, and checks its answer.
+    fn ask(&mut self) -> impl Future<Output = Result<()>> + Send;
+}
+
+/// On a cluster that speaks etcd's API.
 pub(crate) async fn run(
-    cluster: &mut Cluster<'_, impl Dial>,
+    cluster: &mut Cluster<impl Dial>,
     load: &Workload,
     lasts: Duration,
 ) -> Result<Figures> {
@@ -50,7 +58,8 @@ pub(crate) async fn run(
             measure(processes.as_deref(), load, lasts, work).await
         }
         (_, processes) => {
-            let asking = measure(processes.as_deref(), load, lasts, ask(&channels, load, lasts));
+            let work = ask(Asker::all(&channels, load), load, lasts);
+            let asking = measure(processes.as_deref(), load, lasts, work);
             let (mut figures, beside) = tokio::try_join!(asking, beside(&first, load, lasts / 4))?;
             figures.extend(beside);
             Ok(figures)
@@ -73,14 +82,14 @@ async fn prepare(channel: &Channel, load: &Workload, is_filled: bool) -> Result<
 }
 
 pub(crate) async fn ask(
-    channels: &[Channel],
+    askers: impl Iterator<Item = impl Asks>,
     load: &Workload,
     lasts: Duration,
 ) -> Result<Latencies> {
     let (begun, latencies, mut clients) = (Instant::now(), Latencies::new(), JoinSet::new());
-    for (number, channel) in (0..load.clients).zip(channels.iter().cycle()) {
+    for (number, mut asker) in (0..).zip(askers) {
         let mut pace = Pace::new(begun, lasts, load.rate, (number, load.clients));
-        let (mut asker, latencies) = (Asker::new(channel.clone(), load, number), latencies.clone());
+        let latencies = latencies.clone();
         clients.spawn(async move {
             while let Some(since) = pace.next().await {
                 asker.ask().await?;
@@ -107,7 +116,7 @@ async fn beside(channel: &Channel, load: &Workload, after: Duration) -> Result<F
     Ok([(Figure::Took, begun.elapsed().as_secs_f64() * 1e3)].into())
 }
 
-async fn measure(
+pub(crate) async fn measure(
     processes: Option<&Processes>,
     load: &Workload,
     lasts: Duration,
@@ -147,7 +156,7 @@ async fn measure(
 }
 
 fn replicated_pair_bytes(load: &Workload) -> f64 {
-    (requests::KEY_BYTES as f64 + f64::from(load.value_bytes)) * f64::from(load.members)
+    (KEY_BYTES as f64 + f64::from(load.value_bytes)) * f64::from(load.members)
 }
 
 async fn idle_watchers(

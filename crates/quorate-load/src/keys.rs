@@ -1,0 +1,73 @@
+//! The keys and values of a load, whatever API they go through.
+
+use std::ops::Range;
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use tokio::task::JoinSet;
+
+use crate::{
+    client::{all_succeed, patiently},
+    load::{Kind, Workload},
+};
+
+pub(crate) const KEY_BYTES: usize = 64;
+/// What is left of a key beside its number.
+const PREFIX_BYTES_MAX: usize = KEY_BYTES - 11;
+/// How many requests fill a cluster at a time.
+const FILLERS: usize = 16;
+
+/// Reads `--prefix`.
+pub(crate) fn prefix(text: &str) -> Result<String> {
+    ensure!(
+        (1..=PREFIX_BYTES_MAX).contains(&text.len()),
+        "a prefix has 1 to {PREFIX_BYTES_MAX} bytes"
+    );
+    Ok(text.into())
+}
+
+impl Workload {
+    /// Keys are in the order of their numbers.
+    pub(crate) fn key(&self, number: u32) -> Bytes {
+        let mut key = format!("{}{number:010}/", self.prefix).into_bytes();
+        key.resize(KEY_BYTES, b'k');
+        key.into()
+    }
+
+    pub(crate) fn whole_prefix(&self) -> Range<Bytes> {
+        self.prefix.clone().into()..[self.prefix.as_bytes(), &[0xff]].concat().into()
+    }
+
+    /// One that does not compress.
+    pub(crate) fn value(&self) -> Bytes {
+        let mut value = vec![0; self.value_bytes as usize];
+        fastrand::Rng::new().fill(&mut value);
+        value.into()
+    }
+
+    /// Whether a client's request of that `turn` puts a random key.
+    pub(crate) fn is_put(&self, turn: u32) -> bool {
+        self.kind == Kind::Put
+            || (matches!(self.kind, Kind::Mixed | Kind::Count) && turn.is_multiple_of(10))
+    }
+
+    /// The number of the key that it puts, or at which its range begins.
+    pub(crate) fn random_key(&self, turn: u32) -> u32 {
+        fastrand::u32(..=self.keys - if self.is_put(turn) { 1 } else { self.span_keys })
+    }
+
+    /// Has the first so many keys written once, by a `write` for each batch of their numbers.
+    pub(crate) async fn fill<F>(&self, keys: u32, write: impl Fn(Range<u32>) -> F) -> Result<()>
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        let (batch, mut writes) = (((1 << 19) / self.value_bytes).clamp(1, 100), JoinSet::new());
+        for first in (0..keys).step_by(batch as usize) {
+            if writes.len() == FILLERS {
+                writes.join_next().await.transpose()?.transpose()?;
+            }
+            writes.spawn(patiently(write(first..keys.min(first + batch))));
+        }
+        all_succeed(writes).await
+    }
+}

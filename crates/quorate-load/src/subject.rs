@@ -1,0 +1,76 @@
+//! What is measured, as the command line names it.
+
+use std::{path::PathBuf, str::FromStr};
+
+use anyhow::{Context, Result};
+
+use crate::tikv::Mode;
+
+/// Before the endpoints of TiKV's placement driver.
+const TIKV_SCHEMES: [(&str, Mode); 2] = [("tikv://", Mode::Raw), ("tikv+txn://", Mode::Txn)];
+
+/// A column of the table, written as `NAME=ENDPOINT,ENDPOINT`, `NAME=tikv://ENDPOINT,ENDPOINT` or `NAME=DIRECTORY/PROGRAM`.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    pub(crate) name: String,
+    pub(crate) source: Source,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Etcd(Vec<String>),
+    Tikv(Vec<String>, Mode),
+    Program(PathBuf),
+}
+
+impl Subject {
+    /// A cluster that runs already. The first endpoint's scheme says whether it is TiKV's.
+    pub fn running(name: &str, endpoints: Vec<String>) -> Self {
+        let is_first = |scheme| endpoints.first().is_some_and(|first| first.starts_with(scheme));
+        let source = match TIKV_SCHEMES.into_iter().find(|(scheme, _)| is_first(*scheme)) {
+            Some((scheme, mode)) => {
+                let bare = endpoints.iter().map(|it| it.trim_start_matches(scheme).to_owned());
+                Source::Tikv(bare.collect(), mode)
+            }
+            None => Source::Etcd(endpoints),
+        };
+        Self { name: name.into(), source }
+    }
+
+    /// Its endpoints; none of one that is to be started.
+    pub fn endpoints(&self) -> &[String] {
+        match &self.source {
+            Source::Etcd(endpoints) | Source::Tikv(endpoints, _) => endpoints,
+            Source::Program(_) => &[],
+        }
+    }
+}
+
+impl FromStr for Subject {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let (name, value) =
+            text.split_once('=').context("expected NAME=ENDPOINTS or NAME=PROGRAM")?;
+        if value.contains(':') {
+            return Ok(Self::running(name, value.split(',').map(Into::into).collect()));
+        }
+        let program = std::fs::canonicalize(value)
+            .with_context(|| format!("{value} is neither HOST:PORT nor a file"))?;
+        Ok(Self { name: name.into(), source: Source::Program(program) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_endpoint_names_the_api() {
+        let source = |text: &str| text.parse::<Subject>().unwrap().source;
+        let both = || vec!["a:1".to_owned(), "b:2".to_owned()];
+        assert_eq!(source("x=a:1,b:2"), Source::Etcd(both()));
+        assert_eq!(source("x=tikv://a:1,b:2"), Source::Tikv(both(), Mode::Raw));
+        assert_eq!(source("x=tikv+txn://a:1,tikv+txn://b:2"), Source::Tikv(both(), Mode::Txn));
+    }
+}

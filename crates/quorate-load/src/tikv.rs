@@ -1,0 +1,279 @@
+//! Loads on a cluster that speaks TiKV's API: raw, or in transactions, in version 1 or 2.
+//!
+//! Keys lie in regions that split, merge and change their leaders, and transactions collide. TiKV's clients try again then, and so do
+//! these: the time counts for the operation's latency. Any other refusal, or a broken connection, ends the run.
+//!
+//! Each request is a call of its own, as in TiKV's Rust client; the Go client gathers them into `BatchCommands`.
+
+mod keyspace;
+mod messages;
+mod placement;
+mod requests;
+mod router;
+
+use std::{
+    fmt,
+    ops::Range,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use bytes::Bytes;
+
+pub(crate) use self::keyspace::Mode;
+use self::{
+    keyspace::{ApiVersion, Keyspace},
+    messages::KvPair,
+    placement::{Pd, RegionCache},
+    requests::Operation,
+    router::{Backoff, Conflict, Router},
+};
+use crate::{
+    client::{Dial, patiently},
+    load::{Kind, Workload},
+    report::{Figure, Figures},
+    run::{self, Asks},
+};
+
+/// The kinds of load that TiKV's API has requests for.
+pub(crate) const KINDS: [Kind; 4] = [Kind::Put, Kind::Get, Kind::Mixed, Kind::Swap];
+
+/// Somebody's cluster.
+#[derive(Debug)]
+pub(crate) struct Cluster<D> {
+    endpoints: Vec<String>,
+    dial: D,
+    keyspace: Keyspace,
+    is_filled: bool,
+}
+
+impl<D: Dial> Cluster<D> {
+    /// Finds out the version of its API, and refuses a cluster that the load would harm.
+    pub(crate) async fn join(
+        endpoints: &[String],
+        mode: Mode,
+        dial: &D,
+        load: &Workload,
+    ) -> Result<Self> {
+        let pd = Pd::connect(endpoints, dial).await?;
+        let router = |keyspace| Router::new(Arc::new(RegionCache::new(&pd, keyspace)), dial);
+        let [v1, v2] = [ApiVersion::V1, ApiVersion::V2].map(|version| Keyspace { mode, version });
+        let keyspace = if let Err(not_v2) = patiently(probe(&router(v2), load)).await {
+            let probed = patiently(probe(&router(v1), load)).await;
+            // Where raw keys bound the regions, this explains why the probe has failed.
+            check_mode(&pd, v1, dial).await.and(probed).map(|()| v1).map_err(|error| {
+                if error.is::<OtherMode>() {
+                    return error;
+                }
+                anyhow!("by version 1 of the API: {error:#}; by version 2: {not_v2:#}")
+            })?
+        } else {
+            v2
+        };
+        ensure!(
+            !patiently(has_keys(&router(keyspace), load.whole_prefix())).await?,
+            "{} has keys: give another --prefix, or delete them if an earlier run has left them",
+            load.prefix
+        );
+        Ok(Self { endpoints: endpoints.to_vec(), dial: dial.clone(), keyspace, is_filled: false })
+    }
+
+    pub(crate) async fn run(&mut self, load: &Workload, lasts: Duration) -> Result<Figures> {
+        let regions = self.regions().await?;
+        let router = || Arc::new(Router::new(Arc::clone(&regions), &self.dial));
+        if !std::mem::replace(&mut self.is_filled, true) {
+            // Once more: another column of the table may be the same cluster, and have been filled meanwhile.
+            check_mode(&regions.pd, self.keyspace, &self.dial).await?;
+            let router = router();
+            load.fill(load.keys, |numbers| put_all(Arc::clone(&router), load.clone(), numbers))
+                .await?;
+        }
+        let routers: Vec<_> = (0..load.connections()).map(|_| router()).collect();
+        for router in &routers {
+            patiently(connect_to_leaders(router, load)).await?;
+        }
+        let askers = (0..load.clients).zip(routers.iter().cycle()).map(|(number, router)| Asker {
+            router: Arc::clone(router),
+            load: load.clone(),
+            own: load.keys + number,
+            asked: 0,
+            written: None,
+        });
+        let retries = || routers.iter().map(|router| router.retries.load(Relaxed)).sum::<u64>();
+        let before = retries();
+        let mut figures = run::measure(None, load, lasts, run::ask(askers, load, lasts)).await?;
+        figures.insert(Figure::Retries, (retries() - before) as f64);
+        Ok(figures)
+    }
+
+    /// Writes of clients that were cut off may come later, so it goes on until it finds no key.
+    pub(crate) async fn clean_up(self, load: &Workload) -> Result<()> {
+        let router = Router::new(self.regions().await?, &self.dial);
+        let keys = load.key(0)..load.key(u32::MAX);
+        patiently(async {
+            loop {
+                Operation::begin(&router)
+                    .await?
+                    .delete_range(within(&router, keys.clone()))
+                    .await?;
+                if !has_keys(&router, keys.clone()).await? {
+                    return Ok(());
+                }
+            }
+        })
+        .await
+    }
+
+    /// From a new connection to PD: its leader may have changed.
+    async fn regions(&self) -> Result<Arc<RegionCache>> {
+        let pd = Pd::connect(&self.endpoints, &self.dial).await?;
+        Ok(Arc::new(RegionCache::new(&pd, self.keyspace)))
+    }
+}
+
+/// A get, which a store refuses if it has another version of the API. A raw scan would answer that there is nothing.
+async fn probe(router: &Router<impl Dial>, load: &Workload) -> Result<()> {
+    let key = router.regions.keyspace.key(load.key(0));
+    let got = Operation::begin(router).await?.get(&key).await;
+    got.map(drop).or_else(|error| if error.is::<Conflict>() { Ok(()) } else { Err(error) })
+}
+
+/// How the first region that holds anything was written, told by its column families. Only version 1 lets a client look there.
+async fn mode_of_data(raw: &Router<impl Dial>) -> Result<Option<Mode>> {
+    let (operation, mut rest) = (Operation::begin(raw).await?, Bytes::new()..Bytes::new());
+    loop {
+        let mut next = Bytes::new();
+        for (family, mode) in [("write", Mode::Txn), ("lock", Mode::Txn), ("", Mode::Raw)] {
+            let (pairs, end) = operation.scan_region(&rest, 1, family).await?;
+            if !pairs.is_empty() {
+                return Ok(Some(mode));
+            }
+            next = end;
+        }
+        if next.is_empty() {
+            return Ok(None);
+        }
+        rest.start = next;
+    }
+}
+
+/// Under version 1 both modes share their regions. One that splits at a raw key can't be read by transactions any more, TiDB's included.
+async fn check_mode(pd: &Pd, wanted: Keyspace, dial: &impl Dial) -> Result<()> {
+    if wanted.version == ApiVersion::V2 {
+        return Ok(());
+    }
+    let regions = RegionCache::new(pd, Keyspace { mode: Mode::Raw, ..wanted });
+    match patiently(mode_of_data(&Router::new(Arc::new(regions), dial))).await? {
+        Some(found) if found != wanted.mode => bail!(OtherMode(found)),
+        _ => Ok(()),
+    }
+}
+
+/// How a cluster's data were written, which the load would have written otherwise.
+#[derive(Debug)]
+struct OtherMode(Mode);
+
+impl fmt::Display for OtherMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (data, scheme) = match self.0 {
+            Mode::Raw => ("raw keys", "tikv://"),
+            Mode::Txn => ("keys of transactions", "tikv+txn://"),
+        };
+        write!(
+            f,
+            "this cluster holds {data}, and under version 1 of TiKV's API keys of both kinds damage it: name it by {scheme}"
+        )
+    }
+}
+
+async fn has_keys(router: &Router<impl Dial>, keys: Range<Bytes>) -> Result<bool> {
+    match Operation::begin(router).await?.scan(within(router, keys), 1).await {
+        Err(error) if error.is::<Conflict>() => Ok(true),
+        count => Ok(count? > 0),
+    }
+}
+
+/// Reads a key of each region, so that no measured request waits for a connection.
+async fn connect_to_leaders(router: &Router<impl Dial>, load: &Workload) -> Result<()> {
+    let mut rest = within(router, load.key(0)..load.key(u32::MAX));
+    let operation = Operation::begin(router).await?;
+    while !rest.is_empty() {
+        rest.start = operation.scan_region(&rest, 1, "").await?.1;
+    }
+    Ok(())
+}
+
+async fn put_all(
+    router: Arc<Router<impl Dial>>,
+    load: Workload,
+    numbers: Range<u32>,
+) -> Result<()> {
+    let pairs: Vec<_> = numbers.map(|number| pair(&router, &load, number)).collect();
+    Operation::begin(&router).await?.put(&pairs).await
+}
+
+fn pair<D>(router: &Router<D>, load: &Workload, number: u32) -> KvPair {
+    KvPair { error: None, key: router.regions.keyspace.key(load.key(number)), value: load.value() }
+}
+
+fn within<D>(router: &Router<D>, keys: Range<Bytes>) -> Range<Bytes> {
+    router.regions.keyspace.key(keys.start)..router.regions.keyspace.key(keys.end)
+}
+
+/// One client, with one operation under way at a time.
+#[derive(Debug)]
+struct Asker<D> {
+    router: Arc<Router<D>>,
+    load: Workload,
+    /// The number of a key that nobody else writes.
+    own: u32,
+    asked: u32,
+    /// What that key holds.
+    written: Option<Bytes>,
+}
+
+impl<D: Dial> Asks for Asker<D> {
+    async fn ask(&mut self) -> Result<()> {
+        self.asked += 1;
+        let (number, mut backoff) =
+            (self.load.random_key(self.asked + self.own), Backoff::default());
+        loop {
+            match self.attempt(number).await {
+                Err(error) if error.is::<Conflict>() => {
+                    self.router.pause(&mut backoff, error).await?;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+impl<D: Dial> Asker<D> {
+    async fn attempt(&mut self, number: u32) -> Result<()> {
+        let Self { router, load, .. } = &*self;
+        let operation = Operation::begin(router).await?;
+        if load.kind == Kind::Swap {
+            let pair = pair(router, load, self.own);
+            let value = pair.value.clone();
+            match &self.written {
+                None => operation.put(&[pair]).await?,
+                Some(previous) => ensure!(
+                    operation.swap(pair, previous).await?,
+                    "a key has another value than its only writer gave it"
+                ),
+            }
+            self.written = Some(value);
+        } else if load.is_put(self.asked + self.own) {
+            operation.put(&[pair(router, load, number)]).await?;
+        } else if load.span_keys == 1 {
+            let bytes = operation.get(&router.regions.keyspace.key(load.key(number))).await?.len();
+            ensure!(bytes == load.value_bytes as usize, "a value has {bytes} bytes");
+        } else {
+            let keys = load.key(number)..load.key(number + load.span_keys);
+            let count = operation.scan(within(router, keys), load.span_keys).await?;
+            ensure!(count == load.span_keys, "a range of {} keys has {count}", load.span_keys);
+        }
+        Ok(())
+    }
+}

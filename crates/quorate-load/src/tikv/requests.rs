@@ -1,0 +1,218 @@
+//! Reads and writes, raw or as optimistic transactions with a two-phase commit (Percolator).
+//!
+//! No lock is resolved: all under the prefix are those of this run, whose clients live as long as it does.
+
+use std::ops::Range;
+
+use anyhow::{Result, anyhow, ensure};
+use bytes::Bytes;
+
+use super::{
+    keyspace::Mode,
+    messages::{self as pb, KvPair},
+    placement::Region,
+    router::{Router, check_key_error, check_raw_error},
+};
+use crate::client::Dial;
+
+const RAW_GET: &str = "/tikvpb.Tikv/RawGet";
+const RAW_PUT: &str = "/tikvpb.Tikv/RawPut";
+const RAW_BATCH_PUT: &str = "/tikvpb.Tikv/RawBatchPut";
+const RAW_CAS: &str = "/tikvpb.Tikv/RawCompareAndSwap";
+const RAW_SCAN: &str = "/tikvpb.Tikv/RawScan";
+const RAW_DELETE_RANGE: &str = "/tikvpb.Tikv/RawDeleteRange";
+const GET: &str = "/tikvpb.Tikv/KvGet";
+const SCAN: &str = "/tikvpb.Tikv/KvScan";
+const PREWRITE: &str = "/tikvpb.Tikv/KvPrewrite";
+const COMMIT: &str = "/tikvpb.Tikv/KvCommit";
+const DELETE_RANGE: &str = "/tikvpb.Tikv/KvDeleteRange";
+
+/// As long as TiKV's clients give a transaction that they keep alive.
+const LOCK_TTL_MS: u64 = 20_000;
+/// How many keys one scan asks for: the most that TiKV's clients allow.
+const SCAN_KEYS_MAX: u32 = 10_240;
+
+/// One operation: raw requests, or a transaction.
+#[derive(Debug)]
+pub(super) struct Operation<'a, D> {
+    router: &'a Router<D>,
+    /// `None`: it is raw.
+    start_ts: Option<u64>,
+}
+
+impl<'a, D: Dial> Operation<'a, D> {
+    pub(super) async fn begin(router: &'a Router<D>) -> Result<Self> {
+        let start_ts = match router.regions.keyspace.mode {
+            Mode::Raw => None,
+            Mode::Txn => Some(router.regions.pd.timestamp().await?),
+        };
+        Ok(Self { router, start_ts })
+    }
+
+    /// Empty where there is no key.
+    pub(super) async fn get(&self, key: &Bytes) -> Result<Bytes> {
+        let version = self.start_ts.unwrap_or_default();
+        let request = |context, _: &_| pb::GetRequest { context, key: key.clone(), version };
+        if self.start_ts.is_none() {
+            let pb::RawResponse { error, value, .. } =
+                self.router.send(RAW_GET, key, request).await?.0;
+            return check_raw_error(&error).map(|()| value);
+        }
+        let pb::GetResponse { error, value, .. } = self.router.send(GET, key, request).await?.0;
+        check_key_error(error.as_ref()).map(|()| value)
+    }
+
+    /// Reads the first `limit` keys of a range, and counts them.
+    pub(super) async fn scan(&self, mut range: Range<Bytes>, limit: u32) -> Result<u32> {
+        let mut count = 0;
+        while count < limit && !range.is_empty() {
+            let asked = (limit - count).min(SCAN_KEYS_MAX);
+            let (pairs, region_end) = self.scan_region(&range, asked, "").await?;
+            let found = u32::try_from(pairs.len())?;
+            ensure!(found <= asked, "a scan for {asked} keys gives {found}");
+            count += found;
+            range.start = match pairs.last() {
+                Some(last) if found == asked => [&last.key, &[0][..]].concat().into(),
+                _ => region_end,
+            };
+        }
+        Ok(count)
+    }
+
+    /// The first pairs of a range as far as its first region goes, and where that part ends. Only raw scans have a `column_family`.
+    pub(super) async fn scan_region(
+        &self,
+        Range { start, end }: &Range<Bytes>,
+        limit: u32,
+        column_family: &str,
+    ) -> Result<(Vec<KvPair>, Bytes)> {
+        let (answer, region): (pb::ScanResponse, _) = if let Some(version) = self.start_ts {
+            let request = |context, region: &Region| {
+                let (start_key, end_key) = (start.clone(), region.clip(end));
+                pb::ScanRequest { context, start_key, limit, version, end_key }
+            };
+            self.router.send(SCAN, start, request).await?
+        } else {
+            let request = |context, region: &Region| {
+                let (start_key, end_key) = (start.clone(), region.clip(end));
+                pb::RawScanRequest { context, start_key, limit, cf: column_family.into(), end_key }
+            };
+            self.router.send(RAW_SCAN, start, request).await?
+        };
+        let of_pair = answer.pairs.iter().find_map(|pair| pair.error.as_deref());
+        check_key_error(answer.error.as_ref().or(of_pair))?;
+        Ok((answer.pairs, region.clip(end)))
+    }
+
+    /// Writes pairs that are sorted by key, and commits.
+    pub(super) async fn put(self, pairs: &[KvPair]) -> Result<()> {
+        if let Some(start_ts) = self.start_ts {
+            self.prewrite(pairs, start_ts).await?;
+            // Whatever keeps it from being committed is no conflict after which nothing is left.
+            return self
+                .commit(pairs, start_ts)
+                .await
+                .map_err(|error| anyhow!("commit: {error:#}"));
+        }
+        let mut rest = pairs;
+        while let [first, ..] = rest {
+            let KvPair { key, value, .. } = first;
+            let (answer, region): (pb::RawResponse, _) = if pairs.len() == 1 {
+                let request = |context, _: &_| pb::RawPutRequest {
+                    context,
+                    key: key.clone(),
+                    value: value.clone(),
+                };
+                self.router.send(RAW_PUT, key, request).await?
+            } else {
+                let request = |context, region: &_| pb::RawBatchPutRequest {
+                    context,
+                    pairs: split(rest, region).0.to_vec(),
+                };
+                self.router.send(RAW_BATCH_PUT, key, request).await?
+            };
+            check_raw_error(&answer.error)?;
+            rest = split(rest, &region).1;
+        }
+        Ok(())
+    }
+
+    /// Writes a pair if its key has the `previous` value, and answers whether it had.
+    pub(super) async fn swap(self, pair: KvPair, previous: &Bytes) -> Result<bool> {
+        if self.start_ts.is_some() {
+            return Ok(self.get(&pair.key).await? == previous && {
+                self.put(&[pair]).await?;
+                true
+            });
+        }
+        let request = |context, _: &_| pb::RawCasRequest {
+            context,
+            key: pair.key.clone(),
+            value: pair.value.clone(),
+            previous_value: previous.clone(),
+        };
+        let answer: pb::RawCasResponse = self.router.send(RAW_CAS, &pair.key, request).await?.0;
+        check_raw_error(&answer.error)?;
+        // A leader that refuses a request as stale may have had it committed by the next one.
+        Ok(answer.succeed || answer.previous_value == pair.value)
+    }
+
+    /// Removes a range with all its versions and locks, past any transaction.
+    pub(super) async fn delete_range(&self, Range { mut start, end }: Range<Bytes>) -> Result<()> {
+        let path = if self.start_ts.is_some() { DELETE_RANGE } else { RAW_DELETE_RANGE };
+        while start < end {
+            let request = |context, region: &Region| pb::DeleteRangeRequest {
+                context,
+                start_key: start.clone(),
+                end_key: region.clip(&end),
+            };
+            let (answer, region): (pb::RawResponse, _) =
+                self.router.send(path, &start, request).await?;
+            check_raw_error(&answer.error)?;
+            start = region.clip(&end);
+        }
+        Ok(())
+    }
+
+    async fn prewrite(&self, pairs: &[KvPair], start_version: u64) -> Result<()> {
+        let Some(primary) = pairs.first() else { return Ok(()) };
+        let mut rest = pairs;
+        while let [first, ..] = rest {
+            let request = |context, region: &_| pb::PrewriteRequest {
+                context,
+                mutations: split(rest, region).0.to_vec(),
+                primary_lock: primary.key.clone(),
+                start_version,
+                lock_ttl: LOCK_TTL_MS,
+            };
+            let (answer, region): (pb::WriteResponse, _) =
+                self.router.send(PREWRITE, &first.key, request).await?;
+            check_key_error(answer.errors.first())?;
+            rest = split(rest, &region).1;
+        }
+        Ok(())
+    }
+
+    /// The primary key is the first, so its region decides before any other is told.
+    async fn commit(&self, mut rest: &[KvPair], start_version: u64) -> Result<()> {
+        let commit_version = self.router.regions.pd.timestamp().await?;
+        while let [first, ..] = rest {
+            let request = |context, region: &_| pb::CommitRequest {
+                context,
+                start_version,
+                keys: split(rest, region).0.iter().map(|pair| pair.key.clone()).collect(),
+                commit_version,
+            };
+            let (answer, region): (pb::WriteResponse, _) =
+                self.router.send(COMMIT, &first.key, request).await?;
+            check_key_error(answer.errors.first())?;
+            rest = split(rest, &region).1;
+        }
+        Ok(())
+    }
+}
+
+/// Sorted pairs that begin in `region`: those in it, and those behind it.
+fn split<'a>(pairs: &'a [KvPair], region: &Region) -> (&'a [KvPair], &'a [KvPair]) {
+    pairs.split_at(pairs.partition_point(|pair| region.contains(&pair.key)))
+}
