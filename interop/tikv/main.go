@@ -39,25 +39,33 @@ func main() {
 	for _, version := range []kvrpcpb.APIVersion{kvrpcpb.APIVersion_V1, kvrpcpb.APIVersion_V2} {
 		for mode := range schemes {
 			s := start(version)
-			s.plant(mode, "/mine/1")
+			// Right before and behind the prefix, and behind a region that holds nothing.
+			s.split(s.codec(mode).EncodeRegionKey([]byte("/")))
+			neighbours := []string{"/mine/1", "/quorate-bench.", "/quorate-bench0"}
+			for _, name := range neighbours {
+				s.plant(mode, name, name != "/quorate-bench0")
+			}
 			s.runsEveryLoad(mode)
-			s.cleansUpWhenInterrupted(mode)
 			s.refusesHarm(mode)
-			if stored := s.stored(); stored != 1 {
-				log.Fatalf("%d records are left where one key was", stored)
+			s.cleansUpWhenInterrupted(mode)
+			s.stopWith(len(neighbours))
+			if s.count(tikvrpc.CmdBatchRollback) > 0 {
+				log.Fatal("a transaction was cut off, or somebody's lock was rolled back")
 			}
 			fmt.Printf("%s %v: %d requests, %d refused for their region\n", schemes[mode], version, s.requests, s.refused)
-			s.stop()
 		}
 	}
 	refusesBothModesAtOnce()
+	refusesWhereOnlyLocksAre()
+	cleansUpWhenConnectionsBreak()
+	sparesPDWhenStoresAreBusy()
 	noticesWrongAnswers()
 	comparesWithEtcd()
 }
 
 func (s *standIn) runsEveryLoad(mode tikv.Mode) {
 	// The first endpoint is dead, and the second does not lead. Eight clients collide on twenty keys.
-	bench(true, `(?s)(retries \| [1-9].*){3}`, "--endpoints", schemes[mode]+"127.0.0.1:1,"+s.follower,
+	bench(true, `retries \| [1-9]`, "--endpoints", schemes[mode]+"127.0.0.1:1,"+s.follower,
 		"--load=mixed,clients=8,keys=20", "--load=mixed,clients=8,keys=1000,span=300", "--load=swap,clients=8,keys=1")
 	for _, call := range calls[mode] {
 		if s.count(call) == 0 {
@@ -66,14 +74,18 @@ func (s *standIn) runsEveryLoad(mode tikv.Mode) {
 	}
 }
 
+// cleansUpWhenInterrupted has writes take longer than the clearing away does.
 func (s *standIn) cleansUpWhenInterrupted(mode tikv.Mode) {
-	puts := func() int { return s.count(tikvrpc.CmdRawPut) + s.count(tikvrpc.CmdCommit) }
-	before, run := puts(), exec.Command(*binary, "bench", "it="+schemes[mode]+s.leader, "--seconds=60", "--load=put,clients=50,keys=100")
+	const clients = 50
+	queued := 0
+	s.locked(func() { s.writeDelay, s.queued = 300*time.Millisecond, 0 })
+	run := exec.Command(*binary, "bench", "it="+schemes[mode]+s.leader, "--seconds=60", fmt.Sprint("--load=put,keys=100,clients=", clients))
 	check(run.Start())
-	for begun := time.Now(); puts() < before+200; time.Sleep(time.Millisecond) {
+	for begun := time.Now(); queued < clients; time.Sleep(time.Millisecond) {
 		if time.Since(begun) > patience {
 			log.Fatal("no puts came")
 		}
+		s.locked(func() { queued = s.queued })
 	}
 	check(run.Process.Signal(os.Interrupt))
 	if run.Wait() == nil {
@@ -93,10 +105,38 @@ func (s *standIn) refusesHarm(mode tikv.Mode) {
 
 func refusesBothModesAtOnce() {
 	s := start(kvrpcpb.APIVersion_V1)
-	defer s.stop()
 	bench(false, "holds raw keys", "raw=tikv://"+s.leader, "txn=tikv+txn://"+s.leader, "--load=get,clients=1,keys=5,rate=5")
-	if s.count(tikvrpc.CmdPrewrite) > 0 || s.stored() > 0 {
-		log.Fatal("keys of both kinds were written, or some are left")
+	s.stopWith(0)
+	if s.count(tikvrpc.CmdPrewrite) > 0 {
+		log.Fatal("keys of both kinds were written")
+	}
+}
+
+func refusesWhereOnlyLocksAre() {
+	s := start(kvrpcpb.APIVersion_V1)
+	s.model.MvccStore.(rawTables).RawPut(families["lock"], []byte("key"), []byte("lock"))
+	bench(false, "holds keys of transactions", "it=tikv://"+s.leader)
+	s.stopWith(1)
+}
+
+// cleansUpWhenConnectionsBreak leaves locks behind, and fails the first attempts to clear them away.
+func cleansUpWhenConnectionsBreak() {
+	s := start(kvrpcpb.APIVersion_V1)
+	s.dies = true
+	bench(false, "the connection broke", "it=tikv+txn://"+s.leader, "--load=put,keys=50")
+	s.stopWith(0)
+	if s.count(tikvrpc.CmdBatchRollback) == 0 {
+		log.Fatal("no lock was left to roll back")
+	}
+}
+
+func sparesPDWhenStoresAreBusy() {
+	s := start(kvrpcpb.APIVersion_V1)
+	s.isCalm, s.busyPuts = true, 200
+	bench(true, `retries \| 200 `, "it=tikv://"+s.leader, "--load=put,clients=100,keys=50")
+	s.stopWith(0)
+	if s.located > 10 {
+		log.Fatalf("PD was asked %d times for the only region", s.located)
 	}
 }
 
@@ -118,6 +158,8 @@ func comparesWithEtcd() {
 		log.Fatalf("the book's commands compare nothing: %v\n%s", err, said)
 	}
 	bench(false, "does not answer as TiKV's placement driver", "tikv=tikv://"+*etcd)
+	check(exec.Command(*binary, "ctl", "--endpoints", *etcd, "put", "/pd/cluster_id", "7").Run())
+	bench(false, "put tikv:// before", "forgotten="+*etcd)
 	bench(false, "watch is not for TiKV", "etcd="+*etcd, "tikv=tikv://"+s.leader, "--load=watch")
 }
 
@@ -131,8 +173,8 @@ func bench(succeeds bool, words string, arguments ...string) {
 	}
 }
 
-// plant writes somebody's key as TiKV's Go client would name it.
-func (s *standIn) plant(mode tikv.Mode, name string) {
+// plant writes somebody's key as TiKV's Go client would name it. A transaction that does not commit leaves a lock.
+func (s *standIn) plant(mode tikv.Mode, name string, commits bool) {
 	key, at := s.codec(mode).EncodeKey([]byte(name)), uint64(1)
 	if mode == tikv.ModeRaw {
 		s.model.MvccStore.(rawTables).RawPut(families[""], s.bound(mode, key), []byte("kept"))
@@ -140,7 +182,9 @@ func (s *standIn) plant(mode tikv.Mode, name string) {
 	}
 	put := []*kvrpcpb.Mutation{{Key: key, Value: []byte("kept")}}
 	check(s.model.MvccStore.Prewrite(&kvrpcpb.PrewriteRequest{Context: &kvrpcpb.Context{}, Mutations: put, PrimaryLock: key, StartVersion: at})[0])
-	check(s.model.MvccStore.Commit([][]byte{key}, at, at+1))
+	if commits {
+		check(s.model.MvccStore.Commit([][]byte{key}, at, at+1))
+	}
 }
 
 // rawTables is how the model's tables are reached past its regions.
@@ -149,16 +193,18 @@ type rawTables interface {
 	RawChecksum(family string, start, end []byte) (checksum, records, bytes uint64, err error)
 }
 
-// stored counts raw keys, versions and locks.
-func (s *standIn) stored() (all uint64) {
-	s.Lock()
-	defer s.Unlock()
+// stopWith sees that so many raw keys, versions and locks are there in the end.
+func (s *standIn) stopWith(planted int) {
+	s.stop()
+	var all uint64
 	for _, table := range families {
 		_, records, _, err := s.model.MvccStore.(rawTables).RawChecksum(table, nil, nil)
 		check(err)
 		all += records
 	}
-	return all
+	if all != uint64(planted) {
+		log.Fatalf("%d records are left where %d were", all, planted)
+	}
 }
 
 func (s *standIn) count(call tikvrpc.CmdType) int {

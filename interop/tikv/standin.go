@@ -6,6 +6,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/pingcap/kvproto/pkg/kvrpcpb"
 	"github.com/pingcap/kvproto/pkg/pdpb"
@@ -43,8 +44,24 @@ type standIn struct {
 	// Which calls were carried out, and how many were refused for their region.
 	served  map[tikvrpc.CmdType]int
 	refused int
+	// How often PD was asked for a region, and how many puts and prewrites have come.
+	located, queued int
+	faults
+}
+
+// faults are what a test may ask of the stores.
+type faults struct {
 	// Takes the place of every raw value that is read.
 	lie []byte
+	// How long a single put or prewrite is queued before it is carried out, whether its client still waits or not.
+	writeDelay time.Duration
+	// From the next commit on, some requests find their connection broken; and how many more will.
+	dies           bool
+	brokenRequests int
+	// How many further raw puts find their store busy.
+	busyPuts int
+	// Regions stay as they are.
+	isCalm bool
 }
 
 func start(version kvrpcpb.APIVersion) *standIn {
@@ -64,13 +81,18 @@ func start(version kvrpcpb.APIVersion) *standIn {
 }
 
 func (s *standIn) serve(register func(*grpc.Server, string)) string {
-	listener, server := must(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
+	listener, server := must(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer(grpc.WaitForHandlers(true))
+	if s.version == kvrpcpb.APIVersion_V2 {
+		// Some versions of TiKV can be told to compress for clients that have not asked.
+		server = grpc.NewServer(grpc.WaitForHandlers(true), grpc.RPCCompressor(grpc.NewGZIPCompressor()))
+	}
 	register(server, listener.Addr().String())
 	s.servers = append(s.servers, server)
 	go server.Serve(listener)
 	return listener.Addr().String()
 }
 
+// stop returns when no request is queued any more.
 func (s *standIn) stop() {
 	for _, server := range s.servers {
 		server.Stop()
@@ -100,9 +122,21 @@ func (s *standIn) change(id uint64, bound []byte) {
 		next, _, _, _ := s.cluster.GetRegionByKey(region.EndKey)
 		s.cluster.Merge(id, next.Id)
 	case bound != nil && holder.Id == id && string(bound) != string(region.StartKey):
-		peers := s.cluster.AllocIDs(len(region.Peers))
-		s.cluster.SplitRaw(id, s.cluster.AllocID(), bound, peers, peers[rand.N(len(peers))])
+		s.split(bound)
 	}
+}
+
+func (s *standIn) split(bound []byte) {
+	region, _, _, _ := s.cluster.GetRegionByKey(bound)
+	peers := s.cluster.AllocIDs(len(region.Peers))
+	s.cluster.SplitRaw(region.Id, s.cluster.AllocID(), bound, peers, peers[rand.N(len(peers))])
+}
+
+// locked runs what looks at it, or changes it, while it serves.
+func (s *standIn) locked(work func()) {
+	s.Lock()
+	defer s.Unlock()
+	work()
 }
 
 type pd struct {
@@ -135,6 +169,7 @@ func (p *pd) GetMembers(context.Context, *pdpb.GetMembersRequest) (*pdpb.GetMemb
 func (p *pd) GetRegion(_ context.Context, r *pdpb.GetRegionRequest) (*pdpb.GetRegionResponse, error) {
 	p.Lock()
 	defer p.Unlock()
+	p.located++
 	region, leader, _, _ := p.cluster.GetRegionByKey(r.RegionKey)
 	if region.Id == p.leaderless {
 		p.change(region.Id, nil)

@@ -1,9 +1,10 @@
 //! gRPC calls straight on HTTP/2.
 
-use std::{fmt, net::SocketAddr, time::Duration};
+use std::{fmt, io::Read, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use flate2::read::{GzDecoder, ZlibDecoder};
 use h2::{RecvStream, SendStream, client::SendRequest};
 use http::{HeaderMap, HeaderValue, Request, Uri, header, uri::PathAndQuery};
 use prost::Message;
@@ -17,16 +18,16 @@ use crate::allowance::Allowance;
 
 /// Before each message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
+/// The most that a compressed answer may make.
+const INFLATED_BYTES_MAX: u64 = 2 << 30;
 /// How long a cluster may owe an answer beyond the time that is measured.
 pub(crate) const ANSWER_WAIT_MAX: Duration = Duration::from_mins(2);
 
 /// Makes connections to clusters that run already.
 pub trait Dial: Clone + Send + Sync + 'static {
-    /// A new connection to `endpoint`, on which nothing has been said but TLS.
-    fn dial(&self, endpoint: &str) -> impl Future<Output = Result<Dialled>> + Send;
-
-    /// What calls to `endpoint` show, if it is of an etcd cluster that has users.
-    fn token(&self, endpoint: &str) -> impl Future<Output = Result<Option<HeaderValue>>> + Send;
+    /// A new connection to `endpoint`, on which nothing has been said but TLS. Only etcd's API `has_users`.
+    fn dial(&self, endpoint: &str, has_users: bool)
+    -> impl Future<Output = Result<Dialled>> + Send;
 }
 
 /// A connection, plain or not.
@@ -40,6 +41,8 @@ pub struct Dialled {
     pub socket: Box<dyn Socket>,
     /// Scheme and authority of every call.
     pub uri: Uri,
+    /// What every call shows, if the cluster has users.
+    pub token: Option<HeaderValue>,
 }
 
 impl fmt::Debug for Dialled {
@@ -71,20 +74,19 @@ impl Channel {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         let uri = format!("http://{address}").parse()?;
-        Self::over(Dialled { socket: Box::new(socket), uri }).await
+        Self::over(Dialled { socket: Box::new(socket), uri, token: None }).await
     }
 
     /// As the user that `dial` knows.
     pub(crate) async fn dial(dial: &impl Dial, endpoint: &str) -> Result<Self> {
-        let channel = Self::dial_nameless(dial, endpoint).await?;
-        Ok(Self { token: patiently(dial.token(endpoint)).await?, ..channel })
+        Self::over(patiently(dial.dial(endpoint, true)).await?).await
     }
 
     pub(crate) async fn dial_nameless(dial: &impl Dial, endpoint: &str) -> Result<Self> {
-        Self::over(patiently(dial.dial(endpoint)).await?).await
+        Self::over(patiently(dial.dial(endpoint, false)).await?).await
     }
 
-    async fn over(Dialled { socket, uri }: Dialled) -> Result<Self> {
+    async fn over(Dialled { socket, uri, token }: Dialled) -> Result<Self> {
         let (sender, connection) = h2::client::Builder::new()
             .initial_window_size(1 << 20)
             .initial_connection_window_size(16 << 20)
@@ -92,7 +94,7 @@ impl Channel {
             .handshake(socket)
             .await?;
         tokio::spawn(connection);
-        Ok(Self { sender, uri, token: None, allowance: None })
+        Ok(Self { sender, uri, token, allowance: None })
     }
 
     pub(crate) fn within(self, allowance: &Allowance) -> Self {
@@ -155,9 +157,10 @@ impl Call {
 
     pub(crate) async fn next<A: Message + Default>(&mut self) -> Result<A> {
         self.fill(PREFIX_BYTES).await?;
-        let (_, bytes) = (self.unread.get_u8(), self.unread.get_u32() as usize);
+        let (is_compressed, bytes) = (self.unread.get_u8() != 0, self.unread.get_u32() as usize);
         self.fill(bytes).await?;
-        Ok(A::decode(self.unread.split_to(bytes).freeze())?)
+        let message = self.unread.split_to(bytes).freeze();
+        Ok(A::decode(if is_compressed { inflate(&message, INFLATED_BYTES_MAX)? } else { message })?)
     }
 
     async fn fill(&mut self, bytes: usize) -> Result<()> {
@@ -204,6 +207,18 @@ pub(crate) fn frame(message: &impl Message) -> Result<Bytes> {
     Ok(framed.into())
 }
 
+/// Nobody has asked for it, but some versions of TiKV compress for every client once they are told to.
+fn inflate(message: &[u8], bytes_max: u64) -> Result<Bytes> {
+    let mut inflated = Vec::new();
+    let read = match message {
+        [0x1f, 0x8b, ..] => GzDecoder::new(message).take(bytes_max + 1).read_to_end(&mut inflated),
+        _ => ZlibDecoder::new(message).take(bytes_max + 1).read_to_end(&mut inflated),
+    };
+    let bytes = read.context("an answer is compressed, and neither by gzip nor by deflate")?;
+    ensure!(bytes as u64 <= bytes_max, "a compressed answer has more than {bytes_max} bytes");
+    Ok(inflated.into())
+}
+
 fn check_status(headers: &HeaderMap) -> Result<()> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let status = text("grpc-status").unwrap_or("0");
@@ -218,6 +233,16 @@ fn check_status(headers: &HeaderMap) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_compressed_answer_is_inflated_up_to_a_limit() {
+        let mut compressed = Vec::new();
+        let mut encoder =
+            flate2::read::ZlibEncoder::new(&[7; 100][..], flate2::Compression::fast());
+        encoder.read_to_end(&mut compressed).unwrap();
+        assert_eq!(inflate(&compressed, 100).unwrap(), [7; 100][..]);
+        assert!(inflate(&compressed, 99).is_err() && inflate(b"snappy", 100).is_err());
+    }
 
     #[tokio::test]
     async fn one_refused_client_ends_the_others() {

@@ -32,6 +32,7 @@ impl<D: Dial> Cluster<D> {
         };
         let mut ids = Vec::new();
         for channel in cluster.connect_many(endpoints.len().try_into()?).await? {
+            patiently(requests::check_not_pd(&channel)).await?;
             ids.push(patiently(requests::check_unused(&channel, load)).await?);
         }
         ids.dedup();

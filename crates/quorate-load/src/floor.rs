@@ -19,6 +19,7 @@ use crate::{
     processes,
     requests::Asker,
     run,
+    writers::Writers,
 };
 
 const TRIES: u16 = 500;
@@ -72,8 +73,8 @@ async fn call_cpu_us() -> Result<f64> {
         });
         anyhow::Ok(processes::cpu("thread-self")?.saturating_sub(before))
     });
-    let calls =
-        run::ask(Asker::all(&channels, &load), &load, Duration::from_secs(1)).await?.count();
+    let (askers, writers) = (Asker::all(&channels, &load), Writers::default());
+    let calls = run::ask(askers, &writers, &load, Duration::from_secs(1)).await?.count();
     drop(channels);
     Ok(server.await??.as_secs_f64() * 1e6 / calls as f64)
 }

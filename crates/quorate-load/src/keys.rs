@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use crate::{
     client::{all_succeed, patiently},
     load::{Kind, Workload},
+    writers::Writers,
 };
 
 pub(crate) const KEY_BYTES: usize = 64;
@@ -57,7 +58,12 @@ impl Workload {
     }
 
     /// Has the first so many keys written once, by a `write` for each batch of their numbers.
-    pub(crate) async fn fill<F>(&self, keys: u32, write: impl Fn(Range<u32>) -> F) -> Result<()>
+    pub(crate) async fn fill<F>(
+        &self,
+        writers: &Writers,
+        keys: u32,
+        write: impl Fn(Range<u32>) -> F,
+    ) -> Result<()>
     where
         F: Future<Output = Result<()>> + Send + 'static,
     {
@@ -66,7 +72,7 @@ impl Workload {
             if writes.len() == FILLERS {
                 writes.join_next().await.transpose()?.transpose()?;
             }
-            writes.spawn(patiently(write(first..keys.min(first + batch))));
+            writes.spawn(writers.spawn(patiently(write(first..keys.min(first + batch)))));
         }
         all_succeed(writes).await
     }

@@ -21,6 +21,7 @@ mod run;
 mod subject;
 mod tikv;
 mod watchers;
+mod writers;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -32,7 +33,7 @@ pub use crate::{
     report::Comparison,
     subject::Subject,
 };
-use crate::{cluster::Cluster, load::Scope, report::Figures, subject::Source};
+use crate::{cluster::Cluster, load::Scope, report::Figures, subject::Source, writers::Writers};
 
 /// What is measured, and how often.
 #[derive(Debug, clap::Args)]
@@ -104,10 +105,14 @@ impl Bench {
         stop: impl Future,
     ) -> Result<Comparison> {
         let mut clusters: Vec<_> = self.subjects.iter().map(|_| None).collect();
+        let writers = Writers::default();
         let mut outcome = tokio::select! {
-            compared = self.take_turns(load, dial, ran, &mut clusters) => compared,
+            compared = self.take_turns(load, dial, &writers, ran, &mut clusters) => compared,
             _ = stop => Err(anyhow::anyhow!("interrupted")),
         };
+        if let Err(late) = writers.finish().await {
+            outcome = outcome.context(late);
+        }
         for (subject, cluster) in self.subjects.iter().zip(clusters) {
             if let Some(cluster) = cluster
                 && let Err(error) = cluster.clean_up(load).await
@@ -123,6 +128,7 @@ impl Bench {
         &self,
         load: &Workload,
         dial: &D,
+        writers: &Writers,
         ran: impl Fn(),
         clusters: &mut [Option<Measured<D>>],
     ) -> Result<Comparison> {
@@ -141,7 +147,7 @@ impl Bench {
                     *kept = Some(Measured::Etcd(Cluster::start(program, &self.dir(), load)?));
                 }
                 let Some(cluster) = kept else { bail!("{} has no cluster", subject.name) };
-                let figures = Box::pin(cluster.run(load, lasts)).await;
+                let figures = Box::pin(cluster.run(writers, load, lasts)).await;
                 runs.push(figures.with_context(|| format!("{} on {}", load.name, subject.name))?);
                 kept.take_if(|_| matches!(subject.source, Source::Program(_)) && !self.fill_once);
                 ran();
@@ -186,17 +192,22 @@ impl<D: Dial> Measured<D> {
         })
     }
 
-    async fn run(&mut self, load: &Workload, lasts: Duration) -> Result<Figures> {
+    async fn run(
+        &mut self,
+        writers: &Writers,
+        load: &Workload,
+        lasts: Duration,
+    ) -> Result<Figures> {
         match self {
-            Self::Etcd(cluster) => run::run(cluster, load, lasts).await,
-            Self::Tikv(cluster) => cluster.run(load, lasts).await,
+            Self::Etcd(cluster) => run::run(cluster, writers, load, lasts).await,
+            Self::Tikv(cluster) => cluster.run(writers, load, lasts).await,
         }
     }
 
     async fn clean_up(self, load: &Workload) -> Result<()> {
         match self {
             Self::Etcd(cluster) => cluster.clean_up(load).await,
-            Self::Tikv(cluster) => cluster.clean_up(load).await,
+            Self::Tikv(cluster) => Box::pin(cluster.clean_up(load)).await,
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::{
     client::{Call, Channel, patiently},
     load::{Kind, Workload},
     run::Asks,
+    writers::Writers,
 };
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
@@ -45,7 +46,19 @@ pub(crate) async fn check_unused(channel: &Channel, load: &Workload) -> Result<u
     Ok(header.unwrap_or_default().cluster_id)
 }
 
-/// Deletes the load's keys from `first` on. Puts of clients that were cut off may come later, so it goes on until it finds none.
+/// Refuses the etcd inside TiKV's placement driver, whose leadership and timestamps hang on that store's speed.
+pub(crate) async fn check_not_pd(channel: &Channel) -> Result<()> {
+    let request = pb::RangeRequest { key: "/pd/cluster_id".into(), ..Default::default() };
+    // A user may be forbidden to read it; PD has no users.
+    let is_pd = matches!(channel.unary(RANGE, &request).await, Ok(RangeCount { count: 1.. }));
+    ensure!(
+        !is_pd,
+        "this is the store of TiKV's placement driver: for TiKV, put tikv:// before its endpoints"
+    );
+    Ok(())
+}
+
+/// Deletes the load's keys from `first` on. Puts whose connection broke may come later, so it goes on until it finds none.
 pub(crate) async fn clear(channel: &Channel, load: &Workload, first: u32) -> Result<()> {
     for from in (first..u32::MAX - CLEARED_KEYS_MAX).step_by(CLEARED_KEYS_MAX as usize) {
         if delete(channel, load, from..from + CLEARED_KEYS_MAX).await? == 0 {
@@ -89,13 +102,18 @@ pub(crate) async fn leads(address: SocketAddr) -> Result<bool> {
 }
 
 /// Writes so many keys of the load once.
-pub(crate) async fn fill(channel: &Channel, load: &Workload, keys: u32) -> Result<()> {
+pub(crate) async fn fill(
+    channel: &Channel,
+    writers: &Writers,
+    load: &Workload,
+    keys: u32,
+) -> Result<()> {
     let write = |numbers: Range<u32>| {
         let success = numbers.map(|number| put_op(number, load)).collect();
         let (channel, txn) = (channel.clone(), pb::TxnRequest { success, ..Default::default() });
         async move { channel.write(TXN, &txn).await }
     };
-    load.fill(keys, write).await
+    load.fill(writers, keys, write).await
 }
 
 pub(crate) async fn delete_all(channel: &Channel, load: &Workload) -> Result<()> {

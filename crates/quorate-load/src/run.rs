@@ -15,6 +15,7 @@ use crate::{
     report::{Figure, Figures},
     requests::{self, Asker},
     watchers::{self, Watchers},
+    writers::Writers,
 };
 
 /// How many keys are written again right before a kill, so that there is a log to replay.
@@ -29,13 +30,14 @@ pub(crate) trait Asks: Send + 'static {
 /// On a cluster that speaks etcd's API.
 pub(crate) async fn run(
     cluster: &mut Cluster<impl Dial>,
+    writers: &Writers,
     load: &Workload,
     lasts: Duration,
 ) -> Result<Figures> {
     cluster.ready(load).await?;
     if load.kind != Kind::IdleWatch {
-        prepare(&cluster.connect().await?, load, std::mem::replace(&mut cluster.is_filled, true))
-            .await?;
+        let is_filled = std::mem::replace(&mut cluster.is_filled, true);
+        prepare(&cluster.connect().await?, writers, load, is_filled).await?;
         cluster.ready(load).await?;
     }
     let first = cluster.connect().await?;
@@ -54,11 +56,11 @@ pub(crate) async fn run(
         (Kind::Watch | Kind::SlowWatch, processes) => {
             let _unread = patiently(Watchers::create(&slow, 1, load)).await?;
             let streams = patiently(Watchers::create(&channels, load.clients, load)).await?;
-            let work = watchers::write_and_listen(&first, streams, load, lasts);
+            let work = watchers::write_and_listen(&first, writers, streams, load, lasts);
             measure(processes.as_deref(), load, lasts, work).await
         }
         (_, processes) => {
-            let work = ask(Asker::all(&channels, load), load, lasts);
+            let work = ask(Asker::all(&channels, load), writers, load, lasts);
             let asking = measure(processes.as_deref(), load, lasts, work);
             let (mut figures, beside) = tokio::try_join!(asking, beside(&first, load, lasts / 4))?;
             figures.extend(beside);
@@ -68,35 +70,41 @@ pub(crate) async fn run(
 }
 
 /// Writes the keys, as far as an earlier round has not left them as they are needed.
-async fn prepare(channel: &Channel, load: &Workload, is_filled: bool) -> Result<()> {
+async fn prepare(
+    channel: &Channel,
+    writers: &Writers,
+    load: &Workload,
+    is_filled: bool,
+) -> Result<()> {
     requests::clear(channel, load, load.keys).await?;
     if !is_filled || load.kind == Kind::Delete {
-        requests::fill(channel, load, load.keys).await?;
+        requests::fill(channel, writers, load, load.keys).await?;
     }
     if matches!(load.kind, Kind::Compact | Kind::Disk) {
-        requests::fill(channel, load, load.keys).await?;
+        requests::fill(channel, writers, load, load.keys).await?;
     } else if load.kind == Kind::Restart {
-        requests::fill(channel, load, load.keys.min(REPLAYED_KEYS)).await?;
+        requests::fill(channel, writers, load, load.keys.min(REPLAYED_KEYS)).await?;
     }
     Ok(())
 }
 
 pub(crate) async fn ask(
     askers: impl Iterator<Item = impl Asks>,
+    writers: &Writers,
     load: &Workload,
     lasts: Duration,
 ) -> Result<Latencies> {
     let (begun, latencies, mut clients) = (Instant::now(), Latencies::new(), JoinSet::new());
     for (number, mut asker) in (0..).zip(askers) {
         let mut pace = Pace::new(begun, lasts, load.rate, (number, load.clients));
-        let latencies = latencies.clone();
-        clients.spawn(async move {
-            while let Some(since) = pace.next().await {
+        let (latencies, mut over) = (latencies.clone(), writers.over());
+        clients.spawn(writers.spawn(async move {
+            while let Some(since) = over.unless(pace.next()).await {
                 asker.ask().await?;
                 latencies.record(since);
             }
             Ok(())
-        });
+        }));
     }
     all_succeed(clients).await?;
     Ok(latencies)

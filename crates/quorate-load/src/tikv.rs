@@ -34,6 +34,7 @@ use crate::{
     load::{Kind, Workload},
     report::{Figure, Figures},
     run::{self, Asks},
+    writers::Writers,
 };
 
 /// The kinds of load that TiKV's API has requests for.
@@ -73,21 +74,28 @@ impl<D: Dial> Cluster<D> {
         };
         ensure!(
             !patiently(has_keys(&router(keyspace), load.whole_prefix())).await?,
-            "{} has keys: give another --prefix, or delete them if an earlier run has left them",
+            "{} has keys: give another --prefix, or delete them with a client of TiKV if an earlier run has left them",
             load.prefix
         );
         Ok(Self { endpoints: endpoints.to_vec(), dial: dial.clone(), keyspace, is_filled: false })
     }
 
-    pub(crate) async fn run(&mut self, load: &Workload, lasts: Duration) -> Result<Figures> {
+    pub(crate) async fn run(
+        &mut self,
+        writers: &Writers,
+        load: &Workload,
+        lasts: Duration,
+    ) -> Result<Figures> {
         let regions = self.regions().await?;
         let router = || Arc::new(Router::new(Arc::clone(&regions), &self.dial));
         if !std::mem::replace(&mut self.is_filled, true) {
             // Once more: another column of the table may be the same cluster, and have been filled meanwhile.
             check_mode(&regions.pd, self.keyspace, &self.dial).await?;
             let router = router();
-            load.fill(load.keys, |numbers| put_all(Arc::clone(&router), load.clone(), numbers))
-                .await?;
+            load.fill(writers, load.keys, |numbers| {
+                put_all(Arc::clone(&router), load.clone(), numbers)
+            })
+            .await?;
         }
         let routers: Vec<_> = (0..load.connections()).map(|_| router()).collect();
         for router in &routers {
@@ -98,31 +106,34 @@ impl<D: Dial> Cluster<D> {
             load: load.clone(),
             own: load.keys + number,
             asked: 0,
-            written: None,
+            swapped: None,
         });
         let retries = || routers.iter().map(|router| router.retries.load(Relaxed)).sum::<u64>();
         let before = retries();
-        let mut figures = run::measure(None, load, lasts, run::ask(askers, load, lasts)).await?;
+        let mut figures =
+            run::measure(None, load, lasts, run::ask(askers, writers, load, lasts)).await?;
         figures.insert(Figure::Retries, (retries() - before) as f64);
         Ok(figures)
     }
 
-    /// Writes of clients that were cut off may come later, so it goes on until it finds no key.
+    /// The loss of a store, or of PD's leader, may be what has ended the run: it waits for their successors.
     pub(crate) async fn clean_up(self, load: &Workload) -> Result<()> {
-        let router = Router::new(self.regions().await?, &self.dial);
-        let keys = load.key(0)..load.key(u32::MAX);
+        let mut pauses = Backoff::default();
         patiently(async {
             loop {
-                Operation::begin(&router)
-                    .await?
-                    .delete_range(within(&router, keys.clone()))
-                    .await?;
-                if !has_keys(&router, keys.clone()).await? {
-                    return Ok(());
-                }
+                let Err(error) = self.clear(load).await else { return Ok(()) };
+                tokio::time::sleep(pauses.next().ok_or(error)?).await;
             }
         })
         .await
+    }
+
+    async fn clear(&self, load: &Workload) -> Result<()> {
+        let router = Router::new(self.regions().await?, &self.dial);
+        let keys = load.key(0)..load.key(u32::MAX);
+        Operation::begin(&router).await?.delete_range(within(&router, keys.clone())).await?;
+        ensure!(!has_keys(&router, keys).await?, "keys come after they were deleted");
+        Ok(())
     }
 
     /// From a new connection to PD: its leader may have changed.
@@ -132,7 +143,7 @@ impl<D: Dial> Cluster<D> {
     }
 }
 
-/// A get, which a store refuses if it has another version of the API. A raw scan would answer that there is nothing.
+/// A get, which a store refuses if it has another version of the API.
 async fn probe(router: &Router<impl Dial>, load: &Workload) -> Result<()> {
     let key = router.regions.keyspace.key(load.key(0));
     let got = Operation::begin(router).await?.get(&key).await;
@@ -229,48 +240,57 @@ struct Asker<D> {
     /// The number of a key that nobody else writes.
     own: u32,
     asked: u32,
-    /// What that key holds.
-    written: Option<Bytes>,
+    /// What the last swap has put there.
+    swapped: Option<Bytes>,
 }
 
 impl<D: Dial> Asks for Asker<D> {
     async fn ask(&mut self) -> Result<()> {
         self.asked += 1;
-        let (number, mut backoff) =
-            (self.load.random_key(self.asked + self.own), Backoff::default());
+        let (Self { router, load, .. }, turn) = (&*self, self.asked + self.own);
+        let written = if load.kind == Kind::Swap {
+            Some(pair(router, load, self.own))
+        } else {
+            load.is_put(turn).then(|| pair(router, load, load.random_key(turn)))
+        };
+        let (first, mut backoff) = (load.random_key(turn), Backoff::default());
+        let mut operation = Operation::begin(router).await?;
         loop {
-            match self.attempt(number).await {
-                Err(error) if error.is::<Conflict>() => {
-                    self.router.pause(&mut backoff, error).await?;
-                }
-                outcome => return outcome,
+            let outcome = match &written {
+                Some(pair) => self.write(&operation, pair).await,
+                None => self.read(&operation, first).await,
+            };
+            match outcome {
+                Err(error) if error.is::<Conflict>() => router.pause(&mut backoff, error).await?,
+                outcome => break outcome?,
+            }
+            // A reader keeps its timestamp, so that later locks are not in its way.
+            if written.is_some() {
+                operation = Operation::begin(router).await?;
             }
         }
+        self.swapped = written.filter(|_| load.kind == Kind::Swap).map(|pair| pair.value);
+        Ok(())
     }
 }
 
 impl<D: Dial> Asker<D> {
-    async fn attempt(&mut self, number: u32) -> Result<()> {
-        let Self { router, load, .. } = &*self;
-        let operation = Operation::begin(router).await?;
-        if load.kind == Kind::Swap {
-            let pair = pair(router, load, self.own);
-            let value = pair.value.clone();
-            match &self.written {
-                None => operation.put(&[pair]).await?,
-                Some(previous) => ensure!(
-                    operation.swap(pair, previous).await?,
-                    "a key has another value than its only writer gave it"
-                ),
-            }
-            self.written = Some(value);
-        } else if load.is_put(self.asked + self.own) {
-            operation.put(&[pair(router, load, number)]).await?;
-        } else if load.span_keys == 1 {
-            let bytes = operation.get(&router.regions.keyspace.key(load.key(number))).await?.len();
+    async fn write(&self, operation: &Operation<'_, D>, pair: &KvPair) -> Result<()> {
+        let Some(previous) = &self.swapped else {
+            return operation.put(std::slice::from_ref(pair)).await;
+        };
+        let had_it = operation.swap(pair.clone(), previous).await?;
+        ensure!(had_it, "a key has another value than its only writer gave it");
+        Ok(())
+    }
+
+    async fn read(&self, operation: &Operation<'_, D>, first: u32) -> Result<()> {
+        let Self { router, load, .. } = self;
+        if load.span_keys == 1 {
+            let bytes = operation.get(&router.regions.keyspace.key(load.key(first))).await?.len();
             ensure!(bytes == load.value_bytes as usize, "a value has {bytes} bytes");
         } else {
-            let keys = load.key(number)..load.key(number + load.span_keys);
+            let keys = load.key(first)..load.key(first + load.span_keys);
             let count = operation.scan(within(router, keys), load.span_keys).await?;
             ensure!(count == load.span_keys, "a range of {} keys has {count}", load.span_keys);
         }

@@ -12,6 +12,7 @@ use crate::{
     load::{Kind, Workload},
     pace::{Latencies, Pace},
     requests,
+    writers::Writers,
 };
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -73,7 +74,8 @@ impl Watchers {
 
 /// Writes the watched key for so long, and waits until every watcher has heard of every put.
 pub(crate) async fn write_and_listen(
-    writer: &Channel,
+    channel: &Channel,
+    writers: &Writers,
     streams: Vec<Watchers>,
     load: &Workload,
     lasts: Duration,
@@ -84,7 +86,8 @@ pub(crate) async fn write_and_listen(
     let put = async |time: u64| {
         let mut put = requests::put(0, load);
         put.value = [&time.to_be_bytes()[..], &put.value.slice(size_of::<u64>()..)].concat().into();
-        writer.write::<()>(requests::PUT, &put).await
+        let channel = channel.clone();
+        writers.spawn(async move { channel.write(requests::PUT, &put).await }).await
     };
     let (mut pace, mut events) = (Pace::new(begun, lasts, load.rate, (0, 1)), 0);
     let writing = async {

@@ -5,15 +5,9 @@ use std::{ffi::OsString, fs, path::PathBuf};
 use anyhow::{Context, anyhow};
 use clap::Parser;
 use quorate_load::{Bench, Dial, Dialled, Subject, Workload};
-use tonic::{
-    codegen::{
-        Service,
-        http::{
-            HeaderValue,
-            uri::{Scheme, Uri},
-        },
-    },
-    transport::Channel as Connection,
+use tonic::codegen::{
+    Service,
+    http::uri::{Scheme, Uri},
 };
 
 use super::{
@@ -98,26 +92,22 @@ async fn measure(
 }
 
 impl Dial for Session {
-    async fn dial(&self, endpoint: &str) -> anyhow::Result<Dialled> {
-        // A usual connection says best what is wrong with an endpoint.
-        usual_connection(self, endpoint).await?;
+    /// By way of a usual connection, which says best what is wrong with an endpoint. The token is this endpoint's own: the last one may
+    /// be another cluster's.
+    async fn dial(&self, endpoint: &str, has_users: bool) -> anyhow::Result<Dialled> {
+        let told = |error: CallError| anyhow!(error.text);
+        let usual = self.dial_first(&mut [endpoint.to_owned()].into()).await.map_err(told)?;
+        let token = if has_users {
+            self.credentials.forget_token();
+            self.credentials.token(usual).await.map_err(|status| told(status.into()))?
+        } else {
+            None
+        };
         let Target { uri, mut connector, is_secure, .. } =
             self.target(endpoint).map_err(anyhow::Error::msg)?;
         let socket = Box::new(connector.call(uri.clone()).await?.into_inner());
         let mut parts = uri.into_parts();
         parts.scheme = Some(if is_secure { Scheme::HTTPS } else { Scheme::HTTP });
-        Ok(Dialled { socket, uri: Uri::from_parts(parts)? })
+        Ok(Dialled { socket, uri: Uri::from_parts(parts)?, token })
     }
-
-    /// This endpoint's own: the last one may be another cluster's.
-    async fn token(&self, endpoint: &str) -> anyhow::Result<Option<HeaderValue>> {
-        let usual = usual_connection(self, endpoint).await?;
-        self.credentials.forget_token();
-        self.credentials.token(usual).await.map_err(|status| anyhow!(CallError::from(status).text))
-    }
-}
-
-async fn usual_connection(session: &Session, endpoint: &str) -> anyhow::Result<Connection> {
-    let dialled = session.dial_first(&mut [endpoint.to_owned()].into()).await;
-    dialled.map_err(|error| anyhow!(error.text))
 }

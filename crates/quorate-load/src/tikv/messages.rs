@@ -157,6 +157,8 @@ pub(super) struct RegionError {
     pub(super) message: String,
     #[prost(message, tag = "2")]
     pub(super) not_leader: Option<NotLeader>,
+    #[prost(message, tag = "6")]
+    pub(super) server_is_busy: Option<()>,
     #[prost(message, tag = "9")]
     pub(super) raft_entry_too_large: Option<()>,
     #[prost(message, tag = "15")]
@@ -331,6 +333,7 @@ pub(super) struct PrewriteRequest {
     pub(super) lock_ttl: u64,
 }
 
+/// Without a commit version it is also a `BatchRollbackRequest`.
 #[derive(Message)]
 pub(super) struct CommitRequest {
     #[prost(message, required, tag = "1")]
@@ -343,11 +346,43 @@ pub(super) struct CommitRequest {
     pub(super) commit_version: u64,
 }
 
-/// Of a prewrite, and of a commit, which has one error at most.
+/// Of a prewrite, and of a commit or a rollback, which have one error at most.
 #[derive(Message)]
 pub(super) struct WriteResponse {
     #[prost(message, tag = "1")]
     pub(super) region_error: Option<RegionError>,
     #[prost(message, repeated, tag = "2")]
     pub(super) errors: Vec<KeyError>,
+}
+
+#[derive(Message)]
+pub(super) struct ScanLockRequest {
+    #[prost(message, required, tag = "1")]
+    pub(super) context: Context,
+    #[prost(uint64, tag = "2")]
+    pub(super) max_version: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(super) start_key: Bytes,
+    #[prost(uint32, tag = "4")]
+    pub(super) limit: u32,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(super) end_key: Bytes,
+}
+
+#[derive(Message)]
+pub(super) struct ScanLockResponse {
+    #[prost(message, tag = "1")]
+    pub(super) region_error: Option<RegionError>,
+    #[prost(message, tag = "2")]
+    pub(super) error: Option<KeyError>,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) locks: Vec<LockInfo>,
+}
+
+#[derive(Message)]
+pub(super) struct LockInfo {
+    #[prost(uint64, tag = "2")]
+    pub(super) lock_version: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(super) key: Bytes,
 }

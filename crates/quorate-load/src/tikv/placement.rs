@@ -154,17 +154,22 @@ pub(super) struct RegionCache {
     pub(super) pd: Pd,
     pub(super) keyspace: Keyspace,
     regions: Mutex<BTreeMap<Bytes, Arc<Region>>>,
+    /// Held while PD is asked: all clients miss the same region at once, and one answer serves them.
+    asking: tokio::sync::Mutex<()>,
 }
 
 impl RegionCache {
     pub(super) fn new(pd: &Pd, keyspace: Keyspace) -> Self {
-        Self { pd: pd.clone(), keyspace, regions: Mutex::default() }
+        Self { pd: pd.clone(), keyspace, regions: Mutex::default(), asking: ().into() }
     }
 
     /// `None` while PD knows no region for `key`, or no leader of it.
     pub(super) async fn locate(&self, key: &Bytes) -> Result<Option<Arc<Region>>> {
-        let known = self.regions().range::<Bytes, _>(..=key).next_back().map(|it| Arc::clone(it.1));
-        if let Some(region) = known.filter(|region| region.contains(key)) {
+        if let Some(region) = self.known(key) {
+            return Ok(Some(region));
+        }
+        let _asking = self.asking.lock().await;
+        if let Some(region) = self.known(key) {
             return Ok(Some(region));
         }
         let request =
@@ -195,6 +200,12 @@ impl RegionCache {
             let led = leader.map(|leader| Arc::new(Region { leader, ..Region::clone(region) }));
             regions.extend(led.map(|led| (region.start.clone(), led)));
         }
+    }
+
+    fn known(&self, key: &Bytes) -> Option<Arc<Region>> {
+        let regions = self.regions();
+        let (_, nearest) = regions.range::<Bytes, _>(..=key).next_back()?;
+        nearest.contains(key).then(|| Arc::clone(nearest))
     }
 
     fn remember(&self, region: Region) -> Arc<Region> {

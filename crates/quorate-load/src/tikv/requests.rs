@@ -1,6 +1,6 @@
 //! Reads and writes, raw or as optimistic transactions with a two-phase commit (Percolator).
 //!
-//! No lock is resolved: all under the prefix are those of this run, whose clients live as long as it does.
+//! Locks are waited out, not resolved: all under the prefix are those of this run, whose clients live as long as it does.
 
 use std::ops::Range;
 
@@ -25,6 +25,8 @@ const GET: &str = "/tikvpb.Tikv/KvGet";
 const SCAN: &str = "/tikvpb.Tikv/KvScan";
 const PREWRITE: &str = "/tikvpb.Tikv/KvPrewrite";
 const COMMIT: &str = "/tikvpb.Tikv/KvCommit";
+const SCAN_LOCK: &str = "/tikvpb.Tikv/KvScanLock";
+const ROLLBACK: &str = "/tikvpb.Tikv/KvBatchRollback";
 const DELETE_RANGE: &str = "/tikvpb.Tikv/KvDeleteRange";
 
 /// As long as TiKV's clients give a transaction that they keep alive.
@@ -105,7 +107,7 @@ impl<'a, D: Dial> Operation<'a, D> {
     }
 
     /// Writes pairs that are sorted by key, and commits.
-    pub(super) async fn put(self, pairs: &[KvPair]) -> Result<()> {
+    pub(super) async fn put(&self, pairs: &[KvPair]) -> Result<()> {
         if let Some(start_ts) = self.start_ts {
             self.prewrite(pairs, start_ts).await?;
             // Whatever keeps it from being committed is no conflict after which nothing is left.
@@ -138,7 +140,7 @@ impl<'a, D: Dial> Operation<'a, D> {
     }
 
     /// Writes a pair if its key has the `previous` value, and answers whether it had.
-    pub(super) async fn swap(self, pair: KvPair, previous: &Bytes) -> Result<bool> {
+    pub(super) async fn swap(&self, pair: KvPair, previous: &Bytes) -> Result<bool> {
         if self.start_ts.is_some() {
             return Ok(self.get(&pair.key).await? == previous && {
                 self.put(&[pair]).await?;
@@ -157,9 +159,14 @@ impl<'a, D: Dial> Operation<'a, D> {
         Ok(answer.succeed || answer.previous_value == pair.value)
     }
 
-    /// Removes a range with all its versions and locks, past any transaction.
+    /// Removes a range with all its versions, past any transaction.
     pub(super) async fn delete_range(&self, Range { mut start, end }: Range<Bytes>) -> Result<()> {
-        let path = if self.start_ts.is_some() { DELETE_RANGE } else { RAW_DELETE_RANGE };
+        let path = if let Some(now) = self.start_ts {
+            self.roll_back_all(start.clone()..end.clone(), now).await?;
+            DELETE_RANGE
+        } else {
+            RAW_DELETE_RANGE
+        };
         while start < end {
             let request = |context, region: &Region| pb::DeleteRangeRequest {
                 context,
@@ -170,6 +177,40 @@ impl<'a, D: Dial> Operation<'a, D> {
                 self.router.send(path, &start, request).await?;
             check_raw_error(&answer.error)?;
             start = region.clip(&end);
+        }
+        Ok(())
+    }
+
+    /// A store's resolved timestamp takes no notice of a lock that goes with a range, and would wait for it for ever (tikv/tikv,
+    /// `components/resolved_ts`). So those that a broken run has left are rolled back first.
+    async fn roll_back_all(&self, mut range: Range<Bytes>, max_version: u64) -> Result<()> {
+        while !range.is_empty() {
+            let request = |context, region: &Region| pb::ScanLockRequest {
+                context,
+                max_version,
+                start_key: range.start.clone(),
+                limit: SCAN_KEYS_MAX,
+                end_key: region.clip(&range.end),
+            };
+            let (pb::ScanLockResponse { error, mut locks, .. }, region) =
+                self.router.send(SCAN_LOCK, &range.start, request).await?;
+            check_key_error(error.as_ref())?;
+            // Older stores take no end.
+            locks.retain(|lock| range.contains(&lock.key));
+            if locks.is_empty() {
+                range.start = region.clip(&range.end);
+            }
+            for pb::LockInfo { lock_version: start_version, key } in locks {
+                let keys = || vec![key.clone()];
+                let request = |context, _: &_| pb::CommitRequest {
+                    context,
+                    start_version,
+                    keys: keys(),
+                    commit_version: 0,
+                };
+                let answer: pb::WriteResponse = self.router.send(ROLLBACK, &key, request).await?.0;
+                check_key_error(answer.errors.first())?;
+            }
         }
         Ok(())
     }

@@ -25,6 +25,8 @@ use crate::client::{Channel, Dial};
 const BACKOFF_MAX: Duration = Duration::from_secs(40);
 /// Pauses double from a millisecond up to this.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The first pause for a store that says it is busy.
+const BUSY_PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// One connection to each store that is needed, for any number of clients.
 #[derive(Debug)]
@@ -69,7 +71,11 @@ impl<D: Dial> Router<D> {
             if error.raft_entry_too_large.or(error.disk_full).is_some() {
                 return Err(refusal);
             }
-            self.regions.correct(&region, error.not_leader.and_then(|it| it.leader));
+            if error.server_is_busy.is_some() {
+                backoff.next = backoff.next.max(BUSY_PAUSE_MIN);
+            } else {
+                self.regions.correct(&region, error.not_leader.and_then(|it| it.leader));
+            }
             self.pause(&mut backoff, refusal).await?;
         }
     }
@@ -122,6 +128,8 @@ fn words(error: &RegionError) -> &str {
         "its disk is full"
     } else if error.raft_entry_too_large.is_some() {
         "the request is too large for its log"
+    } else if error.server_is_busy.is_some() {
+        "it is busy"
     } else if error.message.is_empty() {
         "it does not serve the region as it was named"
     } else {
@@ -145,7 +153,14 @@ macro_rules! answers {
     )*};
 }
 
-answers!(pb::GetResponse, pb::RawResponse, pb::RawCasResponse, pb::ScanResponse, pb::WriteResponse);
+answers!(
+    pb::GetResponse,
+    pb::RawResponse,
+    pb::RawCasResponse,
+    pb::ScanResponse,
+    pb::ScanLockResponse,
+    pb::WriteResponse
+);
 
 /// Another transaction was in the way, and nothing was written: a new one may succeed.
 #[derive(Debug)]
