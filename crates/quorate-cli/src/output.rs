@@ -20,6 +20,11 @@ pub(crate) fn line(text: impl fmt::Display) -> io::Result<()> {
     out.flush()
 }
 
+/// With commas between, as flags take lists.
+pub(crate) fn listed(items: impl IntoIterator<Item = impl fmt::Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}
+
 /// Says why the program fails, and what to do about it.
 pub(crate) fn error(text: &str) {
     complain(format_args!("{} {text}", paint(Screen::of(&io::stderr()), BAD, "Error:")));

@@ -43,7 +43,9 @@ pub(crate) fn keep(vfs: &dyn Vfs, data_dir: &Path, reason: Reason, recording: &[
     let dir = data_dir.join("flight");
     match write(vfs, &dir, reason, recording) {
         Ok(name) => tracing::info!(file = %dir.join(name).display(), "flight recording kept"),
-        Err(error) => tracing::error!(?reason, %error, "the flight recording can't be kept"),
+        Err(error) => {
+            tracing::error!(reason = reason.name(), %error, "the flight recording can't be kept")
+        }
     }
 }
 

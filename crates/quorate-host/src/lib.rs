@@ -89,7 +89,7 @@ pub use raft_loop::RaftLoop;
 pub use raft_status::{Leadership, RaftStatus};
 pub use receiving::head as snapshot_head;
 pub use refusals::LinePace;
-pub use remains::{Remains, is_damage};
+pub use remains::{Remains, is_damage, log_unopened};
 pub use replica::{NewestState, Parts, Replica, StateSource};
 pub use seeding::Seeding;
 pub use send_rate::SNAPSHOT_BYTES_PER_SECOND;

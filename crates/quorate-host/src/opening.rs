@@ -8,16 +8,13 @@
 
 use std::{
     collections::BTreeMap,
-    io::ErrorKind,
     path::Path,
     sync::{Arc, OnceLock},
 };
 
 use anyhow::{Context, ensure};
 use quorate_engine::Engine;
-use quorate_node::{
-    GroupConfig, GroupLog, GroupStart, LogError, LogRecord, LogStore, Node, NodeConfig,
-};
+use quorate_node::{GroupConfig, GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig};
 use quorate_raft::{
     EntryId, EntryKind, EntryMeta, EntryRange, GroupId, Index, Membership, SnapshotMeta, Term,
 };
@@ -107,7 +104,7 @@ impl Opening {
         let on_sync = SyncObserver::new(move |took| counted.observe(Observed::LogSynced(took)));
         wal.on_sync = Some(on_sync);
         let (log, logs) = Wal::open(Arc::clone(&vfs), &config.data_dir.join("wal"), wal)
-            .map_err(|error| explained(error, &config.data_dir))?;
+            .map_err(|error| crate::log_unopened(error, &config.data_dir))?;
         let is_known = |group| logs.contains_key(&group);
         let removed = group_files::tidy(&*vfs, &config.data_dir, is_known)?;
         let door = Door::open(&*vfs, &config.data_dir, identity.me, logs.is_empty(), &mut random)?;
@@ -213,7 +210,12 @@ impl Opening {
             starts.push(start);
             replicas.insert(replica.group, replica);
         }
-        ensure!(logs.is_empty(), "the log holds groups that nobody opened: {:?}", logs.keys());
+        let others: Vec<_> = logs.keys().map(ToString::to_string).collect();
+        ensure!(
+            others.is_empty(),
+            "the log holds groups that nobody opened: {}",
+            others.join(", ")
+        );
         directory.settle()?;
         tell(&host, &starts);
         let node = Node::recover(config, starts, host.clock.now(), seed)?;
@@ -308,16 +310,6 @@ fn read_memberships(start: &GroupStart, log: &mut Wal) -> anyhow::Result<Vec<Mem
         membership.with_context(|| format!("entry {index} of group {} can't be read", start.group))
     };
     changes.map(read).collect()
-}
-
-/// What a lock that somebody else holds means to an operator.
-fn explained(error: LogError, data_dir: &Path) -> anyhow::Error {
-    let is_held =
-        matches!(&error, LogError::Io { source, .. } if source.kind() == ErrorKind::WouldBlock);
-    if is_held {
-        return anyhow::anyhow!("{} is in use by another process", data_dir.display());
-    }
-    anyhow::Error::from(error).context("open the log")
 }
 
 fn tell(host: &Host, starts: &[GroupStart]) {

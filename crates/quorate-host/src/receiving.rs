@@ -288,11 +288,10 @@ impl Incoming {
 
 /// The file holds the state after the entry that its sender named, with the same members.
 fn check_end(file: &IncomingSnapshot, told: &SnapshotMeta) -> anyhow::Result<()> {
-    let found = file.head().and_then(read_head);
-    anyhow::ensure!(
-        found.as_ref() == Some(told),
-        "it was told to be of {told:?}, and its head says {found:?}"
-    );
+    let found = file.head().and_then(read_head).context("its head can't be read")?;
+    let (last, said) = (told.last, found.last);
+    anyhow::ensure!(said == last, "it was told to be of entry {last}, and its head says {said}");
+    anyhow::ensure!(found == *told, "its head names other members than its sender did");
     Ok(())
 }
 

@@ -107,7 +107,22 @@ pub(crate) fn lock(vfs: &dyn Vfs, dir: &Path) -> anyhow::Result<Box<dyn VfsLock>
     let wal = dir.join("wal");
     vfs.create_dir_all(&wal).with_context(|| format!("make {}", wal.display()))?;
     let lock = wal.join(LOCK_FILE);
-    vfs.lock(&lock).with_context(|| format!("{} is in use by another process", dir.display()))
+    match vfs.lock(&lock) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(in_use(dir)),
+        locked => locked.with_context(|| format!("lock {}", lock.display())),
+    }
+}
+
+/// Why the log in `data_dir` could not be opened, for an operator.
+pub fn log_unopened(error: LogError, data_dir: &Path) -> anyhow::Error {
+    if matches!(&error, LogError::Io { source, .. } if source.kind() == io::ErrorKind::WouldBlock) {
+        return in_use(data_dir);
+    }
+    anyhow::Error::from(error).context("open the log")
+}
+
+fn in_use(data_dir: &Path) -> anyhow::Error {
+    anyhow::anyhow!("{} is in use by another process", data_dir.display())
 }
 
 #[cfg(test)]

@@ -129,7 +129,8 @@ impl fmt::Display for Names<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (nth, member) in self.0.iter().enumerate() {
             let comma = if nth == 0 { "" } else { ", " };
-            write!(f, "{comma}{} ({})", member.name, member.peer_ur_ls.join(" "))?;
+            let name = if member.name.is_empty() { "not started" } else { &member.name };
+            write!(f, "{comma}{name} ({})", member.peer_ur_ls.join(" "))?;
         }
         Ok(())
     }

@@ -47,7 +47,7 @@ where
         let Some(left_out) = self.limit.admit(event.metadata()) else { return Ok(()) };
         let mut parts = Parts::default();
         event.record(&mut parts);
-        super::names::add(&mut parts.fields);
+        super::names::add(&parts.message, &mut parts.fields);
         if left_out > 0 {
             parts.fields.insert("lines-left-out".into(), left_out.into());
         }

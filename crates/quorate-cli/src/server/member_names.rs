@@ -7,15 +7,16 @@ use quorate_server::Handle;
 use crate::logging::names;
 
 /// How soon a member that has joined has its name in the log.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Until what it returns is dropped.
+/// Takes note of the members at once, before any of them is talked to, and again until what it returns is dropped.
 pub(super) fn follow(handle: Handle) -> io::Result<mpsc::Sender<()>> {
     let (alive, dropped) = mpsc::channel();
-    let refresh = move || loop {
-        names::set(handle.provenance().members.into_iter().map(|member| (member.id, member.name)));
-        if dropped.recv_timeout(REFRESH_INTERVAL) != Err(mpsc::RecvTimeoutError::Timeout) {
-            return;
+    let learn = move || names::learn(&handle.provenance().members);
+    learn();
+    let refresh = move || {
+        while dropped.recv_timeout(REFRESH_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+            learn();
         }
     };
     thread::Builder::new().name("names".into()).spawn(refresh)?;

@@ -48,7 +48,7 @@ use quorate_etcd::{
     metrics::Metrics,
     serve::{self, Running, ServeConfig, serve},
 };
-use quorate_host::{Clock, Env, JobThreads, RaftThreads, Unbroken, is_damage};
+use quorate_host::{Clock, Env, JobThreads, RaftThreads, Remains, Unbroken, is_damage};
 use quorate_net::PeerListener;
 use quorate_server::{
     ApplyLoop, AutoCompaction, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity,
@@ -61,7 +61,7 @@ use signal_hook::{
 };
 
 use self::{peer_counts::PeerCounts, sockets::PeerSockets, traces::Traces, unsynced::UnsyncedVfs};
-use crate::{demo, flags::TlsPlans, logging, tls::TlsPlan};
+use crate::{demo, flags::TlsPlans, logging, output::listed, tls::TlsPlan};
 
 /// A step of stopping that takes longer hangs: a disk does not answer.
 const STOP_STEP_MAX: Duration = Duration::from_secs(30);
@@ -156,7 +156,9 @@ impl Server {
         exit: &mpsc::Sender<News>,
     ) -> anyhow::Result<Self> {
         let identity = if config.joins { joining::identity(config)? } else { identity(config)? };
-        logging::names::set(identity.members.values().map(|it| (it.id.0, it.name.clone())));
+        // After the first start the directory says who this is, whatever the flags do.
+        let kept = Remains::find(&(Arc::new(RealVfs) as _), &config.data_dir);
+        logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
         try_addresses(config)?;
         warn_if_open_to_others(&config.data_dir);
         let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
@@ -240,10 +242,6 @@ fn tell_settings(config: &ServerConfig) {
         listen_peer_addresses = listed(&config.listen_peer),
         "starting a server"
     );
-}
-
-fn listed(addresses: &[impl ToString]) -> String {
-    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
 fn tell_ready(member: u64, cluster: u64) {

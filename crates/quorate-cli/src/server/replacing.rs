@@ -98,6 +98,7 @@ pub(super) fn replace(
 ) -> anyhow::Result<()> {
     let data_dir = &config.data_dir;
     let remains = Remains::find(&disk(), data_dir).context("it is not known whose they are")?;
+    crate::logging::names::learn_own(&remains.identity, &config.name);
     let old = remains.identity.me;
     let member = format!("{:x}", old.0);
     tracing::warn!(member, damage, "files of this member are damaged");
@@ -107,6 +108,7 @@ pub(super) fn replace(
         bail!(Interrupted);
     }
     let given = replaced.and_then(|new| {
+        crate::logging::names::learn_own(&new, &config.name);
         let new_member = format!("{:x}", new.me.0);
         remains.leave_to(new, &disk(), data_dir)?;
         tracing::warn!(member, new_member, "this member was replaced: its process goes on as the new one, and gets all data from the others");

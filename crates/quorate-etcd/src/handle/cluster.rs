@@ -91,11 +91,28 @@ async fn change<B: Backend>(
     change: MembersChange,
 ) -> Result<(u64, Vec<Member>), ServerError> {
     front.ready().await?;
-    front.audit(format_args!("member {change:x?}"));
+    front.audit(format_args!("member {}", words(&change)));
     let id = front.backend.change_members(change).await?;
     // A member that removed itself can't ask anybody any more, and shows what it has.
     let _ = front.backend.read_barrier().await;
     Ok((id, front.backend.members()))
+}
+
+/// A change as `ctl member` would ask for it.
+fn words(change: &MembersChange) -> String {
+    match change {
+        MembersChange::Add { peer_urls, is_learner, is_witness } => {
+            let learner = if *is_learner { " --learner" } else { "" };
+            let witness = if *is_witness { " --witness" } else { "" };
+            format!("add --peer-urls {}{learner}{witness}", peer_urls.join(","))
+        }
+        MembersChange::Remove(id) => format!("remove {id:x}"),
+        MembersChange::Update { id, peer_urls } => {
+            format!("update {id:x} --peer-urls {}", peer_urls.join(","))
+        }
+        MembersChange::Promote(id) => format!("promote {id:x}"),
+        MembersChange::Replace(id) => format!("replace {id:x}"),
+    }
 }
 
 fn header<B: Backend>(front: &Front<B>) -> ResponseHeader {

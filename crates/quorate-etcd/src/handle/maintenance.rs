@@ -66,9 +66,9 @@ pub async fn alarm<B: Backend>(
     if request.action() != AlarmAction::Get {
         front.permit(|access| access.root()).await?;
         front.audit(format_args!(
-            "{:?} {:?} of {:x}",
-            request.action(),
-            request.alarm(),
+            "alarm {} {} of {:x}",
+            request.action().as_str_name().to_lowercase(),
+            request.alarm().as_str_name(),
             request.member_id
         ));
     }
