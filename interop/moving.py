@@ -186,7 +186,7 @@ def one_member_killed_there_and_back(site):
     site.expect(before)
     site.ctl("put", "only in the log", "2")
     after, file = site.picture(), site.home / "quorate.db"
-    refused("must be stopped", site.quorate, "export", "--data-dir", site.first.dir, file)
+    refused("is in use by another process", site.quorate, "export", "--data-dir", site.first.dir, file)
     site.stop(signal.SIGKILL)
     ok(site.our_utl, "defrag", "--data-dir", site.first.dir)
     ok(site.quorate, "export", "--data-dir", site.first.dir, file, "--etcd-version", site.etcd_version)

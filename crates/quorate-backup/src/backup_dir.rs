@@ -9,6 +9,7 @@
 //! An old backup goes only when a new one is durable, and only one of the same series.
 
 use std::{
+    fmt,
     num::NonZeroUsize,
     path::{Path, PathBuf},
     sync::{
@@ -22,10 +23,7 @@ use bytes::Bytes;
 use quorate_kv::{HashKv, Reader};
 use quorate_storage::{EngineConfig, RedbEngine, StateDir, vfs::Vfs};
 
-use crate::{
-    Database, Export, Provenance,
-    export::{fingerprint, save},
-};
+use crate::{Database, Export, Provenance, export::save, meter::fingerprint};
 
 /// One series of backups.
 #[derive(Debug)]
@@ -47,7 +45,24 @@ pub struct BackupSource {
     export: Mutex<Option<Export>>,
     has_moved: AtomicBool,
     revision: i64,
-    summary: (HashKv, u64),
+    summary: Summary,
+}
+
+/// What a backup and the state that it shows must agree on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Summary {
+    history: HashKv,
+    fingerprint: u64,
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { history: HashKv { hash, hash_revision, compact_revision }, fingerprint } = self;
+        write!(
+            f,
+            "revision {hash_revision} (compacted {compact_revision}, HashKV {hash}, fingerprint {fingerprint:x})"
+        )
+    }
 }
 
 impl BackupSource {
@@ -126,14 +141,11 @@ impl BackupDir {
         let found = self.restored_summary(draft, &scratch);
         StateDir::remove_all(&*self.vfs, &scratch)?;
         let found = found.context("restore the backup to verify it")?;
-        ensure!(
-            found == expected,
-            "the backup restores to {found:?}, and the member has {expected:?}"
-        );
+        ensure!(found == expected, "the backup restores to {found}, and the member has {expected}");
         Ok(size_bytes)
     }
 
-    fn restored_summary(&self, backup: &Path, scratch: &Path) -> Result<(HashKv, u64)> {
+    fn restored_summary(&self, backup: &Path, scratch: &Path) -> Result<Summary> {
         let engine = RedbEngine::open(Arc::clone(&self.vfs), scratch, EngineConfig::default())?;
         let store = Database::open_backup(&*self.vfs, backup)?.load(Box::new(engine))?;
         summary(&store.reader())
@@ -156,6 +168,6 @@ impl BackupDir {
     }
 }
 
-fn summary(reader: &Reader) -> Result<(HashKv, u64)> {
-    Ok((reader.hash_kv(0)?, fingerprint(reader)?))
+fn summary(reader: &Reader) -> Result<Summary> {
+    Ok(Summary { history: reader.hash_kv(0)?, fingerprint: fingerprint(reader, |_| {})? })
 }

@@ -13,6 +13,7 @@ use quorate_storage::vfs::{Open, Vfs};
 use sha2::{Digest, Sha256};
 
 use crate::{
+    Meter, Stage,
     bolt::{BoltWriter, Layout},
     schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
 };
@@ -58,12 +59,16 @@ impl Export {
         self.layout.map_or(0, Layout::size_bytes)
     }
 
-    /// Goes on until the size of the database is known, and says it.
+    /// Goes on until the size of the database is known, and says it. The state has `in_use_bytes`.
     ///
     /// # Errors
     /// The state can't be read.
-    pub fn measure(&mut self) -> Result<u64, Error> {
-        while self.layout.is_none() && self.next().transpose()?.is_some() {}
+    pub fn measure(&mut self, in_use_bytes: u64, meter: Meter<'_>) -> Result<u64, Error> {
+        let mut tell = Stage::Measure.begin(in_use_bytes, meter);
+        while let (None, Some((dump, _))) = (self.layout, &self.pass) {
+            tell(dump.passed_bytes());
+            self.next().transpose()?;
+        }
         Ok(self.size_bytes())
     }
 
@@ -139,22 +144,6 @@ fn cluster_rows(reader: &Reader, Provenance { members, version }: Provenance) ->
         put(MEMBERS, format!("{id:x}").as_bytes(), serde_json::json!(row).to_string().as_bytes());
     }
     rows
-}
-
-/// A number that two states share if a backup carries the same data of both.
-pub(crate) fn fingerprint(reader: &Reader) -> Result<u64, Error> {
-    let mut hash = Sha256::new();
-    hash.update(reader.revision().to_be_bytes());
-    hash.update(reader.compact_revision().to_be_bytes());
-    let mut add = |bucket: Bucket, key: &[u8], value: &[u8]| {
-        for part in [bucket.name().as_bytes(), key, value] {
-            hash.update((part.len() as u64).to_be_bytes());
-            hash.update(part);
-        }
-    };
-    let mut dump = Dump::new(reader.clone());
-    while !dump.advance(&mut Budget::unlimited(), &mut add)? {}
-    Ok(hash.finalize().first_chunk().map_or(0, |head| u64::from_be_bytes(*head)))
 }
 
 /// Writes the chunks of an export as [`Export::save`] does.

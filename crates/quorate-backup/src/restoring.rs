@@ -13,7 +13,7 @@ use quorate_kv::{Applied, HashKv, Store, transfer::Loader};
 use quorate_raft::{EntryId, Index, Term};
 use quorate_storage::vfs::Vfs;
 
-use crate::export::fingerprint;
+use crate::{Meter, Stage, hash_kv, meter::fingerprint};
 
 /// Who a restored directory is to be.
 #[derive(Clone, Debug)]
@@ -45,6 +45,7 @@ pub fn restore(
     data_dir: &Path,
     member: NewMember,
     load: impl FnOnce(Box<dyn Engine>) -> Result<Store>,
+    meter: Meter<'_>,
 ) -> Result<Restored> {
     let NewMember { mut identity, term, bump_revisions } = member;
     let (seeding, engine) = Seeding::begin(vfs, data_dir)?;
@@ -62,12 +63,13 @@ pub fn restore(
     let first = Applied { index: 1, term: if is_alone { term.max(1) } else { 1 } };
     let store = loader.finish(first)?;
     if !is_alone {
-        identity.cluster_id ^= fingerprint(&store.reader())?;
+        let tell = Stage::Fingerprint.begin(store.size()?.in_use, meter);
+        identity.cluster_id ^= fingerprint(&store.reader(), tell)?;
     }
     if !store.reader().alarms()?.is_empty() {
         tracing::warn!("the data has alarms raised, which stay: see `quorate ctl alarm list`");
     }
-    let hash = store.reader().hash_kv(0)?;
+    let hash = hash_kv(&store, 0, meter)?;
     drop(store);
     seeding.finish(&identity, EntryId { term: Term(first.term), index: Index(first.index) })?;
     Ok(Restored { identity, hash })

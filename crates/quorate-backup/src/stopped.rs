@@ -10,8 +10,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate_engine::{Batch, Direction, Durability, Engine, View};
-use quorate_host::{Remains, SYSTEM_GROUP, Seeding};
+use quorate_engine::{Batch, Direction, Durability, Engine, SizeBytes, View};
+use quorate_host::{Remains, SYSTEM_GROUP, Seeding, log_unopened};
 use quorate_kv::{Committed, Rewritten, Store, TABLES};
 use quorate_node::{Envelope, LogStore};
 use quorate_raft::{EntryKind, EntryRange, Index, Term};
@@ -19,6 +19,8 @@ use quorate_storage::{
     EngineConfig, RedbEngine, Wal, WalConfig,
     vfs::{Open, Vfs},
 };
+
+use crate::{Meter, Stage};
 
 /// How much is copied, or read from the log, at a time.
 const COPIED_BYTES_MAX: usize = 4 << 20;
@@ -51,9 +53,8 @@ impl StoppedMember {
                 .with_context(|| format!("open {shown}/{part}"))?;
         }
         let (log, mut logs) =
-            Wal::open(Arc::clone(vfs), &data_dir.join("wal"), WalConfig::default()).with_context(
-                || format!("open the log of {shown}, whose server must be stopped"),
-            )?;
+            Wal::open(Arc::clone(vfs), &data_dir.join("wal"), WalConfig::default())
+                .map_err(|error| log_unopened(error, data_dir))?;
         let engine =
             RedbEngine::open(Arc::clone(vfs), &data_dir.join("state"), EngineConfig::default())?;
         let installed = engine.installed_snapshot()?;
@@ -74,11 +75,12 @@ impl StoppedMember {
     ///
     /// # Errors
     /// Those of the disk. The old file or the new one is whole.
-    pub fn defragment(mut self) -> Result<(u64, u64)> {
-        let before = self.store.size()?.total;
+    pub fn defragment(mut self, meter: Meter<'_>) -> Result<(u64, u64)> {
+        let SizeBytes { total: before, in_use, .. } = self.store.size()?;
+        let mut tell = Stage::Defragment.begin(in_use, meter);
         loop {
             match self.store.rewrite(COPIED_BYTES_MAX)? {
-                Rewritten::Partly => {}
+                Rewritten::Partly { copied_bytes } => tell(copied_bytes),
                 Rewritten::Wholly(_) => return Ok((before, self.store.size()?.total)),
                 Rewritten::Failed(error) => return Err(error.into()),
             }
@@ -89,13 +91,16 @@ impl StoppedMember {
     ///
     /// # Errors
     /// An entry can't be applied; those of the disk.
-    pub fn newest(self, mut scratch: Box<dyn Engine>) -> Result<Store> {
+    pub fn newest(self, mut scratch: Box<dyn Engine>, meter: Meter<'_>) -> Result<Store> {
         let Self { mut log, store, last } = self;
         if store.applied().index == last.0 {
             return Ok(store);
         }
-        copy(&**store.reader().view(), &mut *scratch)?;
+        let tell = Stage::Copy.begin(store.size()?.in_use, meter);
+        copy(&**store.reader().view(), &mut *scratch, tell)?;
         let mut store = Store::open(scratch)?;
+        let before = store.applied().index;
+        let mut tell = Stage::Replay.begin(last.0 - before, meter);
         while store.applied().index < last.0 {
             let first = Index(store.applied().index).next();
             let entries =
@@ -111,13 +116,14 @@ impl StoppedMember {
                 run.push(Committed { index, term: entry.meta.term.0, command, reply_bytes_max: 0 });
             }
             store.apply(&run, Durability::Relaxed)?;
+            tell(store.applied().index - before);
         }
         Ok(store)
     }
 }
 
-fn copy(from: &dyn View, to: &mut dyn Engine) -> Result<()> {
-    let (mut batch, mut bytes) = (Batch::new(), 0);
+fn copy(from: &dyn View, to: &mut dyn Engine, mut tell: impl FnMut(u64)) -> Result<()> {
+    let (mut batch, mut bytes, mut copied_bytes) = (Batch::new(), 0, 0);
     for table in TABLES {
         let mut done = Ok(());
         from.scan(
@@ -128,6 +134,8 @@ fn copy(from: &dyn View, to: &mut dyn Engine) -> Result<()> {
                 batch.put(table, key, value);
                 bytes += key.len() + value.len();
                 if bytes >= COPIED_BYTES_MAX {
+                    copied_bytes += bytes as u64;
+                    tell(copied_bytes);
                     (done, bytes) = (to.commit(std::mem::take(&mut batch), Durability::Relaxed), 0);
                 }
                 if done.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

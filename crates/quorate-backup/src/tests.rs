@@ -3,6 +3,7 @@
 mod etcd_logs;
 mod files;
 mod power_cuts;
+mod stages;
 
 use std::path::Path;
 

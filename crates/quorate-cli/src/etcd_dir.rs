@@ -5,7 +5,7 @@
 //! finished, `member.etcd` is still the member.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, TryLockError},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -17,7 +17,10 @@ use quorate_host::Seeding;
 use quorate_kv::{Applied, Store};
 use quorate_storage::vfs::{RealVfs, Vfs};
 
-use crate::progress::files::{self, Metered};
+use crate::progress::{
+    files::{self, Metered},
+    stages,
+};
 
 const MEMBER: &str = "member";
 const SET_ASIDE: &str = "member.etcd";
@@ -55,8 +58,10 @@ impl EtcdDir {
         }
         let shown = dir.display();
         let held = File::open(&database).with_context(|| format!("open {}", database.display()))?;
-        held.try_lock_shared()
-            .with_context(|| format!("etcd still runs on {shown}: stop it first"))?;
+        match held.try_lock_shared() {
+            Err(TryLockError::WouldBlock) => bail!("etcd still runs on {shown}: stop it first"),
+            locked => locked.with_context(|| format!("lock {}", database.display()))?,
+        }
         if wal_dir.is_none() && !log.is_dir() {
             bail!(
                 "{shown} holds a member of etcd without its log, which may have writes that the database lacks. Give etcd's --wal-dir to \
@@ -90,13 +95,15 @@ impl EtcdDir {
                 self.dir.display()
             );
         }
-        restore(&(Arc::new(RealVfs) as _), &self.dir, self.member.successor()?, |engine| {
+        let load = |engine| {
             let store = load(engine)?;
             self.set_aside().with_context(|| {
                 format!("rename {MEMBER} to {SET_ASIDE} in {}", self.dir.display())
             })?;
             Ok(store)
-        })
+        };
+        let (disk, member) = (Arc::new(RealVfs) as _, self.member.successor()?);
+        stages::follow(|meter| restore(&disk, &self.dir, member, load, meter))
     }
 
     fn set_aside(&self) -> std::io::Result<()> {
@@ -134,7 +141,7 @@ pub(crate) fn take_over(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
     }
     etcd.member.check_log()?;
     tracing::info!(data_dir = %shown, "importing the member of etcd that is in the data directory");
-    let Restored { hash, .. } = etcd.replace(|engine| etcd.member.load(engine))?;
+    let Restored { hash, .. } = etcd.replace(|engine| etcd.load(engine))?;
     let (revision, kept) = (hash.hash_revision, dir.join(SET_ASIDE));
     tracing::info!(revision, hash_kv = hash.hash, etcd_files = %kept.display(), "imported etcd's data");
     Ok(())

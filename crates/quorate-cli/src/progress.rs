@@ -5,6 +5,7 @@
 
 pub(crate) mod files;
 mod report;
+pub(crate) mod stages;
 
 use std::{
     io::{self, Write},
@@ -31,8 +32,6 @@ pub(crate) enum Unit {
     Bytes,
     /// Things of this name, in the plural.
     Items(&'static str),
-    /// Nothing can be: only the time is told.
-    Nothing,
 }
 
 /// A work under way. One that is dropped before it is [finished](Self::finish) has failed.
@@ -61,6 +60,11 @@ impl Progress {
         let spawn = || thread::Builder::new().name("progress".into()).spawn(follow).ok();
         let reporter = if terminal::stands_in_for_etcd() { None } else { spawn() };
         Self { counts, end, reporter }
+    }
+
+    /// Whether anybody gets to see it: else it is not worth asking how far it is.
+    pub(crate) fn is_shown(&self) -> bool {
+        self.reporter.is_some()
     }
 
     /// So much more is done. Cheap, and from any thread.
@@ -97,11 +101,6 @@ impl Drop for Progress {
     fn drop(&mut self) {
         self.stop(State::Failed);
     }
-}
-
-/// Does a `work` of which nothing can be counted, and tells for how long it has run.
-pub(crate) fn timed<T, E>(work: &str, run: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-    Progress::begin(work, Unit::Nothing, None).end(run())
 }
 
 fn follow(mut report: Report, counts: &Counts, ended: &Receiver<State>) {

@@ -239,6 +239,9 @@ pub trait Rewrite: Send + fmt::Debug {
     /// Any ends the copy, and is nothing to the engine.
     fn copy(&mut self, newest: &dyn View, bytes: usize) -> Result<bool, Error>;
 
+    /// Bytes of the keys and values that the steps so far have copied, as [`SizeBytes::in_use`] counts them.
+    fn copied_bytes(&self) -> u64;
+
     /// Takes the engine's place, right after the last step. What the old engine commits from now on is lost.
     ///
     /// # Errors

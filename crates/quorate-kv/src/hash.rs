@@ -43,6 +43,8 @@ pub(crate) struct HashWork {
     what: Hash,
     hashed: HashKv,
     stage: Stage,
+    /// The sum of [`schema::change_bytes`] so far.
+    pub(crate) passed_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -70,7 +72,7 @@ impl HashWork {
         let compact_revision = read_view.compact_revision;
         if requested < 0 {
             let hashed = begun(compact_revision, requested);
-            return Ok(Self { what, hashed, stage: Stage::Done });
+            return Ok(Self { what, hashed, stage: Stage::Done, passed_bytes: 0 });
         }
         let revision = read_view.resolve(requested)?;
         Ok(Self::up_to(what, begun(compact_revision, revision)))
@@ -86,7 +88,7 @@ impl HashWork {
         // With the empty key, which marks a bump of the revision.
         let everything = IndexRange::new(KeyRange::new(b"", b"\0"));
         let stage = Stage::Alive(Scan::new(&everything, hashed.hash_revision));
-        Self { what, hashed, stage }
+        Self { what, hashed, stage, passed_bytes: 0 }
     }
 
     /// Goes on within `budget`. Gives the hash when it is whole.
@@ -120,7 +122,7 @@ impl HashWork {
 
     fn hash_history(&mut self, read_view: &ReadView<'_>, budget: &mut Budget) -> Result<(), Error> {
         let Stage::History { next, keep_at } = self.stage else { return Ok(()) };
-        let hashed = &mut self.hashed;
+        let Self { hashed, passed_bytes, .. } = self;
         let mut stopped_at = None;
         history::scan_from(
             read_view.view,
@@ -133,6 +135,7 @@ impl HashWork {
                 }
                 budget.spend_steps(1);
                 budget.spend_bytes(value.len());
+                *passed_bytes += schema::change_bytes(key, value);
                 let is_new = rev.main > hashed.compact_revision;
                 if is_new || is_kept(read_view, keep_at, rev, (key, value), budget)? {
                     hashed.hash = crc32c::crc32c_append(hashed.hash, &etcd_key(rev, tombstone));

@@ -89,6 +89,11 @@ impl LongHash {
         Ok(self.work.advance(&self.reader.read_view(), budget)?)
     }
 
+    /// About how many of the bytes [in use](crate::Store::size) lie behind it.
+    pub fn passed_bytes(&self) -> u64 {
+        self.work.passed_bytes
+    }
+
     /// The hash, whatever it costs.
     fn at_once(mut self) -> Result<HashKv, ReadError> {
         loop {

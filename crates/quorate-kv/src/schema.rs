@@ -73,6 +73,18 @@ const TOMBSTONE_FLAG: u8 = 1;
 /// How much of a key an error shows.
 const KEY_SHOWN_BYTES_MAX: usize = 64;
 
+/// What an entry of `idx` takes beside the user's key, about: the key's end, the revision, and a [`KeyMeta`].
+const INDEX_ENTRY_BYTES: u64 = 18;
+
+/// About what the change with this row of `rev` takes in the engine, its entry of `idx` included. So a walk through the history
+/// tells how much of the state it has passed, with no count of the changes kept anywhere.
+pub(crate) fn change_bytes(key: &[u8], value: &[u8]) -> u64 {
+    // The user's key is the pair's first field: a tag of one byte, then its length.
+    let user_key_bytes = value.get(1..).and_then(|mut rest| decode_varint(&mut rest).ok());
+    let row_bytes = (key.len() + value.len()) as u64;
+    row_bytes + user_key_bytes.unwrap_or(0).min(row_bytes) + INDEX_ENTRY_BYTES
+}
+
 /// Where a change stands in history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rev {

@@ -62,7 +62,10 @@ pub struct Store {
 #[derive(Debug)]
 pub enum Rewritten {
     /// There is more to copy.
-    Partly,
+    Partly {
+        /// So far, of about [`SizeBytes::in_use`].
+        copied_bytes: u64,
+    },
     /// The store goes on in a new engine. Readers taken before still look at this one, the old.
     Wholly(Box<dyn Engine>),
     /// The copy can't be made, and is gone. The store goes on as it was.
@@ -191,8 +194,9 @@ impl Store {
                 Ok(Rewritten::Wholly(old))
             }
             Ok((false, rewrite)) => {
+                let copied_bytes = rewrite.copied_bytes();
                 self.rewrite = Some(rewrite);
-                Ok(Rewritten::Partly)
+                Ok(Rewritten::Partly { copied_bytes })
             }
             Err(error) => Ok(Rewritten::Failed(error)),
         }

@@ -124,6 +124,7 @@ pub type VisitRow<'a> = dyn FnMut(Bucket, &[u8], &[u8]) + 'a;
 pub struct Dump {
     reader: Reader,
     left: VecDeque<Stretch>,
+    passed_bytes: u64,
 }
 
 /// Keys of a bucket's table.
@@ -145,7 +146,12 @@ impl Dump {
             Stretch { low: Bound::Included(zero.clone()), ..whole(Bucket::Lease) },
             Stretch { high: Bound::Excluded(zero), ..whole(Bucket::Lease) },
         ];
-        Self { reader, left: others.chain(leases).collect() }
+        Self { reader, left: others.chain(leases).collect(), passed_bytes: 0 }
+    }
+
+    /// About how many of the bytes [in use](Store::size) lie behind it.
+    pub fn passed_bytes(&self) -> u64 {
+        self.passed_bytes
     }
 
     /// Goes on within `budget`. Whether all rows were visited.
@@ -181,16 +187,21 @@ impl Dump {
 
     /// The key with which the budget was spent, if it was.
     fn scan(
-        &self,
+        &mut self,
         Stretch { bucket, low, high }: &Stretch,
         budget: &mut Budget,
         visit: &mut VisitRow<'_>,
     ) -> Result<Option<Vec<u8>>, Error> {
         let range = (low.as_ref().map(Vec::as_slice), high.as_ref().map(Vec::as_slice));
-        let mut last = Ok(None);
+        let (mut last, mut passed_bytes) = (Ok(None), 0);
         self.reader.view().scan(bucket.table(), range, Direction::Forward, &mut |key, value| {
             budget.spend_steps(1);
             budget.spend_bytes(value.len());
+            passed_bytes += if *bucket == Bucket::Key {
+                schema::change_bytes(key, value)
+            } else {
+                (key.len() + value.len()) as u64
+            };
             let visited = self.row(*bucket, key, value, visit);
             last = visited.map(|()| budget.is_spent().then(|| key.to_vec()));
             if matches!(last, Ok(None)) {
@@ -199,6 +210,7 @@ impl Dump {
                 ControlFlow::Break(())
             }
         })?;
+        self.passed_bytes += passed_bytes;
         last
     }
 

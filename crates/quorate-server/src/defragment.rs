@@ -93,7 +93,9 @@ impl Defragmenter {
             return Ok(None);
         };
         match store.rewrite(shared.config.defragment_step_bytes.unwrap_or(STEP_BYTES))? {
-            Rewritten::Partly => {}
+            Rewritten::Partly { copied_bytes } => {
+                shared.metrics.defragment_copied_bytes.set(copied_bytes.cast_signed());
+            }
             Rewritten::Wholly(old) => {
                 let (after, took) = (store.size()?, shared.host.clock.elapsed(begun));
                 let (old_file_bytes, file_bytes) = (before.total, after.total);
@@ -156,6 +158,7 @@ impl Defragmenter {
     fn end(&mut self, shared: &Shared, failure: Option<String>) {
         self.begun = None;
         shared.metrics.defragmenting.set(0);
+        shared.metrics.defragment_copied_bytes.set(0);
         *shared.defragments.answered.lock() = (self.taken, failure);
     }
 }

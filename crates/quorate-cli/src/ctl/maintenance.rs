@@ -1,6 +1,10 @@
 //! `defrag`, and `downgrade validate enable cancel`.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    time::{Duration, Instant},
+};
 
 use clap::{Args, Subcommand};
 use prost::Message;
@@ -10,8 +14,11 @@ use quorate_proto::etcdserverpb::{
 use serde::Serialize;
 
 use super::{
+    Program,
     args::bad_arguments,
+    channel::Channel,
     endpoint, go, json,
+    metrics::Metrics,
     print::{Answer, Lines},
     session::{self, CallError, Session},
 };
@@ -19,6 +26,9 @@ use crate::{
     Failure, output,
     progress::{Progress, Unit},
 };
+
+/// The time between two looks at a member that defragments.
+const LOOK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// `defrag`
 #[derive(Clone, Copy, Debug, Args)]
@@ -41,6 +51,7 @@ pub(super) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), Fa
             Ok(()) => output::line(format_args!("Finished defragmenting {member}"))?,
             Err(error) => {
                 output::complain(format_args!("Failed to defragment {member}. ({})", error.text));
+                advise(session, &error.text);
                 outcome = Err(Failure::Silent(1));
             }
         }
@@ -48,11 +59,45 @@ pub(super) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), Fa
     outcome
 }
 
+/// The usual advice on a timeout is about writes.
+fn advise(session: &Session, error: &str) {
+    if !error.contains("deadline exceeded") {
+        output::advise(error);
+    } else if session.program == Program::Quorate {
+        output::complain(
+            "A member that has begun goes on. To see the end, give a longer --command-timeout, such as 10m.",
+        );
+    }
+}
+
 /// Asks one endpoint.
 pub(super) async fn defragment(session: &Session, endpoint: &str) -> Result<(), CallError> {
-    let mut client = session::maintenance(session.connect_to(endpoint).await?);
-    let progress = Progress::begin("defragment", Unit::Nothing, None);
-    progress.end(session.call(client.defragment(DefragmentRequest {})).await.map(drop))
+    let channel = session.connect_to(endpoint).await?;
+    let mut client = session::maintenance(channel.clone());
+    let progress = Progress::begin("defragment", Unit::Bytes, None);
+    let outcome = tokio::select! {
+        answer = session.call(client.defragment(DefragmentRequest {})) => answer.map(drop),
+        never = follow(session, endpoint, &channel, &progress), if progress.is_shown() => match never {},
+    };
+    progress.end(outcome)
+}
+
+/// Reads from the member's metrics how much it has copied. etcd does not tell.
+async fn follow(
+    session: &Session,
+    endpoint: &str,
+    channel: &Channel,
+    progress: &Progress,
+) -> Infallible {
+    loop {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        let page = Metrics::fetch(session, endpoint, channel.clone()).await.unwrap_or_default();
+        let copied_bytes = page.count("quorate_defrag_copied_bytes", "");
+        let in_use_bytes = page.count("etcd_mvcc_db_total_size_in_use_in_bytes", "");
+        if let (Some(copied_bytes @ 1..), Some(in_use_bytes)) = (copied_bytes, in_use_bytes) {
+            progress.set(copied_bytes, in_use_bytes);
+        }
+    }
 }
 
 /// `downgrade`

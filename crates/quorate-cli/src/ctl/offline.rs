@@ -12,10 +12,10 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
-use quorate_backup::{Database, Restored, StoppedMember};
+use quorate_backup::{Database, StoppedMember};
 use quorate_engine::Engine;
 use quorate_kv::Store;
 use quorate_storage::{
@@ -34,8 +34,8 @@ use crate::{
     logging::{self, LogConfig, LogFormat},
     manual, output,
     progress::{
-        self, Progress, Unit,
         files::{self, Metered},
+        stages,
     },
     version,
 };
@@ -132,8 +132,8 @@ pub(crate) fn grammars() -> Vec<clap::Command> {
 }
 
 fn defrag(data_dir: &Path) -> anyhow::Result<()> {
-    let (before_bytes, after_bytes) =
-        progress::timed("defragment", || StoppedMember::open(&disk(), data_dir)?.defragment())?;
+    let member = open_stopped(data_dir)?;
+    let (before_bytes, after_bytes) = stages::follow(|meter| member.defragment(meter))?;
     tracing::info!(path = %data_dir.display(), before_bytes, after_bytes, "finished defragmenting directory");
     Ok(())
 }
@@ -147,8 +147,19 @@ fn only<'f>(files: &'f [PathBuf], verb: &str) -> Result<&'f Path, Failure> {
 
 /// Checks the hash behind a backup. Whether there is one.
 pub(super) fn check_hash(file: &Path) -> anyhow::Result<bool> {
+    refuse_directory(file)?;
     let check = || Database::check_hash(&Metered(RealVfs), file);
     files::measure("verify checksum", files::size_bytes(file), check)
+}
+
+/// A directory can be opened, and would pass for a backup that is cut short.
+fn refuse_directory(file: &Path) -> anyhow::Result<()> {
+    let shown = file.display();
+    ensure!(
+        !file.is_dir(),
+        "{shown} is a directory, and a backup is a file: quorate export --data-dir {shown} FILE makes one of a stopped member"
+    );
+    Ok(())
 }
 
 /// Puts the data of a backup, which is open on a [`Metered`] disk, into an empty engine.
@@ -156,22 +167,10 @@ fn load(database: &Database, engine: Box<dyn Engine>) -> anyhow::Result<Store> {
     files::measure("load backup", Some(database.size_bytes()), || database.load(engine))
 }
 
-/// What fills an empty engine.
-type Load<'a> = &'a mut dyn FnMut(Box<dyn Engine>) -> anyhow::Result<Store>;
-
-/// Runs a `restore`, and tells the time of what it does behind its `load`.
-fn restoring(
-    load: Load<'_>,
-    restore: impl FnOnce(Load<'_>) -> anyhow::Result<Restored>,
-) -> anyhow::Result<Restored> {
-    let mut rest = None;
-    let restored = restore(&mut |engine| {
-        load(engine).inspect(|_| rest = Some(Progress::begin("hash state", Unit::Nothing, None)))
-    })?;
-    if let Some(rest) = rest {
-        rest.finish();
-    }
-    Ok(restored)
+/// Opens a stopped member, which reads all of its log.
+fn open_stopped(data_dir: &Path) -> anyhow::Result<StoppedMember> {
+    let open = || StoppedMember::open(&(Arc::new(Metered(RealVfs)) as _), data_dir);
+    files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)
 }
 
 fn disk() -> Arc<dyn Vfs> {

@@ -12,16 +12,33 @@ use quorate_storage::vfs::{Open, Vfs, VfsFile, VfsLock};
 use super::{Counts, Progress, Unit};
 
 /// The work that is measured now. A file outlives it: one backup is first checked, and then loaded.
-static MEASURED: Mutex<Weak<Counts>> = Mutex::new(Weak::new());
+static MEASURED: Mutex<(Traffic, Weak<Counts>)> = Mutex::new((Traffic::Reads, Weak::new()));
 
-/// Does a `work` that reads or writes about `total_bytes` through a [`Metered`] disk. One at a time.
+/// What counts for a work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    Reads,
+    Writes,
+}
+
+/// Does a `work` that reads about `total_bytes` through a [`Metered`] disk. One at a time.
 pub(crate) fn measure<T, E>(
     work: &str,
     total_bytes: Option<u64>,
     run: impl FnOnce() -> Result<T, E>,
 ) -> Result<T, E> {
+    measure_by(Traffic::Reads, work, total_bytes, run)
+}
+
+/// The same, for a work whose total is that of this `traffic`.
+pub(crate) fn measure_by<T, E>(
+    traffic: Traffic,
+    work: &str,
+    total_bytes: Option<u64>,
+    run: impl FnOnce() -> Result<T, E>,
+) -> Result<T, E> {
     let progress = Progress::begin(work, Unit::Bytes, total_bytes);
-    *MEASURED.lock() = Arc::downgrade(&progress.counts);
+    *MEASURED.lock() = (traffic, Arc::downgrade(&progress.counts));
     progress.end(run())
 }
 
@@ -30,8 +47,14 @@ pub(crate) fn size_bytes(path: &Path) -> Option<u64> {
     path.metadata().ok().map(|found| found.len())
 }
 
-fn count(bytes: usize) {
-    if let Some(counts) = MEASURED.lock().upgrade() {
+/// The size of all files in a directory.
+pub(crate) fn directory_bytes(dir: &Path) -> Option<u64> {
+    dir.read_dir().ok()?.map(|entry| size_bytes(&entry.ok()?.path())).sum()
+}
+
+fn count(traffic: Traffic, bytes: usize) {
+    let (counted, counts) = &*MEASURED.lock();
+    if let Some(counts) = counts.upgrade().filter(|_| *counted == traffic) {
         counts.done.fetch_add(bytes as u64, Relaxed);
     }
 }
@@ -80,11 +103,11 @@ impl<V: Vfs> Vfs for Metered<V> {
 
 impl VfsFile for Metered<Box<dyn VfsFile>> {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(buffer, offset).inspect(|bytes| count(*bytes))
+        self.0.read_at(buffer, offset).inspect(|bytes| count(Traffic::Reads, *bytes))
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset).inspect(|()| count(bytes.len()))
+        self.0.write_all_at(bytes, offset).inspect(|()| count(Traffic::Writes, bytes.len()))
     }
 
     fn size_bytes(&self) -> io::Result<u64> {

@@ -54,17 +54,16 @@ impl Report {
 
     pub(super) fn json(&self) -> Value {
         let unit = match self.unit {
-            Unit::Bytes => Some("bytes"),
-            Unit::Items(name) => Some(name),
-            Unit::Nothing => None,
+            Unit::Bytes => "bytes",
+            Unit::Items(name) => name,
         };
         json!({
             "progress": self.work,
             "state": self.state,
             "unit": unit,
-            "done": unit.map(|_| self.done),
+            "done": self.has_counts().then_some(self.done),
             "total": self.total,
-            "per_second": unit.map(|_| self.per_second()),
+            "per_second": self.has_counts().then(|| self.per_second()),
             "elapsed_ms": self.elapsed_ms(Duration::ZERO),
             "left_seconds": self.left_seconds(),
         })
@@ -94,7 +93,7 @@ impl Report {
             (State::Done, _) => format!("done in {elapsed}"),
             (State::Failed, _) => format!("failed after {elapsed}"),
         };
-        if self.unit == Unit::Nothing {
+        if !self.has_counts() {
             return when;
         }
         let percent = self.share_of(100).map(|it| format!("{it:>3}%  ")).unwrap_or_default();
@@ -103,6 +102,11 @@ impl Report {
             if let Unit::Items(name) = self.unit { format!(" {name}") } else { String::new() };
         let (rate, done) = (self.amount(self.per_second()), self.amount(self.done));
         format!("{percent}{when}  {rate}/s  {done}{of}{name}")
+    }
+
+    /// Without any, a rate of 0 would be a guess: a server may not tell how far it is.
+    fn has_counts(&self) -> bool {
+        self.total.is_some() || self.done > 0
     }
 
     fn amount(&self, amount: u64) -> String {
@@ -154,6 +158,14 @@ mod tests {
     fn a_work_that_hangs_has_no_rate_and_no_end() {
         let line = after(&[10; 7]).json();
         assert_eq!((&line["per_second"], &line["left_seconds"]), (&json!(0), &Value::Null));
+    }
+
+    #[test]
+    fn a_work_of_which_nothing_is_known_tells_its_time_alone() {
+        let mut report = Report::new("defragment", Unit::Bytes);
+        report.update(Duration::from_secs(3), 0, 0);
+        assert_eq!(report.bar(Screen { columns: 80, has_colour: false }), "defragment  for 3s");
+        assert_eq!(report.json()["per_second"], Value::Null);
     }
 
     #[test]

@@ -119,6 +119,8 @@ families! {
         Histogram::doubling(0.01, 17);
     /// Whether the file of the state is being rewritten: 1 or 0.
     "etcd_disk_defrag_inflight" defragmenting: Gauge;
+    /// Bytes of keys and values that the rewrite in flight has copied, of about `etcd_mvcc_db_total_size_in_use_in_bytes`; 0 without one.
+    "quorate_defrag_copied_bytes" defragment_copied_bytes: Gauge;
     /// Time of each rewrite of the file of the state; requests are served meanwhile.
     "etcd_disk_backend_defrag_duration_seconds" defragment_seconds: Histogram =
         Histogram::doubling(0.1, 13);

@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use quorate_backup::{Database, NewMember, Restored, StoppedMember, restore};
+use quorate_backup::{Database, NewMember, Restored, Stage, StoppedMember, restore};
 use quorate_engine::MemoryEngine;
 use quorate_etcd::backend::{Backend, MembersChange};
 use quorate_kv::{
@@ -54,7 +54,8 @@ fn restored(
     bump_revisions: u64,
 ) -> anyhow::Result<Restored> {
     let member = NewMember { identity: identity(config)?, term: 1, bump_revisions };
-    restore(&(Arc::new(disk.clone()) as _), &config.data_dir, member, |engine| backup.load(engine))
+    let load = |engine| backup.load(engine);
+    restore(&(Arc::new(disk.clone()) as _), &config.data_dir, member, load, &mut |_| {})
 }
 
 fn started(disk: &MemoryVfs) -> anyhow::Result<crate::Started> {
@@ -138,7 +139,11 @@ fn a_member_that_was_killed_is_exported_with_what_only_its_log_has() {
     (1..5).for_each(|key| put(&mut cluster, key));
     let disk: Arc<dyn Vfs> = Arc::new(cluster.copy_disk(0));
     let member = StoppedMember::open(&disk, &config.data_dir).unwrap();
-    let store = member.newest(Box::new(MemoryEngine::new())).unwrap();
+    let mut told = Vec::new();
+    let store = member.newest(Box::new(MemoryEngine::new()), &mut |it| told.push(it)).unwrap();
+    let (first, last) = (told[0], told[told.len() - 1]);
+    assert_eq!((first.stage, last.stage), (Stage::Copy, Stage::Replay));
+    assert!(last.done == last.total && last.total >= 4, "{told:?}");
     assert_eq!(store.reader().hash_kv(0).unwrap(), hash(&cluster, 0));
     let server = try_start(disk, &Arc::default(), config).unwrap();
     assert_eq!(server.handle.reader().revision(), 1, "its own state is as it was");

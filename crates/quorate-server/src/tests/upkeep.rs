@@ -85,6 +85,18 @@ fn defragmenting_gives_space_back_under_writes_and_readers() {
 }
 
 #[test]
+fn a_metric_tells_how_far_defragmenting_has_come() {
+    let config = ServerConfig { defragment_step_bytes: Some(1), ..ServerConfig::default() };
+    let mut cluster = filled(1, &config, 200, 100);
+    let (handle, mut told) = (cluster.handle(0), Vec::new());
+    let copied_bytes = &handle.0.metrics.defragment_copied_bytes;
+    cluster.wait_while(handle.defragment(), |_| told.push(copied_bytes.get())).unwrap();
+    told.retain(|bytes| *bytes > 0);
+    assert!(told.len() > 1 && told.is_sorted(), "{told:?}");
+    assert_eq!(copied_bytes.get(), 0);
+}
+
+#[test]
 fn defragmenting_does_not_begin_on_a_disk_without_room() {
     let config = ServerConfig { defragment_step_bytes: Some(100), ..ServerConfig::default() };
     let mut cluster = filled(1, &config, 3, 100);

@@ -24,6 +24,7 @@ pub(super) struct FileRewrite {
     tables: Vec<(Table, Vec<u8>)>,
     /// Where that one goes on.
     next: Bound<Bytes>,
+    copied_bytes: u64,
     unsynced_bytes: usize,
     failure: Option<Error>,
     /// Dropped after the engine.
@@ -65,6 +66,7 @@ impl FileRewrite {
             engine,
             tables,
             next: Bound::Unbounded,
+            copied_bytes: 0,
             unsynced_bytes: 0,
             failure: None,
             leftover,
@@ -89,6 +91,7 @@ impl FileRewrite {
         if self.next == Bound::Unbounded {
             self.tables.pop();
         }
+        self.copied_bytes += bytes as u64;
         self.unsynced_bytes += bytes;
         Ok(batch)
     }
@@ -115,6 +118,10 @@ impl Rewrite for FileRewrite {
         };
         self.engine.commit(batch, durability)?;
         Ok(is_whole)
+    }
+
+    fn copied_bytes(&self) -> u64 {
+        self.copied_bytes
     }
 
     fn finish(self: Box<Self>) -> Result<Box<dyn Engine>, Error> {

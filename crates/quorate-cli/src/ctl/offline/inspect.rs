@@ -13,8 +13,8 @@ use crate::{
         print::{Answer, Lines, Table},
     },
     progress::{
-        self,
         files::{self, Metered},
+        stages,
     },
 };
 
@@ -28,7 +28,7 @@ pub(super) fn hash_kv(file: &Path, revision: i64) -> anyhow::Result<FileHash> {
     let (_home, engine) = super::scratch(&std::env::temp_dir())?;
     let store = super::load(&open(file)?, engine)?;
     let HashKv { hash, hash_revision, compact_revision } =
-        progress::timed("hash state", || store.reader().hash_kv(revision))?;
+        stages::follow(|meter| quorate_backup::hash_kv(&store, revision, meter))?;
     Ok(FileHash { hash, hash_revision, compact_revision })
 }
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use quorate_backup::{Database, Export, Provenance, Restored, StoppedMember, restore};
+use quorate_backup::{Database, Export, Provenance, Restored, hash_kv, restore};
 use quorate_engine::Engine;
 use quorate_kv::{Applied, HashKv, Store};
 use quorate_proto::etcdserverpb::RangeRequest;
@@ -26,8 +26,8 @@ use crate::{
     etcd_dir::EtcdDir,
     output,
     progress::{
-        self,
-        files::{self, Metered},
+        files::{self, Metered, Traffic},
+        stages,
     },
 };
 
@@ -104,15 +104,20 @@ async fn cluster_revision(session: &Session) -> Result<i64, Failure> {
 
 /// The revision that it came to.
 fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Result<i64> {
+    let shown = path.display();
     let source = if path.is_dir() {
         let etcd = open_etcd(path, wal_dir)?;
-        Source::Directory(
-            etcd.with_context(|| format!("{} holds no member of etcd", path.display()))?,
-        )
+        Source::Directory(etcd.with_context(|| {
+            format!("{shown} holds no member of etcd; one of Quorate is copied by quorate export, and import of that file")
+        })?)
     } else {
+        ensure!(
+            path.exists(),
+            "there is no file or directory {shown}; a running etcd is given by its URL, as http://HOST:2379"
+        );
         Source::File(member.open(path)?)
     };
-    let (data_dir, load) = (member.data_dir(), &mut |engine| source.load(engine));
+    let (data_dir, load) = (member.data_dir(), |engine| source.load(engine));
     let restored @ Restored { hash, .. } = match EtcdDir::open(&data_dir, wal_dir)? {
         Some(etcd) => {
             ensure!(
@@ -121,10 +126,11 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
                 data_dir.display()
             );
             source.check_covers(&etcd)?;
-            super::restoring(load, |load| etcd.replace(load))?
+            etcd.replace(load)?
         }
         None => {
-            super::restoring(load, |load| restore(&disk(), &data_dir, member.new_member(0)?, load))?
+            let member = member.new_member(0)?;
+            stages::follow(|meter| restore(&disk(), &data_dir, member, load, meter))?
         }
     };
     tell_members(&restored);
@@ -177,19 +183,20 @@ pub(super) fn export(
     let (store, provenance) = if let Some(etcd) = open_etcd(&data_dir, etcd_wal_dir.as_deref())? {
         (etcd.load(engine)?, etcd.member.provenance())
     } else {
-        let replay = || StoppedMember::open(&disk(), &data_dir)?.newest(engine);
-        (progress::timed("replay log", replay)?, Provenance::default())
+        let member = super::open_stopped(&data_dir)?;
+        (stages::follow(|meter| member.newest(engine, meter))?, Provenance::default())
     };
     let provenance =
         Provenance { version: etcd_version.unwrap_or(provenance.version), ..provenance };
     let mut export = Export::new(store.reader(), provenance);
-    let size_bytes = progress::timed("measure backup", || export.measure())?;
-    files::measure("write backup", Some(size_bytes), || {
+    let in_use_bytes = store.size()?.in_use;
+    let size_bytes = stages::follow(|meter| export.measure(in_use_bytes, meter))?;
+    files::measure_by(Traffic::Writes, "write backup", Some(size_bytes), || {
         export.save(&Metered(RealVfs), draft.path())
     })?;
     snapshot::publish(draft, &file)?;
     let Applied { index, term } = store.applied();
-    let hash = progress::timed("hash state", || store.reader().hash_kv(0))?;
+    let hash = stages::follow(|meter| hash_kv(&store, 0, meter))?;
     tell(&format!("Exported term {term}, index {index} to"), &file, hash)
 }
 

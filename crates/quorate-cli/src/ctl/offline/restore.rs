@@ -12,8 +12,11 @@ use crate::{
     Failure,
     ctl::args::bad_arguments,
     etcd_dir::EtcdDir,
-    flags,
-    progress::files::{self, Metered},
+    flags, logging,
+    progress::{
+        files::{self, Metered},
+        stages,
+    },
 };
 
 /// More revisions than a cluster makes in a day at 10,000 writes a second.
@@ -74,9 +77,8 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let member = args.member.new_member(args.bump_revision)?;
     tracing::info!(path = %file.display(), "data-dir" = %data_dir.display(), "restoring snapshot");
     let database = args.member.open(file)?;
-    let restored = super::restoring(&mut |engine| super::load(&database, engine), |load| {
-        restore(&super::disk(), &data_dir, member, load)
-    })?;
+    let load = |engine| super::load(&database, engine);
+    let restored = stages::follow(|meter| restore(&super::disk(), &data_dir, member, load, meter))?;
     let revision = restored.hash.hash_revision;
     if args.bump_revision > 0 {
         tracing::info!(
@@ -92,6 +94,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn tell_members(Restored { identity, .. }: &Restored) {
+    logging::names::learn_first(identity);
     for member in identity.members.values() {
         tracing::info!(
             "cluster-id" = format!("{:x}", identity.cluster_id),
@@ -108,6 +111,7 @@ impl MemberArgs {
     }
 
     pub(super) fn open(&self, file: &Path) -> anyhow::Result<Database> {
+        super::refuse_directory(file)?;
         let open = if self.skip_hash_check { Database::open } else { Database::open_backup };
         files::measure("verify checksum", files::size_bytes(file), || open(&Metered(RealVfs), file))
     }
