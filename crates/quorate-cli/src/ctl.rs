@@ -17,6 +17,7 @@ mod credentials;
 mod dial_error;
 mod endpoint;
 pub(crate) mod go;
+pub(crate) mod hints;
 mod json;
 mod kv;
 mod lease;
@@ -186,6 +187,9 @@ pub(crate) fn run(program: Program, arguments: Vec<OsString>) -> Result<(), Fail
         Ok(arguments) => arguments,
         Err(error) => return not_run(program, &error),
     };
+    if program == Program::Quorate {
+        hints::warn_of_unknown_variables();
+    }
     match task {
         Task::Ask(verb) => block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb)),
         Task::Version => Ok(output::line(version::ETCDCTL)?),
@@ -216,21 +220,9 @@ fn verb_first(grammar: &clap::Command, mut arguments: Vec<OsString>) -> Option<V
 fn not_run(program: Program, error: &clap::Error) -> Result<(), Failure> {
     let text = error.to_string();
     match (program, text.strip_prefix("error: ")) {
-        (Program::Quorate, _) if error.use_stderr() => Err(Failure::Usage(text + misplaced(error))),
+        (Program::Quorate, _) if error.use_stderr() => Err(Failure::Usage(hints::explain(error))),
         (Program::Etcdctl, Some(problem)) => Err(args::coded(1, problem)),
         _ => Ok(output::line(text)?),
-    }
-}
-
-/// `snapshot` has its verbs in two places, as in etcdctl and etcdutl: a line for whoever has tried the wrong one.
-fn misplaced(error: &clap::Error) -> &'static str {
-    let usage = error.get(clap::error::ContextKind::Usage);
-    if error.kind() == clap::error::ErrorKind::InvalidSubcommand
-        && usage.is_some_and(|usage| usage.to_string().contains(" snapshot "))
-    {
-        "quorate ctl snapshot save takes a backup; quorate snapshot status and quorate snapshot restore read one."
-    } else {
-        ""
     }
 }
 

@@ -79,6 +79,11 @@ const CODES: &[ErrorCode] = &[
         help: "have root grant the permission: quorate ctl user get NAME --detail shows what a user may do",
     },
     ErrorCode {
+        name: "root-missing",
+        signs: &["root user does not exist"],
+        help: "first make that user: quorate ctl user add root",
+    },
+    ErrorCode {
         name: "revision-unavailable",
         signs: &["required revision has been compacted", "required revision is a future revision"],
         help: "read the newest state without --rev, and go on from the revision in its header",
@@ -105,7 +110,12 @@ const CODES: &[ErrorCode] = &[
     },
     ErrorCode {
         name: "member-not-found",
-        signs: &["etcdserver: member not found", "is not in the cluster", "bad member ID arg"],
+        signs: &[
+            "etcdserver: member not found",
+            "is not in the cluster",
+            "bad member ID arg",
+            "bad leader transferee",
+        ],
         help: "take the id from the first column of quorate ctl member list",
     },
     ErrorCode {
@@ -115,7 +125,7 @@ const CODES: &[ErrorCode] = &[
     },
     ErrorCode {
         name: "peer-url-invalid",
-        signs: &["given member URLs are invalid"],
+        signs: &["given member URLs are invalid", "member peer urls not provided"],
         help: "write each of --peer-urls with its scheme and port, as http://HOST:2380",
     },
     ErrorCode {
@@ -144,6 +154,7 @@ const CODES: &[ErrorCode] = &[
             "written by a later version",
             "unknown version of the log format",
             "a build that supports feature level",
+            "and this program reads",
         ],
         help: "start the member with the version that ran it last",
     },

@@ -211,9 +211,11 @@ fn apply_given(
 fn apply(draft: &mut Draft, flag: &Flag, value: &str, place: &str) -> Result<(), String> {
     draft.origins.note(flag.name, value, place);
     match flag.effect {
-        Effect::Set(set, _) => {
-            set(draft, value)
-                .map_err(|problem| format!("invalid value {value:?} for {place}: {problem}"))?;
+        Effect::Set(set, help) => {
+            set(draft, value).map_err(|problem| {
+                let Flag { name, default, .. } = flag;
+                format!("invalid value {value:?} for {place}: {problem}\n  --{name} {default}\n      {help}")
+            })?;
             draft.given.insert(flag.name);
         }
         Effect::Ignored(reason) => {

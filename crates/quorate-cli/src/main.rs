@@ -104,6 +104,9 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), Fail
         Some("log") => log::run(arguments),
         Some("completion" | "manual") => manual::run([vec![verb], arguments].concat()),
         Some("version" | "--version" | "-V") => Ok(output::line(version::own())?),
+        Some("help") if arguments.first().is_some_and(|topic| topic != "help") => {
+            dispatch(program, [arguments, vec!["--help".into()]].concat())
+        }
         Some("help" | "--help" | "-h") => Ok(output::line(manual::usage())?),
         _ => Err(Failure::Usage(manual::unknown_command(&verb.to_string_lossy()))),
     }

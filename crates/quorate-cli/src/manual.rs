@@ -57,8 +57,12 @@ pub(crate) fn usage() -> String {
 
 /// What to say of a first word that is no command.
 pub(crate) fn unknown_command(word: &str) -> String {
-    let hint = if ctl::grammar().find_subcommand(word).is_some() {
-        format!("; did you mean quorate ctl {word}?")
+    let hint = if let Some(verb) = ctl::hints::verb(word) {
+        format!("; did you mean quorate ctl {verb}?")
+    } else if word == "restore" {
+        "; did you mean quorate snapshot restore?".to_owned()
+    } else if word.starts_with('-') {
+        "; flags go behind the command, as in quorate server --name n1".to_owned()
     } else {
         suggestion(word, grammar().get_subcommands().map(|it| it.get_name().to_owned()))
     };

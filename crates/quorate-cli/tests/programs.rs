@@ -16,6 +16,9 @@ mod ctl_limits;
 #[path = "programs/demo.rs"]
 mod demo;
 #[cfg(test)]
+#[path = "programs/error_codes.rs"]
+mod error_codes;
+#[cfg(test)]
 #[path = "programs/fake_etcd.rs"]
 mod fake_etcd;
 #[cfg(test)]
@@ -24,6 +27,9 @@ mod invariants;
 #[cfg(test)]
 #[path = "programs/listeners.rs"]
 mod listeners;
+#[cfg(test)]
+#[path = "programs/log_lines.rs"]
+mod log_lines;
 #[cfg(test)]
 #[path = "programs/process.rs"]
 mod process;

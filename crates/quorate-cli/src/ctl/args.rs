@@ -6,7 +6,7 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 
-use super::{exit, print::Format};
+use super::{exit, go, print::Format};
 use crate::{Failure, discovery, flags, terminal};
 
 /// The largest request, unless a flag says otherwise: etcdctl's.
@@ -201,10 +201,29 @@ pub(super) fn bytes(argument: OsString) -> Bytes {
 /// A lease's id, in hexadecimal. `what` it is, for the error.
 pub(super) fn lease_id(text: &str, what: &str) -> Result<i64, Failure> {
     i64::from_str_radix(text, 16).map_err(|_| {
-        bad_arguments(format!(
-            "bad {what} (strconv.ParseInt: parsing {text:?}: invalid syntax), expecting ID in Hex"
-        ))
+        let why = no_number("ParseInt", text, "a hexadecimal number of 64 bits");
+        bad_arguments(format!("bad {what} ({why}), expecting ID in Hex"))
     })
+}
+
+/// Says that `text` is not the number that is `wanted`; as etcdctl, in the words of the Go function `parser`.
+pub(super) fn no_number(parser: &str, text: &str, wanted: &str) -> String {
+    if terminal::stands_in_for_etcd() {
+        format!("strconv.{parser}: parsing {text:?}: invalid syntax")
+    } else {
+        format!("{text:?} is not {wanted}")
+    }
+}
+
+/// Refuses an argument behind the last one of `verb`, which etcdctl drops without a word.
+pub(super) fn no_more(verb: &str, surplus: Option<Bytes>) -> Result<(), Failure> {
+    match surplus.filter(|_| !terminal::stands_in_for_etcd()) {
+        None => Ok(()),
+        Some(surplus) => Err(bad_arguments(format!(
+            "{verb} takes two arguments at most, and {} is a third: put what has spaces in quotes",
+            go::quoted(&surplus)
+        ))),
+    }
 }
 
 /// Key and end of the range of all keys with this prefix.

@@ -20,7 +20,7 @@ use quorate_proto::{
 use serde::Serialize;
 
 use super::{
-    args::{bad_arguments, bytes, coded, lease_id, no_end, prefix_end},
+    args::{bad_arguments, bytes, coded, lease_id, no_end, no_more, no_number, prefix_end},
     channel::Channel,
     exit, json,
     print::{Answer, Format, Lines},
@@ -73,6 +73,7 @@ impl PutArgs {
                 input => input.into(),
             },
         };
+        no_more("put", arguments.next())?;
         let Self { prev_kv, ignore_value, ignore_lease, .. } = self;
         Ok(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease })
     }
@@ -230,6 +231,7 @@ fn range(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
         ));
     }
+    no_more(verb, arguments.next())?;
     let first = if key.is_empty() && (prefix || from_key) { no_end() } else { key.clone() };
     let end = match end {
         None if prefix => prefix_end(&key),
@@ -344,9 +346,8 @@ pub(super) async fn compaction(session: &Session, args: CompactionArgs) -> Resul
     let [revision] = args.arguments.as_slice() else {
         return Err(bad_arguments("compaction command needs 1 argument"));
     };
-    let revision = revision
-        .parse()
-        .map_err(|_| coded(1, format!("strconv.ParseInt: parsing {revision:?}: invalid syntax")))?;
+    let revision =
+        revision.parse().map_err(|_| coded(1, no_number("ParseInt", revision, "a revision")))?;
     let mut client = session::kv(session.connect().await?);
     let request = CompactionRequest { revision, physical: args.physical };
     if args.physical {

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::{
-    args::{bad_arguments, coded, exactly, lease_id},
+    args::{bad_arguments, coded, exactly, lease_id, no_number},
     exit, go, json,
     print::{Answer, Done, Lines},
     session::{self, CallError, RESUME_PAUSE, Session, leader_required, within},
@@ -78,7 +78,10 @@ pub(super) async fn run(session: &Session, verb: LeaseVerb) -> Result<(), Failur
 async fn grant(session: &Session, arguments: Vec<String>) -> Result<(), Failure> {
     let [ttl] = &exactly(arguments, "lease grant command needs TTL argument")?;
     let ttl = ttl.parse().map_err(|_| {
-        bad_arguments(format!("bad TTL (strconv.ParseInt: parsing {ttl:?}: invalid syntax)"))
+        bad_arguments(format!(
+            "bad TTL ({})",
+            no_number("ParseInt", ttl, "a whole number of seconds")
+        ))
     })?;
     let mut client = session::lease(session.connect().await?);
     let request = LeaseGrantRequest { ttl, id: 0 };

@@ -11,7 +11,7 @@ use quorate_raft::NodeId;
 use serde::Serialize;
 
 use super::{
-    args::{bad_arguments, coded},
+    args::{bad_arguments, coded, no_number},
     json,
     member::MemberJson,
     member_wait,
@@ -164,7 +164,8 @@ pub(super) async fn wait(session: &Session, args: &IdArgs) -> Result<(), Failure
 fn id_of(arguments: &[String]) -> Result<u64, Failure> {
     let [id] = arguments else { return Err(bad_arguments("member ID is not provided")) };
     u64::from_str_radix(id, 16).map_err(|_| {
-        bad_arguments(format!("bad member ID arg (strconv.ParseUint: parsing {id:?}: invalid syntax), expecting ID in Hex"))
+        let why = no_number("ParseUint", id, "a hexadecimal number of 64 bits");
+        bad_arguments(format!("bad member ID arg ({why}), expecting ID in Hex"))
     })
 }
 

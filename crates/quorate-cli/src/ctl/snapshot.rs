@@ -82,7 +82,14 @@ pub(super) async fn save(session: &Session, path: &Path) -> anyhow::Result<Strin
 pub(super) fn draft_of(path: &Path) -> anyhow::Result<NamedTempFile> {
     // The new name would replace a device, such as /dev/null.
     ensure!(path.is_file() || !path.exists(), "{} is no regular file", path.display());
-    let draft = NamedTempFile::with_suffix_in(".part", directory_of(path));
+    let directory = directory_of(path);
+    ensure!(
+        directory.is_dir(),
+        "write {}: there is no directory {}",
+        path.display(),
+        directory.display()
+    );
+    let draft = NamedTempFile::with_suffix_in(".part", directory);
     draft.with_context(|| format!("make a file beside {}", path.display()))
 }
 

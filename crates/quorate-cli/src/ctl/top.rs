@@ -80,6 +80,7 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
             Ok(arguments) => arguments,
             Err(error) => return super::not_run(Program::Quorate, &error),
         };
+    super::hints::warn_of_unknown_variables();
     // Questions show whether a member lives, and etcd hangs up on who pings often.
     global.keepalive_time = Duration::ZERO;
     let session = Session::new(Program::Quorate, global, "Password: ")?;

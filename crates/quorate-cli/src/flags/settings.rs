@@ -12,6 +12,7 @@ use quorate_server::{AutoCompaction, BackupSchedule, ServerConfig};
 use quorate_tls::Policy;
 
 use super::{Settings, in_force::Origins, tls::TlsDraft, upkeep::UpkeepDraft, values};
+use crate::output::listed;
 use crate::{discovery::Discovery, etcd_dir::EtcdDir, logging::LogConfig};
 
 /// The longest election timeout, in milliseconds (etcd's limit).
@@ -324,9 +325,9 @@ impl Draft {
                 Ok(alone())
             } else {
                 Err(format!(
-                    "couldn't find local name {:?} in the initial cluster configuration: --initial-cluster has {:?}",
+                    "couldn't find local name {:?} in the initial cluster configuration: --name must be one of --initial-cluster's: {}",
                     self.name,
-                    self.initial_cluster.keys().collect::<Vec<_>>()
+                    listed(self.initial_cluster.keys())
                 ))
             };
         };
@@ -334,8 +335,10 @@ impl Draft {
             (own.iter().collect(), advertised.iter().collect());
         if own != given && !is_used {
             return Err(format!(
-                "--initial-cluster has {own:?} for {}, but --initial-advertise-peer-urls is {given:?}",
-                self.name
+                "--initial-cluster has {} for {}, but --initial-advertise-peer-urls is {}: they must be the same",
+                listed(own),
+                self.name,
+                listed(given)
             ));
         }
         Ok(self.initial_cluster.clone())

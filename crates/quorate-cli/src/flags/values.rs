@@ -97,8 +97,9 @@ fn url(text: &str) -> Result<String, Problem> {
     if rest.contains(char::is_whitespace) {
         return Err(format!("URL must not contain a blank: {text:?}"));
     }
-    let (host, port) = host_port(rest)
-        .ok_or_else(|| format!("URL address does not have the form \"host:port\": {text}"))?;
+    let (host, port) = host_port(rest).ok_or_else(|| {
+        format!("URL address does not have the form \"host:port\", with a port up to 65535: {text}")
+    })?;
     if host.is_empty() && !rest.starts_with(':') {
         return Err(format!("URL names no host: {text}"));
     }
@@ -135,7 +136,9 @@ fn listen_address(url: &str) -> Result<SocketAddr, Problem> {
     let ip = match host {
         "localhost" => IpAddr::V4(Ipv4Addr::LOCALHOST),
         "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        _ => host.parse().map_err(|_| format!("expected IP in URL for binding ({url})"))?,
+        _ => host.parse().map_err(|_| {
+            format!("expected IP in URL for binding ({url}): 0.0.0.0 is all addresses; names belong in the advertised URLs")
+        })?,
     };
     Ok(SocketAddr::new(ip, port))
 }

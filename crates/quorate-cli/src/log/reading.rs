@@ -68,6 +68,11 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 /// It can't be read at all.
 pub(super) fn read(directory: &Path) -> anyhow::Result<Found> {
     let wal = directory.join("wal");
+    anyhow::ensure!(
+        wal.is_dir(),
+        "{} has no log: give the --data-dir of a member of Quorate",
+        directory.display()
+    );
     let attempt = || copy(&wal).map(|files| (recover(&wal, &files), files));
     let mut outcome = attempt();
     for _ in 1..TRIES {

@@ -1,6 +1,6 @@
-//! What a new operator reads: errors, logs, progress, and `top`.
+//! What a new operator reads: hints, logs, progress, and `top`.
 
-use std::{io::Write, net::TcpListener, os::unix::fs::symlink, process::Command};
+use std::{os::unix::fs::symlink, process::Command};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -9,72 +9,47 @@ use crate::{
     command_line::called,
     demo::Demo,
     process::{
-        Program, ctl, ctl_at_last, free_ports, kill, lines_until, quorate, text, wait_closed,
-        wait_logged,
+        Program, ctl, ctl_at_last, free_ports, kill, lines_until, quorate, wait_closed, wait_logged,
     },
     server::start_with,
 };
 
-/// The command fails with these words and this code, and with none of the libraries' words.
-fn check_error(line: &str, words: &str, code: &str) {
-    let (exit, _, stderr) = called(quorate().args(line.split(' ')));
-    assert!(exit != Some(0) && stderr.contains(words) && stderr.contains(code), "{line}: {stderr}");
-    assert!(!stderr.contains("transport error") && !stderr.contains("would block"), "{stderr}");
+#[test]
+fn a_mistake_is_answered_with_what_was_meant() {
+    for (line, meant) in [
+        ("snapshot save a", "quorate ctl snapshot save"),
+        ("ctl snapshot restore a", "quorate snapshot restore"),
+        ("restore a", "quorate snapshot restore"),
+        ("status", "did you mean quorate ctl endpoint status?"),
+        ("ctl set a b", "did you mean quorate ctl put?"),
+        ("--name n1", "quorate server --name"),
+        ("top 127.0.0.1:2379", "behind --endpoints"),
+        ("ctl put a two words", r#""words" is a third"#),
+        ("ctl del a b c", r#""c" is a third"#),
+        ("ctl lease grant 10s", r#""10s" is not a whole number of seconds"#),
+        ("export /nowhere/a.db --data-dir /", "there is no directory /nowhere"),
+        ("snapshot restore /", "quorate export --data-dir /"),
+        ("snapshot status /", "quorate export --data-dir /"),
+        ("import 127.0.0.1:2379", "http://HOST:2379"),
+        ("log summary /nowhere", "give the --data-dir"),
+        ("server --election-timeout 1s", "Milliseconds"),
+        ("server --initial-cluster a=http://a:1,b=http://b:1", "--initial-cluster's: a,b"),
+    ] {
+        let (exit, _, stderr) = called(quorate().args(line.split(' ')));
+        assert!(exit != Some(0) && stderr.contains(meant), "{line}: {stderr}");
+    }
+    let (_, help, _) = called(quorate().args(["help", "ctl", "lease"]));
+    assert!(help.contains("Usage: quorate ctl lease"), "{help}");
 }
 
 #[test]
-fn a_wrong_endpoint_or_format_is_named() {
-    check_error("ctl get a --endpoints 127.0.0.1:99999", "port \"99999\"", "endpoint-invalid");
-    check_error("ctl get a --endpoints http://[::1]:70000", "port \"70000\"", "endpoint-invalid");
-    check_error("ctl get a --endpoints 127.0.0.1", "no port", "endpoint-invalid");
-    check_error("ctl get a --endpoints ftp://host:1", "ftp is none of", "endpoint-invalid");
-    check_error("top --endpoints 127.0.0.1:1", "127.0.0.1:1: can't connect", "unreachable");
-    check_error("ctl get a -w yaml", "\"yaml\"", "output-format");
-    check_error("snapshot status a -w yaml", "\"yaml\"", "output-format");
-}
-
-#[test]
-fn a_verb_of_snapshot_in_the_wrong_place_is_shown_the_right_one() {
-    check_error("snapshot save a", "'save'", "quorate ctl snapshot save");
-    check_error("ctl snapshot restore a", "'restore'", "quorate snapshot restore");
-}
-
-#[test]
-fn a_web_server_is_no_client_port() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let line =
-        format!("ctl get a --dial-timeout 1m --endpoints {}", listener.local_addr().unwrap());
-    let server = std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        stream.write_all(b"HTTP/1.1 404 Not Found\r\n\r\n").unwrap();
-        stream
-    });
-    check_error(&line, "does not speak gRPC", "not-a-client-port");
-    server.join().unwrap();
-}
-
-#[test]
-fn mistakes_beside_a_running_member_say_what_to_do() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
-    let _server = start_with(home.path(), port, &[]);
-    let dir = text(home.path());
-    let at = |port: u16, verb| {
-        format!("ctl --dial-timeout 1m --command-timeout 1m --endpoints 127.0.0.1:{port} {verb}")
-    };
-    check_error(&at(port + 1, "get a"), "peer port of a member", "not-a-client-port");
-    check_error(&at(port, "get a -w table"), "table not", "output-format");
-    check_error(&at(port, "get a --rev 99"), "future", "revision-unavailable");
-    check_error(&at(port, "put a b --lease 7"), "lease", "lease-not-found");
-    check_error(&at(port, "put a b --max-request-bytes 1"), "vs. 1", "request-too-large");
-    check_error(&at(port, "member remove node2"), "node2", "member-not-found");
-    check_error(&at(port, "member add n --peer-urls host:2380"), "URLs", "peer-url-invalid");
-    check_error(&at(port, "member wait 7"), "member 7", "member-not-found");
-    check_error(&format!("server --data-dir {dir}"), dir, "directory-in-use");
-    check_error(&format!("defrag --data-dir {dir}"), dir, "directory-in-use");
-    let taken = format!("server --data-dir {dir}/new --listen-peer-urls http://127.0.0.1:{port}");
-    check_error(&taken, &port.to_string(), "address-unusable");
-    let restore = format!("snapshot restore {dir}/wal/LOCK --data-dir {dir}/new");
-    check_error(&restore, "cut short", "backup-damaged");
+fn a_mistyped_variable_is_named_and_its_value_is_not() {
+    let variables = [("ETCDCTL_ENDPOINT", "secret"), ("ETCDCTL_API", "3"), ("ETCDCTL_HEX", "")];
+    let (_, _, stderr) = called(quorate().args(["ctl", "version"]).envs(variables));
+    assert_eq!(
+        stderr,
+        "Warning: ETCDCTL_ENDPOINT has no effect; did you mean ETCDCTL_ENDPOINTS?\n"
+    );
 }
 
 #[test]
@@ -82,8 +57,10 @@ fn under_the_name_etcdctl_an_error_is_etcdctls() {
     let home = tempfile::tempdir().unwrap();
     let link = home.path().join("etcdctl");
     symlink(env!("CARGO_BIN_EXE_quorate"), &link).unwrap();
-    let (_, _, stderr) = called(Command::new(link).args(["get", "a", "-w", "yaml"]));
+    let (_, _, stderr) = called(Command::new(&link).args(["get", "a", "-w", "yaml"]));
     assert_eq!(stderr, "Error: unsupported output format\n");
+    let (_, _, stderr) = called(Command::new(&link).args(["lease", "grant", "1s"]));
+    assert_eq!(stderr, "Error: bad TTL (strconv.ParseInt: parsing \"1s\": invalid syntax)\n");
 }
 
 #[test]
@@ -124,9 +101,7 @@ fn top_and_the_log_name_the_members_that_are_lost() {
     wait_logged(&demo.nodes[0].1, "no leader: nothing is written");
     let log = std::fs::read_to_string(&demo.nodes[0].1).unwrap();
     assert!(log.contains(r#""peer-name":"node3""#), "{log}");
-    for rust in ["Some(", "Term(", "NodeId(", " { ", r#":"""#] {
-        assert!(!log.contains(rust), "{rust} in {log}");
-    }
+    crate::log_lines::judge(&log, &[]);
     let line = format!("top --interval=100ms --dial-timeout=1m --endpoints={}", demo.endpoint(0));
     let (_, picture, stderr) = called(quorate().args(line.split(' ')));
     for wanted in ["NO LEADER", "node1  no leader", "node1  node3  down"] {

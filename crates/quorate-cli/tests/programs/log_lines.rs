@@ -1,0 +1,138 @@
+//! Every line that the members of a cluster log in an eventful life is one for people.
+
+use std::{fs, path::Path};
+
+use rustix::process::Signal;
+use serde_json::{Map, Value};
+
+use crate::process::{Program, ctl_at_last, free_ports, text, wait_logged};
+
+/// Judges the lines of one log. `members` are ids in hexadecimal, each with all that it may be called.
+pub(crate) fn judge(log: &str, members: &[(String, Vec<String>)]) {
+    for line in log.lines() {
+        let fields: Map<String, Value> = serde_json::from_str(line).unwrap();
+        let texts = || fields.iter().filter_map(|(key, value)| Some((key, value.as_str()?)));
+        for (key, text) in texts() {
+            assert!(!text.is_empty() && !is_rust(text), "{key} in {line}");
+        }
+        for (id, names) in members {
+            let decimal = u64::from_str_radix(id, 16).unwrap().to_string();
+            for (key, text) in texts() {
+                let beside = |field: &str| fields.get(field).and_then(Value::as_str).unwrap_or("");
+                let is_named = |name: &String| {
+                    beside(&format!("{}-name", key.trim_end_matches("-id"))) == name
+                        || beside("names").contains(&format!("{id}={name}"))
+                };
+                assert!(!text.contains(id) || names.iter().any(is_named), "{key} in {line}");
+                assert!(!text.contains(&decimal), "a decimal id in {line}");
+            }
+        }
+    }
+}
+
+/// Whether it has what `{:?}` makes of an option, a tuple, a structure or a list of texts.
+fn is_rust(text: &str) -> bool {
+    let is_called = |(before, _): (&str, &str)| before.ends_with(char::is_alphanumeric);
+    let mut parts = text.match_indices('(').map(|(at, _)| text.split_at(at));
+    text == "None"
+        || parts.any(is_called)
+        || [" { ", "[\"", "{\""].iter().any(|it| text.contains(it))
+}
+
+/// A member and its log.
+struct Member {
+    name: String,
+    port: u16,
+    log: std::path::PathBuf,
+}
+
+impl Member {
+    fn new(home: &Path, number: usize) -> Self {
+        let name = format!("n{number}");
+        Self { log: home.join(format!("{name}.log")), name, port: free_ports() }
+    }
+
+    fn endpoint(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    fn peer_url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.port + 1)
+    }
+
+    fn start(&self, cluster: &[Self], state: &str) -> Program {
+        let cluster: Vec<_> =
+            cluster.iter().map(|one| format!("{}={}", one.name, one.peer_url())).collect();
+        let (name, log, client, peer) =
+            (&self.name, text(&self.log), self.endpoint(), self.peer_url());
+        fs::File::options().create(true).append(true).open(log).unwrap();
+        let line = format!(
+            "server --name={name} --data-dir={log}.data --log-level=debug --log-outputs={log} --listen-client-urls=http://{client} \
+             --advertise-client-urls=http://{client} --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} \
+             --initial-cluster={} --initial-cluster-state={state} --strict-reconfig-check=false",
+            cluster.join(",")
+        );
+        Program::start(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn ctl(&self, line: &str) -> String {
+        ctl_at_last(&self.endpoint(), &line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Its id, and that of the leader.
+    fn ids(&self) -> [String; 2] {
+        self.ctl("put a b");
+        let status: Value = serde_json::from_str(&self.ctl("endpoint status -w json")).unwrap();
+        let status = &status[0]["Status"];
+        [&status["header"]["member_id"], &status["leader"]]
+            .map(|id| format!("{:x}", id.as_u64().unwrap_or(0)))
+    }
+}
+
+#[test]
+fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
+    let home = tempfile::tempdir().unwrap();
+    let all: Vec<_> = (0..4).map(|number| Member::new(home.path(), number)).collect();
+    let (first, joiner) = (&all[..3], &all[3]);
+    let mut running: Vec<_> = first.iter().map(|one| one.start(first, "new")).collect();
+    let mut ids: Vec<_> = first.iter().map(|one| one.ids()[0].clone()).collect();
+
+    let [_, leader] = first[0].ids();
+    let leader = ids.iter().position(|id| *id == leader).unwrap_or(0);
+    running.remove(leader).end(Signal::KILL);
+    let stays = &first[(leader + 1) % 3];
+    stays.ctl("put a b");
+    running.insert(leader, first[leader].start(first, "existing"));
+    first[leader].ctl("put a b");
+
+    let added = stays.ctl(&format!("member add n3 --learner --peer-urls={}", joiner.peer_url()));
+    ids.push(added.split_whitespace().nth(1).unwrap().to_owned());
+    // Each tries to reach it, and takes a moment to know what to call it.
+    for one in first {
+        wait_logged(&one.log, &format!(r#""peer-name":"{}""#, joiner.peer_url()));
+    }
+    running.push(joiner.start(&all, "existing"));
+    stays.ctl(&format!("member promote {}", ids[3]));
+    assert!(running.pop().unwrap().end(Signal::TERM).success());
+    running.push(joiner.start(&all, "existing"));
+    joiner.ctl("put a b");
+    stays.ctl(&format!("member remove {}", ids[leader]));
+    running.remove(leader).ended();
+    stays.ctl("defrag");
+    running.into_iter().for_each(|program| assert!(program.end(Signal::TERM).success()));
+
+    let names = all.iter().map(|one| vec![one.name.clone(), one.peer_url()]);
+    let members: Vec<_> = ids.iter().cloned().zip(names).collect();
+    let logs: Vec<_> = all.iter().map(|one| fs::read_to_string(&one.log).unwrap()).collect();
+    for log in &logs {
+        let named = log.find(&format!(r#""peer-name":"{}""#, joiner.peer_url()));
+        let (early, late) =
+            log.split_at(named.and_then(|at| log[..at].rfind('\n')).map_or(0, |at| at + 1));
+        judge(early, &members[..3]);
+        judge(late, &members);
+    }
+    let removed = format!("{}=n{leader}", ids[leader]);
+    for wanted in ["lost connection to peer", "member promote", "was removed from its", &removed] {
+        assert!(logs.concat().contains(wanted), "no {wanted:?}");
+    }
+}
