@@ -1,4 +1,5 @@
 """Helm installs, scales and rolls the chart on a real control plane, under TLS and authentication. Pods are local processes."""
+import json
 import os
 import re
 import subprocess
@@ -7,15 +8,18 @@ import tomllib
 from pathlib import Path
 from urllib.error import HTTPError
 
+from book import blocks_of_job
 from members import scratch
 
 from .control_plane import NAMESPACE, control_plane
 from .node import Node
-from .programs import PACKAGING, awaited, need, run, show_end
+from .programs import PACKAGING, awaited, need, run, run_block, show_end
 
 CHART = PACKAGING / "helm/quorate"
 PLAIN = "image.repository=quorate"
 SECURED = f"{PLAIN},tls.clientSecret=client,tls.peerSecret=peer,rootPasswordSecret=root"
+VALUES = {"image": {"repository": "quorate"}, "tls": {"clientSecret": "client", "peerSecret": "peer"}, "rootPasswordSecret": "root",
+          "extraArgs": ["--bcrypt-cost=4"]}
 PASSWORD = "secret"
 
 
@@ -47,12 +51,16 @@ def tls_secret(home, name):
 class Release:
     def __init__(self, api, node):
         self.api, self.node, self.written = api, node, set()
+        self.install_block, self.scale_block = blocks_of_job("kubernetes.md", "chart")
 
     def helm(self, *arguments):
         run("helm", "--kubeconfig", self.api.kubeconfig, *arguments)
 
-    def upgrade(self, values):
-        self.helm("upgrade", "db", CHART, "--reuse-values", "--set", values)
+    def install(self):
+        run_block(self.install_block, self.node.home, KUBECONFIG=self.api.kubeconfig)
+
+    def scale(self, count):
+        run_block(self.scale_block, self.node.home, KUBECONFIG=self.api.kubeconfig, MEMBERS=str(count))
 
     def pod(self, ordinal):
         return awaited(lambda: [pod for pod in list(self.node.pods.values()) if pod.name == f"db-{ordinal}"], f"db-{ordinal}")[0]
@@ -107,34 +115,36 @@ class Release:
         for name in ("client", "peer"):
             self.api("secrets", tls_secret(self.node.home, name))
         self.api("secrets", {"metadata": {"name": "root"}, "stringData": {"password": PASSWORD}})
-        self.helm("install", "db", CHART, "--set", f"{SECURED},extraArgs={{--bcrypt-cost=4}}")
+        (self.node.home / "db.yaml").write_text(json.dumps(VALUES))
+        self.install()
         self.settles(3, "installed")
         self.ctl("user", "add", f"root:{PASSWORD}")
         self.ctl("auth", "enable")
 
     def scales(self):
         first = self.pod(0).process
-        self.upgrade("replicas=5")
+        self.scale(5)
         before = self.settles(5, "grown")
-        self.upgrade("replicas=1")
+        self.scale(1)
         self.settles(1, "shrunk below the old majority")
         self.helm("rollback", "db", "1")
+        assert self.api("configmaps/db-bootstrap")["data"] == {"founders": "0"}, "a rollback allows founding again"
         after = self.settles(3, "grown onto the volumes of removed members")
         assert set(before.values()) & set(after.values()) == {before[0]}, f"{before} became {after}"
         assert self.pod(0).process is first, "scaling has restarted a member"
 
     def installs_again(self):
         """An install may found a cluster, and its two empty pods would be a majority of that."""
-        self.upgrade("replicas=1")
+        self.scale(1)
         before = self.settles(1, "shrunk again")
         self.helm("uninstall", "db")
         self.lose(pods=[0], volumes=[1, 2])
-        self.helm("install", "db", CHART, "--set", SECURED)
+        self.install()
         assert self.settles(3, "installed again, over one old volume")[0] == before[0]
 
     def restarts(self):
         before = awaited(lambda: self.voters(3), "three members")
-        self.upgrade("extraArgs={--metrics=extensive}")
+        self.helm("upgrade", "db", CHART, "--reuse-values", "--set", "extraArgs={--metrics=extensive}")
         assert self.settles(3, "rolled") == before
         self.lose(pods=[0, 1, 2])
         assert self.settles(3, "all killed at once") == before
@@ -150,12 +160,15 @@ class Release:
         self.settles(3, "one evicted")
 
     def never_founds_again(self):
+        """Right after an install: no upgrade has forbidden it."""
         for ordinal in (0, 1):
             self.pod(ordinal).log.unlink()
         self.lose(pods=[0, 1, 2], volumes=[0, 1])
         for ordinal in (0, 1):
             awaited(lambda: "waiting for a majority" in self.pod(ordinal).log.read_text(), "an empty pod that waits")
             assert not any(self.pod(ordinal).volumes["data"].iterdir()), "a second cluster was founded"
+        self.helm("uninstall", "db")
+        assert not self.api("configmaps")["items"], "a hook has outlived the release"
 
 
 def story(binary, kubeconform, home):
@@ -170,9 +183,9 @@ def story(binary, kubeconform, home):
             release = Release(api, node)
             release.installs()
             release.scales()
-            release.installs_again()
             release.restarts()
             release.keeps_budget()
+            release.installs_again()
             release.never_founds_again()
         except Exception:
             for log in sorted(home.glob("pod-*.log")):

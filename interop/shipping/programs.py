@@ -2,6 +2,7 @@
 import base64
 import contextlib
 import json
+import os
 import shutil
 import subprocess
 import time
@@ -9,7 +10,8 @@ import traceback
 import urllib.request
 from pathlib import Path
 
-PACKAGING = Path(__file__).resolve().parents[2] / "packaging"
+ROOT = Path(__file__).resolve().parents[2]
+PACKAGING = ROOT / "packaging"
 WAIT_SECONDS = 180
 
 
@@ -33,6 +35,11 @@ def run(*command, check=True, timeout=WAIT_SECONDS, **options):
     done = subprocess.run(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=timeout, **options)
     assert done.returncode == 0 or not check, f"{' '.join(line)}: exit {done.returncode}\n{done.stdout[-4000:]}"
     return done.stdout.strip()
+
+
+def run_block(block, cwd, before=(), **variables):
+    """Commands of the book, as they stand there."""
+    run(*before, "bash", "-exc", block, cwd=cwd, env=os.environ | {"SRC": ROOT, **variables}, timeout=2 * WAIT_SECONDS)
 
 
 @contextlib.contextmanager

@@ -1,7 +1,8 @@
 # How many members. Change it with `helm upgrade`, which changes the membership too.
 replicas: 3
 
-# Whether pods with empty volumes may found a cluster when none answers: true, false, or auto, which is true until the first upgrade.
+# Whether pods with empty volumes may found a cluster when none answers: true, false, or auto, which is true until `helm install` has seen a majority.
+# With `helm template`, set true for the first start and false afterwards.
 bootstrap: auto
 
 image:

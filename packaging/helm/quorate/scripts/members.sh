@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# What start.sh and shrink.sh share. ETCDCTL_ENDPOINTS names the Service of the pods that are ready.
+# What the other scripts share. ETCDCTL_ENDPOINTS names the Service of the pods that are ready.
 set -eu
 
 say() {

@@ -34,7 +34,7 @@ labels:
   app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
-{{/* What the pods of members and of the hook have in common. */}}
+{{/* What the pods of members and of hooks have in common. */}}
 {{- define "quorate.pod" -}}
 automountServiceAccountToken: false
 # A Service named etcd would become ETCD_* variables, which the server reads as settings.
