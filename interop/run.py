@@ -285,10 +285,11 @@ def job_upgrade(options):
 
 
 def job_packages(options):
-    yield "packages/release", passes(packages.check, options.binary)
-    if options.clean_root:
-        yield "packages/installed", passes(clean_root.check_package, options.binary, options.clean_root.resolve())
-        yield "packages/image", passes(clean_root.check_image, options.binary, options.clean_root.resolve())
+    with tempfile.TemporaryDirectory(prefix="quorate-packages-") as home:
+        yield "packages/release", passes(packages.check, options.binary, Path(home))
+        if options.clean_root:
+            yield "packages/installed", passes(clean_root.check_package, options.binary, options.clean_root.resolve(), Path(home))
+            yield "packages/image", passes(clean_root.check_image, options.binary, options.clean_root.resolve(), Path(home))
 
 
 def job_chart(options):
@@ -375,7 +376,7 @@ def main():
     parser.add_argument("--simulator", type=Path, help="quorate-sim, for the book; built in release when not given")
     parser.add_argument("--counter", type=Path, help="the library's example of that name, for the book; built in release when not given")
     parser.add_argument("--book-only", default="", metavar="REGEX", help="only the pages with such a path")
-    parser.add_argument("--clean-root", type=Path, metavar="DIR", help="a minimal Debian for the packages job; debootstrap makes it if it is not there")
+    parser.add_argument("--clean-root", type=Path, metavar="DIR", help="a minimal Debian for the packages job; mmdebstrap makes it if it is not there")
     parser.add_argument("--kill-seconds", type=int, default=120)
     parser.add_argument("--quake-seconds", type=int, default=100, help="how long three members are shaken at least; five for a quarter of it")
     parser.add_argument("--requests", type=int, default=100_000, help="how many requests the differential test sends; the gateway gets a twentieth as many")

@@ -10,6 +10,7 @@ import hashlib
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -26,6 +27,8 @@ COMPLETIONS = {
     "zsh": "zsh/vendor-completions/_quorate",
     "fish": "fish/vendor_completions.d/quorate.fish",
 }
+# Settings of the machine that would change the binary.
+FOREIGN_VARIABLE = re.compile(r"CARGO_PROFILE_.*|CARGO_BUILD_TARGET|(.*_)?C(PP)?FLAGS(_.*)?|AWS_LC_SYS_.*|ZSTD_SYS_.*")
 
 
 def output(*command, cwd=ROOT):
@@ -50,20 +53,34 @@ def checksums(files, base, algorithm):
     return "".join(f"{digest(path, algorithm)}  {path.relative_to(base)}\n" for path in files)
 
 
-def build():
-    """The profile `dist`, with fixed names for the directories that compilers write into a binary."""
+def fixed_names(crates):
+    """`DIRECTORY=NAME` for each directory that compilers write into a binary. They take the last that fits, so inner ones come later."""
+    # A registry's directory is named after its address, which a mirror changes.
+    names = {Path(package["manifest_path"]).parents[1]: "/crates" for package in crates.described.values() if package["source"]}
+    # Where the component rust-src is installed, its path takes the place of this name.
+    compiler = re.search(r"commit-hash: (\w+)", output("rustc", "--version", "--verbose"))[1]
+    names[Path(output("rustc", "--print", "sysroot")) / "lib/rustlib/src/rust"] = f"/rustc/{compiler}"
+    names[ROOT] = "/quorate"
+    return [f"{directory}={name}" for directory, name in sorted(names.items())]
+
+
+def build(crates):
+    """The profile `dist`, from nothing: mimalloc holds the time of its compilation, and an object that was kept has another commit's."""
     if changed := output("git", "status", "--porcelain"):
         sys.exit(f"a release is made of a commit, and these files differ from it:\n{changed}")
-    target = ROOT / "target" / "reproducible"
-    names = [f"{os.environ.get('CARGO_HOME', Path.home() / '.cargo')}=/cargo", f"{ROOT}=/quorate"]
+    target, names = ROOT / "target" / "reproducible", fixed_names(crates)
+    if target.exists():
+        shutil.rmtree(target)
+    inherited = {name: value for name, value in os.environ.items() if not FOREIGN_VARIABLE.fullmatch(name)}
     settings = {
         "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(f"--remap-path-prefix={name}" for name in names),
-        "CFLAGS": " ".join(f"-ffile-prefix-map={name}" for name in names),
+        "CFLAGS": shlex.join(f"-ffile-prefix-map={name}" for name in names),
+        "CC_SHELL_ESCAPED_FLAGS": "1",
         "CARGO_INCREMENTAL": "0",
         "CARGO_PROFILE_DIST_DEBUG": "0",
     }
     command = ["cargo", "build", "--locked", "--profile", "dist", "--package", sbom.PROGRAM, "--target-dir", target]
-    subprocess.run(command, cwd=ROOT, env=os.environ | settings, check=True)
+    subprocess.run(command, cwd=ROOT, env=inherited | settings, check=True)
     return target / "dist" / "quorate"
 
 
@@ -98,6 +115,7 @@ def debian_package(root, version, maintainer, out):
     """`root` holds usr/ already."""
     source, configuration = HERE / "debian", "etc/quorate/quorate.yaml"
     write(root / "lib/systemd/system/quorate.service", (source / "quorate.service").read_bytes())
+    write(root / "usr/libexec/quorate/start", (source / "start").read_bytes(), 0o755)
     files = files_in(root)
     write(root / configuration, (source / "quorate.yaml").read_bytes())
     write(root / "DEBIAN/conffiles", f"/{configuration}\n")
@@ -141,13 +159,14 @@ def epoch():
 def release(options, home):
     os.umask(0o022)
     os.environ.setdefault("SOURCE_DATE_EPOCH", output("git", "log", "-1", "--format=%ct"))
-    crates, out, prefix = sbom.Crates(ROOT), options.out.resolve(), home / "root/usr"
+    crates, out, prefix = sbom.Crates(ROOT), options.out.resolve(), home / "prefix"
     _, version = crates.program
-    stage(options.binary or build(), crates, prefix)
+    stage(options.binary or build(crates), crates, prefix)
     out.mkdir(parents=True, exist_ok=True)
     maintainer = options.maintainer or output("git", "log", "-1", "--format=%cn <%ce>")
+    shutil.copytree(prefix, home / "root/usr")
     # Debian sorts 1.0.0~rc1 before 1.0.0, as semantic versions do 1.0.0-rc1.
-    debian_package(prefix.parent, f"{version.replace('-', '~')}-{options.revision}", maintainer, out)
+    debian_package(home / "root", f"{version.replace('-', '~')}-{options.revision}", maintainer, out)
     write(prefix / "Containerfile", (HERE / "Containerfile").read_bytes())
     archive(prefix, f"quorate-{version}", out / f"quorate-{version}-linux-{os.uname().machine}.tar.gz")
     chart(version, home / "chart", out)

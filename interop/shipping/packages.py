@@ -2,20 +2,22 @@
 import hashlib
 import json
 import sys
-import tempfile
-from pathlib import Path
 
-from .programs import PACKAGING, need, run
+from book import blocks_of_job
+
+from .programs import PACKAGING, need, run, run_block
 
 # In tenths, on systemd's scale from 0 to 10.
 EXPOSURE_MAX = 15
 
 
+def block(name):
+    """One of the blocks of install.md, all of which must have a name here."""
+    return dict(zip(("release", "install", "start", "image"), blocks_of_job("install.md", "packages"), strict=True))[name]
+
+
 def release(binary, out, *flags, **options):
-    """Its Debian package."""
-    need("Debian's dpkg-dev", "dpkg-deb", "dpkg-shlibdeps", "strip")
     run(sys.executable, PACKAGING / "release.py", out, "--binary", binary, *flags, **options)
-    return next(out.glob("*.deb"))
 
 
 def check_bill(path, program):
@@ -31,19 +33,20 @@ def check_unit(root):
     need("Debian's systemd", "systemd-analyze")
     unit = root / "lib/systemd/system/quorate.service"
     print(run("systemd-analyze", "security", "--offline=true", f"--threshold={EXPOSURE_MAX}", unit).splitlines()[-1], flush=True)
-    unit.write_text(unit.read_text().replace("=/usr/bin/", f"={root}/usr/bin/"))
+    unit.write_text(unit.read_text().replace("=/usr/", f"={root}/usr/"))
     remarks = run("systemd-analyze", "verify", "--man=no", unit)
     assert "quorate" not in remarks, remarks
 
 
-def check(binary):
-    with tempfile.TemporaryDirectory(prefix="quorate-packages-") as home:
-        first, second, root = (Path(home) / name for name in ("first", "second", "root"))
-        package = release(binary, first)
-        release(binary, second, umask=0o077, cwd=home)
-        run("sha256sum", "--check", first / "SHA256SUMS", cwd=second)
-        run("dpkg-deb", "--raw-extract", package, root)
-        run("md5sum", "--check", "DEBIAN/md5sums", cwd=root)
-        assert (root / "usr/share/man/man1/quorate.1.gz").exists(), "the unit names a manual page that is missing"
-        check_bill(next(first.glob("*.cdx.json")), root / "usr/bin/quorate")
-        check_unit(root)
+def check(binary, home):
+    """Leaves a release in `home`/packages."""
+    need("Debian's dpkg-dev", "dpkg-deb", "dpkg-shlibdeps", "strip")
+    first, second, root = (home / name for name in ("packages", "second", "extracted"))
+    run_block(block("release"), home, BINARY=binary)
+    release(binary, second, umask=0o077)
+    run("sha256sum", "--check", first / "SHA256SUMS", cwd=second)
+    run("dpkg-deb", "--raw-extract", *first.glob("*.deb"), root)
+    run("md5sum", "--check", "DEBIAN/md5sums", cwd=root)
+    assert (root / "usr/share/man/man1/quorate.1.gz").exists(), "the unit names a manual page that is missing"
+    check_bill(next(first.glob("*.cdx.json")), root / "usr/bin/quorate")
+    check_unit(root)

@@ -11,7 +11,7 @@ listen-peer-urls: http://127.0.0.1:2380
 # These count at the first start only, so name all members before it.
 initial-advertise-peer-urls: http://127.0.0.1:2380
 initial-cluster: default=http://127.0.0.1:2380
-# Change this to `existing` after the first start: an empty directory is then refused.
+# `existing` to join a cluster that runs. With `new`, a host that has served before refuses an empty directory.
 initial-cluster-state: new
 
 # History grows until the quota is reached, unless a client compacts it or this is set.
