@@ -298,9 +298,10 @@ def job_chart(options):
 
 def job_monitoring(options):
     yield "monitoring/rules", passes(monitoring.check_rules)
+    yield "monitoring/layout", passes(monitoring.check_layout)
     yield "monitoring/scrape", passes(monitoring.check_scrape, options.binary, options.port + 750)
     collector = go_program("collector", "go", "./collector")
-    yield "monitoring/traces", passes(traces.check, options.binary, collector, rust_program("libquake_clock.so"), options.port + 760)
+    yield "monitoring/traces", passes(traces.check, options.binary, collector, rust_program("libquake_clock.so"), options.port + 760, options.otelcol)
 
 
 def job_damage(options):
@@ -377,6 +378,7 @@ def main():
     parser.add_argument("--counter", type=Path, help="the library's example of that name, for the book; built in release when not given")
     parser.add_argument("--book-only", default="", metavar="REGEX", help="only the pages with such a path")
     parser.add_argument("--clean-root", type=Path, metavar="DIR", help="a minimal Debian for the packages job; mmdebstrap makes it if it is not there")
+    parser.add_argument("--otelcol", type=Path, help="an OpenTelemetry Collector, through which the monitoring job sends its traces")
     parser.add_argument("--kill-seconds", type=int, default=120)
     parser.add_argument("--quake-seconds", type=int, default=100, help="how long three members are shaken at least; five for a quarter of it")
     parser.add_argument("--requests", type=int, default=100_000, help="how many requests the differential test sends; the gateway gets a twentieth as many")

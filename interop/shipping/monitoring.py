@@ -12,6 +12,8 @@ from members import scratch
 from .programs import PACKAGING, awaited, fetch, key, need, run, running
 
 RULES = PACKAGING / "monitoring/alerts.yaml"
+BOARD = json.loads(RULES.with_name("dashboard.json").read_text())
+BOARD_COLUMNS = 24
 # etcd's names break Prometheus' conventions in these ways, and are kept for etcd's dashboards.
 INHERITED = re.compile(r'etcd_\w+ .*("_total" suffix|use base unit)')
 
@@ -24,6 +26,18 @@ def check_rules():
     for alert in re.findall(r"alert: (\w+)", RULES.read_text()):
         assert f'"{alert}"' in tests.read_text(), f"{alert} has no test"
         assert f"`{alert}`" in (PACKAGING.parent / "docs/book/monitoring.md").read_text(), f"{alert} is not in the book"
+
+
+def check_layout():
+    panels, variables = BOARD["panels"], {variable["name"] for variable in BOARD["templating"]["list"]}
+    assert len({panel["id"] for panel in panels}) == len(panels), "two panels have one id"
+    places = [panel["gridPos"] for panel in panels]
+    cells = [(at["y"] + down, at["x"] + across) for at in places for down in range(at["h"]) for across in range(at["w"])]
+    assert sorted(cells) == [divmod(n, BOARD_COLUMNS) for n in range(len(cells))], "panels overlap, stick out or leave a gap"
+    assert set(re.findall(r"\$\{?(\w+)", json.dumps(BOARD))) == variables | {"__rate_interval"}, "a variable is unknown or unused"
+    for panel in (panel for panel in panels if panel["type"] != "row"):
+        assert panel["datasource"]["uid"] == "${datasource}", f"{panel['title']} ignores the chosen data source"
+        assert len({target["refId"] for target in panel["targets"]}) == len(panel["targets"]), f"two queries of {panel['title']} have one name"
 
 
 class Scraped:
@@ -39,9 +53,9 @@ class Scraped:
             "scrape_configs": [{"job_name": "quorate", "static_configs": [{"targets": self.members}]}],
         })
 
-    def has_data(self, query):
+    def has_data(self, query, labels=()):
         result = json.loads(fetch(f"http://{self.prometheus}/api/v1/query?{urlencode({'query': query})}"))["data"]["result"]
-        return any(math.isfinite(float(series["value"][1])) for series in result)
+        return any(math.isfinite(float(series["value"][1])) and series["metric"].keys() >= set(labels) for series in result)
 
     def use(self):
         return [fetch(f"http://{member}/v3/kv/{verb}", key("scraped")) for member in self.members for verb in ("put", "range")]
@@ -50,11 +64,12 @@ class Scraped:
         awaited(lambda: self.has_data(f'ALERTS{{alertname="{name}"}}'), name)
 
     def dashboard_has_data(self):
-        board = json.loads(RULES.with_name("dashboard.json").read_text())
-        queries = [target["expr"] for panel in board["panels"] for target in panel.get("targets", [])]
-        for query in queries + re.findall(r"label_values\((\w+)", json.dumps(board)):
+        """With the labels that its legends and variables name."""
+        targets = [target for panel in BOARD["panels"] for target in panel.get("targets", [])]
+        queries = [(target["expr"], *re.findall(r"\{\{(\w+)\}\}", target["legendFormat"])) for target in targets]
+        for query, *labels in queries + re.findall(r"label_values\((\w+), (\w+)\)", json.dumps(BOARD)):
             filled = query.replace("$job", "quorate").replace("$__rate_interval", "1m")
-            awaited(lambda: self.use() and self.has_data(filled), f"data of {filled}")
+            awaited(lambda: self.use() and self.has_data(filled, labels), f"data of {filled} with {labels}")
         print(f"all {len(queries)} queries of the dashboard have data", flush=True)
 
     def metrics_are_well_formed(self):

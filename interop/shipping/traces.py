@@ -122,12 +122,28 @@ class Traced:
         assert re.search(r"^[^{\n]*ready to serve client requests", (self.home / "n0.log").read_text(), re.MULTILINE), "n0 logs no text"
 
 
-def check(binary, collector, freezer, port):
+def relay_configuration(listen, onward):
+    """For a whole Collector. Without queue and retries it answers a member only when the spans have gone on, or failed to."""
+    exporter = {"endpoint": onward, "tls": {"insecure": True}, "compression": "none",
+                "sending_queue": {"enabled": False}, "retry_on_failure": {"enabled": False}}
+    return json.dumps({
+        "receivers": {"otlp": {"protocols": {"grpc": {"endpoint": listen}}}},
+        "exporters": {"otlp_grpc": exporter},
+        "service": {"pipelines": {"traces": {"receivers": ["otlp"], "exporters": ["otlp_grpc"]}}, "telemetry": {"metrics": {"level": "none"}}},
+    })
+
+
+def check(binary, collector, freezer, port, otelcol):
+    """`otelcol`, if given, stands between the members and `collector`."""
     with scratch("quorate-traces-") as home, contextlib.ExitStack() as stack:
         traced = Traced(binary, Path(home), port)
         members = [stack.enter_context(traced.member(i, freezer)) for i in range(3)]
         traced.serves_without_collector()
-        stack.enter_context(running(traced.home / "spans.log", collector, "-listen", traced.collector))
+        last_hop = f"127.0.0.1:{port + 7}" if otelcol else traced.collector
+        stack.enter_context(running(traced.home / "spans.log", collector, "-listen", last_hop))
+        if otelcol:
+            (traced.home / "otelcol.yaml").write_text(relay_configuration(traced.collector, last_hop))
+            stack.enter_context(running(traced.home / "otelcol.log", otelcol, "--config", traced.home / "otelcol.yaml"))
         traced.follows_callers()
         traced.samples_by_rate()
         traced.shows_hung_disk()
