@@ -8,7 +8,7 @@ use quorate_server::invariants::{Ruling, judge};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use serde_saphyr::granit_parser::{Parser, options};
-use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use crate::{Console, member::Question};
@@ -47,26 +47,29 @@ impl Console {
         visitor: &SiteVisitor,
         body: &[u8],
     ) -> Result<Value, Status> {
+        let user = visitor.user.as_deref();
         match Call::parse(body)? {
             Call::Cluster => {
                 let cluster = self.cluster().await?;
                 Ok(json!({ "cluster": cluster, "visitor": self.rights(visitor) }))
             }
-            Call::Invariants => self.invariants(visitor).await,
+            Call::Invariants => {
+                let check = Arc::clone(self).invariants(visitor.is_root);
+                self.turns.invariant_checks.turn(user, check).await?
+            }
             Call::Ask { question, .. } if question.needs_root() && !visitor.is_root => {
                 Err(EtcdError::PermissionDenied.into())
             }
             Call::Ask { member, question } => {
                 let unknown = |_| Status::invalid_argument("a member's id is a hexadecimal number");
                 let id = u64::from_str_radix(&member, 16).map_err(unknown)?;
-                self.relay(id, question).await.map_err(Status::unavailable)
+                let answer = self.turns.questions.turn(user, self.ask(id, question)).await?;
+                answer.map_err(Status::unavailable)
             }
             Call::CheckYaml(text) => {
-                let (sender, problem) = oneshot::channel();
-                let job = self.jobs.admit().map_err(Status::resource_exhausted)?;
-                job.run(move || yaml_problem(&text), |found| drop(sender.send(found)));
-                let problem =
-                    problem.await.map_err(|_| Status::internal("the check gave no answer"))?;
+                let check = async move { spawn_blocking(move || yaml_problem(&text)).await };
+                let problem = self.turns.yaml_checks.turn(user, check).await?;
+                let problem = problem.map_err(|_| Status::internal("the check gave no answer"))?;
                 Ok(json!({ "problem": problem }))
             }
         }
@@ -89,10 +92,9 @@ impl Console {
         json!({ "user": visitor.user, "is_root": visitor.is_root, "permissions": permissions.collect::<Value>() })
     }
 
-    async fn invariants(&self, visitor: &SiteVisitor) -> Result<Value, Status> {
-        let _job = self.jobs.admit().map_err(Status::resource_exhausted)?;
+    async fn invariants(self: Arc<Self>, is_root: bool) -> Result<Value, Status> {
         let mut survey = self.handle.survey().await;
-        if visitor.is_root {
+        if is_root {
             self.handle.add_hashes(&mut survey).await;
         } else {
             survey.hashes_missing.push("hashing the state needs the role root".into());

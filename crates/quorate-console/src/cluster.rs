@@ -14,13 +14,8 @@ impl Console {
         self.turns.picture(async move { console.gather().await }).await
     }
 
-    /// Puts a browser's question to a member, when it is its turn.
-    pub(crate) async fn relay(&self, member: u64, question: Question) -> Result<Value, String> {
-        self.turns.question(self.ask(member, question)).await
-    }
-
     /// Puts a question to a member.
-    fn ask(
+    pub(crate) fn ask(
         &self,
         member: u64,
         question: Question,

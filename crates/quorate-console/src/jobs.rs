@@ -1,10 +1,10 @@
-//! Work that takes long: a few jobs at a time, and none on a thread that serves others.
+//! Replays of flight recordings, which only `root` can ask for: a few at a time, and none on a thread that serves others.
 
 use std::{sync::Arc, thread};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How many replays, checks of YAML and checks of invariants a member does at once.
+/// How many replays a member does at once.
 const CONSOLE_JOBS_MAX: usize = 2;
 
 /// The room for jobs.
@@ -23,7 +23,7 @@ impl Default for Jobs {
 impl Jobs {
     pub(crate) fn admit(&self) -> Result<Job, &'static str> {
         let room = Arc::clone(&self.0).try_acquire_owned();
-        room.map(Job).map_err(|_| "the member is busy with other checks or replays; try again")
+        room.map(Job).map_err(|_| "the member is busy with other replays; try again")
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! - `files`: what the browser loads, and its content policy;
 //! - `calls`: what a browser may ask, and who; `cluster`: the picture of all members;
+//! - `turns`, `lines`, `jobs`: how much of that is done at once, and for whom;
 //! - `member`: what one member answers; `history`: its last hour; `flight`: its recording, step by step.
 //!
 //! Ids, terms, indexes and revisions are strings in JSON: JavaScript's numbers have 53 bits. Times are ages, so no two clocks need to
@@ -17,6 +18,7 @@ mod files;
 mod flight;
 mod history;
 mod jobs;
+mod lines;
 mod member;
 mod turns;
 

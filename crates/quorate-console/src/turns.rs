@@ -1,32 +1,40 @@
-//! Answers share the peer connections with Raft, so browsers take turns. A turn lasts in a task of its own: hanging up does not end it.
+//! Answers share the peer connections and the processors with Raft, so browsers take turns.
 
 use std::{sync::Arc, time::Duration};
 
 use quorate_etcd::backend::ServerError;
 use serde_json::Value;
-use tokio::{
-    sync::{Mutex, Semaphore},
-    time::Instant,
-};
+use tokio::{sync::Mutex, time::Instant};
+
+use crate::lines::Line;
 
 /// How long a picture is shown again. So members are asked no more often, however many pages are open.
 const PICTURE_AGE_MAX: Duration = Duration::from_millis(250);
 /// How many other questions of browsers are under way at once.
 const QUESTIONS_MAX: usize = 4;
+/// How many checks of YAML run at once, and how many of the invariants.
+const CHECKS_MAX: usize = 2;
 
 #[derive(Debug)]
 pub(crate) struct BrowserTurns {
     /// The last picture of the cluster, and when it was complete. Whoever holds the lock gathers for all who wait.
     picture: Arc<Mutex<Option<(Instant, Value)>>>,
-    questions: Arc<Semaphore>,
+    pub(crate) questions: Line,
+    pub(crate) yaml_checks: Line,
+    pub(crate) invariant_checks: Line,
 }
 
 impl BrowserTurns {
     pub(crate) fn new() -> Self {
-        Self { picture: Arc::default(), questions: Arc::new(Semaphore::new(QUESTIONS_MAX)) }
+        Self {
+            picture: Arc::default(),
+            questions: Line::new(QUESTIONS_MAX),
+            yaml_checks: Line::new(CHECKS_MAX),
+            invariant_checks: Line::new(CHECKS_MAX),
+        }
     }
 
-    /// The last picture, or else the one that `gather` makes.
+    /// The last picture, or else the one that `gather` makes, in a task of its own: hanging up does not end it.
     pub(crate) async fn picture(
         &self,
         gather: impl Future<Output = Result<Value, ServerError>> + Send + 'static,
@@ -44,25 +52,13 @@ impl BrowserTurns {
         });
         turn.await.map_err(|_| ServerError::Stopped)?
     }
-
-    pub(crate) async fn question(
-        &self,
-        ask: impl Future<Output = Result<Value, String>> + Send + 'static,
-    ) -> Result<Value, String> {
-        let room = Arc::clone(&self.questions).acquire_owned().await;
-        let turn = tokio::spawn(async move {
-            let _room = room;
-            ask.await
-        });
-        turn.await.map_err(|error| error.to_string())?
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::{pending, ready};
+    use std::future::ready;
 
-    use tokio::time::{advance, timeout};
+    use tokio::time::advance;
 
     use super::*;
 
@@ -72,16 +68,6 @@ mod tests {
         for (gathered, shown) in [(1, 1), (2, 1), (3, 3)] {
             assert_eq!(turns.picture(ready(Ok(gathered.into()))).await.unwrap(), shown);
             advance(PICTURE_AGE_MAX / 2).await;
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn questions_keep_their_room_when_their_browsers_hang_up() {
-        let (turns, wait) = (BrowserTurns::new(), Duration::from_secs(1));
-        for open in 1..=QUESTIONS_MAX {
-            timeout(wait, turns.question(pending())).await.unwrap_err();
-            let next = timeout(wait, turns.question(ready(Ok(Value::Null)))).await;
-            assert_eq!(next.is_ok(), open < QUESTIONS_MAX);
         }
     }
 }
