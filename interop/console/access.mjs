@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { withServer } from "./demo.mjs";
 
 const CALL = { "x-quorate-console": "1" };
-const post = (demo, body, headers) => fetch(`${demo.console}/api`, { method: "POST", headers, body: JSON.stringify(body) });
+const post = (demo, body, headers, signal) =>
+  fetch(`${demo.console}/api`, { method: "POST", headers, signal, body: JSON.stringify(body) });
 
 /** Root, and a user who reads `/team/` and writes `/team/own/`. Resolves to their tokens. */
 async function enableAuthentication(demo) {
@@ -38,6 +39,19 @@ async function checkCalls(demo, { root, reader }) {
   }
 }
 
+/** However many checks one user asks for, another's is made; and not after all of those. */
+async function checkTurns(demo, { root, reader }) {
+  const leaving = new AbortController();
+  const check = (authorization) => post(demo, "invariants", { ...CALL, authorization }, leaving.signal);
+  let answered = 0;
+  const flood = Array.from({ length: 60 }, () => check(reader).then(() => answered++));
+  await Promise.race(flood);
+  assert.equal((await check(root)).status, 200);
+  assert(answered < 50, `root waited for ${answered} checks of another user`);
+  leaving.abort();
+  await Promise.allSettled(flood);
+}
+
 async function logIn(tab, user, password) {
   await tab.type("User", user);
   await tab.front.getByLabel("Password").fill(password);
@@ -49,6 +63,11 @@ async function walkAsReader(tab) {
   await tab.role("heading", "2 keys").waitFor();
   await tab.press("Export all");
   await tab.see("Exported 2 keys");
+  await tab.role("checkbox", "Select /team/").check();
+  await tab.press("Delete");
+  await tab.see("Your roles do not permit writing /team/plan");
+  await tab.open("leases");
+  await tab.see("Look a lease up by its ID");
   await tab.open("keys", { key: "/team/plan" });
   await tab.see("Read-only");
   assert.equal(await tab.role("button", "Edit").count(), 0);
@@ -122,10 +141,12 @@ export default {
 
   async "users get what their roles permit"({ tab, demo }) {
     for (const key of ["/team/plan", "/team/own/note", "/hidden"]) await demo.put(key, "value");
+    await demo.put("/hidden-lease", "", (await demo.call("lease/grant", { TTL: 3600 })).ID);
     await tab.open("keys");
     const tokens = await enableAuthentication(demo);
     try {
       await checkCalls(demo, tokens);
+      await checkTurns(demo, tokens);
       await logIn(tab, "reader", "wrong");
       await tab.see("authentication failed");
       await tab.audit("login");
@@ -136,9 +157,12 @@ export default {
       await logIn(tab, "root", "root");
       await tab.see("/hidden");
       await editAcrossLogins(tab);
+      await tab.press("Log out");
+      await tab.role("heading", "Log in").waitFor();
     } finally {
       await demo.call("auth/disable", {}, { token: tokens.root });
     }
+    await logIn(tab, "root", "root");
     await tab.see("authentication is off");
     return /status of 40[013]/;
   },

@@ -1,6 +1,8 @@
 // The pages about the cluster: while it is well, and while members die.
 
 import assert from "node:assert/strict";
+import { withServer } from "./demo.mjs";
+import { PHONE, WIDE } from "./tab.mjs";
 
 /** Runs in the browser: notes when the first frame with the table of members is drawn. */
 function timeFirstPage() {
@@ -57,6 +59,71 @@ export const monitoring = {
       await tab.role("button", "Switch between light and dark").press("Space");
       assert.equal(await tab.page.evaluate(() => getComputedStyle(document.body).colorScheme), scheme);
     }
+  },
+
+  async "a phone has all pages in a menu"({ tab }) {
+    await tab.display("dark", PHONE);
+    await tab.press("Menu");
+    await tab.audit("menu");
+    await tab.display("dark", PHONE);
+    await tab.follow("Alarms");
+    await tab.role("link", "Settings").waitFor({ state: "hidden" });
+    await tab.display("light", WIDE);
+  },
+
+  async "a page that failed to load is loaded again"({ tab }) {
+    await tab.page.reload();
+    await tab.page.route("**/pages/groups.js", (route) => route.abort(), { times: 1 });
+    await tab.follow("Groups");
+    await tab.press("Reload");
+    await tab.seeRow("Groups", /^Group 0/);
+    return /net::ERR_FAILED/;
+  },
+
+  async "a cut between two other members, and one that lags, are not called healthy"({ tab }) {
+    const spoil = async (route) => {
+      const json = await (await route.fetch()).json();
+      const [second, third] = ["node2", "node3"].map((wanted) => json.cluster.members.find(({ name }) => name === wanted));
+      if (second.report && third.report) {
+        second.report.links.find(({ peer }) => peer === third.id).is_connected = false;
+        second.report.commit = second.report.applied = "9007199254740993";
+      }
+      await route.fulfill({ json });
+    };
+    await tab.open("alarms");
+    await tab.page.route("**/ui/api", spoil);
+    try {
+      await tab.see(/^(node2 and node3|node3 and node2)\./);
+      await tab.see(/^node3 has [\d,]+ entries to apply/);
+    } finally {
+      // A route that is taken away while it works fails, so another one first takes its place.
+      await tab.page.route("**/ui/api", (route) => route.continue());
+    }
+    await tab.see("Healthy");
+    await tab.page.unroute("**/ui/api");
+  },
+
+  async "a snapshot is seen on its way to a learner"({ tab, demo, options }) {
+    // The log of a restored member begins behind its state, so it can't bring another up to date with entries.
+    const slow = { name: "old", "max-snapshot-bytes-per-second": 1 };
+    await withServer({ ...options, copyOf: demo.nodes[0].origin }, slow, async (node) => {
+      const call = (route, request) => demo.call(route, request, { node });
+      const peer = `http://127.0.0.1:${Number(options.port) + 5}`;
+      for (let turn = 0; turn < 24; turn++) await call("kv/put", { key: btoa(turn), value: btoa("x".repeat(1 << 18)) });
+      await call("cluster/member/add", { peerURLs: [peer], isLearner: true });
+      const joining = { name: "new", "initial-cluster": `old=${node.peer},new=${peer}`, "initial-cluster-state": "existing" };
+      await withServer({ ...options, offset: 4 }, joining, async () => {
+        tab.origins.push(node.origin);
+        await tab.page.goto(`${node.console}/#/groups`);
+        try {
+          await tab.seeRow("Groups", /^Group 0 .* 1$/);
+          await tab.seeRow("Replicas", /^old Leader .* sending to/);
+          await tab.seeRow("Replicas", / Learner .* receiving from old/);
+        } finally {
+          await tab.page.goto(demo.console);
+        }
+      });
+    });
   },
 
   async "another member's flight recording is stepped through"({ tab, demo }) {
@@ -127,6 +194,12 @@ export const failures = {
     await tab.role("heading", "No leader").waitFor();
     await tab.open("groups");
     await tab.seeRow("Replicas", /^node2 Knows no leader/);
+    await tab.open("load");
+    await tab.see("No answer from node1, node3");
+    await tab.open("keys", { prefix: "/load/" });
+    await tab.see("No leader: this is what node2 has");
+    await tab.seeRow("Keys", /^Select \/load\/\d+ \d+ \d+/);
+    await tab.audit("no-leader");
     await tab.open("cluster");
     await tab.see("1 of 3");
     return /net::ERR_/;

@@ -1,12 +1,13 @@
 // `quorate demo`, and a second client beside the browser.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers/promises";
+import { promisify } from "node:util";
 
 export const PATIENCE_MS = 60_000;
 
@@ -18,6 +19,8 @@ export class Demo {
   async start(binary, port) {
     this.process = spawn(binary, ["demo", "--port", port], { stdio: ["ignore", "pipe", "inherit"] });
     this.ended = once(this.process, "exit");
+    // Also when an exception that nobody catches ends the test.
+    process.on("exit", () => this.process.kill());
     for await (const line of createInterface(this.process.stdout)) {
       const [, name, pid] = line.match(/^(\w+) process=(\d+)/) ?? [];
       if (name) this.nodes.push({ name, pid: Number(pid), origin: `http://127.0.0.1:${Number(port) + 100 * this.nodes.length}` });
@@ -48,6 +51,12 @@ export class Demo {
   async get(key) {
     const { kvs } = await this.call("kv/range", { key: btoa(key) });
     return kvs && atob(kvs[0].value ?? "");
+  }
+
+  /** How many keys are in a folder. */
+  async count(folder) {
+    const range = { key: btoa(folder), range_end: btoa(`${folder.slice(0, -1)}0`), count_only: true };
+    return Number((await this.call("kv/range", range)).count ?? 0);
   }
 
   /** Puts `pairOf(0)` up to `pairOf(count - 1)`. */
@@ -86,20 +95,34 @@ export class Demo {
   }
 }
 
-/** Runs one more server, alone in its cluster and set up by a file, while `use` has the address of its console. */
-export async function withServer({ binary, port }, settings, use) {
+/**
+ * Runs one more server, set up by a file, while `use` has its addresses. It listens on the two ports from `port + offset` on.
+ * With `copyOf` it is restored from a backup of that endpoint.
+ */
+export async function withServer({ binary, port, offset = 2, copyOf }, settings, use) {
   const home = await mkdtemp(`${tmpdir()}/quorate-console-`);
-  const [client, peer] = [2, 3].map((more) => `http://127.0.0.1:${Number(port) + more}`);
-  const urls = { "listen-client-urls": client, "advertise-client-urls": client, "listen-peer-urls": peer };
+  const [client, peer] = [offset, offset + 1].map((more) => `http://127.0.0.1:${Number(port) + more}`);
+  const urls = {
+    "listen-client-urls": client,
+    "advertise-client-urls": client,
+    "listen-peer-urls": peer,
+    "initial-advertise-peer-urls": peer,
+  };
   const file = `${home}/config.json`;
   await writeFile(file, JSON.stringify({ ...settings, ...urls, "data-dir": `${home}/data` }, null, 1));
+  if (copyOf) {
+    const [run, backup] = [(...line) => promisify(execFile)(binary, line), `${home}/backup`];
+    await run("ctl", "--endpoints", copyOf, "snapshot", "save", backup);
+    const cluster = [`--initial-cluster=${settings.name}=${peer}`, `--initial-advertise-peer-urls=${peer}`];
+    await run("snapshot", "restore", backup, `--data-dir=${home}/data`, `--name=${settings.name}`, ...cluster);
+  }
   const server = spawn(binary, ["server"], { env: { ...process.env, ETCD_CONFIG_FILE: file }, stdio: "ignore" });
   const ended = once(server, "exit");
   try {
     await until(() => fetch(`${client}/version`).catch(() => null));
-    await use({ console: `${client}/ui` });
+    await use({ console: `${client}/ui`, origin: client, peer });
   } finally {
-    server.kill();
+    server.kill("SIGKILL");
     await ended;
     await rm(home, { recursive: true });
   }

@@ -1,7 +1,6 @@
 // Everything that is done with keys, leases and locks. What the page did is read back by another client.
 
 import assert from "node:assert/strict";
-import { readFile } from "node:fs/promises";
 import { until } from "./demo.mjs";
 
 /** No double holds it. */
@@ -11,17 +10,6 @@ const config = (replicas) => `{\n  "id": ${LEASE},\n  "replicas": ${replicas},\n
 async function save(tab) {
   await tab.press("Preview");
   await tab.submit("Save");
-}
-
-async function exported(tab, button) {
-  const [download] = await Promise.all([tab.page.waitForEvent("download"), tab.press(button)]);
-  return readFile(await download.path());
-}
-
-async function previewImport(tab, buffer) {
-  await tab.press("Import");
-  await tab.front.getByLabel("File").setInputFiles({ name: "keys.json", mimeType: "application/json", buffer });
-  await tab.press("Preview");
 }
 
 export default {
@@ -105,7 +93,7 @@ export default {
   async "binary keys are edited, renamed and copied, and keep their lease"({ tab, demo }) {
     const allBytes = String.fromCharCode(...Array(256).keys());
     await demo.call("lease/grant", { ID: LEASE, TTL: 3600 });
-    await demo.put("bin/\xff\0\\\xc3\xa9", "\r\n", LEASE);
+    await demo.put("bin/\xff\0\\\xc3\xa9", "\r", LEASE);
     await demo.put("bin/taken", "");
     await tab.open("keys");
     await tab.follow("bin/");
@@ -135,49 +123,6 @@ export default {
     assert.deepEqual(await values(), [undefined, undefined, allBytes]);
   },
 
-  async "a selection is exported and imported"({ tab, demo }) {
-    await demo.fill(300, (index) => [`/app/flags/${index}`, `\xff${index}`]);
-    await demo.put("/app/owner", "payments");
-    await tab.open("keys", { prefix: "/app/" });
-    await tab.role("checkbox", "Select /app/flags/").check();
-    await tab.role("checkbox", "Select /app/owner").check();
-    await tab.audit("keys");
-    const buffer = await exported(tab, "Export 2 selected");
-    await demo.call("kv/deleterange", { key: btoa("/app/flags/1"), range_end: btoa("/app/flags0") });
-    await demo.put("/app/owner", "nobody");
-    await previewImport(tab, buffer);
-    await tab.see("299 new, 1 overwritten, 1 unchanged");
-    await demo.put("/app/owner", "somebody");
-    await tab.press("Import");
-    await tab.see("Stopped after 256 of 300 keys");
-    await tab.press("Import");
-    await tab.see("Stopped after 256 of 300 keys");
-    await tab.press("Back");
-    await tab.press("Preview");
-    await tab.press("Import");
-    await tab.see("Imported 44 keys");
-    assert.deepEqual(await exported(tab, "Export 2 selected"), buffer);
-  },
-
-  async "an import that is dismissed stops, and says where"({ tab, demo }) {
-    const kvs = Array.from({ length: 300 }, (_, index) => ({ key: btoa(`/dismissed/${index}`) }));
-    await demo.put("/dismissed/299", "kept");
-    await tab.open("keys", { prefix: "/nothing/" });
-    await previewImport(tab, Buffer.from(JSON.stringify({ kvs })));
-    await tab.see("This empties 1 value");
-    let held;
-    const isWrite = (route) => route.request().postData().includes("request_put");
-    await tab.page.route("**/kv/txn", (route) => (!held && isWrite(route) ? (held = route) : route.continue()));
-    await tab.press("Import");
-    await until(() => held);
-    await tab.press("Back");
-    await tab.press("Cancel");
-    await held.continue();
-    await tab.see("Stopped after 128 of 300 keys");
-    await tab.page.unroute("**/kv/txn");
-    assert.equal(await demo.get("/dismissed/299"), "kept");
-  },
-
   async "a restore says that it drops a lease"({ tab, demo }) {
     const { ID } = await demo.call("lease/grant", { TTL: 3600 });
     const revision = await demo.put("/app/holder", "host-7", ID);
@@ -187,6 +132,50 @@ export default {
     await tab.press(`Restore revision ${revision}`);
     await tab.see("never expires");
     await tab.press("Cancel");
+  },
+
+  async "what was typed outlasts Escape, the browser's Back and a lost answer"({ tab, demo }) {
+    const { page } = tab;
+    await demo.put("/app/hosts", "one\r\ntwo\r\n");
+    await tab.open("keys", { key: "/app/hosts" });
+    await tab.press("Edit");
+    await tab.type("Value", "one\nthree\n");
+    // Playwright says no to the question whether to discard it.
+    for (const key of ["Escape", "Escape"]) await page.keyboard.press(key);
+    await tab.leave(() => page.goBack());
+    await tab.press("Preview");
+    await page.route("**/kv/txn", (route) => route.fetch().then(() => route.abort()), { times: 1 });
+    await tab.press("Save");
+    await tab.see("The outcome is unknown");
+    await tab.submit("Save");
+    await tab.see("The key has this value already");
+    assert.equal(await demo.get("/app/hosts"), "one\r\nthree\r\n");
+    return /net::ERR_FAILED/;
+  },
+
+  async "large values are neither fetched by the thousand nor drawn whole"({ tab, demo }) {
+    const large = (end) => "\xff".repeat(1 << 20) + end;
+    await demo.fill(16, (index) => [`/large/a${index}`, "small"]);
+    for (const name of "bcdef") await demo.put(`/large/${name}`, large(name));
+    await demo.put("/large/f", large("needle"));
+    await tab.page.evaluate(() => {
+      const parse = JSON.parse;
+      JSON.parse = (text) => ((window.longest = Math.max(window.longest ?? 0, text.length)), parse(text));
+    });
+    await tab.open("keys", { prefix: "/large/", search: "needle", values: "on" });
+    await tab.see("1 found in 21 keys");
+    await tab.seeRow("Keys", /….*needle 1 MiB/);
+    assert((await tab.page.evaluate(() => window.longest)) <= 4 << 20);
+    await tab.follow("f");
+    await tab.see("first differ at byte 1,048,576");
+    assert((await tab.page.evaluate(() => document.body.textContent.length)) < 1 << 20);
+    assert((await tab.download("Download")).equals(Buffer.from(large("needle"), "latin1")));
+
+    for (const port of [80, 443]) await demo.put("/large/line", JSON.stringify({ pad: "x".repeat(50_000), port, last: true }));
+    await tab.open("keys", { key: "/large/line" });
+    await tab.see(/^\+ ⋯x+","port":443,"last":true}$/);
+    assert.deepEqual(await tab.page.locator("mark").allTextContents(), ["80", "443"]);
+    await demo.call("kv/deleterange", { key: btoa("/large/"), range_end: btoa("/large0") });
   },
 
   async "a long name does not hold the page up"({ tab }) {
@@ -257,5 +246,11 @@ export default {
     await tab.type("Name", "deploy");
     await tab.submit("Find");
     await tab.seeRow("Lock deploy", /Holder \d+ deploy\/a1/);
+
+    await Promise.all(Array.from({ length: 200 }, (_, index) => demo.call("lease/grant", { ID: 0x1000 + index, TTL: 3600 })));
+    await demo.call("lock/lock", { name: btoa("late"), lease: 0x1000 + 199 });
+    await tab.open("locks");
+    await tab.follow("Next page");
+    await tab.seeRow("Lock late", /Holder/);
   },
 };

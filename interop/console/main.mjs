@@ -12,6 +12,7 @@ import access from "./access.mjs";
 import { failures, monitoring } from "./cluster.mjs";
 import { Demo } from "./demo.mjs";
 import keys from "./keys.mjs";
+import selection from "./selection.mjs";
 import { Tab } from "./tab.mjs";
 
 const names = ["binary", "port", "keys", "only", "screenshots", "assets", "first-page-ms"];
@@ -52,7 +53,7 @@ try {
   demo.load();
   await tab.start(browser, demo, options);
   await tab.page.goto(demo.console);
-  for (const [name, step] of Object.entries({ ...keys, ...monitoring, ...access, ...failures })) {
+  for (const [name, step] of Object.entries({ ...keys, ...selection, ...monitoring, ...access, ...failures })) {
     if (name.match(options.only)) await run(name, step);
   }
 } finally {

@@ -1,6 +1,7 @@
 // One tab of the browser, used by roles and labels as a screen reader would.
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import axe from "axe-core";
 import { PATIENCE_MS } from "./demo.mjs";
 
@@ -13,11 +14,11 @@ export class Tab {
 
   async start(browser, demo, { assets, screenshots }) {
     const page = await browser.newPage({ viewport: WIDE });
-    Object.assign(this, { page, screenshots });
+    Object.assign(this, { page, screenshots, origins: demo.nodes.map(({ origin }) => origin) });
     page.setDefaultTimeout(PATIENCE_MS);
     const checkHost = (request) => {
       const { host } = new URL(request.url());
-      if (!demo.nodes.some(({ origin }) => origin === `http://${host}`)) this.complaints.push(`request to ${request.url()}`);
+      if (!this.origins.includes(`http://${host}`)) this.complaints.push(`request to ${request.url()}`);
     };
     page.on("request", checkHost).on("websocket", checkHost);
     page.on("pageerror", (error) => this.complaints.push(error.stack));
@@ -58,6 +59,12 @@ export class Tab {
     return this.leave(() => this.press(name));
   }
 
+  /** Presses a button that saves a file, and resolves to its content. */
+  async download(name) {
+    const [download] = await Promise.all([this.page.waitForEvent("download"), this.press(name)]);
+    return readFile(await download.path());
+  }
+
   follow(name) {
     return this.leave(() => this.role("link", name).click());
   }
@@ -84,7 +91,7 @@ export class Tab {
       ["dark", PHONE],
     ]) {
       await this.display(colorScheme, viewport);
-      if (this.screenshots) await page.screenshot({ path: `${this.screenshots}/${name}-${colorScheme}.png`, caret: "initial" });
+      if (this.screenshots) await this.photograph(name);
       const violations = await page.evaluate(findViolations);
       assert.deepEqual(violations, [], `${name}, ${colorScheme}: ${violations.join("\n")}`);
       assert(
@@ -93,6 +100,17 @@ export class Tab {
       );
     }
     await this.display("light", WIDE);
+  }
+
+  /** The whole page at the present width, in both themes. */
+  async photograph(name) {
+    const { page } = this;
+    const isDark = await page.evaluate(() => matchMedia("(prefers-color-scheme: dark)").matches);
+    for (const colorScheme of isDark ? ["light", "dark"] : ["dark", "light"]) {
+      await page.emulateMedia({ colorScheme });
+      const path = `${this.screenshots}/${name}-${page.viewportSize().width}-${colorScheme}.png`;
+      await page.screenshot({ path, caret: "initial", fullPage: !(await page.locator("dialog[open]").count()) });
+    }
   }
 
   async display(colorScheme, viewport) {

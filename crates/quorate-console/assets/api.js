@@ -5,22 +5,43 @@ const LOGIN_NEEDED = /^etcdserver: (user name is empty|invalid auth token|revisi
 
 const token = () => sessionStorage.getItem("token");
 
-async function post(path, body, patienceMs = REQUEST_MS_MAX) {
+/** An answer was longer than its `bytesMax`, and was not read to its end. */
+export class TooLarge extends Error {}
+
+/** A request that failed indefinitely may have been carried out. */
+const failure = (message, isIndefinite) => Object.assign(new Error(message), { isIndefinite });
+
+async function post(path, body, { patienceMs = REQUEST_MS_MAX, bytesMax = Infinity } = {}) {
     const headers = { "x-quorate-console": "1", ...(token() && { authorization: token() }) };
     const options = { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(patienceMs) };
-    const response = await fetch(path, options).catch(() => {
-        throw new Error("The member did not answer.");
-    });
-    if (response.ok) return response.json();
+    let response, text;
+    try {
+        response = await fetch(path, options);
+        text = await read(response.body.getReader(), bytesMax);
+    } catch (error) {
+        throw error instanceof TooLarge ? error : failure("The member did not answer.", true);
+    }
+    if (response.ok) return JSON.parse(text);
     const isJson = response.headers.get("content-type") === "application/json";
-    throw new Error(isJson ? (await response.json()).message : await response.text());
+    throw failure(isJson ? JSON.parse(text).message : text, response.status >= 500);
+}
+
+async function read(reader, bytesMax) {
+    const decoder = new TextDecoder();
+    for (let text = ""; text.length <= bytesMax;) {
+        const { done, value } = await reader.read();
+        if (done) return text;
+        text += decoder.decode(value, { stream: true });
+    }
+    await reader.cancel();
+    throw new TooLarge("The answer is too large for the console.");
 }
 
 /** A call of etcd's API, through the JSON gateway. */
-export const etcd = (route, request = {}) => post(`../v3/${route}`, request);
+export const etcd = (route, request = {}, bytesMax = Infinity) => post(`../v3/${route}`, request, { bytesMax });
 
 /** A call of the console's own. */
-export const call = (request, patienceMs) => post("api", request, patienceMs);
+export const call = (request, patienceMs) => post("api", request, { patienceMs });
 
 /** A question to any member. */
 export const ask = (member, question) => call({ ask: { member, question } });

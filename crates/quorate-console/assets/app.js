@@ -8,7 +8,7 @@ import { fill, h, patch } from "./dom.js";
 import { clock, plural } from "./format.js";
 import { members, nameOf, refreshState, state, updates } from "./state.js";
 import { troubles } from "./troubles.js";
-import { address, badge, button, problem, repeat } from "./widgets.js";
+import { address, badge, button, heading, problem, repeat } from "./widgets.js";
 
 const REFRESH_MS = 1000;
 const SECTIONS = {
@@ -40,9 +40,9 @@ function suspendDialogs() {
     dialogs.forEach((dialog) => dialog.remove());
 }
 
-/** Closes the dialogs of the page that is left. Suspended ones return, for the same user only. */
+/** Closes the dialogs of the page that is left, unless text was typed into them. Suspended ones return, for the same user only. */
 function replaceDialogs() {
-    document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
+    document.querySelectorAll("dialog:not([data-typed])").forEach((dialog) => dialog.close());
     for (const dialog of suspended.dialogs.splice(0)) {
         dialog.open = false;
         document.body.append(dialog);
@@ -56,6 +56,7 @@ async function openPage() {
     present.leaving.abort();
     present = { name, leaving: new AbortController() };
     if (!name) return;
+    part("menu").ariaExpanded = "false";
     const { signal } = present.leaving;
     const params = Object.fromEntries(new URLSearchParams(location.hash.split("?")[1]));
     document.title = `${TITLES[name] ?? "Log in"} · Quorate`;
@@ -63,13 +64,24 @@ async function openPage() {
     else replaceDialogs();
     patch(part("pages"), name !== "login" && navigation(name));
     const content = await import(`./pages/${name}.js`)
-        .then((page) => signal.aborted || page.default(params, signal))
+        .then((page) => signal.aborted || page.default(params, signal), notLoaded)
         .catch(problem);
     if (signal.aborted) return;
     fill(part("page"), content);
-    part("pages").querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
     if (focused?.id) part(focused.id)?.focus();
     else if (focused) focusPage();
+}
+
+/** The member was away, or has become another version. A browser does not ask again for a module that it failed to load. */
+function notLoaded() {
+    return [
+        heading("Not loaded"),
+        h(
+            "p.notice.bad.row",
+            "This page did not load.",
+            button("Reload", () => location.reload()),
+        ),
+    ];
 }
 
 function navigation(current) {
@@ -133,7 +145,9 @@ function switchTheme() {
 
 applyTheme();
 part("theme").onclick = switchTheme;
+part("menu").onclick = ({ target }) => (target.ariaExpanded = String(target.ariaExpanded !== "true"));
 part("skip").onclick = focusPage;
 addEventListener("hashchange", openPage);
+addEventListener("beforeunload", (event) => document.querySelector("[data-typed]") && event.preventDefault());
 updates.addEventListener("update", update);
 repeat(null, REFRESH_MS, () => needsLogin(state.error) || refreshState());

@@ -13,19 +13,21 @@ export function fromText(text) {
     return isAscii(text) ? text : Array.from(encoder.encode(text), (byte) => String.fromCharCode(byte)).join("");
 }
 
+export const toArray = (bytes) => Uint8Array.from(bytes, (byte) => byte.charCodeAt(0));
+
 /** Null if the bytes are not UTF-8. */
 export function toText(bytes) {
     try {
-        return isAscii(bytes) ? bytes : decoder.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
+        return isAscii(bytes) ? bytes : decoder.decode(toArray(bytes));
     } catch {
         return null;
     }
 }
 
-/** Bytes as one readable line. What is invisible or not UTF-8 becomes `\xNN`, and a backslash is doubled. */
+/** Bytes as one readable line. What is invisible or not UTF-8 becomes `\xNN`, a blank at either end too, and a backslash is doubled. */
 export function spell(bytes) {
     const escaped = (run) => Array.from(run, (byte) => `\\x${hexOf(byte)}`).join("");
-    const unusual = /\\|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]/g;
+    const unusual = /\\|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]|^ | $/g;
     return bytes.replace(unusual, (run) => {
         if (run === "\\") return "\\\\";
         const character = toText(run);
@@ -38,9 +40,12 @@ export function unspell(text) {
     return fromText(text).replace(/\\\\|\\x([0-9a-fA-F]{2})/g, (_, hex) => (hex ? String.fromCharCode(parseInt(hex, 16)) : "\\"));
 }
 
-/** The beginning of a value, for a table. */
-export function excerpt(bytes, length = 80) {
-    return spell(bytes.slice(0, length).replace(/[ \n\t]+/g, " ")) + (bytes.length > length ? "…" : "");
+/** A part of a value, for a table. It is cut between characters. */
+export function excerpt(bytes, length = 80, from = 0) {
+    const boundary = (at) => at + bytes.slice(at, at + 3).match(/^[\x80-\xbf]*/)[0].length;
+    const [start, end] = [from && boundary(from), boundary(from + length)];
+    const line = bytes.slice(start, end).replace(/[ \r\n\t]+/g, " ");
+    return (start ? "…" : "") + spell(line.replace(/^ | $/g, "")) + (bytes.length > end ? "…" : "");
 }
 
 /** The first key behind all that begin with `prefix`. */

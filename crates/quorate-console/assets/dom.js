@@ -23,12 +23,22 @@ export function fill(parent, ...children) {
     parent.replaceChildren(...nodes(children));
 }
 
-/** Changes only what differs, so that focus, selection and scrolling survive. The given nodes may not be the ones that stay. */
+const idOf = (node) => node.dataset?.id;
+
+/**
+ * Changes only what differs, so that focus, selection and scrolling survive. The given nodes may not be the ones that stay.
+ * An element with a `data-id` stays itself when others come and go before it, so the focus is never handed to another row.
+ */
 export function patch(parent, ...children) {
     const wanted = nodes(children);
-    const present = [...parent.childNodes];
-    present.slice(wanted.length).forEach((node) => node.remove());
-    wanted.forEach((node, index) => (present[index] ? morph(present[index], node) : parent.append(node)));
+    const [wantedIds, presentIds] = [wanted, [...parent.children]].map((list) => new Set(list.map(idOf)));
+    [...parent.children].filter((node) => idOf(node) && !wantedIds.has(idOf(node))).forEach((node) => node.remove());
+    const present = [...parent.childNodes].reverse();
+    for (const node of wanted) {
+        if (present.length && (!idOf(node) || presentIds.has(idOf(node)))) morph(present.pop(), node);
+        else parent.insertBefore(node, present.at(-1) ?? null);
+    }
+    present.forEach((node) => node.remove());
 }
 
 function morph(node, wanted) {
@@ -37,6 +47,8 @@ function morph(node, wanted) {
         if (node.data !== wanted.data) node.data = wanted.data;
         return;
     }
+    // A button is busy until its action ends, however often it is drawn meanwhile.
+    wanted.ariaBusy = node.ariaBusy;
     for (const name of node.getAttributeNames()) if (!wanted.hasAttribute(name)) node.removeAttribute(name);
     for (const { name, value } of wanted.attributes) if (node.getAttribute(name) !== value) setAttribute(node, name, value);
     for (const name of PROPERTIES) if (node[name] !== wanted[name]) node[name] = wanted[name];

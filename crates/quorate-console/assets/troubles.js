@@ -1,9 +1,11 @@
 // What is wrong with the cluster, and what to do about it. The advice is that of docs/book/alarms.md and failures.md.
 
-import { percent } from "./format.js";
-import { leader, members, nameOf, state } from "./state.js";
+import { percent, whole } from "./format.js";
+import { answering, lagOf, leader, members, nameOf, state, total } from "./state.js";
 
 const QUOTA_SHARE_WARNED = 0.8;
+/** A member is behind when it lacks so many entries, and more than were written in so many seconds. */
+const [LAG_ENTRIES_WARNED, LAG_SECONDS_WARNED] = [5000, 5];
 
 export const ADVICE = {
     NOSPACE: {
@@ -31,6 +33,18 @@ export const ADVICE = {
         title: "A member does not answer",
         effect: "The others go on as long as they are a majority.",
         remedy: "Start it again: it catches up by itself. If it runs, look at the page Network. If its data directory is lost, replace the member; never put an older copy back.",
+    },
+    cut: {
+        tone: "warn",
+        title: "Two members do not reach each other",
+        effect: "If one of them leads, the other falls behind. One more failure may leave no majority.",
+        remedy: "Check the firewall between them, their peer URLs and their peer certificates. The logs of both say why a connection fails.",
+    },
+    behind: {
+        tone: "warn",
+        title: "A member is far behind",
+        effect: "Its serializable reads are stale, and its other reads wait.",
+        remedy: "After a start this passes by itself; the page Groups shows a snapshot on its way. If it does not, look at the member's fsync latency and at its link to the leader.",
     },
     quota: {
         tone: "warn",
@@ -71,14 +85,20 @@ export function troubles() {
     ].filter(Boolean);
 }
 
-function troublesOf({ name, report, silence }) {
+function troublesOf({ id, name, report, silence }) {
     if (!report) return [{ ...ADVICE.silent, detail: `${name}: ${silence}.` }];
     const used = report.data_bytes / (report.quota_bytes ?? Infinity);
+    const isBehind = lagOf(report) > Math.max(LAG_ENTRIES_WARNED, LAG_SECONDS_WARNED * total("writes"));
+    const unreached = answering().filter((other) => id < other.id && (isDown(report, other.id) || isDown(other.report, id)));
     return [
+        ...unreached.map((other) => ({ ...ADVICE.cut, detail: `${name} and ${other.name}.` })),
+        isBehind && { ...ADVICE.behind, detail: `${name} has ${whole(lagOf(report))} entries to apply.` },
         used >= QUOTA_SHARE_WARNED && { ...ADVICE.quota, detail: `${name} is at ${percent(used)}.` },
         ...report.faults.map((fault) => ({ ...adviceOn(fault), detail: `${name}: ${fault}.` })),
     ];
 }
+
+const isDown = (report, to) => report.links.some(({ peer, is_connected }) => peer === to && !is_connected);
 
 function adviceOn(fault) {
     if (fault.includes("disk hangs")) return ADVICE.disk;

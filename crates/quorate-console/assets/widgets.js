@@ -27,6 +27,7 @@ export const warning = (text) => h("p.notice.warn", text);
 export const field = (label, control) => h("label.field", h("span", label), control);
 export const textInput = (name, value, more) =>
     h("input", { name, value, autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...more });
+export const checkbox = (label, more) => h("label.check", h("input", { type: "checkbox", ...more }), label);
 export const memberName = (id) => h("span.member", { style: colorOf(id) }, nameOf(id));
 export const stat = (label, value, detail) => h("div", h("dt", label), h("dd.value", value), h("dd.quiet", detail));
 export const rootOnly = () => h("p.notice", "This page needs the role root.");
@@ -41,8 +42,11 @@ export function card(title, ...content) {
     return h("section.card", h("div.card-head", h("h2", text), h("div.row", actions)), content);
 }
 
-/** A column whose title begins with `>` holds numbers. The last cell of a short row takes the columns that are left. */
-export function table(label, columns, rows) {
+/**
+ * A column whose title begins with `>` holds numbers. The last cell of a short row takes the columns that are left.
+ * `ids` tell apart rows that come and go.
+ */
+export function table(label, columns, rows, ids = []) {
     const align = (index) => columns[index].startsWith(">") && "number";
     const names = columns.map((title) => title.replace(/^>/, ""));
     const cell = (content, index, row) => {
@@ -56,7 +60,7 @@ export function table(label, columns, rows) {
     const titles = names.map((title, index) => h("th", { scope: "col", class: align(index) }, title));
     const body = h(
         "tbody",
-        rows.map((row) => h("tr", row.map(cell))),
+        rows.map((row, index) => h("tr", { "data-id": ids[index] }, row.map(cell))),
     );
     return h("div.scroll", { tabindex: 0, role: "group", "aria-label": label }, h("table", h("thead", h("tr", titles)), body));
 }
@@ -128,7 +132,7 @@ export function form(layout, submit, ...content) {
 
 /**
  * Opens a modal form. Resolves to true once `submit(values, signal)` has succeeded, to false if it is dismissed.
- * That aborts the signal.
+ * That aborts the signal. Once a text was typed it is marked `data-typed`, and no slip of a finger closes it.
  */
 export function dialog({ title, verb, tone = "primary", dismiss = "Cancel", submit }, ...content) {
     const { promise, resolve } = Promise.withResolvers();
@@ -148,10 +152,26 @@ export function dialog({ title, verb, tone = "primary", dismiss = "Cancel", subm
         h(`button.${tone}`, verb),
     );
     const element = h("dialog", { "aria-label": title }, form("stack", confirm, h("h2", title), content, buttons));
+    // What it says is about an earlier action.
+    fill(document.getElementById("toast"));
     document.body.append(element);
     element.showModal();
     element.onclose = () => close(false);
+    element.oninput = ({ target }) => target.matches("textarea") && element.toggleAttribute("data-typed", true);
+    element.oncancel = (event) => {
+        if (!element.hasAttribute("data-typed")) return;
+        event.preventDefault();
+        if (window.confirm("Discard what you have typed?")) close(false);
+    };
+    // The event `cancel` can't be refused twice in a row.
+    element.onkeydown = (event) => event.key === "Escape" && element.oncancel(event);
     return promise;
+}
+
+export function download(name, content) {
+    const href = URL.createObjectURL(new Blob([content], { type: "application/octet-stream" }));
+    h("a", { href, download: name }).click();
+    URL.revokeObjectURL(href);
 }
 
 export function toast(text) {
@@ -165,6 +185,13 @@ export function live(signal, render) {
     const area = h("div.stack", render());
     updates.addEventListener("update", () => patch(area, render()), { signal });
     return area;
+}
+
+/** For pages that read keys, which they also do without a leader. */
+export function staleness(signal) {
+    const text = () =>
+        `No leader: this is what ${nameOf(state.cluster.serving)} has, and may be out of date. Nothing can be changed.`;
+    return live(signal, () => !leader() && warning(text()));
 }
 
 /** Repeats `work` while the tab is visible. Slow work is repeated less often: a page never keeps a member busy. */

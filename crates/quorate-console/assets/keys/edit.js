@@ -4,11 +4,11 @@ import { spell, unspell } from "../bytes.js";
 import { fill, h } from "../dom.js";
 import { dialog, field, go, problem, select, textInput, toast, warning } from "../widgets.js";
 import { difference } from "./diff.js";
-import { FORMATS, flaw, guess, isEditable } from "./formats.js";
+import { FORMATS, flaw, guess } from "./formats.js";
 import { Conflict, commit, get, put, remove, unchanged } from "./store.js";
 
 const CHANGED = "Refused: somebody else changed this key meanwhile.";
-const FORMAT_LABELS = { Text: "Text, unchecked", Binary: "Binary, typed as Base64" };
+const FORMAT_LABELS = { Text: "Text, unchecked", CRLF: "Text, lines end in CR LF", Binary: "Binary, typed as Base64" };
 
 const keyField = (label, key, more) => field(label, textInput("name", spell(key), { required: true, ...more }));
 
@@ -38,11 +38,12 @@ function editor(title, firstKey, pair) {
             fill(refusal, problem(error));
         }
     };
-    const submit = async ({ name }) => {
+    const submit = async ({ name }, signal) => {
         const [key, value] = [unspell(name), FORMATS[format].fromEditor(text.value)];
         const wrong = await flaw(format, value);
         if (wrong) throw new Error(wrong);
         if (!pair && (await get(key))) throw new Error("This key exists already.");
+        signal.throwIfAborted();
         const rebase = (theirs) => (base = pair && theirs);
         return preview({ title: "Preview", verb: "Save", dismiss: "Back" }, { key, value, base, oldLease: pair?.lease }, rebase);
     };
@@ -62,7 +63,7 @@ function editor(title, firstKey, pair) {
 /** The same bytes, as the editor holds them in another format. */
 function converted(text, from, to) {
     const bytes = FORMATS[from].fromEditor(text);
-    if (to !== "Binary" && !isEditable(bytes)) throw new Error("These bytes can't be edited as text.");
+    if (!FORMATS[to].holds(bytes)) throw new Error(`These bytes can't be edited as ${to} without changing them.`);
     return FORMATS[to].toEditor(bytes);
 }
 
@@ -74,12 +75,14 @@ function preview(words, { key, value, base, oldLease }, rebase) {
             await commit(
                 [unchanged(key, base)],
                 [put(key, value, base?.lease)],
-                `${CHANGED} Go back and preview again to write over their change.`,
+                `${CHANGED} ${rebase ? "Go back and preview" : "Cancel and restore"} again to write over their change.`,
             );
             finish(key, "Saved.");
         } catch (error) {
             if (error instanceof Conflict) {
                 const theirs = await get(key);
+                // A first attempt whose answer was lost.
+                if (theirs?.value === value && value !== base?.value) return finish(key, "The key has this value already.");
                 fill(other, h("h3", "Their change"), difference(base?.value, theirs?.value));
                 rebase?.(theirs);
             }

@@ -4,26 +4,42 @@ import { call } from "../api.js";
 import { fromText, hexOf, toText } from "../bytes.js";
 
 const INDENT_MAX = 40;
-const asText = { toEditor: toText, fromEditor: fromText, show: toText, check() {} };
+/** How much of a value is drawn. A browser takes seconds to lay out a megabyte. */
+export const SHOWN_BYTES_MAX = 64 << 10;
 
-/** `check` throws what is wrong with a text. */
+/** Whether a text field gives these bytes back unchanged. It would drop a carriage return. */
+const isEditable = (bytes) => !/[\0-\x08\x0b-\x1f\x7f]/.test(bytes) && toText(bytes) !== null;
+const isCrlf = (bytes) => !/(?<!\r)\n/.test(bytes) && isEditable(bytes.replaceAll("\r\n", "\n"));
+export const isText = (bytes) => isEditable(bytes.replaceAll("\r", "\n"));
+
+const asText = { holds: isEditable, toEditor: toText, fromEditor: fromText, show: toText, check() {} };
+
+/** `holds` tells whether the editor keeps these bytes as they are; `check` throws what is wrong with a text. */
 export const FORMATS = {
     Text: asText,
     JSON: { ...asText, show: (bytes) => indented(toText(bytes)), check: (text) => void JSON.parse(text) },
     YAML: { ...asText, check: checkYaml },
     Base64: { ...asText, show: (bytes) => plain(atob(bytes)), check: fromBase64 },
-    Binary: { toEditor: (bytes) => btoa(bytes), fromEditor: fromBase64, show: hexDump, check() {} },
+    CRLF: {
+        ...asText,
+        holds: isCrlf,
+        toEditor: (bytes) => toText(bytes).replaceAll("\r\n", "\n"),
+        fromEditor: (text) => fromText(text.replaceAll("\n", "\r\n")),
+    },
+    Binary: { holds: () => true, toEditor: (bytes) => btoa(bytes), fromEditor: fromBase64, show: hexDump, check() {} },
 };
 
-/** Whether a text field gives these bytes back unchanged. It would drop a carriage return. */
-export const isEditable = (bytes) => toText(bytes) !== null && !/[\0-\x08\x0b-\x1f\x7f]/.test(bytes);
+/** The bytes as text if they are, with carriage returns made visible; else as a hex dump. */
+export const plain = (bytes) => (isText(bytes) ? toText(bytes).replaceAll("\r", "␍") : hexDump(bytes));
 
-/** The bytes as text if they are, else as a hex dump. */
-export const plain = (bytes) => (isEditable(bytes) ? toText(bytes) : hexDump(bytes));
+/** As much of a value as is drawn, as stored. */
+export function beginning(bytes) {
+    return isText(bytes) ? plain(bytes).slice(0, SHOWN_BYTES_MAX) : hexDump(bytes.slice(0, SHOWN_BYTES_MAX));
+}
 
 /** The format that a value seems to be meant in. */
 export function guess(key, bytes) {
-    if (!isEditable(bytes)) return "Binary";
+    if (!isEditable(bytes)) return isCrlf(bytes) ? "CRLF" : "Binary";
     if (/\.ya?ml$/.test(key)) return "YAML";
     if (key.endsWith(".json") || /^\s*(\{|\[\s*[-\d"[\]{])/.test(bytes)) return "JSON";
     if (bytes.includes("\n") && /^(---$|[\w.-]+:( |$)|- )/m.test(bytes)) return "YAML";

@@ -5,7 +5,7 @@ import { h } from "../dom.js";
 import { size, whole } from "../format.js";
 import { state } from "../state.js";
 import { badge, button, card, note, repeat } from "../widgets.js";
-import { difference } from "./diff.js";
+import { changes, drawn } from "./diff.js";
 import { restore } from "./edit.js";
 import { mayWrite } from "./rights.js";
 import { get } from "./store.js";
@@ -16,7 +16,7 @@ const COMPACTED = Symbol("compacted");
 
 export class KeyHistory {
     length = PAGE_REVISIONS;
-    /** What the key was before each revision that is shown. That never changes. */
+    /** For each revision that is shown, what the key was before and how that differs. Neither ever changes. */
     earlier = new Map();
     /** The revisions that deleted the key, ascending; null until they are searched for. */
     deletions = null;
@@ -33,19 +33,21 @@ export class KeyHistory {
         const [rows, earlier] = [[], new Map()];
         let entry = present ?? this.deletionBefore(Infinity);
         while (entry && entry !== COMPACTED && rows.length < this.length) {
-            const before = await this.before(entry);
-            earlier.set(entry.mod_revision, before);
-            rows.push(this.row(entry, before, entry === present));
+            const known = this.earlier.get(entry.mod_revision);
+            const before = await this.before(entry, known);
+            const lines = known?.lines ?? (entry.version && changes(before?.value, entry.value));
+            earlier.set(entry.mod_revision, { before, lines });
+            rows.push(this.row(entry, lines, entry === present));
             entry = before;
         }
         this.earlier = earlier;
         return card("History", rows, this.foot(entry));
     }
 
-    async before({ version, mod_revision }) {
+    async before({ version, mod_revision }, known) {
         if (version === "1") return this.deletionBefore(BigInt(mod_revision));
         try {
-            return this.earlier.get(mod_revision) ?? (await get(this.key, String(BigInt(mod_revision) - 1n)));
+            return known?.before ?? (await get(this.key, String(BigInt(mod_revision) - 1n)));
         } catch (error) {
             if (error.message.includes("compacted")) return COMPACTED;
             throw error;
@@ -72,7 +74,7 @@ export class KeyHistory {
         await this.redraw();
     }
 
-    row(entry, before, isPresent) {
+    row(entry, lines, isPresent) {
         const { mod_revision, version, value } = entry;
         const restoring =
             version &&
@@ -85,7 +87,7 @@ export class KeyHistory {
             what,
             isPresent ? badge("good", "Current") : restoring,
         );
-        return h("div.revision", head, version && difference(before?.value, value));
+        return h("div.revision", { "data-id": mod_revision }, head, lines && drawn(lines));
     }
 
     foot(next) {

@@ -4,8 +4,8 @@ import { ask } from "../api.js";
 import { h } from "../dom.js";
 import { figure, latency, percent, size } from "../format.js";
 import { plot } from "../plot.js";
-import { answering } from "../state.js";
-import { go, heading, polled, select } from "../widgets.js";
+import { answering, members } from "../state.js";
+import { go, heading, polled, select, warning } from "../widgets.js";
 
 const REFRESH_MS = 5000;
 const SPANS = new Map([
@@ -46,8 +46,12 @@ async function plots(seconds) {
     const asked = answering().map(async ({ id }) => ({ member: id, ...(await ask(id, { history: { seconds } })) }));
     const histories = (await Promise.allSettled(asked)).flatMap(({ value }) => value ?? []);
     const lines = (name) => histories.map(({ member, ages, [name]: values }) => ({ member, ages, values }));
-    return h(
-        "div.plots",
-        Object.entries(PLOTS).map(([name, kind]) => plot(kind, lines(name), seconds)),
-    );
+    const missing = members().filter(({ id }) => !histories.some(({ member }) => member === id));
+    return [
+        missing.length > 0 && warning(`No answer from ${missing.map(({ name }) => name).join(", ")}: missing from the plots.`),
+        h(
+            "div.plots",
+            Object.entries(PLOTS).map(([name, kind]) => plot(kind, lines(name), seconds)),
+        ),
+    ];
 }

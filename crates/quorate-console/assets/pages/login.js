@@ -8,7 +8,8 @@ import { field, form, heading, textInput } from "../widgets.js";
 export default () =>
     form(
         "stack.card.login",
-        ({ user, password }) => logIn(user, password).then(refreshState),
+        // Also after a refusal: authentication may have been switched off meanwhile.
+        ({ user, password }) => logIn(user, password).finally(refreshState),
         heading("Log in", "With a user of this cluster, as for etcdctl."),
         field("User", textInput("user", "", { required: true, autofocus: true, autocomplete: "username" })),
         field("Password", textInput("password", "", { type: "password", autocomplete: "current-password" })),

@@ -36,7 +36,7 @@ function filtered(settings) {
 function list(title, settings) {
     const rows = settings.map(({ name, value, origin, help }) => [
         [h("code", name), h("small.prose", help)],
-        value === null ? badge("neutral", "Hidden") : h("code.bytes", value),
+        value === null ? badge("neutral", "Hidden") : value ? h("code.bytes", value) : h("span.quiet", "not set"),
         source(origin),
     ]);
     return card(title, rows.length ? table(title, ["Setting", "Value", "From"], rows) : empty("None."));

@@ -39,7 +39,12 @@ function changes(spans, leaving) {
         draw(badge("warn", "Stopped"), error);
     };
     repeat(signal, DRAW_MS, () => draw(isCreated && [badge("good", "Watching"), button("Stop", () => end())]));
-    watch(spans.map(rangeOf), signal, take).catch(end);
+    // In fragments, so that the deletion of a million keys is not one message.
+    watch(
+        spans.map((span) => ({ ...rangeOf(span), fragment: true })),
+        signal,
+        take,
+    ).catch(end);
     return area;
 }
 
