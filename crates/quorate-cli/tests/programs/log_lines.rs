@@ -76,6 +76,8 @@ impl Member {
     }
 
     fn ctl(&self, line: &str) -> String {
+        // A change of the members that was given up could not be asked for again.
+        let line = format!("--command-timeout=1m {line}");
         ctl_at_last(&self.endpoint(), &line.split(' ').collect::<Vec<_>>())
     }
 
