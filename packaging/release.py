@@ -115,7 +115,6 @@ def debian_package(root, version, maintainer, out):
     """`root` holds usr/ already."""
     source, configuration = HERE / "debian", "etc/quorate/quorate.yaml"
     write(root / "lib/systemd/system/quorate.service", (source / "quorate.service").read_bytes())
-    write(root / "usr/libexec/quorate/start", (source / "start").read_bytes(), 0o755)
     files = files_in(root)
     write(root / configuration, (source / "quorate.yaml").read_bytes())
     write(root / "DEBIAN/conffiles", f"/{configuration}\n")

@@ -88,7 +88,7 @@ class Machine:
         """The directory that counts is the one that the file names now."""
         self.sh(f"cp {CONFIGURATION} /root; systemctl stop quorate; sed -i 's|^data-dir: .*|&/other # not &|' {CONFIGURATION}")
         self.assert_refuses_to_found()
-        self.sh(f"cat >{CONFIGURATION}; systemctl start quorate", input=json.dumps({"name": "default", "data-dir": "/var/lib/quorate"}))
+        self.sh(f"cat >{CONFIGURATION}; systemctl start quorate", input='{"name": "default",\n"data-dir":\n"\\/var\\/lib\\/quorate"}')
         self.assert_key_is_served()
         self.sh(f"cp /root/quorate.yaml {CONFIGURATION}")
 

@@ -121,6 +121,7 @@ fn serve(program: &str, arguments: Vec<OsString>) -> Result<(), Failure> {
         flags::Asked::Help => return Ok(output::line(flags::help(program))?),
         flags::Asked::Version(reported) => return Ok(output::line(version::as_etcd(&reported))?),
     };
+    server::has_served::check(&settings.server).map_err(Failure::Usage)?;
     logging::start(&settings.log)?;
     demo::stop_with_parent()?;
     for warning in &settings.warnings {

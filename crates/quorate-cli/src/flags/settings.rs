@@ -13,7 +13,7 @@ use quorate_tls::Policy;
 
 use super::{Settings, in_force::Origins, tls::TlsDraft, upkeep::UpkeepDraft, values};
 use crate::output::listed;
-use crate::{discovery::Discovery, etcd_dir::EtcdDir, logging::LogConfig};
+use crate::{discovery::Discovery, logging::LogConfig, server::has_served::holds_member};
 
 /// The longest election timeout, in milliseconds (etcd's limit).
 const ELECTION_MS_MAX: u64 = 50_000;
@@ -174,8 +174,7 @@ impl Draft {
         }
         let data_dir = self.data_dir();
         let tls = self.tls(&data_dir)?;
-        // Whatever else is there: a new file system has files of its own, and a first start may have been cut short.
-        let was_used = data_dir.join("identity").exists() || EtcdDir::is_member(&data_dir);
+        let was_used = holds_member(&data_dir);
         let joins = self.existing && !was_used;
         let auto_compaction = self.auto_compaction()?;
         let initial_cluster = self.cluster(was_used)?;

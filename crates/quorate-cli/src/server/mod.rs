@@ -15,6 +15,7 @@
 
 mod backups;
 mod descriptors;
+pub(crate) mod has_served;
 mod joining;
 mod member_names;
 mod notify;

@@ -55,6 +55,32 @@ fn what_was_acknowledged_survives_a_kill() {
 }
 
 #[test]
+fn a_host_that_has_served_founds_no_cluster() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let (dir, file) = (home.path().join("data"), home.path().join("has-served"));
+    // With its client port taken, a server that gets past the question ends with 1.
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", taken.local_addr().unwrap());
+    let is_refused = |state| {
+        let ended = quorate()
+            .env("QUORATE_HAS_SERVED", &file)
+            .args(["server", "--data-dir", text(&dir), "--initial-cluster-state", state])
+            .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
+            .output()
+            .unwrap();
+        let advice = format!("what you want: rm {}", text(&file));
+        let is_refused = String::from_utf8_lossy(&ended.stderr).contains(&advice);
+        assert_eq!(ended.status.code(), Some(if is_refused { 2 } else { 1 }), "{ended:?}");
+        is_refused
+    };
+    assert!(!is_refused("new"));
+    std::fs::write(&file, "").unwrap();
+    assert!(is_refused("new") && !is_refused("existing"));
+    assert!(start(&dir, port).end(Signal::TERM).success());
+    assert!(!is_refused("new"));
+}
+
+#[test]
 fn a_signal_keeps_a_flight_recording_that_can_be_played_again() {
     let home = tempfile::tempdir().unwrap();
     let port = free_ports();
