@@ -237,7 +237,8 @@ fn directories(all: &Provoked) {
         (home.path().join("d"), home.path().join("e"), home.path().join("b"));
     let (member, _) = start_with(&dir, port, &[]);
     let (start, shown) = (server(&dir, port), text(&dir));
-    ctl(&format!("127.0.0.1:{port}"), &["snapshot", "save", text(&backup)]).unwrap();
+    let save = ["--dial-timeout=1m", "snapshot", "save", text(&backup)];
+    ctl(&format!("127.0.0.1:{port}"), &save).unwrap();
     let restore =
         |dir: &Path| format!("snapshot restore {} --data-dir {}", text(&backup), text(dir));
     let in_use = format!("{shown} is in use by another process");

@@ -77,7 +77,7 @@ impl Member {
 
     fn ctl(&self, line: &str) -> String {
         // A change of the members that was given up could not be asked for again.
-        let line = format!("--command-timeout=1m {line}");
+        let line = format!("--dial-timeout=1m --command-timeout=1m {line}");
         ctl_at_last(&self.endpoint(), &line.split(' ').collect::<Vec<_>>())
     }
 
@@ -115,6 +115,11 @@ fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
     }
     running.push(joiner.start(&all, "existing"));
     stays.ctl(&format!("member promote {}", ids[3]));
+    // A line gets its names before it waits for the file, so one without may follow one with. None waits through a promotion.
+    let mut early_bytes = vec![0; all.len()];
+    for (bytes, one) in early_bytes.iter_mut().zip(first) {
+        *bytes = fs::read(&one.log).unwrap().iter().rposition(|it| *it == b'\n').unwrap() + 1;
+    }
     assert!(running.pop().unwrap().end(Signal::TERM).success());
     running.push(joiner.start(&all, "existing"));
     joiner.ctl("put a b");
@@ -126,10 +131,8 @@ fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
     let names = all.iter().map(|one| vec![one.name.clone(), one.peer_url()]);
     let members: Vec<_> = ids.iter().cloned().zip(names).collect();
     let logs: Vec<_> = all.iter().map(|one| fs::read_to_string(&one.log).unwrap()).collect();
-    for log in &logs {
-        let named = log.find(&format!(r#""peer-name":"{}""#, joiner.peer_url()));
-        let (early, late) =
-            log.split_at(named.and_then(|at| log[..at].rfind('\n')).map_or(0, |at| at + 1));
+    for (log, early_bytes) in logs.iter().zip(early_bytes) {
+        let (early, late) = log.split_at(early_bytes);
         judge(early, &members[..3]);
         judge(late, &members);
     }
