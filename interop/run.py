@@ -14,6 +14,7 @@ Jobs, all by default, in this order:
   console        Chromium walks every page of the web console, with axe-core
   members        members come, leave, move and are replaced under writes
   load           every kind of load of `quorate bench`, for a second each
+  tikv           `quorate bench` on a stand-in for TiKV whose regions move: raw and in transactions, versions 1 and 2 of the API
   moving         from etcd to Quorate and back, backups and restores, with equal HashKV
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
@@ -323,6 +324,12 @@ def job_load(options):
     yield "load", subprocess.run(line, stdout=subprocess.DEVNULL, timeout=300).returncode == 0
 
 
+def job_tikv(options):
+    program, commands = go_program("tikv", "tikv", "."), "".join(book.blocks_of_job("bench.md", "tikv"))
+    with cluster(options.binary, options.port + 18, members=1) as (endpoint,):
+        yield "tikv", subprocess.run([program, "-binary", options.binary, "-etcd", endpoint, "-book", commands], timeout=600).returncode == 0
+
+
 def job_kill(options):
     """Under load, and then how soon others write when the leader ends or hands over: without an error."""
     program = go_program("kill", "go", "./kill")
@@ -364,7 +371,7 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "crowds": job_crowds, "load": job_load, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake}
+JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "crowds": job_crowds, "load": job_load, "tikv": job_tikv, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake}
 
 
 def main():
