@@ -44,7 +44,7 @@ pub(crate) fn keep(vfs: &dyn Vfs, data_dir: &Path, reason: Reason, recording: &[
     match write(vfs, &dir, reason, recording) {
         Ok(name) => tracing::info!(file = %dir.join(name).display(), "flight recording kept"),
         Err(error) => {
-            tracing::error!(reason = reason.name(), %error, "the flight recording can't be kept")
+            tracing::error!(reason = reason.name(), %error, "the flight recording can't be kept");
         }
     }
 }

@@ -37,7 +37,9 @@ pub(crate) fn learn_own(identity: &Identity, name: &str) {
 /// Takes note of the members as they are now.
 pub(crate) fn learn(members: &[Member]) {
     let mut names = NAMES.write();
-    members.iter().for_each(|one| names.learn(one.id, &one.name, &one.peer_ur_ls));
+    for one in members {
+        names.learn(one.id, &one.name, &one.peer_ur_ls);
+    }
 }
 
 /// Adds the names of the members that a line speaks of.
@@ -59,7 +61,7 @@ impl Names {
     }
 
     fn add(&self, message: &str, fields: &mut Map<String, Value>) {
-        let (mut added, mut within) = (Map::new(), BTreeSet::from_iter(self.within(message)));
+        let (mut added, mut within) = (Map::new(), self.within(message).collect::<BTreeSet<_>>());
         for (key, text) in fields.iter().filter_map(|(key, value)| Some((key, value.as_str()?))) {
             if let Some(name) = self.of(text, 16) {
                 added.insert(format!("{}-name", key.trim_end_matches("-id")), name.into());

@@ -146,7 +146,9 @@ fn requests(all: &Provoked) {
     all.check(&at(port + 1, "get a"), "peer port of a member", "not-a-client-port");
     check("get a -w table", "table not", "output-format");
     check("get a --rev 99", "future", "revision-unavailable");
-    ["put a b", "compact 2"].into_iter().for_each(|verb| done(&at(port, verb)));
+    for verb in ["put a b", "compact 2"] {
+        done(&at(port, verb));
+    }
     check("get a --rev 1", "compacted", "revision-unavailable");
     check("put a b --lease 7", "lease", "lease-not-found");
     check("put a b --max-request-bytes 1", "vs. 1", "request-too-large");
@@ -253,7 +255,7 @@ fn directories(all: &Provoked) {
     assert!(member.end(Signal::TERM).success());
 
     with_bytes(&backup, 5000, b"damage", || {
-        all.check(&restore(&other), "damaged", "backup-damaged")
+        all.check(&restore(&other), "damaged", "backup-damaged");
     });
     fs::write(&backup, "short").unwrap();
     all.check(&restore(&other), "cut short", "backup-damaged");

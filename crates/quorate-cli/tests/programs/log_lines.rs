@@ -126,7 +126,9 @@ fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
     stays.ctl(&format!("member remove {}", ids[leader]));
     running.remove(leader).ended();
     stays.ctl("defrag");
-    running.into_iter().for_each(|program| assert!(program.end(Signal::TERM).success()));
+    for program in running {
+        assert!(program.end(Signal::TERM).success());
+    }
 
     let names = all.iter().map(|one| vec![one.name.clone(), one.peer_url()]);
     let members: Vec<_> = ids.iter().cloned().zip(names).collect();

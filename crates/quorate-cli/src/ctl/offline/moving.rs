@@ -118,20 +118,17 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
         Source::File(member.open(path)?)
     };
     let (data_dir, load) = (member.data_dir(), |engine| source.load(engine));
-    let restored @ Restored { hash, .. } = match EtcdDir::open(&data_dir, wal_dir)? {
-        Some(etcd) => {
-            ensure!(
-                member.initial_cluster.is_none(),
-                "{} says who the members are: leave out --initial-cluster",
-                data_dir.display()
-            );
-            source.check_covers(&etcd)?;
-            etcd.replace(load)?
-        }
-        None => {
-            let member = member.new_member(0)?;
-            stages::follow(|meter| restore(&disk(), &data_dir, member, load, meter))?
-        }
+    let restored @ Restored { hash, .. } = if let Some(etcd) = EtcdDir::open(&data_dir, wal_dir)? {
+        ensure!(
+            member.initial_cluster.is_none(),
+            "{} says who the members are: leave out --initial-cluster",
+            data_dir.display()
+        );
+        source.check_covers(&etcd)?;
+        etcd.replace(load)?
+    } else {
+        let member = member.new_member(0)?;
+        stages::follow(|meter| restore(&disk(), &data_dir, member, load, meter))?
     };
     tell_members(&restored);
     tell("Imported into", &data_dir, hash)?;
