@@ -1,6 +1,7 @@
 //! What the clients saw, in the form that the judges take; one for each client while it runs, and one for all in the end.
 
 use std::{
+    ops::Range,
     sync::{
         Mutex, PoisonError,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -103,19 +104,24 @@ pub struct Counts {
     pub events: AtomicU64,
     /// Requests that no member received, so that their clients went to another one.
     pub unsent: AtomicU64,
-    /// Why calls failed, in a run where none may.
-    failures: Mutex<Vec<String>>,
+    /// Calls that failed in a run where none may: when they were open, by the [`Clock`], and why.
+    failures: Mutex<Vec<(Range<u64>, String)>>,
 }
 
 impl Counts {
     /// Notes a call that failed.
-    pub fn fail(&self, why: String) {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner).push(why);
+    pub fn fail(&self, open: Range<u64>, why: String) {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner).push((open, why));
     }
 
-    /// The failures since they were last taken.
-    pub fn take_failures(&self) -> Vec<String> {
-        std::mem::take(&mut self.failures.lock().unwrap_or_else(PoisonError::into_inner))
+    /// Why calls failed that were open during one of these `times`, and why the others did.
+    pub fn failures(&self, times: &[Range<u64>]) -> (Vec<String>, Vec<String>) {
+        let (mut during, mut others) = (Vec::new(), Vec::new());
+        for (open, why) in &*self.failures.lock().unwrap_or_else(PoisonError::into_inner) {
+            let overlaps = times.iter().any(|time| open.start < time.end && time.start < open.end);
+            if overlaps { &mut during } else { &mut others }.push(why.clone());
+        }
+        (during, others)
     }
 
     /// Counts a request by its end.

@@ -127,7 +127,7 @@ async fn shake(options: &Options) -> Result<Vec<String>> {
     while let Some(seen) = clients.join_next().await {
         history.absorb(seen.context("a client failed")?);
     }
-    history.complaints.extend(world.counts.take_failures());
+    history.complaints.extend(world.counts.failures(&tally.earlier_stops).1);
     let ending = ending::gather(&cluster, &mut first, &mut history).await;
     history.absorb(std::mem::take(&mut first.history));
     drop(first);
@@ -188,7 +188,11 @@ fn tell(world: &World, tally: &Tally, violations: usize) {
     let counts = &world.counts;
     if world.is_strict {
         let unsent = counts.unsent.load(Relaxed);
-        println!("unsent={unsent} failed_by_earlier_build={}", tally.failed_by_earlier);
+        let (excused, _) = counts.failures(&tally.earlier_stops);
+        for failure in &excused {
+            println!("while the earlier build stopped, {failure}");
+        }
+        println!("unsent={unsent} failed_by_earlier_build={}", excused.len());
     }
     println!(
         "events={} slowest_first_write_ms={}",

@@ -42,8 +42,8 @@ pub struct Tally {
     pub slowest_first: Duration,
     /// The longest time from the end of a fault until a write was acknowledged through every member.
     pub slowest_all: Duration,
-    /// Calls that failed while a member of the earlier build was stopping.
-    pub failed_by_earlier: usize,
+    /// When members of the earlier build were stopping, by the clients' clock. That build cuts calls off.
+    pub earlier_stops: Vec<std::ops::Range<u64>>,
     /// What should not have happened.
     pub complaints: Vec<String>,
 }

@@ -161,8 +161,8 @@ impl Session {
             }
             // Workloads ask for leases that they have let end.
             Ok(Err(etcd_client::Error::GRpcStatus(status))) if status.code() == Code::NotFound => {}
-            Ok(Err(error)) => self.fail(error),
-            Err(late) => self.fail(late),
+            Ok(Err(error)) => self.fail(invoke..returned, error),
+            Err(late) => self.fail(invoke..returned, late),
         }
         let outcome = match (answer, fate) {
             (Ok(Ok(reply)), _) => Outcome::Ok(reply),
@@ -176,9 +176,9 @@ impl Session {
         (fate != Some(Fate::NeverSent)).then_some(Timed { invoke, returned, outcome })
     }
 
-    fn fail(&self, why: &dyn Debug) {
+    fn fail(&self, open: std::ops::Range<u64>, why: &dyn Debug) {
         if self.world.is_strict {
-            self.world.counts.fail(format!("a call to n{} failed: {why:?}", self.member));
+            self.world.counts.fail(open, format!("a call to n{} failed: {why:?}", self.member));
         }
     }
 

@@ -6,22 +6,15 @@ use anyhow::{Context, Result};
 
 use super::{Nemesis, RESUME_MAX};
 
-/// How long clients may take to notice that a connection has ended.
-const NOTICE: Duration = Duration::from_millis(300);
-
 impl Nemesis<'_> {
     /// Stops the next member, and chooses the build that it is started with.
     pub(super) async fn roll(&mut self, leader: usize) -> Result<String> {
         let (step, members) = (usize::try_from(self.tally.faults)?, self.cluster.members.len());
         let (at, goes_forth) = (step % members, (step / members).is_multiple_of(2));
-        self.tally.complaints.extend(self.world.counts.take_failures());
+        let began = self.world.clock.now();
         let took = self.terminate(at).await;
-        tokio::time::sleep(NOTICE).await;
         self.cluster.launch.binary = if goes_forth {
-            for failure in self.world.counts.take_failures() {
-                println!("          while the earlier build stopped, {failure}");
-                self.tally.failed_by_earlier += 1;
-            }
+            self.tally.earlier_stops.push(began..self.world.clock.now());
             self.options.binary.clone()
         } else {
             self.options.upgrade_from.clone().context("--upgrade-from is missing")?
