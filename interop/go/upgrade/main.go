@@ -1,5 +1,6 @@
 // Upgrade follows docs/book/upgrade.md with two real builds, under etcd's Go client with its default settings: forth, back and forth
-// again, member by member, and then the feature level is raised. No call may fail, and none is repeated by this program.
+// again, member by member, and then the feature level is raised. No call may fail, and none is repeated by this program. Those
+// who wait for a lock meanwhile keep their places.
 package main
 
 import (
@@ -48,6 +49,7 @@ func main() {
 	flag.Parse()
 	t := begin()
 	defer t.KillAll()
+	line := t.formLine()
 	events := t.client.Watch(context.Background(), "", clientv3.WithPrefix(), clientv3.WithRev(1))
 	var load sync.WaitGroup
 	for number := range writers {
@@ -71,6 +73,7 @@ func main() {
 		log.Fatal("calls have failed")
 	}
 	t.checkWatch(events)
+	line.release()
 	t.expect("broken=0", "endpoint", "invariants", "--cluster")
 }
 
@@ -146,7 +149,12 @@ func (t *trial) putAndGet(key, value string) error {
 
 // checkWatch sees that the one watch has delivered every write once, in order.
 func (t *trial) checkWatch(events clientv3.WatchChan) {
-	for revision := int64(1); revision <= t.written.Load(); {
+	now, err := t.client.Get(context.Background(), "0")
+	must(err)
+	if now.Header.Revision <= t.written.Load() {
+		log.Fatalf("%d writes have made %d revisions", t.written.Load(), now.Header.Revision)
+	}
+	for revision := int64(1); revision < now.Header.Revision; {
 		select {
 		case answer, isOpen := <-events:
 			if !isOpen {
