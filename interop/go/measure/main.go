@@ -21,16 +21,19 @@ import (
 const patience = 5 * time.Minute
 
 var (
-	binary    = flag.String("binary", "", "the server, which takes etcd's flags")
-	more      = flag.String("flags", "", "further flags for it, with spaces between")
-	port      = flag.Int("port", 24890, "the first of nine ports")
-	rounds    = flag.Int("rounds", 3, "how often two sides take turns")
-	duration  = flag.Duration("duration", 4*time.Second, "how long each load is measured")
-	megabits  = flag.Int("megabits", 100, "compression, generators: the rate of the slow links, in Mb/s")
-	keys      = flag.Int("keys", 1<<20, "catch-up: how many values of 1 KiB the state has")
-	other     = flag.String("other", "", "beside: the server to compare with")
-	benchmark = flag.String("benchmark", "benchmark", "beside, generators: etcd's tools/benchmark")
-	only      = flag.String("loads", "", "beside: only the loads whose names contain this")
+	binary        = flag.String("binary", "", "the server, which takes etcd's flags")
+	more          = flag.String("flags", "", "further flags for it, with spaces between")
+	port          = flag.Int("port", 24890, "the first of nine ports")
+	rounds        = flag.Int("rounds", 3, "how often two sides take turns")
+	duration      = flag.Duration("duration", 4*time.Second, "how long each load is measured")
+	megabits      = flag.Int("megabits", 100, "compression: the rate of the slow links, in Mb/s")
+	keys          = flag.Int("keys", 1<<20, "catch-up: how many values of 1 KiB the state has")
+	other         = flag.String("other", "", "beside: the server to compare with")
+	benchmark     = flag.String("benchmark", "benchmark", "beside, generators: etcd's tools/benchmark")
+	ourBench      = flag.String("quorate", "quorate", "generators: the program whose bench is compared")
+	serverCPUs    = flag.String("server-cpus", "0", "generators: the cores of the members, as taskset takes them")
+	generatorCPUs = flag.String("generator-cpus", "1", "generators: the cores of the generators")
+	only          = flag.String("loads", "", "beside: only the loads whose names contain this")
 )
 
 func main() {
