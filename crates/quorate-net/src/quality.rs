@@ -68,19 +68,23 @@ pub(crate) struct Arrivals {
     latest_ns: Option<u64>,
     /// The mean gap between two, and its variance, in seconds; known once there were two.
     gaps: Option<(f64, f64)>,
+    /// The latest was no ping but the connection's beginning. The first ping follows that at once.
+    is_resumed: bool,
 }
 
 impl Arrivals {
     /// The peer's connection stands again: how long it was gone says nothing of its pings.
     pub(crate) fn resume(&mut self, now_ns: u64) {
-        self.latest_ns = Some(now_ns);
+        (self.latest_ns, self.is_resumed) = (Some(now_ns), true);
     }
 
     /// A ping has come.
     pub(crate) fn note(&mut self, now_ns: u64) {
-        if let Some(latest_ns) = self.latest_ns.replace(now_ns) {
+        let is_first = std::mem::take(&mut self.is_resumed);
+        if let Some(latest_ns) = self.latest_ns.replace(now_ns).filter(|_| !is_first) {
             let gap = Duration::from_nanos(now_ns.saturating_sub(latest_ns)).as_secs_f64();
-            let (mean, variance) = self.gaps.unwrap_or((gap, 0.0));
+            // Pings that were held up come together: such a gap is no mean to begin with.
+            let (mean, variance) = self.gaps.unwrap_or((USUAL_GAP_SECONDS, 0.0));
             let weight = 1.0 / f64::from(u32::try_from(WEIGHT).unwrap_or(1));
             let off = gap - mean;
             let mean = mean + weight * off;
@@ -121,6 +125,18 @@ mod tests {
         assert!((50_000..200_000).contains(&trips.late_ppm()), "{}", trips.late_ppm());
         (0..200).for_each(|_| trips.note(400 * MS));
         assert!(trips.late_ppm() < 10_000, "the way has become longer: {}", trips.late_ppm());
+    }
+
+    #[test]
+    fn a_peer_that_has_just_connected_is_not_suspicious() {
+        for second_ping_ms in [1_001, 2] {
+            let mut arrivals = Arrivals::default();
+            arrivals.resume(0);
+            for ping_ms in [1, second_ping_ms, second_ping_ms + 1_000] {
+                arrivals.note(ping_ms * MS);
+                assert!(arrivals.phi((ping_ms + 1_000) * MS) < 0.5, "{ping_ms}: {arrivals:?}");
+            }
+        }
     }
 
     #[test]
