@@ -138,8 +138,10 @@ def three_members_there_and_back(site):
 
     ok(site.quorate, "export", "--data-dir", max(site.members, key=position).dir, final)
     refused("writes could be lost", site.quorate, "import", early, "--data-dir", site.first.dir)
+    refused("holds none of them", site.quorate, "import", final, "--data-dir", site.home / "mistyped")
     for member in site.members:
         ok(site.quorate, "import", final, "--data-dir", member.dir)
+    refused("imported already", site.quorate, "import", final, "--data-dir", site.first.dir)
     site.start(site.ours, "--reported-version", f"{site.etcd_version}.0")
     site.expect(before)
 

@@ -29,6 +29,7 @@ use crate::{
         files::{self, Metered, Traffic},
         stages,
     },
+    server::has_served::holds_member,
 };
 
 /// `import`
@@ -127,6 +128,7 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
         source.check_covers(&etcd)?;
         etcd.replace(load)?
     } else {
+        source.check_new_cluster(member)?;
         let member = member.new_member(0)?;
         stages::follow(|meter| restore(&disk(), &data_dir, member, load, meter))?
     };
@@ -143,12 +145,32 @@ impl Source {
         }
     }
 
-    /// Raft's rule for votes: data that a majority takes in place of its own has every committed entry.
-    fn check_covers(&self, replaced: &EtcdDir) -> Result<()> {
-        let (last, provenance) = match self {
+    fn origin(&self) -> (Applied, Provenance) {
+        match self {
             Self::File(database) => (database.last(), database.provenance()),
             Self::Directory(etcd) => (etcd.member.last(), etcd.member.provenance()),
-        };
+        }
+    }
+
+    /// A mistyped directory would make one member of several a cluster of its own, with the right hash, that takes writes.
+    fn check_new_cluster(&self, member: &MemberArgs) -> Result<()> {
+        let (data_dir, members) = (member.data_dir(), self.origin().1.members.len());
+        let shown = data_dir.display();
+        ensure!(
+            !(EtcdDir::is_in(&data_dir) && holds_member(&data_dir)),
+            "data-dir \"{shown}\" not empty: its member of etcd is imported already"
+        );
+        ensure!(
+            members <= 1 || member.initial_cluster.is_some(),
+            "the source has {members} members, and {shown} holds none of them: give a member's directory as --data-dir, or name the \
+             members of a new cluster by --initial-cluster, even if it is one"
+        );
+        Ok(())
+    }
+
+    /// Raft's rule for votes: data that a majority takes in place of its own has every committed entry.
+    fn check_covers(&self, replaced: &EtcdDir) -> Result<()> {
+        let (last, provenance) = self.origin();
         let ids = |of: Provenance| of.members.into_iter().map(|it| (it.id, it.is_learner));
         ensure!(
             ids(provenance).eq(ids(replaced.member.provenance())),
