@@ -96,6 +96,7 @@ export default {
     await tab.see("/taken/folder/99 exists already");
     await previewPrefix(tab, "/new/");
     await tab.seeRow("Changes", /^\/old\/folder\/0 Rename \/new\/folder\/0$/);
+    await tab.see("1 key with a lease. If one is a lock");
     await tab.audit("rename");
     await demo.put("/old/folder/99", "newer");
     await tab.press("Rename");

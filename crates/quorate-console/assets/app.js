@@ -106,12 +106,12 @@ function visitor() {
     return [h("span.quiet.wide-only", place), user && [h("strong", user), button("Log out", logOut)]];
 }
 
-/** The page can talk to its own member only. When that is gone, it points to the others. */
+/** The page can talk to its own member only. When that is gone, it points to those that last answered. */
 function outage() {
     if (!state.cluster) return h("p.notice.bad", state.error.message);
     const { serving } = state.cluster;
     const others = members()
-        .filter(({ id }) => id !== serving)
+        .filter(({ id, report }) => id !== serving && report)
         .map(({ name, client_urls }) => {
             const url = client_urls.find((candidate) => /^https?:\/\//.test(candidate));
             return url && h("a", { href: `${url}/ui/${location.hash}` }, `Continue on ${name}`);

@@ -49,7 +49,7 @@ export async function eraseAll(entries, signal) {
         return { key: pair.key, label: "Delete", tone: "bad", compare: [unchanged(pair.key, pair)], success: [remove(pair.key)] };
     });
     const summary = h("p", `This deletes ${plural(pairs.length, "key")}. Each can be restored until its history is compacted.`);
-    return review({ title: "Delete", verb: "Delete", tone: "danger", done: "Deleted" }, changes, summary);
+    return review({ title: "Delete", verb: "Delete", tone: "danger", done: "Deleted" }, changes, [summary, lockWarning(pairs)]);
 }
 
 export function renameAll(entries) {
@@ -57,11 +57,18 @@ export function renameAll(entries) {
         checkWritable(pair.key);
         return [put(target, pair.value, pair.lease), remove(pair.key)];
     };
-    return toNewPrefix({ verb: "Rename", done: "Renamed" }, entries, writes, () => false);
+    return toNewPrefix({ verb: "Rename", done: "Renamed" }, entries, writes, lockWarning);
 }
 
 export function copyAll(entries) {
     return toNewPrefix({ verb: "Copy", done: "Copied" }, entries, (pair, target) => [put(target, pair.value)], leaseWarning);
+}
+
+/** For keys that are to lose their names. */
+export function lockWarning(pairs) {
+    const leased = pairs.filter(({ lease }) => lease).length;
+    const consequence = "If one is a lock or an election, the next in line gets it, and its holder is not told.";
+    return leased > 0 && warning(`${plural(leased, "key")} with a lease. ${consequence}`);
 }
 
 function leaseWarning(pairs) {

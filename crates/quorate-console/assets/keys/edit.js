@@ -3,6 +3,7 @@
 import { spell, unspell } from "../bytes.js";
 import { fill, h } from "../dom.js";
 import { dialog, field, go, problem, select, textInput, toast, warning } from "../widgets.js";
+import { lockWarning } from "./bulk.js";
 import { difference } from "./diff.js";
 import { FORMATS, flaw, guess } from "./formats.js";
 import { Conflict, commit, get, put, remove, unchanged } from "./store.js";
@@ -106,6 +107,7 @@ export function rename(pair) {
         pair,
         writes,
         "The value and the lease move in one transaction. The history stays with the old name.",
+        lockWarning([pair]),
     );
 }
 
@@ -113,7 +115,7 @@ export function copy(pair) {
     return toNewKey("Copy", pair, (target) => [put(target, pair.value)], "The copy has no lease.");
 }
 
-function toNewKey(verb, pair, writes, explanation) {
+function toNewKey(verb, pair, writes, explanation, caution) {
     const submit = async ({ name }, signal) => {
         const target = unspell(name);
         if (await get(target)) throw new Error("This key exists already.");
@@ -121,7 +123,7 @@ function toNewKey(verb, pair, writes, explanation) {
         await commit([unchanged(pair.key, pair), unchanged(target)], writes(target), CHANGED);
         finish(target, "Saved.");
     };
-    return dialog({ title: verb, verb, submit }, keyField("New key", pair.key), h("p.quiet", explanation));
+    return dialog({ title: verb, verb, submit }, keyField("New key", pair.key), h("p.quiet", explanation), caution);
 }
 
 export function erase(pair) {
@@ -130,5 +132,5 @@ export function erase(pair) {
         finish(pair.key, "Deleted.");
     };
     const explanation = h("p.quiet", "It can be restored from its history until that is compacted.");
-    return dialog({ title: "Delete", verb: "Delete", tone: "danger", submit }, h("code.bytes", spell(pair.key)), explanation);
+    return dialog({ title: "Delete", verb: "Delete", tone: "danger", submit }, h("code.bytes", spell(pair.key)), explanation, lockWarning([pair]));
 }
