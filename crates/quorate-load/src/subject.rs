@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, str::FromStr};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::tikv::Mode;
 
@@ -50,13 +50,21 @@ impl FromStr for Subject {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let (name, value) =
-            text.split_once('=').context("expected NAME=ENDPOINTS or NAME=PROGRAM")?;
+        let (name, value) = text
+            .split_once('=')
+            .context("a cluster needs a name: NAME=ENDPOINTS or NAME=PROGRAM")?;
+        ensure!(!value.is_empty() && !value.ends_with("://"), "{name} has no endpoints");
+        ensure!(
+            !value.starts_with("tikv")
+                || !value.contains("://")
+                || TIKV_SCHEMES.iter().any(|(scheme, _)| value.starts_with(scheme)),
+            "TiKV is named by tikv:// or tikv+txn://"
+        );
         if value.contains(':') {
             return Ok(Self::running(name, value.split(',').map(Into::into).collect()));
         }
         let program = std::fs::canonicalize(value)
-            .with_context(|| format!("{value} is neither HOST:PORT nor a file"))?;
+            .with_context(|| format!("{value} is neither HOST:PORT nor the path of a program"))?;
         Ok(Self { name: name.into(), source: Source::Program(program) })
     }
 }
@@ -72,5 +80,8 @@ mod tests {
         assert_eq!(source("x=a:1,b:2"), Source::Etcd(both()));
         assert_eq!(source("x=tikv://a:1,b:2"), Source::Tikv(both(), Mode::Raw));
         assert_eq!(source("x=tikv+txn://a:1,tikv+txn://b:2"), Source::Tikv(both(), Mode::Txn));
+        for wrong in ["x=", "x=tikv://", "x=tikv+raw://a:1", "tikv://a:1"] {
+            assert!(wrong.parse::<Subject>().is_err(), "{wrong}");
+        }
     }
 }
