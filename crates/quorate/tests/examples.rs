@@ -17,7 +17,10 @@ fn example(name: &str) -> Command {
         let tests = env::current_exe().unwrap();
         let profile = tests.ancestors().nth(2).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
-        cargo.args(["build", "--quiet", "--package", "quorate", "--examples", "--target-dir"]);
+        // Another choice of packages gives dependencies other features, and would build them again.
+        let is_all = env::var_os("QUORATE_TEST_ALL").is_some();
+        let packages = if is_all { "--workspace" } else { "--package=quorate" };
+        cargo.args(["build", "--quiet", packages, "--examples", "--target-dir"]);
         cargo.arg(profile.parent().unwrap());
         cargo.args(profile.ends_with("release").then_some("--release"));
         assert!(cargo.status().unwrap().success());

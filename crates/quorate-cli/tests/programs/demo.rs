@@ -171,6 +171,9 @@ fn a_signal_for_the_recorders_goes_on_to_all_nodes_and_ends_none() {
 
 #[test]
 fn a_terminal_that_goes_away_ends_a_demo_as_ctrl_c_does() {
+    // Under nohup the demo would inherit that the signal is ignored, and go on. A handler is not inherited.
+    let acts_as_default = std::sync::Arc::new(true.into());
+    signal_hook::flag::register_conditional_default(Signal::HUP.as_raw(), acts_as_default).unwrap();
     let demo = Demo::start(free_ports(), &[]);
     let log = demo.nodes[0].1.clone();
     assert!(demo.program.end(Signal::HUP).success());
