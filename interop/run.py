@@ -24,7 +24,8 @@ Jobs, all by default, in this order:
   book           the commands of docs/book and the README's first ones, beside a demo on the default ports, and what they print
   upgrade        from the version before to this one and back, member by member, under load; then the feature level is raised
   kill           kill -9 of leader, followers and all members under load
-  quake          kill, pause, cut, slow, damage, fill and turn bits under load; and three broken servers that must be convicted
+  quake          kill, pause, cut, slow, damage, fill and turn bits under load
+  broken         the same on five members whose disks forget what was not synced; and three broken servers that must be convicted
 
 Everything is fetched from the ordinary package registries with versions pinned here; programs are built into interop/.build.
 The last line is `N passed, N failed`.
@@ -346,20 +347,26 @@ def job_kill(options):
 BROKEN = ("no-fsync", "stale-reads", "vote-not-persisted")
 
 
+def quake_line(options, report):
+    return [rust_program("quake"), "--seed", options.quake_seed, "--port", options.port + 60, "--report", BUILD / "quake" / report]
+
+
 def job_quake(options):
-    """Three members as they are shipped; five on a disk that forgets what was not synced; and three broken servers."""
-    program = rust_program("quake")
+    """Three members as they are shipped."""
+    seconds = options.quake_seconds
+    three = [*quake_line(options, "three"), "--binary", options.binary, "--seconds", seconds, "--ops", 700 * seconds, "--wipe"]
+    yield "quake/three", quake(three, 3 * seconds)[0] == 0
+
+
+def job_broken(options):
+    """With the build that can break: five members on a disk that forgets what was not synced, and three broken servers."""
     breakable = (options.breakable or build_breakable()).resolve()
     seconds = options.quake_seconds
-    common = [program, "--seed", options.quake_seed, "--port", options.port + 60, "--report"]
-    three = [*common, BUILD / "quake" / "three", "--binary", options.binary, "--seconds", seconds, "--ops", 700 * seconds, "--wipe"]
-    yield "quake/three", quake(three, 3 * seconds)[0] == 0
     few = ["--seconds", seconds // 4, "--ops", 200 * seconds, "--faults", seconds // 8]
-    five = [*common, BUILD / "quake" / "five", "--binary", breakable, "--members", 5, "--power-cut", "--auth", "--tls", *few]
+    five = [*quake_line(options, "five"), "--binary", breakable, "--members", 5, "--power-cut", "--auth", "--tls", *few]
     yield "quake/five", quake(five, 3 * seconds)[0] == 0
     for promise in BROKEN:
-        line = [*common, BUILD / "quake" / promise, "--binary", breakable, "--break", promise]
-        code, said = quake(line, 180, tail=6)
+        code, said = quake([*quake_line(options, promise), "--binary", breakable, "--break", promise], 180, tail=6)
         yield f"quake/{promise} convicted", code == 1 and f"{promise} convicted" in said
 
 
@@ -371,7 +378,7 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "crowds": job_crowds, "load": job_load, "tikv": job_tikv, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake}
+JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "crowds": job_crowds, "load": job_load, "tikv": job_tikv, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
 
 
 def main():
@@ -397,11 +404,12 @@ def main():
     parser.add_argument("--suite-only", default="", metavar="REGEX", help="only the tests with such a name")
     parser.add_argument("--suite-all", action="store_true", help="run all that apply, and write the lists of those that pass")
     parser.add_argument("--suite-own-tools", action="store_true", help="the binary is etcdctl and etcdutl too")
+    parser.add_argument("--without", action="append", default=[], choices=JOBS, metavar="JOB", help="leave this job out; may be repeated")
     parser.add_argument("jobs", nargs="*", choices=[[], *JOBS], help="which jobs to run")
     options = parser.parse_args()
     options.binary = (options.binary or build_quorate()).resolve()
     results = []
-    for job in options.jobs or JOBS:
+    for job in [job for job in options.jobs or JOBS if job not in options.without]:
         for name, passed in JOBS[job](options):
             print(f"{'ok' if passed else 'FAILED'}: {name}", flush=True)
             results.append(passed)
