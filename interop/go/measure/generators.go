@@ -8,8 +8,9 @@ import (
 
 // generators gives one cluster the same loads from etcd's tools/benchmark and from `quorate bench`, in turn. Generators that share cores
 // with the servers take CPU from them, each another amount, so the servers get -server-cpus and the generators -generator-cpus.
+// Behind slow links, by -megabits, the cluster alone is the limit for puts.
 func generators() {
-	s := start(*binary, *more, 0)
+	s := start(*binary, *more, *megabits)
 	defer s.stop()
 	for _, m := range s.Members {
 		check(exec.Command("taskset", "--all-tasks", "--cpu-list", "--pid", *serverCPUs, fmt.Sprint(m.Process.Process.Pid)).Run())

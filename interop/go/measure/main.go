@@ -26,7 +26,7 @@ var (
 	port          = flag.Int("port", 24890, "the first of nine ports")
 	rounds        = flag.Int("rounds", 3, "how often two sides take turns")
 	duration      = flag.Duration("duration", 4*time.Second, "how long each load is measured")
-	megabits      = flag.Int("megabits", 100, "compression: the rate of the slow links, in Mb/s")
+	megabits      = flag.Int("megabits", 100, "compression, generators: the rate of the slow links, in Mb/s; 0 for none")
 	keys          = flag.Int("keys", 1<<20, "catch-up: how many values of 1 KiB the state has")
 	other         = flag.String("other", "", "beside: the server to compare with")
 	benchmark     = flag.String("benchmark", "benchmark", "beside, generators: etcd's tools/benchmark")
