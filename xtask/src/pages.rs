@@ -3,12 +3,12 @@
 //! - `` `path/to/file.rs::function` `` in a page names a function of that file; `file.rs::Type::function` does, too.
 //! - `etcd-semantics#name` anywhere cites the rule under that heading of `docs/etcd-semantics.md`. Each rule there has
 //!   lines that name its source in etcd and a test of ours.
-//! - Each row of a table of `docs/limits.md` with a column of tests names a function that exists.
+//! - Each row of `docs/limits.tsv` has all columns, and ends with the name of a function that exists.
 //! - A link to a file, and a page cited by its path, lead somewhere; [`links`] looks at anchors and at the contents of the book.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use crate::{
     links,
@@ -18,8 +18,8 @@ use crate::{
 /// The page of etcd's rules.
 const RULES: &str = "docs/etcd-semantics.md";
 
-/// The page of limits.
-const LIMITS: &str = "docs/limits.md";
+/// The table of all limits: tab-separated, with a header.
+const LIMITS: &str = "docs/limits.tsv";
 
 /// What stands before the name of a cited rule.
 const CITATION: &str = "etcd-semantics#";
@@ -39,8 +39,8 @@ pub(crate) fn check() -> Result<()> {
     let read = |path: &str| fs::read_to_string(source::root().join(path)).ok();
     problems.extend(pages.iter().flat_map(|page| absent_functions(page, &read)));
     problems.extend(links::problems(&pages));
-    let limits = pages.iter().filter(|page| page.path == LIMITS);
-    problems.extend(limits.flat_map(|page| absent_tests(page, &sources)));
+    let limits = read(LIMITS).with_context(|| format!("read {LIMITS}"))?;
+    problems.extend(untested_limits(&limits, &sources));
     if problems.is_empty() { Ok(()) } else { bail!("{}", problems.join("\n")) }
 }
 
@@ -99,18 +99,26 @@ fn absent_functions(page: &Source, read: &dyn Fn(&str) -> Option<String>) -> Vec
         .collect()
 }
 
-/// Rows whose last cell is to be a test, and is none.
-fn absent_tests(page: &Source, sources: &[Source]) -> Vec<String> {
+/// Rows of the table of limits that lack a column, or whose last column names no function.
+fn untested_limits(table: &str, sources: &[Source]) -> Vec<String> {
     let heads = sources.iter().flat_map(|source| source.text.split("fn ").skip(1));
     let functions: BTreeSet<_> = heads.map(|head| leading(head, |c| c != '(')).collect();
-    let tables = page.text.split("| Test |\n").skip(1);
-    let rows =
-        tables.flat_map(|table| table.lines().skip(1).take_while(|row| row.starts_with('|')));
-    rows.filter_map(|row| row.rsplit('|').nth(1))
-        .map(|cell| cell.trim_matches([' ', '`']))
-        .filter(|name| !functions.contains(name))
-        .map(|name| format!("{}: a row ends with {name:?}, which is no test", page.path))
-        .collect()
+    let mut rows = table.lines();
+    let Some(header) = rows.next().filter(|header| header.ends_with("\tTest")) else {
+        return vec![format!("{LIMITS}:1: the last column of the header is not Test")];
+    };
+    let columns = header.split('\t').count();
+    let problem = |(number, row): (usize, &str)| {
+        let test = row.rsplit('\t').next().unwrap_or_default();
+        if row.split('\t').count() != columns {
+            Some(format!("{LIMITS}:{number}: expected {columns} tab-separated columns"))
+        } else if test.is_empty() || !functions.contains(test) {
+            Some(format!("{LIMITS}:{number}: there is no test {test:?}"))
+        } else {
+            None
+        }
+    };
+    (2..).zip(rows).filter_map(problem).collect()
 }
 
 /// Whether a file's text has `function`, or `Type::function`.
@@ -202,11 +210,13 @@ mod tests {
 
     #[test]
     fn the_test_of_a_limit_exists() {
-        let page =
-            "| What | Test |\n|---|---|\n| a | `here` |\n| b | - |\n| c | `gone` |\n\n| d | e |";
-        let absent = absent_tests(&source("p.md", page), &[source("a.rs", "fn here() {}")]);
-        assert!(
-            matches!(&absent[..], [dash, gone] if dash.contains("\"-\"") && gone.contains("gone"))
-        );
+        let problems = |table| untested_limits(table, &[source("a.rs", "fn here() {} fn ()")]);
+        let expected = [
+            format!("{LIMITS}:3: there is no test \"gone\""),
+            format!("{LIMITS}:4: there is no test \"\""),
+            format!("{LIMITS}:5: expected 2 tab-separated columns"),
+        ];
+        assert_eq!(problems("What\tTest\na\there\nb\tgone\nc\t\nhere\n"), expected);
+        assert_eq!(problems("").len(), 1);
     }
 }
