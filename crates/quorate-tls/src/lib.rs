@@ -1,41 +1,53 @@
 //! TLS for clients and members: certificates that may change while a server runs, and who is let in.
 //!
 //! [`Tls`] reads the files that a [`TlsConfig`] names and makes of them what `rustls` needs, for the side that listens and for the one that
-//! dials. When a file changes it is read again, with the next connection; one that is broken then is told of once, and the old ones go on
-//! being used. Keys are exchanged by X25519MLKEM768 wherever the other side can: what is recorded today stays secret once there are quantum
+//! dials. When the content of a file changes it is used from the next connection on. If a certificate, a key or the trusted file is
+//! broken then, the old one stays in use; a broken revocation list refuses every certificate. Keys are exchanged by X25519MLKEM768 wherever the other side can: what is recorded today stays secret once there are quantum
 //! computers.
 //!
 //! It opens no sockets.
 
-mod anchors;
 mod callers;
+mod certificate;
+mod der;
+mod files;
+mod keys;
+mod leaf;
 mod names;
 mod policy;
+mod revocation;
 mod self_signed;
 mod sides;
+mod trust;
+mod verifier;
+mod watched;
 
 use std::{
-    fmt, fs, io,
+    fmt, io,
     net::IpAddr,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig, pki_types::CertificateDer};
 
 pub use callers::explained;
+pub use keys::{KeyError, private_key, public_key};
 pub use names::common_name;
 pub use policy::{Policy, TlsVersion, key_exchange};
 pub use self_signed::self_signed;
 
-use crate::sides::Sides;
+use crate::{
+    files::Files,
+    sides::{Sides, SidesBuilder},
+};
 
-/// How often it is looked whether a file has changed, at most.
+/// The files are read at most this often.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where certificates and keys are, and whom to believe. All files are PEM; lists of what was taken back may be DER, as in etcd.
+/// Where certificates and keys are, and whom to believe. All files are PEM; revocation lists may be DER, as in etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
     /// The certificate that is shown, with what leads to its authority, and its key.
@@ -44,7 +56,7 @@ pub struct TlsConfig {
     pub client_identity: Option<CertificateFiles>,
     /// The authorities that are believed. None: those of the system when dialling.
     pub trusted_ca_file: Option<PathBuf>,
-    /// Certificates that were taken back.
+    /// Certificate revocation lists.
     pub crl_file: Option<PathBuf>,
     /// Whoever calls needs a certificate of a trusted authority.
     pub requires_client_cert: bool,
@@ -118,20 +130,27 @@ pub enum TlsError {
     },
 }
 
+/// Which files cannot be used as they are now.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FileHealth {
+    /// The revocation list cannot be used, so every certificate is refused.
+    pub is_crl_unusable: bool,
+    /// A certificate, a key or the trusted file cannot be used, so an older one is.
+    pub is_stale: bool,
+}
+
 /// Ready for connections.
 pub struct Tls {
     config: TlsConfig,
+    builder: SidesBuilder,
     state: Mutex<State>,
 }
 
 struct State {
+    files: Files,
     sides: Sides,
-    stamps: Vec<Stamp>,
     looked_at: Instant,
 }
-
-/// When a file was changed, and how long it is. `None`: it is not there.
-type Stamp = Option<(SystemTime, u64)>;
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -145,10 +164,11 @@ impl Tls {
     /// # Errors
     /// [`TlsError`] names the file.
     pub fn open(config: TlsConfig) -> Result<Self, TlsError> {
-        let stamps = stamps(&config);
-        let sides = Sides::read(&config)?;
-        let state = Mutex::new(State { sides, stamps, looked_at: Instant::now() });
-        Ok(Self { config, state })
+        let (builder, files) = (SidesBuilder::new(&config)?, Files::open(&config)?);
+        let sides = builder.build(&config, &files);
+        let state = State { files, sides, looked_at: Instant::now() };
+        state.log_problems();
+        Ok(Self { config, builder, state: Mutex::new(state) })
     }
 
     /// What the side that listens needs for its next connection.
@@ -156,13 +176,21 @@ impl Tls {
     /// # Errors
     /// There is no certificate to show.
     pub fn server(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let server = self.with_sides(|sides| sides.server.clone());
+        let server = self.with_state(|state| state.sides.server.clone());
         server.ok_or_else(|| TlsError::Config("there is no certificate to show".to_owned()))
     }
 
     /// What the side that dials needs for its next connection.
     pub fn client(&self) -> Arc<ClientConfig> {
-        self.with_sides(|sides| Arc::clone(&sides.client))
+        self.with_state(|state| Arc::clone(&state.sides.client))
+    }
+
+    /// The state of the files, as the next connection would find it.
+    pub fn health(&self) -> FileHealth {
+        self.with_state(|state| FileHealth {
+            is_crl_unusable: state.sides.verifier.trust.unusable_revocations().is_some(),
+            is_stale: state.files.problems().next().is_some(),
+        })
     }
 
     /// Whether a caller at that address, whose certificates were found good, may come in. May look names up.
@@ -182,47 +210,32 @@ impl Tls {
         callers::check(&self.config, own)
     }
 
-    fn with_sides<T>(&self, take: impl FnOnce(&Sides) -> T) -> T {
+    fn with_state<T>(&self, take: impl FnOnce(&State) -> T) -> T {
         let mut state = self.state.lock();
         if state.looked_at.elapsed() >= LOOK_INTERVAL {
             state.looked_at = Instant::now();
-            let stamps = stamps(&self.config);
-            if stamps != state.stamps {
-                // A file that is broken is not read again until it changes.
-                state.stamps = stamps;
-                match Sides::read(&self.config) {
-                    Ok(sides) => {
-                        tracing::info!("certificates were read again");
-                        state.sides = sides;
-                    }
-                    Err(error) => {
-                        let error = with_cause(&error);
-                        tracing::error!(
-                            error,
-                            "changed certificates can't be used; the old ones go on"
-                        );
-                    }
-                }
+            if state.files.refresh() {
+                state.sides = self.builder.build(&self.config, &state.files);
+                tracing::info!("certificates were read again");
+                state.log_problems();
             }
         }
-        take(&state.sides)
+        take(&state)
     }
 }
 
-fn with_cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
-}
-
-fn stamps(config: &TlsConfig) -> Vec<Stamp> {
-    let identities = config.identity.iter().chain(&config.client_identity);
-    let files = identities.flat_map(|it| [&it.cert_file, &it.key_file]);
-    let files = files.chain(&config.trusted_ca_file).chain(&config.crl_file);
-    files.map(|file| stamp(file)).collect()
-}
-
-fn stamp(file: &Path) -> Stamp {
-    let metadata = fs::metadata(file).ok()?;
-    Some((metadata.modified().ok()?, metadata.len()))
+impl State {
+    fn log_problems(&self) {
+        for error in self.files.problems() {
+            tracing::error!(error, "changed certificates can't be used; the old ones go on");
+        }
+        if let Some(error) = self.sides.verifier.trust.unusable_revocations() {
+            tracing::error!(
+                error,
+                "the revocation list can't be used; every certificate is refused"
+            );
+        }
+    }
 }
 
 #[cfg(test)]

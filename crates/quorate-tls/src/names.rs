@@ -12,7 +12,11 @@ use x509_parser::{
     prelude::{FromDer, GeneralName},
 };
 
-use crate::TlsError;
+use crate::{
+    TlsError,
+    certificate::{Purpose, allows},
+    leaf::Leaf,
+};
 
 /// Whether one of these names is in a certificate, if there are any.
 pub(crate) fn check(
@@ -26,7 +30,8 @@ pub(crate) fn check(
     let common_name = certificate.and_then(common_name);
     let has_cn = common_name.as_ref().is_some_and(|name| allowed_cns.contains(name));
     let has_hostname = || {
-        let parsed = certificate.and_then(|it| ParsedCertificate::try_from(it).ok());
+        let leaf = certificate.and_then(|it| Leaf::new(it).ok());
+        let parsed = leaf.as_ref().and_then(|leaf| ParsedCertificate::try_from(&leaf.der).ok());
         parsed.is_some_and(|parsed| allowed_hostnames.iter().any(|name| is_for(&parsed, name)))
     };
     if has_cn || has_hostname() {
@@ -74,10 +79,7 @@ pub(crate) fn is_for_server(certificate: &CertificateDer<'_>) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
     let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };
     let is_host = |name| matches!(name, &GeneralName::DNSName(_) | &GeneralName::IPAddress(_));
-    let may_serve = parsed
-        .extended_key_usage()
-        .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth));
-    may_serve && names.value.general_names.iter().any(is_host)
+    allows(&parsed, Purpose::Server) && names.value.general_names.iter().any(is_host)
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {

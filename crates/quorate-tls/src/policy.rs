@@ -10,6 +10,27 @@ use rustls::{
 
 use crate::TlsError;
 
+/// The cipher suites that Go knows and `rustls` does not implement: those without forward secrecy
+/// or without authenticated encryption. Source: Go `crypto/tls/cipher_suites.go`.
+const LEGACY_SUITES: [&str; 16] = [
+    "TLS_RSA_WITH_RC4_128_SHA",
+    "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
+    "TLS_RSA_WITH_AES_128_CBC_SHA",
+    "TLS_RSA_WITH_AES_256_CBC_SHA",
+    "TLS_RSA_WITH_AES_128_CBC_SHA256",
+    "TLS_RSA_WITH_AES_128_GCM_SHA256",
+    "TLS_RSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_ECDSA_WITH_RC4_128_SHA",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
+    "TLS_ECDHE_RSA_WITH_RC4_128_SHA",
+    "TLS_ECDHE_RSA_WITH_3DES_EDE_CBC_SHA",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA",
+    "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256",
+];
+
 /// A version of TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TlsVersion {
@@ -48,6 +69,12 @@ pub struct Policy {
 }
 
 impl Policy {
+    /// The listed cipher suites that are never offered, because they are not implemented.
+    pub fn legacy_suites(&self) -> Vec<&str> {
+        let listed = self.cipher_suites.iter().map(String::as_str);
+        listed.filter(|suite| LEGACY_SUITES.contains(suite)).collect()
+    }
+
     pub(crate) fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
         let least = self.version_min.unwrap_or(TlsVersion::Tls12);
         let most = self.version_max.unwrap_or(TlsVersion::Tls13);
@@ -70,8 +97,11 @@ impl Policy {
         let chosen = |name: &str| {
             self.cipher_suites.iter().any(|it| it == name || format!("{it}_SHA256") == name)
         };
-        let is_known =
-            |suite: &String| known.contains(suite) || known.contains(&format!("{suite}_SHA256"));
+        let is_known = |suite: &String| {
+            known.contains(suite)
+                || known.contains(&format!("{suite}_SHA256"))
+                || LEGACY_SUITES.contains(&suite.as_str())
+        };
         if let Some(unknown) = self.cipher_suites.iter().find(|suite| !is_known(suite)) {
             return Err(TlsError::Config(format!(
                 "unexpected TLS cipher suite {unknown:?} (known are {})",
@@ -82,6 +112,13 @@ impl Policy {
             // In version 1.3 nobody chooses, as in Go.
             let is_kept = |name: &str| chosen(name) || !name.starts_with("TLS_ECDHE");
             provider.cipher_suites.retain(|suite| is_kept(&name(suite)));
+        }
+        let has_tls12 = provider.cipher_suites.iter().any(|suite| suite.version() == &TLS12);
+        if !has_tls12 && self.version_max == Some(TlsVersion::Tls12) {
+            return Err(TlsError::Config(format!(
+                "none of the cipher suites {} is supported with TLS 1.2, the max version",
+                self.cipher_suites.join(", ")
+            )));
         }
         Ok(Arc::new(provider))
     }

@@ -1,239 +1,95 @@
-//! What `rustls` needs, made of files.
+//! The `rustls` configurations of the listening and of the dialling side.
+//!
+//! A resumed session skips the verification of certificates, and each resumption can issue the
+//! ticket for the next. So a side that verifies certificates never resumes a session.
 
-use std::{fs, path::Path, sync::Arc};
+use std::sync::Arc;
 
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
-    crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{
-        CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime,
-        pem::{self, PemObject},
-    },
-    server::WebPkiClientVerifier,
+    ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier, client::Resumption,
+    server::NoServerSessionStorage, sign::SingleCertAndKey,
 };
 
 use crate::{
-    CertificateFiles, TlsConfig, TlsError,
-    anchors::{Anchors, TrustedServers},
-    callers::AllowedCallers,
+    TlsConfig, TlsError,
+    files::{Files, Identity},
+    verifier::Verifier,
 };
 
 /// Of HTTP/2, which gRPC needs, and its predecessor.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// Both sides of connections.
+/// Both sides of connections, as of one reading of the files.
 pub(crate) struct Sides {
     /// None: there is no certificate to show.
     pub(crate) server: Option<Arc<ServerConfig>>,
     pub(crate) client: Arc<ClientConfig>,
+    pub(crate) verifier: Arc<Verifier>,
 }
 
-impl Sides {
-    pub(crate) fn read(config: &TlsConfig) -> Result<Self, TlsError> {
-        let provider = config.policy.provider()?;
-        let trusted = config.trusted_ca_file.as_deref().map(authorities).transpose()?;
-        let revoked = config.crl_file.as_deref().map(revoked).transpose()?.unwrap_or_default();
-        let server = match &config.identity {
-            Some(identity) => {
-                Some(server(config, identity, &provider, trusted.clone(), revoked.clone())?)
-            }
-            None => None,
-        };
-        let client = client(config, &provider, trusted, revoked)?;
-        Ok(Self { server: server.map(Arc::new), client: Arc::new(client) })
-    }
+/// What does not depend on files. With it a reload cannot fail, and so cannot leave old trust in place.
+pub(crate) struct SidesBuilder {
+    server: ConfigBuilder<ServerConfig, WantsVerifier>,
+    client: ConfigBuilder<ClientConfig, WantsVerifier>,
 }
 
-type Revoked = Vec<CertificateRevocationListDer<'static>>;
-
-fn server(
-    config: &TlsConfig,
-    identity: &CertificateFiles,
-    provider: &Arc<CryptoProvider>,
-    trusted: Option<Arc<RootCertStore>>,
-    revoked: Revoked,
-) -> Result<ServerConfig, TlsError> {
-    let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
-        .with_protocol_versions(&config.policy.versions()?)
-        .map_err(|error| unsuitable(&error))?;
-    let builder = if config.requires_client_cert {
-        let trusted = trusted.ok_or_else(|| {
-            TlsError::Config("client certificates are asked for, and no authority for them is known: a trusted CA file is missing".to_owned())
-        })?;
-        let verifier = WebPkiClientVerifier::builder_with_provider(trusted, Arc::clone(provider))
-            .with_crls(revoked)
-            .allow_unknown_revocation_status()
-            .build()
-            .map_err(|error| TlsError::Config(error.to_string()))?;
-        builder.with_client_cert_verifier(Arc::new(AllowedCallers {
-            chains: verifier,
-            anchors: anchors(config)?,
-            config: config.clone(),
-        }))
-    } else {
-        builder.with_no_client_auth()
-    };
-    let (certificates, key) = shown(identity)?;
-    let mut server = builder.with_single_cert(certificates, key).map_err(mismatch(identity))?;
-    server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-    Ok(server)
-}
-
-fn client(
-    config: &TlsConfig,
-    provider: &Arc<CryptoProvider>,
-    trusted: Option<Arc<RootCertStore>>,
-    revoked: Revoked,
-) -> Result<ClientConfig, TlsError> {
-    let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
-        .with_protocol_versions(&config.policy.versions()?)
-        .map_err(|error| unsuitable(&error))?;
-    let trusted = trusted.unwrap_or_else(|| Arc::new(of_the_system()));
-    let verifier: Arc<dyn ServerCertVerifier> = if config.trusts_any_server || trusted.is_empty() {
-        // With no authority at all nobody is believed.
-        let is_trusting = config.trusts_any_server;
-        Arc::new(AnyServer { provider: Arc::clone(provider), is_trusting })
-    } else {
-        let chains = WebPkiServerVerifier::builder_with_provider(trusted, Arc::clone(provider))
-            .with_crls(revoked)
-            .allow_unknown_revocation_status()
-            .build()
-            .map_err(|error| TlsError::Config(error.to_string()))?;
-        Arc::new(TrustedServers { chains, anchors: anchors(config)? })
-    };
-    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-    let mut client = match config.client_identity.as_ref().or(config.identity.as_ref()) {
-        Some(identity) => {
-            let (certificates, key) = shown(identity)?;
-            builder.with_client_auth_cert(certificates, key).map_err(mismatch(identity))?
+impl SidesBuilder {
+    pub(crate) fn new(config: &TlsConfig) -> Result<Self, TlsError> {
+        let listens = config.identity.is_some();
+        if listens && config.requires_client_cert && config.trusted_ca_file.is_none() {
+            return Err(TlsError::Config(
+                "client certificates are asked for, and no authority for them is known: a trusted CA file is missing".to_owned(),
+            ));
         }
-        None => builder.with_no_client_auth(),
-    };
-    client.alpn_protocols = vec![PROTOCOLS[0].to_vec()];
-    Ok(client)
-}
-
-fn unsuitable(error: &Error) -> TlsError {
-    TlsError::Config(error.to_string())
-}
-
-fn mismatch(identity: &CertificateFiles) -> impl FnOnce(Error) -> TlsError + '_ {
-    move |error| TlsError::Content {
-        path: identity.cert_file.clone(),
-        what: format!("it does not go with {}: {error}", identity.key_file.display()),
+        let (provider, versions) = (config.policy.provider()?, config.policy.versions()?);
+        let unsuitable = |error: rustls::Error| TlsError::Config(error.to_string());
+        let server = ServerConfig::builder_with_provider(Arc::clone(&provider));
+        let client = ClientConfig::builder_with_provider(provider);
+        Ok(Self {
+            server: server.with_protocol_versions(&versions).map_err(unsuitable)?,
+            client: client.with_protocol_versions(&versions).map_err(unsuitable)?,
+        })
     }
-}
 
-type Shown = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
-
-fn shown(identity: &CertificateFiles) -> Result<Shown, TlsError> {
-    let certificates = all(&identity.cert_file, "certificate")?;
-    let key = PrivateKeyDer::from_pem_file(&identity.key_file);
-    Ok((certificates, key.map_err(|error| problem(&identity.key_file, "private key", error))?))
-}
-
-fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut store = RootCertStore::empty();
-    for certificate in all(path, "certificate")? {
-        store.add(certificate).map_err(|error| {
-            let what = format!("a certificate of an authority can't be used: {error}");
-            TlsError::Content { path: path.to_owned(), what }
-        })?;
+    pub(crate) fn build(&self, config: &TlsConfig, files: &Files) -> Sides {
+        let algorithms = self.client.crypto_provider().signature_verification_algorithms;
+        let verifier =
+            Arc::new(Verifier { trust: files.trust(), config: config.clone(), algorithms });
+        let server = files.identity.as_ref().map(|identity| self.server(identity, &verifier));
+        let shown = files.client_identity.as_ref().or(files.identity.as_ref());
+        let client = Arc::new(self.client(shown, &verifier));
+        Sides { server: server.map(Arc::new), client, verifier }
     }
-    Ok(Arc::new(store))
-}
 
-fn anchors(config: &TlsConfig) -> Result<Anchors, TlsError> {
-    let file = config.trusted_ca_file.as_deref().filter(|_| config.crl_file.is_none());
-    file.map_or(Ok(Vec::new()), |path| all(path, "certificate")).map(Anchors)
-}
-
-/// As PEM, or as etcd has it: one list as it is (DER).
-fn revoked(path: &Path) -> Result<Revoked, TlsError> {
-    let failed = |source| TlsError::Io { path: path.to_owned(), source };
-    let bytes = fs::read(path).map_err(failed)?;
-    // Of DER the first byte tells a sequence.
-    if bytes.first() == Some(&0x30) {
-        return Ok(vec![bytes.into()]);
-    }
-    all(path, "certificate revocation list")
-}
-
-/// Those that the system believes; what is broken of them is nobody's business here.
-fn of_the_system() -> RootCertStore {
-    let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    store
-}
-
-/// All things of one kind in a file, at least one.
-fn all<T: PemObject>(path: &Path, kind: &str) -> Result<Vec<T>, TlsError> {
-    let things = T::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<T>, _>>);
-    match things {
-        Ok(things) if things.is_empty() => Err(problem(path, kind, pem::Error::NoItemsFound)),
-        Ok(things) => Ok(things),
-        Err(error) => Err(problem(path, kind, error)),
-    }
-}
-
-fn problem(path: &Path, kind: &str, error: pem::Error) -> TlsError {
-    let path = path.to_owned();
-    if let pem::Error::Io(source) = error {
-        return TlsError::Io { path, source };
-    }
-    let is_empty = matches!(error, pem::Error::NoItemsFound);
-    let what = if is_empty { format!("no {kind} in it") } else { error.to_string() };
-    TlsError::Content { path, what }
-}
-
-/// Looks only whether the other side has the key of what it shows.
-#[derive(Debug)]
-struct AnyServer {
-    provider: Arc<CryptoProvider>,
-    is_trusting: bool,
-}
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if self.is_trusting {
-            Ok(ServerCertVerified::assertion())
+    fn server(&self, identity: &Identity, verifier: &Arc<Verifier>) -> ServerConfig {
+        let (builder, verifies) = (self.server.clone(), verifier.config.requires_client_cert);
+        let builder = if verifies {
+            builder.with_client_cert_verifier(Arc::clone(verifier) as _)
         } else {
-            Err(Error::General("no authority is known that could vouch for it".to_owned()))
+            builder.with_no_client_auth()
+        };
+        let mut server = builder.with_cert_resolver(resolver(identity));
+        server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+        if verifies {
+            server.session_storage = Arc::new(NoServerSessionStorage {});
+            server.send_tls13_tickets = 0;
         }
+        server
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms)
+    fn client(&self, identity: Option<&Identity>, verifier: &Arc<Verifier>) -> ClientConfig {
+        let builder = self.client.clone().dangerous();
+        let builder = builder.with_custom_certificate_verifier(Arc::clone(verifier) as _);
+        let mut client = match identity {
+            Some(identity) => builder.with_client_cert_resolver(resolver(identity)),
+            None => builder.with_no_client_auth(),
+        };
+        client.alpn_protocols = vec![PROTOCOLS[0].to_vec()];
+        client.resumption = Resumption::disabled();
+        client
     }
+}
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+fn resolver(identity: &Identity) -> Arc<SingleCertAndKey> {
+    Arc::new(Arc::clone(&identity.value).into())
 }

@@ -1,5 +1,11 @@
 //! Handshakes in memory, with certificates made for the occasion.
 
+mod chains;
+mod encodings;
+mod pki;
+mod reloading;
+mod revoking;
+
 use std::{fs, path::Path};
 
 use rcgen::{CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -39,29 +45,41 @@ impl Authority {
 
 /// The exchange that both sides agree on, or why they don't agree.
 fn shake(client: &Tls, server: &Tls) -> Result<String, String> {
-    let name = ServerName::try_from("localhost").unwrap();
-    let mut client = ClientConnection::new(client.client(), name).map_err(|it| it.to_string())?;
-    let config = server.server().map_err(|it| it.to_string())?;
-    let mut there = ServerConnection::new(config).map_err(|it| it.to_string())?;
-    for _ in 0..9 {
-        let mut wire = Vec::new();
-        while client.wants_write() {
-            client.write_tls(&mut wire).unwrap();
-        }
-        there.read_tls(&mut &*wire).unwrap();
-        there.process_new_packets().map_err(|it| it.to_string())?;
-        let mut wire = Vec::new();
-        while there.wants_write() {
-            there.write_tls(&mut wire).unwrap();
-        }
-        client.read_tls(&mut &*wire).unwrap();
-        client.process_new_packets().map_err(|it| it.to_string())?;
-    }
+    let (client, there) = connect(client.client(), server.server().map_err(|it| it.to_string())?)?;
     server
         .admit(there.peer_certificates(), Some([127, 0, 0, 1].into()))
         .map_err(|it| it.to_string())?;
     let group = client.negotiated_key_exchange_group().ok_or("it never ends")?;
     Ok(format!("{:?}", group.name()))
+}
+
+fn connect(
+    client: Arc<ClientConfig>,
+    server: Arc<ServerConfig>,
+) -> Result<(ClientConnection, ServerConnection), String> {
+    let name = ServerName::try_from("localhost").unwrap();
+    let mut client = ClientConnection::new(client, name).map_err(|it| it.to_string())?;
+    let mut there = ServerConnection::new(server).map_err(|it| it.to_string())?;
+    for _ in 0..9 {
+        let mut wire = Vec::new();
+        while client.wants_write() {
+            client.write_tls(&mut wire).unwrap();
+        }
+        if !wire.is_empty() {
+            there.read_tls(&mut &*wire).unwrap();
+        }
+        there.process_new_packets().map_err(|it| it.to_string())?;
+        let mut wire = Vec::new();
+        while there.wants_write() {
+            there.write_tls(&mut wire).unwrap();
+        }
+        if !wire.is_empty() {
+            client.read_tls(&mut &*wire).unwrap();
+        }
+        client.process_new_packets().map_err(|it| it.to_string())?;
+    }
+    assert!(!client.is_handshaking() && !there.is_handshaking());
+    Ok((client, there))
 }
 
 fn open(config: TlsConfig) -> Tls {
@@ -144,7 +162,7 @@ fn what_can_not_be_used_is_named() {
     };
     let of_go = ["TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"];
     assert!(Tls::open(TlsConfig { policy: policy(&of_go, None), ..TlsConfig::default() }).is_ok());
-    let unknown = policy(&["TLS_RSA_WITH_RC4_128_SHA"], None);
+    let unknown = policy(&["TLS_RSA_WITH_RC4_128"], None);
     assert!(text_of(TlsConfig { policy: unknown, ..TlsConfig::default() }).contains("RC4"));
     let reversed = policy(&[], Some(TlsVersion::Tls12));
     assert!(text_of(TlsConfig { policy: reversed, ..TlsConfig::default() }).contains("greater"));
@@ -158,7 +176,7 @@ fn changed_files_are_read_again_and_broken_ones_are_not_used() {
     let tls = open(TlsConfig { identity: Some(identity.clone()), ..TlsConfig::default() });
     let shown = || {
         tls.state.lock().looked_at -= LOOK_INTERVAL;
-        Arc::as_ptr(&tls.server().unwrap())
+        tls.client().client_auth_cert_resolver.resolve(&[], &[]).unwrap().cert.clone()
     };
     let first = shown();
     fs::write(&identity.cert_file, "garbage").unwrap();

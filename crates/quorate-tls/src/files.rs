@@ -1,0 +1,98 @@
+//! The files of one [`TlsConfig`]. Each is reloaded on its own, so a broken one holds no other back.
+
+use std::sync::Arc;
+
+use rustls::{crypto::aws_lc_rs, sign::CertifiedKey};
+
+use crate::{
+    CertificateFiles, TlsConfig, TlsError,
+    certificate::{self, Algorithms},
+    keys,
+    revocation::Revocations,
+    trust::{Trust, Trusted},
+    watched::{File, Watched},
+};
+
+/// A certificate chain and its key.
+pub(crate) type Identity = Watched<CertifiedKey, 2>;
+
+pub(crate) struct Files {
+    pub(crate) identity: Option<Identity>,
+    pub(crate) client_identity: Option<Identity>,
+    trusted: Option<Watched<Trusted, 1>>,
+    revocations: Option<Watched<Revocations, 1>>,
+    /// The system's authorities; empty if a file names the trusted ones.
+    system: Arc<Trusted>,
+}
+
+impl Files {
+    pub(crate) fn open(config: &TlsConfig) -> Result<Self, TlsError> {
+        let open = |files: &CertificateFiles| {
+            Watched::open([files.cert_file.clone(), files.key_file.clone()], identity)
+        };
+        let trusted = config.trusted_ca_file.clone().map(|path| Watched::open([path], trusted));
+        let lists = config.crl_file.clone().map(|path| Watched::open([path], revocations));
+        Ok(Self {
+            identity: config.identity.as_ref().map(open).transpose()?,
+            client_identity: config.client_identity.as_ref().map(open).transpose()?,
+            system: Arc::new(trusted.is_none().then(Trusted::of_the_system).unwrap_or_default()),
+            trusted: trusted.transpose()?,
+            revocations: lists.transpose()?,
+        })
+    }
+
+    /// Reads all files again. Returns whether any has changed.
+    pub(crate) fn refresh(&mut self) -> bool {
+        let changes = [
+            self.identity.as_mut().map(Watched::refresh),
+            self.client_identity.as_mut().map(Watched::refresh),
+            self.trusted.as_mut().map(Watched::refresh),
+            self.revocations.as_mut().map(Watched::refresh),
+        ];
+        changes.contains(&Some(true))
+    }
+
+    /// Why older certificates, keys or authorities are in use than those in the files.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = &String> {
+        let identities = self.identity.iter().chain(&self.client_identity).map(|it| &it.problem);
+        identities.chain(self.trusted.iter().map(|it| &it.problem)).flatten()
+    }
+
+    /// An older revocation list never stands in for one that cannot be read.
+    pub(crate) fn trust(&self) -> Trust {
+        let trusted = self.trusted.as_ref().map_or(&self.system, |trusted| &trusted.value);
+        let revocations = self.revocations.as_ref().map(|lists| match &lists.problem {
+            Some(problem) => Err(problem.clone()),
+            None => Ok(Arc::clone(&lists.value)),
+        });
+        Trust::new(Arc::clone(trusted), revocations.transpose(), algorithms())
+    }
+}
+
+pub(crate) fn algorithms() -> Algorithms {
+    aws_lc_rs::default_provider().signature_verification_algorithms.all
+}
+
+fn identity([cert_file, key_file]: &[File; 2]) -> Result<CertifiedKey, TlsError> {
+    let chain = keys::certificates(&cert_file.bytes).map_err(|error| cert_file.error(&error))?;
+    let leaf = chain.first().and_then(|der| certificate::parse(der).ok());
+    let leaf = leaf.ok_or_else(|| cert_file.error(&"certificate 1 is malformed"))?;
+    certificate::check_supported(&leaf, algorithms()).map_err(|cause| cert_file.error(&cause))?;
+    let key = keys::private_key(&key_file.bytes).map_err(|error| key_file.error(&error))?;
+    let key = aws_lc_rs::sign::any_supported_type(&key)
+        .map_err(|_| key_file.error(&"the private key is malformed or of an unsupported type"))?;
+    if key.public_key().is_some_and(|public| *public != *leaf.public_key().raw) {
+        let (name, key_file) = (certificate::name(&leaf), key_file.path.display());
+        return Err(cert_file.error(&format!("{name} does not go with the key in {key_file}")));
+    }
+    Ok(CertifiedKey::new(chain, key))
+}
+
+fn trusted([file]: &[File; 1]) -> Result<Trusted, TlsError> {
+    let certificates = keys::certificates(&file.bytes).map_err(|error| file.error(&error))?;
+    Trusted::new(certificates).map_err(|cause| file.error(&cause))
+}
+
+fn revocations([file]: &[File; 1]) -> Result<Revocations, TlsError> {
+    Revocations::parse(&file.bytes).map_err(|cause| file.error(&cause))
+}
