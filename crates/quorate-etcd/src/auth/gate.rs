@@ -47,8 +47,11 @@ impl<B: Backend> Front<B> {
             None => {}
             Some(Credentials::Certificate(name)) => front.caller = Some(Caller::certified(&name.0)),
             Some(Credentials::Token(token)) => {
-                if tokens::is_ahead(&self.backend.reader(), &token)
-                    && self.backend.leaderless_for().is_none()
+                if self.authenticator.tokens.is_ahead(
+                    &self.settings.auth,
+                    &self.backend.reader(),
+                    &token,
+                ) && self.backend.leaderless_for().is_none()
                 {
                     // Without a quorum the key that is here has to do.
                     let _ = Box::pin(self.backend.read_barrier()).await;

@@ -1,4 +1,5 @@
 //! JSON web tokens with etcd's claims: `username`, `revision`, `exp`. One method and one key, both the operator's: a token chooses neither.
+//! Tokens that are issued here also carry a [`Binding`], in the claims `quorate_binding` and `quorate_index`, which etcd ignores.
 //!
 //! Source: RFC 7515 section 7.1, RFC 7518 section 3, RFC 7519 section 4.1.
 
@@ -14,13 +15,10 @@ use aws_lc_rs::{
 };
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use quorate_kv::auth::Caller;
+use quorate_tls::KeyError;
 use serde_json::{Value, json};
-use tokio_rustls::rustls::{
-    pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer, pem::PemObject},
-    server::ParsedCertificate,
-};
 
-use super::tokens::Claims;
+use super::tokens::{Binding, Claims};
 
 /// Makes and checks JSON web tokens.
 pub struct Jwt {
@@ -39,9 +37,12 @@ pub enum JwtError {
     /// There is nothing to check a token with.
     #[error("priv-key is missing or empty, and there is no pub-key that would do")]
     NoKey,
-    /// The private key can't be used.
-    #[error("priv-key holds no unencrypted PEM key for this sign-method (RSA: 2048 bits or more)")]
+    /// The private key does not fit the method.
+    #[error("priv-key holds no key for this sign-method")]
     PrivateKey,
+    /// The file of this option holds no usable key at all.
+    #[error("{0}: {1}")]
+    File(&'static str, KeyError),
     /// The public key can't be used.
     #[error("pub-key holds no PEM public key or certificate for this sign-method")]
     PublicKey,
@@ -112,10 +113,21 @@ impl Jwt {
         Ok(Self { method: method.to_owned(), ttl, keys })
     }
 
+    /// Whether it has a key to sign with.
+    pub(super) fn can_sign(&self) -> bool {
+        !matches!(self.keys, Keys::Pair(_, None))
+    }
+
     /// `None` without a private key.
-    pub(super) fn sign(&self, caller: &Caller, now: Duration) -> Option<String> {
+    pub(super) fn sign(&self, caller: &Caller, binding: &Binding, now: Duration) -> Option<String> {
         let end = now.saturating_add(self.ttl).as_secs();
-        self.seal(&json!({ "username": caller.user, "revision": caller.revision, "exp": end }))
+        self.seal(&json!({
+            "username": caller.user,
+            "revision": caller.revision,
+            "exp": end,
+            "quorate_binding": binding.tag,
+            "quorate_index": binding.index,
+        }))
     }
 
     /// Nothing of a token is parsed before its signature holds.
@@ -132,7 +144,14 @@ impl Jwt {
         (*head.get("alg")? == self.method && time("nbf", now)? <= now).then_some(())?;
         let user = claims.get("username")?.as_str()?.to_owned();
         let caller = Caller { user, revision: claims.get("revision")?.as_u64()? };
-        Some(Claims { caller, end: time("exp", Duration::MAX)? })
+        let binding = match claims.get("quorate_binding") {
+            Some(tag) => Some(Binding {
+                tag: tag.as_str()?.to_owned(),
+                index: claims.get("quorate_index")?.as_u64()?,
+            }),
+            None => None,
+        };
+        Some(Claims { caller, end: time("exp", Duration::MAX)?, binding })
     }
 
     fn seal(&self, claims: &Value) -> Option<String> {
@@ -160,12 +179,12 @@ impl Keys {
         public: &[u8],
         private: &[u8],
     ) -> Result<Self, JwtError> {
-        let parse = || PrivateKey::parse(family, private).ok_or(JwtError::PrivateKey);
+        let parse = || PrivateKey::parse(family, private);
         let private = (!private.is_empty()).then(parse).transpose()?;
         let public = if public.is_empty() {
             private.as_ref().ok_or(JwtError::NoKey)?.public().to_vec()
         } else {
-            public_key(public).ok_or(JwtError::PublicKey)?
+            quorate_tls::public_key(public).map_err(|error| JwtError::File("pub-key", error))?
         };
         let public = ParsedPublicKey::new(checks, public).map_err(|_| JwtError::PublicKey)?;
         Ok(Self::Pair(public, private))
@@ -187,8 +206,9 @@ impl Keys {
 }
 
 impl PrivateKey {
-    fn parse(family: Family, pem: &[u8]) -> Option<Self> {
-        let key = PrivateKeyDer::from_pem_slice(pem).ok()?;
+    fn parse(family: Family, pem: &[u8]) -> Result<Self, JwtError> {
+        let key =
+            quorate_tls::private_key(pem).map_err(|error| JwtError::File("priv-key", error))?;
         let der = key.secret_der();
         let parsed = match family {
             Family::Rsa(padding) => {
@@ -198,7 +218,7 @@ impl PrivateKey {
             Family::Ecdsa(curve) => EcdsaKeyPair::from_private_key_der(curve, der).map(Self::Ecdsa),
             Family::Ed25519 => Ed25519KeyPair::from_pkcs8_maybe_unchecked(der).map(Self::Ed25519),
         };
-        parsed.ok()
+        parsed.map_err(|_| JwtError::PrivateKey)
     }
 
     fn public(&self) -> &[u8] {
@@ -223,15 +243,6 @@ impl PrivateKey {
     }
 }
 
-/// The key in a file that holds one, or a certificate.
-fn public_key(pem: &[u8]) -> Option<Vec<u8>> {
-    if let Ok(key) = SubjectPublicKeyInfoDer::from_pem_slice(pem) {
-        return Some(key.to_vec());
-    }
-    let certificate = CertificateDer::from_pem_slice(pem).ok()?;
-    Some(ParsedCertificate::try_from(&certificate).ok()?.subject_public_key_info().to_vec())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -253,24 +264,42 @@ mod tests {
             (&rcgen::PKCS_ED25519, "EdDSA"),
         ];
         let caller = Caller { user: "ann".into(), revision: 3 };
+        let binding = Binding { tag: "tag".into(), index: 7 };
         for (family, methods) in families {
             let [ours, other] = [(); 2].map(|()| rcgen::KeyPair::generate_for(family).unwrap());
             let (public, private, other) =
                 (ours.public_key_pem(), ours.serialize_pem(), other.public_key_pem());
             for method in methods.split(' ') {
-                let token = jwt(method, "", &private).unwrap().sign(&caller, NOW).unwrap();
+                let token =
+                    jwt(method, "", &private).unwrap().sign(&caller, &binding, NOW).unwrap();
                 let checks = jwt(method, &public, "").unwrap();
                 assert_eq!(
                     checks.verify(&token, NOW),
-                    Some(Claims { caller: caller.clone(), end: NOW + TTL })
+                    Some(Claims {
+                        caller: caller.clone(),
+                        end: NOW + TTL,
+                        binding: Some(binding.clone())
+                    })
                 );
-                assert_eq!(checks.sign(&caller, NOW), None);
+                assert_eq!(checks.sign(&caller, &binding, NOW), None);
                 assert_eq!(jwt(method, &other, "").unwrap().verify(&token, NOW), None);
                 assert_eq!(jwt(method, &other, &private).err(), Some(JwtError::Mismatch));
-                let confused = jwt("HS256", "", &public).unwrap().sign(&caller, NOW).unwrap();
+                let confused =
+                    jwt("HS256", "", &public).unwrap().sign(&caller, &binding, NOW).unwrap();
                 assert_eq!(checks.verify(&confused, NOW), None);
             }
         }
+    }
+
+    #[test]
+    fn rsa_public_key_may_be_pkcs1() {
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap();
+        let body = base64::prelude::BASE64_STANDARD.encode(pair.public_key_raw());
+        let public =
+            format!("-----BEGIN RSA PUBLIC KEY-----\n{body}\n-----END RSA PUBLIC KEY-----");
+        let signs = jwt("RS256", &public, &pair.serialize_pem()).unwrap();
+        let token = signs.seal(&json!({ "username": "a", "revision": 1 })).unwrap();
+        assert!(jwt("RS256", &public, "").unwrap().verify(&token, NOW).is_some());
     }
 
     #[test]

@@ -79,7 +79,7 @@ pub async fn authenticate<B: Backend>(
         return Err(AuthError::Failed.into());
     }
     let settings = &front.settings.auth;
-    if settings.jwt.is_none() && front.backend.reader().auth().token_key().is_none() {
+    if tokens::lacks_key(settings, &front.backend.reader()) {
         let key = AuthChange::TokenKey(random::<32>()?.to_vec().into());
         front.for_caller(Some(Caller::certified(ROOT))).propose(key.into()).await?;
     }

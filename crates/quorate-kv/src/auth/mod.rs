@@ -151,7 +151,7 @@ impl AuthStore {
         self.revision
     }
 
-    /// The secret with which all members sign simple tokens; `None` until the first is asked for.
+    /// The secret with which all members sign simple tokens and bind JSON web tokens; `None` until the first is asked for.
     pub fn token_key(&self) -> Option<&[u8]> {
         self.token_key.as_deref()
     }
