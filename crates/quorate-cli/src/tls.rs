@@ -10,6 +10,8 @@ pub(crate) struct TlsPlan {
     pub(crate) config: TlsConfig,
     /// The certificate is made here, if it is not there yet.
     pub(crate) makes: Option<SelfSigned>,
+    /// No configured URL needs it: it is for peers that move to `https` while this member runs.
+    pub(crate) is_optional: bool,
 }
 
 /// A certificate that nobody vouches for.
@@ -25,7 +27,18 @@ impl TlsPlan {
     ///
     /// # Errors
     /// One of them can't be used: which, and why.
-    pub(crate) fn open(&self) -> Result<Arc<Tls>, TlsError> {
+    pub(crate) fn open(&self) -> Result<Option<Arc<Tls>>, TlsError> {
+        match self.read() {
+            Err(error) if self.is_optional => {
+                let error = format!("{:#}", anyhow::Error::from(error));
+                tracing::warn!(error, "peers with https URLs cannot be reached");
+                Ok(None)
+            }
+            outcome => outcome.map(Some),
+        }
+    }
+
+    fn read(&self) -> Result<Arc<Tls>, TlsError> {
         let mut config = self.config.clone();
         if let Some(SelfSigned { directory, hosts, validity }) = &self.makes {
             config.identity = Some(self_signed(directory, hosts, *validity)?);

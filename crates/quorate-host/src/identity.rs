@@ -26,6 +26,15 @@ pub fn address(peer_url: &str) -> &str {
     address.trim_end_matches('/')
 }
 
+/// A peer URL as the transport dials it: its [`address`], but `https://` stays.
+pub fn dial_address(peer_url: &str) -> &str {
+    if peer_url.starts_with("https://") {
+        peer_url.trim_end_matches('/')
+    } else {
+        address(peer_url)
+    }
+}
+
 /// A member, and the others as they were when it became one: with itself among them where the cluster began with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
@@ -43,7 +52,7 @@ impl Identity {
         Membership::of_voters(self.members.keys().copied())
     }
 
-    /// Where the others listen, `host:port`.
+    /// Where the others listen, each as a [`dial_address`].
     ///
     /// # Errors
     /// A member has no peer URL.
@@ -54,7 +63,7 @@ impl Identity {
                 .peer_urls
                 .first()
                 .with_context(|| format!("member {:?} has no peer URL", member.name))?;
-            Ok((member.id, address(url).to_owned()))
+            Ok((member.id, dial_address(url).to_owned()))
         };
         others.map(address).collect()
     }

@@ -80,7 +80,7 @@ pub use doorbell::Doorbell;
 pub use env::{Env, Job, Jobs, Observed, Observer, Peers, Turns, Unbroken, Unobserved};
 pub use error::Error;
 pub use host::{Host, HostConfig, KnownMembers, ServiceMessage};
-pub use identity::{Identity, MemberConfig, address};
+pub use identity::{Identity, MemberConfig, address, dial_address};
 pub use inspect::Inspection;
 pub use log_loop::LogLoop;
 pub use opening::{OpenState, Opening, SYSTEM_GROUP};

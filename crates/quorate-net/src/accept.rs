@@ -19,7 +19,7 @@ use tracing::{debug, warn};
 
 use crate::{
     Config, Damaged, Lane, PeerEvent, ROSTER_BYTES_MAX,
-    address::remote,
+    address::{PeerListener, Security, place, remote, socket_path},
     dictionary::Unpacker,
     frame::Receiver,
     handshake::{
@@ -35,14 +35,14 @@ use crate::{
 };
 
 /// Takes connections until the transport stops.
-pub(crate) fn listen(shared: &Arc<Shared>, listener: &Socket) {
+pub(crate) fn listen(shared: &Arc<Shared>, listener: &PeerListener) {
     loop {
-        let accepted = listener.accept();
+        let accepted = listener.0.accept();
         if shared.stopping.load(SeqCst) {
             return;
         }
         match accepted {
-            Ok((stream, _)) => take(shared, stream),
+            Ok((stream, _)) => take(shared, stream, listener.1),
             Err(error) => {
                 warn!(%error, "could not take a peer connection");
                 shared.pause();
@@ -51,12 +51,12 @@ pub(crate) fn listen(shared: &Arc<Shared>, listener: &Socket) {
     }
 }
 
-fn take(shared: &Arc<Shared>, stream: Socket) {
+fn take(shared: &Arc<Shared>, stream: Socket, security: Security) {
     let Ok(kept) = stream.try_clone() else { return };
     let number = shared.strangers.admit(kept, shared.config.limits.strangers_max);
     let reader = Arc::clone(shared);
     let spawned = thread::Builder::new().name("peer-reader".to_owned()).spawn(move || {
-        serve(&reader, &stream, number);
+        serve(&reader, &stream, number, security);
         reader.strangers.dismiss(number);
     });
     match spawned {
@@ -69,12 +69,12 @@ fn take(shared: &Arc<Shared>, stream: Socket) {
 }
 
 /// Reads one connection until it breaks, misbehaves, falls silent or the transport stops.
-fn serve(shared: &Shared, socket: &Socket, number: u64) {
+fn serve(shared: &Shared, socket: &Socket, number: u64, security: Security) {
     let Some(_registration) = shared.register(socket) else { return };
     let address = remote(socket).ok().flatten();
     let mut receiver =
         Receiver::new(HANDSHAKE_BYTES_MAX).taking_http(shared.config.limits.speaks_http);
-    let introduced = secure(shared, socket).and_then(|stream| {
+    let introduced = secure(shared, socket, security).and_then(|stream| {
         let introduced = introduce(shared, &stream, &mut receiver, address)?;
         Ok(introduced.map(|(hello, peer)| (stream, hello, peer)))
     });
@@ -105,12 +105,12 @@ fn serve(shared: &Shared, socket: &Socket, number: u64) {
     let _ = socket.shutdown(Shutdown::Both);
 }
 
-fn secure(shared: &Shared, socket: &Socket) -> io::Result<PeerStream> {
+fn secure(shared: &Shared, socket: &Socket, security: Security) -> io::Result<PeerStream> {
     if remote(socket)?.is_some() {
         socket.set_tcp_nodelay(true)?;
     }
     let Config { tls, limits, .. } = &shared.config;
-    PeerStream::accept(socket.try_clone()?, tls.as_deref(), limits.handshake_wait)
+    PeerStream::accept(socket.try_clone()?, security.apply(tls.as_deref()), limits.handshake_wait)
 }
 
 /// An end of the stream is what happens when a peer stops; anything else deserves a look.
@@ -178,9 +178,12 @@ fn introduce(
     answer(stream, verdict)?;
     let is_possible =
         [HandshakeResult::UnknownSender, HandshakeResult::Accepted].contains(&verdict);
-    let is_known = peer.as_ref().is_some_and(|peer| peer.address() == hello.address);
+    let is_known = peer.as_ref().is_some_and(|peer| place(&peer.address()) == hello.address);
     if is_possible && !is_known && !hello.address.is_empty() {
-        shared.tell(hello.from, PeerEvent::FoundAt(hello.address.clone()));
+        // A handshake names no scheme. A peer that called under TLS is not called back in the clear.
+        let needs_scheme = stream.key_exchange().is_some() && socket_path(&hello.address).is_none();
+        let scheme = if needs_scheme { "https://" } else { "" };
+        shared.tell(hello.from, PeerEvent::FoundAt(format!("{scheme}{}", hello.address)));
     }
     let Some(peer) = peer.filter(|_| verdict == HandshakeResult::Accepted) else {
         // Whoever has been away still looks for the one that was here.

@@ -1,4 +1,4 @@
-//! Where members are found: `host:port`, or a socket in the file system as `unix://PATH` or `unixs://PATH`.
+//! Where members are found: `host:port` or `https://host:port`, or a socket in the file system as `unix://PATH` or `unixs://PATH`.
 
 use std::{
     fs, io,
@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use quorate_tls::Tls;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::Error;
@@ -14,21 +15,41 @@ use crate::Error;
 /// How long it may take to reach a listener of this machine.
 const LOCAL_WAIT: Duration = Duration::from_secs(1);
 
+/// Whether a connection or a listener uses the transport's TLS, if that has any.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Security {
+    Plain,
+    Tls,
+}
+
+impl Security {
+    pub(crate) fn of(address: &str) -> Self {
+        let is_secure = address.starts_with("https://") || address.starts_with("unixs://");
+        if is_secure { Self::Tls } else { Self::Plain }
+    }
+
+    pub(crate) fn apply(self, tls: Option<&Tls>) -> Option<&Tls> {
+        tls.filter(|_| self == Self::Tls)
+    }
+}
+
 /// A socket that listens for members. Its file, if it has one, goes with it.
 #[derive(Debug)]
-pub struct PeerListener(pub(crate) Socket);
+pub struct PeerListener(pub(crate) Socket, pub(crate) Security);
 
 impl PeerListener {
-    /// Listens on `address`. A socket's file that nobody serves is replaced.
+    /// Listens on `address`, under TLS if its scheme says so. A socket's file that nobody serves is replaced.
     ///
     /// # Errors
     /// [`Error::Listen`].
     pub fn bind(address: &str) -> Result<Self, Error> {
         let bound = match socket_path(address) {
             Some(path) => bind_unix(path),
-            None => TcpListener::bind(address).map(Socket::from),
+            None => TcpListener::bind(place(address)).map(Socket::from),
         };
-        bound.map(Self).map_err(|source| Error::Listen { address: address.to_owned(), source })
+        bound
+            .map(|socket| Self(socket, Security::of(address)))
+            .map_err(|source| Error::Listen { address: address.to_owned(), source })
     }
 
     /// Ends the wait for a connection of the thread that accepts.
@@ -44,9 +65,10 @@ impl PeerListener {
     }
 }
 
+/// Such a listener uses TLS if the transport has it.
 impl From<TcpListener> for PeerListener {
     fn from(listener: TcpListener) -> Self {
-        Self(listener.into())
+        Self(listener.into(), Security::Tls)
     }
 }
 
@@ -64,6 +86,11 @@ pub fn socket_path(url: &str) -> Option<&str> {
     url.strip_prefix("unix://").or_else(|| url.strip_prefix("unixs://"))
 }
 
+/// An address without `https://`, as handshakes carry it.
+pub(crate) fn place(address: &str) -> &str {
+    address.strip_prefix("https://").unwrap_or(address)
+}
+
 /// The name that the certificate at `address` must be good for. Of a socket it is the file's name, without a port, as in etcd.
 pub fn host_of(address: &str) -> &str {
     let place = address.rsplit('/').next().unwrap_or(address);
@@ -76,7 +103,7 @@ pub(crate) fn connect(address: &str, patience: Duration) -> io::Result<Socket> {
         return connect_unix(&SockAddr::unix(path)?, patience);
     }
     let mut outcome = Err(io::Error::other("it names no address"));
-    for address in address.to_socket_addrs()? {
+    for address in place(address).to_socket_addrs()? {
         outcome = TcpStream::connect_timeout(&address, patience);
         if outcome.is_ok() {
             break;

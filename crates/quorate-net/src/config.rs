@@ -17,11 +17,11 @@ pub struct Config {
     pub card: MemberCard,
     /// Where the others find this member at first, `host:port`, until [`Transport::meet`](crate::Transport::meet) tells; empty: they know.
     pub address: String,
-    /// Addresses to listen on: `host:port` or, here and wherever one is named, `unix://PATH`.
+    /// Addresses to listen on: `host:port` or, here and wherever one is named, `https://host:port`, `unix://PATH` or `unixs://PATH`.
     pub listen: Vec<String>,
     /// The other members and where they listen, `host:port`. Names are looked up again at every attempt.
     pub peers: BTreeMap<NodeId, String>,
-    /// Members speak under TLS; none: they don't.
+    /// For addresses with `https://` or `unixs://`; without it all connections are plain.
     pub tls: Option<Arc<Tls>>,
     /// Sizes and times that no peer can exceed.
     pub limits: Limits,

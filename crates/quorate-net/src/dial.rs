@@ -21,13 +21,14 @@ use tracing::{debug, info, warn};
 
 use crate::{
     Lane, PeerEvent,
-    address::{connect, host_of},
+    address::{Security, connect, host_of, place},
     frame::Receiver,
     handshake::{HANDSHAKE_BYTES_MAX, HandshakeResult, Hello, PROTOCOL_VERSION, Welcome},
     http,
     outgoing::Outgoing,
     peer_connection::Waiting,
     queue::Taken,
+    scheme::{dial_by_scheme, is_hang_up},
     shared::{Peer, Shared},
     slow_link::SlowLink,
     stats::Counters,
@@ -66,6 +67,14 @@ impl DialError {
     fn is_refusal(&self) -> bool {
         let nobody = [io::ErrorKind::ConnectionRefused, io::ErrorKind::NotFound];
         matches!(self, Self::Connect(error) if nobody.contains(&error.kind()))
+    }
+
+    /// Whether the peer may speak TLS where this attempt did not, or the reverse.
+    fn is_other_way(&self, tried: Security) -> bool {
+        match tried {
+            Security::Tls => matches!(self, Self::Tls(error) if is_hang_up(error)),
+            Security::Plain => matches!(self, Self::Introduce(_)),
+        }
     }
 
     /// What the peer knows better than this member.
@@ -131,11 +140,22 @@ fn dial(
     peer: &Peer,
     lane: Lane,
 ) -> Result<(PeerStream, Receiver), DialError> {
+    let (address, has_tls) = (peer.address(), shared.config.tls.is_some());
+    let attempt = |security| dial_with(shared, node, &address, lane, security);
+    dial_by_scheme(&address, has_tls, shared.security, attempt, DialError::is_other_way)
+}
+
+fn dial_with(
+    shared: &Shared,
+    node: NodeId,
+    address: &str,
+    lane: Lane,
+    security: Security,
+) -> Result<(PeerStream, Receiver), DialError> {
     let limits = &shared.config.limits;
-    let address = peer.address();
-    let socket = connect(&address, limits.handshake_wait).map_err(DialError::Connect)?;
-    let tls = shared.config.tls.as_deref();
-    let stream = PeerStream::dial(socket, host_of(&address), tls, limits.handshake_wait)
+    let socket = connect(address, limits.handshake_wait).map_err(DialError::Connect)?;
+    let tls = security.apply(shared.config.tls.as_deref());
+    let stream = PeerStream::dial(socket, host_of(address), tls, limits.handshake_wait)
         .map_err(DialError::Tls)?;
     let mut receiver = Receiver::new(HANDSHAKE_BYTES_MAX).taking_http(limits.speaks_http);
     let socket = stream.socket();
@@ -147,7 +167,7 @@ fn dial(
         card: shared.config.card,
         to: node,
         lane,
-        address: shared.address.read().clone(),
+        address: place(&shared.address.read()).to_owned(),
     };
     let introduced = if limits.speaks_http {
         (&stream).write_all(&http::request("Hello", &hello))

@@ -10,9 +10,10 @@ use quorate_raft::NodeId;
 use quorate_tls::Tls;
 
 use crate::{
-    address::{connect, host_of},
+    address::{Security, connect, host_of},
     frame::Receiver,
     handshake::{HANDSHAKE_BYTES_MAX, HandshakeResult, Hello, Welcome},
+    scheme::{dial_by_scheme, is_hang_up},
     stream::PeerStream,
     wire,
 };
@@ -55,7 +56,7 @@ pub enum InquiryError {
     },
 }
 
-/// Asks the member that listens at `address` (`host:port`) for its roster, under TLS if members speak so. Each step takes `patience` at most. A `damaged` member says
+/// Asks the member that listens at `address` for its roster, under TLS if it speaks so. Each step takes `patience` at most. A `damaged` member says
 /// who it is: it may find itself replaced when it asks again.
 ///
 /// # Errors
@@ -67,8 +68,13 @@ pub fn inquire(
     patience: Duration,
 ) -> Result<Vec<u8>, InquiryError> {
     let failed = |source| InquiryError::Io { address: address.to_owned(), source };
-    let socket = connect(address, patience).map_err(failed)?;
-    let stream = PeerStream::dial(socket, host_of(address), tls, patience).map_err(failed)?;
+    let attempt = |security: Security| {
+        let socket = connect(address, patience)?;
+        PeerStream::dial(socket, host_of(address), security.apply(tls), patience)
+    };
+    let is_plain = |error: &io::Error, _| is_hang_up(error);
+    let stream = dial_by_scheme(address, tls.is_some(), Security::Tls, attempt, is_plain);
+    let stream = stream.map_err(failed)?;
     stream.socket().set_write_timeout(Some(patience)).map_err(failed)?;
     wire::write_plain(&mut &stream, &Hello::question(damaged).encode()).map_err(failed)?;
     let mut receiver = Receiver::new(HANDSHAKE_BYTES_MAX);

@@ -27,7 +27,7 @@
 //!
 //! With [`Limits::speaks_http`] the same goes as HTTP requests with JSON bodies, which `curl` and people can read.
 //!
-//! With [`Config::tls`] all of it goes under TLS, and strangers need a certificate before anything else.
+//! With [`Config::tls`] all of it goes under TLS at addresses with `https://` or `unixs://`, and strangers need a certificate there before anything else.
 //!
 //! Left out for now: more than one version of the protocol at a time, and the shrinking of payloads: an entry kept in memory keeps the 64 KiB buffer it came in with its neighbours.
 
@@ -45,6 +45,7 @@ pub mod outgoing;
 mod peer_connection;
 mod quality;
 mod queue;
+mod scheme;
 mod shared;
 mod slow_link;
 mod stats;
@@ -68,7 +69,7 @@ use quorate_node::{Admission, MemberCard, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
 pub use stats::PeerStats;
 
-use crate::{shared::Shared, stats::Counters};
+use crate::{address::Security, shared::Shared, stats::Counters};
 
 /// What comes from a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,9 +147,12 @@ impl Transport {
         door: impl Fn(NodeId, MemberCard) -> Admission + Send + Sync + 'static,
         inbox: impl Fn(NodeId, PeerEvent) + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        let listeners = listeners.into_iter().map(|listener| Arc::new(listener.into())).collect();
+        let listeners: Vec<Arc<PeerListener>> =
+            listeners.into_iter().map(|listener| Arc::new(listener.into())).collect();
+        let is_plain = listeners.iter().any(|listener| listener.1 == Security::Plain);
+        let security = if is_plain { Security::Plain } else { Security::Tls };
         let peers = config.peers.clone();
-        let shared = Arc::new(Shared::new(config, Box::new(door), Box::new(inbox)));
+        let shared = Arc::new(Shared::new(config, security, Box::new(door), Box::new(inbox)));
         let transport = Self { shared, listeners };
         transport.meet(&peers)?;
         transport.listen().map_err(Error::Thread)?;
@@ -274,8 +278,7 @@ impl Transport {
 
     fn listen(&self) -> io::Result<()> {
         for listener in self.listeners.iter().map(Arc::clone) {
-            self.shared
-                .spawn("peer-listener", move |shared| accept::listen(shared, &listener.0))?;
+            self.shared.spawn("peer-listener", move |shared| accept::listen(shared, &listener))?;
         }
         Ok(())
     }

@@ -18,8 +18,8 @@ use quorate_raft::NodeId;
 use socket2::Socket;
 
 use crate::{
-    Config, Damaged, Lane, Limits, PeerEvent, dictionary::Learner, peer_connection::PeerConnection,
-    stats::Counters, strangers::Strangers,
+    Config, Damaged, Lane, Limits, PeerEvent, address::Security, dictionary::Learner,
+    peer_connection::PeerConnection, stats::Counters, strangers::Strangers,
 };
 
 /// A pause when the system refuses new connections for want of something, such as file descriptors.
@@ -40,6 +40,8 @@ pub(crate) type Delivery = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
 /// One transport's state.
 pub(crate) struct Shared {
     pub(crate) config: Config,
+    /// Plain if any listener is.
+    pub(crate) security: Security,
     /// Where the others find this member, `host:port`, as far as [`Shared::meet`] was told.
     pub(crate) address: RwLock<String>,
     /// Who was a member and is none any more.
@@ -191,10 +193,11 @@ impl Peer {
 }
 
 impl Shared {
-    pub(crate) fn new(config: Config, door: Door, inbox: Inbox) -> Self {
+    pub(crate) fn new(config: Config, security: Security, door: Door, inbox: Inbox) -> Self {
         Self {
             address: RwLock::new(config.address.clone()),
             config,
+            security,
             removed: RwLock::default(),
             peers: RwLock::default(),
             stopping: AtomicBool::new(false),

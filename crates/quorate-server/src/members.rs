@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::Context;
 use prost::Message as _;
-use quorate_host::{Identity, KnownMembers, MemberConfig, Waiter, address, nanoseconds};
+use quorate_host::{Identity, KnownMembers, MemberConfig, Waiter, dial_address, nanoseconds};
 use quorate_kv::{COMMAND_VERSION, Command, MemberAttributes, MemberInfo};
 use quorate_node::Scope;
 use quorate_proto::etcdserverpb::Member;
@@ -116,14 +116,15 @@ pub(crate) fn note_removed(shared: &Shared, id: u64) {
 pub(crate) fn own_address(shared: &Shared) -> String {
     let known = addresses(&list(shared)).remove(&shared.host.identity.me);
     let configured = shared.config.initial_cluster.get(&shared.config.name);
-    let configured = || Some(address(configured?.first()?).to_owned());
+    let configured = || Some(dial_address(configured?.first()?).to_owned());
     known.or_else(configured).unwrap_or_default()
 }
 
 /// Where each member is found, `host:port`.
 pub(crate) fn addresses(members: &[Member]) -> BTreeMap<NodeId, String> {
-    let address_of =
-        |member: &Member| Some((NodeId(member.id), address(member.peer_ur_ls.first()?).to_owned()));
+    let address_of = |member: &Member| {
+        Some((NodeId(member.id), dial_address(member.peer_ur_ls.first()?).to_owned()))
+    };
     members.iter().filter_map(address_of).collect()
 }
 

@@ -123,9 +123,13 @@ fn tls_is_for_https_urls_and_as_etcd_has_it() {
     let unused = settings("--cert-file c --key-file k");
     assert!(unused.tls.client.is_none() && unused.warnings[0].contains("not used"));
     let mixed = "--listen-peer-urls http://127.0.0.1:1,https://127.0.0.1:2 --peer-auto-tls";
-    assert!(problem(mixed).contains("mixes http and https"));
+    assert_eq!(settings(mixed).server.listen_peer, ["127.0.0.1:1", "https://127.0.0.1:2"]);
     let plain = "--listen-peer-urls http://127.0.0.1:1 --initial-advertise-peer-urls https://a:1";
-    assert!(problem(plain).contains("https://a:1"));
+    assert!(settings(plain).warnings.iter().any(|warning| warning.contains("https://a:1")));
+    let dials = settings("--peer-cert-file c --peer-key-file k").tls.peer.unwrap();
+    assert!(dials.config.client_identity.is_some() && dials.open().unwrap().is_none());
+    let legacy = settings("--cipher-suites TLS_RSA_WITH_AES_128_CBC_SHA").warnings;
+    assert!(legacy[0].contains("TLS_RSA_WITH_AES_128_CBC_SHA"));
     let both = "--listen-peer-urls https://127.0.0.1:1 --initial-advertise-peer-urls https://a:1 \
                 --peer-auto-tls --peer-cert-allowed-cn a --peer-cert-allowed-hostname b";
     assert!(problem(both).contains("--peer-cert-allowed-cn"));

@@ -1,6 +1,9 @@
 //! TLS settings: those that etcd has for clients and for peers, and the checks that look at several of them.
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use quorate_tls::{CertificateFiles, TlsConfig};
 
@@ -61,29 +64,29 @@ impl Draft {
             [&self.listen_client_urls, &self.listen_client_http_urls, &self.listen_metrics_urls];
         let client_urls = lists.map(Vec::as_slice).concat();
         let peer_urls = self.listen_peer_urls.clone();
-        self.check_peer_urls()?;
+        self.warn_of_peer_schemes();
         let client = self.plan(Port::Client, &client_urls, data_dir)?;
         let peer = self.plan(Port::Peer, &peer_urls, data_dir)?;
+        let legacy = self.tls_policy.legacy_suites().join(", ");
+        if !legacy.is_empty() {
+            self.warnings.push(format!(
+                "--cipher-suites: not offered, for lack of forward secrecy or of authenticated encryption: {legacy}"
+            ));
+        }
         Ok(TlsPlans { client, peer })
     }
 
-    /// Members speak in one way: what one says plainly is not for whoever stands before a member that expects TLS.
-    fn check_peer_urls(&self) -> Result<(), String> {
-        let is_tls = self.listen_peer_urls.iter().any(|url| is_secure(url));
-        let lists = [
-            ("--listen-peer-urls", &self.listen_peer_urls),
-            ("--initial-advertise-peer-urls", &self.initial_advertise_peer_urls),
-        ];
-        let known =
-            lists.into_iter().flat_map(|(flag, urls)| urls.iter().map(move |url| (flag, url)));
-        let others = self.initial_cluster.values().flatten().map(|url| ("--initial-cluster", url));
-        let is_given = |flag: &str| self.given.contains(flag.trim_start_matches("--"));
-        let mut given = known.chain(others).filter(|(flag, _)| is_given(flag));
-        match given.find(|(_, url)| is_secure(url) != is_tls) {
-            Some((flag, url)) => Err(format!(
-                "{flag} has {url}, which mixes http and https: members speak in one way"
-            )),
-            None => Ok(()),
+    /// Only a proxy in between makes such a URL work.
+    fn warn_of_peer_schemes(&mut self) {
+        if !self.given.contains("initial-advertise-peer-urls") {
+            return;
+        }
+        for url in &self.initial_advertise_peer_urls {
+            if !self.listen_peer_urls.iter().any(|own| is_secure(own) == is_secure(url)) {
+                self.warnings.push(format!(
+                    "--initial-advertise-peer-urls has {url}, and no --listen-peer-urls has its scheme"
+                ));
+            }
         }
     }
 
@@ -98,11 +101,18 @@ impl Draft {
         let identity = draft.identity(prefix)?;
         let Some(url) = urls.iter().find(|url| is_secure(url)) else {
             if identity.is_some() || draft.makes_own {
+                let unless = if port == Port::Peer { ", but to dial https peers" } else { "" };
                 self.warnings.push(format!(
-                    "no --listen-{name}-urls is https: certificates are there and not used"
+                    "no --listen-{name}-urls is https: certificates are there and not used{unless}"
                 ));
             }
-            return Ok(None);
+            let has_files = identity.is_some()
+                || draft.makes_own
+                || !draft.client_cert_file.is_empty()
+                || !draft.trusted_ca_file.is_empty();
+            let is_needed = self.initial_cluster.values().flatten().any(|url| is_secure(url));
+            let dials = port == Port::Peer && (has_files || is_needed);
+            return Ok(dials.then(|| self.dialling_plan(identity, !is_needed)));
         };
         if !draft.allowed_cns.is_empty() && !draft.allowed_hostnames.is_empty() {
             return Err(format!(
@@ -128,13 +138,7 @@ impl Draft {
                 "--{prefix}client-cert-auth needs --{prefix}trusted-ca-file: whose certificates are good?"
             ));
         }
-        let client_identity = match (&*draft.client_cert_file, &*draft.client_key_file) {
-            ("", "") => None,
-            (cert_file, key_file) => {
-                Some(CertificateFiles { cert_file: cert_file.into(), key_file: key_file.into() })
-            }
-        };
-        let file = |path: &String| (!path.is_empty()).then(|| path.into());
+        let client_identity = draft.client_identity();
         let checks_address = port == Port::Peer && !makes_own && !draft.skips_address;
         // Members show one certificate in both directions unless they are told otherwise (CVE-2021-37219).
         let names_callers = !draft.allowed_cns.is_empty() || !draft.allowed_hostnames.is_empty();
@@ -158,11 +162,38 @@ impl Draft {
             hosts: urls.iter().map(|url| host_of(url).to_owned()).collect(),
             validity: Duration::from_hours(24 * 365 * u64::from(self.self_signed_years)),
         });
-        Ok(Some(TlsPlan { config, makes }))
+        Ok(Some(TlsPlan { config, makes, is_optional: false }))
+    }
+
+    /// For a member that listens for peers in the clear, and dials those that have `https` URLs.
+    fn dialling_plan(&self, identity: Option<CertificateFiles>, is_optional: bool) -> TlsPlan {
+        let draft = &self.peer_tls;
+        let config = TlsConfig {
+            trusts_any_server: draft.makes_own && identity.is_none(),
+            client_identity: draft.client_identity().or(identity),
+            trusted_ca_file: file(&draft.trusted_ca_file),
+            crl_file: file(&draft.crl_file),
+            policy: self.tls_policy.clone(),
+            ..TlsConfig::default()
+        };
+        TlsPlan { config, makes: None, is_optional }
     }
 }
 
+fn file(path: &str) -> Option<PathBuf> {
+    (!path.is_empty()).then(|| path.into())
+}
+
 impl TlsDraft {
+    fn client_identity(&self) -> Option<CertificateFiles> {
+        match (&*self.client_cert_file, &*self.client_key_file) {
+            ("", "") => None,
+            (cert_file, key_file) => {
+                Some(CertificateFiles { cert_file: cert_file.into(), key_file: key_file.into() })
+            }
+        }
+    }
+
     fn identity(&self, prefix: &str) -> Result<Option<CertificateFiles>, String> {
         match (&*self.cert_file, &*self.key_file) {
             ("", "") => Ok(None),

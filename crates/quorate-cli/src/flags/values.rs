@@ -147,6 +147,8 @@ fn listen_address(url: &str) -> Result<SocketAddr, Problem> {
 pub(super) fn peer_address(url: &str) -> Result<String, Problem> {
     if socket_path(url).is_some() {
         Ok(url.to_owned())
+    } else if is_secure(url) {
+        listen_address(url).map(|it| format!("https://{it}"))
     } else {
         listen_address(url).map(|it| it.to_string())
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use quorate_host::{Identity, address};
+use quorate_host::{Identity, dial_address};
 use quorate_net::inquire;
 use quorate_server::{ServerConfig, join};
 
@@ -35,7 +35,7 @@ fn ask_all(config: &ServerConfig) -> anyhow::Result<Identity> {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     let (mut answers, mut silent) = (Vec::new(), Vec::new());
     for url in others.flat_map(|(_, urls)| urls) {
-        match inquire(address(url), None, config.peer_tls.as_deref(), PATIENCE) {
+        match inquire(dial_address(url), None, config.peer_tls.as_deref(), PATIENCE) {
             Ok(told) => answers.push(told),
             Err(error) => silent.push(format!("{:#}", anyhow::Error::from(error))),
         }

@@ -94,7 +94,7 @@ pub(crate) fn run(
     tell_settings(config);
     let (sender, news) = mpsc::channel();
     listen_for_signals(sender.clone())?;
-    let open = |plan: &Option<TlsPlan>| plan.as_ref().map(TlsPlan::open).transpose();
+    let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
     let client_tls = open(&tls.client).context("set up TLS for clients")?;
     let peer_tls = open(&tls.peer).context("set up TLS between members")?;
     let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
@@ -164,6 +164,7 @@ impl Server {
         warn_if_open_to_others(&config.data_dir);
         let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
         tell_breakable(config, &metrics);
+        metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());
         let env = Env {
             vfs: disk(config),
             clock: Clock::start(),

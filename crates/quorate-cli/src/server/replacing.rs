@@ -16,7 +16,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use quorate_host::{Identity, Remains, address};
+use quorate_host::{Identity, Remains, address, dial_address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
 use quorate_server::{MemberFate, ServerConfig, fate};
@@ -177,13 +177,13 @@ impl<'a> Others<'a> {
         let Identity { me, members, .. } = &remains.identity;
         let first = members.values().filter(|one| one.id != *me).flat_map(|one| &one.peer_urls);
         let known = first.chain(config.initial_cluster.values().flatten());
-        let addresses = known.map(|url| address(url).to_owned()).collect();
+        let addresses = known.map(|url| dial_address(url).to_owned()).collect();
         Self { remains, own, addresses, tls: config.peer_tls.as_deref() }
     }
 
     /// Asks all of them once; what is to become of the member, and why some do not answer.
     fn ask(&mut self, damaged: Option<Damaged>) -> anyhow::Result<(MemberFate, Vec<String>)> {
-        self.addresses.retain(|other| !self.own.iter().any(|url| address(url) == other));
+        self.addresses.retain(|other| !self.own.iter().any(|url| address(url) == address(other)));
         let (mut told, mut silent) = (Vec::new(), Vec::new());
         for address in &self.addresses {
             match inquire(address, damaged, self.tls, PATIENCE) {

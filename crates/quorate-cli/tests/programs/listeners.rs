@@ -212,6 +212,37 @@ fn ghsa_3wh4_j44w_pg92_a_revoked_certificate_opens_no_listener() {
 }
 
 #[test]
+fn unreadable_revocation_list_closes_both_ports_and_shows_in_the_metrics() {
+    let (site, metrics) = (Site::new(), format!("127.0.0.1:{}", free_ports()));
+    let good = site.issue("good", HOSTS, &[]);
+    let _member = site.alone(CLIENT, &format!("--listen-metrics-urls http://{metrics}"));
+    let list = fs::read(site.path("crl")).unwrap();
+    for (file, is_unusable) in [(&b"garbage"[..], true), (&list, false)] {
+        fs::write(site.path("crl"), file).unwrap();
+        let began = Instant::now();
+        for port in ["client", "peer"] {
+            let value = u8::from(is_unusable);
+            let sample = format!("quorate_tls_crl_unusable{{port=\"{port}\"}} {value}");
+            while !exchange(connect(&metrics), "GET /metrics", "").contains(&sample) {
+                assert!(began.elapsed() < PATIENCE, "no {sample}");
+            }
+        }
+        assert_eq!(site.ask(CLIENT, &good, "GET /livez", "").is_empty(), is_unusable);
+        assert_eq!(site.inquire(&good).is_err(), is_unusable);
+    }
+}
+
+#[test]
+fn plain_member_and_tls_member_form_a_cluster() {
+    let (site, port) = (Site::new(), free_ports());
+    let (a, b) = (format!("http://127.0.0.1:{port}"), format!("https://127.0.0.1:{}", port + 1));
+    let more = format!("--initial-cluster a={a},b={b}");
+    let _members =
+        [site.start("a", "unix://@/plain", &a, &more), site.start("b", CLIENT, &b, &more)];
+    assert_eq!(ctl_at_last(&site.words("unix://@/plain")[0], &["put", "key", "value"]), "OK\n");
+}
+
+#[test]
 fn cve_2018_16886_the_gateway_takes_no_user_from_a_certificate() {
     let site = Site::new();
     let root = site.issue("root", &[], &[]);

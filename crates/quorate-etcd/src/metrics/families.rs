@@ -15,6 +15,7 @@ macro_rules! families {
         pub struct Metrics {
             $(#[doc = $help] pub $field: $kind,)*
             pub(super) peers: Mutex<BTreeMap<u64, Arc<PeerMetrics>>>,
+            pub(super) tls_ports: super::tls::Ports,
             pub(crate) grpc: GrpcMetrics,
         }
 
@@ -23,6 +24,7 @@ macro_rules! families {
                 Self {
                     $($field: families!(@new $kind $(, $new)?),)*
                     peers: Mutex::default(),
+                    tls_ports: Mutex::default(),
                     grpc: GrpcMetrics::default(),
                 }
             }

@@ -2,18 +2,19 @@
 
 use std::{
     collections::BTreeMap,
+    io::Read,
     net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use quorate_net::{Config, PeerEvent, inquire};
+use quorate_net::{Config, PeerEvent, PeerListener, inquire};
 use quorate_raft::NodeId;
 use quorate_tls::{Tls, TlsConfig};
 
 use crate::transport::{
-    CARD, CLUSTER, ONE, PATIENCE, TWO, bulk, bulk_of, limits, listener, start, start_with,
+    CARD, CLUSTER, Member, ONE, PATIENCE, TWO, bulk, bulk_of, limits, listener, start, start_with,
 };
 
 #[test]
@@ -54,6 +55,72 @@ fn members_speak_under_tls_and_whoever_does_not_is_turned_away() {
     let plain = start(NodeId(3), third, (ONE, at_first), None);
     assert!(inquire(&at_first.to_string(), None, None, PATIENCE).is_err());
     assert!(!plain.transport.stats().remove(0).active);
+}
+
+/// A member with TLS that listens under `scheme`, and its `host:port`.
+fn listening(me: NodeId, scheme: &str, tls: &Arc<Tls>) -> (Member, SocketAddr) {
+    let config = Config {
+        me,
+        cluster_id: CLUSTER,
+        card: CARD,
+        address: String::new(),
+        listen: Vec::new(),
+        peers: BTreeMap::new(),
+        tls: Some(Arc::clone(tls)),
+        limits: limits(),
+    };
+    let member = start_with(config, PeerListener::bind(&format!("{scheme}127.0.0.1:0")).unwrap());
+    let address = member.transport.addresses()[0];
+    (member, address)
+}
+
+fn self_signed() -> (tempfile::TempDir, Arc<Tls>) {
+    let (home, hosts) = (tempfile::tempdir().unwrap(), ["127.0.0.1".to_owned()]);
+    let files = quorate_tls::self_signed(home.path(), &hosts, Duration::from_hours(24)).unwrap();
+    let tls = TlsConfig { identity: Some(files), trusts_any_server: true, ..TlsConfig::default() };
+    (home, Arc::new(Tls::open(tls).unwrap()))
+}
+
+#[test]
+fn peers_reach_each_other_at_every_step_from_http_to_https() {
+    const TLS: &str = "https://";
+    let (_home, tls) = self_signed();
+    // How the first listens, how the second listens, and how the first has the second listed.
+    for (own, real, listed) in [
+        ("", "", ""),
+        ("", TLS, ""),
+        ("", TLS, TLS),
+        (TLS, "", ""),
+        (TLS, TLS, ""),
+        (TLS, TLS, TLS),
+    ] {
+        let ((one, first), (two, second)) = (listening(ONE, own, &tls), listening(TWO, real, &tls));
+        two.transport.meet(&[(ONE, format!("{own}{first}"))].into()).unwrap();
+        one.transport.meet(&[(TWO, format!("{listed}{second}"))].into()).unwrap();
+        one.connected();
+        two.connected();
+        one.transport.send(TWO, bulk(1, 100)).unwrap();
+        assert_eq!(two.message(), bulk(1, 100));
+        assert_eq!(one.transport.stats()[0].key_exchange.is_some(), real == TLS);
+        two.transport.tell_strangers(|_| b"roster".to_vec());
+        let told = inquire(&format!("{listed}{second}"), None, Some(&tls), PATIENCE);
+        assert_eq!(told.unwrap(), b"roster");
+    }
+}
+
+#[test]
+fn peer_listed_under_https_is_never_dialled_in_the_clear() {
+    let (_home, tls) = self_signed();
+    let (plain, address) = listening(TWO, "", &tls);
+    plain.transport.tell_strangers(|_| b"roster".to_vec());
+    inquire(&format!("https://{address}"), None, Some(&tls), PATIENCE).unwrap_err();
+    let ((one, _), (mute, address)) = (listening(ONE, "", &tls), listener());
+    one.transport.meet(&[(TWO, format!("https://{address}"))].into()).unwrap();
+    for attempt in mute.incoming().take(8) {
+        let mut first = [0];
+        attempt.unwrap().read_exact(&mut first).unwrap();
+        assert_eq!(first, [22], "a TLS handshake record");
+    }
 }
 
 /// Small ones that have much in common.

@@ -57,7 +57,7 @@ fn start_in(
     start_with(config, listener)
 }
 
-pub(super) fn start_with(config: Config, listener: TcpListener) -> Member {
+pub(super) fn start_with(config: Config, listener: impl Into<quorate_net::PeerListener>) -> Member {
     let (sender, inbox) = channel();
     let door = |_, card| {
         if card == CARD { Admission::Admitted } else { Admission::OtherDirectory }

@@ -45,7 +45,7 @@ pub(in super::super) const FLAGS: &[Flag] = &[
     text(
         "client-crl-file",
         |draft, value| keep(&mut draft.client_tls.crl_file, value),
-        "Clients' certificates that were taken back.",
+        "Revocation lists for clients' certificates, PEM or DER. While it can't be read, all are refused.",
     ),
     text(
         "client-cert-allowed-hostname",
@@ -116,7 +116,7 @@ pub(in super::super) const FLAGS: &[Flag] = &[
     text(
         "peer-crl-file",
         |draft, value| keep(&mut draft.peer_tls.crl_file, value),
-        "Members' certificates that were taken back.",
+        "Revocation lists for members' certificates, PEM or DER. While it can't be read, all are refused.",
     ),
     Flag {
         name: "self-signed-cert-validity",

@@ -1,0 +1,35 @@
+//! Whether a peer is dialled under TLS, while a cluster moves between `http` and `https`.
+//!
+//! A peer listed under `https` is never dialled in the clear by a member that has TLS. A peer listed
+//! under `http` may have moved already: its URL was not updated yet, or this member has not applied
+//! the update. So both ways are tried, the likelier one first.
+
+use std::io;
+
+use crate::address::Security::{self, Plain, Tls};
+
+/// Calls `attempt` for each way to dial `address`, while `is_other_way` says that the peer hung up
+/// as one does that speaks the other way. `likely` is how this member listens.
+pub(crate) fn dial_by_scheme<T, E>(
+    address: &str,
+    has_tls: bool,
+    likely: Security,
+    attempt: impl Fn(Security) -> Result<T, E>,
+    is_other_way: impl Fn(&E, Security) -> bool,
+) -> Result<T, E> {
+    let (first, second) = match (has_tls, Security::of(address), likely) {
+        (false, ..) => return attempt(Plain),
+        (true, Tls, _) => return attempt(Tls),
+        (true, Plain, Tls) => (Tls, Plain),
+        (true, Plain, Plain) => (Plain, Tls),
+    };
+    attempt(first)
+        .or_else(|error| if is_other_way(&error, first) { attempt(second) } else { Err(error) })
+}
+
+/// Whether a TLS handshake ended as it does at a plain listener: closed without an alert. A refused
+/// certificate or a timeout is no reason to go on in the clear.
+pub(crate) fn is_hang_up(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    [UnexpectedEof, ConnectionReset, BrokenPipe].contains(&error.kind())
+}
