@@ -192,14 +192,14 @@ fn read_header(rest: &mut Rest<'_>) -> Result<(u32, GroupId), FlightError> {
     let crc = rest.u32("its beginning")?;
     let computed = rest.crc(HEADER_BYTES - rest.offset);
     let found = rest.u32("its beginning")?;
+    if found != VERSION {
+        return Err(FlightError::Version { found });
+    }
     let group = GroupId(rest.u64("its beginning")?);
     let count = rest.u32("its beginning")?;
     rest.take::<4>("its beginning")?;
     if computed != crc {
         return Err(FlightError::Damaged { offset, what: "the checksum of the beginning" });
-    }
-    if found != VERSION {
-        return Err(FlightError::Version { found });
     }
     Ok((count, group))
 }

@@ -76,6 +76,8 @@ fn other_files_and_versions_are_named() {
     assert!(matches!(Recording::read(b"QRT"), Err(FlightError::Truncated { offset: 3, .. })));
     let mut bytes = file();
     bytes[12] = 9;
+    assert_eq!(Recording::read(&bytes[..16]).unwrap_err(), FlightError::Version { found: 9 });
+    assert_eq!(Recording::read(&bytes).unwrap_err(), FlightError::Version { found: 9 });
     reseal(&mut bytes);
     assert_eq!(Recording::read(&bytes).unwrap_err(), FlightError::Version { found: 9 });
 }

@@ -13,6 +13,7 @@
 mod crash;
 mod faults;
 mod memory;
+mod overlay;
 mod real;
 mod recording;
 
@@ -22,6 +23,7 @@ pub use self::{
     crash::CrashStyle,
     faults::{Call, Counts, Faults},
     memory::MemoryVfs,
+    overlay::OverlayVfs,
     real::RealVfs,
     recording::{Recorded, RecordingVfs, Replay},
 };

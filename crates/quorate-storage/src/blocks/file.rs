@@ -16,13 +16,13 @@ use redb::StorageBackend;
 
 use super::{
     fault::Report,
-    header::{Header, PAYLOAD_BYTES},
+    header::{Header, NAME, PAYLOAD_BYTES, VERSION, VERSION_UNSALTED},
     layout::{
         BLOCK, BLOCK_BYTES, HEADER_BLOCKS, LENGTH_BYTES_MAX, data_offset, file_bytes, place,
         run_blocks, sum_offset,
     },
     memory::{Expected, Memory},
-    sums::{Group, NEVER_WRITTEN, block_sum},
+    sums::{Group, NEVER_WRITTEN, Salt, block_sum},
 };
 use crate::vfs::VfsFile;
 
@@ -58,7 +58,7 @@ pub(crate) struct BlockFile {
     header: Mutex<Head>,
     /// The generation that was found at the opening.
     found: u64,
-    salt: u64,
+    salt: Salt,
     /// A sync failed: nothing that is on disk can be relied on any more, and nothing is written.
     dead: AtomicBool,
 }
@@ -444,20 +444,21 @@ enum Access {
 
 fn read_header(file: &dyn VfsFile, report: &Report) -> io::Result<Header> {
     let size = file.size_bytes().map_err(|error| report.io("size".into(), &error))?;
-    let blocks = usize::try_from(HEADER_BLOCKS).unwrap_or(0);
+    let mut bytes = vec![0; usize::try_from(size.min(HEADER_BLOCKS * BLOCK)).unwrap_or(0)];
+    file.read_exact_at(&mut bytes, 0)
+        .map_err(|error| report.io("read the header".into(), &error))?;
+    if let Some(found) = Header::later_version(&bytes) {
+        let what = format!(
+            "unknown version of the state format: it says {found} at offset {}, and this program reads {VERSION_UNSALTED} to {VERSION}",
+            NAME.len()
+        );
+        return Err(report.io(what, &io::ErrorKind::Unsupported.into()));
+    }
     if size < HEADER_BLOCKS * BLOCK {
         return Err(report.corrupt(size, "the file ends inside its header"));
     }
-    let mut bytes = vec![0; blocks * BLOCK_BYTES];
-    file.read_exact_at(&mut bytes, 0)
-        .map_err(|error| report.io("read the header".into(), &error))?;
-    let header = Header::newest(&bytes).ok_or_else(|| {
-        if Header::is_of_another_version(&bytes) {
-            let unsupported = io::ErrorKind::Unsupported.into();
-            return report.io("the state is of another version".into(), &unsupported);
-        }
-        report.corrupt(0, "none of the four header blocks is whole")
-    })?;
+    let header = Header::newest(&bytes)
+        .ok_or_else(|| report.corrupt(0, "none of the four header blocks is whole"))?;
     let needed = file_bytes(header.length);
     if size < needed {
         let what = format!("the file ends here, but its header says {needed} bytes");

@@ -19,11 +19,20 @@
 //! | 40..64 | zero |
 //! | 64..4096 | the first 4032 bytes of logical block 0 |
 //!
-//! Integers are little-endian.
+//! Integers are little-endian. Version 1 has zeroes in place of the salt. A file keeps its version until it is replaced by a
+//! defragmentation or a snapshot.
 
-use super::layout::{BLOCK_BYTES, HEADER_BLOCKS, LENGTH_BYTES_MAX};
+use super::{
+    layout::{BLOCK_BYTES, HEADER_BLOCKS, LENGTH_BYTES_MAX},
+    sums::Salt,
+};
 
-const MAGIC: [u8; 8] = *b"QRSTATE\x02";
+/// What every version starts with. The byte behind it is the version.
+pub(super) const NAME: [u8; 7] = *b"QRSTATE";
+/// The version of new files.
+pub(super) const VERSION: u8 = 2;
+/// The version without a salt.
+pub(super) const VERSION_UNSALTED: u8 = 1;
 const FIELDS_BYTES: usize = 64;
 /// How much of logical block 0 the header holds; redb uses 320 bytes of it.
 pub(crate) const PAYLOAD_BYTES: usize = BLOCK_BYTES - FIELDS_BYTES;
@@ -36,7 +45,7 @@ pub(crate) struct Header {
     /// The tenant's length in bytes.
     pub(crate) length: u64,
     /// What the sums of this file are salted with.
-    pub(crate) salt: u64,
+    pub(crate) salt: Salt,
     /// The start of the tenant's block 0.
     pub(crate) payload: Vec<u8>,
 }
@@ -44,7 +53,7 @@ pub(crate) struct Header {
 impl Header {
     /// The header of an empty file.
     pub(crate) fn new(salt: u64) -> Self {
-        Self { generation: 1, length: 0, salt, payload: vec![0; PAYLOAD_BYTES] }
+        Self { generation: 1, length: 0, salt: Some(salt), payload: vec![0; PAYLOAD_BYTES] }
     }
 
     /// The slot that holds `generation`.
@@ -60,12 +69,13 @@ impl Header {
     /// The bytes of block `number` of the header.
     pub(crate) fn encode(&self, number: u8) -> Vec<u8> {
         let mut block = Vec::with_capacity(BLOCK_BYTES);
-        block.extend_from_slice(&MAGIC);
+        block.extend_from_slice(&NAME);
+        block.push(self.salt.map_or(VERSION_UNSALTED, |_| VERSION));
         block.extend_from_slice(&u32::from(number).to_le_bytes());
         block.extend_from_slice(&[0; 4]);
         block.extend_from_slice(&self.generation.to_le_bytes());
         block.extend_from_slice(&self.length.to_le_bytes());
-        block.extend_from_slice(&self.salt.to_le_bytes());
+        block.extend_from_slice(&self.salt.unwrap_or(0).to_le_bytes());
         block.resize(FIELDS_BYTES, 0);
         block.extend_from_slice(&self.payload);
         block.resize(BLOCK_BYTES, 0);
@@ -78,14 +88,18 @@ impl Header {
 
     /// The header in block `number`, if it is whole.
     pub(crate) fn decode(block: &[u8], number: u8) -> Option<Self> {
+        let salt = match version(block)? {
+            VERSION_UNSALTED => None,
+            VERSION => Some(u64_at(block, 32)?),
+            _ => return None,
+        };
         let whole = block.len() == BLOCK_BYTES
-            && block.starts_with(&MAGIC)
             && u32_at(block, 8)? == u32::from(number)
             && u32_at(block, 12)? == checksum(block);
         let header = Self {
             generation: u64_at(block, 16)?,
             length: u64_at(block, 24)?,
-            salt: u64_at(block, 32)?,
+            salt,
             payload: block.get(FIELDS_BYTES..)?.to_vec(),
         };
         let sane = header.generation >= 1
@@ -94,13 +108,12 @@ impl Header {
         (whole && sane).then_some(header)
     }
 
-    /// Whether all four blocks say that a program with another format wrote them: no damage does that.
-    pub(crate) fn is_of_another_version(blocks: &[u8]) -> bool {
-        let [name @ .., version] = MAGIC;
-        let other = blocks.get(name.len()).copied().unwrap_or(version);
-        let is_other =
-            |block: &[u8]| block.starts_with(&name) && block.get(name.len()) == Some(&other);
-        other != version && blocks.chunks(BLOCK_BYTES).all(is_other)
+    /// The later version that the start of a file names. One block alone counts only if no header is whole: beside a whole
+    /// one it is a flipped bit.
+    pub(crate) fn later_version(blocks: &[u8]) -> Option<u8> {
+        let named = blocks.chunks(BLOCK_BYTES).filter_map(version);
+        let later: Vec<u8> = named.filter(|version| *version > VERSION).collect();
+        later.first().copied().filter(|_| later.len() > 1 || Self::newest(blocks).is_none())
     }
 
     /// The newest whole header among the header's four blocks.
@@ -111,6 +124,11 @@ impl Header {
             .filter_map(|(number, block)| Self::decode(block, number))
             .max_by_key(|header| header.generation)
     }
+}
+
+/// The version that a header block names.
+fn version(block: &[u8]) -> Option<u8> {
+    block.strip_prefix(&NAME)?.first().copied()
 }
 
 /// CRC32C of a block whose own sum stands in bytes 12..16.
@@ -136,7 +154,12 @@ mod tests {
     use super::*;
 
     fn header(generation: u64) -> Header {
-        Header { generation, length: 8192 * generation, salt: 3, payload: vec![7; PAYLOAD_BYTES] }
+        Header {
+            generation,
+            length: 8192 * generation,
+            salt: Some(3),
+            payload: vec![7; PAYLOAD_BYTES],
+        }
     }
 
     /// The four blocks after generations `older` and `newer` were written.
@@ -163,10 +186,11 @@ mod tests {
     #[test]
     fn another_version_is_no_damage() {
         let mut blocks = blocks(4, 5);
-        assert!(!Header::is_of_another_version(&blocks));
+        assert_eq!(Header::later_version(&blocks), None);
+        assert_eq!(Header::later_version(b"QRSTATE\x09 and another layout"), Some(9));
         for (number, start) in (0..4 * BLOCK_BYTES).step_by(BLOCK_BYTES).enumerate() {
             blocks[start + 7] = 9;
-            assert_eq!(Header::is_of_another_version(&blocks), number == 3);
+            assert_eq!(Header::later_version(&blocks), (number > 0).then_some(9));
         }
     }
 

@@ -19,13 +19,17 @@
 //! A data block's sum is CRC32C of the file's salt and its number (eight bytes each, little-endian) followed by its bytes, so that a
 //! block found in another's place, or left by another file, does not pass, and no value that a client stores looks like a sum
 //! block; a sum that comes out as 0 is stored as `0xffff_ffff`.
+//!
+//! In a file of version 1 the magic is `QSM1`, and no sum covers a salt.
 
 use super::{
     header::{u32_at, u64_at},
     layout::{BLOCK_BYTES, SUMS_PER_GROUP},
 };
 
-const MAGIC: [u8; 4] = *b"QSM2";
+/// What the sums of a file are salted with; `None` in version 1.
+pub(crate) type Salt = Option<u64>;
+
 const FIELDS_BYTES: usize = 32;
 /// The sum of a block that was never written.
 pub(crate) const NEVER_WRITTEN: u32 = 0;
@@ -78,9 +82,9 @@ impl Group {
     }
 
     /// The bytes of a sum block of `group` at `generation`.
-    pub(crate) fn encode(&self, salt: u64, group: u32, generation: u64) -> Vec<u8> {
+    pub(crate) fn encode(&self, salt: Salt, group: u32, generation: u64) -> Vec<u8> {
         let mut block = Vec::with_capacity(BLOCK_BYTES);
-        block.extend_from_slice(&MAGIC);
+        block.extend_from_slice(&magic(salt));
         block.extend_from_slice(&group.to_le_bytes());
         block.extend_from_slice(&[0; 8]);
         block.extend_from_slice(&generation.to_le_bytes());
@@ -96,7 +100,7 @@ impl Group {
     }
 
     /// The newest sums in the two slots of `group`, or the slot at fault when there are none.
-    pub(crate) fn newest(salt: u64, slots: &[u8], group: u32) -> Result<Self, u8> {
+    pub(crate) fn newest(salt: Salt, slots: &[u8], group: u32) -> Result<Self, u8> {
         let (first, second) = slots.split_at_checked(BLOCK_BYTES).ok_or(0_u8)?;
         let is_zero = |block: &[u8]| block.iter().all(|byte| *byte == 0);
         match (decode(salt, first, group, 0), decode(salt, second, group, 1)) {
@@ -113,9 +117,9 @@ impl Group {
     }
 }
 
-fn decode(salt: u64, block: &[u8], group: u32, slot: u8) -> Option<Group> {
+fn decode(salt: Salt, block: &[u8], group: u32, slot: u8) -> Option<Group> {
     let whole = block.len() == BLOCK_BYTES
-        && block.starts_with(&MAGIC)
+        && block.starts_with(&magic(salt))
         && u32_at(block, 4)? == group
         && u32_at(block, 8)? == checksum(salt, block);
     let generation = u64_at(block, 16)?;
@@ -125,19 +129,23 @@ fn decode(salt: u64, block: &[u8], group: u32, slot: u8) -> Option<Group> {
 }
 
 /// CRC32C of the salt and a block whose own sum stands in bytes 8..12.
-fn checksum(salt: u64, block: &[u8]) -> u32 {
+fn checksum(salt: Salt, block: &[u8]) -> u32 {
     let (front, back) = (block.get(..8), block.get(12..));
     let salted = crc32c::crc32c_append(seed(salt), front.unwrap_or_default());
     crc32c::crc32c_append(salted, back.unwrap_or_default())
 }
 
 /// What every sum of a file continues.
-fn seed(salt: u64) -> u32 {
-    crc32c::crc32c(&salt.to_le_bytes())
+fn seed(salt: Salt) -> u32 {
+    salt.map_or(0, |salt| crc32c::crc32c(&salt.to_le_bytes()))
+}
+
+fn magic(salt: Salt) -> [u8; 4] {
+    salt.map_or(*b"QSM1", |_| *b"QSM2")
 }
 
 /// The sum of the bytes of logical block `number`; never [`NEVER_WRITTEN`].
-pub(crate) fn block_sum(salt: u64, number: u64, bytes: &[u8]) -> u32 {
+pub(crate) fn block_sum(salt: Salt, number: u64, bytes: &[u8]) -> u32 {
     let placed = crc32c::crc32c_append(seed(salt), &number.to_le_bytes());
     match crc32c::crc32c_append(placed, bytes) {
         NEVER_WRITTEN => u32::MAX,
@@ -149,7 +157,7 @@ pub(crate) fn block_sum(salt: u64, number: u64, bytes: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    const SALT: u64 = 0x5a17;
+    const SALT: Salt = Some(0x5a17);
 
     fn group(seed: u32) -> Group {
         let mut group = Group::empty();
@@ -193,7 +201,7 @@ mod tests {
         assert_eq!(Group::newest(SALT, &slots(&bad, &zero), 0), Ok(torn));
         assert_eq!(Group::newest(SALT, &slots(&bad, &bad), 0), Err(0));
         assert_eq!(Group::newest(SALT, &slots(&zero, &bad), 0), Err(1));
-        let of_another_file = group(1).encode(SALT + 1, 0, 9);
+        let of_another_file = group(1).encode(Some(1), 0, 9);
         assert_eq!(Group::newest(SALT, &slots(&of_another_file, &bad), 0), Err(0));
         let elsewhere = group(1).encode(SALT, 4, 9);
         assert_eq!(Group::newest(SALT, &slots(&elsewhere, &bad), 0), Err(0));
@@ -203,6 +211,6 @@ mod tests {
     fn a_sum_depends_on_the_place_and_the_file() {
         let bytes = [3; BLOCK_BYTES];
         assert_ne!(block_sum(SALT, 1, &bytes), block_sum(SALT, 2, &bytes));
-        assert_ne!(block_sum(SALT, 1, &bytes), block_sum(SALT + 1, 1, &bytes));
+        assert_ne!(block_sum(SALT, 1, &bytes), block_sum(Some(1), 1, &bytes));
     }
 }

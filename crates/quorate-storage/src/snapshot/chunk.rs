@@ -13,7 +13,7 @@
 //! | 32..40 | salt: drawn by the sender for this transfer, the same in all of its chunks |
 //! | 40.. | payload |
 //!
-//! Integers are little-endian.
+//! Integers are little-endian. Chunks of version 1 (`QSN1`) lack the salt, and are read in backups only.
 
 use bytes::Bytes;
 
@@ -22,6 +22,43 @@ use super::CHUNK_BYTES_MAX;
 const MAGIC: [u8; 4] = *b"QSN2";
 /// Bytes before the payload.
 pub(crate) const CHUNK_HEADER_BYTES: usize = 40;
+
+/// The layout of a chunk's header.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Framing {
+    /// Version 1.
+    Unsalted,
+    /// Version 2.
+    #[default]
+    Salted,
+}
+
+impl Framing {
+    pub(super) fn header_bytes(self) -> usize {
+        match self {
+            Self::Unsalted => CHUNK_HEADER_BYTES - size_of::<u64>(),
+            Self::Salted => CHUNK_HEADER_BYTES,
+        }
+    }
+
+    fn version(self) -> u32 {
+        match self {
+            Self::Unsalted => 1,
+            Self::Salted => 2,
+        }
+    }
+
+    /// That of a version, if it is known.
+    pub(super) fn of(version: u32) -> Option<Self> {
+        [Self::Unsalted, Self::Salted].into_iter().find(|framing| framing.version() == version)
+    }
+}
+
+/// The version that the chunk at the start of `bytes` names; `None` if they start no chunk.
+pub(super) fn version(bytes: &[u8]) -> Option<u32> {
+    let [name @ .., _] = MAGIC;
+    char::from(*bytes.strip_prefix(&name)?.first()?).to_digit(10)
+}
 
 /// One piece of a snapshot, encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,12 +108,13 @@ pub(super) struct Decoded<'a> {
 }
 
 /// The length of the payload behind the header of a chunk; it is not checked yet but for its limit.
-pub(super) fn payload_bytes(header: &[u8]) -> Result<usize, String> {
+pub(super) fn payload_bytes(header: &[u8], framing: Framing) -> Result<usize, String> {
     let (Some(magic), Some(length)) = (header.first_chunk::<4>(), u32_at(header, 8)) else {
         return Err(format!("{} bytes are no chunk", header.len()));
     };
-    if *magic != MAGIC {
-        return Err(format!("no chunk starts with {magic:02x?}"));
+    let found = version(magic).ok_or_else(|| format!("no chunk starts with {magic:02x?}"))?;
+    if found != framing.version() {
+        return Err(format!("a chunk of version {found} where {} is expected", framing.version()));
     }
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if length > CHUNK_BYTES_MAX {
@@ -86,9 +124,9 @@ pub(super) fn payload_bytes(header: &[u8]) -> Result<usize, String> {
 }
 
 /// Checks one whole chunk.
-pub(super) fn decode(bytes: &[u8]) -> Result<Decoded<'_>, String> {
-    let length = payload_bytes(bytes)?;
-    let payload = bytes.get(CHUNK_HEADER_BYTES..).unwrap_or_default();
+pub(super) fn decode(bytes: &[u8], framing: Framing) -> Result<Decoded<'_>, String> {
+    let length = payload_bytes(bytes, framing)?;
+    let (header, payload) = bytes.split_at_checked(framing.header_bytes()).unwrap_or((bytes, &[]));
     if payload.len() != length {
         return Err(format!("{} bytes of payload where {length} are named", payload.len()));
     }
@@ -102,7 +140,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Decoded<'_>, String> {
         last: bytes.get(12) == Some(&1),
         sum,
         previous: u32_at(bytes, 24).unwrap_or_default(),
-        salt: u64_at(bytes, 32).unwrap_or_default(),
+        salt: u64_at(header, 32).unwrap_or_default(),
         payload,
     })
 }
@@ -125,6 +163,7 @@ pub(super) struct Chain {
     /// That of the first chunk; 0 before.
     pub(super) salt: u64,
     pub(super) complete: bool,
+    pub(super) framing: Framing,
 }
 
 impl Chain {
@@ -133,12 +172,17 @@ impl Chain {
         Self { salt, ..Self::default() }
     }
 
+    /// The chain of a reader of such chunks.
+    pub(super) fn framed(framing: Framing) -> Self {
+        Self { framing, ..Self::default() }
+    }
+
     /// Checks that `bytes` are the next chunk; the chain moves on only with [`Chain::follow`].
     pub(super) fn check<'a>(&self, bytes: &'a [u8]) -> Result<Decoded<'a>, String> {
         if self.complete {
             return Err("the snapshot is complete".into());
         }
-        let chunk = decode(bytes)?;
+        let chunk = decode(bytes, self.framing)?;
         if chunk.sequence != self.next {
             return Err(format!("it is chunk {}", chunk.sequence));
         }
@@ -150,7 +194,7 @@ impl Chain {
 
     pub(super) fn follow(&mut self, chunk: Decoded<'_>) {
         let Decoded { sum, salt, last: complete, .. } = chunk;
-        *self = Self { next: self.next + 1, sum, salt, complete };
+        *self = Self { next: self.next + 1, sum, salt, complete, ..*self };
     }
 
     /// The chunk that comes next, with this payload.

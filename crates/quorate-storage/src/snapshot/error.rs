@@ -24,6 +24,18 @@ pub enum SnapshotError {
         /// Which check failed.
         what: String,
     },
+    /// A later program wrote the file. It is not damaged.
+    #[error(
+        "{location}: unknown version of the snapshot format: it says {found} at offset {offset}, and this program reads 1 to 2"
+    )]
+    UnknownVersion {
+        /// The file.
+        location: String,
+        /// The version that it names.
+        found: u32,
+        /// Where it does, in bytes.
+        offset: usize,
+    },
     /// The snapshot is not all there.
     #[error("the snapshot is not complete: chunk {expected} is missing")]
     Incomplete {

@@ -1,18 +1,24 @@
 //! Reading a snapshot file.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use super::{
     Record, SnapshotError,
-    chunk::{self, CHUNK_HEADER_BYTES, Chain},
-    record::Decoder,
+    chunk::{self, CHUNK_HEADER_BYTES, Chain, Framing},
+    record::{self, Decoder},
 };
 use crate::vfs::{Open, Vfs, VfsFile};
+
+/// Enough for the versions of the first chunk and of its stream.
+const VERSIONS_BYTES: u64 = CHUNK_HEADER_BYTES as u64 + 5;
 
 /// Reads the records of a snapshot file and checks every byte of it. Memory is one chunk and one record.
 #[derive(Debug)]
 pub struct SnapshotReader {
-    file: Box<dyn VfsFile>,
+    file: Arc<dyn VfsFile>,
     path: PathBuf,
     offset: u64,
     chain: Chain,
@@ -27,7 +33,31 @@ impl SnapshotReader {
     pub fn open(vfs: &dyn Vfs, path: &Path) -> Result<Self, SnapshotError> {
         let file = vfs.open(path, Open::Read).map_err(SnapshotError::io(path, "open"))?;
         let (path, chain, decoder) = (path.to_owned(), Chain::default(), Decoder::default());
-        Ok(Self { file, path, offset: 0, chain, decoder })
+        Ok(Self { file: file.into(), path, offset: 0, chain, decoder })
+    }
+
+    /// Reads a backup of a release that saved this format, of either version; what follows the last chunk is ignored. `None` if
+    /// the file at `path` is of another kind. No checksum is judged yet.
+    ///
+    /// # Errors
+    /// [`SnapshotError::UnknownVersion`]; [`SnapshotError::Io`].
+    pub fn of_backup(file: Arc<dyn VfsFile>, path: &Path) -> Result<Option<Self>, SnapshotError> {
+        let size_bytes = file.size_bytes().map_err(SnapshotError::io(path, "measure"))?;
+        let mut start = vec![0; usize::try_from(size_bytes.min(VERSIONS_BYTES)).unwrap_or(0)];
+        file.read_exact_at(&mut start, 0).map_err(SnapshotError::io(path, "read"))?;
+        let Some(version) = chunk::version(&start) else { return Ok(None) };
+        let unknown = |found, offset| {
+            let location = path.display().to_string();
+            SnapshotError::UnknownVersion { location, found, offset }
+        };
+        let framing = Framing::of(version).ok_or_else(|| unknown(version, 3))?;
+        let stream = start.get(framing.header_bytes()..).and_then(record::version);
+        if let Some(found) = stream.filter(|found| *found > record::VERSION) {
+            return Err(unknown(found, framing.header_bytes() + 1));
+        }
+        let (path, chain, decoder) =
+            (path.to_owned(), Chain::framed(framing), Decoder::of_backup());
+        Ok(Some(Self { file, path, offset: 0, chain, decoder }))
     }
 
     /// The next record; `None` after [`Record::End`], when the snapshot was whole.
@@ -59,13 +89,14 @@ impl SnapshotReader {
     }
 
     fn read_chunk(&mut self) -> Result<(), SnapshotError> {
-        let mut bytes = vec![0; CHUNK_HEADER_BYTES];
+        let (framing, header_bytes) = (self.chain.framing, self.chain.framing.header_bytes());
+        let mut bytes = vec![0; header_bytes];
         self.read(&mut bytes, self.offset)?;
-        let length =
-            chunk::payload_bytes(&bytes).map_err(|what| self.corrupt(self.offset, what))?;
-        bytes.resize(CHUNK_HEADER_BYTES + length, 0);
-        let (_, payload) = bytes.split_at_mut(CHUNK_HEADER_BYTES);
-        self.read(payload, self.offset + CHUNK_HEADER_BYTES as u64)?;
+        let length = chunk::payload_bytes(&bytes, framing)
+            .map_err(|what| self.corrupt(self.offset, what))?;
+        bytes.resize(header_bytes + length, 0);
+        let (_, payload) = bytes.split_at_mut(header_bytes);
+        self.read(payload, self.offset + header_bytes as u64)?;
         let chunk = self.chain.check(&bytes).map_err(|what| self.corrupt(self.offset, what))?;
         self.decoder.push(chunk.payload);
         self.chain.follow(chunk);

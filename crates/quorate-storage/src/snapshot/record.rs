@@ -9,13 +9,13 @@
 //! end    = 0x03, number of pairs u64, bytes of payload before this record u64, their CRC32C u32
 //! ```
 //!
-//! Integers are little-endian. A record may cross chunks.
+//! Integers are little-endian. A record may cross chunks. Version 1 is the same without `kept`, and is read in backups only.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::{RECORD_BYTES_MAX, SnapshotHead};
 
-const VERSION: u32 = 2;
+pub(super) const VERSION: u32 = 2;
 const HEAD: u8 = 0;
 const TABLE: u8 = 1;
 const PAIR: u8 = 2;
@@ -148,9 +148,16 @@ pub(super) struct Decoder {
     started: bool,
     in_table: bool,
     pub(super) ended: bool,
+    /// Whether it takes earlier versions too.
+    is_backup: bool,
 }
 
 impl Decoder {
+    /// For the stream of a backup.
+    pub(super) fn of_backup() -> Self {
+        Self { is_backup: true, ..Self::default() }
+    }
+
     pub(super) fn push(&mut self, payload: &[u8]) {
         self.buffer.extend_from_slice(payload);
     }
@@ -167,6 +174,12 @@ impl Decoder {
 
     /// The next record, or `None` when more bytes are needed.
     pub(super) fn next(&mut self) -> Result<Option<Record>, String> {
+        if let Some(found) = version(&self.buffer).filter(|_| !self.started) {
+            let least = if self.is_backup { 1 } else { VERSION };
+            if !(least..=VERSION).contains(&found) {
+                return Err(format!("snapshot format {found}; this program reads {VERSION}"));
+            }
+        }
         let Some(length) = record_bytes(&self.buffer)? else {
             return Ok(None);
         };
@@ -195,6 +208,11 @@ impl Decoder {
         }
         Ok(())
     }
+}
+
+/// The version that the head at the start of `stream` names.
+pub(super) fn version(stream: &[u8]) -> Option<u32> {
+    stream.strip_prefix(&[HEAD])?.first_chunk().map(|field| u32::from_le_bytes(*field))
 }
 
 fn u32_at(bytes: &[u8], offset: usize) -> Option<usize> {
@@ -228,10 +246,7 @@ fn record_bytes(bytes: &[u8]) -> Result<Option<usize>, String> {
 fn parse(mut raw: Bytes, before: Totals) -> Result<Record, String> {
     match raw.get_u8() {
         HEAD => {
-            let version = raw.get_u32_le();
-            if version != VERSION {
-                return Err(format!("snapshot format {version}; this program reads {VERSION}"));
-            }
+            let _version = raw.get_u32_le();
             let (index, term) = (raw.get_u64_le(), raw.get_u64_le());
             raw.advance(4);
             Ok(Record::Head(SnapshotHead { index, term, header: raw }))

@@ -4,7 +4,7 @@ use std::{io, path::Path};
 
 use quorate_node::LogError;
 
-use super::format::{Flaw, UNKNOWN_VERSION};
+use super::format::{self, Flaw, UNKNOWN_VERSION, VERSION, VERSION_LEAST, VERSION_OFFSET};
 
 /// `what` failed on the file or directory at `path`.
 pub(super) fn io(path: &Path, what: &str, source: io::Error) -> LogError {
@@ -16,10 +16,13 @@ pub(super) fn corrupt(path: &Path, offset: u64, what: impl Into<String>) -> LogE
     LogError::Corrupt { location: path.display().to_string(), offset, what: what.into() }
 }
 
-/// The header of the segment at `path` can't be used.
-pub(super) fn header(path: &Path, flaw: Flaw) -> LogError {
-    if flaw == UNKNOWN_VERSION {
-        return io(path, flaw, io::ErrorKind::Unsupported.into());
+/// The header of the segment at `path`, which starts with `image`, can't be used.
+pub(super) fn header(path: &Path, image: &[u8], flaw: Flaw) -> LogError {
+    if let Some(found) = format::version(image).filter(|_| flaw == UNKNOWN_VERSION) {
+        let what = format!(
+            "{flaw}: it says {found} at offset {VERSION_OFFSET}, and this program reads {VERSION_LEAST} to {VERSION}"
+        );
+        return io(path, &what, io::ErrorKind::Unsupported.into());
     }
     corrupt(path, 0, flaw)
 }

@@ -9,8 +9,10 @@ use crc32c::{crc32c, crc32c_append};
 pub(super) const SEGMENT_MAGIC: [u8; 8] = *b"QRTWLOG\0";
 /// The version of the format that this code writes.
 pub(super) const VERSION: u32 = 4;
-/// The oldest version that it reads: the same, but without records of removed groups, and without short rows.
-const VERSION_LEAST: u32 = 2;
+/// The oldest version that it reads. Its headers have no salt.
+pub(super) const VERSION_LEAST: u32 = 1;
+/// Where the version stands in a segment, in every version.
+pub(super) const VERSION_OFFSET: usize = 12;
 /// Length of a segment's header.
 pub(super) const SEGMENT_HEADER_BYTES: usize = 72;
 /// Where a segment's batches start: on a page of their own, so that no later write touches the header's.
@@ -33,6 +35,47 @@ pub(super) type Flaw = &'static str;
 
 /// The one flaw that is no damage: a later program wrote it.
 pub(super) const UNKNOWN_VERSION: Flaw = "unknown version of the log format";
+
+/// The layout of a segment's header and of its batch headers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Framing {
+    /// Version 1: both lack the salt, which is read as 0.
+    Unsalted,
+    /// Every later version.
+    Salted,
+}
+
+impl Framing {
+    /// That of the segment that `image` starts.
+    pub(super) fn of(image: &[u8]) -> Self {
+        if version(image) == Some(VERSION_LEAST) { Self::Unsalted } else { Self::Salted }
+    }
+
+    pub(super) fn batch_header_bytes(self) -> usize {
+        self.shorten(BATCH_HEADER_BYTES)
+    }
+
+    fn shorten(self, salted_bytes: usize) -> usize {
+        match self {
+            Self::Unsalted => salted_bytes - size_of::<u64>(),
+            Self::Salted => salted_bytes,
+        }
+    }
+
+    fn salt(self, fields: &mut Fields<'_>) -> Result<u64, Flaw> {
+        match self {
+            Self::Unsalted => Ok(0),
+            Self::Salted => fields.u64(),
+        }
+    }
+}
+
+/// The version that the segment names, before any checksum is judged. `None` without the magic, and
+/// for 0, which a torn header leaves.
+pub(super) fn version(image: &[u8]) -> Option<u32> {
+    let field = image.get(VERSION_OFFSET..).filter(|_| image.starts_with(&SEGMENT_MAGIC))?;
+    Fields(field).u32().ok().filter(|version| *version != 0)
+}
 
 /// The header of a segment: which one it is, and where the one before ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,8 +114,12 @@ impl SegmentHeader {
     }
 
     pub(super) fn decode(image: &[u8]) -> Result<Self, Flaw> {
-        let bytes = image.get(..SEGMENT_HEADER_BYTES).ok_or("segment header is cut off")?;
-        let mut fields = Fields(bytes);
+        if version(image).is_some_and(|version| version > VERSION) {
+            return Err(UNKNOWN_VERSION);
+        }
+        let framing = Framing::of(image);
+        let bytes = image.get(..framing.shorten(SEGMENT_HEADER_BYTES));
+        let mut fields = Fields(bytes.ok_or("segment header is cut off")?);
         if fields.take(8)? != SEGMENT_MAGIC.as_slice() {
             return Err("no segment magic");
         }
@@ -80,18 +127,18 @@ impl SegmentHeader {
         if crc != crc32c(covered) {
             return Err("segment header checksum");
         }
-        if !(VERSION_LEAST..=VERSION).contains(&fields.u32()?) {
-            return Err(UNKNOWN_VERSION);
+        if fields.u32()? < VERSION_LEAST {
+            return Err("segment header has no version");
         }
         let [number, size_bytes, first_batch, opening, previous_end] = fields.u64s()?;
-        let (chain, _reserved, salt) = (fields.u32()?, fields.u32()?, fields.u64()?);
+        let (chain, _reserved, salt) = (fields.u32()?, fields.u32()?, framing.salt(&mut fields)?);
         Ok(Self { number, size_bytes, first_batch, opening, previous_end, chain, salt })
     }
 }
 
 /// Whether the segment that `image` starts, whose header is good, is of the version that this code writes.
 pub(super) fn is_current(image: &[u8]) -> bool {
-    image.get(12..16) == Some(VERSION.to_le_bytes().as_slice())
+    version(image) == Some(VERSION)
 }
 
 /// The header of a batch.
@@ -130,8 +177,8 @@ impl BatchHeader {
     }
 
     /// The header at the start of `bytes`, and the chain behind it.
-    pub(super) fn decode(bytes: &[u8]) -> Result<(Self, u32), Flaw> {
-        let bytes = bytes.get(..BATCH_HEADER_BYTES).ok_or("batch header is cut off")?;
+    pub(super) fn decode(bytes: &[u8], framing: Framing) -> Result<(Self, u32), Flaw> {
+        let bytes = bytes.get(..framing.batch_header_bytes()).ok_or("batch header is cut off")?;
         let mut fields = Fields(bytes);
         if fields.take(4)? != BATCH_MAGIC.as_slice() {
             return Err("no batch magic");
@@ -140,7 +187,8 @@ impl BatchHeader {
         if crc != crc32c(covered) {
             return Err("batch header checksum");
         }
-        let [salt, segment, batch, synced, opening] = fields.u64s()?;
+        let salt = framing.salt(&mut fields)?;
+        let [segment, batch, synced, opening] = fields.u64s()?;
         let (records_bytes, chain) = (fields.u32()?, fields.u32()?);
         Ok((Self { salt, segment, batch, synced, opening, records_bytes, chain }, crc))
     }
@@ -213,7 +261,9 @@ pub(super) fn batch_at<'a>(
     records: &mut Vec<Raw<'a>>,
 ) -> Result<Batch, Flaw> {
     records.clear();
-    let (header, mut chain) = BatchHeader::decode(image.get(offset..).unwrap_or_default())?;
+    let framing = Framing::of(image);
+    let (header, mut chain) =
+        BatchHeader::decode(image.get(offset..).unwrap_or_default(), framing)?;
     if header.salt != expected.salt
         || header.segment != expected.segment
         || header.batch != expected.batch
@@ -222,7 +272,7 @@ pub(super) fn batch_at<'a>(
     {
         return Err("batch does not follow the one before");
     }
-    let mut at = offset + BATCH_HEADER_BYTES;
+    let mut at = offset + framing.batch_header_bytes();
     let length = usize::try_from(header.records_bytes).map_err(|_| "batch is too long")?;
     let records_end = at.checked_add(length).ok_or("batch is too long")?;
     while at < records_end {

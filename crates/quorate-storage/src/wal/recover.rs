@@ -17,8 +17,8 @@ use quorate_raft::GroupId;
 use super::{
     error,
     format::{
-        self, ALIGN, BATCH_MAGIC, Batch, BatchHeader, DATA_START, Expected, Flaw, Raw,
-        SegmentHeader,
+        self, ALIGN, BATCH_MAGIC, Batch, BatchHeader, DATA_START, Expected, Flaw, Framing, Raw,
+        SegmentHeader, UNKNOWN_VERSION,
     },
     index::{Change, LogIndex, Misfit, Place},
     marks::{FILE_NAME, Mark, Marked},
@@ -88,8 +88,13 @@ fn discard_unborn(
     image: &mut Vec<u8>,
 ) -> Result<(), LogError> {
     let Some(newest) = numbers.last().copied() else { return Ok(()) };
-    let flaw = match SegmentHeader::decode(&segments.peek(newest)?) {
+    let head = segments.peek(newest)?;
+    let flaw = match SegmentHeader::decode(&head) {
         Ok(header) if header.number == newest => return Ok(()),
+        // Its batches and marks may be unreadable here, so their absence proves nothing.
+        Err(flaw) if flaw == UNKNOWN_VERSION => {
+            return Err(error::header(&segments.path(newest), &head, flaw));
+        }
         Ok(_) => "header of another segment",
         Err(flaw) => flaw,
     };
@@ -99,10 +104,12 @@ fn discard_unborn(
     // Only where the first batch of every use of the file stands: further on there may be a client's bytes, and without a header
     // there is no salt to tell them by.
     let start = usize::try_from(DATA_START).unwrap_or(usize::MAX);
-    let first = BatchHeader::decode(image.get(start..).unwrap_or_default());
-    let is_begun = first.is_ok_and(|(header, _)| header.segment == newest);
+    let is_begun = [Framing::Salted, Framing::Unsalted].into_iter().any(|framing| {
+        let first = BatchHeader::decode(image.get(start..).unwrap_or_default(), framing);
+        first.is_ok_and(|(header, _)| header.segment == newest)
+    });
     if only || marked || is_begun {
-        return Err(error::header(&segments.path(newest), flaw));
+        return Err(error::header(&segments.path(newest), &head, flaw));
     }
     numbers.pop();
     segments.discard(newest)
@@ -131,11 +138,11 @@ fn split_strays(numbers: &mut Vec<u64>) -> Vec<u64> {
 }
 
 /// Whether the header of any batch in `image`, wherever it stands, is readable and as wanted.
-fn has_batch(image: &[u8], wanted: impl Fn(&BatchHeader) -> bool) -> bool {
+fn has_batch(image: &[u8], framing: Framing, wanted: impl Fn(&BatchHeader) -> bool) -> bool {
     let readable = |at: usize| {
         let bytes = image.get(at..).unwrap_or_default();
         bytes.starts_with(&BATCH_MAGIC)
-            && BatchHeader::decode(bytes).is_ok_and(|(header, _)| wanted(&header))
+            && BatchHeader::decode(bytes, framing).is_ok_and(|(header, _)| wanted(&header))
     };
     // Room that was never used is passed over in large steps.
     let pages = image.chunks(UNUSED.len()).zip((0..).step_by(UNUSED.len()));
@@ -184,7 +191,8 @@ impl Replay {
     ) -> Result<(), LogError> {
         let path = segments.path(number);
         let flawed = |offset: u64, flaw: &str| error::corrupt(&path, offset, flaw);
-        let header = SegmentHeader::decode(image).map_err(|flaw| error::header(&path, flaw))?;
+        let header =
+            SegmentHeader::decode(image).map_err(|flaw| error::header(&path, image, flaw))?;
         if header.number != number {
             return Err(flawed(0, "header of another segment"));
         }
@@ -282,14 +290,15 @@ impl Replay {
         let rest = usize::try_from(self.end).ok().and_then(|end| image.get(end..));
         // Without marks nobody can tell a torn batch from one that was damaged. What an opening writes nobody waits for.
         let only_openings = expected.batch <= expected.opening + 1;
-        let next = BatchHeader::decode(rest.unwrap_or_default()).map(|(header, _)| header);
+        let framing = Framing::of(image);
+        let next = BatchHeader::decode(rest.unwrap_or_default(), framing).map(|(header, _)| header);
         let is_next = next.is_ok_and(|header| {
             (header.salt, header.segment, header.batch, header.opening)
                 == (expected.salt, number, expected.batch, expected.opening)
         });
         marked
             || (self.is_unmarked && !only_openings && is_next)
-            || has_batch(rest.unwrap_or_default(), |header| {
+            || has_batch(rest.unwrap_or_default(), framing, |header| {
                 header.salt == expected.salt
                     && header.segment == number
                     && header.synced >= expected.batch
@@ -299,10 +308,11 @@ impl Replay {
     /// What is lost with the batch at `self.end`, as far as its records can be read.
     fn loss(&self, flaw: Flaw, image: &[u8]) -> String {
         let start = usize::try_from(self.end).unwrap_or(usize::MAX);
-        let Ok((_, mut seed)) = BatchHeader::decode(image.get(start..).unwrap_or_default()) else {
+        let (rest, framing) = (image.get(start..).unwrap_or_default(), Framing::of(image));
+        let Ok((_, mut seed)) = BatchHeader::decode(rest, framing) else {
             return format!("{flaw}, in an acknowledged batch");
         };
-        let mut at = start + format::BATCH_HEADER_BYTES;
+        let mut at = start + framing.batch_header_bytes();
         while let Ok((raw, next)) = format::record_at(image, at, seed) {
             (at, seed) = (at + raw.bytes, next);
         }

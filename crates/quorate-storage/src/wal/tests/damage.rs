@@ -40,6 +40,10 @@ fn closed_log() -> (MemoryVfs, Groups, Groups) {
 fn check_error(error: &LogError, what: &str) {
     match error {
         LogError::Corrupt { location, .. } => assert!(location.starts_with(DIR), "{what}"),
+        // A flip in the version field reads as a later version.
+        LogError::Io { source, .. } if source.kind() == io::ErrorKind::Unsupported => {
+            assert!((12..16).any(|at| what.ends_with(&format!(".wal at {at}"))), "{what}");
+        }
         LogError::Io { .. } | LogError::Full { .. } | LogError::Unavailable { .. } | _ => {
             panic!("{what}: {error}")
         }

@@ -1,6 +1,6 @@
 //! Logs of released versions open for ever; and this version writes, byte for byte, what its fixture holds.
 //!
-//! `UPDATE_FIXTURES=1` writes the fixture anew, which is right only while the version is not released.
+//! `UPDATE_FIXTURES=1` writes the fixture anew, after `THIS` has become a new version. A released one is never changed.
 
 use std::{fs, path::PathBuf};
 
@@ -66,7 +66,7 @@ fn kept(version: &str) -> MemoryVfs {
 /// Groups 0 to 2 are the same in all of them.
 #[test]
 fn a_log_of_any_version_opens() {
-    for version in ["v2", "v3", THIS] {
+    for version in ["v1", "v2", "v3", THIS] {
         let (_, groups) = open(&kept(version)).unwrap();
         assert_eq!(groups, written().1, "{version}");
     }
@@ -75,14 +75,36 @@ fn a_log_of_any_version_opens() {
 /// An older program has to hear that it can't read the log, and not that it is damaged.
 #[test]
 fn a_segment_of_an_older_version_gets_nothing_new() {
-    let vfs = kept("v2");
+    for version in ["v1", "v2"] {
+        gets_nothing_new(&kept(version));
+    }
+}
+
+fn gets_nothing_new(vfs: &MemoryVfs) {
     let newest = dir().join("0000000000000002.wal");
     let before = vfs.content(&newest).unwrap();
-    let (mut wal, _) = open(&vfs).unwrap();
+    let (mut wal, _) = open(vfs).unwrap();
     append(&mut wal, &[Step::Removed { group: 0 }]).unwrap();
     wal.sync().unwrap();
     drop(wal);
     assert!(vfs.content(&newest).is_none_or(|content| content == before));
-    let (_, groups) = open(&vfs).unwrap();
+    let (_, groups) = open(vfs).unwrap();
     assert!(!groups.contains_key(&GroupId(0)) && groups.len() == 2);
+}
+
+#[test]
+fn damage_to_a_log_of_version_1_is_harmless_or_reported() {
+    let (whole, expected) = (kept("v1"), written().1);
+    let mut reported = 0;
+    for (path, bytes) in whole.files() {
+        for offset in (0..64).chain((4096..bytes).step_by(7)) {
+            let vfs = whole.crashed_copy(crate::vfs::CrashStyle::KeepAll, 0);
+            vfs.flip(&path, offset, 1 << (offset % 8));
+            match open(&vfs) {
+                Ok((_, groups)) => assert!(groups == expected, "{} at {offset}", path.display()),
+                Err(_) => reported += 1,
+            }
+        }
+    }
+    assert!(reported > 500, "{reported}");
 }
