@@ -11,6 +11,9 @@
 //! of them has lost what its member promised: a new log would vote again in terms in which it has voted, and that is refused. A
 //! directory that lacks it and whose log holds anything has lost it, and is refused as well, and so is one whose `members` names
 //! others: nobody is met before `identity` is durable. Byte for byte: `docs/formats/identity.md`.
+//!
+//! An `identity` of version 1 holds the two ids only, and has no `members` beside it. The configuration must give the same ids, and
+//! supplies the rest. `members` is made first, and the new `identity` last: until it is durable, the next start does the same again.
 
 use std::{
     collections::BTreeMap,
@@ -23,11 +26,12 @@ use anyhow::Context;
 use quorate_raft::NodeId;
 use quorate_storage::vfs::{Open, Vfs};
 
-use crate::{Identity, MemberConfig, Seeding, remains};
+use crate::{Identity, MemberConfig, Seeding, format_version, remains};
 
 pub(crate) const IDENTITY_FILE: &str = "identity";
 const DRAFT_FILE: &str = "identity.new";
 const VERSION_LINE: &str = "quorate-identity 2";
+const VERSION_1_LINE: &str = "quorate-identity 1\n";
 
 /// What a directory says beside whose it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +72,13 @@ impl Used {
     }
 }
 
+/// All that an `identity` of version 1 says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Ids {
+    cluster_id: u64,
+    me: NodeId,
+}
+
 /// A data directory, looked at before anything in it is opened.
 #[derive(Debug)]
 pub(crate) struct DataDir {
@@ -75,6 +86,8 @@ pub(crate) struct DataDir {
     dir: PathBuf,
     /// Who it says to be, if it was used before.
     remembered: Option<Identity>,
+    /// What its `identity` says, if that is of version 1.
+    version_1: Option<Ids>,
     /// Whether this start is to force a new cluster.
     forces: bool,
     note: Option<Note>,
@@ -96,7 +109,7 @@ impl DataDir {
         let this = Self { forces, ..Self::look(vfs, dir)? };
         if this.note == Some(Note::Replacing) {
             remains::clear(&**vfs, dir, || Ok(Self::look(vfs, dir)?.note == this.note))?;
-        } else if this.remembered.is_some() {
+        } else if this.owner().is_some() {
             this.check_whole()?;
         }
         Ok(this)
@@ -109,9 +122,41 @@ impl DataDir {
     pub(crate) fn look(vfs: &Arc<dyn Vfs>, dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join(IDENTITY_FILE);
         let found = read(&**vfs, &path).with_context(|| format!("read {}", path.display()))?;
+        let version_1 = found.as_deref().and_then(decode_version_1);
+        let found = found.filter(|_| version_1.is_none());
         let (remembered, note) = found.map(|bytes| decode(&path, &bytes)).transpose()?.unzip();
         let (vfs, dir, note) = (Arc::clone(vfs), dir.to_owned(), note.flatten());
-        Ok(Self { vfs, dir, remembered, forces: false, note })
+        Ok(Self { vfs, dir, remembered, version_1, forces: false, note })
+    }
+
+    /// Its member, if it was used before.
+    pub(crate) fn owner(&self) -> Option<NodeId> {
+        self.remembered.as_ref().map(|identity| identity.me).or(self.version_1.map(|ids| ids.me))
+    }
+
+    /// Whether its `identity` was of version 1 when it was read. Such a directory may lack `members`.
+    pub(crate) fn is_version_1(&self) -> bool {
+        self.version_1.is_some()
+    }
+
+    /// Takes from the configuration what an `identity` of version 1 does not say. [`DataDir::claim`] writes it down.
+    ///
+    /// # Errors
+    /// The configuration gives other ids.
+    pub(crate) fn complete_from(&mut self, configured: &Identity) -> anyhow::Result<()> {
+        let Some(Ids { cluster_id, me }) = self.version_1 else { return Ok(()) };
+        anyhow::ensure!(
+            (cluster_id, me) == (configured.cluster_id, configured.me),
+            "{} belongs to member {:x} of cluster {cluster_id:x}, but the configuration gives member {:x} of cluster {:x}. The file is \
+             of version 1, which does not list the members: start once with the --name, --initial-cluster, \
+             --initial-advertise-peer-urls and --initial-cluster-token of the last start",
+            self.dir.join(IDENTITY_FILE).display(),
+            me.0,
+            configured.me.0,
+            configured.cluster_id
+        );
+        self.remembered = Some(configured.clone());
+        Ok(())
     }
 
     /// Who it says to be, if it was used before.
@@ -169,7 +214,11 @@ impl DataDir {
     /// # Errors
     /// It was used, and nobody knows by whom; a name or an address could not be read again; those of the disk.
     pub(crate) fn claim(&self, identity: &Identity, used: Option<Used>) -> anyhow::Result<()> {
-        if self.remembered.is_some() {
+        if let Some(remembered) = &self.remembered {
+            if self.is_version_1() {
+                self.write_first(remembered, None)?;
+                tracing::info!(data_dir = %self.dir.display(), "migrated the data directory of an earlier release");
+            }
             return Ok(());
         }
         let path = self.dir.join(IDENTITY_FILE);
@@ -180,7 +229,12 @@ impl DataDir {
                 used.told()
             );
         }
-        let text = encode(identity, self.forces.then_some(Note::Forced));
+        self.write_first(identity, self.forces.then_some(Note::Forced))
+    }
+
+    /// Writes an identity that comes from the configuration, if it can be read again.
+    fn write_first(&self, identity: &Identity, note: Option<Note>) -> anyhow::Result<()> {
+        let (path, text) = (self.dir.join(IDENTITY_FILE), encode(identity, note));
         let is_short = text.len() as u64 <= IDENTITY_BYTES_MAX;
         anyhow::ensure!(
             is_short && decode(&path, text.as_bytes()).is_ok_and(|read| read.0 == *identity),
@@ -320,24 +374,23 @@ fn encode(identity: &Identity, note: Option<Note>) -> String {
 /// Whose it is, and what it says beside that.
 fn decode(path: &Path, bytes: &[u8]) -> anyhow::Result<(Identity, Option<Note>)> {
     let corrupt = |what: &str| anyhow::anyhow!("{}: corrupt at offset 0: {what}", path.display());
+    format_version::check(path, bytes, VERSION_LINE)?;
     let text = std::str::from_utf8(bytes).map_err(|_| corrupt("it is no text"))?;
-    anyhow::ensure!(
-        !text.starts_with("quorate-identity 1\n"),
-        "{} is of version 1, which no release wrote, and this program reads {VERSION_LINE:?}",
-        path.display()
-    );
     let (body, sum) = text.rsplit_once("sum ").ok_or_else(|| corrupt("it has no checksum"))?;
     if sum != format!("{:08x}\n", crc32c::crc32c(body.as_bytes())) {
         return Err(corrupt("it fails its checksum"));
     }
     let mut lines = body.lines();
-    let version = lines.next().unwrap_or_default();
-    anyhow::ensure!(
-        version == VERSION_LINE,
-        "{} is of version {version:?}, and this program reads {VERSION_LINE:?}",
-        path.display()
-    );
-    fields(lines).ok_or_else(|| corrupt("its lines are not those of an identity"))
+    let found = (lines.next() == Some(VERSION_LINE)).then(|| fields(lines)).flatten();
+    found.ok_or_else(|| corrupt("its lines are not those of an identity"))
+}
+
+/// The file has no checksum, so only its exact three lines count.
+fn decode_version_1(bytes: &[u8]) -> Option<Ids> {
+    let text = std::str::from_utf8(bytes).ok()?.strip_prefix(VERSION_1_LINE)?;
+    let (Identity { cluster_id, me, .. }, _) = fields(text.lines())?;
+    let exact = format!("cluster {cluster_id:016x}\nmember {:016x}\n", me.0);
+    (text == exact).then_some(Ids { cluster_id, me })
 }
 
 fn fields<'t>(lines: impl Iterator<Item = &'t str>) -> Option<(Identity, Option<Note>)> {
@@ -454,7 +507,8 @@ mod tests {
             let copy = vfs.crashed_copy(CrashStyle::KeepAll, 0);
             copy.flip(&path, bit as u64 / 8, 1 << (bit % 8));
             let error = refused(&copy);
-            assert!(error.contains("identity: corrupt at offset"), "{error}");
+            let is_version = bit / 8 == 17 && error.contains("unknown version");
+            assert!(is_version || error.contains("identity: corrupt at offset"), "{error}");
         }
     }
 

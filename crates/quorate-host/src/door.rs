@@ -28,7 +28,7 @@ use quorate_node::{Acquaintance, Admission, DirectoryId, MemberCard, NodeEvent, 
 use quorate_raft::NodeId;
 use quorate_storage::vfs::{Open, Vfs};
 
-use crate::{Host, HostConfig, bugs::Bug, host::RaftInput};
+use crate::{Host, HostConfig, bugs::Bug, format_version, host::RaftInput};
 
 pub(crate) const FILE: &str = "members";
 const VERSION: &str = "quorate-members 1";
@@ -92,9 +92,7 @@ impl Door {
         // A process that was killed may have renamed and not synced: whom it met is met only if no power cut takes it back.
         vfs.sync_dir(dir).with_context(|| format!("sync {}", dir.display()))?;
         let roster = match read(vfs, &path) {
-            Ok(bytes) => parse(&bytes, me).with_context(|| {
-                format!("{}: corrupt at offset 0, or not this member's", path.display())
-            })?,
+            Ok(bytes) => decode(&path, &bytes, me)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 anyhow::ensure!(
                     is_fresh,
@@ -291,8 +289,9 @@ impl Host {
 /// # Errors
 /// The file is damaged, lost, or can't be read.
 pub(crate) fn own_directory(vfs: &dyn Vfs, dir: &Path, me: NodeId) -> anyhow::Result<DirectoryId> {
-    let bytes = read(vfs, &dir.join(FILE))?;
-    Ok(parse(&bytes, me)?.own())
+    let path = dir.join(FILE);
+    let bytes = read(vfs, &path).with_context(|| format!("read {}", path.display()))?;
+    Ok(decode(&path, &bytes, me)?.own())
 }
 
 fn read(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
@@ -336,6 +335,12 @@ fn text(roster: &Roster) -> String {
     }));
     let sum = crc32c::crc32c(text.as_bytes());
     text + &format!("crc32c {sum:08x}\n")
+}
+
+fn decode(path: &Path, bytes: &[u8], me: NodeId) -> anyhow::Result<Roster> {
+    format_version::check(path, bytes, VERSION)?;
+    parse(bytes, me)
+        .with_context(|| format!("{}: corrupt at offset 0, or not this member's", path.display()))
 }
 
 fn parse(bytes: &[u8], me: NodeId) -> anyhow::Result<Roster> {
@@ -442,7 +447,11 @@ mod tests {
         for bit in 0..8 * length {
             vfs.flip(&path, bit / 8, 1 << (bit % 8));
             let error = open(&vfs, true).unwrap_err().to_string();
-            assert!(error.contains("members: corrupt at offset"), "bit {bit}: {error}");
+            let is_version = bit / 8 == 16 && error.contains("unknown version");
+            assert!(
+                is_version || error.contains("members: corrupt at offset"),
+                "bit {bit}: {error}"
+            );
             vfs.flip(&path, bit / 8, 1 << (bit % 8));
         }
         let other = Door::open(&vfs, Path::new("data"), TWO, false, || 1).unwrap_err();

@@ -84,7 +84,8 @@ impl Opening {
         observer: Arc<dyn Observer>,
     ) -> anyhow::Result<Self> {
         let Env { vfs, clock, peers, jobs, turns, mut random } = env;
-        let directory = DataDir::open(&vfs, &config.data_dir, config.forces_new_cluster)?;
+        let mut directory = DataDir::open(&vfs, &config.data_dir, config.forces_new_cluster)?;
+        directory.complete_from(&identity)?;
         let mut identity = directory.identity(identity);
         anyhow::ensure!(
             !(config.forces_new_cluster && identity.me.is_witness()),
@@ -107,7 +108,8 @@ impl Opening {
             .map_err(|error| crate::log_unopened(error, &config.data_dir))?;
         let is_known = |group| logs.contains_key(&group);
         let removed = group_files::tidy(&*vfs, &config.data_dir, is_known)?;
-        let door = Door::open(&*vfs, &config.data_dir, identity.me, logs.is_empty(), &mut random)?;
+        let is_fresh = logs.is_empty() || directory.is_version_1();
+        let door = Door::open(&*vfs, &config.data_dir, identity.me, is_fresh, &mut random)?;
         let host = Host {
             config,
             identity,
@@ -163,11 +165,9 @@ impl Opening {
         if group != SYSTEM_GROUP && !self.logs.contains_key(&group) {
             return self.host.make_state(group);
         }
-        open_state(
-            &self.host.vfs,
-            &group_files::state(&self.host.config.data_dir, group),
-            self.host.config.engine,
-        )
+        let Host { vfs, config, identity, .. } = &*self.host;
+        let first = self.membership(group).cloned().unwrap_or_else(|| identity.membership());
+        open_state_of(vfs, &group_files::state(&config.data_dir, group), config.engine, Some(first))
     }
 
     /// One more group to start with, whose state has applied entries up to `applied`, and began with the snapshot `installed`.
@@ -251,10 +251,25 @@ pub(crate) fn open_state(
     path: &Path,
     config: EngineConfig,
 ) -> anyhow::Result<OpenState> {
+    open_state_of(vfs, path, config, None)
+}
+
+/// Releases whose members never changed left them out of a snapshot's head, which was empty or held the state's size only. The
+/// members of such a snapshot are the `first` ones.
+fn open_state_of(
+    vfs: &Arc<dyn Vfs>,
+    path: &Path,
+    config: EngineConfig,
+    first: Option<Membership>,
+) -> anyhow::Result<OpenState> {
     let (dir, engine) = StateDir::open(Arc::clone(vfs), path, config).context("open the state")?;
     let installed = engine.installed_snapshot().context("open the state")?;
     let read = |head: SnapshotHead| {
-        read_head(&head)
+        let last = EntryId { term: Term(head.term), index: Index(head.index) };
+        let first = first.filter(|_| [0, size_of::<u64>()].contains(&head.header.len()));
+        first
+            .map(|membership| SnapshotMeta { last, membership })
+            .or_else(|| read_head(&head))
             .with_context(|| format!("{} began with a snapshot of nobody", path.display()))
     };
     let installed = installed.map(read).transpose()?;
@@ -328,4 +343,30 @@ fn tell(host: &Host, starts: &[GroupStart]) {
         applied = %system.map(|start| start.applied).unwrap_or_default(),
         "starting"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_engine::Batch;
+    use quorate_raft::NodeId;
+    use quorate_storage::vfs::MemoryVfs;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_head_without_members_has_the_first_ones() {
+        let (path, config) = (Path::new("state"), EngineConfig::default());
+        let membership = Membership::of_voters([NodeId(1), NodeId(2)]);
+        let last = EntryId { term: Term(3), index: Index(40) };
+        for (header_bytes, is_known) in [(0, true), (8, true), (9, false)] {
+            let vfs: Arc<dyn Vfs> = Arc::new(MemoryVfs::new());
+            let origin = [&40_u64.to_le_bytes()[..], &3_u64.to_le_bytes(), &vec![7; header_bytes]];
+            let mut state = open_state(&vfs, path, config).unwrap();
+            state.engine.commit_snapshot(Batch::new(), origin.concat().into()).unwrap();
+            drop(state);
+            let found = open_state_of(&vfs, path, config, Some(membership.clone()));
+            let expected = is_known.then(|| SnapshotMeta { last, membership: membership.clone() });
+            assert_eq!(found.ok().and_then(|state| state.installed), expected, "{header_bytes}");
+        }
+    }
 }

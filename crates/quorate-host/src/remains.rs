@@ -9,6 +9,7 @@ use std::{io, path::Path, sync::Arc};
 use anyhow::Context;
 use quorate_engine::Error as EngineError;
 use quorate_node::{DirectoryId, LogError};
+use quorate_raft::NodeId;
 use quorate_storage::{
     StateDir,
     snapshot::SnapshotError,
@@ -25,6 +26,18 @@ pub fn is_damage(error: &anyhow::Error) -> bool {
             || matches!(cause.downcast_ref(), Some(EngineError::Corrupt { .. }))
             || matches!(cause.downcast_ref(), Some(SnapshotError::Corrupt { .. }))
     })
+}
+
+/// The member whose directory `data_dir` is, of any release. `None`: it has no `identity`.
+///
+/// # Errors
+/// `identity` or `members` is damaged, lost, or of an unknown version.
+pub fn owner(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> anyhow::Result<Option<NodeId>> {
+    let found = DataDir::look(vfs, data_dir)?;
+    if let Some(identity) = found.remembered() {
+        door::own_directory(&**vfs, data_dir, identity.me)?;
+    }
+    Ok(found.owner())
 }
 
 /// Whose a directory was that can't be used as it is.
@@ -130,7 +143,7 @@ mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use quorate_node::MemberCard;
-    use quorate_raft::{NodeId, Term};
+    use quorate_raft::Term;
     use quorate_storage::vfs::{CrashStyle, Faults, MemoryVfs};
 
     use super::*;
