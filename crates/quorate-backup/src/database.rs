@@ -1,4 +1,4 @@
-//! etcd's database in a file: a backup, or `member/snap/db`.
+//! etcd's database in a file: a backup, or `member/snap/db`. A [backup of the first releases](crate::stream_backup) passes for one.
 
 use std::{
     collections::BTreeSet,
@@ -21,10 +21,11 @@ use crate::{
     Provenance,
     bolt::{BoltFile, Item},
     schema::{self, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
+    stream_backup::StreamBackup,
 };
 
 /// A database is a multiple of this, so that the rest tells whether a hash follows it.
-const SECTOR_BYTES: u64 = 512;
+pub(crate) const SECTOR_BYTES: u64 = 512;
 const HASH_BYTES: u64 = 32;
 /// How much is read at a time to hash a file.
 const HASHED_BYTES: u64 = 1 << 20;
@@ -37,8 +38,14 @@ pub(crate) const POSITION_MAX: u64 = 1 << 56;
 #[derive(Debug)]
 pub struct Database {
     path: PathBuf,
-    file: BoltFile,
+    content: Content,
     pub(crate) head: Head,
+}
+
+#[derive(Debug)]
+enum Content {
+    Bolt(BoltFile),
+    Stream(StreamBackup),
 }
 
 /// What it says beside its data.
@@ -85,9 +92,14 @@ impl Database {
     /// Checks the hash behind a database. Whether there is one.
     ///
     /// # Errors
-    /// It is another one; those of the disk.
+    /// The file is of an unknown version; the hash is another one; those of the disk.
     pub fn check_hash(vfs: &dyn Vfs, path: &Path) -> Result<bool> {
-        let read = || hashes(&*vfs.open(path, Open::Read)?);
+        let read = || {
+            let file = vfs.open(path, Open::Read)?;
+            BoltFile::check_version(&*file)?;
+            StreamBackup::find(vfs, path)?;
+            hashes(&*file)
+        };
         match read().with_context(|| format!("read {}", path.display()))? {
             Some((said, found)) if said != found => {
                 bail!("expected sha256 {said:x}, got {found:x}: {} is damaged", path.display())
@@ -102,15 +114,23 @@ impl Database {
     /// It is not etcd's, or of a later version; those of the disk.
     pub fn open(vfs: &dyn Vfs, path: &Path) -> Result<Self> {
         let open = || {
-            let file = BoltFile::open(vfs.open(path, Open::Read)?)?;
-            anyhow::Ok(Self { path: path.to_owned(), head: Head::read(&file)?, file })
+            let (head, content) = if let Some(stream) = StreamBackup::find(vfs, path)? {
+                (Head { applied: stream.last()?, ..Head::default() }, Content::Stream(stream))
+            } else {
+                let file = BoltFile::open(vfs.open(path, Open::Read)?)?;
+                (Head::read(&file)?, Content::Bolt(file))
+            };
+            anyhow::Ok(Self { path: path.to_owned(), content, head })
         };
         open().with_context(|| format!("read {}", path.display()))
     }
 
     /// The size of its pages, free ones included.
     pub fn size_bytes(&self) -> u64 {
-        self.file.size_bytes()
+        match &self.content {
+            Content::Bolt(file) => file.size_bytes(),
+            Content::Stream(stream) => stream.size_bytes(),
+        }
     }
 
     /// The last entry that was applied to it.
@@ -129,8 +149,12 @@ impl Database {
     /// # Errors
     /// It is damaged: where.
     pub fn status(&self) -> Result<DatabaseStatus> {
+        let file = match &self.content {
+            Content::Bolt(file) => file,
+            Content::Stream(stream) => return stream.status(),
+        };
         let (mut hash, mut revision, mut alive) = (0, 0, BTreeSet::new());
-        self.walk(|item| {
+        self.walk(file, |item| {
             let parts = match item {
                 Item::Bucket(name) => [name, &[]],
                 Item::Pair { key, value, .. } => [key, value],
@@ -151,7 +175,7 @@ impl Database {
             }
             Ok(())
         })?;
-        let (total_size, version) = (self.file.size_bytes(), self.head.version.clone());
+        let (total_size, version) = (file.size_bytes(), self.head.version.clone());
         Ok(DatabaseStatus { hash, revision, total_key: alive.len(), total_size, version })
     }
 
@@ -160,8 +184,12 @@ impl Database {
     /// # Errors
     /// It is damaged, or holds data that would be lost; those of the engine.
     pub fn load(&self, engine: Box<dyn Engine>) -> Result<Store> {
+        let file = match &self.content {
+            Content::Bolt(file) => file,
+            Content::Stream(stream) => return stream.load(engine),
+        };
         let mut loader = Loader::open(engine)?;
-        self.walk(|item| {
+        self.walk(file, |item| {
             let Item::Pair { bucket, key, value } = item else { return Ok(()) };
             match Bucket::ALL.into_iter().find(|known| known.name().as_bytes() == bucket) {
                 Some(bucket) => Ok(loader.put(bucket, key, value)?),
@@ -181,8 +209,8 @@ impl Database {
         Ok(loader.finish(self.head.applied)?)
     }
 
-    fn walk(&self, visit: impl FnMut(Item<'_>) -> Result<()>) -> Result<()> {
-        self.file.walk(|_| true, visit).with_context(|| format!("read {}", self.path.display()))
+    fn walk(&self, file: &BoltFile, visit: impl FnMut(Item<'_>) -> Result<()>) -> Result<()> {
+        file.walk(|_| true, visit).with_context(|| format!("read {}", self.path.display()))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Backups in etcd's format, restoring them, and moving between etcd and Quorate.
 //!
-//! A backup is what etcd calls a snapshot: a bbolt database with etcd's buckets, then its SHA-256 (`docs/formats/backup.md`).
+//! A backup is what etcd calls a snapshot: a bbolt database with etcd's buckets, then its SHA-256 (`docs/formats/backup.md`). Backups of
+//! the first releases hold a snapshot stream instead, and are read as well.
 //!
 //! | From | To | By |
 //! |---|---|---|
@@ -24,6 +25,7 @@ mod meter;
 mod restoring;
 mod schema;
 mod stopped;
+mod stream_backup;
 #[cfg(test)]
 mod tests;
 

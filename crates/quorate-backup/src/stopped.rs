@@ -11,19 +11,19 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_engine::{Batch, Direction, Durability, Engine, SizeBytes, View};
-use quorate_host::{Remains, SYSTEM_GROUP, Seeding, log_unopened};
+use quorate_host::{SYSTEM_GROUP, Seeding, log_unopened, owner};
 use quorate_kv::{Committed, Rewritten, Store, TABLES};
 use quorate_node::{Envelope, LogStore};
 use quorate_raft::{EntryKind, EntryRange, Index, Term};
 use quorate_storage::{
     EngineConfig, RedbEngine, Wal, WalConfig,
-    vfs::{Open, Vfs},
+    vfs::{Open, OverlayVfs, Vfs},
 };
 
 use crate::{Meter, Stage};
 
 /// How much is copied, or read from the log, at a time.
-const COPIED_BYTES_MAX: usize = 4 << 20;
+pub(crate) const COPIED_BYTES_MAX: usize = 4 << 20;
 
 /// A data directory that is open as its server would open it, and locked.
 #[derive(Debug)]
@@ -34,6 +34,14 @@ pub struct StoppedMember {
 }
 
 impl StoppedMember {
+    /// Opens `data_dir` without changing it: what recovery writes stays in memory. So the release that wrote it can still start on it.
+    ///
+    /// # Errors
+    /// As [`StoppedMember::open`].
+    pub fn open_read_only(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
+        Self::open(&(Arc::new(OverlayVfs::new(Arc::clone(vfs))) as _), data_dir)
+    }
+
     /// Opens `data_dir`.
     ///
     /// # Errors
@@ -44,9 +52,9 @@ impl StoppedMember {
             !Seeding::is_unfinished(&**vfs, data_dir)?,
             "a restore into {shown} was not finished"
         );
-        let found = Remains::find(vfs, data_dir)
-            .with_context(|| format!("{shown} holds no member of Quorate"))?;
-        ensure!(!found.identity.me.is_witness(), "{shown} holds a witness, which has no data");
+        let me =
+            owner(vfs, data_dir)?.with_context(|| format!("{shown} holds no member of Quorate"))?;
+        ensure!(!me.is_witness(), "{shown} holds a witness, which has no data");
         // Opening makes what is missing, and a server would not see any more that it was.
         for part in ["state/state", "wal/marks"] {
             vfs.open(&data_dir.join(part), Open::Read)

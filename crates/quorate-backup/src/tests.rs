@@ -4,6 +4,7 @@ mod etcd_logs;
 mod files;
 mod power_cuts;
 mod stages;
+mod streams;
 
 use std::path::Path;
 

@@ -58,6 +58,9 @@ impl BoltFile {
             }
         }
         let newest = metas.into_iter().max_by_key(|meta| meta.transaction);
+        if newest.is_none() {
+            Self::check_version(&*file)?;
+        }
         let meta = newest.context("invalid database: it has no meta page of bbolt")?;
         let Meta { pages, page_bytes, .. } = meta;
         ensure!(pages <= FILE_PAGES_MAX, "it has {pages} pages, more than {FILE_PAGES_MAX}");
@@ -66,6 +69,22 @@ impl BoltFile {
             "it is cut short: {size_bytes} bytes are no {pages} pages of {page_bytes}"
         );
         Ok(Self { file, meta })
+    }
+
+    /// Refuses a file whose first meta page names a later version of bbolt's format, whatever its checksums say.
+    pub(crate) fn check_version(file: &dyn VfsFile) -> Result<()> {
+        let mut fields = [0; 8];
+        if file.size_bytes()? >= (HEADER_BYTES + fields.len()) as u64 {
+            file.read_exact_at(&mut fields, HEADER_BYTES as u64)?;
+        }
+        let mut fields = &fields[..];
+        let (magic, found) = (fields.get_u32_le(), fields.get_u32_le());
+        ensure!(
+            magic != MAGIC || found <= VERSION,
+            "unknown version of bbolt's format: it says {found} at offset {}, and this program reads {VERSION}",
+            HEADER_BYTES + 4
+        );
+        Ok(())
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {

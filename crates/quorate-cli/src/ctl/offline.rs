@@ -132,7 +132,7 @@ pub(crate) fn grammars() -> Vec<clap::Command> {
 }
 
 fn defrag(data_dir: &Path) -> anyhow::Result<()> {
-    let member = open_stopped(data_dir)?;
+    let member = open_by(StoppedMember::open, data_dir)?;
     let (before_bytes, after_bytes) = stages::follow(|meter| member.defragment(meter))?;
     tracing::info!(path = %data_dir.display(), before_bytes, after_bytes, "finished defragmenting directory");
     Ok(())
@@ -167,9 +167,17 @@ fn load(database: &Database, engine: Box<dyn Engine>) -> anyhow::Result<Store> {
     files::measure("load backup", Some(database.size_bytes()), || database.load(engine))
 }
 
-/// Opens a stopped member, which reads all of its log.
+/// Opens a stopped member without changing its directory.
 fn open_stopped(data_dir: &Path) -> anyhow::Result<StoppedMember> {
-    let open = || StoppedMember::open(&(Arc::new(Metered(RealVfs)) as _), data_dir);
+    open_by(StoppedMember::open_read_only, data_dir)
+}
+
+/// Opens a stopped member, which reads all of its log.
+fn open_by(
+    open: fn(&Arc<dyn Vfs>, &Path) -> anyhow::Result<StoppedMember>,
+    data_dir: &Path,
+) -> anyhow::Result<StoppedMember> {
+    let open = || open(&(Arc::new(Metered(RealVfs)) as _), data_dir);
     files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)
 }
 
