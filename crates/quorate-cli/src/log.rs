@@ -73,6 +73,9 @@ enum Task {
         /// As JSON: {"index":N,"term":N,"request":{...}}, the request in the form of etcd's raft log
         #[arg(long, required = true)]
         json: bool,
+        /// Also show Quorate's own commands, which etcd's schema lacks; without this their request is null
+        #[arg(long)]
+        own_commands: bool,
         /// The members' data directories; with all members of the cluster, the end of the log is found as well
         #[arg(required = true)]
         directories: Vec<PathBuf>,
@@ -108,7 +111,7 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
             found.check().and(printed)
         }
         Task::Verify { directories } => tell(&directories, summary::verdict),
-        Task::Requests { directories, .. } => requests(&directories),
+        Task::Requests { directories, own_commands, .. } => requests(&directories, own_commands),
     }?)
 }
 
@@ -127,14 +130,14 @@ fn tell(directories: &[PathBuf], what: impl Fn(&Found) -> String) -> anyhow::Res
 }
 
 /// Prints the committed entries of several members, merged.
-fn requests(directories: &[PathBuf]) -> anyhow::Result<()> {
+fn requests(directories: &[PathBuf], own_commands: bool) -> anyhow::Result<()> {
     check_members(directories)?;
     let sources =
         directories.iter().map(|directory| source(directory)).collect::<Result<Vec<_>, _>>()?;
     let merged = merge::committed(&sources)?;
     let mut out = BufWriter::new(io::stdout().lock());
     for (index, entry) in &merged.entries {
-        let line = entries::request_line(*index, entry);
+        let line = entries::request_line(*index, entry, own_commands);
         writeln!(out, "{}", line.with_context(|| format!("entry {index}"))?)?;
     }
     out.flush()?;

@@ -25,19 +25,26 @@ pub(super) fn kind(entry: &Entry) -> &'static str {
     }
 }
 
-/// What an entry asks for, in the form of etcd's raft log; null for one that asks for nothing.
-fn request(entry: &Entry) -> anyhow::Result<Value> {
+/// What an entry asks for, in the form of etcd's raft log; null for one that asks for nothing. Quorate's own commands are
+/// null too, unless `own_commands` are wanted.
+fn request(entry: &Entry, own_commands: bool) -> anyhow::Result<Value> {
     Ok(match entry.meta.kind {
         EntryKind::Noop | EntryKind::Membership => Value::Null,
         EntryKind::Normal => {
-            protojson::request(&Command::decode(Envelope::open(&entry.payload)?.command)?)
+            let command = Command::decode(Envelope::open(&entry.payload)?.command)?;
+            let is_shown = own_commands || protojson::is_etcds(&command);
+            if is_shown { protojson::request(&command) } else { Value::Null }
         }
     })
 }
 
 /// A committed entry, with the fields in the order that is promised.
-pub(super) fn request_line(index: Index, entry: &Entry) -> anyhow::Result<String> {
-    let (term, request) = (entry.meta.term, request(entry)?);
+pub(super) fn request_line(
+    index: Index,
+    entry: &Entry,
+    own_commands: bool,
+) -> anyhow::Result<String> {
+    let (term, request) = (entry.meta.term, request(entry, own_commands)?);
     Ok(format!(r#"{{"index":{index},"term":{term},"request":{request}}}"#))
 }
 
@@ -58,7 +65,8 @@ pub(super) fn print(found: &Found, range: RangeInclusive<Index>, json: bool) -> 
     let mut out = BufWriter::new(io::stdout().lock());
     for (index, entry) in wanted {
         let (term, bytes) = (entry.meta.term.0, entry.meta.bytes);
-        let request = request(entry).unwrap_or_else(|error| Value::from(format!("{error:#}")));
+        let request =
+            request(entry, true).unwrap_or_else(|error| Value::from(format!("{error:#}")));
         if json {
             let line = json!({"index": index.0, "term": term, "kind": kind(entry), "bytes": bytes, "request": request});
             writeln!(out, "{line}")?;

@@ -9,6 +9,25 @@ use quorate_kv::{Command, MemberAttributes, MemberDirectory, MemberInfo};
 use quorate_proto::schema;
 use serde_json::{Map, Value};
 
+/// Whether etcd's schema has the field that [`request`] sets.
+pub(super) fn is_etcds(command: &Command) -> bool {
+    match command {
+        Command::Put(_)
+        | Command::DeleteRange(_)
+        | Command::Txn(_)
+        | Command::Compaction(_)
+        | Command::LeaseGrant(_)
+        | Command::LeaseRevoke(_)
+        | Command::LeaseCheckpoint(_)
+        | Command::Alarm(_) => true,
+        Command::MemberDirectories(_)
+        | Command::MemberInfo(_)
+        | Command::RaiseLevel(_)
+        | Command::Auth(_) => false,
+        Command::By(_, inner) => is_etcds(inner),
+    }
+}
+
 /// The command as the one field that is set.
 pub(super) fn request(command: &Command) -> Value {
     let (name, content) = match command {
