@@ -34,6 +34,9 @@ mod log_lines;
 #[path = "programs/process.rs"]
 mod process;
 #[cfg(test)]
+#[path = "programs/releases.rs"]
+mod releases;
+#[cfg(test)]
 #[path = "programs/server.rs"]
 mod server;
 #[cfg(test)]

@@ -211,8 +211,13 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// `size` members with these settings, none of which leads yet.
     pub(crate) fn new(size: usize, config: &ServerConfig) -> Self {
+        Self::at(size, |number| format!("http://m{number}:2380"), config)
+    }
+
+    /// The same, with these peer URLs.
+    pub(crate) fn at(size: usize, url: impl Fn(usize) -> String, config: &ServerConfig) -> Self {
         let name = |number: usize| format!("m{number}");
-        let url = |number: usize| (name(number), vec![format!("http://m{number}:2380")]);
+        let url = |number: usize| (name(number), vec![url(number)]);
         let initial_cluster: BTreeMap<_, _> = (0..size).map(url).collect();
         let of = |number: usize| ServerConfig {
             name: name(number),

@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+#[path = "members/releases.rs"]
+mod releases;
+
 use std::{
     net::TcpListener,
     path::Path,

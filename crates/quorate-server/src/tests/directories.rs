@@ -1,6 +1,6 @@
 //! Data directories of released versions open for ever, with all that was in them.
 //!
-//! `UPDATE_FIXTURES=1` writes the newest one anew, which is right only while its version is not released.
+//! `UPDATE_FIXTURES=1` writes the newest one anew. A released one is never changed: add a version first.
 
 use std::{fs, path::Path, path::PathBuf};
 

@@ -14,6 +14,7 @@ mod older_copy;
 mod purge;
 mod quota;
 mod raft_side;
+mod releases;
 mod start;
 mod state_file;
 mod upgrade;

@@ -1,0 +1,34 @@
+//! A directory that the library of a release wrote opens whole.
+//!
+//! `testdata/91dd2a3` is the lone member 1 of a [`Journal`] with `snapshot_count(8)`. It was killed
+//! after the commands `0` to `22`, of which the last are in its log only.
+
+use std::fs;
+
+use super::*;
+
+fn unpack(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let path = entry.unwrap().path();
+        let to = to.join(path.file_stem().unwrap());
+        if path.is_dir() {
+            unpack(&path, &to);
+        } else {
+            let mut packed = flate2::read::GzDecoder::new(fs::File::open(path).unwrap());
+            std::io::copy(&mut packed, &mut fs::File::create(to).unwrap()).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_directory_of_a_release_is_served() {
+    let home = tempfile::tempdir().unwrap();
+    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/91dd2a3"), home.path());
+    let config = Config::new(home.path(), 1, [(1, address(191))]);
+    let member = config.start(Journal::default()).unwrap();
+    assert_eq!(member.propose("23").await.unwrap(), 24);
+    let expected: Vec<_> = (0..24).map(|number| format!("{number}").into_bytes()).collect();
+    assert_eq!(member.read(|journal| journal.0.clone()).await.unwrap(), expected);
+    member.stop().unwrap();
+}
