@@ -141,8 +141,7 @@ pub(super) fn create_dir_all(calls: &dyn DirCalls, dir: &Path) -> io::Result<()>
     };
     if dir.is_dir() {
         return match calls.sync(above) {
-            // Somebody else made it there, where we may not look.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            Err(error) if is_out_of_reach(&error) => Ok(()),
             synced => synced,
         };
     }
@@ -157,6 +156,14 @@ pub(super) fn create_dir_all(calls: &dyn DirCalls, dir: &Path) -> io::Result<()>
         made => made?,
     }
     calls.sync(above)
+}
+
+/// Whether a sync failed on a directory in which this process can't have made a name: it may not
+/// read it, or the directory lies in a read-only image. squashfs, EROFS and ISO 9660 have no fsync,
+/// and answer `EINVAL`.
+fn is_out_of_reach(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    matches!(error.kind(), PermissionDenied | InvalidInput | ReadOnlyFilesystem | Unsupported)
 }
 
 #[cfg(target_os = "linux")]
@@ -225,6 +232,36 @@ mod tests {
             let mode = fs::metadata(dir.path().join(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o077, 0, "{name} has mode {mode:o}");
         }
+    }
+
+    /// The system's calls, but the sync of one directory fails.
+    struct FailingSync<'a>(&'a Path, rustix::io::Errno);
+
+    impl DirCalls for FailingSync<'_> {
+        fn make(&self, dir: &Path) -> io::Result<()> {
+            RealVfs.make(dir)
+        }
+
+        fn sync(&self, dir: &Path) -> io::Result<()> {
+            if dir == self.0 { Err(self.1.into()) } else { RealVfs.sync(dir) }
+        }
+    }
+
+    #[test]
+    fn mount_point_in_read_only_image_is_usable() {
+        use rustix::io::Errno;
+        let image = tempfile::tempdir().unwrap();
+        let mounted = image.path().join("data");
+        fs::create_dir(&mounted).unwrap();
+        let make = |errno, dir: &Path| create_dir_all(&FailingSync(image.path(), errno), dir);
+        for errno in [Errno::INVAL, Errno::ROFS, Errno::OPNOTSUPP, Errno::ACCESS] {
+            make(errno, &mounted.join(errno.raw_os_error().to_string())).unwrap();
+        }
+        assert!(make(Errno::IO, &mounted).is_err(), "a failing disk is reported");
+        assert!(
+            make(Errno::INVAL, &image.path().join("new")).is_err(),
+            "a new name must be durable"
+        );
     }
 
     #[test]
