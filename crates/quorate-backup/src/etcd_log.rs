@@ -17,6 +17,8 @@ use crate::database::POSITION_MAX;
 
 /// No record is larger, nor all entries together that the database lacks.
 const UNAPPLIED_BYTES_MAX: usize = 512 << 20;
+/// All changes of members in a log together; one takes about 200 bytes.
+const CONF_CHANGE_BYTES_MAX: usize = 64 << 20;
 const SECTOR_BYTES: usize = 512;
 
 pub(crate) const METADATA: i64 = 1;
@@ -71,11 +73,22 @@ struct HardState {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Snapshot {
+pub(crate) struct Snapshot {
     #[prost(uint64, tag = "1")]
-    index: u64,
+    pub(crate) index: u64,
     #[prost(uint64, tag = "2")]
-    term: u64,
+    pub(crate) term: u64,
+    /// Since etcd 3.5.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) conf_state: Option<ConfState>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ConfState {
+    #[prost(uint64, repeated, tag = "1")]
+    pub(crate) voters: Vec<u64>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub(crate) learners: Vec<u64>,
 }
 
 /// What a log holds beyond a database.
@@ -84,7 +97,13 @@ pub(crate) struct EtcdLog {
     pub(crate) owner: Metadata,
     /// The member's newest term.
     pub(crate) term: u64,
-    pub(crate) snapshot_index: u64,
+    /// The newest snapshot that it records.
+    pub(crate) snapshot: Snapshot,
+    /// The entries that change the members, applied or not, in order.
+    conf_changes: Vec<EtcdEntry>,
+    conf_change_bytes: usize,
+    /// The first and last index of its newest entries without a gap.
+    contiguous: Option<(u64, u64)>,
     /// The entries behind the applied one, without a gap.
     pub(crate) unapplied: Vec<EtcdEntry>,
     unapplied_bytes: usize,
@@ -128,11 +147,11 @@ impl EtcdLog {
         }
         let (last, known) = (log.last(), log.commit);
         ensure!(
-            known <= last.index && log.snapshot_index <= applied.index,
+            known <= last.index && log.snapshot.index <= applied.index,
             "the database has entries up to {}, and {} does not lead from there to {}: start etcd on it once, or take another member",
             applied.index,
             dir.display(),
-            known.max(log.snapshot_index)
+            known.max(log.snapshot.index)
         );
         log.term = log.term.max(last.term);
         ensure!(log.term <= POSITION_MAX, "{} has the term {}", dir.display(), log.term);
@@ -144,6 +163,20 @@ impl EtcdLog {
         self.unapplied
             .last()
             .map_or(self.applied, |last| Applied { index: last.index, term: last.term })
+    }
+
+    /// Whether `etcdutl` has restored the member and it never ran: an election leads to term 2.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.term == 1 && self.snapshot.index == self.last().index
+    }
+
+    /// The changes of members after entry `index` that the database has applied. `None` if the log
+    /// lacks some of those entries.
+    pub(crate) fn conf_changes_after(&self, index: u64) -> Option<Vec<&EtcdEntry>> {
+        let wanted = index + 1..=self.applied.index;
+        let covers = |(first, last)| first <= *wanted.start() && last >= *wanted.end();
+        let changes = self.conf_changes.iter().filter(|entry| wanted.contains(&entry.index));
+        (wanted.is_empty() || self.contiguous.is_some_and(covers)).then(|| changes.collect())
     }
 
     fn segment(&mut self, file: &dyn VfsFile, is_last: bool) -> Result<()> {
@@ -195,9 +228,11 @@ impl EtcdLog {
             ENTRY => self.append(EtcdEntry::decode(data)?)?,
             STATE => HardState { term: self.term, commit: self.commit } = HardState::decode(data)?,
             SNAPSHOT => {
-                let Snapshot { index, term } = Snapshot::decode(data)?;
-                self.snapshot_index = self.snapshot_index.max(index);
-                self.reach(index, term);
+                let snapshot = Snapshot::decode(data)?;
+                self.reach(snapshot.index, snapshot.term);
+                if snapshot.index >= self.snapshot.index {
+                    self.snapshot = snapshot;
+                }
             }
             CRC => {}
             kind => bail!("a record of kind {kind} is not known"),
@@ -212,9 +247,28 @@ impl EtcdLog {
         }
     }
 
+    fn track_members(&mut self, entry: &EtcdEntry) -> Result<()> {
+        let before = self.contiguous.filter(|(_, last)| entry.index <= last.saturating_add(1));
+        let first = before.map_or(entry.index, |(first, _)| first.min(entry.index));
+        self.contiguous = Some((first, entry.index));
+        while let Some(replaced) = self.conf_changes.pop_if(|last| last.index >= entry.index) {
+            self.conf_change_bytes -= replaced.held_bytes();
+        }
+        if entry.kind != 0 {
+            self.conf_change_bytes += entry.held_bytes();
+            ensure!(
+                self.conf_change_bytes <= CONF_CHANGE_BYTES_MAX,
+                "the log holds more than {CONF_CHANGE_BYTES_MAX} bytes of changes of members"
+            );
+            self.conf_changes.push(entry.clone());
+        }
+        Ok(())
+    }
+
     /// An entry replaces those at its index and behind it.
     fn append(&mut self, entry: EtcdEntry) -> Result<()> {
         self.reach(entry.index, entry.term);
+        self.track_members(&entry)?;
         while let Some(replaced) = self.unapplied.pop_if(|last| last.index >= entry.index) {
             self.unapplied_bytes -= replaced.held_bytes();
         }

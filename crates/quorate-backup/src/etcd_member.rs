@@ -16,6 +16,7 @@ use quorate_storage::vfs::Vfs;
 use crate::{
     Database, NewMember, Provenance,
     etcd_log::{EtcdEntry, EtcdLog},
+    etcd_membership,
     schema::MemberRow,
 };
 
@@ -34,11 +35,14 @@ impl EtcdMember {
     /// Opens a database, `member/snap/db`, and the directory of its log, `member/wal`. No etcd may run on them.
     ///
     /// # Errors
-    /// One is missing or damaged; they don't belong together.
+    /// One is missing or damaged; they don't belong together; they don't tell who the members are.
     pub fn open(vfs: &dyn Vfs, database: &Path, log: &Path) -> Result<Self> {
+        let snap_dir = database.parent().unwrap_or(database);
         let mut database = Database::open(vfs, database)?;
         let log = EtcdLog::read(vfs, log, database.head.applied)?;
         database.head.applied = log.applied;
+        let members = etcd_membership::derive(vfs, snap_dir, &log, &database);
+        database.head.members = members.context("find the members of etcd's cluster")?;
         Ok(Self { database, log })
     }
 
@@ -67,8 +71,12 @@ impl EtcdMember {
 
     /// Whether no other member can have more: there is none, or `etcdutl` has restored it and it never ran.
     pub fn is_complete(&self) -> bool {
-        let is_restored = self.log.term == 1 && self.log.snapshot_index == self.last().index;
-        self.database.head.members.len() == 1 || is_restored
+        self.database.head.members.len() == 1 || self.is_restored()
+    }
+
+    /// Whether `etcdutl` has restored it and it never ran.
+    pub fn is_restored(&self) -> bool {
+        self.log.is_restored()
     }
 
     /// The member that takes its place: with its id and term, among the voters of its cluster.

@@ -20,6 +20,7 @@ mod bolt;
 mod database;
 mod etcd_log;
 mod etcd_member;
+mod etcd_membership;
 mod export;
 mod meter;
 mod restoring;

@@ -1,6 +1,7 @@
 //! A key space with a little of everything, and what the tests do with it.
 
 mod etcd_logs;
+mod etcd_members;
 mod files;
 mod power_cuts;
 mod stages;
