@@ -11,7 +11,10 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_kv::{ReadError, Reader, RevisionEvents, watch::History};
+use quorate_kv::{
+    Budget, ChangeSearch, KeyRange, LargeRevision, ReadError, Reader, RevisionEvents, TakeEvent,
+    watch::History,
+};
 use quorate_proto::mvccpb::KeyValue;
 
 type Run = Vec<Arc<RevisionEvents>>;
@@ -34,8 +37,8 @@ struct Kept {
     bytes: usize,
 }
 
-/// The first revision, and how many revisions and bytes of them were asked for.
-type RunKey = (i64, usize, usize);
+/// The first revision, and how many revisions, bytes and changes of one revision were asked for.
+type RunKey = (i64, usize, usize, usize);
 
 /// What an entry is found by.
 #[derive(Debug)]
@@ -146,8 +149,9 @@ impl History for CachedHistory<'_> {
         from_revision: i64,
         revisions_max: usize,
         bytes_max: usize,
+        changes_max: usize,
     ) -> Result<Run, ReadError> {
-        let key = (from_revision, revisions_max, bytes_max);
+        let key = (from_revision, revisions_max, bytes_max, changes_max);
         // A run that goes beyond this reader would tell of a state that its caller does not see yet; one that is compacted
         // meanwhile must be refused.
         let known = self.cache.run(key).filter(|run| {
@@ -157,12 +161,31 @@ impl History for CachedHistory<'_> {
         if let Some(run) = known {
             return Ok(run);
         }
-        let run = self.reader.events(from_revision, revisions_max, bytes_max)?;
+        let run =
+            History::events(self.reader, from_revision, revisions_max, bytes_max, changes_max)?;
         let pairs = run.iter().flat_map(|revision| &revision.events);
         let pairs = pairs.filter_map(|event| event.kv.as_ref());
         let bytes = pairs.map(|kv| kv.key.len() + kv.value.len() + OVERHEAD_BYTES).sum();
         self.cache.keep_run(bytes, key, &run);
         Ok(run)
+    }
+
+    fn large_revision(
+        &self,
+        from_revision: i64,
+        changes_max: usize,
+    ) -> Result<Option<LargeRevision>, ReadError> {
+        self.reader.large_revision(from_revision, changes_max)
+    }
+
+    fn search(
+        &self,
+        search: &mut ChangeSearch,
+        keys: KeyRange<'_>,
+        budget: &mut Budget,
+        take: &mut TakeEvent<'_>,
+    ) -> Result<bool, ReadError> {
+        self.reader.search(search, keys, budget, take)
     }
 
     fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {
@@ -215,10 +238,10 @@ mod tests {
         let before = |revision| history.key_before(b"a", revision).unwrap().unwrap().value;
         assert_eq!(before(4).as_ptr(), before(4).as_ptr());
         assert_eq!((before(4)[0], before(5)[0]), (1, 2));
-        let run = |from| history.events(from, 10, 1 << 20).unwrap();
+        let run = |from| history.events(from, 10, 1 << 20, 9).unwrap();
         assert!(Arc::ptr_eq(&run(3)[0], &run(3)[0]));
         assert_eq!((run(3).len(), run(4).len()), (4, 3));
-        assert_eq!(history.events(3, 2, 1 << 20).unwrap().len(), 2);
+        assert_eq!(history.events(3, 2, 1 << 20, 9).unwrap().len(), 2);
     }
 
     #[test]
@@ -230,7 +253,7 @@ mod tests {
             assert!(cache.bytes() <= 5 * VALUE_BYTES);
         }
         assert!(cache.bytes() > 3 * VALUE_BYTES);
-        history.events(2, 100, 1 << 20).unwrap();
+        history.events(2, 100, 1 << 20, 9).unwrap();
         assert!(cache.bytes() <= 5 * VALUE_BYTES, "too large to be kept");
         cache.clear();
         assert_eq!(cache.bytes(), 0);
@@ -259,12 +282,12 @@ mod tests {
         let reader = store.reader();
         let history = CachedHistory { reader: &reader, cache: &cache };
         history.key_before(b"a", 4).unwrap().unwrap();
-        history.events(3, 10, 1 << 20).unwrap();
+        history.events(3, 10, 1 << 20, 9).unwrap();
         apply(&mut store, &Command::Compaction(CompactionRequest { revision: 4, physical: false }));
         let reader = store.reader();
         let history = CachedHistory { reader: &reader, cache: &cache };
         assert_eq!(history.key_before(b"a", 4).unwrap(), None);
-        assert!(history.events(3, 10, 1 << 20).is_err());
+        assert!(history.events(3, 10, 1 << 20, 9).is_err());
     }
 
     #[test]
@@ -273,10 +296,10 @@ mod tests {
         let old = store.reader();
         apply(&mut store, &Command::Put(PutRequest { key: "b".into(), ..Default::default() }));
         let new = store.reader();
-        CachedHistory { reader: &new, cache: &cache }.events(2, 10, 1 << 20).unwrap();
-        let seen = CachedHistory { reader: &old, cache: &cache }.events(2, 10, 1 << 20).unwrap();
+        CachedHistory { reader: &new, cache: &cache }.events(2, 10, 1 << 20, 9).unwrap();
+        let seen = CachedHistory { reader: &old, cache: &cache }.events(2, 10, 1 << 20, 9).unwrap();
         assert_eq!(seen.len(), 3);
-        let seen = CachedHistory { reader: &new, cache: &cache }.events(5, 10, 1 << 20).unwrap();
+        let seen = CachedHistory { reader: &new, cache: &cache }.events(5, 10, 1 << 20, 9).unwrap();
         assert_eq!((seen.len(), seen[0].revision), (1, 5));
     }
 }

@@ -13,7 +13,7 @@ use std::{
     task::{Context, Waker},
 };
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_kv::{
     Reader, RevisionEvents,
     watch::{StreamId, WatchHub, WatchLimits, WatchStats, WatchStream},
@@ -37,6 +37,22 @@ const HISTORY_BYTES_MAX: usize = 8 << 20;
 
 /// What all streams may have taken and not yet sent before those that hold most take no more than one revision at a time.
 const HELD_BYTES_MAX: u64 = 64 << 20;
+
+/// How many keys of one revision are matched against the watchers while the hub stays locked.
+const SURVEY_KEYS_MAX: usize = 32 << 10;
+
+/// Finds the streams that a large revision concerns. Serving threads get the hub between slices.
+fn survey(hub: &mut MutexGuard<'_, WatchHub>, revision: &RevisionEvents) {
+    if hub.stats().watchers == 0 {
+        return;
+    }
+    let mut keys = revision.keys().peekable();
+    while keys.peek().is_some() {
+        let slice: Vec<_> =
+            MutexGuard::unlocked_fair(hub, || keys.by_ref().take(SURVEY_KEYS_MAX).collect());
+        hub.survey(revision.revision, &slice);
+    }
+}
 
 impl Watches {
     /// A hub over a store that stands at `revision`.
@@ -75,8 +91,19 @@ impl Watches {
     ///
     /// The reader of the new state must be visible already, and the replies of that state not yet released.
     pub fn publish(&self, revisions: &[Arc<RevisionEvents>]) {
-        if !revisions.is_empty() {
-            let woken = self.hub.lock().publish(revisions);
+        for run in revisions.split_inclusive(|revision| revision.changes() > SURVEY_KEYS_MAX) {
+            let mut hub = self.hub.lock();
+            let mut woken = match run.split_last() {
+                Some((large, before)) if large.changes() > SURVEY_KEYS_MAX => {
+                    let woken = hub.publish(before);
+                    survey(&mut hub, large);
+                    woken
+                }
+                Some(_) | None => Vec::new(),
+            };
+            let more = hub.publish(run);
+            drop(hub);
+            woken = if woken.is_empty() { more } else { [woken, more].concat() };
             self.wake(&woken);
         }
     }

@@ -14,12 +14,14 @@ use crate::{
     schema::{self, REV, Rev},
 };
 
-/// The changes from `from_revision` on, in whole revisions.
+/// The changes from `from_revision` on, in whole revisions. Ends before a revision with more than
+/// `changes_max` changes.
 pub(crate) fn events(
     read_view: &ReadView<'_>,
     from_revision: i64,
     revisions_max: usize,
     bytes_max: usize,
+    changes_max: usize,
 ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
     if from_revision < read_view.compact_revision {
         return Err(RequestError::Compacted.into());
@@ -29,6 +31,9 @@ pub(crate) fn events(
     scan(read_view.view, from_revision, i64::MAX, &mut |rev, tombstone, key, value| {
         let begins = gathered.last().is_none_or(|last| last.revision != rev.main);
         if begins && (gathered.len() >= revisions_max || (bytes >= bytes_max && bytes > 0)) {
+            return Ok(ControlFlow::Break(()));
+        }
+        if !begins && gathered.pop_if(|last| last.events.len() >= changes_max).is_some() {
             return Ok(ControlFlow::Break(()));
         }
         bytes += value.len();

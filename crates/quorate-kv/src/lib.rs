@@ -18,6 +18,7 @@ mod alarm;
 mod budget;
 mod cache;
 mod change;
+mod change_search;
 mod command;
 mod compare;
 mod cost;
@@ -48,6 +49,7 @@ mod txn;
 pub mod watch;
 
 pub use budget::Budget;
+pub use change_search::{ChangeSearch, LargeRevision, TakeEvent};
 pub use command::{COMMAND_VERSION, COMMAND_VERSION_FIRST, Command};
 pub use cost::{Cost, LongCost, is_costly};
 pub use deletion::Deletions;

@@ -83,7 +83,7 @@ impl RevisionEvents {
     }
 
     /// The keys that it changes.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let listed = self.events.iter().filter_map(|event| Some(&event.kv.as_ref()?.key[..]));
         listed.chain(self.unlisted.keys())
     }

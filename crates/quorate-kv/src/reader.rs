@@ -124,7 +124,7 @@ impl Reader {
         revisions_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
-        history::events(&self.read_view(), from_revision, revisions_max, bytes_max)
+        history::events(&self.read_view(), from_revision, revisions_max, bytes_max, usize::MAX)
     }
 
     /// The pair at `key` just before `revision`: a watch's `prev_kv`. `None` when there was none or

@@ -1,6 +1,6 @@
 //! One gRPC call: find its method, read its message, let the handler answer, count.
 
-use std::{fmt::Display, sync::Arc};
+use std::{fmt::Display, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 
 use super::{
     body::ReplyBody,
+    deadline::Deadline,
     deframe::{Counted, Messages},
     encoding::Encoding,
     huge_range,
@@ -51,15 +52,20 @@ where
         let text = method::unknown(request.uri().path());
         return reply::refusal(&Status::new(Code::Unimplemented, text));
     };
+    let deadline = match Deadline::of(request.headers()) {
+        Ok(deadline) => deadline,
+        Err(malformed) => return reply::refusal(&malformed),
+    };
     let begun = front.metrics.begin_call(method, request.headers());
     let (front, span) = front.trace_call(method, request.headers());
-    let answered = answer(Arc::clone(&front), method, request).await;
+    let answered = deadline.limit(pin!(answer(Arc::clone(&front), method, request))).await;
+    let answered = answered.and_then(|answered| answered);
     front.time_call(method, begun);
     if let Some(span) = span {
         span.end_call(answered.as_ref().err());
     }
     match answered {
-        Ok(body) => reply::response(body),
+        Ok(body) => deadline.response(body),
         Err(status) => {
             tracing::debug!(?method, error = status.message(), "refused a call");
             front.metrics.grpc.handled(method, status.code());
@@ -161,7 +167,7 @@ where
             }
             Method::Watch => {
                 let guard = self.guard();
-                let session = WatchSession::new(&front, self.messages());
+                let session = WatchSession::new(&front, self.messages()).into_messages();
                 Ok(stream(&front, method, session, guard))
             }
             Method::LeaseKeepAlive => {

@@ -5,12 +5,13 @@
 //! too-large messages and unknown methods the very texts that Go's server gives them, and lets one match name every
 //! method. Status, codes and their encoding are tonic's.
 //!
-//! Left out: compressed answers, and `grpc-timeout`: a client that gives up resets its stream, which drops the call.
+//! Left out: compressed answers.
 //!
 //! Source: <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 
 pub(crate) mod body;
 pub(crate) mod call;
+pub(crate) mod deadline;
 pub(crate) mod deframe;
 pub(crate) mod encoding;
 mod huge_range;

@@ -115,7 +115,7 @@ pub(crate) fn refusal(status: &Status) -> Response<ReplyBody> {
 }
 
 /// Writes a status into headers or trailers. One that can't be written loses its text, not its code.
-fn write_status(status: &Status, headers: &mut HeaderMap) {
+pub(super) fn write_status(status: &Status, headers: &mut HeaderMap) {
     if status.add_header(headers).is_err() {
         headers.insert(Status::GRPC_STATUS, HeaderValue::from(status.code() as i32));
     }

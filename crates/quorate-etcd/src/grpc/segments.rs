@@ -10,6 +10,7 @@ use prost::{
     Message,
     encoding::{WireType, encode_key, encode_varint},
 };
+use quorate_kv::watch::WatchMessage;
 use quorate_proto::{
     etcdserverpb::{RangeResponse, RangeStreamResponse, WatchResponse},
     mvccpb::{Event, KeyValue},
@@ -79,8 +80,9 @@ impl Segments {
         }
         self.push_prefix(length);
         let message: &dyn Any = message;
-        if let Some(watch) = message.downcast_ref::<WatchResponse>() {
-            self.push_watch(watch);
+        if let Some(watch) = message.downcast_ref::<WatchMessage>() {
+            self.push_watch(&watch.response);
+            watch.encoded().iter().for_each(|piece| self.push_shared(piece));
         } else if let Some(range) = message.downcast_ref::<RangeResponse>() {
             self.push_range(range);
         } else if let Some(RangeStreamResponse { range_response: Some(range) }) =
@@ -272,7 +274,7 @@ mod tests {
         }
         check(&RangeStreamResponse { range_response: None });
         let event = |kv: KeyValue| Event { r#type: 1, kv: Some(kv), prev_kv: Some(pair(9_000, 4)) };
-        check(&WatchResponse {
+        check(&WatchMessage::from(WatchResponse {
             header: HEADER,
             watch_id: 5,
             created: true,
@@ -281,7 +283,7 @@ mod tests {
             compact_revision: 6,
             events: pairs().into_iter().map(event).chain([Event::default()]).collect(),
             ..WatchResponse::default()
-        });
+        }));
     }
 
     #[test]

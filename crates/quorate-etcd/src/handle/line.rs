@@ -64,8 +64,23 @@ impl Line {
     }
 
     /// Takes the last place for a lease, or the one that it has: whoever stood there before has it no more, and takes nothing away when it
-    /// gives up. Who gives up in this very moment may leave a place to its lease.
+    /// gives up. If the call ends while the write is under way, a task removes the key afterwards.
     pub(super) async fn join<B: Backend>(
+        &self,
+        front: &Arc<Front<B>>,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Place, ServerError> {
+        let (line, writer) = (self.clone(), Arc::clone(front));
+        let write = Box::pin(async move { line.write_key(&writer, lease, value).await });
+        let _charge = front.account.charge(size_of_val(&*write));
+        let mut joining = Joining { front, line: self, write: None };
+        let place = joining.write.insert(write).await;
+        joining.write = None;
+        place
+    }
+
+    async fn write_key<B: Backend>(
         &self,
         front: &Front<B>,
         lease: i64,
@@ -241,6 +256,34 @@ async fn next_with_leader<B: Backend>(
         if leaderless.is_some_and(|since| since > 3 * front.settings.election_timeout) {
             return Err(ServerError::NoLeader);
         }
+    }
+}
+
+type KeyWrite = Pin<Box<dyn Future<Output = Result<Place, ServerError>> + Send>>;
+
+/// The write of a waiter's key. A proposal can't be withdrawn, so when the call is dropped, as at its
+/// deadline, a task awaits the write and gives the place up.
+struct Joining<'a, B: Backend> {
+    front: &'a Arc<Front<B>>,
+    line: &'a Line,
+    /// `None` once it has ended.
+    write: Option<KeyWrite>,
+}
+
+impl<B: Backend> Drop for Joining<'_, B> {
+    fn drop(&mut self) {
+        let Some(write) = self.write.take() else { return };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let (front, line) = (Arc::clone(self.front), self.line.clone());
+        runtime.spawn(async move {
+            let Ok(Place { key, revision, written }) = write.await else { return };
+            // An older key at the head of the line may be held by an earlier call.
+            if revision == written
+                || matches!(line.last_before(&front, revision).await, Ok(Some(_)))
+            {
+                drop(Leaving::new(&front, &key, written));
+            }
+        });
     }
 }
 

@@ -16,7 +16,11 @@ use std::{
 };
 
 use prost::Message;
-use quorate_kv::{ReadError, Reader, auth::Right, watch::WatchStream};
+use quorate_kv::{
+    ReadError, Reader,
+    auth::Right,
+    watch::{WatchMessage, WatchStream},
+};
 use quorate_proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
@@ -63,7 +67,7 @@ pub struct WatchSession<B: Backend, R> {
     stream: Option<WatchStream>,
     slot: Arc<WakeSlot>,
     /// Made, and not yet taken by the client.
-    ready: VecDeque<WatchResponse>,
+    ready: VecDeque<WatchMessage>,
     /// What this client holds with all its streams.
     share: Arc<Share>,
     /// The bytes of those, roughly, and of what the stream took and did not deliver yet.
@@ -113,7 +117,15 @@ impl<B: Backend, R> WatchSession<B, R> {
             pair_charges: Vec::new(),
         }
     }
+
+    /// The same stream for a transport: the events of large revisions stay encoded.
+    pub(crate) fn into_messages(self) -> WatchMessages<B, R> {
+        WatchMessages(self)
+    }
 }
+
+/// See [`WatchSession::into_messages`].
+pub(crate) struct WatchMessages<B: Backend, R>(WatchSession<B, R>);
 
 /// Why the caller may not watch this, in the words that Go has for a status: clients compare them.
 fn refusal<B: Backend>(front: &Front<B>, create: &WatchCreateRequest) -> Option<String> {
@@ -133,21 +145,21 @@ fn still_permitted<B>(
     stream.watched().try_for_each(|(key, end)| reader.access(caller)?.keys(Right::Read, &key, &end))
 }
 
-fn events_in(responses: &VecDeque<WatchResponse>) -> usize {
-    responses.iter().map(|response| response.events.len()).sum()
+fn events_in(messages: &VecDeque<WatchMessage>) -> usize {
+    messages.iter().map(WatchMessage::events).sum()
 }
 
 /// Charges the keys and values in `responses`, each once however many events point to it.
 fn charge_pairs<'r>(
     account: &Arc<Account>,
-    responses: impl Iterator<Item = &'r WatchResponse>,
+    responses: impl Iterator<Item = &'r WatchMessage> + Clone,
 ) -> Vec<Charge> {
-    let events = responses.flat_map(|response| &response.events);
+    let encoded = responses.clone().flat_map(WatchMessage::encoded);
+    let events = responses.flat_map(|message| &message.response.events);
     let pairs = events.flat_map(|event| event.kv.iter().chain(&event.prev_kv));
     let (mut seen, mut small_bytes, mut charges) = (BTreeSet::new(), 0, Vec::new());
-    for piece in
-        pairs.flat_map(|pair| [&pair.key, &pair.value]).filter(|it| seen.insert(it.as_ptr()))
-    {
+    let pieces = pairs.flat_map(|pair| [&pair.key, &pair.value]).chain(encoded);
+    for piece in pieces.filter(|it| seen.insert(it.as_ptr())) {
         if piece.len() < SHARED_BYTES_MIN {
             small_bytes += piece.len();
         } else {
@@ -234,8 +246,8 @@ where
     fn update_charge(&mut self) {
         let watchers = self.stream.as_ref().map_or(0, WatchStream::watchers);
         self.watched.all = self.watched.all.min(watchers.saturating_mul(self.watched.longest));
-        let ready = self.ready.capacity() * size_of::<WatchResponse>()
-            + events_in(&self.ready) * size_of::<Event>();
+        let events: usize = self.ready.iter().map(|message| message.response.events.len()).sum();
+        let ready = self.ready.capacity() * size_of::<WatchMessage>() + events * size_of::<Event>();
         self.charge.set(STREAM_BYTES + watchers * WATCHER_BYTES + self.watched.all + ready);
     }
 
@@ -268,7 +280,7 @@ where
         }
         let is_full = watches.shares().is_full(&self.share);
         let batch_bytes = if is_full { 1 } else { BATCH_BYTES };
-        self.ready.extend(stream.poll(&watches.history(&reader), batch_bytes)?);
+        self.ready.extend(stream.poll_messages(&watches.history(&reader), batch_bytes)?);
         if is_full {
             stream.shed();
         }
@@ -290,10 +302,10 @@ where
     }
 
     /// Takes the next response that is ready.
-    fn next_ready(&mut self) -> Option<WatchResponse> {
+    fn next_ready(&mut self) -> Option<WatchMessage> {
         let response = self.ready.pop_front()?;
-        self.front.metrics.watch_events_pending.shift(response.events.len(), 0);
-        self.front.metrics.watch_events.add(response.events.len() as u64);
+        self.front.metrics.watch_events_pending.shift(response.events(), 0);
+        self.front.metrics.watch_events.add(response.events() as u64);
         let held_bytes = self.held_bytes.saturating_sub(response.encoded_len());
         let shares = self.front.backend.watches().shares();
         shares.hold(&self.share, self.held_bytes, held_bytes);
@@ -307,10 +319,16 @@ where
     }
 
     /// Fills in ids and term. A revision of 0 stays: etcd sends none there.
-    fn complete(&self, mut response: WatchResponse) -> WatchResponse {
-        let revision = response.header.map_or(0, |header| header.revision);
-        response.header = Some(self.front.header_at(revision));
-        response
+    fn complete(&self, mut message: WatchMessage) -> WatchMessage {
+        let revision = message.response.header.map_or(0, |header| header.revision);
+        message.response.header = Some(self.front.header_at(revision));
+        message
+    }
+}
+
+impl<B: Backend, R> Paced for WatchMessages<B, R> {
+    fn sending(&mut self) {
+        self.0.sending();
     }
 }
 
@@ -329,43 +347,66 @@ where
     type Item = Result<WatchResponse, E>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = &mut *self;
-        if let Some(response) = this.next_ready() {
+        self.poll_message(cx).map_ok(WatchMessage::into_response)
+    }
+}
+
+impl<B, R, E> Stream for WatchMessages<B, R>
+where
+    B: Backend,
+    R: Stream<Item = Result<WatchRequest, E>> + Unpin,
+    E: From<ServerError>,
+{
+    type Item = Result<WatchMessage, E>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_message(cx)
+    }
+}
+
+impl<B, R, E> WatchSession<B, R>
+where
+    B: Backend,
+    R: Stream<Item = Result<WatchRequest, E>> + Unpin,
+    E: From<ServerError>,
+{
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<WatchMessage, E>>> {
+        if let Some(response) = self.next_ready() {
             return Poll::Ready(Some(Ok(response)));
         }
-        let asked = match this.read_requests(cx) {
+        let asked = match self.read_requests(cx) {
             Ok(asked) => asked,
             Err(error) => return Poll::Ready(Some(Err(error))),
         };
-        this.update_charge();
-        let due = this.progress_due(cx);
-        this.woken |= asked || due || this.slot.take(cx);
-        let reads_history = this.stream.as_ref().is_some_and(WatchStream::reads_history);
+        self.update_charge();
+        let due = self.progress_due(cx);
+        self.woken |= asked || due || self.slot.take(cx);
+        let reads_history = self.stream.as_ref().is_some_and(WatchStream::reads_history);
         if !reads_history {
             // The watch that waited for a turn may have been canceled.
-            this.turns.leave();
+            self.turns.leave();
         }
-        if !(this.woken || this.has_more()) {
-            this.pair_charges = Vec::new();
+        if !(self.woken || self.has_more()) {
+            self.pair_charges = Vec::new();
             return Poll::Pending;
         }
         let turn =
-            if reads_history { Some(ready!(this.turns.poll(&this.front, cx))) } else { None };
-        this.woken = false;
-        let made = this.make_ready();
-        this.update_charge();
+            if reads_history { Some(ready!(self.turns.poll(&self.front, cx))) } else { None };
+        self.woken = false;
+        let made = self.make_ready();
+        self.update_charge();
         if let Some(turn) = turn {
-            this.turns.pass_on(turn);
+            self.turns.pass_on(turn);
         }
         if let Err(error) = made {
             return Poll::Ready(Some(Err(error.into())));
         }
-        if let Some(response) = this.next_ready() {
+        if let Some(response) = self.next_ready() {
             return Poll::Ready(Some(Ok(response)));
         }
         // Nothing to say yet. What came meanwhile must wake this stream again: the slot may have been emptied above.
-        this.woken = this.slot.take(cx);
-        if this.woken || this.has_more() {
+        self.woken = self.slot.take(cx);
+        if self.woken || self.has_more() {
             give_way(cx);
         }
         Poll::Pending

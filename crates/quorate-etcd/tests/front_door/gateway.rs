@@ -309,3 +309,26 @@ async fn a_slow_first_head_has_seconds_and_an_idle_connection_minutes() {
         assert_eq!(began.elapsed().as_secs(), seconds);
     }
 }
+
+/// More keys than the hub matches in one go, and a line of many slices.
+#[test]
+fn large_deletion_is_one_line() {
+    use quorate_kv::Command;
+    use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+    const KEYS: usize = 33_000;
+    let home = Home::open();
+    for number in 0..KEYS {
+        let put = PutRequest { key: format!("a{number}").into(), ..Default::default() };
+        home.server.apply(&Command::Put(put)).unwrap();
+    }
+    let mut client = Client::new(&home);
+    let watch = r#"{"create_request":{"key":"YQ==","range_end":"Yg==","prev_kv":true}}"#;
+    assert_eq!(client.begin("/v3/watch", "", watch), 200);
+    assert_eq!(client.result()["created"], true);
+    let all = DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: false };
+    home.server.apply(&Command::DeleteRange(all)).unwrap();
+    let result = client.result();
+    let events = result["events"].as_array().unwrap();
+    assert_eq!(events.len(), KEYS);
+    assert!(events.iter().all(|event| event["prev_kv"]["key"] == event["kv"]["key"]));
+}

@@ -13,6 +13,7 @@ mod abuse;
 mod auth;
 mod counts;
 mod crowd_of_watches;
+mod deadlines;
 mod fairness;
 mod frames;
 mod gateway;

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use prost::Message;
 use quorate_proto::{
     etcdserverpb::{ResponseHeader, WatchResponse},
-    mvccpb::{Event, event::EventType},
+    mvccpb::{Event, KeyValue, event::EventType},
 };
 
-use super::{CATCH_UP_REVISIONS_MAX, History, WatchLimits, watcher::Watcher};
+use super::{CATCH_UP_REVISIONS_MAX, History, WatchLimits, WatchMessage, watcher::Watcher};
 use crate::{ReadError, RevisionEvents};
 
 /// A header with nothing but a revision.
@@ -38,7 +38,7 @@ pub(super) struct Responses<'a, H: ?Sized> {
     history: &'a H,
     limits: WatchLimits,
     open: BTreeMap<i64, Batch>,
-    done: Vec<WatchResponse>,
+    done: Vec<WatchMessage>,
     /// Rough size of all events taken in.
     pub(super) bytes: usize,
     /// Of the previous values among them, which may be each watcher's own copy.
@@ -56,7 +56,7 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
             history,
             limits,
             open: BTreeMap::new(),
-            done: answers.into_iter().collect(),
+            done: answers.into_iter().map(Into::into).collect(),
             bytes: 0,
             previous_bytes: 0,
         }
@@ -104,9 +104,13 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
     }
 
     /// Adds a finished response behind everything added so far, events of all watchers included.
-    pub(super) fn push(&mut self, response: WatchResponse, watchers: &BTreeMap<i64, Watcher>) {
+    pub(super) fn push(
+        &mut self,
+        response: impl Into<WatchMessage>,
+        watchers: &BTreeMap<i64, Watcher>,
+    ) {
         self.close_all(watchers);
-        self.done.push(response);
+        self.done.push(response.into());
     }
 
     /// Ends every open batch.
@@ -118,7 +122,7 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
     }
 
     /// All responses, in order.
-    pub(super) fn into_vec(mut self, watchers: &BTreeMap<i64, Watcher>) -> Vec<WatchResponse> {
+    pub(super) fn into_vec(mut self, watchers: &BTreeMap<i64, Watcher>) -> Vec<WatchMessage> {
         self.close_all(watchers);
         self.done
     }
@@ -137,23 +141,31 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
             ..WatchResponse::default()
         };
         if fragment && whole.encoded_len() >= self.limits.fragment_bytes {
-            self.done.extend(fragments(whole, self.limits.fragment_bytes));
+            self.done
+                .extend(fragments(whole, self.limits.fragment_bytes).into_iter().map(Into::into));
         } else {
-            self.done.push(whole);
+            self.done.push(whole.into());
         }
     }
 
-    /// Reads the value an event replaced, unless it created its key. The history may no longer have it.
     fn fill_prev_kv(&mut self, event: &mut Event) -> Result<(), ReadError> {
-        let Some(kv) = event.kv.as_ref() else { return Ok(()) };
-        let is_put = event.r#type != i32::from(EventType::Delete);
-        if is_put && kv.create_revision == kv.mod_revision {
-            return Ok(());
-        }
-        event.prev_kv = self.history.key_before(&kv.key, kv.mod_revision)?;
+        event.prev_kv = previous(self.history, event)?;
         self.previous_bytes += event.prev_kv.as_ref().map_or(0, Message::encoded_len);
         Ok(())
     }
+}
+
+/// Reads the value an event replaced, unless it created its key. The history may no longer have it.
+pub(super) fn previous<H: History + ?Sized>(
+    history: &H,
+    event: &Event,
+) -> Result<Option<KeyValue>, ReadError> {
+    let Some(kv) = event.kv.as_ref() else { return Ok(None) };
+    let is_put = event.r#type != i32::from(EventType::Delete);
+    if is_put && kv.create_revision == kv.mod_revision {
+        return Ok(None);
+    }
+    history.key_before(&kv.key, kv.mod_revision)
 }
 
 /// Divides a response into pieces below `bytes_max` (a single event may be above), all but the last marked.

@@ -12,7 +12,7 @@ use std::{
 use quorate_proto::etcdserverpb::WatchResponse;
 
 use super::{
-    CATCH_UP_REVISIONS_MAX, History, NO_WATCH_ID, WatchHub, WatchStream,
+    CATCH_UP_REVISIONS_MAX, History, NO_WATCH_ID, WatchHub, WatchLimits, WatchMessage, WatchStream,
     batch::{Responses, header},
     hub::Taken,
     ring,
@@ -28,7 +28,7 @@ const CATCH_UP_READS_MAX: usize = 1;
 const CATCH_UP_BYTES_MIN: usize = 16 << 10;
 
 impl WatchStream {
-    /// Takes from the hub what concerns this stream, within [`WatchLimits::pull_bytes_max`](super::WatchLimits). Short:
+    /// Takes from the hub what concerns this stream, within [`WatchLimits::pull_bytes_max`]. Short:
     /// only counts of references change hands.
     pub fn pull(&mut self, hub: &mut WatchHub) {
         self.unregister(hub);
@@ -61,6 +61,19 @@ impl WatchStream {
         history: &H,
         budget_bytes: usize,
     ) -> Result<Vec<WatchResponse>, ReadError> {
+        let messages = self.poll_messages(history, budget_bytes)?;
+        Ok(messages.into_iter().map(WatchMessage::into_response).collect())
+    }
+
+    /// As [`poll`](Self::poll), but the events of large revisions stay encoded, so that the work of a poll is bounded.
+    ///
+    /// # Errors
+    /// Those of [`poll`](Self::poll).
+    pub fn poll_messages<H: History + ?Sized>(
+        &mut self,
+        history: &H,
+        budget_bytes: usize,
+    ) -> Result<Vec<WatchMessage>, ReadError> {
         let mut responses = Responses::new(history, self.limits, self.answers.drain(..));
         let share = if self.behind.is_empty() { budget_bytes } else { budget_bytes / 2 };
         self.feed_in_step(&mut responses, share)?;
@@ -91,9 +104,10 @@ impl WatchStream {
         self.feed.iter().map(|revision| ring::size_bytes(revision)).sum()
     }
 
-    /// Bytes of the revision that is kept until all watchers behind have had it, roughly. It is never [shed](Self::shed).
+    /// Bytes of the revision that is kept until all watchers behind have had it, and of a response to a large one, roughly. It is never [shed](Self::shed).
     pub fn unfinished_bytes(&self) -> usize {
         self.unfinished.as_deref().map_or(0, ring::size_bytes)
+            + self.gathering.as_ref().map_or(0, |gathering| gathering.bytes)
     }
 
     /// Gives up what was taken from the hub and not yet delivered: it will be read from history. For a server that can't
@@ -152,6 +166,9 @@ impl WatchStream {
         self.cancel_compacted(history.compact_revision(), responses);
         let mut reads_left = CATCH_UP_READS_MAX;
         while responses.bytes < budget_bytes.max(1) {
+            if let Some(begun) = self.gathered_revision() {
+                return self.deliver_large(history, responses, begun);
+            }
             let Some((cursor, _)) = self.behind.first().copied() else { break };
             if cursor >= self.in_step_from {
                 self.advance_behind(cursor);
@@ -162,6 +179,15 @@ impl WatchStream {
                     break;
                 }
                 reads_left -= 1;
+                if let Some(large) =
+                    history.large_revision(cursor, self.limits.revision_changes_max)?
+                {
+                    if large.revision == cursor {
+                        return self.deliver_large(history, responses, large);
+                    }
+                    self.advance_behind(large.revision.min(self.in_step_from));
+                    continue;
+                }
             }
             let run = self.history_from(cursor, history, budget_bytes)?;
             let through = self.deliver_run(responses, &run, history.revision(), budget_bytes)?;
@@ -209,8 +235,9 @@ impl WatchStream {
         if recent.first().is_some_and(|first| first.revision == cursor) {
             return Ok(recent);
         }
-        let bytes_max = budget_bytes.max(CATCH_UP_BYTES_MIN).min(self.limits.pull_bytes_max);
-        history.events(cursor, CATCH_UP_REVISIONS_MAX, bytes_max)
+        let WatchLimits { pull_bytes_max, revision_changes_max, .. } = self.limits;
+        let bytes_max = budget_bytes.max(CATCH_UP_BYTES_MIN).min(pull_bytes_max);
+        history.events(cursor, CATCH_UP_REVISIONS_MAX, bytes_max, revision_changes_max)
     }
 
     /// Adds the events of one revision for every watcher in `position` that matches and has not had it. Whether all have it now.

@@ -1,6 +1,9 @@
 //! The part of watching that all streams share: the ring, the index, and who has something to fetch.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{
     WatchLimits, WatchStream,
@@ -58,6 +61,8 @@ pub struct WatchHub {
     ring: Ring,
     interest: RangeIndex<StreamId>,
     pending: BTreeMap<StreamId, Option<i64>>,
+    /// A revision that is about to be published, and the streams that it may concern.
+    surveyed: Option<(i64, BTreeSet<StreamId>)>,
     pub(super) watchers: usize,
     next_stream: u64,
 }
@@ -71,6 +76,7 @@ impl WatchHub {
             revision,
             interest: RangeIndex::default(),
             pending: BTreeMap::new(),
+            surveyed: None,
             watchers: 0,
             next_stream: 0,
         }
@@ -96,6 +102,16 @@ impl WatchHub {
         self.pending.remove(&stream.id());
     }
 
+    /// Matches some `keys` of the `revision` that is published next, so that the caller can release its lock between the slices of a
+    /// large one. It must pass all of its keys then. A stream that gains a watcher meanwhile counts as concerned.
+    pub fn survey(&mut self, revision: i64, keys: &[&[u8]]) {
+        self.surveyed.take_if(|(of, _)| *of != revision);
+        let (_, streams) = self.surveyed.get_or_insert_with(|| (revision, BTreeSet::new()));
+        self.interest.visit_any(keys.iter().copied(), |stream| {
+            streams.insert(stream);
+        });
+    }
+
     /// Takes in newly applied revisions, in order, and names the streams to wake, each once.
     ///
     /// A stream that already had something to fetch is not named again. Revisions at or below the published one are
@@ -103,14 +119,23 @@ impl WatchHub {
     pub fn publish(&mut self, revisions: &[Arc<RevisionEvents>]) -> Vec<StreamId> {
         let mut woken = Vec::new();
         for revision in revisions.iter().filter(|entry| entry.revision > self.revision) {
-            self.ring.push(revision);
-            if self.watchers > 0 {
-                self.interest.visit_any(revision.keys(), |stream| {
-                    if let Some(first @ None) = self.pending.get_mut(&stream) {
-                        *first = Some(revision.revision);
-                        woken.push(stream);
-                    }
-                });
+            if revision.changes() > self.limits.revision_changes_max {
+                self.ring.clear();
+            } else {
+                self.ring.push(revision);
+            }
+            let concern = |stream| {
+                if let Some(first @ None) = self.pending.get_mut(&stream) {
+                    *first = Some(revision.revision);
+                    woken.push(stream);
+                }
+            };
+            match self.surveyed.take() {
+                Some((of, streams)) if of == revision.revision => {
+                    streams.into_iter().for_each(concern)
+                }
+                _ if self.watchers > 0 => self.interest.visit_any(revision.keys(), concern),
+                _ => {}
             }
         }
         if let Some(last) = revisions.last() {
@@ -147,6 +172,9 @@ impl WatchHub {
     pub(super) fn register(&mut self, keys: &KeySet, stream: StreamId) {
         self.interest.insert(keys, stream);
         self.watchers += 1;
+        if let Some((_, streams)) = &mut self.surveyed {
+            streams.insert(stream);
+        }
     }
 
     /// Takes back one [`register`](Self::register).

@@ -16,6 +16,9 @@
 //! moved past its cursor puts all its watchers behind. While behind, a watcher whose cursor falls below the compacted
 //! revision is canceled with that revision.
 //!
+//! A revision with more than [`WatchLimits::revision_changes_max`] changes bypasses the ring. The watchers that it concerns fall
+//! behind and gather their events from history, a slice in each poll.
+//!
 //! ## What a client may rely on
 //! `created` comes before events. Events of one watcher are ordered by revision, none is missing, none comes twice, and
 //! all events of a revision come in one response (or in marked fragments if it asked for them). `header.revision` is at
@@ -45,6 +48,8 @@ mod batch;
 mod delivery;
 mod hub;
 mod interval_tree;
+mod large;
+mod message;
 mod range_index;
 mod ring;
 mod stream;
@@ -58,9 +63,13 @@ use quorate_proto::mvccpb::KeyValue;
 
 pub use self::{
     hub::{StreamId, WatchHub, WatchStats},
+    message::WatchMessage,
     stream::WatchStream,
 };
-use crate::{ReadError, Reader, RevisionEvents};
+use crate::{
+    Budget, ChangeSearch, KeyRange, LargeRevision, ReadError, Reader, RevisionEvents, TakeEvent,
+    change_search, history,
+};
 
 /// Most revisions read from history in one step, and most put into one response.
 pub const CATCH_UP_REVISIONS_MAX: usize = 1000;
@@ -88,6 +97,10 @@ pub struct WatchLimits {
     pub revision_events_max: usize,
     /// The same for the bytes of previous values that a poll reads.
     pub previous_bytes_max: usize,
+    /// Most changes of a revision that is handled in one step; at least 1. A larger one is read in slices.
+    pub revision_changes_max: usize,
+    /// The [`Budget`] of such a slice.
+    pub slice_steps: usize,
     /// Most watchers of all streams.
     pub watchers_max: usize,
     /// Most watchers of one stream.
@@ -106,6 +119,8 @@ impl Default for WatchLimits {
             fragment_bytes: FRAGMENT_BYTES,
             revision_events_max: 1 << 16,
             previous_bytes_max: 16 << 20,
+            revision_changes_max: 8 * 1024,
+            slice_steps: 4_000,
             watchers_max: 2 << 20,
             stream_watchers_max: 1 << 20,
             stream_answers_max: 1024,
@@ -122,7 +137,7 @@ pub trait History {
     fn compact_revision(&self) -> i64;
 
     /// Consecutive revisions that changed something, from the first at or above `from_revision`, within the limits but
-    /// at least one if there is one.
+    /// at least one if there is one. They end before a revision with more than `changes_max` changes, even if that is the first.
     ///
     /// # Errors
     /// The engine's, or that `from_revision` is compacted.
@@ -131,7 +146,30 @@ pub trait History {
         from_revision: i64,
         revisions_max: usize,
         bytes_max: usize,
+        changes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError>;
+
+    /// The first revision at or above `from_revision`, if it has more than `changes_max` changes.
+    ///
+    /// # Errors
+    /// The engine's.
+    fn large_revision(
+        &self,
+        from_revision: i64,
+        changes_max: usize,
+    ) -> Result<Option<LargeRevision>, ReadError>;
+
+    /// Does one slice of a search, and gives `take` the changes of `keys` in order. Whether there are no more.
+    ///
+    /// # Errors
+    /// The engine's, those of `take`, or that the revision is compacted.
+    fn search(
+        &self,
+        search: &mut ChangeSearch,
+        keys: KeyRange<'_>,
+        budget: &mut Budget,
+        take: &mut TakeEvent<'_>,
+    ) -> Result<bool, ReadError>;
 
     /// The key as it stood just before `revision`; `None` if it was absent or that state is compacted.
     ///
@@ -154,8 +192,27 @@ impl History for Reader {
         from_revision: i64,
         revisions_max: usize,
         bytes_max: usize,
+        changes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
-        self.events(from_revision, revisions_max, bytes_max)
+        history::events(&self.read_view(), from_revision, revisions_max, bytes_max, changes_max)
+    }
+
+    fn large_revision(
+        &self,
+        from_revision: i64,
+        changes_max: usize,
+    ) -> Result<Option<LargeRevision>, ReadError> {
+        Ok(change_search::large_revision(&**self.view(), from_revision, changes_max)?)
+    }
+
+    fn search(
+        &self,
+        search: &mut ChangeSearch,
+        keys: KeyRange<'_>,
+        budget: &mut Budget,
+        take: &mut TakeEvent<'_>,
+    ) -> Result<bool, ReadError> {
+        search.advance(&self.read_view(), keys, budget, take)
     }
 
     fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {

@@ -13,6 +13,7 @@ use quorate_proto::etcdserverpb::{
 use super::{
     NO_WATCH_ID, StreamId, WatchHub, WatchLimits,
     batch::header,
+    large::Gathering,
     range_index::{KeySet, RangeIndex},
     watcher::{Position, Watcher},
 };
@@ -52,6 +53,8 @@ pub struct WatchStream {
     pub(super) recent: Vec<Arc<RevisionEvents>>,
     /// A revision that only some of the watchers behind have had. It is large, and not read again for the others.
     pub(super) unfinished: Option<Arc<RevisionEvents>>,
+    /// What one of the watchers behind has found so far in a large revision, at which its cursor stays.
+    pub(super) gathering: Option<Box<Gathering>>,
     pub(super) behind: BTreeSet<(i64, i64)>,
     /// Watchers that were created before the revision they start at, by that revision.
     ahead: BTreeSet<(i64, i64)>,
@@ -81,6 +84,7 @@ impl WatchStream {
             feed: VecDeque::new(),
             recent: Vec::new(),
             unfinished: None,
+            gathering: None,
             behind: BTreeSet::new(),
             ahead: BTreeSet::new(),
             living: 0,
@@ -227,6 +231,7 @@ impl WatchStream {
     pub(super) fn retire(&mut self, id: i64, watcher: &Watcher) {
         self.behind.remove(&(watcher.next, id));
         self.reports_due.remove(&id);
+        self.gathering.take_if(|gathering| gathering.watch_id == id);
         if watcher.position != Position::Ended {
             self.living -= 1;
             self.ahead.remove(&(watcher.start_revision, id));

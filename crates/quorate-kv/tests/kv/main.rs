@@ -17,6 +17,7 @@ mod counts;
 mod fixture;
 mod hash;
 mod keys;
+mod large_revisions;
 mod leases;
 mod members;
 mod model;

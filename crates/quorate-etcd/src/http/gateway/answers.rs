@@ -21,6 +21,9 @@ use crate::{
 /// A unary answer that is longer goes out in pieces.
 const PIECE_BYTES: usize = 64 << 10;
 
+/// A line of a stream is printed in slices of this size, with other clients served in between.
+const SLICE_BYTES: usize = 256 << 10;
+
 /// The answers of a call.
 pub(super) struct Answers {
     message: &'static MessageType,
@@ -68,6 +71,7 @@ impl Answers {
     /// Of a stream the next line, whole: clients parse each HTTP chunk by itself. Of a unary call the next piece.
     pub(super) async fn next(&mut self) -> Option<Result<String, Status>> {
         let mut text = String::new();
+        let mut slice_end = SLICE_BYTES;
         self.charge.set(0);
         while !self.has_ended() {
             match self.print(&mut text) {
@@ -75,6 +79,11 @@ impl Answers {
                     let unread = self.body.as_ref().map_or(0, ReplyBody::made_bytes);
                     self.charge.set(text.len() + self.unprinted.len() + unread);
                     return Some(Ok(text));
+                }
+                Ok(false) if text.len() >= slice_end => {
+                    slice_end = text.len() + SLICE_BYTES;
+                    self.charge.set(text.len());
+                    tokio::task::yield_now().await;
                 }
                 Ok(false) => self.read().await,
                 Err(status) => (self.body, self.failure) = (None, Some(status)),

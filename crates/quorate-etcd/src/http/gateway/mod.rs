@@ -3,7 +3,7 @@
 //! It is a transcoder in front of [`call::serve`]: JSON becomes the body of a gRPC call, and the call's answer becomes JSON.
 //! So permissions, limits and metrics are those of gRPC, and nothing here knows any one method.
 //!
-//! The call is a fresh request with the token and the leader requirement, and nothing else of the original: the gateway
+//! The call is a fresh request with the token, the timeout and the leader requirement, and nothing else of the original: the gateway
 //! never acts in the name of a certificate (CVE-2018-16886).
 //!
 //! Source: etcd `server/embed/serve.go`; grpc-gateway `runtime/handler.go`. See `docs/decisions/0022-the-gateway-transcodes.md`.
@@ -13,7 +13,7 @@ mod requests;
 mod routes;
 mod websocket;
 
-use std::{convert::Infallible, fmt::Display, sync::Arc};
+use std::{convert::Infallible, fmt::Display, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -24,6 +24,7 @@ use http::{
 use http_body_util::{BodyDataStream, StreamBody};
 use hyper::body::{Body, Frame};
 use quorate_proto::schema::{self, Rpc};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 pub(super) use self::routes::route_of;
@@ -36,16 +37,17 @@ use super::{JSON, answer};
 use crate::{
     backend::{Backend, ServerError},
     front::Front,
-    grpc::{body::ReplyBody, call, method::Method},
+    grpc::{body::ReplyBody, call, deadline, method::Method},
 };
 
 /// The headers that are passed on, and their names as metadata.
-const METADATA: [(&str, &str); 5] = [
+const METADATA: [(&str, &str); 6] = [
     ("authorization", "authorization"),
     ("grpc-metadata-authorization", "authorization"),
     ("grpc-metadata-token", "token"),
     ("grpc-metadata-hasleader", "hasleader"),
     ("traceparent", "traceparent"),
+    (deadline::TIMEOUT, deadline::TIMEOUT),
 ];
 
 /// Answers a request for `route`.
@@ -97,15 +99,27 @@ impl JsonCall {
         Some(Self { method, rpc: schema::rpc(method.path())?, metadata })
     }
 
+    /// Unlike gRPC, etcd's gateway takes any number of digits, and 0 for no timeout.
+    fn take_timeout(&mut self) -> Result<Option<Duration>, Status> {
+        let value = self.metadata.remove(deadline::TIMEOUT);
+        let Some(value) = value.filter(|value| !value.is_empty()) else { return Ok(None) };
+        let text = value.as_bytes();
+        let timeout = deadline::parse(text).ok_or_else(|| {
+            Status::invalid_argument(format!("invalid grpc-timeout: {}", text.escape_ascii()))
+        })?;
+        Ok(Some(timeout).filter(|timeout| !timeout.is_zero()))
+    }
+
     /// Reads the first request from `json` and makes the call.
     ///
     /// # Errors
     /// That request is malformed, too large or too slow. What the call itself has against it is among the answers.
     async fn start<B: Backend>(
-        self,
+        mut self,
         front: &Arc<Front<B>>,
         json: Pieces,
     ) -> Result<Answers, Status> {
+        let (timeout, begun) = (self.take_timeout()?, Instant::now());
         let turn = front.admission.gateway_calls.acquire(front.client, 1);
         let place = turn.map_err(ServerError::from)?.await;
         let requests = Requests::new(front, self.rpc.request, json);
@@ -116,6 +130,10 @@ impl JsonCall {
         };
         let mut request = Request::new(requests::CallBody(messages));
         *request.uri_mut() = Uri::from_static(self.rpc.path);
+        let left = timeout.map(|timeout| deadline::format(timeout.saturating_sub(begun.elapsed())));
+        if let Some(left) = left.and_then(|left| left.try_into().ok()) {
+            self.metadata.insert(deadline::TIMEOUT, left);
+        }
         *request.headers_mut() = self.metadata;
         let response = call::serve(Arc::clone(front), request).await;
         Ok(Answers::new(

@@ -16,7 +16,10 @@ use parking_lot::Mutex;
 use super::body::Inbox;
 use crate::{
     accounts::{Charge, SMALL_BYTES},
-    grpc::body::{ReplyBody, success},
+    grpc::{
+        body::{ReplyBody, success},
+        deadline::Deadline,
+    },
 };
 
 /// What the library needs to queue a frame, and its call if that has ended.
@@ -81,6 +84,7 @@ impl OpenCall {
         reply: &mut SendResponse<Piece>,
     ) -> Result<(), H2Error> {
         let (head, mut body) = response.into_parts();
+        let deadline = head.extensions.get::<Deadline>().copied().unwrap_or_default();
         let mut response = Response::from_parts(head, ());
         if let ReplyBody::Plain(bytes) = &body {
             response.headers_mut().entry(CONTENT_LENGTH).or_insert(HeaderValue::from(bytes.len()));
@@ -102,7 +106,7 @@ impl OpenCall {
                 Err(other) => break other.into_trailers().ok(),
             };
             let charge = matches!(body, ReplyBody::Stream(_)).then(|| self.charge_piece(&bytes));
-            self.room(&mut stream).await?;
+            deadline.limit(pin!(self.room(&mut stream))).await.map_err(|_| Reason::CANCEL)??;
             if charge.is_none() && body.made_bytes() == 0 {
                 stream.send_data(Piece { bytes, _charge: Some(self.charge) }, false)?;
                 break matches!(body, ReplyBody::Success).then(success);

@@ -84,13 +84,15 @@ fn name(key: u8) -> String {
 }
 
 impl Run {
-    fn new() -> Self {
+    fn new(revision_changes_max: usize) -> Self {
         let limits = WatchLimits {
             ring_revisions_max: 6,
             pull_bytes_max: 1500,
             response_bytes_max: 300,
             revision_events_max: 4,
             previous_bytes_max: 20,
+            revision_changes_max,
+            slice_steps: 2,
             ..WatchLimits::default()
         };
         let mut world = World::new(limits);
@@ -214,8 +216,14 @@ impl Run {
             let create = event.r#type == 0 && kv.create_revision == kv.mod_revision;
             let before = self.world.past.newest(&kv.key, kv.mod_revision);
             let known = kv.mod_revision > self.world.past.compact_revision();
-            let expected = (seen.request.prev_kv && !create && known).then_some(before).flatten();
-            assert_eq!(event.prev_kv, expected);
+            let expected = (seen.request.prev_kv && !create).then_some(before).flatten();
+            // A large revision may have been compacted after this event's slice.
+            let changes = self.world.past.since(kv.mod_revision);
+            let changes =
+                changes.take_while(|it| it.kv.as_ref().unwrap().mod_revision == kv.mod_revision);
+            let is_large = changes.count() > client.stream.limits.revision_changes_max;
+            let is_kept = known || (is_large && event.prev_kv.is_some());
+            assert_eq!(event.prev_kv, expected.filter(|_| is_kept));
             seen.events.push(Event { prev_kv: None, ..event.clone() });
         }
         if let Some(last) = response.events.last() {
@@ -272,12 +280,12 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 800, failure_persistence: None, ..ProptestConfig::default() })]
 
     /// The rules of watches (`docs/etcd-semantics.md`), in any order
     #[test]
-    fn every_watcher_gets_exactly_its_events(steps in prop::collection::vec(step(), 1..120)) {
-        let mut run = Run::new();
+    fn every_watcher_gets_exactly_its_events(steps in prop::collection::vec(step(), 1..120), changes_max in 1..5_usize) {
+        let mut run = Run::new(changes_max);
         for step in &steps {
             run.step(step);
         }

@@ -9,7 +9,10 @@ use quorate_proto::{
 };
 
 use super::super::{History, StreamId, WatchHub, WatchLimits, WatchStream};
-use crate::{ReadError, RequestError, RevisionEvents};
+use crate::{
+    Budget, ChangeSearch, KeyRange, LargeRevision, ReadError, RequestError, RevisionEvents,
+    TakeEvent,
+};
 
 /// Every revision ever made, in a list.
 #[derive(Debug, Default)]
@@ -56,13 +59,14 @@ impl History for Past {
         from: i64,
         revisions_max: usize,
         bytes_max: usize,
+        changes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
         if from < self.compact_revision {
             return Err(RequestError::Compacted.into());
         }
         let mut bytes = 0;
         let within = |entry: &&Arc<RevisionEvents>| {
-            let fits = bytes <= bytes_max;
+            let fits = bytes <= bytes_max && entry.changes() <= changes_max;
             bytes += super::super::ring::size_bytes(entry);
             fits
         };
@@ -71,6 +75,32 @@ impl History for Past {
         let run_bytes = run.iter().map(|entry| super::super::ring::size_bytes(entry)).sum();
         self.most_read_bytes.set(self.most_read_bytes.get().max(run_bytes));
         Ok(run)
+    }
+
+    fn large_revision(&self, from: i64, max: usize) -> Result<Option<LargeRevision>, ReadError> {
+        let first = self.revisions.iter().find(|entry| entry.revision >= from);
+        Ok(first.filter(|entry| entry.changes() > max).map(|entry| LargeRevision {
+            revision: entry.revision,
+            changes: entry.changes().try_into().unwrap(),
+        }))
+    }
+
+    /// One change at a time.
+    fn search(
+        &self,
+        search: &mut ChangeSearch,
+        keys: KeyRange<'_>,
+        budget: &mut Budget,
+        take: &mut TakeEvent<'_>,
+    ) -> Result<bool, ReadError> {
+        assert!(search.revision.revision >= self.compact_revision);
+        let event = self.since(search.revision.revision).nth(search.subs.start as usize).unwrap();
+        budget.spend_steps(1);
+        if keys.contains(&event.kv.as_ref().unwrap().key) {
+            take(event.clone(), budget)?;
+        }
+        search.subs.start += 1;
+        Ok(search.subs.start == search.revision.changes)
     }
 
     fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {
