@@ -23,8 +23,8 @@ def run(binary, etcdctl, port, flips, seed):
         expected = fill(server, pristine)
         for _ in range(flips):
             damaged = Path(home) / "damaged"
-            shutil.copytree(pristine, damaged)
-            file, offset = flip(damaged, chance)
+            shutil.copytree(pristine, damaged, symlinks=True)
+            file, offset = flip(damaged / "member/quorate", chance)
             verdict, said = judge(server, damaged, expected, file)
             counts[verdict] += 1
             if verdict in ("wrong", "unclear"):

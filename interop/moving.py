@@ -205,7 +205,9 @@ def one_member_killed_there_and_back(site):
     (site.first.dir / "member.etcd").mkdir()
     (site.first.dir / "restoring").touch()
     assert ok(site.quorate, "export", "--data-dir", site.first.dir, site.home / "again.db").split()[-1] == copied.split()[-1]
-    refused("move it away", site.ours, *site.flags(site.first))
+    site.start(site.ours)
+    site.expect(before)
+    assert (site.first.dir / "superseded-1/member.etcd").is_dir()
 
     site.restore(site.etcdutl, "snapshot", "restore", file)
     site.start(site.etcd)
@@ -241,6 +243,23 @@ def backups_restore_as_in_etcd(site):
     assert pictures[0] == pictures[1], "a bump differs from etcd's"
 
 
+def member_directory_is_swapped(site: Site) -> None:
+    """The restore onto a mounted volume, twice with each etcdutl."""
+    file, beside, member = site.home / "saved.db", site.home / "beside", site.first.dir / "member"
+    site.start(site.ours)
+    site.ctl("put", "key", "saved")
+    site.ctl("snapshot", "save", file)
+    for utl in (site.etcdutl, site.etcdutl, site.our_utl, site.our_utl):
+        site.ctl("put", "key", "later")
+        site.stop()
+        ok(utl, "snapshot", "restore", file, *(beside if part == site.first.dir else part for part in site.who(site.first)))
+        shutil.rmtree(member)
+        (beside / "member").rename(member)
+        shutil.rmtree(beside)
+        site.start(site.ours)
+        assert site.ctl("get", "key", "--print-value-only").strip() == "saved", f"stale data after a restore by {utl}"
+
+
 def kills(site, *arguments, prepare):
     """Runs quorate, killed at its first sync, then at its second, and so on until it gets through. Yields after each kill."""
     for sync in itertools.count(1):
@@ -267,7 +286,7 @@ def killed_at_every_sync(site):
 
     def make_member(*arguments, prepare):
         for _ in kills(site, *arguments, prepare=prepare):
-            # Only the last sync finds it done.
+            # Only the syncs that move the files into member/ find it done.
             again = call(site.quorate, *arguments)
             assert again.returncode == 0 or "not empty" in again.stderr, again.stderr
             assert ok(site.quorate, "export", "--data-dir", data, site.home / "check.db").split()[-1] == hashed
@@ -293,7 +312,13 @@ def killed_at_every_sync(site):
     make_member("snapshot", "restore", file, "--bump-revision", 0, *site.who(site.first), prepare=lambda: shutil.rmtree(data))
 
 
-STORIES = {three_members_there_and_back: 3, one_member_killed_there_and_back: 1, backups_restore_as_in_etcd: 1, killed_at_every_sync: 1}
+STORIES = {
+    three_members_there_and_back: 3,
+    one_member_killed_there_and_back: 1,
+    backups_restore_as_in_etcd: 1,
+    member_directory_is_swapped: 1,
+    killed_at_every_sync: 1,
+}
 
 
 def run(programs, port):

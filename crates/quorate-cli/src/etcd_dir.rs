@@ -2,7 +2,9 @@
 //!
 //! etcd's files are never changed or removed. Before the restore beside them is finished, `member` is renamed to `member.etcd`, and a file
 //! takes its name: an etcd that is started there by mistake fails, where it would serve old data, or none. As long as the restore is not
-//! finished, `member.etcd` is still the member.
+//! finished, `member.etcd` is still the member. Afterwards `member` is Quorate's ([`member_dir`]).
+//!
+//! etcd's files in `member` supersede an earlier member of Quorate in the same directory, which is kept aside.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -17,12 +19,14 @@ use quorate_host::Seeding;
 use quorate_kv::{Applied, Store};
 use quorate_storage::vfs::{RealVfs, Vfs};
 
-use crate::progress::{
-    files::{self, Metered},
-    stages,
+use crate::{
+    member_dir::{self, GUARDS, MEMBER},
+    progress::{
+        files::{self, Metered},
+        stages,
+    },
 };
 
-const MEMBER: &str = "member";
 const SET_ASIDE: &str = "member.etcd";
 const DATABASE: &str = "snap/db";
 const NOTE: &str = "This directory is Quorate's. etcd's files are in member.etcd, as they were before the import.\n";
@@ -38,7 +42,9 @@ pub(crate) struct EtcdDir {
 impl EtcdDir {
     /// Whether `dir` has files of etcd, in use or set aside.
     pub(crate) fn is_in(dir: &Path) -> bool {
-        [MEMBER, SET_ASIDE].iter().any(|name| dir.join(name).is_dir())
+        GUARDS.iter().any(|name| dir.join(name).is_dir())
+            || (dir.join(SET_ASIDE).is_dir() && dir.join(MEMBER).exists())
+            || Self::is_member(dir)
     }
 
     /// Whether `dir` holds a member of etcd that is not imported yet.
@@ -89,12 +95,19 @@ impl EtcdDir {
         &self,
         load: impl FnOnce(Box<dyn Engine>) -> Result<Store>,
     ) -> Result<Restored> {
-        if [MEMBER, SET_ASIDE].iter().all(|name| self.dir.join(name).is_dir()) {
+        let (disk, member) = (Arc::new(RealVfs) as _, self.member.successor()?);
+        // Nothing kept etcd from founding an empty cluster beside the files of release 91dd2a3.
+        let may_be_mistake = !self.member.is_restored() && !self.dir.join(SET_ASIDE).is_dir();
+        if may_be_mistake && member_dir::is_flat_member(&self.dir) {
             bail!(
-                "{} has {SET_ASIDE} of an earlier import beside {MEMBER}: move it away",
+                "{} holds a member of Quorate, and in {MEMBER} one of etcd that has run. To keep Quorate's, move {MEMBER} away; to keep \
+                 etcd's, move all else away",
                 self.dir.display()
             );
         }
+        let earlier_import: &[&str] =
+            if self.dir.join(MEMBER).is_dir() { &[SET_ASIDE] } else { &[] };
+        member_dir::vacate(&self.dir, earlier_import)?;
         let load = |engine| {
             let store = load(engine)?;
             self.set_aside().with_context(|| {
@@ -102,8 +115,9 @@ impl EtcdDir {
             })?;
             Ok(store)
         };
-        let (disk, member) = (Arc::new(RealVfs) as _, self.member.successor()?);
-        stages::follow(|meter| restore(&disk, &self.dir, member, load, meter))
+        let restored = stages::follow(|meter| restore(&disk, &self.dir, member, load, meter))?;
+        member_dir::arrange(&self.dir)?;
+        Ok(restored)
     }
 
     fn set_aside(&self) -> std::io::Result<()> {

@@ -14,6 +14,7 @@ mod flags;
 mod log;
 mod logging;
 mod manual;
+mod member_dir;
 mod output;
 mod progress;
 mod server;

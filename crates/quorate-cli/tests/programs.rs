@@ -37,6 +37,9 @@ mod process;
 #[path = "programs/releases.rs"]
 mod releases;
 #[cfg(test)]
+#[path = "programs/runbooks.rs"]
+mod runbooks;
+#[cfg(test)]
 #[path = "programs/server.rs"]
 mod server;
 #[cfg(test)]

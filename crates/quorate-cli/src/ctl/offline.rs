@@ -177,6 +177,7 @@ fn open_by(
     open: fn(&Arc<dyn Vfs>, &Path) -> anyhow::Result<StoppedMember>,
     data_dir: &Path,
 ) -> anyhow::Result<StoppedMember> {
+    let data_dir = &crate::member_dir::locate(data_dir)?;
     let open = || open(&(Arc::new(Metered(RealVfs)) as _), data_dir);
     files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_server::ServerConfig;
 
-use crate::etcd_dir::EtcdDir;
+use crate::{etcd_dir::EtcdDir, member_dir};
 
 /// Names that file. A variable, since flags do not count beside a configuration file, and the file is the operator's.
 const VARIABLE: &str = "QUORATE_HAS_SERVED";
@@ -15,7 +15,7 @@ const VARIABLE: &str = "QUORATE_HAS_SERVED";
 /// Whether `data_dir` is a member's, ours or etcd's. Other files say nothing: a new file system has some, and a first start may have
 /// been cut short.
 pub(crate) fn holds_member(data_dir: &Path) -> bool {
-    data_dir.join("identity").exists() || EtcdDir::is_member(data_dir)
+    member_dir::holds_member(data_dir) || EtcdDir::is_member(data_dir)
 }
 
 /// # Errors

@@ -99,6 +99,9 @@ pub(crate) fn run(
     let peer_tls = open(&tls.peer).context("set up TLS between members")?;
     let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
     crate::etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
+    warn_if_open_to_others(data_dir);
+    let config =
+        &ServerConfig { data_dir: crate::member_dir::arrange(data_dir)?, ..config.clone() };
     let Ok(known_damage) = replacing::make_up_for_noted(config, &news) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, console, &sender) {
@@ -161,7 +164,6 @@ impl Server {
         let kept = Remains::find(&(Arc::new(RealVfs) as _), &config.data_dir);
         logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
         try_addresses(config)?;
-        warn_if_open_to_others(&config.data_dir);
         let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
         tell_breakable(config, &metrics);
         metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());

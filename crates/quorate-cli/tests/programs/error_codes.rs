@@ -259,6 +259,7 @@ fn directories(all: &Provoked) {
     });
     fs::write(&backup, "short").unwrap();
     all.check(&restore(&other), "cut short", "backup-damaged");
+    fs::remove_dir_all(other.join("member")).unwrap();
     fs::create_dir_all(other.join("member/snap")).unwrap();
     let held = fs::File::create(other.join("member/snap/db")).unwrap();
     held.lock().unwrap();
@@ -268,7 +269,8 @@ fn directories(all: &Provoked) {
 
 /// `start` starts the member that has stopped in `dir`.
 fn changed_files(all: &Provoked, dir: &Path, start: &str) {
-    let (segment, identity) = (dir.join("wal/0000000000000001.wal"), dir.join("identity"));
+    let home = dir.join("member/quorate");
+    let (segment, identity) = (dir.join("wal/0000000000000001.wal"), home.join("identity"));
     with_bytes(&identity, 30, b"?", || all.check(start, "identity", "directory-damaged"));
     with_bytes(&segment, 4096, b"damage", || {
         all.check(&format!("log verify {}", text(dir)), "1 of 1", "directory-damaged");
@@ -289,7 +291,7 @@ fn changed_files(all: &Provoked, dir: &Path, start: &str) {
     fs::remove_file(&identity).unwrap();
     all.check(start, "identity", "directory-lost");
     fs::write(&identity, own).unwrap();
-    fs::remove_dir_all(dir.join("state")).unwrap();
+    fs::remove_dir_all(home.join("state")).unwrap();
     all.check(start, "state/", "directory-lost");
 }
 

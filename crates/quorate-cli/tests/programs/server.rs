@@ -168,7 +168,10 @@ fn a_member_that_asks_to_be_replaced_stops_when_it_is_told_to() {
     for _ in 0..2 {
         let (status, said) = run_until("files of this member are damaged");
         assert!(status.success(), "{said}");
-        assert!(home.path().join("damaged").exists(), "the others may replace it meanwhile");
+        assert!(
+            home.path().join("member/quorate/damaged").exists(),
+            "the others may replace it meanwhile"
+        );
     }
 }
 

@@ -4,17 +4,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use quorate_backup::{Database, Export, Provenance, Restored, hash_kv, restore};
+use quorate_backup::{Database, Export, Provenance, Restored, hash_kv};
 use quorate_engine::Engine;
 use quorate_kv::{Applied, HashKv, Store};
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_storage::vfs::{RealVfs, Vfs};
 use tempfile::TempDir;
 
-use super::{
-    disk,
-    restore::{MemberArgs, tell_members},
-};
+use super::restore::{MemberArgs, tell_members};
 use crate::{
     Failure,
     ctl::{
@@ -24,6 +21,7 @@ use crate::{
         snapshot,
     },
     etcd_dir::EtcdDir,
+    member_dir::restore,
     output,
     progress::{
         files::{self, Metered, Traffic},
@@ -130,7 +128,7 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
     } else {
         source.check_new_cluster(member)?;
         let member = member.new_member(0)?;
-        stages::follow(|meter| restore(&disk(), &data_dir, member, load, meter))?
+        stages::follow(|meter| restore(&data_dir, member, load, meter))?
     };
     tell_members(&restored);
     tell("Imported into", &data_dir, hash)?;
@@ -174,7 +172,8 @@ impl Source {
         let ids = |of: Provenance| of.members.into_iter().map(|it| (it.id, it.is_learner));
         ensure!(
             ids(provenance).eq(ids(replaced.member.provenance())),
-            "the source has other members than the etcd in --data-dir: import into an empty directory"
+            "the source has other members than the etcd in --data-dir: import into an empty directory. A snapshot of etcd before 3.6 may \
+             also name former members: then import a file of `quorate export`"
         );
         let Applied { index, term } = replaced.member.last();
         // A snapshot of etcd 3.4 has no term, and only what was committed.

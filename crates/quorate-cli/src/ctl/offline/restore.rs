@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use quorate_backup::{Database, NewMember, Restored, restore};
+use quorate_backup::{Database, NewMember, Restored};
 use quorate_server::{ServerConfig, identity};
 use quorate_storage::vfs::RealVfs;
 
@@ -13,6 +13,7 @@ use crate::{
     ctl::args::bad_arguments,
     etcd_dir::EtcdDir,
     flags, logging,
+    member_dir::restore,
     progress::{
         files::{self, Metered},
         stages,
@@ -78,7 +79,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     tracing::info!(path = %file.display(), "data-dir" = %data_dir.display(), "restoring snapshot");
     let database = args.member.open(file)?;
     let load = |engine| super::load(&database, engine);
-    let restored = stages::follow(|meter| restore(&super::disk(), &data_dir, member, load, meter))?;
+    let restored = stages::follow(|meter| restore(&data_dir, member, load, meter))?;
     let revision = restored.hash.hash_revision;
     if args.bump_revision > 0 {
         tracing::info!(

@@ -67,7 +67,7 @@ impl Nemesis<'_> {
         let dir = self.cluster.members[victim].dir.clone();
         let kept = dir.with_extension("kept");
         disk::copy(&dir, &kept)?;
-        let flip = disk::flip(&dir, &mut self.dice)?;
+        let flip = disk::flip(&dir.join("member/quorate"), &mut self.dice)?;
         self.cluster.restart(victim, &[("ETCD_REPLACE_DAMAGED", "false".to_owned())])?;
         let came = self.suffer(victim, &flip).await;
         self.cluster.members[victim].kill();

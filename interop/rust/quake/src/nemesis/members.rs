@@ -101,7 +101,7 @@ impl Nemesis<'_> {
         member.kill();
         disk::damage_log(&member.dir)?;
         // It may have been replaced before, and there is only one day.
-        let _ = fs::remove_file(member.dir.join("replaced"));
+        let _ = fs::remove_file(member.dir.join("member/quorate/replaced"));
         let url = tls::url(member.advertised);
         let other = (victim + 1) % self.cluster.members.len();
         let mut client = connect(&tls::url(self.cluster.members[other].client)).await?;

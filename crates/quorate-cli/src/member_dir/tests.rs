@@ -1,0 +1,193 @@
+//! Each runbook, stopped before each step and run again. Files hold the name of their member.
+
+use std::cell::Cell;
+
+use super::*;
+
+const FILES: [&str; 4] = ["wal/1.wal", "state/state", "members", "identity"];
+
+fn write_member(dir: &Path, name: &str) {
+    for file in FILES {
+        let path = dir.join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, name).unwrap();
+    }
+}
+
+/// The content of each of [`FILES`]; `-` for a missing one.
+fn read_member(dir: &Path) -> String {
+    FILES.map(|file| fs::read_to_string(dir.join(file)).unwrap_or("-".into())).join(" ")
+}
+
+fn arranged(dir: &Path, name: &str) {
+    write_member(dir, name);
+    arrange(dir).unwrap();
+}
+
+/// Puts the `member/` of another data directory in place.
+fn swap_in(dir: &Path, name: &str) {
+    let beside = tempfile::tempdir_in(dir.parent().unwrap()).unwrap();
+    arranged(beside.path(), name);
+    if dir.join(MEMBER).exists() {
+        fs::remove_dir_all(dir.join(MEMBER)).unwrap();
+    }
+    fs::rename(beside.path().join(MEMBER), dir.join(MEMBER)).unwrap();
+}
+
+/// As release 91dd2a3 rewrites a file: the rename replaces the link.
+fn rewrite(dir: &Path, file: &str, content: &str) {
+    fs::write(dir.join("draft"), content).unwrap();
+    fs::rename(dir.join("draft"), dir.join(file)).unwrap();
+}
+
+/// After `prepare`, both layouts show `served`, and the superseded files are `kept`.
+#[track_caller]
+fn check(prepare: impl Fn(&Path), served: &str, kept: Option<(&str, &str)>) {
+    for steps in 0..100_u32 {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("data");
+        prepare(&dir);
+        let left = Cell::new(steps);
+        let before_step = || left.get().checked_sub(1).map(|it| left.set(it));
+        let before_step = || before_step().ok_or(io::Error::other("crash"));
+        let first = Layout { dir: &dir, before_step: &before_step }.arrange();
+        let home = arrange(&dir).unwrap();
+        assert_eq!([read_member(&home), read_member(&dir)], [served; 2], "after {steps} steps");
+        assert_eq!(read_member(&locate(&dir).unwrap()), served);
+        if let Some((path, content)) = kept {
+            assert_eq!(read_member(&dir.join(path)), content, "after {steps} steps");
+        }
+        let exists = ["superseded-1", "superseded-2"].map(|name| dir.join(name).exists());
+        assert_eq!(exists, [kept.is_some(), false], "after {steps} steps");
+        if first.is_ok() {
+            return;
+        }
+    }
+    panic!("it never finishes");
+}
+
+#[test]
+fn flat_directory_moves_into_member() {
+    check(|dir| write_member(dir, "a"), "a a a a", None);
+    let imported = |dir: &Path| {
+        write_member(dir, "a");
+        fs::write(dir.join(MEMBER), "note").unwrap();
+    };
+    check(imported, "a a a a", None);
+    check(|_| {}, "- - - -", None);
+}
+
+#[test]
+fn swapped_member_is_served() {
+    let swapped = |dir: &Path| {
+        arranged(dir, "a");
+        swap_in(dir, "b");
+    };
+    check(swapped, "b b b b", None);
+    let only_member = |dir: &Path| {
+        fs::create_dir(dir).unwrap();
+        swap_in(dir, "b");
+    };
+    check(only_member, "b b b b", None);
+}
+
+#[test]
+fn member_moved_beside_flat_files_supersedes_them() {
+    let prepare = |dir: &Path| {
+        write_member(dir, "a");
+        swap_in(dir, "b");
+    };
+    check(prepare, "b b b b", Some(("superseded-1", "a a a a")));
+}
+
+#[test]
+fn member_moved_away_leaves_an_empty_directory_and_can_return() {
+    let away = |dir: &Path| {
+        arranged(dir, "a");
+        fs::rename(dir.join(MEMBER), dir.join("member.bak")).unwrap();
+        assert!(!holds_member(dir));
+        assert_eq!(read_member(&locate(&dir.join("member.bak")).unwrap()), "a a a a");
+    };
+    check(away, "- - - -", None);
+    let back = |dir: &Path| {
+        away(dir);
+        write_member(&arrange(dir).unwrap(), "b");
+        fs::remove_dir_all(dir.join(MEMBER)).unwrap();
+        fs::rename(dir.join("member.bak"), dir.join(MEMBER)).unwrap();
+    };
+    check(back, "a a a a", None);
+}
+
+#[test]
+fn deleting_snap_and_wal_wipes_the_member() {
+    let without = |guards: &'static [&str]| {
+        move |dir: &Path| {
+            arranged(dir, "a");
+            for guard in guards {
+                fs::remove_file(dir.join(guard)).unwrap();
+            }
+        }
+    };
+    check(without(&GUARDS), "- - - -", Some(("superseded-1/quorate", "a a a a")));
+    check(without(&["member/wal"]), "a a a a", None);
+}
+
+#[test]
+fn files_written_after_a_rollback_count_only_for_their_member() {
+    let rolled_back = |dir: &Path| {
+        arranged(dir, "a");
+        rewrite(dir, IDENTITY, "new");
+    };
+    check(rolled_back, "a a a new", None);
+    let kept = Some(("superseded-1", "- - - new"));
+    let swapped = |dir: &Path| {
+        rolled_back(dir);
+        swap_in(dir, "b");
+    };
+    check(swapped, "b b b b", kept);
+    let removed = |dir: &Path| {
+        rolled_back(dir);
+        fs::remove_dir_all(dir.join(MEMBER)).unwrap();
+    };
+    check(removed, "- - - -", kept);
+}
+
+#[test]
+fn copy_that_followed_the_links_is_served_from_its_top() {
+    let prepare = |dir: &Path| {
+        arranged(dir, "a");
+        linked().for_each(|name| fs::remove_file(dir.join(name)).unwrap());
+        write_member(dir, "new");
+    };
+    check(prepare, "new new new new", Some(("superseded-1", "- - - -")));
+}
+
+#[test]
+fn log_on_another_disk_stays_there() {
+    let prepare = |dir: &Path| {
+        write_member(dir, "a");
+        fs::rename(dir.join("wal"), dir.join("../disk")).unwrap();
+        symlink("../disk", dir.join("wal")).unwrap();
+    };
+    check(prepare, "a a a a", None);
+}
+
+#[test]
+fn directory_in_use_is_not_moved() {
+    let root = tempfile::tempdir().unwrap();
+    write_member(root.path(), "a");
+    let _held = RealVfs.lock(&root.path().join("wal").join(LOCK)).unwrap();
+    for refused in [arrange(root.path()).map(drop), vacate(root.path(), &[])] {
+        assert!(refused.unwrap_err().to_string().contains("in use by another process"));
+    }
+    assert!(is_flat_member(root.path()));
+}
+
+#[test]
+fn vacating_keeps_the_member_and_removes_the_links() {
+    let root = tempfile::tempdir().unwrap();
+    arranged(root.path(), "a");
+    vacate(root.path(), &[]).unwrap();
+    assert_eq!(read_member(&root.path().join("superseded-1/quorate")), "a a a a");
+    assert!(!Layout::of(root.path()).has_links());
+}
