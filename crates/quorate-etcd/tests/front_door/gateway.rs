@@ -314,12 +314,18 @@ async fn a_slow_first_head_has_seconds_and_an_idle_connection_minutes() {
 #[test]
 fn large_deletion_is_one_line() {
     use quorate_kv::Command;
-    use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+    use quorate_proto::etcdserverpb::{
+        DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, request_op::Request,
+    };
     const KEYS: usize = 33_000;
     let home = Home::open();
-    for number in 0..KEYS {
+    let put = |number| {
         let put = PutRequest { key: format!("a{number}").into(), ..Default::default() };
-        home.server.apply(&Command::Put(put)).unwrap();
+        RequestOp { request: Some(Request::RequestPut(put)) }
+    };
+    for first in (0..KEYS).step_by(3000) {
+        let success = (first..first + 3000).map(put).collect();
+        home.server.apply(&Command::Txn(TxnRequest { success, ..Default::default() })).unwrap();
     }
     let mut client = Client::new(&home);
     let watch = r#"{"create_request":{"key":"YQ==","range_end":"Yg==","prev_kv":true}}"#;
