@@ -26,12 +26,11 @@ pub(crate) fn wrap(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = content.len().to_be_bytes().into_iter().skip_while(|byte| *byte == 0);
     let mut value = vec![tag];
-    match u8::try_from(content.len()) {
-        Ok(short @ ..0x80) => value.push(short),
-        _ => {
-            value.push(length.clone().fold(0x80, |count, _| count + 1));
-            value.extend(length);
-        }
+    if let Ok(short @ ..0x80) = u8::try_from(content.len()) {
+        value.push(short);
+    } else {
+        value.push(length.clone().fold(0x80, |count, _| count + 1));
+        value.extend(length);
     }
     value.extend(content);
     value

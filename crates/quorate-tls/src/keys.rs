@@ -61,13 +61,12 @@ pub fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, KeyError> {
 /// [`KeyError`].
 pub fn public_key(file: &[u8]) -> Result<Vec<u8>, KeyError> {
     let text = text(file).replace(" RSA PUBLIC KEY-----", " PUBLIC KEY-----");
-    let key = match SubjectPublicKeyInfoDer::from_pem_slice(text.as_bytes()) {
-        Ok(key) => key.to_vec(),
-        Err(_) => {
-            let der = CertificateDer::from_pem_slice(text.as_bytes())
-                .map_err(|error| cause(&error, "public key or certificate"))?;
-            certificate::parse(&der).map_err(|_| KeyError::Malformed)?.public_key().raw.to_vec()
-        }
+    let key = if let Ok(key) = SubjectPublicKeyInfoDer::from_pem_slice(text.as_bytes()) {
+        key.to_vec()
+    } else {
+        let der = CertificateDer::from_pem_slice(text.as_bytes())
+            .map_err(|error| cause(&error, "public key or certificate"))?;
+        certificate::parse(&der).map_err(|_| KeyError::Malformed)?.public_key().raw.to_vec()
     };
     if let Ok((_, info)) = SubjectPublicKeyInfo::from_der(&key) {
         if let Ok(PublicKey::RSA(rsa)) = info.parsed() {

@@ -160,7 +160,8 @@ impl Trust {
             .find(|(_, (anchor, _))| ptr::addr_eq(*anchor, path.anchor()))
             .ok_or(CertificateError::UnknownIssuer)?;
         self.check_not_revoked(position)?;
-        let intermediates: Vec<_> = path.intermediate_certificates().map(|it| it.der()).collect();
+        let intermediates: Vec<_> =
+            path.intermediate_certificates().map(webpki::Cert::der).collect();
         let issuers = intermediates.iter().map(|der| &**der).chain([&**root]);
         for (depth, der) in issuers.enumerate() {
             let issuer = parse(der)?;

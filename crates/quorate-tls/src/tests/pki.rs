@@ -70,7 +70,7 @@ impl Party {
         adjust: impl FnOnce(&mut CertificateParams),
     ) -> Self {
         let party = self.issue(name, adjust);
-        Party { der: self.as_version_1(&party.der), ..party }
+        Self { der: self.as_version_1(&party.der), ..party }
     }
 
     /// A certificate or a list without its version and extensions, signed anew.
