@@ -2,16 +2,18 @@
 //!
 //! [`table`] has one row for each flag that etcd 3.7 knows and a few it knew earlier: what it sets, or why it has no effect
 //! here. Order of strength: flag, then variable, then default; a config file makes both be ignored, as in etcd. Every error
-//! names the flag (or variable, or file and key) and the value. Sources: `etcd --help` of 3.7.2 and its behaviour.
+//! names the flag (or variable, or file and key) and the value, unless that is secret. Sources: `etcd --help` of 3.7.2 and its behaviour.
 //!
 //! This module turns text into a [`Settings`]; it starts nothing.
 
 mod command_line;
 mod config_file;
 mod in_force;
+mod secrets;
 mod settings;
 mod table;
 mod tls;
+mod unused;
 mod upkeep;
 mod values;
 
@@ -20,14 +22,16 @@ use std::{collections::BTreeMap, ffi::OsString, path::Path};
 use quorate_console::SettingInForce;
 use quorate_server::ServerConfig;
 
-use crate::{discovery::Discovery, logging::LogConfig};
+use crate::{discovery::Discovery, logging::LogConfig, terminal};
 use command_line::Given;
 use config_file::Setting;
+use secrets::shown;
 use settings::Draft;
 pub(crate) use settings::first_members;
 use table::{Effect, Flag, Kind};
 pub(crate) use tls::TlsPlans;
-pub(crate) use values::{cluster, duration};
+use unused::Loss;
+pub(crate) use values::{cluster, duration, go_integer};
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -75,13 +79,18 @@ pub(crate) fn read(
     let environment = etcd_variables(environment)?;
     let mut draft = Draft::default();
     draft.upkeep.changes_need_connections = program == "etcd";
-    let file = given.value("config-file").or_else(|| environment.get(&variable("config-file")));
-    if let Some(path) = file {
-        let place = given.value("config-file").map_or("ETCD_CONFIG_FILE", |_| "--config-file");
-        draft.origins.note("config-file", path, place);
-    }
-    match file {
-        Some(path) => apply_file(&mut draft, Path::new(path), &given, &environment)?,
+    let files = [
+        (given.value("config-file"), "--config-file"),
+        (environment.get(&variable("config-file")), "ETCD_CONFIG_FILE"),
+    ];
+    match files
+        .into_iter()
+        .find_map(|(path, place)| Some((path.filter(|it| !it.is_empty())?, place)))
+    {
+        Some((path, place)) => {
+            draft.origins.note("config-file", path, place);
+            apply_file(&mut draft, Path::new(path), &given, &environment)?;
+        }
         None => apply_given(&mut draft, &given, &environment)?,
     }
     if given.version {
@@ -124,7 +133,10 @@ pub(crate) fn grammar() -> clap::Command {
 }
 
 fn text(argument: OsString) -> Result<String, String> {
-    argument.into_string().map_err(|bad| format!("{}: not UTF-8", bad.display()))
+    argument.into_string().map_err(|bad| match bad.to_string_lossy() {
+        flag if flag.starts_with("--") => format!("{}: not UTF-8", secrets::name_only(&flag)),
+        _ => "a value on the command line is not UTF-8".to_owned(),
+    })
 }
 
 /// The variable that stands for a flag.
@@ -141,38 +153,43 @@ fn etcd_variables(
     });
     ours.map(|(name, value)| match value.into_string() {
         Ok(value) => Ok((name, value)),
-        Err(bad) => Err(format!("{name}={}: not UTF-8", bad.display())),
+        Err(_) => Err(format!("{name}: not UTF-8")),
     })
     .collect()
 }
 
-/// The file alone counts. What else is given is named, since whoever gave it believes that it does.
+/// The file alone counts, as in etcd. Flags and variables are reported as unused.
 fn apply_file(
     draft: &mut Draft,
     path: &Path,
     given: &Given,
     environment: &BTreeMap<String, String>,
 ) -> Result<(), String> {
-    for Setting { flag, value, place } in config_file::read(path)? {
-        match table::find(&flag) {
-            Some(flag) => apply(draft, flag, &value, &place)?,
-            None => draft.warnings.push(format!(
-                "{place}: no such setting{}",
-                table::suggestion(&flag, str::to_owned)
-            )),
+    let file = config_file::read(path)?;
+    for (loss, text) in file.unused {
+        draft.unused(loss, text)?;
+    }
+    for Setting { flag, value, items, place, .. } in file.settings.values() {
+        apply(draft, flag, value, place)?;
+        if let (Some(names), Some(items)) = (allowed_names(draft, flag.name), items) {
+            // The flag would cut "Example, Inc." in two, and let in a certificate of "Example".
+            names.clone_from(items);
         }
     }
-    let flags = given.values.iter().filter(|(name, _)| *name != "config-file");
-    let flags = flags.map(|(name, value)| format!("--{name}={value}"));
-    let is_setting = |name: &str| {
-        name != variable("config-file") && table::flags().any(|flag| variable(flag.name) == name)
-    };
-    let variables =
-        environment.iter().filter(|(name, value)| is_setting(name) && !value.is_empty());
-    let variables = variables.map(|(name, value)| format!("{name}={value}"));
-    let file = path.display();
-    let lost = flags.chain(variables).map(|lost| format!("{lost}: not used, only {file} counts"));
-    draft.warnings.extend(lost);
+    // With a file, etcd advertises its default URL when none is given.
+    draft.given.insert("advertise-client-urls");
+    for flag in table::flags().map(|flag| flag.name).filter(|flag| *flag != "config-file") {
+        let in_force = file.settings.get(flag).map(|setting| &*setting.value);
+        let from_variable = environment.get(&variable(flag)).filter(|value| !value.is_empty());
+        for (place, value) in
+            [(format!("--{flag}"), given.value(flag)), (variable(flag), from_variable)]
+        {
+            let Some(value) = value else { continue };
+            let text =
+                format!("{place}={}: not used, only {} counts", shown(flag, value), path.display());
+            draft.unused(Loss::of_value(flag, value, in_force), text)?;
+        }
+    }
     Ok(())
 }
 
@@ -182,24 +199,29 @@ fn apply_given(
     environment: &BTreeMap<String, String>,
 ) -> Result<(), String> {
     for (name, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
-        match table::flags().find(|flag| variable(flag.name) == *name) {
-            None => draft
-                .warnings
-                .push(format!("{name}: no such setting{}", table::suggestion(name, variable))),
-            Some(flag) => match given.value(flag.name) {
-                None => apply(draft, flag, value, name)?,
-                Some(stronger) => draft.warnings.push(format!(
-                    "{name}={value}: not used, --{}={stronger} is given too",
-                    flag.name
-                )),
-            },
-        }
+        let Some(flag) = table::flags().find(|flag| variable(flag.name) == *name) else {
+            let loss = Loss::of_name(name.trim_start_matches("ETCD_"));
+            let hint = table::suggestion(name, variable);
+            draft.unused(loss, format!("{}: no such setting{hint}", secrets::name_only(name)))?;
+            continue;
+        };
+        let Some(stronger) = given.value(flag.name) else {
+            apply_spelt_as_in_go(draft, flag, value, name)?;
+            continue;
+        };
+        let loss = Loss::of_value(flag.name, value, Some(stronger));
+        let (value, stronger) = (shown(flag.name, value), shown(flag.name, stronger));
+        draft.unused(
+            loss,
+            format!("{name}={value}: not used, --{}={stronger} is given too", flag.name),
+        )?;
     }
     for (name, value) in &given.values {
         if let Some(flag) = table::find(name) {
-            apply(draft, flag, value, &format!("--{name}"))?;
+            apply_spelt_as_in_go(draft, flag, value, &format!("--{name}"))?;
         }
         if let Some(later) = given.value(name).filter(|later| *later != value) {
+            let (value, later) = (shown(name, value), shown(name, later));
             let lost = format!("--{name}={value}: not used, --{name}={later} is given later");
             draft.warnings.push(lost);
         }
@@ -207,29 +229,72 @@ fn apply_given(
     Ok(())
 }
 
+/// Applies a flag or a variable, where a number may be written as `0x10` or `1_000`.
+fn apply_spelt_as_in_go(
+    draft: &mut Draft,
+    flag: &Flag,
+    value: &str,
+    place: &str,
+) -> Result<(), String> {
+    match go_integer(value, terminal::stands_in_for_etcd()).filter(|_| flag.is_number()) {
+        Some(number) => apply(draft, flag, &number.to_string(), place),
+        None => apply(draft, flag, value, place),
+    }
+}
+
 /// Applies one setting that came from `place`.
 fn apply(draft: &mut Draft, flag: &Flag, value: &str, place: &str) -> Result<(), String> {
-    draft.origins.note(flag.name, value, place);
+    let Flag { name, default, .. } = flag;
+    draft.origins.note(name, value, place);
     match flag.effect {
         Effect::Set(set, help) => {
-            set(draft, value).map_err(|problem| {
-                let Flag { name, default, .. } = flag;
-                format!("invalid value {value:?} for {place}: {problem}\n  --{name} {default}\n      {help}")
+            check(draft, name, value).and_then(|()| set(draft, value)).map_err(|problem| {
+                let value = secrets::quoted(name, value);
+                format!("invalid value {value} for {place}: {problem}\n  --{name} {default}\n      {help}")
             })?;
-            draft.given.insert(flag.name);
+            draft.given.insert(name);
         }
         Effect::Ignored(reason) => {
-            if flag.default.trim_matches('\'') != value {
-                draft.warnings.push(format!("{place}={value}: {reason}"));
+            if default.trim_matches('\'') != value {
+                draft.warnings.push(format!("{place}={}: {reason}", shown(name, value)));
             }
         }
         Effect::Refused(harmless, reason) => {
             if !harmless.contains(&value) {
-                return Err(format!("{place}={value} can't be served: {reason}"));
+                return Err(format!("{place}={} can't be served: {reason}", shown(name, value)));
             }
         }
     }
     Ok(())
+}
+
+/// Refuses what a flag's own parser would take for something else.
+fn check(draft: &mut Draft, flag: &str, value: &str) -> Result<(), values::Problem> {
+    // Later errors would quote it as a path.
+    if secrets::is_pem(value) {
+        return Err("give the path of a file, not its content".to_owned());
+    }
+    let restricts = flag == "host-whitelist" || allowed_names(draft, flag).is_some();
+    if restricts && !value.is_empty() && value.split(',').all(|name| name.trim().is_empty()) {
+        return Err("the list has no name, and would restrict nothing".to_owned());
+    }
+    // Typically the carriage return of an environment file that was written on Windows.
+    if ["data-dir", "initial-cluster-token"].contains(&flag) && value.contains(char::is_control) {
+        let value = secrets::quoted(flag, value);
+        draft.first_start_errors.push(format!("--{flag} {value} holds a control character"));
+    }
+    Ok(())
+}
+
+/// The names that certificates must have, if `flag` sets any.
+fn allowed_names<'d>(draft: &'d mut Draft, flag: &str) -> Option<&'d mut Vec<String>> {
+    match flag {
+        "client-cert-allowed-cn" => Some(&mut draft.client_tls.allowed_cns),
+        "client-cert-allowed-hostname" => Some(&mut draft.client_tls.allowed_hostnames),
+        "peer-cert-allowed-cn" => Some(&mut draft.peer_tls.allowed_cns),
+        "peer-cert-allowed-hostname" => Some(&mut draft.peer_tls.allowed_hostnames),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use quorate_console::SettingInForce;
 use quorate_server::ServerConfig;
 
-use super::table::{self, Effect, Flag};
-
-/// The value of a flag whose name ends so is not shown. A URL of `--discovery` holds a token.
-const SECRET_ENDINGS: [&str; 6] = ["password", "token", "secret", "user", "headers", "discovery"];
+use super::{
+    secrets::is_secret,
+    table::{self, Effect, Flag},
+};
 
 /// The last value that was given for each flag, and where.
 #[derive(Debug, Default)]
@@ -49,11 +49,6 @@ impl Origins {
 /// A flag that was experimental once sets the same under both names.
 fn present_name(flag: &'static str) -> &'static str {
     flag.strip_prefix("experimental-").filter(|name| table::find(name).is_some()).unwrap_or(flag)
-}
-
-/// A URL may have a password before an `@`.
-fn is_secret(flag: &str, value: &str) -> bool {
-    SECRET_ENDINGS.iter().any(|ending| flag.ends_with(ending)) || value.contains('@')
 }
 
 /// Some defaults follow from other settings.

@@ -11,7 +11,7 @@ use quorate_net::Limits as PeerLimits;
 use quorate_server::{AutoCompaction, BackupSchedule, ServerConfig};
 use quorate_tls::Policy;
 
-use super::{Settings, in_force::Origins, tls::TlsDraft, upkeep::UpkeepDraft, values};
+use super::{Settings, in_force::Origins, secrets, tls::TlsDraft, upkeep::UpkeepDraft, values};
 use crate::output::listed;
 use crate::{discovery::Discovery, logging::LogConfig, server::has_served::holds_member};
 
@@ -30,6 +30,8 @@ const FRAME_OVERHEAD_BYTES: usize = 64 << 10;
 pub(super) struct Draft {
     pub(super) given: BTreeSet<&'static str>,
     pub(super) warnings: Vec<String>,
+    /// Errors at a first start; warnings once the data directory holds a member.
+    pub(super) first_start_errors: Vec<String>,
     pub(super) name: String,
     pub(super) data_dir: String,
     pub(super) listen_client_urls: Vec<String>,
@@ -99,6 +101,7 @@ impl Default for Draft {
         Self {
             given: BTreeSet::new(),
             warnings: Vec::new(),
+            first_start_errors: Vec::new(),
             name: server.name,
             data_dir: String::new(),
             listen_client_urls: url(2379),
@@ -175,6 +178,10 @@ impl Draft {
         let data_dir = self.data_dir();
         let tls = self.tls(&data_dir)?;
         let was_used = holds_member(&data_dir);
+        if !was_used && !self.first_start_errors.is_empty() {
+            return Err(self.first_start_errors.join("\n"));
+        }
+        self.warnings.append(&mut self.first_start_errors);
         let joins = self.existing && !was_used;
         let auto_compaction = self.auto_compaction()?;
         let initial_cluster = self.cluster(was_used)?;
@@ -261,7 +268,7 @@ impl Draft {
         })
     }
 
-    fn check_times(&self) -> Result<(), String> {
+    fn check_times(&mut self) -> Result<(), String> {
         let (heartbeat, election) = (self.heartbeat_ms, self.election_ms);
         if heartbeat == 0 {
             return Err(format!("--heartbeat-interval must be >0 (set to {heartbeat}ms)"));
@@ -277,10 +284,11 @@ impl Draft {
             ));
         }
         if self.progress_interval < PROGRESS_INTERVAL_MIN {
-            return Err(format!(
-                "--watch-progress-notify-interval[{:?}] should be at least {PROGRESS_INTERVAL_MIN:?}",
+            self.warnings.push(format!(
+                "--watch-progress-notify-interval[{:?}] is raised to {PROGRESS_INTERVAL_MIN:?}",
                 self.progress_interval
             ));
+            self.progress_interval = PROGRESS_INTERVAL_MIN;
         }
         Ok(())
     }
@@ -371,11 +379,13 @@ pub(crate) fn first_members(
     all: Option<&str>,
 ) -> Result<BTreeMap<String, Vec<String>>, String> {
     let own = values::urls(own).map_err(|problem| {
-        format!("invalid value {own:?} for --initial-advertise-peer-urls: {problem}")
+        let own = secrets::quoted("", own);
+        format!("invalid value {own} for --initial-advertise-peer-urls: {problem}")
     })?;
     let read = |all| {
-        values::cluster(all)
-            .map_err(|problem| format!("invalid value {all:?} for --initial-cluster: {problem}"))
+        values::cluster(all).map_err(|problem| {
+            format!("invalid value {} for --initial-cluster: {problem}", secrets::quoted("", all))
+        })
     };
     let initial_cluster = all.map(read).transpose()?.unwrap_or_default();
     Draft {
@@ -395,6 +405,7 @@ pub(super) fn request_bytes_max() -> usize {
 /// A plain number counts hours.
 fn periodic(text: &str) -> Result<Duration, values::Problem> {
     match text.parse::<u32>() {
+        _ if text.is_empty() => Ok(Duration::ZERO),
         Ok(hours) => Ok(Duration::from_secs(u64::from(hours) * 3600)),
         Err(_) => values::duration(text),
     }

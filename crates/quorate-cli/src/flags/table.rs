@@ -3,6 +3,7 @@
 //! A flag that etcd knows and that has no effect here is still accepted, with a line in the log, so that a command line
 //! written for etcd works; one whose silent loss would be dangerous is refused instead.
 
+mod access;
 mod auth;
 mod backups;
 mod discovery;
@@ -28,6 +29,12 @@ pub(super) struct Flag {
 }
 
 impl Flag {
+    /// Whether its value is a whole number. The retention may be a duration too.
+    pub(super) fn is_number(&self) -> bool {
+        self.default.trim_matches('\'').parse::<i64>().is_ok()
+            && self.name != "auto-compaction-retention"
+    }
+
     /// What it does, for people.
     pub(super) fn help(&self) -> String {
         match self.effect {
@@ -68,6 +75,7 @@ pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
         discovery::FLAGS,
         http::FLAGS,
         tls::FLAGS,
+        access::FLAGS,
         auth::FLAGS,
         limits::FLAGS,
         backups::FLAGS,

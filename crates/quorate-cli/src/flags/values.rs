@@ -28,6 +28,36 @@ pub(super) fn number<T: FromStr<Err = ParseIntError>>(text: &str) -> Result<T, P
     })
 }
 
+/// Reads a whole number as Go's flags do: `0x1f`, `0o17`, `0b1`, `1_000`. With `has_octal`, a leading
+/// zero makes it octal too.
+pub(crate) fn go_integer(text: &str, has_octal: bool) -> Option<i128> {
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text).to_ascii_lowercase();
+    if unsigned.split('_').any(str::is_empty) {
+        return None;
+    }
+    let unsigned = unsigned.replace('_', "");
+    let (radix, digits) = match unsigned.split_at_checked(2) {
+        Some(("0x", digits)) => (16, digits),
+        Some(("0o", digits)) => (8, digits),
+        Some(("0b", digits)) => (2, digits),
+        _ if has_octal && unsigned.starts_with('0') => (8, &*unsigned),
+        _ => (10, &*unsigned),
+    };
+    if !digits.chars().all(|digit| digit.is_digit(radix)) {
+        return None;
+    }
+    let number = i128::from_str_radix(digits, radix).ok()?;
+    Some(if text.starts_with('-') { -number } else { number })
+}
+
+/// Refuses control characters, which would forge lines of logs and member lists.
+pub(super) fn printable(what: &str, text: &str) -> Result<(), Problem> {
+    match text.chars().find(|c| c.is_control()) {
+        Some(control) => Err(format!("the {what} holds the control character {control:?}")),
+        None => Ok(()),
+    }
+}
+
 /// Reads a truth value as Go does.
 pub(super) fn boolean(text: &str) -> Result<bool, Problem> {
     match text {
@@ -40,7 +70,7 @@ pub(super) fn boolean(text: &str) -> Result<bool, Problem> {
 /// Reads a duration as Go writes it: `1h2m3.5s`, `300ms`.
 pub(crate) fn duration(text: &str) -> Result<Duration, Problem> {
     let problem = || "not a duration such as 300ms, 1.5s or 2h45m".to_owned();
-    if text == "0" {
+    if ["0", "+0", "-0"].contains(&text) {
         return Ok(Duration::ZERO);
     }
     let mut rest = text.strip_prefix('+').unwrap_or(text);
@@ -57,7 +87,9 @@ pub(crate) fn duration(text: &str) -> Result<Duration, Problem> {
         sum += amount * unit_seconds(unit).ok_or_else(problem)?;
         rest = behind;
     }
-    Duration::try_from_secs_f64(sum).map_err(|_| problem())
+    // Go's limit, 292 years. Adding much more to an instant would overflow.
+    let is_in_range = |duration: &Duration| i64::try_from(duration.as_nanos()).is_ok();
+    Duration::try_from_secs_f64(sum).ok().filter(is_in_range).ok_or_else(problem)
 }
 
 fn unit_seconds(unit: &str) -> Option<f64> {
@@ -74,13 +106,34 @@ fn unit_seconds(unit: &str) -> Option<f64> {
 
 /// Reads a list of `http://host:port`, `https://host:port`, `unix://path` or `unixs://path`, separated by commas.
 pub(super) fn urls(text: &str) -> Result<Vec<String>, Problem> {
+    no_credentials(text)?;
     let urls = text.split(',').map(str::trim).map(url).collect::<Result<Vec<_>, _>>()?;
     if urls.is_empty() { Err("no URL".to_owned()) } else { Ok(urls) }
 }
 
+/// Looks at a whole list before an error quotes a part of it: a password may hold a comma.
+fn no_credentials(list: &str) -> Result<(), Problem> {
+    let is_socket = |url: &str| url.trim_start().to_ascii_lowercase().starts_with("unix");
+    for part in list.split(',') {
+        // A member's name may hold these characters.
+        let url =
+            part.split_once('=').filter(|(name, url)| !name.contains(':') && url.contains(':'));
+        match url.map_or(part, |(_, url)| url) {
+            url if is_socket(url) => {}
+            url if url.contains('@') => return Err("URL must not contain a user".to_owned()),
+            url if url.contains('?') => return Err("URL must not contain a query".to_owned()),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 fn url(text: &str) -> Result<String, Problem> {
+    printable("URL", text)?;
+    let socket = || text.split_once(':').filter(|(scheme, _)| ["unix", "unixs"].contains(scheme));
     let (scheme, rest) = text
         .split_once("://")
+        .or_else(socket)
         .ok_or_else(|| format!("URL scheme must be http, https, unix, or unixs: {text}"))?;
     match scheme.to_ascii_lowercase().as_str() {
         "http" | "https" => {}
@@ -88,10 +141,7 @@ fn url(text: &str) -> Result<String, Problem> {
         socket @ ("unix" | "unixs") => return Ok(format!("{socket}://{rest}")),
         _ => return Err(format!("URL scheme must be http, https, unix, or unixs: {text}")),
     }
-    if rest.contains('@') {
-        return Err(format!("URL must not contain a user: {text}"));
-    }
-    if rest.contains(['/', '?', '#']) {
+    if rest.contains(['/', '#']) {
         return Err(format!("URL must not contain a path: {text}"));
     }
     if rest.contains(char::is_whitespace) {
@@ -171,10 +221,12 @@ pub(super) fn is_secure(url: &str) -> bool {
 
 /// Reads `name=url,name=url`; a member with several URLs stands there several times.
 pub(crate) fn cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, Problem> {
+    no_credentials(text)?;
     let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.trim().is_empty()) {
         let (name, address) =
             part.split_once('=').ok_or_else(|| format!("{part:?} is not name=URL"))?;
+        printable("name", name)?;
         // A blank belongs to a name, as in etcd.
         members.entry(name.to_owned()).or_default().push(url(address.trim())?);
     }

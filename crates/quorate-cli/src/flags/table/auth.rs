@@ -55,19 +55,24 @@ fn jwt<'v>(
     let mut options = BTreeMap::new();
     for part in parts {
         let (name, value) =
-            part.split_once('=').ok_or_else(|| format!("{part:?} is not NAME=VALUE"))?;
+            part.split_once('=').ok_or_else(|| "an option is not NAME=VALUE".to_owned())?;
         if options.insert(name, value).is_some() {
-            return Err(format!("{name} is given twice"));
+            return Err("an option is given twice".to_owned());
         }
     }
     let mut file = |name| match options.remove(name) {
         None | Some("") => Ok(Vec::new()),
-        Some(path) => std::fs::read(path).map_err(|error| format!("{name} {path}: {error}")),
+        // Not the path: a shared secret may stand in its place.
+        Some(path) => std::fs::read(path).map_err(|error| format!("the file of {name}: {error}")),
     };
     let (public, private) = (file("pub-key")?, file("priv-key")?);
     let ttl = values::duration(options.remove("ttl").unwrap_or("5m"))?;
     let method = options.remove("sign-method").unwrap_or_default();
-    warnings.extend(options.keys().map(|name| format!("--auth-token has no option {name}")));
+    if !options.is_empty() {
+        warnings.push(
+            "--auth-token has only the options sign-method, pub-key, priv-key and ttl".into(),
+        );
+    }
     Jwt::new(method, &public, &private, ttl).map_err(|error| error.to_string())
 }
 

@@ -1,7 +1,5 @@
 //! The flags for finding the first members.
 
-#![allow(clippy::unnecessary_wraps, reason = "all setters have the type of those that can fail")]
-
 use super::{
     super::{
         settings::Draft,
@@ -65,9 +63,13 @@ pub(super) const FLAGS: &[Flag] = &[
     of_client!("discovery-cacert", Text, "''", "cacert"),
     of_client!("discovery-user", Text, "''", "user"),
     of_client!("discovery-password", Text, "''", "password"),
+    of_client!("discovery-auth-jwt-token", Text, "''", "auth-jwt-token"),
+    of_client!("discovery-max-request-bytes", Text, "'0'", "max-request-bytes"),
+    of_client!("discovery-max-recv-bytes", Text, "'0'", "max-recv-bytes"),
 ];
 
 fn set(setting: &mut String, value: &str) -> Result<(), Problem> {
+    values::printable("value", value)?;
     value.clone_into(setting);
     Ok(())
 }

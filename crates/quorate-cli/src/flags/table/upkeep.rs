@@ -150,11 +150,15 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
 ];
 
+#[expect(clippy::unnecessary_wraps, reason = "as every flag")]
 fn metrics(draft: &mut Draft, value: &str) -> Result<(), Problem> {
     draft.upkeep.reporting.is_extensive = match value {
         "basic" => false,
         "extensive" => true,
-        _ => return Err("neither basic nor extensive".to_owned()),
+        _ => {
+            draft.warnings.push(format!("--metrics {value:?} is taken as basic, as in etcd"));
+            false
+        }
     };
     Ok(())
 }

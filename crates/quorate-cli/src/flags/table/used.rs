@@ -282,6 +282,7 @@ fn name(draft: &mut Draft, value: &str) -> Result<(), Problem> {
     if value.is_empty() {
         return Err("a name is needed".to_owned());
     }
+    values::printable("name", value)?;
     value.clone_into(&mut draft.name);
     Ok(())
 }
@@ -405,7 +406,9 @@ fn serializable_age_max(draft: &mut Draft, value: &str) -> Result<(), Problem> {
 }
 
 fn progress_interval(draft: &mut Draft, value: &str) -> Result<(), Problem> {
-    draft.progress_interval = values::duration(value)?;
+    let interval = values::duration(value)?;
+    draft.progress_interval =
+        if interval.is_zero() { Draft::default().progress_interval } else { interval };
     Ok(())
 }
 
@@ -432,10 +435,10 @@ fn log_outputs(draft: &mut Draft, value: &str) -> Result<(), Problem> {
 }
 
 fn log_level(draft: &mut Draft, value: &str) -> Result<(), Problem> {
-    draft.log.level = match value {
+    draft.log.level = match value.to_lowercase().as_str() {
         "debug" => tracing::Level::DEBUG,
         "info" => tracing::Level::INFO,
-        "warn" => tracing::Level::WARN,
+        "warn" | "warning" => tracing::Level::WARN,
         "error" | "dpanic" | "panic" | "fatal" => tracing::Level::ERROR,
         _ => return Err("none of debug, info, warn, error, panic, fatal".to_owned()),
     };
