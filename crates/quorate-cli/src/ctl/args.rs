@@ -126,8 +126,9 @@ impl Global {
         tls.map_err(|error| Failure::Failed(error.into()))
     }
 
-    /// Replaces the endpoints by those in DNS, if a domain was given.
+    /// Settles the endpoints: those in DNS if a domain was given, else the given ones.
     pub(super) fn discover(&mut self) -> Result<(), Failure> {
+        self.endpoints = self.endpoints.iter().map(|given| endpoint(given)).collect();
         let domain = &self.discovery_srv;
         if domain.is_empty() {
             return Ok(());
@@ -154,6 +155,19 @@ impl Global {
     /// The largest answer that is taken.
     pub(super) fn answer_bytes_max(&self) -> usize {
         if self.max_recv_bytes == 0 { ANSWER_BYTES_MAX } else { self.max_recv_bytes }
+    }
+}
+
+/// An endpoint as etcdctl reads it: an item of CSV, whose user and password are not used. Errors
+/// quote endpoints, so those are dropped here.
+fn endpoint(given: &str) -> String {
+    let given = given.trim().trim_matches('"');
+    match given.rsplit_once('@') {
+        Some((before, address)) if !given.starts_with("unix") => match before.split_once("://") {
+            Some((scheme, _)) => format!("{scheme}://{address}"),
+            None => address.to_owned(),
+        },
+        _ => given.to_owned(),
     }
 }
 
@@ -247,4 +261,21 @@ pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
 /// A range's end that means: all keys from the first on.
 pub(super) fn no_end() -> Bytes {
     Bytes::from_static(b"\0")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_lose_quotes_and_credentials() {
+        for (given, read) in [
+            (" \"a:1\"\r", "a:1"),
+            ("https://ann:p@ss@a:1", "https://a:1"),
+            ("ann:pass@a:1", "a:1"),
+            ("unix:///run/etcd@1.sock", "unix:///run/etcd@1.sock"),
+        ] {
+            assert_eq!(endpoint(given), read);
+        }
+    }
 }

@@ -26,7 +26,7 @@ use super::{
     print::{Answer, Format, Lines},
     session::{self, CallError, Session, within},
 };
-use crate::{Failure, output};
+use crate::{Failure, output, terminal};
 
 /// Time to think again before keys are deleted.
 const DELETE_PAUSE: Duration = Duration::from_secs(2);
@@ -149,10 +149,10 @@ impl GetArgs {
             serializable,
             keys_only: self.keys_only,
             count_only: self.count_only,
-            min_mod_revision: self.min_mod_rev,
-            max_mod_revision: self.max_mod_rev,
-            min_create_revision: self.min_create_rev,
-            max_create_revision: self.max_create_rev,
+            min_mod_revision: self.min_mod_rev.max(0),
+            max_mod_revision: self.max_mod_rev.max(0),
+            min_create_revision: self.min_create_rev.max(0),
+            max_create_revision: self.max_create_rev.max(0),
         })
     }
 
@@ -220,11 +220,16 @@ fn range(
         ));
     }
     let mut arguments = arguments.into_iter().map(bytes);
-    let Some(key) = arguments.next() else {
-        return Err(bad_arguments(format!(
+    let wrong = || {
+        bad_arguments(format!(
             "{verb} command needs one argument as key and an optional argument as range_end"
-        )));
+        ))
     };
+    // etcdctl drops a third argument of `get`, but not of `del`.
+    if verb == "del" && arguments.len() > 2 && terminal::stands_in_for_etcd() {
+        return Err(wrong());
+    }
+    let key = arguments.next().ok_or_else(wrong)?;
     let end = arguments.next();
     if end.is_some() && (prefix || from_key) {
         return Err(bad_arguments(

@@ -1,6 +1,6 @@
 //! `role add delete get list grant-permission revoke-permission`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
@@ -22,7 +22,7 @@ use super::{
     print::{Answer, Done, Lines},
     session::{self, Session},
 };
-use crate::Failure;
+use crate::{Failure, terminal};
 
 /// `role`
 #[derive(Clone, Debug, Subcommand)]
@@ -77,11 +77,15 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    fn range(self, key: &OsString, end: Option<&OsString>) -> Result<(Bytes, Bytes), Failure> {
+    fn range(self, key: &OsString, rest: &[OsString]) -> Result<(Bytes, Bytes), Failure> {
+        // etcdctl drops them, and takes two words of an unquoted key for a range.
+        if rest.len() > 1 && !terminal::stands_in_for_etcd() {
+            return Err(bad_arguments("too many arguments: put a key that has spaces in quotes"));
+        }
         let key = bytes(key.clone());
         let unexpected =
             |flag| bad_arguments(format!("unexpected endkey argument with {flag} flag"));
-        let end = match (end, self.prefix, self.from_key) {
+        let end = match (rest.first(), self.prefix, self.from_key) {
             (Some(_), true, _) => return Err(unexpected("--prefix")),
             (Some(_), _, true) => return Err(unexpected("--from-key")),
             (None, true, true) => {
@@ -143,10 +147,10 @@ async fn grant(session: &Session, arguments: &[OsString], extent: Extent) -> Res
             "role grant command requires role name, permission type, and key [endkey] as its argument",
         ));
     };
-    let (name, kind) = (name.display().to_string(), kind.display().to_string());
+    let (name, kind) = (role_name(name)?, kind.display().to_string());
     let kind = Type::from_str_name(&kind.to_uppercase())
         .ok_or_else(|| bad_arguments(format!("invalid permission type: {kind}")))?;
-    let (key, range_end) = extent.range(key, end.first())?;
+    let (key, range_end) = extent.range(key, end)?;
     let text = format!("Role {name} updated");
     let perm = Some(Permission { perm_type: kind.into(), key, range_end });
     let request = AuthRoleGrantPermissionRequest { name, perm };
@@ -161,8 +165,8 @@ async fn revoke(session: &Session, arguments: &[OsString], extent: Extent) -> Re
             "role revoke-permission command requires role name and key [endkey] as its argument",
         ));
     };
-    let role = role.display().to_string();
-    let (key, range_end) = extent.range(given, end.first())?;
+    let role = role_name(role)?;
+    let (key, range_end) = extent.range(given, end)?;
     let what = if range_end.is_empty() { "key" } else { "range" };
     let keys = keys(given.as_encoded_bytes(), &range_end);
     let text = format!("Permission of {what} {keys} is revoked from role {role}");
@@ -170,6 +174,13 @@ async fn revoke(session: &Session, arguments: &[OsString], extent: Extent) -> Re
     let mut client = session::auth(session.connect().await?);
     let header = session.call(client.role_revoke_permission(request)).await?.header;
     session.show(&Done { text, header })
+}
+
+fn role_name(argument: &OsStr) -> Result<String, Failure> {
+    argument
+        .to_str()
+        .map(str::to_owned)
+        .ok_or_else(|| bad_arguments("the role's name is not UTF-8"))
 }
 
 /// A key or a range, for people.

@@ -13,7 +13,7 @@
 
 mod parse;
 
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, BufReader, Read};
 
 use clap::{Args, Parser};
 use prost::Message;
@@ -31,8 +31,10 @@ use super::{
     session::{self, Session},
     syntax,
 };
-use crate::{Failure, output};
+use crate::{Failure, output, terminal};
 pub(super) use parse::words;
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// `txn`
 #[derive(Clone, Debug, Args)]
@@ -53,17 +55,30 @@ enum Step {
 
 /// Runs a transaction.
 pub(super) async fn run(session: &Session, args: &TxnArgs) -> Result<(), Failure> {
-    let request = read(&mut io::stdin().lock(), args.interactive)?;
+    let request = read(&mut BufReader::new(io::stdin().lock()), args.interactive)?;
     let mut client = session::kv(session.connect().await?);
     session.show(&session.call(client.txn(request)).await?)
 }
 
-fn read(input: &mut impl BufRead, interactive: bool) -> Result<TxnRequest, Failure> {
-    Ok(TxnRequest {
+fn read(input: &mut BufReader<impl Read>, interactive: bool) -> Result<TxnRequest, Failure> {
+    let request = TxnRequest {
         compare: section(input, interactive, "compares:", compare)?,
         success: section(input, interactive, "success requests (get, put, del):", step)?,
         failure: section(input, interactive, "failure requests (get, put, del):", step)?,
-    })
+    };
+    // One empty line too many moves requests into the wrong list. Only input that has arrived is
+    // looked at: the writer may keep the pipe open until it has the answer.
+    let mut rest = input.buffer().split(|byte| *byte == b'\n').map(parse::trim);
+    match rest.find(|line| compare(line).is_ok() || step(line).is_ok()) {
+        None => Ok(request),
+        Some(line) => Err(coded(
+            exit::INPUT,
+            format!(
+                "the third empty line ends the transaction, but more follows: {}",
+                String::from_utf8_lossy(line)
+            ),
+        )),
+    }
 }
 
 /// Reads lines up to an empty one.
@@ -71,32 +86,40 @@ fn section<T>(
     input: &mut impl BufRead,
     interactive: bool,
     prompt: &str,
-    parse: fn(&str) -> Result<T, Failure>,
+    parse: fn(&[u8]) -> Result<T, Failure>,
 ) -> Result<Vec<T>, Failure> {
     if interactive {
         output::line(prompt)?;
     }
     let mut items = Vec::new();
     loop {
-        let mut line = String::new();
-        let count = input.read_line(&mut line)?;
-        if count == 0 {
-            return Err(coded(exit::INPUT, "EOF"));
+        let mut line = Vec::new();
+        if input.read_until(b'\n', &mut line)? == 0 {
+            let hint = ": a transaction has three lists, and an empty line ends each";
+            let hint = if terminal::stands_in_for_etcd() { "" } else { hint };
+            return Err(coded(exit::INPUT, format!("EOF{hint}")));
         }
-        match line.trim() {
-            "" => return Ok(items),
+        // etcdctl takes any bytes. Most often they are text in another encoding.
+        if str::from_utf8(&line).is_err() && !terminal::stands_in_for_etcd() {
+            let line = String::from_utf8_lossy(parse::trim(&line));
+            let text = format!("not UTF-8: {line}; write other bytes as \"\\xNN\"");
+            return Err(coded(exit::INPUT, text));
+        }
+        match parse::trim(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line)) {
+            [] => return Ok(items),
             line => items.push(parse(line)?),
         }
     }
 }
 
-fn compare(line: &str) -> Result<Compare, Failure> {
+fn compare(line: &[u8]) -> Result<Compare, Failure> {
     parse::compare(line).map_err(|text| coded(exit::INPUT, text))
 }
 
-fn step(line: &str) -> Result<RequestOp, Failure> {
-    let wrong = || coded(exit::INPUT, format!("invalid txn request: {line}"));
-    let words = words(line).ok_or_else(wrong)?;
+fn step(line: &[u8]) -> Result<RequestOp, Failure> {
+    let invalid = format!("invalid txn request: {}", String::from_utf8_lossy(line));
+    let words = words(line).map_err(|why| coded(exit::INPUT, format!("{invalid} ({why})")))?;
+    let wrong = || coded(exit::INPUT, &invalid);
     let request = match syntax::parse(syntax::grammar::<Step>(), words).map_err(|_| wrong())? {
         // Standard input is the transaction's, so a value can't come from there.
         Step::Put(args) => Request::RequestPut(args.request(|| Ok(Vec::new()))?),
@@ -188,5 +211,37 @@ impl From<&ResponseOp> for Wrapped {
             Response::ResponseTxn(answer) => ByKind::ResponseTxn(answer.into()),
         };
         Self { response: op.response.as_ref().map(by_kind) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read_text(text: &str) -> Option<TxnRequest> {
+        read(&mut BufReader::new(text.as_bytes()), false).ok()
+    }
+
+    #[test]
+    fn line_ends_and_a_byte_order_mark_change_nothing() {
+        let text = "mod(\"a\") > \"0\"\n\nput a \"b c\"\n\ndel a\n\n";
+        let plain = read_text(text).unwrap();
+        assert_eq!((plain.compare.len(), plain.success.len(), plain.failure.len()), (1, 1, 1));
+        let edited = format!("\u{feff}{}# done\n", text.replace('\n', " \u{a0}\r\n"));
+        assert_eq!(read_text(&edited), Some(plain));
+    }
+
+    #[test]
+    fn requests_behind_the_third_empty_line_are_refused() {
+        assert_eq!(read_text("mod(\"a\") > \"0\"\n\n\nput a b\n\ndel a\n\n"), None);
+    }
+
+    #[test]
+    fn numbers_are_read_as_go_writes_them() {
+        let request = read_text("\nget a --rev 0x10 --limit=1_000 --max-mod-rev -1\n\n\n").unwrap();
+        let Some(Request::RequestRange(range)) = &request.success[0].request else {
+            panic!("{request:?}")
+        };
+        assert_eq!((range.revision, range.limit, range.max_mod_revision), (16, 1000, 0));
     }
 }

@@ -20,7 +20,7 @@ use super::{
     role,
     session::{self, Session},
 };
-use crate::{Failure, output};
+use crate::{Failure, output, terminal};
 
 /// `user`
 #[derive(Clone, Debug, Subcommand)]
@@ -87,7 +87,13 @@ pub(super) struct PasswordInput {
 impl PasswordInput {
     fn read(self, name: &str) -> Result<String, Failure> {
         if !self.interactive {
-            return Ok(input_line()?.split_whitespace().next().unwrap_or_default().to_owned());
+            let line = input_line()?;
+            let mut words = line.split_whitespace();
+            let password = words.next().unwrap_or_default().to_owned();
+            if words.next().is_some() && !terminal::stands_in_for_etcd() {
+                output::complain("Warning: the password ends at its first blank, as in etcdctl");
+            }
+            return Ok(password);
         }
         let password = ask_password(&format!("Password of {name}: "))?;
         if password.is_empty() {

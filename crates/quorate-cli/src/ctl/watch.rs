@@ -161,8 +161,9 @@ async fn interactive(session: &Arc<Session>) -> Result<(), Failure> {
                     let _ = ask.try_send(());
                 }
             }
-            Line::Unknown(verb) => {
-                output::complain(format_args!("Invalid command {verb} (only support watch)"));
+            Line::Invalid(why) => {
+                let line = String::from_utf8_lossy(&line);
+                output::complain(format_args!("Invalid command {line} ({why})"));
             }
         }
     }
@@ -171,27 +172,33 @@ async fn interactive(session: &Arc<Session>) -> Result<(), Failure> {
 enum Line {
     Watch(Watch),
     Progress,
-    Unknown(String),
+    /// Why it is skipped. The other watches go on.
+    Invalid(String),
 }
 
-fn line_watch(line: &str) -> Result<Line, Failure> {
-    let mut words = txn::words(line).unwrap_or_default().into_iter();
-    let verb = words.next().unwrap_or_default();
-    match verb.to_str() {
+fn line_watch(line: &[u8]) -> Result<Line, Failure> {
+    let mut words = match txn::words(line) {
+        Ok(words) => words.into_iter(),
+        Err(why) => return Ok(Line::Invalid(why.to_owned())),
+    };
+    match words.next().unwrap_or_default().to_str() {
         Some("watch") => {}
         Some("progress") => return Ok(Line::Progress),
-        _ => return Ok(Line::Unknown(verb.display().to_string())),
+        _ => return Ok(Line::Invalid("only support watch".to_owned())),
     }
     let LineArgs { watch } = syntax::parse(syntax::grammar::<LineArgs>(), words.collect())
-        .map_err(|error| Failure::Usage(error.to_string()))?;
-    let request = request(watch.arguments, &watch.options)?;
-    Ok(Line::Watch(Watch::new(request, Reader::User { exec: watch.exec })))
+        .map_err(|error| bad_arguments(error.to_string()))?;
+    match request(watch.arguments, &watch.options) {
+        Ok(request) => Ok(Line::Watch(Watch::new(request, Reader::User { exec: watch.exec }))),
+        Err(Failure::Coded(_, why)) => Ok(Line::Invalid(why)),
+        Err(failure) => Err(failure),
+    }
 }
 
-fn input_lines() -> io::Result<mpsc::Receiver<String>> {
+fn input_lines() -> io::Result<mpsc::Receiver<Vec<u8>>> {
     let (sender, lines) = mpsc::channel(1);
     let read = move || {
-        for line in io::stdin().lock().lines().map_while(Result::ok) {
+        for line in io::stdin().lock().split(b'\n').map_while(Result::ok) {
             if sender.blocking_send(line).is_err() {
                 return;
             }
@@ -464,6 +471,18 @@ mod tests {
             position.pass(answer);
         }
         assert_eq!(position.next_revision, next_revision, "from {start_revision}: {answers:?}");
+    }
+
+    #[test]
+    fn an_invalid_line_ends_no_other_watch() {
+        for line in ["watch", "watch a b --prefix", "watch 'a", "look a", ""] {
+            assert!(matches!(line_watch(line.as_bytes()), Ok(Line::Invalid(_))), "{line}");
+        }
+        let Ok(Line::Watch(watch)) = line_watch("watch a\u{3000}b\r".as_bytes()) else {
+            panic!("no watch")
+        };
+        assert_eq!(watch.request.key, "a\u{3000}b");
+        assert!(watch.request.range_end.is_empty());
     }
 
     #[test]
