@@ -4,6 +4,7 @@
 //!
 //! Source: etcd `server/etcdserver/api/v3discovery/discovery.go` for the keys, `client/pkg/srv/srv.go` for the records.
 
+mod resolver;
 mod srv;
 
 use std::{
@@ -87,12 +88,13 @@ impl Discovery {
         let endpoints = format!("--endpoints={}", self.endpoints);
         let registry = Registry::new(self.client_flags.iter().cloned().chain([endpoints]))?;
         let prefix = format!("/_etcd/registry/{}/", self.token);
-        let key = format!("{prefix}members/{:x}", identity(config)?.me.0);
+        let member = format!("{:x}", identity(config)?.me.0);
+        let key = format!("{prefix}members/{member}");
         // Nothing is written under a token that is not known, or whose cluster is full.
         registered(&prefix, registry.list(&prefix)?, &key)?;
         let named: Vec<_> = own.iter().map(|url| format!("{}={url}", config.name)).collect();
         registry.put(key.clone(), named.join(","))?;
-        tracing::info!(key, "registered with the discovery service; waiting for the others");
+        tracing::info!(member, "registered with the discovery service; waiting for the others");
         loop {
             if let Some(members) = registered(&prefix, registry.list(&prefix)?, &key)? {
                 return Ok(members);
@@ -110,32 +112,41 @@ pub(crate) fn urls_in_dns(
 ) -> anyhow::Result<Vec<String>> {
     let dash = if suffix.is_empty() { "" } else { "-" };
     let name = |ssl: &str| format!("_{service}{ssl}{dash}{suffix}._tcp.{domain}");
-    let (servers, endings) = srv::servers_and_endings();
-    let urls = urls_of_both(&endings, |ssl, ending| srv::look_up(&servers, &(name(ssl) + ending)))?;
+    let resolver = resolver::Resolver::of_system();
+    let look_up = |ssl: &str, ending: &str| srv::look_up(&resolver, &(name(ssl) + ending));
+    let urls = urls_of_both(&resolver.endings(&name("")), look_up)?;
     ensure!(!urls.is_empty(), "no SRV record of {} or {}", name("-ssl"), name(""));
     Ok(urls)
 }
 
 /// The URLs under the first of `endings` that has any.
 ///
-/// Both lookups must be answered: a part of the records would make another cluster than all of them.
+/// Both lookups must be answered there: a part of the records would make another cluster than all of them. A failure under an
+/// ending without records lets the search go on, as in the system's resolver.
 fn urls_of_both(
     endings: &[String],
     look_up: impl Fn(&str, &str) -> anyhow::Result<Vec<String>>,
 ) -> anyhow::Result<Vec<String>> {
-    let mut urls = Vec::new();
+    let mut first_failure = None;
     for ending in endings {
+        let (mut urls, mut failure) = (Vec::new(), None);
         for (ssl, scheme) in [("-ssl", "https"), ("", "http")] {
-            urls.extend(look_up(ssl, ending)?.iter().map(|target| format!("{scheme}://{target}")));
+            match look_up(ssl, ending) {
+                Ok(targets) => urls.extend(targets.iter().map(|it| format!("{scheme}://{it}"))),
+                Err(error) => failure = Some(error),
+            }
         }
         if !urls.is_empty() {
-            break;
+            return failure.map_or(Ok(urls), Err);
         }
+        first_failure = first_failure.or(failure);
     }
-    Ok(urls)
+    first_failure.map_or(Ok(Vec::new()), Err)
 }
 
 /// Those that registered first, once they are as many as the cluster is to have.
+///
+/// Errors do not quote keys: `prefix` holds the token.
 fn registered(
     prefix: &str,
     mut pairs: Vec<KeyValue>,
@@ -144,18 +155,19 @@ fn registered(
     let (size_key, members) = (format!("{prefix}_config/size"), format!("{prefix}members/"));
     let text = |pair: &KeyValue| String::from_utf8_lossy(&pair.value).trim().to_owned();
     let size = pairs.iter().find(|pair| pair.key == size_key).map(text);
-    let size = size.with_context(|| format!("discovery: there is no key {size_key}"))?;
+    let size = size.context("discovery: there is no key _config/size under --discovery-token")?;
     let size: NonZeroUsize =
-        size.parse().with_context(|| format!("discovery: {size_key} is {size:?}"))?;
+        size.parse().with_context(|| format!("discovery: _config/size is {size:?}"))?;
     pairs.retain(|pair| pair.key.starts_with(members.as_bytes()));
     pairs.sort_by_key(|pair| pair.create_revision);
     let Some(first) = pairs.get(..size.get()) else { return Ok(None) };
     ensure!(
         first.iter().any(|pair| pair.key == own_key),
-        "discovery: cluster is full: {size} under {members}"
+        "discovery: cluster is full: {size} members have registered"
     );
     let all = first.iter().map(text).collect::<Vec<_>>().join(",");
-    let found = flags::cluster(&all).map_err(|problem| anyhow!("discovery: {all:?}: {problem}"))?;
+    let found =
+        flags::cluster(&all).map_err(|problem| anyhow!("discovery: a registration: {problem}"))?;
     ensure!(found.len() == size.get(), "discovery: {all:?} has not {size} different names");
     Ok(Some(found))
 }
@@ -218,6 +230,24 @@ mod tests {
             };
             urls_of_both(&[String::new()], look_up).unwrap_err();
         }
+    }
+
+    #[test]
+    fn the_search_passes_a_domain_whose_server_fails() {
+        let search = |endings: [&str; 2]| {
+            urls_of_both(&endings.map(String::from), |ssl, ending| {
+                ensure!(!ending.is_empty(), "server failure");
+                Ok(if (ssl, ending) == ("", ".ours") { vec!["a:1".to_owned()] } else { Vec::new() })
+            })
+        };
+        assert_eq!(search(["", ".ours"]).unwrap(), ["http://a:1"]);
+        assert_eq!(search(["", ".empty"]).unwrap_err().to_string(), "server failure");
+    }
+
+    #[test]
+    fn errors_do_not_show_the_token() {
+        let error = registered("/_etcd/registry/hunter2/", Vec::new(), "").unwrap_err();
+        assert!(!format!("{error:#}").contains("hunter2"), "{error:#}");
     }
 
     #[test]

@@ -1,46 +1,30 @@
-//! SRV records (RFC 2782), for which the standard library has no call: asked of the name servers in `/etc/resolv.conf`.
+//! SRV records (RFC 2782), for which the standard library has no call.
 
 use std::{
-    fs,
     hash::{BuildHasher, RandomState},
-    io::{self, Read, Write},
+    io::{Read, Write},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, ensure};
 use simple_dns::{
     CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer, rdata::RData,
 };
 
+use super::resolver::Resolver;
+
 const HEADER_BYTES: usize = 12;
-const PORT: u16 = 53;
-/// How long one answer is waited for.
-const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The name servers, and what to append to a name, in order: nothing, then each search domain.
-pub(super) fn servers_and_endings() -> (Vec<SocketAddr>, Vec<String>) {
-    let settings = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    let values = |key| {
-        settings
-            .lines()
-            .filter_map(move |line| line.strip_prefix(key))
-            .flat_map(str::split_whitespace)
-    };
-    let searched = values("search").map(|domain| format!(".{domain}"));
-    let servers = values("nameserver").filter_map(|server| server.parse().ok());
-    let servers: Vec<_> = servers.map(|server| SocketAddr::new(server, PORT)).collect();
-    (servers, [String::new()].into_iter().chain(searched).collect())
-}
-
-/// `host:port` of each record of this name, from the first server that answers; none if it says so.
+/// `host:port` of each record of this name, lowest priority first, from the first server that
+/// answers; none if it says so.
 ///
 /// # Errors
 /// No server says whether there are any.
-pub(super) fn look_up(servers: &[SocketAddr], name: &str) -> anyhow::Result<Vec<String>> {
-    let mut failure = anyhow!("/etc/resolv.conf names no name server");
-    for server in servers {
-        match ask(*server, name) {
+pub(super) fn look_up(resolver: &Resolver, name: &str) -> anyhow::Result<Vec<String>> {
+    let mut failure = anyhow!("/etc/resolv.conf names no usable name server");
+    for server in (0..resolver.attempts).flat_map(|_| &resolver.servers) {
+        match ask(resolver, *server, name) {
             Ok(targets) => return Ok(targets),
             Err(error) => failure = error.context(format!("{name} at {server}")),
         }
@@ -48,7 +32,7 @@ pub(super) fn look_up(servers: &[SocketAddr], name: &str) -> anyhow::Result<Vec<
     Err(failure)
 }
 
-fn ask(server: SocketAddr, name: &str) -> anyhow::Result<Vec<String>> {
+fn ask(resolver: &Resolver, server: SocketAddr, name: &str) -> anyhow::Result<Vec<String>> {
     let [low, high, ..] = RandomState::new().hash_one(name).to_le_bytes();
     let mut query = Packet::new_query(u16::from_le_bytes([low, high]));
     query.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -59,42 +43,82 @@ fn ask(server: SocketAddr, name: &str) -> anyhow::Result<Vec<String>> {
         false,
     ));
     let bytes = query.build_bytes_vec()?;
+    let mut answer = Vec::new();
+    if !resolver.is_tcp_only {
+        answer = over_udp(server, &bytes, resolver.timeout)?;
+    }
     // A part of the records would make another cluster than all of them.
-    let is_whole = |answer: &[u8]| {
-        answer.len() >= HEADER_BYTES
-            && matches!(header_buffer::has_flags(answer, PacketFlag::TRUNCATION), Ok(false))
-    };
-    let answer = match over_udp(server, &bytes) {
-        Ok(answer) if is_whole(&answer) => answer,
-        Ok(_) | Err(_) => over_tcp(server, &bytes)?,
-    };
-    let answer = Packet::parse(&answer)?;
-    ensure!(answer.id() == query.id(), "the answer is to another question");
-    let code = answer.rcode();
-    ensure!(matches!(code, RCODE::NoError | RCODE::NameError), "the answer is {code:?}");
-    let targets = answer.answers.iter().filter_map(|record| {
-        let RData::SRV(srv) = &record.rdata else { return None };
-        Some(format!("{}:{}", srv.target, srv.port))
-    });
-    Ok(targets.collect())
+    if resolver.is_tcp_only || header_buffer::has_flags(&answer, PacketFlag::TRUNCATION)? {
+        answer = over_tcp(server, &bytes, resolver.timeout)?;
+    }
+    ensure!(is_reply(&answer, &bytes), "the answer is to another question");
+    targets(&Packet::parse(&answer)?)
 }
 
-fn over_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+fn targets(answer: &Packet<'_>) -> anyhow::Result<Vec<String>> {
+    let code = answer.rcode();
+    ensure!(matches!(code, RCODE::NoError | RCODE::NameError), "the answer is {code:?}");
+    ensure!(!answer.has_flags(PacketFlag::TRUNCATION), "the answer is cut short");
+    let is_final = code == RCODE::NameError
+        || !answer.answers.is_empty()
+        || answer.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
+        || answer.has_flags(PacketFlag::RECURSION_AVAILABLE);
+    ensure!(is_final, "the server refers to other servers");
+    let mut records = Vec::new();
+    for record in &answer.answers {
+        let RData::SRV(srv) = &record.rdata else { continue };
+        let host = srv.target.to_string();
+        let is_host = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+        ensure!(host.chars().all(is_host), "the target {host:?} is no host name");
+        // The target "." says that there is no such service.
+        if !host.trim_matches('.').is_empty() {
+            records.push((srv.priority, format!("{host}:{}", srv.port)));
+        }
+    }
+    records.sort_by_key(|(priority, _)| *priority);
+    let mut targets = Vec::new();
+    for (_, target) in records {
+        if !targets.contains(&target) {
+            targets.push(target);
+        }
+    }
+    Ok(targets)
+}
+
+/// Whether `answer` has the id of `query` and, if it repeats a question, that of `query`.
+fn is_reply(answer: &[u8], query: &[u8]) -> bool {
+    let (Some((head, rest)), Some((asked, question))) =
+        (answer.split_at_checked(HEADER_BYTES), query.split_at_checked(HEADER_BYTES))
+    else {
+        return false;
+    };
+    let repeats = rest.get(..question.len()).is_some_and(|it| it.eq_ignore_ascii_case(question));
+    head.get(..2) == asked.get(..2)
+        && matches!(header_buffer::has_flags(head, PacketFlag::RESPONSE), Ok(true))
+        && (repeats || matches!(header_buffer::questions(head), Ok(0)))
+}
+
+/// Datagrams that are no reply to `query` are skipped.
+fn over_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> anyhow::Result<Vec<u8>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(server)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
     socket.send(query)?;
-    let mut answer = vec![0; u16::MAX.into()];
-    let length = socket.recv(&mut answer)?;
-    answer.truncate(length);
-    Ok(answer)
+    let (mut buffer, sent) = (vec![0; u16::MAX.into()], Instant::now());
+    loop {
+        let left = timeout.checked_sub(sent.elapsed()).context("no answer")?;
+        socket.set_read_timeout(Some(left))?;
+        let length = socket.recv(&mut buffer).context("no answer")?;
+        if let Some(answer) = buffer.get(..length).filter(|answer| is_reply(answer, query)) {
+            return Ok(answer.to_vec());
+        }
+    }
 }
 
-fn over_tcp(server: SocketAddr, query: &[u8]) -> anyhow::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect_timeout(&server, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+fn over_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> anyhow::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect_timeout(&server, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
     let mut length = u16::try_from(query.len())?.to_be_bytes();
     stream.write_all(&[&length, query].concat())?;
     stream.read_exact(&mut length)?;
@@ -113,10 +137,14 @@ mod tests {
     fn answered(fill: impl FnOnce(&mut Packet<'_>)) -> anyhow::Result<Vec<String>> {
         let server = UdpSocket::bind("127.0.0.1:0").unwrap();
         let (address, mut query) = (server.local_addr().unwrap(), [0; 512]);
-        let asking = std::thread::spawn(move || ask(address, "_etcd-server._tcp.example.com"));
+        let mut resolver = Resolver::new(b"options timeout:30 attempts:1", "");
+        resolver.servers = vec![address];
+        let asking =
+            std::thread::spawn(move || look_up(&resolver, "_etcd-server._tcp.example.com."));
         let (length, client) = server.recv_from(&mut query).unwrap();
         let mut reply = Packet::parse(&query[..length]).unwrap().into_reply();
         fill(&mut reply);
+        server.send_to(b"a stray datagram", client).unwrap();
         server.send_to(&reply.build_bytes_vec_compressed().unwrap(), client).unwrap();
         asking.join().unwrap()
     }
@@ -125,20 +153,25 @@ mod tests {
     fn a_server_that_fails_does_not_say_that_there_is_no_record() {
         assert!(answered(|reply| *reply.rcode_mut() = RCODE::NameError).unwrap().is_empty());
         answered(|reply| *reply.rcode_mut() = RCODE::ServerFailure).unwrap_err();
+        answered(|_| {}).unwrap_err();
+    }
+
+    fn found(records: &[(u16, &'static str)]) -> anyhow::Result<Vec<String>> {
+        answered(|reply| {
+            for &(priority, target) in records {
+                let srv =
+                    SRV { priority, weight: 0, port: 2380, target: Name::new_unchecked(target) };
+                let name = reply.questions[0].qname.clone();
+                reply.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(srv)));
+            }
+        })
     }
 
     #[test]
     fn records_become_addresses() {
-        let found = answered(|reply| {
-            let srv = SRV {
-                priority: 0,
-                weight: 0,
-                port: 2380,
-                target: Name::new("a.example.com").unwrap(),
-            };
-            let name = reply.questions[0].qname.clone();
-            reply.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(srv)));
-        });
-        assert_eq!(found.unwrap(), ["a.example.com:2380"]);
+        let records = [(2, "a.example.com"), (1, "b.example.com"), (3, "a.example.com")];
+        assert_eq!(found(&records).unwrap(), ["b.example.com:2380", "a.example.com:2380"]);
+        assert_eq!(found(&[(0, ".")]).unwrap(), [""; 0]);
+        found(&[(0, "a\n.example.com")]).unwrap_err();
     }
 }
