@@ -82,13 +82,14 @@ impl EtcdMember {
     /// The member that takes its place: with its id and term, among the voters of its cluster.
     ///
     /// # Errors
-    /// It is no voter; an id can't be used.
+    /// It is no voter; an id, a name or a URL can't be used.
     pub fn successor(&self) -> Result<NewMember> {
         let config = |MemberRow { id, name, peer_urls, .. }: &MemberRow| {
             let id = NodeId(*id);
             ensure!(id.0 != 0 && !id.is_witness(), "no voter can have the id {:x}", id.0);
             Ok((id, MemberConfig { id, name: name.clone(), peer_urls: peer_urls.clone() }))
         };
+        self.database.head.members.iter().try_for_each(MemberRow::check_printable)?;
         let voters = self.database.head.members.iter().filter(|member| !member.is_learner);
         let (cluster_id, me) = (self.log.owner.cluster, NodeId(self.log.owner.member));
         let identity =

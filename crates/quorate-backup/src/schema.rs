@@ -37,6 +37,20 @@ pub(crate) struct MemberRow {
     pub(crate) client_urls: Vec<String>,
 }
 
+impl MemberRow {
+    /// Refuses a name or URL with a control character, which etcd allows in names.
+    pub(crate) fn check_printable(&self) -> anyhow::Result<()> {
+        let mut words = [&self.name].into_iter().chain(&self.peer_urls).chain(&self.client_urls);
+        match words.find(|word| word.contains(char::is_control)) {
+            Some(word) => anyhow::bail!(
+                "{word:?} of member {:x} holds a control character: correct it in etcd first, or restore a snapshot",
+                self.id
+            ),
+            None => Ok(()),
+        }
+    }
+}
+
 impl From<MemberRow> for Member {
     fn from(MemberRow { id, peer_urls, is_learner, name, client_urls }: MemberRow) -> Self {
         Self { id, name, peer_ur_ls: peer_urls, client_ur_ls: client_urls, is_learner }
@@ -47,4 +61,20 @@ impl From<MemberRow> for Member {
 pub(crate) fn minor_version(version: &str) -> Option<(u32, u32)> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next()??))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_in_a_member_are_refused() {
+        let check = |json: &str| serde_json::from_str::<MemberRow>(json).unwrap().check_printable();
+        check(r#"{"name": "a b", "peerURLs": ["http://a:1"]}"#).unwrap();
+        for json in
+            [r#"{"name": "a\r"}"#, r#"{"peerURLs": ["\n"]}"#, r#"{"clientURLs": ["\u001b"]}"#]
+        {
+            assert!(check(json).unwrap_err().to_string().contains("control character"), "{json}");
+        }
+    }
 }

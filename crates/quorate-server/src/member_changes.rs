@@ -311,7 +311,7 @@ fn check_urls(list: &[Member], id: u64, peer_urls: &[String]) -> Result<(), Memb
             Some(("unix" | "unixs", path)) => !path.is_empty(),
             _ => false,
         };
-        names_place && url.len() <= PEER_URLS_MAX.1
+        names_place && url.len() <= PEER_URLS_MAX.1 && !url.contains(char::is_control)
     };
     if peer_urls.is_empty() || peer_urls.len() > PEER_URLS_MAX.0 || !peer_urls.iter().all(is_url) {
         return Err(MembersError::BadUrls);

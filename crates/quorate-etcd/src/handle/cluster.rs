@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::{
 };
 
 use crate::{
-    backend::{Backend, MembersChange, ServerError},
+    backend::{Backend, MembersChange, MembersError, ServerError},
     errors::status_of,
     front::Front,
     metrics::Counter,
@@ -91,11 +91,23 @@ async fn change<B: Backend>(
     change: MembersChange,
 ) -> Result<(u64, Vec<Member>), ServerError> {
     front.ready().await?;
+    // Before the audit line, which would show a password.
+    if let MembersChange::Add { peer_urls, .. } | MembersChange::Update { peer_urls, .. } = &change
+        && !peer_urls.iter().all(|url| is_fit_to_show(url))
+    {
+        return Err(ServerError::Members(MembersError::BadUrls));
+    }
     front.audit(format_args!("member {}", words(&change)));
     let id = front.backend.change_members(change).await?;
     // A member that removed itself can't ask anybody any more, and shows what it has.
     let _ = front.backend.read_barrier().await;
     Ok((id, front.backend.members()))
+}
+
+/// Whether a peer URL is free of control characters and credentials. Logs and member lists show it.
+fn is_fit_to_show(url: &str) -> bool {
+    let has_credentials = !url.starts_with("unix") && url.contains(['@', '?']);
+    !has_credentials && !url.contains(char::is_control)
 }
 
 /// A change as `ctl member` would ask for it.
@@ -117,4 +129,18 @@ fn words(change: &MembersChange) -> String {
 
 fn header<B: Backend>(front: &Front<B>) -> ResponseHeader {
     ResponseHeader { revision: 0, ..front.header() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_urls_hold_no_credentials_or_control_characters() {
+        for url in ["http://ann:secret@a:1", "http://a?secret:1", "http://a\n:1", "unix://a\u{1b}"]
+        {
+            assert!(!is_fit_to_show(url), "{url:?}");
+        }
+        assert!(is_fit_to_show("https://[::1]:1") && is_fit_to_show("unix:///run/etcd@1.sock"));
+    }
 }

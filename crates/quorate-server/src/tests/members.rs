@@ -150,6 +150,9 @@ fn what_would_do_harm_or_makes_no_sense_is_refused() {
     };
     assert_eq!(refusal(add("http://m1:2380", false)), MembersError::UrlExists);
     assert_eq!(refusal(add("m9:2380", false)), MembersError::BadUrls);
+    for url in ["http://m\n9:2380", "http://m9\u{1b}[2J:2380", "unix://a\u{85}"] {
+        assert_eq!(refusal(add(url, false)), MembersError::BadUrls, "{url:?}");
+    }
     assert_eq!(
         refusal(add(&format!("http://{}:1", "m".repeat(300)), false)),
         MembersError::BadUrls
