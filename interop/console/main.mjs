@@ -11,6 +11,7 @@ import { chromium } from "playwright-core";
 import access from "./access.mjs";
 import { failures, monitoring } from "./cluster.mjs";
 import { Demo } from "./demo.mjs";
+import importFile from "./importfile.mjs";
 import keys from "./keys.mjs";
 import selection from "./selection.mjs";
 import { Tab } from "./tab.mjs";
@@ -53,7 +54,7 @@ try {
   demo.load();
   await tab.start(browser, demo, options);
   await tab.page.goto(demo.console);
-  for (const [name, step] of Object.entries({ ...keys, ...selection, ...monitoring, ...access, ...failures })) {
+  for (const [name, step] of Object.entries({ ...keys, ...selection, ...importFile, ...monitoring, ...access, ...failures })) {
     if (name.match(options.only)) await run(name, step);
   }
 } finally {

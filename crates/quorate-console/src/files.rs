@@ -26,6 +26,7 @@ const FILES: &[(&str, &str)] = embedded![
     "keys/edit.js",
     "keys/formats.js",
     "keys/history.js",
+    "keys/importfile.js",
     "keys/rights.js",
     "keys/selection.js",
     "keys/store.js",

@@ -5,6 +5,7 @@ import { h } from "../dom.js";
 import { plural, whole } from "../format.js";
 import { checkbox, dialog, download, field, toast, warning } from "../widgets.js";
 import { checkSize, checkWritable, gather, review } from "./bulk.js";
+import { readImport } from "./importfile.js";
 import { bytesOf, lookUp, put, unchanged } from "./store.js";
 
 /** Saves keys and folders as a file. */
@@ -28,24 +29,19 @@ export function importKeys() {
 async function read(file) {
     // Base64 and JSON make a file larger than what it holds.
     checkSize(0, file.size / 2);
-    let byKey;
+    const bytes = new Uint8Array(await file.arrayBuffer());
+    let content;
     try {
-        byKey = new Map(JSON.parse(await file.text()).kvs.map(decoded));
-    } catch {
-        throw new Error(`${file.name} is not JSON of the form {"kvs": [{"key": BASE64, "value": BASE64}]}.`);
+        content = readImport(bytes);
+    } catch (error) {
+        throw new Error(`${file.name} can't be imported: ${error.message}.`);
     }
-    const pairs = [...byKey.values()];
-    checkSize(pairs.length, bytesOf(pairs));
-    return pairs;
-}
-
-function decoded({ key, value = "", lease = 0 }) {
-    if (typeof key !== "string" || typeof value !== "string") throw new TypeError("not a string");
-    return [atob(key), { key: atob(key), value: atob(value), wasLeased: Number(lease) !== 0 }];
+    checkSize(content.pairs.length, bytesOf(content.pairs));
+    return content;
 }
 
 /** The key of a lock that came back without its lease would hold the lock for ever, so such keys are written only on demand. */
-async function preview(pairs, withLeased, signal) {
+async function preview({ pairs, isPartial }, withLeased, signal) {
     const changes = [];
     let [same, replaced, unleased, emptied] = [0, 0, 0, 0];
     for await (const [{ key, value, wasLeased }, base] of lookUp(pairs)) {
@@ -61,6 +57,7 @@ async function preview(pairs, withLeased, signal) {
     const fate = withLeased ? "Written without a lease, never to expire" : "Left out, since they would never expire";
     return review({ title: "Preview", verb: "Import", dismiss: "Back", done: "Imported", column: "New value" }, changes, [
         h("p", `${whole(changes.length - replaced)} new, ${whole(replaced)} overwritten, ${whole(same)} unchanged.`),
+        isPartial && warning("The file holds only a part of its range. Was it made with --limit?"),
         unleased > 0 && warning(`${fate}: ${plural(unleased, "key")} that had a lease.`),
         emptied > 0 && warning(`This empties ${plural(emptied, "value")}. Was the file made with --keys-only?`),
     ]);
