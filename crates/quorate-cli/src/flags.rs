@@ -166,11 +166,14 @@ fn apply_file(
     environment: &BTreeMap<String, String>,
 ) -> Result<(), String> {
     let file = config_file::read(path)?;
-    for (loss, text) in file.unused {
-        draft.unused(loss, text)?;
+    for (loss, text) in &file.unused {
+        draft.unused(*loss, text.clone())?;
     }
     for Setting { flag, value, items, place, .. } in file.settings.values() {
-        apply(draft, flag, value, place)?;
+        match apply(draft, flag, value, place) {
+            Err(problem) if file.is_dormant(flag.name) => draft.warnings.push(problem),
+            outcome => outcome?,
+        }
         if let (Some(names), Some(items)) = (allowed_names(draft, flag.name), items) {
             // The flag would cut "Example, Inc." in two, and let in a certificate of "Example".
             names.clone_from(items);

@@ -39,6 +39,18 @@ pub(super) struct File {
     pub(super) unused: Vec<(Loss, String)>,
 }
 
+impl File {
+    /// Whether `flag` belongs to a feature that the file leaves off. etcd does not check its value then.
+    pub(super) fn is_dormant(&self, flag: &str) -> bool {
+        let is_on = |switch: &str| {
+            let mut switches = self.settings.iter().filter(|(name, _)| name.ends_with(switch));
+            switches.any(|(_, setting)| super::values::boolean(&setting.value) == Ok(true))
+        };
+        (flag == "log-rotation-config-json" && !is_on("enable-log-rotation"))
+            || (flag.contains("distributed-tracing-") && !is_on("enable-distributed-tracing"))
+    }
+}
+
 /// One setting of the file.
 #[derive(Debug)]
 pub(super) struct Setting {
@@ -209,6 +221,8 @@ impl Setting {
     fn is_unset(&self) -> bool {
         let flag = self.flag;
         let is_text = flag.kind == Kind::Text && !flag.is_number();
+        // etcd does not read these keys any more, and so takes any value.
+        let is_text = is_text || flag.name.starts_with("experimental-");
         let is_empty = self.value.is_empty();
         (is_text && is_empty && !["name", "initial-cluster-token"].contains(&flag.name))
             || UNSET.contains(&(flag.name, &self.value))

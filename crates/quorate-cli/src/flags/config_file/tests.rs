@@ -127,6 +127,8 @@ fn files_of_editors_and_templates_mean_the_same() {
         "name:\ta\t\ndata-dir: >-\n  d\n",
         "{\n\t\"name\":\"a\",\n\t\"data-dir\":\t\"\\u0064\"\n}",
         "name: b\ndata-dir: d\nname: a",
+        "# \u{e9}\nname: \"a\"#one\ndata-dir: 'd'#two",
+        "name: a\ndata-dir: d\nexperimental-initial-corrupt-check: ''\nlog-rotation-config-json: none",
         "name: a\nName: b\ndata-dir: d",
         "name: a\ndata-dir: d\n---\nname: b\n---\n[",
         "x: &x {name: b, data-dir: d}\n<<: *x\nname: a",

@@ -12,6 +12,8 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag, opt
 const EXPANDED_BYTES_MAX: usize = 2 << 20;
 /// The deepest nesting, with all aliases expanded. etcd's keys need four levels.
 const NESTING_MAX: usize = 32;
+/// How many comments may follow a value without a blank. Each costs a pass over the text.
+const COMMENT_REPAIRS_MAX: usize = 64;
 
 /// A line, counted from 1, and what is wrong there. It never quotes the file.
 pub(super) type Flaw = (usize, String);
@@ -62,8 +64,8 @@ pub(super) fn decode(bytes: Vec<u8>) -> Option<String> {
 /// no further than the first.
 pub(super) fn documents(text: &str) -> Result<Vec<Rc<Node>>, Flaw> {
     let options = options! { emit_comments: false, block_scalar_eof_without_line_feed: true };
-    let text = text.trim_start_matches('\u{feff}');
-    let parser = Parser::new_from_str_with_options(text, options);
+    let text = with_comments_set_off(text.trim_start_matches('\u{feff}'));
+    let parser = Parser::new_from_str_with_options(&text, options);
     let mut reader = Reader { parser, anchors: BTreeMap::new(), line: 1, aliased_bytes: 0 };
     let mut documents = Vec::new();
     loop {
@@ -73,6 +75,19 @@ pub(super) fn documents(text: &str) -> Result<Vec<Rc<Node>>, Flaw> {
             Ok(None) | Err(_) => return Ok(documents),
         }
     }
+}
+
+/// etcd takes `"text"#comment`, where YAML 1.2 wants a blank before the comment.
+fn with_comments_set_off(text: &str) -> String {
+    let mut text = text.to_owned();
+    for _ in 0..COMMENT_REPAIRS_MAX {
+        let error = Parser::new_from_str(&text).find_map(Result::err);
+        match error.and_then(|error| text.char_indices().nth(error.marker().index())) {
+            Some((offset, '#')) => text.insert(offset, ' '),
+            Some(_) | None => break,
+        }
+    }
+    text
 }
 
 struct Reader<'t> {
