@@ -4,7 +4,7 @@
 //! is polled, so a handler that is woken late does no further work: a lock is not granted. A timer
 //! is set only once a call has to wait.
 //!
-//! Source: `PROTOCOL-HTTP2.md` of gRPC; grpc-go `internal/transport/http2_server.go`.
+//! Source: gRPC's protocol over HTTP/2; grpc-go `internal/transport/http2_server.go`.
 
 use std::{
     convert::Infallible,
@@ -191,8 +191,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn work_that_is_ready_only_at_the_deadline_does_not_run() {
-        let work = pin!(tokio::time::sleep(Duration::from_secs(2)));
-        let ended = deadline("2S").unwrap().limit(work).await;
+        let deadline = deadline("2S").unwrap();
+        let work = pin!(async {});
+        tokio::time::advance(Duration::from_secs(2)).await;
+        let ended = deadline.limit(work).await;
         assert_eq!(ended.unwrap_err().code(), Code::DeadlineExceeded);
     }
 }
