@@ -4,6 +4,9 @@
 #[path = "programs/bench.rs"]
 mod bench;
 #[cfg(test)]
+#[path = "programs/chart.rs"]
+mod chart;
+#[cfg(test)]
 #[path = "programs/command_line.rs"]
 mod command_line;
 #[cfg(test)]

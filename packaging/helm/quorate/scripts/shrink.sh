@@ -1,6 +1,7 @@
 # shellcheck shell=sh disable=SC2154
+# Lets an upgrade begin only when every voter that stays is healthy: the restart of one pod could otherwise cost the majority.
 # Removes the members whose pods are about to go, the last one first, while they still count towards a majority.
-# The leader refuses a removal that would cost the majority; the Job's deadline then fails the upgrade, and no pod goes.
+# If either takes too long, the Job's deadline fails the upgrade, and no pod goes or restarts.
 
 trap 'exit 1' TERM
 
@@ -8,11 +9,30 @@ last_ordinal() {
     echo "$members" | sed -n "s|.*://$SET_NAME-\([0-9]*\)\.$MEMBERS_DOMAIN:2380,.*|\1|p" | sort -n | tail -n 1
 }
 
+# A linearizable read at the member itself. Unlike `endpoint health` it passes under an alarm, which the upgrade may be meant to cure.
+is_healthy() {
+    ETCDCTL_ENDPOINTS="${ETCDCTL_ENDPOINTS%%//*}//$SET_NAME-$1.$MEMBERS_DOMAIN:2379" \
+        quorate ctl member list --consistency=l >/dev/null
+}
+
+remaining_voters_are_healthy() {
+    for n in $(seq 0 $((REPLICAS - 1))); do
+        if is_voter "$n" && ! is_healthy "$n"; then
+            say "waiting for $SET_NAME-$n, which is not healthy; --no-hooks upgrades without it, but may cost the majority"
+            return 1
+        fi
+    done
+}
+
 while :; do
     until read_members; do
         say "waiting for a majority; --no-hooks upgrades without one, but must not lower replicas"
         sleep 1
     done
+    if ! remaining_voters_are_healthy; then
+        sleep 1
+        continue
+    fi
     last=$(last_ordinal)
     [ "$last" -ge "$REPLICAS" ] || exit 0
     say "removing $SET_NAME-$last"
