@@ -222,6 +222,11 @@ impl Host {
         self.door.roster.lock().knows(member, directory)
     }
 
+    /// Whether any data directory is known for a member, from a meeting or from the group.
+    pub fn knows_any_directory(&self, member: NodeId) -> bool {
+        self.door.roster.lock().knows_any(member)
+    }
+
     /// A member says that this one was removed. It is told once the Raft side can't hear it from the log any more.
     pub fn is_removed(&self, by: NodeId) {
         self.door.removed.store(true, SeqCst);

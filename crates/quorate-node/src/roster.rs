@@ -115,6 +115,11 @@ impl Roster {
         known != [None; 2] && known.into_iter().flatten().all(|known| known == directory)
     }
 
+    /// Whether any directory is known for a member, from a meeting or from the group.
+    pub fn knows_any(&self, member: NodeId) -> bool {
+        member == self.me.0 || self.has_met(member) || self.agreed.contains_key(&member)
+    }
+
     /// Whether it was ever met.
     pub fn has_met(&self, member: NodeId) -> bool {
         self.met.contains_key(&member)

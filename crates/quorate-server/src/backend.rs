@@ -31,7 +31,7 @@ use quorate_raft::{Mono, NodeId};
 
 use crate::{
     bugs::Bug,
-    connections, defragment,
+    connections, defragment, health_check,
     identity::later_member_id,
     inspection, key_count,
     leader_rpc::{Answer, Asked, Call, TimeLeft},
@@ -146,7 +146,9 @@ impl Backend for Handle {
         let slot = Slot::here();
         self.0.replica.inspect(Waiter::Task(Arc::clone(&slot)));
         let found = Wait(slot).await.map_err(server_error)?;
-        Ok(inspection::response(found, self.0.config.build.clone()))
+        let awaiting_vote = members::awaiting_vote(&self.0).iter().map(|node| node.0).collect();
+        let response = inspection::response(found, self.0.config.build.clone());
+        Ok(RaftResponse { awaiting_vote, ..response })
     }
 
     async fn raft_of_witness(&self, id: u64) -> Result<RaftResponse, ServerError> {
@@ -172,6 +174,7 @@ impl Backend for Handle {
         if !replica.members().voters.contains(&to) || to.is_witness() {
             return Err(ServerError::BadLeaderTransferee);
         }
+        health_check::transferee(&self.0, to).await?;
         replica.transfer_leader(to);
         let wait = config.election_timeout * TRANSFER_ELECTIONS_MAX;
         let deadline = clock.now().after(nanoseconds(wait));
@@ -235,14 +238,16 @@ impl Backend for Handle {
         let promotes = promotes && members.learners.contains(&NodeId(id));
         let removes = matches!(change, MembersChange::Remove(_));
         let call = Call::Members(id, change);
+        let (clock, beats) = (&self.0.host.clock, self.0.config.heartbeat_interval * HEARD_WITHIN);
+        let asked_at = clock.now();
         let mut answer = self.ask_leader(&call).await?;
         if let Answer::Members(Changed::Refused(
             MembersError::LearnerNotReady | MembersError::NotEnoughStarted,
         )) = answer
+            && clock.elapsed(asked_at) < beats
         {
-            // A leader counts anew with each election timeout whom it hears.
-            let beats = self.0.config.heartbeat_interval * HEARD_WITHIN;
-            let clock = &self.0.host.clock;
+            // A leader of release 91dd2a3 refuses at once, by heartbeats that it counts anew with
+            // each election timeout.
             clock.sleep_until(clock.now().after(nanoseconds(beats))).await;
             answer = self.ask_leader(&call).await?;
         }

@@ -309,7 +309,7 @@ impl Answer {
         out.freeze()
     }
 
-    fn decode(mut body: Bytes) -> Option<Self> {
+    pub(crate) fn decode(mut body: Bytes) -> Option<Self> {
         match body.try_get_u8().ok()? {
             0 => Some(Self::TryAgain),
             1 => {
@@ -522,6 +522,11 @@ impl Calls {
         if !send(shared, to, message, call.is_frequent()) {
             self.answer(id, Answer::TryAgain);
         }
+    }
+
+    /// A number that no other call of this process has.
+    pub(crate) fn next_id(&self) -> u64 {
+        self.next.fetch_add(1, Relaxed)
     }
 
     /// How many are under way.

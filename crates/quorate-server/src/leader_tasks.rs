@@ -23,7 +23,7 @@ use crate::{
     bugs::Bug,
     corruption::CorruptionWatch,
     defragment::SpaceWatch,
-    member_changes,
+    health_check, member_changes,
     members::{self, MembersWatch, Removed},
     readiness,
     shared::Shared,
@@ -101,6 +101,7 @@ impl LeaderTasks {
         self.end_if_damaged();
         self.tell_directories();
         self.members_watch.look(&self.shared);
+        health_check::tick(&self.shared);
         let leads = self.shared.replica.status.leads();
         if let Some(term) = leads {
             self.hand_over_if_damaged();

@@ -28,6 +28,7 @@ mod corruption;
 mod counts;
 mod defragment;
 mod hashes;
+mod health_check;
 mod held;
 mod identity;
 mod inspection;
@@ -70,10 +71,10 @@ pub use identity::identity;
 pub use kv_machine::KvMachine;
 pub use leader_tasks::{LeaderTasks, TICK};
 pub use lower::LowerLimits;
-pub use members::{Removed, join};
+pub use members::{Removed, join, join_by, same_urls};
 pub use questions::{Respond, Respondent};
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
-pub use replacement::{MemberFate, fate};
+pub use replacement::{MemberFate, fate, fate_by};
 pub use start::{Started, start, start_with};
 
 /// The apply side: etcd's key space.

@@ -1,6 +1,7 @@
 //! Changes of the members, which the leader makes.
 //!
-//! 1. It looks who is there and how far they are. A change after which those that can be reached are no majority is refused.
+//! 1. It plans the change, and has a [health check](crate::health_check) show that the voters of
+//!    afterwards have a quorum. Other changes may run during the check; then it plans again.
 //! 2. Where a new member is found goes into the log, so that everybody can reach it once it is one.
 //! 3. The membership changes (Raft paper 6). Whoever is to vote is a learner first, which costs nobody their majority, and gets its vote
 //!    from the leader when it has what the leader has.
@@ -19,9 +20,10 @@ use quorate_host::{Error, Inspection, Waiter};
 use quorate_kv::{Command, MemberInfo};
 use quorate_node::{ChangeError, MembershipChange, Scope};
 use quorate_proto::etcdserverpb::Member;
-use quorate_raft::{Index, Membership, NodeId, PeerView, Role, Term};
+use quorate_raft::{Membership, NodeId, PeerView, Role, Term};
 
 use crate::{
+    health_check::{self, Failure, Healthy, Requirement},
     members::{self, are_free},
     shared::Shared,
 };
@@ -30,8 +32,6 @@ use crate::{
 const WAITING_MAX: usize = 16;
 /// How many URLs a member may have, and how long each may be, in bytes.
 const PEER_URLS_MAX: (usize, usize) = (16, 300);
-/// A learner may get a vote when it has so much of what the leader has, in percent (etcd: `readyPercentThreshold`).
-const READY_PERCENT: u64 = 90;
 
 /// What became of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Changed {
 }
 
 /// A change as the leader makes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Plan {
     /// What goes into the log before.
     infos: Vec<MemberInfo>,
@@ -80,6 +80,10 @@ struct Plan {
     target: Option<Membership>,
     /// Who has to be gone then, since it is replaced.
     gone: Option<NodeId>,
+    /// The member that is removed or replaced.
+    removed: Option<NodeId>,
+    /// Which members must be healthy.
+    requirement: Requirement,
 }
 
 /// Makes a change, for the member `id`, if this node leads.
@@ -93,60 +97,102 @@ pub(crate) fn make(
         return done(Changed::TryAgain);
     }
     let server = Arc::clone(shared);
-    let removed = match change {
-        MembersChange::Remove(old) | MembersChange::Replace(old) => Some(old),
-        MembersChange::Add { .. } | MembersChange::Update { .. } | MembersChange::Promote(_) => {
-            None
-        }
-    };
-    let done = move |changed| {
-        if let Some(old) = removed.filter(|_| changed == Changed::Done) {
-            members::note_removed(&server, old);
-        }
-        server.changes_members.store(false, SeqCst);
-        done(changed);
-    };
-    let server = Arc::clone(shared);
     let seen = move |seen: Result<Inspection, Error>| {
-        let Ok(seen) = seen else { return done(Changed::TryAgain) };
-        if seen.role != Role::Leader {
-            return done(Changed::TryAgain);
-        }
-        let leaves = removed == Some(server.host.identity.me.0);
-        if let Some(successor) = successor(&seen).filter(|_| leaves) {
-            // Whoever asked does so again, and the next leader removes this one.
-            server.replica.transfer_leader(successor);
-            return done(Changed::TryAgain);
-        }
+        let Some(seen) = seen.ok().filter(|seen| seen.role == Role::Leader) else {
+            return finish(&server, Changed::TryAgain, done);
+        };
         let plans = Arc::clone(&server);
         // The state is read for it, which the Raft side, that calls this, never does.
         server.host.beside(Box::new(move |has_room| {
             if !has_room {
-                return done(Changed::TryAgain);
+                return finish(&plans, Changed::TryAgain, done);
             }
             let (list, membership) = (members::list(&plans), plans.replica.members());
             let learners = Learners::count(&plans, &membership);
-            match plan(&list, &membership, (&seen, &learners), id, change) {
-                Ok(plan) => note(&plans, seen.term, (membership, plan), done),
-                Err(error) => done(Changed::Refused(error)),
+            match plan(&list, &membership, &learners, id, change) {
+                Ok(plan) => check_health(&plans, &seen, (membership, plan), done),
+                Err(error) => finish(&plans, Changed::Refused(error), done),
             }
         }));
     };
     shared.replica.inspect(Waiter::Call(Box::new(seen)));
 }
 
+/// Lets the next change begin, and answers.
+fn finish(shared: &Shared, changed: Changed, done: impl FnOnce(Changed)) {
+    shared.changes_members.store(false, SeqCst);
+    done(changed);
+}
+
+/// Carries a plan out once its health check has passed. A check may take an election timeout, and
+/// keeps no other change waiting.
+fn check_health(
+    shared: &Arc<Shared>,
+    seen: &Inspection,
+    (from, plan): (Membership, Plan),
+    done: impl FnOnce(Changed) + Send + 'static,
+) {
+    let term = seen.term;
+    if plan.requirement == Requirement::default() {
+        return carry_out(shared, term, (from, plan), done);
+    }
+    let begun = shared.changes_begun.load(SeqCst);
+    shared.changes_members.store(false, SeqCst);
+    health_check::begin(shared, seen, plan.requirement.clone(), move |shared, outcome| {
+        let healthy = match outcome {
+            Ok(healthy) => healthy,
+            Err(Failure::Candidate) => {
+                return done(Changed::Refused(MembersError::LearnerNotReady));
+            }
+            Err(Failure::Quorum) => return done(Changed::Refused(MembersError::NotEnoughStarted)),
+            Err(Failure::Aborted) => return done(Changed::TryAgain),
+        };
+        if shared.changes_members.swap(true, SeqCst) {
+            return done(Changed::TryAgain);
+        }
+        if shared.changes_begun.load(SeqCst) != begun {
+            return finish(shared, Changed::TryAgain, done);
+        }
+        if plan.removed == Some(shared.host.identity.me) {
+            // The caller asks again, and the next leader removes this one.
+            if let Some(successor) = furthest(&healthy, &plan.requirement.voters) {
+                shared.replica.transfer_leader(successor);
+            }
+            return finish(shared, Changed::TryAgain, done);
+        }
+        carry_out(shared, term, (from, plan), done);
+    });
+}
+
+/// The healthy voter with data that has applied most.
+fn furthest(healthy: &Healthy, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+    let able = healthy.iter().filter(|(node, _)| voters.contains(node) && !node.is_witness());
+    able.max_by_key(|(_, applied)| **applied).map(|(node, _)| *node)
+}
+
+fn carry_out(
+    shared: &Arc<Shared>,
+    term: Term,
+    (from, plan): (Membership, Plan),
+    done: impl FnOnce(Changed) + Send + 'static,
+) {
+    shared.changes_begun.fetch_add(1, SeqCst);
+    let (server, removed) = (Arc::clone(shared), plan.removed);
+    note(shared, term, (from, plan), move |changed| {
+        if let Some(old) = removed.filter(|_| changed == Changed::Done) {
+            members::note_removed(&server, old.0);
+        }
+        finish(&server, changed, done);
+    });
+}
+
 /// Gives a learner its vote that waits for one, if it is ready. To be called now and then, by a leader: each time it looks at another one,
 /// since some may never start.
 pub(crate) fn promote_ready(shared: &Arc<Shared>, turn: usize) {
-    let membership = shared.replica.members();
-    if membership.learners.is_empty() {
-        return;
-    }
-    let infos = shared.state.reader.load().member_infos().unwrap_or_default();
-    let waits =
-        |info: &MemberInfo| info.votes_when_ready && membership.learners.contains(&NodeId(info.id));
-    let waiting: Vec<u64> = infos.iter().filter(|info| waits(info)).map(|info| info.id).collect();
-    let Some(id) = turn.checked_rem(waiting.len()).and_then(|turn| waiting.get(turn).copied())
+    let mut waiting = members::awaiting_vote(shared);
+    waiting.retain(|node| !shared.health_checks.has_candidate(*node));
+    let Some(NodeId(id)) =
+        turn.checked_rem(waiting.len()).and_then(|turn| waiting.into_iter().nth(turn))
     else {
         return;
     };
@@ -195,15 +241,13 @@ struct Learners {
 
 impl Learners {
     fn count(shared: &Shared, membership: &Membership) -> Self {
-        let infos = shared.state.reader.load().member_infos().unwrap_or_default();
-        let waits = |node: &&NodeId| infos.iter().any(|it| it.id == node.0 && it.votes_when_ready);
-        let waiting: BTreeSet<_> = membership.learners.iter().filter(waits).copied().collect();
+        let waiting = &members::awaiting_vote(shared) & &membership.learners;
         let asked = membership.learners.len() - waiting.len();
         Self { asked, asked_max: shared.config.learners_max, waiting }
     }
 }
 
-/// Who is to lead before the leader leaves: the voter that is there and has most.
+/// The voter that was heard recently and has the longest log.
 pub(crate) fn successor(seen: &Inspection) -> Option<NodeId> {
     let may_lead = |node: NodeId| seen.voters.contains(&node) && !node.is_witness();
     let able = |peer: &&PeerView| peer.recent_active && may_lead(peer.node);
@@ -213,7 +257,7 @@ pub(crate) fn successor(seen: &Inspection) -> Option<NodeId> {
 fn plan(
     list: &[Member],
     membership: &Membership,
-    (seen, learners): (&Inspection, &Learners),
+    learners: &Learners,
     id: u64,
     change: MembersChange,
 ) -> Result<Plan, MembersError> {
@@ -221,12 +265,11 @@ fn plan(
     let is_member = membership.contains(node);
     let mut target = membership.clone();
     let info = MemberInfo { id, ..MemberInfo::default() };
-    let (mut infos, mut gone) = (Vec::new(), None);
+    let (mut infos, mut gone, mut removed) = (Vec::new(), None, None);
+    let mut requirement = Requirement::default();
     match change {
         // Asked for once more, since the answer was lost.
-        MembersChange::Add { .. } if is_member => {
-            return Ok(Plan { infos, target: None, gone: None });
-        }
+        MembersChange::Add { .. } if is_member => return Ok(Plan::default()),
         MembersChange::Add { peer_urls, is_learner, .. } => {
             check_urls(list, id, &peer_urls)?;
             if node.is_witness() && !has_room_for_witness(membership) {
@@ -244,6 +287,13 @@ fn plan(
                 return Err(MembersError::NotFound);
             }
             check_urls(list, id, &peer_urls)?;
+            // The member may be out of reach until it has restarted there. With one or two voters
+            // no member can be spared, and a refusal would leave no way to move one.
+            let moves = list.iter().any(|one| one.id == id && one.peer_ur_ls != peer_urls);
+            if moves && target.voters.contains(&node) && target.voters.len() > 2 {
+                requirement.voters.clone_from(&target.voters);
+                requirement.without = Some(node);
+            }
             infos.push(MemberInfo { peer_urls, ..info });
         }
         MembersChange::Remove(_) => {
@@ -251,9 +301,10 @@ fn plan(
                 return Err(MembersError::NotFound);
             }
             target.learners.remove(&node);
-            if target.voters.remove(&node) && !has_majority(&target, seen) {
-                return Err(MembersError::NotEnoughStarted);
+            if target.voters.remove(&node) {
+                requirement = quorum_of(&target)?;
             }
+            removed = Some(node);
         }
         MembersChange::Promote(_) => {
             if !is_member {
@@ -262,36 +313,31 @@ fn plan(
             if !target.learners.remove(&node) {
                 return Err(MembersError::NotLearner);
             }
-            let found = seen.peers.iter().find(|peer| peer.node == node);
-            let is_ready = |matched: Index| matched.0 * 100 >= seen.commit.0 * READY_PERCENT;
-            if !found.is_some_and(|peer| peer.recent_active && is_ready(peer.match_index)) {
-                return Err(MembersError::LearnerNotReady);
-            }
             target.voters.insert(node);
             let witnesses = target.voters.iter().filter(|node| node.is_witness()).count();
             if node.is_witness() && 2 * witnesses >= target.voters.len() {
                 return Err(MembersError::LearnerNotReady);
             }
+            requirement = Requirement { candidate: Some(node), ..quorum_of(&target)? };
         }
         // As for one that is added.
-        MembersChange::Replace(_) if is_member => {
-            return Ok(Plan { infos, target: None, gone: None });
-        }
+        MembersChange::Replace(_) if is_member => return Ok(Plan::default()),
         MembersChange::Replace(old) => {
             let listed = list.iter().find(|member| member.id == old);
             let peer_urls = listed.ok_or(MembersError::NotFound)?.peer_ur_ls.clone();
             let had_vote = target.voters.remove(&NodeId(old));
-            if had_vote && !has_majority(&target, seen) {
-                return Err(MembersError::NotEnoughStarted);
+            if had_vote {
+                requirement = quorum_of(&target)?;
             }
             target.learners.remove(&NodeId(old));
             target.learners.insert(node);
-            gone = Some(NodeId(old));
+            (gone, removed) = (Some(NodeId(old)), Some(NodeId(old)));
             let votes_when_ready = had_vote || learners.waiting.contains(&NodeId(old));
             infos.push(MemberInfo { peer_urls, votes_when_ready, ..info });
         }
     }
-    Ok(Plan { infos, target: Some(target).filter(|target| target != membership), gone })
+    let target = Some(target).filter(|target| target != membership);
+    Ok(Plan { infos, target, gone, removed, requirement })
 }
 
 /// Whether most of the voters have data with one more witness: two members that need each other are worse than one alone.
@@ -319,12 +365,12 @@ fn check_urls(list: &[Member], id: u64, peer_urls: &[String]) -> Result<(), Memb
     if are_free(list, id, peer_urls) { Ok(()) } else { Err(MembersError::UrlExists) }
 }
 
-/// Whether those voters that the leader hears, and it itself, are a majority.
-fn has_majority(target: &Membership, seen: &Inspection) -> bool {
-    let silent = seen.peers.iter().filter(|peer| !peer.recent_active).map(|peer| peer.node);
-    let silent = silent.filter(|node| target.voters.contains(node)).count();
-    let heard = target.voters.len() - silent;
-    heard > target.voters.len() / 2
+/// Requires a healthy majority of the voters of `target`, of which one must have data.
+fn quorum_of(target: &Membership) -> Result<Requirement, MembersError> {
+    if target.voters.iter().all(|node| node.is_witness()) {
+        return Err(MembersError::NotEnoughStarted);
+    }
+    Ok(Requirement { voters: target.voters.clone(), ..Requirement::default() })
 }
 
 /// Has the group know where the members are found, then changes who they are.

@@ -59,6 +59,16 @@ pub(crate) fn list(shared: &Shared) -> Vec<Member> {
     members.members().into_iter().map(member).collect()
 }
 
+/// The learners that were added as voters, and get their vote once they have caught up.
+pub(crate) fn awaiting_vote(shared: &Shared) -> BTreeSet<NodeId> {
+    let mut learners = shared.replica.members().learners;
+    if !learners.is_empty() {
+        let infos = shared.state.reader.load().member_infos().unwrap_or_default();
+        learners.retain(|node| infos.iter().any(|it| it.id == node.0 && it.votes_when_ready));
+    }
+    learners
+}
+
 /// How many are remembered that say to be members and are not known to be.
 const STRANGERS_MAX: usize = 16;
 
@@ -239,6 +249,9 @@ pub(crate) struct Roster {
     /// Who tells it.
     #[prost(uint64, tag = "5")]
     pub(crate) told_by: u64,
+    /// The voters of which the sender knows no start. Release 91dd2a3 names none.
+    #[prost(uint64, repeated, tag = "6")]
+    pub(crate) never_met: Vec<u64>,
 }
 
 impl Roster {
@@ -266,9 +279,11 @@ impl Roster {
         Ok(newest)
     }
 
-    /// One of them that is new, and the voters.
+    /// The identity of a member that starts with an empty directory: it knows the voters. It is one
+    /// of them only if the cluster was founded with it, since no entry will tell it so.
     pub(crate) fn identity_of(&self, me: NodeId) -> Identity {
-        let others = self.members.iter().filter(|one| one.id != me.0 && !one.is_learner);
+        let is_added = |one: &Member| one.id == me.0 && one.name.is_empty();
+        let others = self.members.iter().filter(|one| !is_added(one) && !one.is_learner);
         let other = |member: &Member| {
             let (id, peer_urls) = (NodeId(member.id), member.peer_ur_ls.clone());
             (id, MemberConfig { id, name: member.name.clone(), peer_urls })
@@ -284,7 +299,12 @@ pub(crate) fn roster(shared: &Shared) -> Vec<u8> {
         shared.state.reader.load().feature_level().unwrap_or(COMMAND_VERSION).into();
     let applied = shared.state.reader.load().applied().index;
     let (members, told_by) = (list(shared), shared.host.identity.me.0);
-    Roster { cluster_id, members, command_version, applied, told_by }.encode_to_vec()
+    let has_started = |one: &Member| {
+        !one.client_ur_ls.is_empty() || shared.host.knows_any_directory(NodeId(one.id))
+    };
+    let never_met = members.iter().filter(|one| !one.is_learner && !has_started(one));
+    let never_met = never_met.map(|one| one.id).collect();
+    Roster { cluster_id, members, command_version, applied, told_by, never_met }.encode_to_vec()
 }
 
 /// Who a new member is, by what the others tell, of whom the one counts that has come furthest: the one that was added with its peer URLs.
@@ -292,23 +312,41 @@ pub(crate) fn roster(shared: &Shared) -> Vec<u8> {
 /// # Errors
 /// It was not added, or the configuration names others than the members.
 pub fn join(config: &ServerConfig, told: &[Vec<u8>]) -> anyhow::Result<Identity> {
-    let roster = Roster::newest(Roster::read(told)?)?;
+    join_by(config, told, |one, other| one == other)
+}
+
+/// The same as [`join`], where `same` says whether two spellings of a peer URL are equivalent.
+///
+/// # Errors
+/// Those of [`join`].
+pub fn join_by(
+    config: &ServerConfig,
+    told: &[Vec<u8>],
+    same: impl Fn(&str, &str) -> bool,
+) -> anyhow::Result<Identity> {
+    let rosters = Roster::read(told)?;
+    let roster = Roster::newest(rosters.clone())?;
     let members = &roster.members;
-    let sorted = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
-    let found =
-        |urls: &[String]| members.iter().find(|member| sorted(&member.peer_ur_ls) == sorted(urls));
     // Members that have not started have no name yet, and stand there together.
     let nameless = config.initial_cluster.get("").into_iter().flatten();
     let nameless = nameless.map(|url| ("", std::slice::from_ref(url)));
     let named = config.initial_cluster.iter().filter(|(name, _)| !name.is_empty());
     let told: Vec<_> =
         named.map(|(name, urls)| (name.as_str(), &urls[..])).chain(nameless).collect();
+    let (mut taken, mut own) = (BTreeSet::new(), None);
     for (name, urls) in &told {
+        let member = find(members, urls, &same)?.with_context(|| {
+            format!(
+                "--initial-cluster: no member of the cluster is found at {}, where {name:?} is to be: add it first, with `member add`",
+                urls.join(",")
+            )
+        })?;
         anyhow::ensure!(
-            found(urls).is_some(),
-            "--initial-cluster: no member of the cluster is found at {}, where {name:?} is to be: add it first, with `member add`",
-            urls.join(",")
+            taken.insert(member.id),
+            "--initial-cluster names the member at {} twice",
+            member.peer_ur_ls.join(",")
         );
+        own = own.or((*name == config.name).then_some(member));
     }
     let (named, known) = (told.len(), members.len());
     anyhow::ensure!(
@@ -316,16 +354,64 @@ pub fn join(config: &ServerConfig, told: &[Vec<u8>]) -> anyhow::Result<Identity>
         "--initial-cluster names {named} members, and the cluster has {known}: {}",
         members.iter().flat_map(|one| &one.peer_ur_ls).cloned().collect::<Vec<_>>().join(",")
     );
-    let own = config.initial_cluster.get(&config.name).and_then(|urls| found(urls));
     let own = own.with_context(|| format!("--initial-cluster does not name {:?}", config.name))?;
-    anyhow::ensure!(
-        own.name.is_empty(),
-        "member {0:x} has started before, and this directory does not say that it is that member's. Put its own back as it was when it last \
-         ran; if it is lost, `quorate ctl member replace {0:x}` makes room for a new member, which is to be started like this one, with an \
-         empty directory",
-        own.id
-    );
+    // An added member has no name before its first start; a founding member has one all along.
+    if !own.name.is_empty() {
+        check_never_started(own.id, &roster, &rosters)?;
+    }
     Ok(roster.identity_of(NodeId(own.id)))
+}
+
+/// Whether two lists hold the same peer URLs in any order, where `same` compares two URLs.
+pub fn same_urls(one: &[String], other: &[String], same: impl Fn(&str, &str) -> bool) -> bool {
+    let covers = |all: &[String], some: &[String]| {
+        some.iter().all(|url| all.contains(url) || all.iter().any(|known| same(known, url)))
+    };
+    covers(one, other) && covers(other, one)
+}
+
+/// The member with these peer URLs: with this spelling, or else the only one with an equivalent.
+fn find<'a>(
+    members: &'a [Member],
+    urls: &[String],
+    same: &impl Fn(&str, &str) -> bool,
+) -> anyhow::Result<Option<&'a Member>> {
+    if let Some(exact) = members.iter().find(|one| same_urls(&one.peer_ur_ls, urls, |_, _| false)) {
+        return Ok(Some(exact));
+    }
+    let mut equivalent = members.iter().filter(|one| same_urls(&one.peer_ur_ls, urls, same));
+    let first = equivalent.next();
+    anyhow::ensure!(
+        equivalent.next().is_none(),
+        "--initial-cluster: {} is the address of several members: spell it as `member list` does",
+        urls.join(",")
+    );
+    Ok(first)
+}
+
+/// Makes sure that a founding member with an empty directory has forgotten nothing.
+///
+/// Members record each other durably before they exchange a message. So if the voters that did not
+/// answer are no quorum together with it, and no other knows it, it was never part of a quorum.
+fn check_never_started(id: u64, newest: &Roster, rosters: &[Roster]) -> anyhow::Result<()> {
+    let rosters = || rosters.iter().filter(|roster| roster.cluster_id == newest.cluster_id);
+    anyhow::ensure!(
+        rosters().all(|roster| roster.never_met.contains(&id)),
+        "member {id:x} has started before, and this directory does not say that it is that member's. Put its own back as it was when it last \
+         ran; if it is lost, `quorate ctl member replace {id:x}` makes room for a new member, which is to be started like this one, with an \
+         empty directory"
+    );
+    let voters = || newest.members.iter().filter(|one| !one.is_learner);
+    let is_silent = |one: &&Member| one.id != id && rosters().all(|it| it.told_by != one.id);
+    let silent: Vec<_> =
+        voters().filter(is_silent).filter_map(|one| one.peer_ur_ls.first()).collect();
+    anyhow::ensure!(
+        2 * (silent.len() + 1) <= voters().count(),
+        "too few members answer to rule out that member {id:x} has started before: start those at {}. If this member has never run, \
+         start it with --initial-cluster-state new",
+        silent.iter().map(|url| url.as_str()).collect::<Vec<_>>().join(",")
+    );
+    Ok(())
 }
 
 #[cfg(test)]
@@ -339,7 +425,8 @@ mod tests {
 
     fn roster(command_version: u32) -> Vec<u8> {
         let members = vec![member(1, false), member(2, true), member(3, true)];
-        Roster { cluster_id: 9, members, command_version, applied: 5, told_by: 1 }.encode_to_vec()
+        let roster = Roster { cluster_id: 9, members, command_version, ..Roster::default() };
+        Roster { applied: 5, told_by: 1, ..roster }.encode_to_vec()
     }
 
     fn config(ids: &[u64]) -> ServerConfig {
@@ -357,6 +444,39 @@ mod tests {
         let joined = join(&config(&[1, 2, 3]), &[old, roster(1)]).unwrap();
         assert_eq!((joined.cluster_id, joined.me), (9, NodeId(3)));
         assert_eq!(joined.members.into_keys().collect::<Vec<_>>(), [NodeId(1)], "the voters");
+    }
+
+    #[test]
+    fn joiner_may_spell_peer_urls_differently() {
+        let same = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
+        let respelled = |name: &str, url: &str| {
+            let mut config = config(&[1, 2, 3]);
+            config.initial_cluster.insert(name.into(), vec![url.into()]);
+            join_by(&config, &[roster(1)], same).map(|identity| identity.me)
+        };
+        assert_eq!(respelled("m3", "http://M3:2380").unwrap(), NodeId(3));
+        assert_eq!(respelled("m1", "http://M1:2380").unwrap(), NodeId(3));
+        assert!(respelled("m3", "http://M2:2380").unwrap_err().to_string().contains("twice"));
+        let members = [member(1, false), member(2, false)];
+        let found = |url: &str| find(&members, &[url.into()], &|_, _| true);
+        assert_eq!(found("http://m2:2380").unwrap(), Some(&members[1]));
+        assert!(found("http://any:2380").unwrap_err().to_string().contains("several members"));
+    }
+
+    #[test]
+    fn founder_starts_late_only_if_no_quorum_can_have_met_it() {
+        let told = |told_by: u64, never_met: &[u64]| {
+            let members = (1..=5).map(|id| Member { name: format!("m{id}"), ..member(id, false) });
+            let (members, never_met) = (members.collect(), never_met.to_vec());
+            Roster { members, told_by, never_met, ..Roster::default() }.encode_to_vec()
+        };
+        let late = |told: &[Vec<u8>]| join(&config(&[1, 2, 3, 4, 5]), told);
+        let identity = late(&[told(1, &[3]), told(2, &[3]), told(4, &[3])]).unwrap();
+        assert_eq!((identity.me, identity.members.len()), (NodeId(3), 5));
+        let met = late(&[told(1, &[3]), told(2, &[]), told(4, &[3])]).unwrap_err();
+        assert!(met.to_string().contains("member replace 3"), "{met}");
+        let unsure = late(&[told(1, &[3]), told(2, &[3]), told(2, &[3])]).unwrap_err();
+        assert!(unsure.to_string().contains("http://m4:2380,http://m5:2380"), "{unsure}");
     }
 
     #[test]

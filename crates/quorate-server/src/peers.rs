@@ -4,7 +4,7 @@ use quorate_host::ServiceMessage;
 use quorate_node::{Admission, DirectoryId, MemberCard, PeerMessage};
 use quorate_raft::NodeId;
 
-use crate::{Handle, connections, leader_rpc, members, replacement};
+use crate::{Handle, connections, health_check, leader_rpc, members, replacement};
 
 impl Handle {
     /// A member said something. Blocks while a chunk of a snapshot is written, and for nothing else.
@@ -14,7 +14,11 @@ impl Handle {
             Some(ServiceMessage::Request { id, body }) => {
                 leader_rpc::take_request(shared, from, id, &body);
             }
-            Some(ServiceMessage::Reply { id, body }) => leader_rpc::take_reply(shared, id, body),
+            Some(ServiceMessage::Reply { id, body }) => {
+                if let Some(body) = health_check::take_reply(shared, from, id, body) {
+                    leader_rpc::take_reply(shared, id, body);
+                }
+            }
             None => {}
         }
     }

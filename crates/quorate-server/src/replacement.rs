@@ -21,7 +21,7 @@ use quorate_raft::NodeId;
 use crate::{
     identity::replacement_id,
     member_changes::{self, Changed},
-    members::{Roster, addresses},
+    members::{Roster, addresses, same_urls},
     shared::Shared,
 };
 
@@ -45,6 +45,19 @@ pub fn fate(
     remains: &Remains,
     peer_urls: &[String],
     told: &[Vec<u8>],
+) -> anyhow::Result<(MemberFate, BTreeSet<String>)> {
+    fate_by(remains, peer_urls, told, |one, other| one == other)
+}
+
+/// The same as [`fate`], where `same` says whether two spellings of a peer URL are equivalent.
+///
+/// # Errors
+/// Those of [`fate`].
+pub fn fate_by(
+    remains: &Remains,
+    peer_urls: &[String],
+    told: &[Vec<u8>],
+    same: impl Fn(&str, &str) -> bool,
 ) -> anyhow::Result<(MemberFate, BTreeSet<String>)> {
     let Remains { identity, directory } = remains;
     let mut rosters = Roster::read(told)?;
@@ -74,10 +87,9 @@ pub fn fate(
         let why = "it is not among the members that the others know: it may have been removed";
         return Ok((MemberFate::Stuck(why.to_owned()), found));
     };
-    let sorted = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
     let voters: Vec<_> = roster.members.iter().filter(|one| !one.is_learner).collect();
     let there = voters.iter().filter(|one| one.id != me.0 && answers.contains(&one.id)).count();
-    let stuck = if sorted(&listed.peer_ur_ls) != sorted(peer_urls) {
+    let stuck = if !same_urls(&listed.peer_ur_ls, peer_urls, same) {
         let (theirs, ours) = (listed.peer_ur_ls.join(","), peer_urls.join(","));
         Some(format!(
             "the others find it at {theirs}, and this process is started for {ours:?}: is the directory a copy?"

@@ -30,8 +30,9 @@ use quorate_raft::{EntryId, Index, NodeId, Term};
 
 use crate::{
     Respondent, ServerConfig, bugs::Bug, connections::Connections, defragment::Defragments,
-    hashes::CompactionHashes, key_count::SharedKeyCount, leader_rpc::Calls, members::FoundAt,
-    proposal_trace::ProposalTrace, readiness::Readiness, space_alarm::SpaceAlarm,
+    hashes::CompactionHashes, health_check::HealthChecks, key_count::SharedKeyCount,
+    leader_rpc::Calls, members::FoundAt, proposal_trace::ProposalTrace, readiness::Readiness,
+    space_alarm::SpaceAlarm,
 };
 
 /// What the state machine answers.
@@ -64,6 +65,9 @@ pub(crate) struct Shared {
     pub(crate) hashes: CompactionHashes,
     /// A change of the members is under way.
     pub(crate) changes_members: AtomicBool,
+    /// How many changes of the members this process has begun to carry out.
+    pub(crate) changes_begun: AtomicU64,
+    pub(crate) health_checks: HealthChecks,
     /// When a line about somebody who says to be a damaged member, and is not known to be it, is due.
     pub(crate) impostors: Mutex<LinePace>,
     /// Who says to be a member, and where that is found, when it is not known here.

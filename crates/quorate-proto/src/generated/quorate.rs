@@ -78,6 +78,9 @@ pub struct RaftResponse {
     /// Since which entry of its log they are these; 0: since before its log begins.
     #[prost(uint64, tag = "15")]
     pub voters_since: u64,
+    /// The learners that get a vote as soon as they have caught up. A witness does not tell.
+    #[prost(uint64, repeated, tag = "16")]
+    pub awaiting_vote: ::prost::alloc::vec::Vec<u64>,
     /// Its version and build id; empty: a build that does not tell.
     #[prost(string, tag = "30")]
     pub build: ::prost::alloc::string::String,

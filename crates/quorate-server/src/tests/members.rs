@@ -10,6 +10,8 @@ use quorate_raft::{Membership, NodeId};
 
 use crate::{MemberFate, ServerConfig, fate, testing::Cluster};
 
+mod quorum;
+
 fn urls(name: &str) -> Vec<String> {
     vec![format!("http://{name}:2380")]
 }

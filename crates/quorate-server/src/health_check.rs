@@ -1,0 +1,226 @@
+//! Fresh evidence for a change of members or of the leader.
+//!
+//! A recent heartbeat says nothing about a member that died after it, and a share of the commit
+//! index says nothing about the bytes that are still missing. So the leader asks the members
+//! concerned after the request has arrived ([`Call::Inspect`], which every release answers). A
+//! member is healthy if it answers, follows this leader, and durably holds everything that was
+//! committed when the check began. Members that lag are asked again at each tick, for one election
+//! timeout (Raft thesis 4.2.1).
+//!
+//! A member that fails between its answer and the commit of the change is not noticed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message as _;
+use quorate_etcd::backend::ServerError;
+use quorate_host::{
+    Inspection, Waiter,
+    oneshot::{Slot, Wait, WakeBatch},
+};
+use quorate_node::PeerMessage;
+use quorate_proto::inspect::RaftResponse;
+use quorate_raft::{Index, Mono, NodeId, Term};
+
+use crate::{
+    TICK,
+    leader_rpc::{Answer, Call},
+    shared::{Shared, server_error},
+};
+
+/// How many checks may run at a time. Further requests are tried again.
+const CHECKS_MAX: usize = 64;
+/// How long a member without a connection is waited for: the longest pause between two dials, and
+/// a handshake.
+const RECONNECT_WAIT: Duration = Duration::from_millis(600);
+
+/// Which members must be healthy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Requirement {
+    /// This member, which must also have applied what the leader had applied.
+    pub(crate) candidate: Option<NodeId>,
+    /// A majority of these, with at least one member that has data. Empty: no such condition.
+    pub(crate) voters: BTreeSet<NodeId>,
+    /// One of `voters` that counts as down.
+    pub(crate) without: Option<NodeId>,
+}
+
+/// Why a check did not pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// The candidate is down or lags.
+    Candidate,
+    /// Too few of the voters are healthy.
+    Quorum,
+    /// Leadership was lost, or too many checks run.
+    Aborted,
+}
+
+/// The healthy members, each with its applied index.
+pub(crate) type Healthy = BTreeMap<NodeId, Index>;
+
+type Done = Box<dyn FnOnce(&Arc<Shared>, Result<Healthy, Failure>) + Send>;
+
+/// The running checks, by the call number that their questions and answers carry.
+#[derive(Debug, Default)]
+pub(crate) struct HealthChecks(Mutex<BTreeMap<u64, Check>>);
+
+struct Check {
+    requirement: Requirement,
+    /// The leader's term, commit index and applied index when the check began.
+    term: Term,
+    commit: Index,
+    applied: Index,
+    began: Mono,
+    healthy: Healthy,
+    done: Done,
+}
+
+impl HealthChecks {
+    /// Whether a check of this candidate is running.
+    pub(crate) fn has_candidate(&self, node: NodeId) -> bool {
+        self.0.lock().values().any(|check| check.requirement.candidate == Some(node))
+    }
+}
+
+/// Begins a check at the leader, which `seen` shows as it was after the request arrived. `done` is
+/// called on any thread and must not block.
+pub(crate) fn begin(
+    shared: &Arc<Shared>,
+    seen: &Inspection,
+    requirement: Requirement,
+    done: impl FnOnce(&Arc<Shared>, Result<Healthy, Failure>) + Send + 'static,
+) {
+    let healthy = Healthy::from([(shared.host.identity.me, seen.applied)]);
+    if requirement.judge(|node| healthy.contains_key(&node)).is_ok() {
+        return done(shared, Ok(healthy));
+    }
+    let mut checks = shared.health_checks.0.lock();
+    if checks.len() >= CHECKS_MAX {
+        drop(checks);
+        return done(shared, Err(Failure::Aborted));
+    }
+    let Inspection { term, commit, applied, .. } = *seen;
+    let (began, done) = (shared.host.clock.now(), Box::new(done));
+    let id = shared.calls.next_id();
+    checks.insert(id, Check { requirement, term, commit, applied, began, healthy, done });
+    drop(checks);
+    advance(shared, id);
+}
+
+/// Waits until `to` is fit to take over. A transfer refuses writes until its target has the whole
+/// log, so one to a dead or lagging member would stop the cluster for an election timeout.
+///
+/// # Errors
+/// The member is down or lags, or this one no longer leads.
+pub(crate) async fn transferee(shared: &Arc<Shared>, to: NodeId) -> Result<(), ServerError> {
+    let inspected = Slot::here();
+    shared.replica.inspect(Waiter::Task(Arc::clone(&inspected)));
+    let seen = Wait(inspected).await.map_err(server_error)?;
+    let checked = Slot::here();
+    let slot = Arc::clone(&checked);
+    let requirement = Requirement { candidate: Some(to), ..Requirement::default() };
+    begin(shared, &seen, requirement, move |_, outcome| {
+        slot.fill(outcome, &mut WakeBatch::default());
+    });
+    match Wait(checked).await {
+        Ok(_) => Ok(()),
+        Err(Failure::Aborted) if shared.replica.status.leads() == Some(seen.term) => {
+            Err(ServerError::TooManyRequests)
+        }
+        Err(Failure::Aborted) => Err(ServerError::NotLeader),
+        Err(Failure::Candidate | Failure::Quorum) => Err(ServerError::TransferTimeout),
+    }
+}
+
+/// Asks again, and ends the checks whose time is over. To be called at each tick.
+pub(crate) fn tick(shared: &Arc<Shared>) {
+    let ids: Vec<u64> = shared.health_checks.0.lock().keys().copied().collect();
+    for id in ids {
+        advance(shared, id);
+    }
+}
+
+/// Takes a member's reply. Returns the body if it belongs to no running check.
+pub(crate) fn take_reply(
+    shared: &Arc<Shared>,
+    from: NodeId,
+    id: u64,
+    body: Bytes,
+) -> Option<Bytes> {
+    let mut checks = shared.health_checks.0.lock();
+    let Some(check) = checks.get_mut(&id) else { return Some(body) };
+    let Answer::Inspected(encoded) = Answer::decode(body)? else { return None };
+    let report = RaftResponse::decode(encoded).ok()?;
+    let follows = (report.term, report.leader) == (check.term.0, shared.host.identity.me.0);
+    // Only the committed part of its log is known to match the leader's.
+    let has_log = report.commit.min(report.durable) >= check.commit.0;
+    let has_state = check.requirement.candidate != Some(from) || report.applied >= check.applied.0;
+    if follows && has_log && has_state {
+        check.healthy.insert(from, Index(report.applied));
+    }
+    check.requirement.judge(|node| check.healthy.contains_key(&node)).ok()?;
+    let Check { healthy, done, .. } = checks.remove(&id)?;
+    drop(checks);
+    done(shared, Ok(healthy));
+    None
+}
+
+/// Asks the members that are not known to be healthy, or ends the check if it can't pass.
+fn advance(shared: &Arc<Shared>, id: u64) {
+    let checks = shared.health_checks.0.lock();
+    let Some(check) = checks.get(&id) else { return };
+    let (requirement, term) = (check.requirement.clone(), check.term);
+    let mut hopeful: BTreeSet<NodeId> = check.healthy.keys().copied().collect();
+    let age = shared.host.clock.elapsed(check.began);
+    drop(checks);
+    let outcome = if shared.replica.status.leads() == Some(term) {
+        if age < shared.config.election_timeout.max(2 * TICK) {
+            for node in &requirement.members() - &hopeful {
+                let question = PeerMessage::ServiceRequest { id, body: Call::Inspect.encode() };
+                if shared.host.send(node, question) || age < RECONNECT_WAIT {
+                    hopeful.insert(node);
+                }
+            }
+        }
+        requirement.judge(|node| hopeful.contains(&node))
+    } else {
+        Err(Failure::Aborted)
+    };
+    let Err(failure) = outcome else { return };
+    let ended = shared.health_checks.0.lock().remove(&id);
+    if let Some(check) = ended {
+        (check.done)(shared, Err(failure));
+    }
+}
+
+impl Requirement {
+    /// The members whose health matters.
+    fn members(&self) -> BTreeSet<NodeId> {
+        let all = self.voters.iter().copied().chain(self.candidate);
+        all.filter(|node| Some(*node) != self.without).collect()
+    }
+
+    fn judge(&self, is_healthy: impl Fn(NodeId) -> bool) -> Result<(), Failure> {
+        if self.candidate.is_some_and(|node| !is_healthy(node)) {
+            return Err(Failure::Candidate);
+        }
+        let counts = |node: &&NodeId| Some(**node) != self.without && is_healthy(**node);
+        let healthy = || self.voters.iter().filter(counts);
+        let has_quorum =
+            2 * healthy().count() > self.voters.len() && healthy().any(|node| !node.is_witness());
+        if self.voters.is_empty() || has_quorum { Ok(()) } else { Err(Failure::Quorum) }
+    }
+}
+
+impl fmt::Debug for Check {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Check").field("requirement", &self.requirement).finish_non_exhaustive()
+    }
+}
