@@ -16,6 +16,7 @@ mod logging;
 mod manual;
 mod member_dir;
 mod output;
+mod peer_urls;
 mod progress;
 mod server;
 mod terminal;

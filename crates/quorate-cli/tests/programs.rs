@@ -34,6 +34,9 @@ mod listeners;
 #[path = "programs/log_lines.rs"]
 mod log_lines;
 #[cfg(test)]
+#[path = "programs/members.rs"]
+mod members;
+#[cfg(test)]
 #[path = "programs/process.rs"]
 mod process;
 #[cfg(test)]

@@ -3,15 +3,21 @@
 use anyhow::Context;
 use clap::Args;
 use prost::Message;
-use quorate_proto::etcdserverpb::{
-    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
-    MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
+use quorate_proto::{
+    etcdserverpb::{
+        Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
+        MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
+    },
+    grpc_inspect::inspect_client::InspectClient,
+    inspect::{RaftRequest, RaftResponse},
 };
 use quorate_raft::NodeId;
 use serde::Serialize;
+use tonic::{Code, Response};
 
 use super::{
     args::{bad_arguments, coded, no_number},
+    channel::Channel,
     json,
     member::MemberJson,
     member_wait,
@@ -61,7 +67,7 @@ pub(super) struct ReplaceArgs {
     /// Comma separated peer URLs for the new member, if it is not found where the old one was
     #[arg(long, default_value = "")]
     peer_urls: String,
-    /// Then follow the new member until it has been started, has all data and votes
+    /// Then follow the new member until it has been started, has all data and, unless it is a learner, votes
     #[arg(long)]
     wait: bool,
 }
@@ -124,14 +130,15 @@ pub(super) async fn promote(session: &Session, args: &IdArgs) -> Result<(), Fail
     })
 }
 
-/// A new one in the place of one that is lost, with its name. The old one is removed first: it may be the one that a majority lacks next.
+/// A new one in the place of one that is lost, with its name and role. The old one is removed first: it may be the one that a majority lacks next.
 pub(super) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(), Failure> {
     let id = id_of(&args.arguments)?;
-    let mut client = session::cluster(session.connect().await?);
+    let channel = session.connect().await?;
+    let mut client = session::cluster(channel.clone());
     let listed = session.call(client.member_list(MemberListRequest { linearizable: true })).await?;
     let (old, others): (Vec<_>, Vec<_>) =
         listed.members.into_iter().partition(|member| member.id == id);
-    let Member { name, peer_ur_ls, .. } =
+    let Member { name, peer_ur_ls, is_learner, .. } =
         old.into_iter().next().with_context(|| format!("member {id:x} is not in the cluster"))?;
     let peer_ur_ls = urls(&args.peer_urls).unwrap_or(peer_ur_ls);
     if let Some(url) = peer_ur_ls.iter().find(|url| {
@@ -144,21 +151,38 @@ pub(super) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(),
         let (other, urls) = (other.id, peer_ur_ls.join(","));
         return Err(coded(1, format!("member {other:x} is found at {urls}: nothing is changed")));
     }
+    let is_learner = is_learner && !is_to_vote(session, channel, id).await?;
     session.call(client.member_remove(MemberRemoveRequest { id })).await?;
     let is_witness = NodeId(id).is_witness();
-    let request = MemberAddRequest { peer_ur_ls, is_learner: false, is_witness };
+    let request = MemberAddRequest { peer_ur_ls, is_learner, is_witness };
     let added = session.call(client.member_add(request)).await;
     let answer = added.map_err(|CallError { text, .. }| {
         coded(1, format!("member {id:x} is removed, and none is added in its place yet: {text}"))
     })?;
     let added = Added { name, answer, hex: session.global.hex };
     session.show(&added)?;
-    if args.wait { member_wait::run(session, added.member().id).await } else { Ok(()) }
+    if args.wait { member_wait::run(session, added.member().id, !is_learner).await } else { Ok(()) }
+}
+
+/// Whether a member that is listed as a learner was added as a voter. etcd has no such learners.
+async fn is_to_vote(session: &Session, channel: Channel, id: u64) -> Result<bool, CallError> {
+    let mut client = InspectClient::new(channel);
+    let call = async {
+        match client.raft(RaftRequest::default()).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok(Response::new(RaftResponse::default()))
+            }
+            answer => answer,
+        }
+    };
+    let told = session.call(call).await?;
+    // It may have been promoted since it was listed.
+    Ok(told.awaiting_vote.contains(&id) || told.voters.contains(&id))
 }
 
 /// Until one votes.
 pub(super) async fn wait(session: &Session, args: &IdArgs) -> Result<(), Failure> {
-    member_wait::run(session, id_of(&args.arguments)?).await
+    member_wait::run(session, id_of(&args.arguments)?, true).await
 }
 
 fn id_of(arguments: &[String]) -> Result<u64, Failure> {

@@ -20,18 +20,20 @@ use crate::{
 /// The time between two looks at the cluster.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns when the member has started and votes. Elections and restarts meanwhile are waited out.
+/// Returns when the member has started and, if it `must_vote`, votes. A member publishes its name
+/// once it has applied the entry that added it. Elections and restarts meanwhile are waited out.
 ///
 /// # Errors
 /// The cluster does not answer at first, or refuses; the member is not in it.
-pub(super) async fn run(session: &Session, id: u64) -> Result<(), Failure> {
+pub(super) async fn run(session: &Session, id: u64, must_vote: bool) -> Result<(), Failure> {
     let mut members = list(session).await?;
     let progress = Progress::begin("catch up", Unit::Bytes, None);
     loop {
         let member = members.iter().find(|member| member.id == id);
         let member =
             member.ok_or_else(|| coded(1, format!("member {id:x} is not in the cluster")))?;
-        if !member.is_learner && !member.name.is_empty() {
+        let lacks_vote = must_vote && member.is_learner;
+        if !lacks_vote && !member.name.is_empty() {
             progress.finish();
             return Ok(());
         }

@@ -338,14 +338,13 @@ impl Draft {
                 ))
             };
         };
-        let (own, given): (BTreeSet<_>, BTreeSet<_>) =
-            (own.iter().collect(), advertised.iter().collect());
-        if own != given && !is_used {
+        if !is_used && !quorate_server::same_urls(own, advertised, crate::peer_urls::are_equivalent)
+        {
             return Err(format!(
-                "--initial-cluster has {} for {}, but --initial-advertise-peer-urls is {}: they must be the same",
+                "--initial-cluster has {} for {}, but --initial-advertise-peer-urls is {}: they must be the same, or resolve to the same addresses",
                 listed(own),
                 self.name,
-                listed(given)
+                listed(advertised)
             ));
         }
         Ok(self.initial_cluster.clone())

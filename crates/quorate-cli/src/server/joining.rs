@@ -8,7 +8,9 @@ use std::{
 use anyhow::{Context, bail};
 use quorate_host::{Identity, dial_address};
 use quorate_net::inquire;
-use quorate_server::{ServerConfig, join};
+use quorate_server::{ServerConfig, join_by};
+
+use crate::peer_urls::are_equivalent;
 
 /// How long one member is waited for.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -41,7 +43,7 @@ fn ask_all(config: &ServerConfig) -> anyhow::Result<Identity> {
         }
     }
     if !answers.is_empty() {
-        return join(config, &answers).context("join the cluster");
+        return join_by(config, &answers, are_equivalent).context("join the cluster");
     }
     if silent.is_empty() {
         bail!(

@@ -20,6 +20,7 @@ mod joining;
 mod member_names;
 mod notify;
 mod peer_counts;
+mod peer_hints;
 #[cfg(any(feature = "breakable", test))]
 mod power_cut;
 mod replacing;
@@ -192,7 +193,8 @@ impl Server {
             drive_tasks(tasks, &stop, &counted, sampled.as_deref())
                 .map_or(Ok(()), |removed| Err(removed.into()))
         })?;
-        let names = member_names::follow(handle.clone()).context("start a thread")?;
+        let hints = peer_hints::PeerHints::open(Arc::clone(&handle.host().vfs), &config.data_dir);
+        let names = member_names::follow(handle.clone(), hints).context("start a thread")?;
         peers.open(config, &handle).context("listen for peers")?;
         backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
         let traces = Traces::begin(config, &metrics).context("set up distributed tracing")?;

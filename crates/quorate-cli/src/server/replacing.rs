@@ -19,12 +19,13 @@ use anyhow::{Context, bail, ensure};
 use quorate_host::{Identity, Remains, address, dial_address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
-use quorate_server::{MemberFate, ServerConfig, fate};
+use quorate_server::{MemberFate, ServerConfig, fate_by};
 use quorate_storage::vfs::{RealVfs, Vfs};
 use quorate_tls::Tls;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::News;
+use super::{News, peer_hints};
+use crate::peer_urls::are_equivalent;
 
 const DAMAGED_FILE: &str = "damaged";
 const REPLACED_FILE: &str = "replaced";
@@ -176,7 +177,8 @@ impl<'a> Others<'a> {
         let own = config.initial_cluster.get(&config.name).map_or(&[][..], |urls| urls);
         let Identity { me, members, .. } = &remains.identity;
         let first = members.values().filter(|one| one.id != *me).flat_map(|one| &one.peer_urls);
-        let known = first.chain(config.initial_cluster.values().flatten());
+        let latest = peer_hints::read(&RealVfs, &config.data_dir);
+        let known = first.chain(config.initial_cluster.values().flatten()).chain(&latest);
         let addresses = known.map(|url| dial_address(url).to_owned()).collect();
         Self { remains, own, addresses, tls: config.peer_tls.as_deref() }
     }
@@ -191,7 +193,7 @@ impl<'a> Others<'a> {
                 Err(error) => silent.push(format!("{:#}", anyhow::Error::from(error))),
             }
         }
-        let (fate, found) = fate(self.remains, self.own, &told)?;
+        let (fate, found) = fate_by(self.remains, self.own, &told, are_equivalent)?;
         self.addresses.extend(found);
         Ok((fate, silent))
     }
