@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 import threading
 import time
+import urllib.request
 from pathlib import Path
 
 WAIT_SECONDS = 20
@@ -205,9 +206,10 @@ def story(cluster):
         if member is not away:
             shutil.rmtree(member.dir, ignore_errors=True)
     away.start(cluster.binary, initial, "new")
-    until(lambda: keys(cluster, away), "a lone member answers no serializable read")
-    shown = set(writer.acknowledged) & set(keys(cluster, away).split())
-    assert 2 * len(shown) > len(writer.acknowledged), f"a lone member shows {len(shown)} of {len(writer.acknowledged)} writes"
+    applied = lambda: gauge(away, "etcd_server_proposals_applied_total")
+    until(lambda: 2 * applied() > len(writer.acknowledged), "a lone member does not apply what its log says is committed")
+    assert gauge(away, "quorate_catching_up") == 1, "a lone member does not say that it is catching up"
+    assert not keys(cluster, away), "a lone member answers a serializable read"
     away.stop()
     away.start(cluster.binary, initial, "new", "--force-new-cluster")
     until(cluster.serves, "the forced cluster does not serve")
@@ -268,6 +270,16 @@ def turn_bit(directory):
         byte = log.read(1)[0]
         log.seek(4096 + 60)
         log.write(bytes([byte ^ 1]))
+
+
+def gauge(member: Member, name: str) -> float:
+    """A metric without labels; 0 while the member does not listen."""
+    try:
+        with urllib.request.urlopen(f"http://{member.client}/metrics", timeout=WAIT_SECONDS) as page:
+            lines = page.read().decode().splitlines()
+    except OSError:
+        return 0
+    return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
 
 
 def keys(cluster, member):

@@ -124,6 +124,11 @@ const CODES: &[ErrorCode] = &[
         help: "name all members in --endpoints, so that the leader is among them",
     },
     ErrorCode {
+        name: "catching-up",
+        signs: &["member is catching up"],
+        help: "ask another member, or wait; if this one knows no leader, start or reconnect a majority of the members",
+    },
+    ErrorCode {
         name: "peer-url-invalid",
         signs: &["given member URLs are invalid", "member peer urls not provided"],
         help: "write each of --peer-urls with its scheme and port, as http://HOST:2380",

@@ -48,6 +48,8 @@ export const ask = (member, question) => call({ ask: { member, question } });
 
 export const needsLogin = (error) => LOGIN_NEEDED.test(error?.message);
 
+export const isCatchingUp = (error) => /^etcdserver: member is catching up/.test(error?.message);
+
 export async function logIn(name, password) {
     sessionStorage.setItem("token", (await etcd("auth/authenticate", { name, password })).token);
 }

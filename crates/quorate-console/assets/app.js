@@ -3,7 +3,7 @@
 // A page is a module under `pages/` whose default export takes the parameters of its address, and a signal that aborts when the
 // page is left, and gives its content.
 
-import { logOut, needsLogin } from "./api.js";
+import { isCatchingUp, logOut, needsLogin } from "./api.js";
 import { fill, h, patch } from "./dom.js";
 import { clock, plural } from "./format.js";
 import { members, nameOf, refreshState, state, updates } from "./state.js";
@@ -90,6 +90,7 @@ function navigation(current) {
 }
 
 function health() {
+    if (isCatchingUp(state.error)) return badge("warn", "Catching up");
     if (state.error) return badge("bad", "Disconnected");
     const found = troubles();
     const tone = found.some((trouble) => trouble.tone === "bad") ? "bad" : "warn";

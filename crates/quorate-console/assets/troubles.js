@@ -22,6 +22,12 @@ export const ADVICE = {
         remedy: "Replace the member that is named, then disarm the alarm. Member 0 means that no majority agrees: compare the members, and restore a backup if none can be trusted.",
         command: "quorate ctl endpoint hashkv --cluster",
     },
+    catchingUp: {
+        tone: "warn",
+        title: "Catching up",
+        effect: "The member serves no clients until it has what was committed when it started.",
+        remedy: "Wait for the transfer. If it knows no leader, start or reconnect a majority of the members.",
+    },
     leaderless: {
         tone: "bad",
         title: "No leader",
@@ -92,6 +98,7 @@ function troublesOf({ id, name, report, silence }) {
     const unreached = answering().filter((other) => id < other.id && (isDown(report, other.id) || isDown(other.report, id)));
     return [
         ...unreached.map((other) => ({ ...ADVICE.cut, detail: `${name} and ${other.name}.` })),
+        report.catching_up && { ...ADVICE.catchingUp, detail: `${name}: ${report.catching_up}.` },
         isBehind && { ...ADVICE.behind, detail: `${name} has ${whole(lagOf(report))} entries to apply.` },
         used >= QUOTA_SHARE_WARNED && { ...ADVICE.quota, detail: `${name} is at ${percent(used)}.` },
         ...report.faults.map((fault) => ({ ...adviceOn(fault), detail: `${name}: ${fault}.` })),

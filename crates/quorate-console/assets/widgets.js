@@ -85,6 +85,7 @@ export function memberChoice(page, chosen) {
 
 export function roleOf(member) {
     if (!member.report) return badge("bad", "No answer");
+    if (member.report.catching_up) return badge("warn", "Catching up");
     if (member.id === leader()) return badge("accent", "Leader");
     if (member.is_witness) return badge("neutral", "Witness");
     if (member.is_learner) return badge("neutral", "Learner");

@@ -54,7 +54,7 @@ impl Console {
                 Ok(json!({ "cluster": cluster, "visitor": self.rights(visitor) }))
             }
             Call::Invariants => {
-                let check = Arc::clone(self).invariants(visitor.is_root);
+                let check = Arc::clone(self).invariants(visitor.clone());
                 self.turns.invariant_checks.turn(user, check).await?
             }
             Call::Ask { question, .. } if question.needs_root() && !visitor.is_root => {
@@ -63,8 +63,14 @@ impl Console {
             Call::Ask { member, question } => {
                 let unknown = |_| Status::invalid_argument("a member's id is a hexadecimal number");
                 let id = u64::from_str_radix(&member, 16).map_err(unknown)?;
-                let answer = self.turns.questions.turn(user, self.ask(id, question)).await?;
-                answer.map_err(Status::unavailable)
+                let (console, caller) = (Arc::clone(self), visitor.caller.clone());
+                let ask = async move {
+                    if question.needs_root() {
+                        console.handle.confirm_root(caller.as_ref()).await?;
+                    }
+                    console.ask(id, question).await.map_err(Status::unavailable)
+                };
+                self.turns.questions.turn(user, ask).await?
             }
             Call::CheckYaml(text) => {
                 let check = async move { spawn_blocking(move || yaml_problem(&text)).await };
@@ -92,10 +98,15 @@ impl Console {
         json!({ "user": visitor.user, "is_root": visitor.is_root, "permissions": permissions.collect::<Value>() })
     }
 
-    async fn invariants(self: Arc<Self>, is_root: bool) -> Result<Value, Status> {
+    async fn invariants(self: Arc<Self>, visitor: SiteVisitor) -> Result<Value, Status> {
         let mut survey = self.handle.survey().await;
-        if is_root {
-            self.handle.add_hashes(&mut survey).await;
+        if visitor.is_root {
+            match self.handle.confirm_root(visitor.caller.as_ref()).await {
+                Ok(()) => self.handle.add_hashes(&mut survey).await,
+                Err(error) => {
+                    survey.hashes_missing.push(format!("the role root is not confirmed: {error}"));
+                }
+            }
         } else {
             survey.hashes_missing.push("hashing the state needs the role root".into());
         }

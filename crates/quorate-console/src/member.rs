@@ -83,6 +83,7 @@ impl Console {
 
     fn report(&self) -> Value {
         let (status, metrics, now) = (self.handle.status(), &self.metrics, self.opened.elapsed());
+        let catching_up = self.handle.catching_up();
         let history = self.history.lock();
         json!({
             "version": self.build,
@@ -95,6 +96,7 @@ impl Console {
             "file_bytes": status.file_bytes,
             "quota_bytes": (self.quota_bytes < u64::MAX).then_some(self.quota_bytes),
             "faults": status.errors.iter().chain(&status.warnings).collect::<Vec<_>>(),
+            "catching_up": catching_up,
             "links": metrics.peers().iter().map(|(id, peer)| link(*id, peer)).collect::<Value>(),
             "sending_to": under_way(&metrics.snapshots_sending),
             "receiving_from": under_way(&metrics.snapshots_receiving),

@@ -7,7 +7,10 @@
 use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorate_kv::{Command, HashKv, ReadError, Reader, Reply, RequestError, auth::AuthError};
+use quorate_kv::{
+    Command, HashKv, ReadError, Reader, Reply, RequestError,
+    auth::{AuthError, Caller, ROOT},
+};
 use quorate_proto::{
     etcdserverpb::Member,
     inspect::{MemberBuild, RaftResponse},
@@ -28,13 +31,42 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The newest Raft term this member knows, for response headers. Cheap: called for every response.
     fn raft_term(&self) -> u64;
 
-    /// Resolves once this member may serve clients: soon after its start, and at once from then on. Every request waits for
-    /// it first, but for those that ask the member about itself.
+    /// Resolves once this member has caught up after its start, and at once from then on. Every
+    /// request but a probe waits for it first.
     ///
     /// # Errors
-    /// [`ServerError::TooManyRequests`] when too many wait.
+    /// [`ServerError::CatchingUp`] when that takes too long; [`ServerError::TooManyRequests`] when
+    /// too many wait.
     fn ready(&self) -> impl Future<Output = Result<(), ServerError>> + Send {
         std::future::ready(Ok(()))
+    }
+
+    /// What this member waits for before it serves clients; `None` once it does.
+    fn catching_up(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether a snapshot is about to replace this member's state, which is thus known to be old.
+    fn receives_snapshot(&self) -> bool {
+        false
+    }
+
+    /// Requires the role `root` for work that this member does alone, which neither the leader nor
+    /// the state machine checks again. Needs a quorum, unless authentication is off and the state
+    /// is not known to be old.
+    ///
+    /// # Errors
+    /// The caller is refused; those of a read barrier.
+    fn confirm_root(
+        &self,
+        caller: Option<&Caller>,
+    ) -> impl Future<Output = Result<(), ServerError>> + Send {
+        async move {
+            if self.reader().auth().is_enabled() || self.receives_snapshot() {
+                self.read_barrier().await?;
+            }
+            Ok(self.reader().access(caller)?.root()?)
+        }
     }
 
     /// Replicates `command`, once it is let in, and resolves when this member has applied it. Keeps what `admit` gives until the
@@ -90,12 +122,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// wants a leader.
     fn leaderless_for(&self) -> Option<Duration>;
 
-    /// Resolves once the list of members says where clients find this one, or after an election timeout. A probe waits for it: whoever
-    /// finds all members healthy goes on to ask them by that list.
-    fn published(&self) -> impl Future<Output = ()> + Send {
-        std::future::ready(())
-    }
-
     /// Whether this member votes and has no data.
     fn is_witness(&self) -> bool {
         false
@@ -109,12 +135,25 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// [`ServerError::Members`] is a definite refusal. After [`ServerError::Timeout`] and its kin the members tell what became of it.
+    /// [`ServerError::Request`]: `caller` lacks the role `root` in the leader's state.
+    fn change_members_for(
+        &self,
+        caller: Option<&Caller>,
+        change: MembersChange,
+    ) -> impl Future<Output = Result<u64, ServerError>> + Send {
+        let _ = (caller, change);
+        std::future::ready(Err(ServerError::Unimplemented("this server's members stay")))
+    }
+
+    /// The same on the server's own authority, which is `root`'s. Never for a client's request.
+    ///
+    /// # Errors
+    /// Those of [`Backend::change_members_for`].
     fn change_members(
         &self,
         change: MembersChange,
     ) -> impl Future<Output = Result<u64, ServerError>> + Send {
-        let _ = change;
-        std::future::ready(Err(ServerError::Unimplemented("this server's members stay")))
+        async { self.change_members_for(Some(&Caller::certified(ROOT)), change).await }
     }
 
     /// Starts the time of these leases anew, together, and tells the full time to live of each in seconds; `None` for a
@@ -142,6 +181,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// How many keys there are; `None` while they are being counted.
     fn key_count(&self) -> Option<i64> {
         None
+    }
+
+    /// Resolves once no defragmentation is under way.
+    fn defragment_idle(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
     }
 
     /// Resolves once the free space in the file of the state is given back to the system; at once when there is little.
@@ -175,8 +219,13 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Raises the cluster's feature level to `level`, unless it is there.
     ///
     /// # Errors
-    /// [`ServerError::LevelRefused`], and those of a proposal.
-    fn raise_level(&self, level: u32) -> impl Future<Output = Result<(), ServerError>> + Send {
+    /// [`ServerError::LevelRefused`], `caller` lacks the role `root`, and those of a proposal.
+    fn raise_level(
+        &self,
+        caller: Option<&Caller>,
+        level: u32,
+    ) -> impl Future<Output = Result<(), ServerError>> + Send {
+        let _ = caller;
         async move { Err(ServerError::LevelRefused(level, "this server has no levels".to_owned())) }
     }
 
@@ -349,6 +398,9 @@ pub enum ServerError {
     /// As [`ServerError::Timeout`], while a leader was lost.
     #[error("request timed out, possibly due to previous leader failure")]
     TimeoutDueToLeaderFail,
+    /// The member has not caught up since its start, for this reason; nothing was done.
+    #[error("member is catching up: {0}")]
+    CatchingUp(String),
     /// A queue is full; nothing was done.
     #[error("too many requests")]
     TooManyRequests,

@@ -165,7 +165,9 @@ pub fn status_of(error: &ServerError) -> Status {
             return Status::new(Code::ResourceExhausted, format!("etcdserver: {error}"));
         }
         // Clients of etcd ask again after `Unavailable`.
-        ServerError::ViewTakenBack | ServerError::PermissionsChanged => {
+        ServerError::ViewTakenBack
+        | ServerError::PermissionsChanged
+        | ServerError::CatchingUp(_) => {
             return Status::new(Code::Unavailable, format!("etcdserver: {error}"));
         }
         // etcd's services for these are clients of its own, and have no codes.

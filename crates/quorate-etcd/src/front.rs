@@ -114,8 +114,10 @@ pub struct Front<B> {
     pub(crate) authenticator: Arc<Authenticator>,
     /// Who calls, if this is the front of one call and it has said so.
     pub(crate) caller: Option<Caller>,
-    /// The token of a call on which more requests come.
+    /// The call's token.
     pub(crate) token: Option<String>,
+    /// More requests come on the call, and each is a use of its token.
+    pub(crate) reuses_token: bool,
     pub(crate) subject: Subject,
     /// The span of the call, if this is the front of one that is sampled.
     pub(crate) trace: Option<Arc<SpanParent>>,
@@ -162,6 +164,7 @@ impl<B: Backend> Front<B> {
             authenticator: Arc::default(),
             caller: None,
             token: None,
+            reuses_token: false,
             subject: Subject::new(),
             trace: None,
             numbers: Arc::new(Numbers { lease_ids, streams, clients }),
@@ -191,6 +194,7 @@ impl<B: Backend> Front<B> {
             authenticator: Arc::clone(&self.authenticator),
             caller,
             token: None,
+            reuses_token: false,
             subject: Subject::new(),
             trace: self.trace.clone(),
             numbers: Arc::clone(&self.numbers),

@@ -22,7 +22,7 @@ use quorate_host::{
     Host, Identity as ClusterIdentity, Unanswered, Waiter, nanoseconds,
     oneshot::{Slot, Wait, WakeBatch},
 };
-use quorate_kv::{Command, HashKv, Reader, Reply, RequestError};
+use quorate_kv::{Command, HashKv, Reader, Reply, RequestError, auth::Caller};
 use quorate_proto::{
     etcdserverpb::{Member, TxnRequest, request_op::Request},
     inspect::{MemberBuild, RaftResponse},
@@ -31,12 +31,14 @@ use quorate_raft::{Mono, NodeId};
 
 use crate::{
     bugs::Bug,
-    connections, defragment, health_check,
+    connections, defragment,
+    forwarded_change::{self, ForwardedChange, Requester, require_root},
+    health_check,
     identity::later_member_id,
     inspection, key_count,
     leader_rpc::{Answer, Asked, Call, TimeLeft},
     member_changes::Changed,
-    members,
+    members, readiness,
     shared::{MachineInput, Shared, reply, server_error},
     space_alarm, troubles, upgrade,
 };
@@ -73,10 +75,15 @@ impl Backend for Handle {
     }
 
     async fn ready(&self) -> Result<(), ServerError> {
-        match self.0.readiness.wait()? {
-            Some(slot) => Wait(slot).await.map_err(server_error),
-            None => Ok(()),
-        }
+        readiness::wait(&self.0).await
+    }
+
+    fn catching_up(&self) -> Option<String> {
+        readiness::obstacle(&self.0)
+    }
+
+    fn receives_snapshot(&self) -> bool {
+        self.0.replica.receives_snapshot()
     }
 
     async fn propose(
@@ -126,6 +133,9 @@ impl Backend for Handle {
     fn status(&self) -> Status {
         let standing = &self.0.replica.status;
         let known = standing.leadership();
+        let (members, me) = (self.0.replica.members(), self.0.host.identity.me);
+        // A member that joins is a learner, also before it has the entry that says so.
+        let is_joining = !members.contains(me) && !self.serves();
         let mut errors = self.0.replica.errors();
         errors.extend(troubles::disk_error(&self.0));
         errors.extend(troubles::damage_error(&self.0));
@@ -134,7 +144,7 @@ impl Backend for Handle {
             raft_term: known.term.0,
             commit_index: standing.commit(),
             applied_index: standing.applied(),
-            is_learner: self.0.replica.members().learners.contains(&self.0.host.identity.me),
+            is_learner: is_joining || members.learners.contains(&me),
             file_bytes: self.0.state.sizes.total.load(Relaxed),
             db_size_bytes: self.0.state.sizes.live.load(Relaxed),
             errors,
@@ -159,9 +169,9 @@ impl Backend for Handle {
         upgrade::builds(&self.0).await
     }
 
-    async fn raise_level(&self, level: u32) -> Result<(), ServerError> {
-        self.read_barrier().await?;
-        upgrade::raise_level(&self.0, level).await
+    async fn raise_level(&self, caller: Option<&Caller>, level: u32) -> Result<(), ServerError> {
+        self.require_root_now(caller).await?;
+        upgrade::raise_level(&self.0, level, self.require_root_now(caller)).await
     }
 
     async fn move_leader(&self, to: u64) -> Result<(), ServerError> {
@@ -192,20 +202,6 @@ impl Backend for Handle {
         Some(Duration::from_nanos(self.0.host.clock.now().since(since)))
     }
 
-    async fn published(&self) {
-        let Shared { host, config, .. } = &*self.0;
-        let is_stale = |member: &Member| {
-            member.id == host.identity.me.0 && member.client_ur_ls != config.advertise_client_urls
-        };
-        let deadline = host.clock.now().after(nanoseconds(config.election_timeout));
-        while !self.is_witness()
-            && self.members().iter().any(is_stale)
-            && host.clock.now() < deadline
-        {
-            host.clock.sleep_until(host.clock.now().after(nanoseconds(ASK_AGAIN_AFTER))).await;
-        }
-    }
-
     fn is_witness(&self) -> bool {
         self.0.host.identity.me.is_witness()
     }
@@ -214,7 +210,11 @@ impl Backend for Handle {
         members::list(&self.0)
     }
 
-    async fn change_members(&self, change: MembersChange) -> Result<u64, ServerError> {
+    async fn change_members_for(
+        &self,
+        caller: Option<&Caller>,
+        change: MembersChange,
+    ) -> Result<u64, ServerError> {
         connections::check(&self.0, &change)?;
         let drawn = |peer_urls: &[String], is_witness| {
             let salt = self.0.host.vfs.random();
@@ -237,7 +237,8 @@ impl Backend for Handle {
         let promotes = matches!(change, MembersChange::Promote(_));
         let promotes = promotes && members.learners.contains(&NodeId(id));
         let removes = matches!(change, MembersChange::Remove(_));
-        let call = Call::Members(id, change);
+        let requester = Requester::Client(caller.cloned());
+        let call = Call::Members(ForwardedChange { id, change, requester });
         let (clock, beats) = (&self.0.host.clock, self.0.config.heartbeat_interval * HEARD_WITHIN);
         let asked_at = clock.now();
         let mut answer = self.ask_leader(&call).await?;
@@ -260,6 +261,7 @@ impl Backend for Handle {
             Answer::Members(Changed::Refused(MembersError::NotLearner)) if promotes => Ok(id),
             Answer::Members(Changed::Refused(error)) => Err(error.into()),
             Answer::Members(_) => Err(ServerError::Timeout),
+            Answer::Denied(why) => Err(why.into()),
             Answer::Failed(words) => Err(ServerError::Internal(words)),
             Answer::TryAgain
             | Answer::Hash(_)
@@ -276,6 +278,7 @@ impl Backend for Handle {
             Answer::Failed(words) => Err(ServerError::Internal(words)),
             Answer::Renewed(_)
             | Answer::TryAgain
+            | Answer::Denied(_)
             | Answer::Hash(_)
             | Answer::Inspected(_)
             | Answer::TimeToLive(_)
@@ -291,6 +294,7 @@ impl Backend for Handle {
             | Answer::Hash(_)
             | Answer::Inspected(_)
             | Answer::Renewed(_)
+            | Answer::Denied(_)
             | Answer::Members(_) => {
                 return Err(ServerError::LeaderChanged);
             }
@@ -308,6 +312,10 @@ impl Backend for Handle {
 
     fn key_count(&self) -> Option<i64> {
         key_count::get(&self.0)
+    }
+
+    async fn defragment_idle(&self) {
+        defragment::wait_until_idle(&self.0).await;
     }
 
     async fn defragment(&self) -> Result<(), ServerError> {
@@ -358,12 +366,12 @@ impl Handle {
         &self.0.host.identity
     }
 
-    /// Calls `announce` once a linearizable read went through: from then on clients are served. At once, if one has.
+    /// Calls `announce` when this member begins to serve clients; at once if it has.
     pub fn announce_when_ready(&self, announce: impl FnOnce() + Send + 'static) {
         self.0.readiness.announce(Waiter::Call(Box::new(|_| announce())));
     }
 
-    /// Whether clients are served: the state is as new as it must be, or it took too long to become so.
+    /// Whether clients are served: this member has caught up since its start.
     pub fn serves(&self) -> bool {
         self.0.readiness.serves()
     }
@@ -428,6 +436,12 @@ impl Handle {
         reply(Wait(slot).await)
     }
 
+    /// Requires the role `root` in a state that holds everything acknowledged before this call.
+    async fn require_root_now(&self, caller: Option<&Caller>) -> Result<(), ServerError> {
+        self.read_barrier().await?;
+        require_root(&self.reader(), caller)
+    }
+
     /// Asks the leader, this node or another, until it answers or the time of a request is over.
     async fn ask_leader(&self, call: &Call) -> Result<Answer, ServerError> {
         let clock = &self.0.host.clock;
@@ -456,8 +470,32 @@ impl Handle {
                 let answer = self.0.host.clock.before(deadline, Wait(slot)).await;
                 answer.unwrap_or(Answer::TryAgain)
             }
-            Some(leader) => self.ask_other(leader, call, deadline).await,
+            Some(leader) => match call {
+                Call::Members(change) => Box::pin(self.forward(leader, change, deadline)).await,
+                Call::Renew { .. }
+                | Call::TimeToLive { .. }
+                | Call::Question(_)
+                | Call::Hash { .. }
+                | Call::Inspect => self.ask_other(leader, call, deadline).await,
+            },
         }
+    }
+
+    /// Sends a membership change in the form that this leader understands.
+    async fn forward(&self, leader: NodeId, change: &ForwardedChange, deadline: Mono) -> Answer {
+        let inspected = self.ask_other(leader, &Call::Inspect, deadline).await;
+        let Some(checks_callers) = forwarded_change::checks_callers(inspected) else {
+            return Answer::TryAgain;
+        };
+        let mut change = change.clone();
+        if !checks_callers && let Requester::Client(caller) = &change.requester {
+            match self.require_root_now(caller.as_ref()).await {
+                Ok(()) => change.requester = Requester::Member(self.0.host.identity.me),
+                Err(ServerError::Request(RequestError::Auth(why))) => return Answer::Denied(why),
+                Err(_) => return Answer::TryAgain,
+            }
+        }
+        self.ask_other(leader, &Call::Members(change), deadline).await
     }
 
     /// Asks another member for as long as it leads: again after each election timeout, since a call may be lost. Whichever

@@ -105,7 +105,7 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// When old revisions are dropped without being asked.
     pub auto_compaction: AutoCompaction,
-    /// How long after its start a member that hears of no quorum keeps clients waiting (etcd:
+    /// How long a request waits at a member that is catching up, before it is refused (etcd 3.6:
     /// `--wait-cluster-ready-timeout`).
     pub cluster_ready_wait: Duration,
     /// How often a leader notes in the log how much time is left of a lease that has longer, in whole seconds.

@@ -49,6 +49,14 @@ fn ask(shared: &Shared) -> u64 {
     number
 }
 
+/// Waits until no rewrite is under way.
+pub(crate) async fn wait_until_idle(shared: &Shared) {
+    let clock = &shared.host.clock;
+    while shared.metrics.defragmenting.get() > 0 {
+        clock.sleep_until(clock.now().after(nanoseconds(LOOK_INTERVAL))).await;
+    }
+}
+
 /// Asks for a rewrite and waits for it. It goes on when nobody waits any more.
 pub(crate) async fn run(shared: &Shared) -> Result<(), ServerError> {
     let (number, clock) = (ask(shared), &shared.host.clock);

@@ -10,6 +10,7 @@ use quorate_proto::inspect::{self, RaftResponse};
 use quorate_raft::{EntryId, NodeId, Role};
 
 use crate::{
+    forwarded_change::Capabilities,
     leader_rpc::{Answer, Call},
     questions::call_once,
     shared::Shared,
@@ -42,7 +43,10 @@ pub(crate) async fn ask(
 /// Answers a member that asks so.
 pub(crate) fn tell(shared: &Shared, done: impl FnOnce(Answer) + Send + 'static) {
     let build = shared.config.build.clone();
-    let answer = |found| Answer::Inspected(response(found, build).encode_to_vec().into());
+    let answer = |found| {
+        let parts = [response(found, build).encode_to_vec(), Capabilities::OWN.encode_to_vec()];
+        Answer::Inspected(parts.concat().into())
+    };
     let then = move |found: Result<_, _>| done(found.map_or(Answer::TryAgain, answer));
     shared.replica.inspect(Waiter::Call(Box::new(then)));
 }

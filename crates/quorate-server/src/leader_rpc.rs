@@ -23,23 +23,21 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
-use prost::Message as _;
-use quorate_etcd::backend::MembersChange;
 use quorate_host::{
     Waiter,
     oneshot::{Slot, WakeBatch},
 };
-use quorate_kv::{Command, HashKv, LeaseChange, Lessor, lessor::Renewal};
+use quorate_kv::{Command, HashKv, LeaseChange, Lessor, auth::AuthError, lessor::Renewal};
 use quorate_node::{PeerMessage, Scope};
-use quorate_proto::etcdserverpb::{
-    LeaseCheckpoint, LeaseCheckpointRequest, MemberAddRequest, MemberUpdateRequest,
-};
+use quorate_proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
 use quorate_raft::{NodeId, Term};
 
 use crate::{
     bugs::Bug,
-    corruption, inspection,
-    member_changes::{self, Changed},
+    corruption,
+    forwarded_change::{self, CALL_WITH_CALLER, CALL_WITHOUT_CALLER, ForwardedChange},
+    inspection,
+    member_changes::Changed,
     questions,
     shared::Shared,
 };
@@ -54,8 +52,8 @@ pub(crate) enum Call {
     Renew { ids: Arc<[i64]> },
     /// How long it still has.
     TimeToLive { id: i64 },
-    /// Change the members; the number is that of the one that it is about.
-    Members(u64, MembersChange),
+    /// Change the members.
+    Members(ForwardedChange),
     /// A question of the console. Needs no leader.
     Question(Bytes),
     /// The hash of the history up to this revision.
@@ -75,6 +73,8 @@ pub(crate) enum Answer {
     TimeToLive(Option<TimeLeft>),
     /// What became of a change of the members.
     Members(Changed),
+    /// The caller may not change the members.
+    Denied(AuthError),
     /// The member's hash.
     Hash(HashKv),
     /// An encoded `RaftResponse`, or the answer to a question of the console.
@@ -146,11 +146,8 @@ impl Call {
         match self {
             Self::Renew { ids } => size_of_val(&**ids),
             Self::Question(question) => question.len(),
-            Self::Members(
-                _,
-                MembersChange::Add { peer_urls, .. } | MembersChange::Update { peer_urls, .. },
-            ) => peer_urls.iter().map(|url| size_of::<String>() + url.len()).sum(),
-            Self::Members(..) | Self::TimeToLive { .. } | Self::Hash { .. } | Self::Inspect => 0,
+            Self::Members(change) => change.heap_bytes(),
+            Self::TimeToLive { .. } | Self::Hash { .. } | Self::Inspect => 0,
         }
     }
 
@@ -204,15 +201,7 @@ impl Call {
             Self::TimeToLive { id } => {
                 beside(shared, done, move |server, done| done(time_to_live(server, term, id)));
             }
-            Self::Members(id, change) => {
-                let then = |changed| match changed {
-                    Changed::TryAgain => done(Answer::TryAgain),
-                    Changed::Done | Changed::Refused(_) | Changed::Unknown => {
-                        done(Answer::Members(changed));
-                    }
-                };
-                member_changes::make(shared, id, change, then);
-            }
+            Self::Members(change) => change.perform(shared, done),
         }
     }
 
@@ -227,11 +216,7 @@ impl Call {
                 out.put_u8(2);
                 out.put_i64_le(*id);
             }
-            Self::Members(id, change) => {
-                out.put_u8(3);
-                out.put_u64_le(*id);
-                put_change(change, &mut out);
-            }
+            Self::Members(change) => change.encode(&mut out),
             Self::Hash { revision } => {
                 out.put_u8(4);
                 out.put_i64_le(*revision);
@@ -245,7 +230,7 @@ impl Call {
         out.freeze()
     }
 
-    fn decode(mut body: &[u8]) -> Option<Self> {
+    fn decode(sender: NodeId, mut body: &[u8]) -> Option<Self> {
         match body.try_get_u8().ok()? {
             1 => {
                 let (ids, rest) = body.as_chunks();
@@ -256,9 +241,8 @@ impl Call {
                 let id = body.try_get_i64_le().ok()?;
                 body.is_empty().then_some(Self::TimeToLive { id })
             }
-            3 => {
-                let id = body.try_get_u64_le().ok()?;
-                Some(Self::Members(id, change_of(id, body)?))
+            kind @ (CALL_WITHOUT_CALLER | CALL_WITH_CALLER) => {
+                ForwardedChange::decode(sender, kind, body).map(Self::Members)
             }
             4 => Some(Self::Hash { revision: i64::from_le_bytes(body.try_into().ok()?) }),
             5 => body.is_empty().then_some(Self::Inspect),
@@ -286,6 +270,7 @@ impl Answer {
                 out.put_u8(6);
                 out.put_u8(changed.code());
             }
+            Self::Denied(why) => out.put_slice(&[9, forwarded_change::denial_code(*why)]),
             Self::Hash(hashed) => {
                 out.put_u8(7);
                 out.put_u32_le(hashed.hash);
@@ -341,47 +326,10 @@ impl Answer {
                 }))
             }
             8 => Some(Self::Inspected(body)),
+            9 => Some(Self::Denied(forwarded_change::denial_of(body.try_get_u8().ok()?))),
             5 => Some(Self::Failed(String::from_utf8_lossy(&body).into_owned())),
             _ => None,
         }
-    }
-}
-
-/// A byte for what it is, then etcd's request for it, if it has one.
-fn put_change(change: &MembersChange, out: &mut BytesMut) {
-    let (kind, request) = match change {
-        MembersChange::Add { peer_urls, is_learner, is_witness } => {
-            let peer_ur_ls = peer_urls.clone();
-            let (is_learner, is_witness) = (*is_learner, *is_witness);
-            (1, MemberAddRequest { peer_ur_ls, is_learner, is_witness }.encode_to_vec())
-        }
-        MembersChange::Remove(_) => (2, Vec::new()),
-        MembersChange::Update { id, peer_urls } => {
-            let peer_ur_ls = peer_urls.clone();
-            (3, MemberUpdateRequest { id: *id, peer_ur_ls }.encode_to_vec())
-        }
-        MembersChange::Promote(_) => (4, Vec::new()),
-        MembersChange::Replace(old) => (5, old.to_le_bytes().to_vec()),
-    };
-    out.put_u8(kind);
-    out.put_slice(&request);
-}
-
-fn change_of(id: u64, mut body: &[u8]) -> Option<MembersChange> {
-    match body.try_get_u8().ok()? {
-        1 => {
-            let MemberAddRequest { peer_ur_ls, is_learner, is_witness } =
-                MemberAddRequest::decode(body).ok()?;
-            Some(MembersChange::Add { peer_urls: peer_ur_ls, is_learner, is_witness })
-        }
-        2 => body.is_empty().then_some(MembersChange::Remove(id)),
-        3 => {
-            let MemberUpdateRequest { id, peer_ur_ls } = MemberUpdateRequest::decode(body).ok()?;
-            Some(MembersChange::Update { id, peer_urls: peer_ur_ls })
-        }
-        4 => body.is_empty().then_some(MembersChange::Promote(id)),
-        5 => body.try_into().ok().map(|old| MembersChange::Replace(u64::from_le_bytes(old))),
-        _ => None,
     }
 }
 
@@ -571,7 +519,7 @@ impl Drop for Asked<'_> {
 
 /// Another node calls.
 pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[u8]) {
-    let Some(call) = Call::decode(body) else {
+    let Some(call) = Call::decode(from, body) else {
         tracing::warn!(from = format!("{:x}", from.0), id, "a call that is not known");
         return;
     };
@@ -599,45 +547,49 @@ pub(crate) fn take_reply(shared: &Shared, id: u64, body: Bytes) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_etcd::backend::MembersError;
+    use quorate_etcd::backend::{MembersChange, MembersError};
+    use quorate_kv::auth::Caller;
 
-    use crate::{ServerConfig, testing};
+    use crate::{ServerConfig, forwarded_change::Requester, testing};
+
+    const SENDER: NodeId = NodeId(5);
 
     #[test]
     fn a_question_of_the_console_is_short() {
         let [longest, longer] =
             [0, 1].map(|more| Call::Question(vec![7; questions::QUESTION_BYTES_MAX + more].into()));
-        assert_eq!(Call::decode(&longest.encode()), Some(longest));
-        assert_eq!(Call::decode(&longer.encode()), None);
+        assert_eq!(Call::decode(SENDER, &longest.encode()), Some(longest));
+        assert_eq!(Call::decode(SENDER, &longer.encode()), None);
     }
 
     #[test]
     fn calls_survive_the_wire() {
-        let calls = [
+        let mut calls = vec![
             Call::Renew { ids: [-7, 8].into() },
             Call::Renew { ids: [].into() },
             Call::TimeToLive { id: 9 },
             Call::Hash { revision: 9 },
-            Call::Members(
-                7,
-                MembersChange::Add {
-                    peer_urls: vec!["u".into()],
-                    is_learner: true,
-                    is_witness: true,
-                },
-            ),
-            Call::Members(7, MembersChange::Remove(7)),
-            Call::Members(7, MembersChange::Update { id: 7, peer_urls: vec!["u".into()] }),
-            Call::Members(7, MembersChange::Promote(7)),
-            Call::Members(7, MembersChange::Replace(6)),
         ];
-        for call in calls {
-            assert_eq!(Call::decode(&call.encode()), Some(call));
+        let changes = [
+            MembersChange::Add { peer_urls: vec!["u".into()], is_learner: true, is_witness: true },
+            MembersChange::Remove(7),
+            MembersChange::Update { id: 7, peer_urls: vec!["u".into()] },
+            MembersChange::Promote(7),
+            MembersChange::Replace(6),
+        ];
+        let callers = [None, Some(Caller::default()), Some(Caller::certified("ann"))];
+        let clients = callers.into_iter().map(Requester::Client);
+        for requester in clients.chain([Requester::Member(SENDER)]) {
+            let of = |change| ForwardedChange { id: 7, change, requester: requester.clone() };
+            calls.extend(changes.clone().map(of).map(Call::Members));
         }
-        assert_eq!(Call::decode(&[]), None);
-        assert_eq!(Call::decode(&[9; 9]), None);
-        assert_eq!(Call::decode(&[2; 10]), None);
-        assert_eq!(Call::decode(&[1; 10]), None);
+        for call in calls {
+            assert_eq!(Call::decode(SENDER, &call.encode()), Some(call));
+        }
+        assert_eq!(Call::decode(SENDER, &[]), None);
+        assert_eq!(Call::decode(SENDER, &[9; 9]), None);
+        assert_eq!(Call::decode(SENDER, &[2; 10]), None);
+        assert_eq!(Call::decode(SENDER, &[1; 10]), None);
     }
 
     /// The slot of an answer once stayed behind when the client did not wait for it.
@@ -664,6 +616,7 @@ mod tests {
             Answer::TimeToLive(Some(left)),
             Answer::Failed("state: corrupt".into()),
             Answer::Members(Changed::Done),
+            Answer::Denied(AuthError::InvalidToken),
             Answer::Hash(HashKv { hash: 1, compact_revision: -1, hash_revision: 3 }),
             Answer::Members(Changed::Refused(MembersError::NotFound)),
         ];

@@ -93,6 +93,7 @@ impl LeaderTasks {
         self.leader_watch.look(&self.shared);
         self.shared.host.tick();
         readiness::tick(&self.shared);
+        self.shared.auth_index.observe(&self.shared.state.reader.load());
         self.bound_state_file();
         self.bound_old_memtables();
         space_alarm::tick(&self.shared);

@@ -27,6 +27,7 @@ mod connections;
 mod corruption;
 mod counts;
 mod defragment;
+mod forwarded_change;
 mod hashes;
 mod health_check;
 mod held;

@@ -205,25 +205,33 @@ impl MembersWatch {
 
     /// Has the group know what this member is called and where clients find it.
     fn publish(&self, shared: &Shared, shown: &Member) {
-        let name = shared.config.name.clone();
-        // Clients that ask where the members are would send a part of their writes there, and not try them elsewhere.
-        let is_for_clients = !shared.host.identity.me.is_witness();
-        let client_urls = shared.config.advertise_client_urls.iter().filter(|_| is_for_clients);
-        let client_urls: Vec<_> = client_urls.cloned().collect();
-        let is_known = (&shown.name, &shown.client_ur_ls) == (&name, &client_urls);
-        if is_known || shared.replica.status.leader().is_none() || self.publishes.swap(true, SeqCst)
-        {
+        let Some(said) = unpublished(shared, shown) else { return };
+        // At the start, `readiness` publishes.
+        let is_due = shared.readiness.serves() && shared.replica.status.leader().is_some();
+        if !is_due || self.publishes.swap(true, SeqCst) {
             return;
         }
-        let attributes = Some(MemberAttributes { name, client_urls });
-        let infos = shared.state.reader.load().member_infos().unwrap_or_default();
-        // Only where a new cluster was forced out of its directory.
-        let is_back = infos.iter().any(|info| info.id == shown.id && info.is_gone);
-        let said = MemberInfo { id: shown.id, attributes, is_back, ..MemberInfo::default() };
         let publishes = Arc::clone(&self.publishes);
         let then = Waiter::Call(Box::new(move |_| publishes.store(false, SeqCst)));
         shared.propose(&Command::MemberInfo(said), Scope::Anywhere, Some(then));
     }
+}
+
+/// This member's name and client URLs, unless its entry in the list, `shown`, has them.
+pub(crate) fn unpublished(shared: &Shared, shown: &Member) -> Option<MemberInfo> {
+    let name = shared.config.name.clone();
+    // Clients that ask where the members are would send a part of their writes there, and not try them elsewhere.
+    let is_for_clients = !shared.host.identity.me.is_witness();
+    let client_urls = shared.config.advertise_client_urls.iter().filter(|_| is_for_clients);
+    let client_urls: Vec<_> = client_urls.cloned().collect();
+    if (&shown.name, &shown.client_ur_ls) == (&name, &client_urls) {
+        return None;
+    }
+    let attributes = Some(MemberAttributes { name, client_urls });
+    let infos = shared.state.reader.load().member_infos().unwrap_or_default();
+    // Only where a new cluster was forced out of its directory.
+    let is_back = infos.iter().any(|info| info.id == shown.id && info.is_gone);
+    Some(MemberInfo { id: shown.id, attributes, is_back, ..MemberInfo::default() })
 }
 
 /// Whether nobody else is found at one of these URLs.

@@ -30,9 +30,9 @@ use quorate_raft::{EntryId, Index, NodeId, Term};
 
 use crate::{
     Respondent, ServerConfig, bugs::Bug, connections::Connections, defragment::Defragments,
-    hashes::CompactionHashes, health_check::HealthChecks, key_count::SharedKeyCount,
-    leader_rpc::Calls, members::FoundAt, proposal_trace::ProposalTrace, readiness::Readiness,
-    space_alarm::SpaceAlarm,
+    forwarded_change::AuthIndex, hashes::CompactionHashes, health_check::HealthChecks,
+    key_count::SharedKeyCount, leader_rpc::Calls, members::FoundAt, proposal_trace::ProposalTrace,
+    readiness::Readiness, space_alarm::SpaceAlarm,
 };
 
 /// What the state machine answers.
@@ -61,6 +61,7 @@ pub(crate) struct Shared {
     pub(crate) views: Arc<OpenViews>,
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) readiness: Readiness,
+    pub(crate) auth_index: AuthIndex,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) hashes: CompactionHashes,
     /// A change of the members is under way.

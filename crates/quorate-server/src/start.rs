@@ -24,6 +24,7 @@ use crate::{
     connections::Connections,
     counts::Counted,
     defragment::Defragments,
+    forwarded_change::AuthIndex,
     hashes::CompactionHashes,
     health_check::HealthChecks,
     key_count::SharedKeyCount,
@@ -108,7 +109,7 @@ pub fn start_with<T>(
     opening.add(&replica, (machine.applied(), installed), group);
     let further = open(&mut opening)?;
     let (raft, log) = opening.start(node, seed)?;
-    readiness::ask(&shared);
+    readiness::begin(&shared);
     let started = Started {
         handle: Handle(Arc::clone(&shared)),
         raft,
@@ -203,7 +204,7 @@ fn share(
         lower.lower_watches(&mut watch_limits);
     }
     let host = Arc::clone(&replica.host);
-    let serves_at = host.clock.now().after(nanoseconds(config.cluster_ready_wait));
+    let readiness = Readiness::new(host.clock.now(), config.cluster_ready_wait);
     Ok(Shared {
         host,
         replica: Arc::clone(replica),
@@ -220,7 +221,8 @@ fn share(
         watches: Arc::new(Watches::new(reader.revision(), watch_limits)),
         views: Arc::default(),
         lessor: Mutex::new(Lessor::new(leases, checkpoint_seconds)),
-        readiness: Readiness::new(serves_at),
+        readiness,
+        auth_index: AuthIndex::default(),
         metrics,
         hashes: CompactionHashes::default(),
         changes_members: AtomicBool::new(false),

@@ -37,7 +37,12 @@ async fn build_of(shared: &Arc<Shared>, member: NodeId) -> Option<(String, u32)>
 }
 
 /// Raises the level if every member says now that it supports it: one that is down may be on its way back to an earlier build.
-pub(crate) async fn raise_level(shared: &Arc<Shared>, wanted: u32) -> Result<(), ServerError> {
+/// `authorize` runs after the members have answered, since the log entry names no caller.
+pub(crate) async fn raise_level(
+    shared: &Arc<Shared>,
+    wanted: u32,
+    authorize: impl Future<Output = Result<(), ServerError>>,
+) -> Result<(), ServerError> {
     let level = shared.state.reader.load().feature_level()?;
     if wanted < level.into() {
         let why = format!("the cluster is at level {level}, and a level is never lowered");
@@ -46,6 +51,7 @@ pub(crate) async fn raise_level(shared: &Arc<Shared>, wanted: u32) -> Result<(),
     if let Some(why) = builds(shared).await.iter().find_map(|member| obstacle(member, wanted)) {
         return Err(ServerError::LevelRefused(wanted, why));
     }
+    authorize.await?;
     for next in (level + 1..=COMMAND_VERSION).take_while(|next| u32::from(*next) <= wanted) {
         let slot = Slot::here();
         let waiter = Waiter::Task(Arc::clone(&slot));

@@ -1,7 +1,7 @@
 //! What calls are sent through: a connection that shows the user's token, and sends a call again where that is safe.
 //!
 //! It is safe after two refusals, both of which say that nothing was carried out: the token is no longer good, or this member
-//! (a witness, a learner) does not serve such calls. A call whose fate is unknown is never sent again.
+//! (a witness, a learner, one that is catching up) does not serve such calls. A call whose fate is unknown is never sent again.
 
 use std::{
     collections::VecDeque,
@@ -142,4 +142,5 @@ pub(super) fn is_wrong_member(refusal: &Status) -> bool {
     ["member is a witness and has no data", "rpc not supported for learner"]
         .iter()
         .any(|text| refusal.message().ends_with(text))
+        || refusal.message().starts_with("etcdserver: member is catching up")
 }

@@ -215,11 +215,12 @@ fn tls(all: &Provoked) {
 fn no_majority(all: &Provoked) {
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
     let line = server(home.path(), port);
-    let line = format!("{line},other=http://127.0.0.1:1 --wait-cluster-ready-timeout=1ms");
+    let line = format!("{line},other=http://127.0.0.1:1 --wait-cluster-ready-timeout=1s");
     let mut member = Program::start(&line.split(' ').collect::<Vec<_>>());
     lines_until(&mut member.stderr, "serving client traffic");
     all.check(&at(port, "put a b --command-timeout 100ms"), "deadline", "timed-out");
     all.check(&at(port, "move-leader 7"), &port.to_string(), "not-the-leader");
+    all.check(&at(port, "get a --consistency=s"), "founding a cluster of 2 members", "catching-up");
     all.check(&at(port, "watch a"), "no leader", "no-leader");
 }
 

@@ -28,27 +28,21 @@ impl Members {
 
     /// Starts a member; it serves once a quorum runs.
     fn start(&self, node: u16) -> Program {
-        self.start_with(&format!("node{node}"), node, self.port)
-    }
-
-    /// Starts a member with this directory, and with its peer port counted from `peer_port`.
-    fn start_with(&self, directory: &str, node: u16, peer_port: u16) -> Program {
-        self.start_also_with(directory, node, peer_port, "log-level=info")
+        self.start_with(node, "log-level=info")
     }
 
     /// The same, with one more flag.
-    fn start_also_with(&self, directory: &str, node: u16, peer_port: u16, more: &str) -> Program {
+    fn start_with(&self, node: u16, more: &str) -> Program {
         let client = format!("http://{}", self.endpoint(node));
         let peer = |node| format!("http://127.0.0.1:{}", self.port + 100 * node + 1);
         let all = [0, 1, 2].map(|node| format!("node{node}={}", peer(node))).join(",");
-        let home = self.home.path().join(directory);
-        let listen_peers = format!("http://127.0.0.1:{}", peer_port + 100 * node + 1);
+        let home = self.home.path().join(format!("node{node}"));
         let arguments = [
             ("name", format!("node{node}")),
             ("data-dir", text(&home).to_owned()),
             ("listen-client-urls", client.clone()),
             ("advertise-client-urls", client),
-            ("listen-peer-urls", listen_peers),
+            ("listen-peer-urls", peer(node)),
             ("initial-advertise-peer-urls", peer(node)),
             ("initial-cluster", all),
         ]
@@ -153,23 +147,27 @@ fn members_without_a_leader_are_judged() {
 #[test]
 fn members_with_different_histories_are_convicted() {
     let members = Members::new();
-    for (directory, ends, value) in [("before", [0, 1], "one"), ("after", [2, 1], "other")] {
-        let start =
-            |node: u16| members.start_with(&format!("{directory}{node}"), node, members.port);
-        let mut programs = ends.map(start);
+    // The peer URLs are relative, so the halves have the same members and can't reach each other.
+    let peer = |node: u16| format!("unix://node{node}:0");
+    let all = [0, 1, 2].map(|node| format!("node{node}={}", peer(node))).join(",");
+    let _apart = [("before", 0, "one"), ("after", 2, "other")].map(|(half, stays, value)| {
+        let home = members.home.path().join(half);
+        std::fs::create_dir(&home).unwrap();
+        let mut programs = [stays, 1].map(|node| {
+            let (client, peer) = (members.endpoint(node), peer(node));
+            let line = format!(
+                "server --name=node{node} --initial-cluster={all} \
+                 --listen-client-urls=http://{client} --advertise-client-urls=http://{client} \
+                 --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}"
+            );
+            Program::spawn(quorate().current_dir(&home).args(line.split(' ')))
+        });
         programs.iter_mut().for_each(wait_ready);
-        ctl_at_last(&members.endpoint(ends[0]), &["put", "key", value]);
-        for program in programs {
-            assert!(program.end(Signal::TERM).success());
-        }
-    }
-    // Where nobody finds them, they can't find out.
-    let elsewhere = free_ports();
-    let _apart =
-        [("before0", 0), ("after2", 2)].map(|(dir, node)| members.start_with(dir, node, elsewhere));
-    for node in [0, 2] {
-        ctl_at_last(&members.endpoint(node), &["get", "key", "--consistency", "s"]);
-    }
+        ctl_at_last(&members.endpoint(stays), &["put", "key", value]);
+        let [stays, leaves] = programs;
+        assert!(leaves.end(Signal::TERM).success());
+        stays
+    });
     let both = format!("{},{}", members.endpoint(0), members.endpoint(2));
     let output = quorate().args(["ctl", "--endpoints", &both]).args(INVARIANTS).output().unwrap();
     let printed = String::from_utf8(output.stdout).unwrap();
@@ -198,10 +196,7 @@ fn a_member_without_a_quorum_says_whom_it_does_not_reach() {
 #[test]
 fn a_cluster_runs_on_http_and_json() {
     let members = Members::new();
-    let start = |node: u16| {
-        let directory = format!("node{node}");
-        members.start_also_with(&directory, node, members.port, "peer-http-json=true")
-    };
+    let start = |node: u16| members.start_with(node, "peer-http-json=true");
     let mut programs: Vec<Program> = (0..3).map(start).collect();
     programs.iter_mut().for_each(wait_ready);
     for node in 0..3 {

@@ -31,7 +31,12 @@ pub(crate) struct Program {
 impl Program {
     /// Starts `quorate` with these arguments.
     pub(crate) fn start(arguments: &[&str]) -> Self {
-        let mut child = quorate().args(arguments).spawn().unwrap();
+        Self::spawn(quorate().args(arguments))
+    }
+
+    /// Starts a command made by [`quorate`].
+    pub(crate) fn spawn(command: &mut Command) -> Self {
+        let mut child = command.spawn().unwrap();
         let stdout = BufReader::new(child.stdout.take().unwrap());
         let stderr = BufReader::new(child.stderr.take().unwrap());
         Self { child, stdout, stderr }

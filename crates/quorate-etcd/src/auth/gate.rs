@@ -57,7 +57,8 @@ impl<B: Backend> Front<B> {
                     let _ = Box::pin(self.backend.read_barrier()).await;
                 }
                 front.caller = Some(self.owner(&self.backend.reader(), &token));
-                front.token = method.is_request_stream().then_some(token);
+                front.token = Some(token);
+                front.reuses_token = method.is_request_stream();
             }
         }
         front
@@ -72,6 +73,34 @@ impl<B: Backend> Front<B> {
         }
     }
 
+    /// The same once more, for a call whose message came later than its headers.
+    pub(crate) async fn enter_again(&self, method: Method) -> Result<(), ServerError> {
+        self.check_token()?;
+        self.enter(method).await
+    }
+
+    /// Requires the role `root` now, for work that this member does alone. See
+    /// [`Backend::confirm_root`].
+    pub(crate) async fn confirm_root(&self) -> Result<(), ServerError> {
+        self.backend.confirm_root(self.caller.as_ref()).await?;
+        self.check_token()
+    }
+
+    /// Refuses a caller that has ceased to be a user while its call waited.
+    pub(crate) fn check_user(&self) -> Result<(), ServerError> {
+        self.permitted(|_| Ok(()))?;
+        Ok(())
+    }
+
+    /// Refuses a token that has expired since the call began.
+    pub(crate) fn check_token(&self) -> Result<(), ServerError> {
+        let reader = self.backend.reader();
+        if let Some(token) = self.token.as_ref().filter(|_| reader.auth().is_enabled()) {
+            reader.access(Some(&self.owner(&reader, token)))?;
+        }
+        Ok(())
+    }
+
     /// The newest state here, if it lets the caller do what `wanted` asks about. Each request on a stream is a use of its token.
     pub(crate) fn permitted(
         &self,
@@ -79,7 +108,8 @@ impl<B: Backend> Front<B> {
     ) -> Result<Reader, ReadError> {
         let reader = self.backend.reader();
         if reader.auth().is_enabled() && !self.is_for_probe {
-            let anew = self.token.as_ref().map(|token| self.owner(&reader, token));
+            let token = self.token.as_ref().filter(|_| self.reuses_token);
+            let anew = token.map(|token| self.owner(&reader, token));
             wanted(reader.access(anew.as_ref().or(self.caller.as_ref()))?)?;
         }
         Ok(reader)

@@ -3,6 +3,7 @@
 //! The rules are replicated state ([`quorate_kv::auth`]). Here is what that may not have: cryptography, clocks and threads. Every call
 //! passes the `gate`, which finds its caller by token or certificate and holds it to the `policy` of its method. Handlers then ask about
 //! the keys: of the state that they read, or before they propose, and the state machine asks again at the command's place in the log.
+//! A call that waits, for its message, in a queue or for a lock, is checked again afterwards.
 //! Logging in writes nothing to the log, and no password reaches it. Why: `docs/decisions/0021-tokens-are-signed.md`.
 
 pub(crate) mod audit;

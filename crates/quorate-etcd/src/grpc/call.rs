@@ -1,6 +1,6 @@
 //! One gRPC call: find its method, read its message, let the handler answer, count.
 
-use std::{fmt::Display, pin::pin, sync::Arc};
+use std::{fmt::Display, future::poll_fn, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -88,8 +88,11 @@ where
     let encoding = Encoding::of(request.headers())?;
     let needs_leader = leader::is_required(request.headers());
     let (credentials, body) = (Credentials::of(&request), request.into_body());
-    if method != Method::InspectRaft {
-        front.ready().await?;
+    if !method.is_probe()
+        && let Err(error) = front.ready().await
+    {
+        let lacks_leader = needs_leader && front.backend.leaderless_for().is_some();
+        return Err(if lacks_leader { ServerError::NoLeader } else { error }.into());
     }
     let front = if credentials.is_some() || method.is_audited() {
         Arc::new(front.for_call(method, credentials).await)
@@ -292,13 +295,13 @@ where
                 done(front, method, &election::resign(front, self.message().await?).await?)
             }
             Method::HealthCheck => {
-                let known = health::check(&self.message().await?);
+                let known = health::check(front, &self.message().await?);
                 let unknown = || Status::new(Code::NotFound, "unknown service");
                 done(front, method, &known.ok_or_else(unknown)?)
             }
-            Method::HealthList => done(front, method, &health::list(&self.message().await?)),
+            Method::HealthList => done(front, method, &health::list(front, &self.message().await?)),
             Method::HealthWatch => {
-                let changes = health::watch(&self.message().await?);
+                let changes = health::watch(front, &self.message().await?);
                 stream(front, method, changes, guard)
             }
             Method::Reflection | Method::ReflectionAlpha => {
@@ -362,11 +365,24 @@ where
         })
     }
 
-    /// The call's only message.
+    /// The call's only message. A client can hold it back for as long as it likes, so its caller is
+    /// checked again if it was not there at once.
     async fn message<M: Message + Default>(self) -> Result<M, Status> {
-        let (message, charge) =
-            Messages::new(self.body, self.front, self.encoding).single(self.method).await?;
+        let (front, mut has_waited) = (Arc::clone(&self.front), false);
+        let (message, charge) = {
+            let mut read =
+                pin!(Messages::new(self.body, self.front, self.encoding).single(self.method));
+            let noting_waits = poll_fn(|cx| {
+                let polled = read.as_mut().poll(cx);
+                has_waited |= polled.is_pending();
+                polled
+            });
+            noting_waits.await?
+        };
         *self.charge = charge;
+        if has_waited && front.backend.reader().auth().is_enabled() {
+            Box::pin(front.enter_again(self.method)).await?;
+        }
         Ok(message)
     }
 

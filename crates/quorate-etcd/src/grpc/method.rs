@@ -1,5 +1,7 @@
 //! Every gRPC method of etcd's API, and our own: its path and its kind.
 
+use crate::auth::MethodPolicy;
+
 macro_rules! methods {
     ($($service:literal { $($variant:ident $name:literal $kind:ident;)* })*) => {
         /// A method of etcd's API, of gRPC's health protocol, or our own.
@@ -43,7 +45,12 @@ macro_rules! methods {
 }
 
 impl Method {
-    /// Whether it is about keys, or what hangs on them. Users do: a witness can't tell who may change the members.
+    /// Whether it is answered while the member is catching up.
+    pub(crate) fn is_probe(self) -> bool {
+        matches!(self, Self::HealthCheck | Self::HealthList | Self::HealthWatch)
+    }
+
+    /// Whether it is about keys, or what hangs on them. Users do: a witness can't tell who has the role `root`.
     pub(crate) fn needs_data(self) -> bool {
         let (service, ..) = self.names();
         let is_of_data = matches!(
@@ -55,18 +62,7 @@ impl Method {
                 | "v3lockpb.Lock"
                 | "v3electionpb.Election"
         );
-        is_of_data
-            || matches!(
-                self,
-                Self::Hash
-                    | Self::HashKv
-                    | Self::Snapshot
-                    | Self::MemberAdd
-                    | Self::MemberRemove
-                    | Self::MemberUpdate
-                    | Self::MemberPromote
-                    | Self::UpgradeFinalize
-            )
+        is_of_data || self.policy() == MethodPolicy::Root
     }
 }
 

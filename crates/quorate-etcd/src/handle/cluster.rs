@@ -23,6 +23,7 @@ pub async fn member_list<B: Backend>(
 ) -> Result<MemberListResponse, ServerError> {
     if request.linearizable {
         front.backend.read_barrier().await?;
+        front.check_user()?;
     }
     Ok(MemberListResponse { header: Some(header(front)), members: front.backend.members() })
 }
@@ -30,7 +31,7 @@ pub async fn member_list<B: Backend>(
 /// Adds one, and tells it.
 ///
 /// # Errors
-/// Those of [`Backend::change_members`].
+/// Those of [`Backend::change_members_for`].
 pub async fn member_add<B: Backend>(
     front: &Front<B>,
     request: MemberAddRequest,
@@ -46,7 +47,7 @@ pub async fn member_add<B: Backend>(
 /// Removes one for good.
 ///
 /// # Errors
-/// Those of [`Backend::change_members`].
+/// Those of [`Backend::change_members_for`].
 pub async fn member_remove<B: Backend>(
     front: &Front<B>,
     request: MemberRemoveRequest,
@@ -58,7 +59,7 @@ pub async fn member_remove<B: Backend>(
 /// Notes where one is found from now on.
 ///
 /// # Errors
-/// Those of [`Backend::change_members`].
+/// Those of [`Backend::change_members_for`].
 pub async fn member_update<B: Backend>(
     front: &Front<B>,
     request: MemberUpdateRequest,
@@ -71,7 +72,7 @@ pub async fn member_update<B: Backend>(
 /// Gives a learner a vote.
 ///
 /// # Errors
-/// Those of [`Backend::change_members`].
+/// Those of [`Backend::change_members_for`].
 pub async fn member_promote<B: Backend>(
     front: &Front<B>,
     request: MemberPromoteRequest,
@@ -98,7 +99,7 @@ async fn change<B: Backend>(
         return Err(ServerError::Members(MembersError::BadUrls));
     }
     front.audit(format_args!("member {}", words(&change)));
-    let id = front.backend.change_members(change).await?;
+    let id = front.backend.change_members_for(front.caller.as_ref(), change).await?;
     // A member that removed itself can't ask anybody any more, and shows what it has.
     let _ = front.backend.read_barrier().await;
     Ok((id, front.backend.members()))

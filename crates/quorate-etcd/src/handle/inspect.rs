@@ -24,6 +24,7 @@ pub async fn raft<B: Backend>(
         0 => front.backend.raft().await?,
         witness => front.backend.raft_of_witness(witness).await?,
     };
+    front.check_user()?;
     Ok(RaftResponse { header: Some(front.header()), ..picture })
 }
 

@@ -104,6 +104,8 @@ pub async fn keep_alive<B: Backend>(
     front.permit(|access| may_renew(access, &ids)).await?;
     let header = Some(front.header());
     let ttls = front.backend.leases_renew(ids.clone()).await?;
+    // Finding a leader may have taken seconds.
+    front.permitted(|access| may_renew(access, &ids))?;
     let answer = |(id, ttl): (i64, Option<i64>)| LeaseKeepAliveResponse {
         header,
         id,
@@ -137,6 +139,7 @@ pub(crate) async fn time_to_live_with_room<B: Backend>(
         |access: Access<'_>| if request.keys { access.lease(Right::Read, id) } else { Ok(()) };
     front.permit(may_ask).await?;
     let mut known = front.backend.lease_time_to_live(id).await?;
+    front.check_user()?;
     let mut keys = Roomy { answer: Vec::new(), room: None };
     if request.keys && known.is_some() {
         front.backend.read_barrier().await?;

@@ -7,6 +7,7 @@
 use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use quorate_kv::auth::Right;
 use quorate_proto::{
     etcdserverpb::{
         Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse,
@@ -124,6 +125,8 @@ impl Line {
         if own.kvs.first().is_none_or(|pair| pair.mod_revision != written) {
             return Err(ServerError::SessionExpired);
         }
+        // The range has checked the right to read. Holding the place is a write.
+        front.permitted(|access| access.keys(Right::Write, &key, &[]))?;
         if let Some(leaving) = leaving {
             leaving.stay();
         }

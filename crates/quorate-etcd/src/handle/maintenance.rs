@@ -87,6 +87,8 @@ pub async fn defragment<B: Backend>(
     front: &Front<B>,
     _: DefragmentRequest,
 ) -> Result<DefragmentResponse, ServerError> {
+    front.backend.defragment_idle().await;
+    front.confirm_root().await?;
     front.backend.defragment().await?;
     Ok(DefragmentResponse { header: None })
 }
@@ -131,6 +133,11 @@ pub async fn move_leader<B: Backend>(
     request: MoveLeaderRequest,
 ) -> Result<MoveLeaderResponse, ServerError> {
     front.audit(format_args!("move-leader {:x}", request.target_id));
+    // A follower refuses in any case, and need not wait for a quorum to say so.
+    if front.backend.status().leader != Some(front.backend.identity().member_id) {
+        return Err(ServerError::NotLeader);
+    }
+    front.confirm_root().await?;
     front.backend.move_leader(request.target_id).await?;
     Ok(MoveLeaderResponse { header: None })
 }
@@ -144,11 +151,13 @@ pub async fn hash<B: Backend>(
     _: HashRequest,
 ) -> Result<HashResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
+    front.confirm_root().await?;
     let reader = front.backend.reader();
     let revision = reader.revision();
     let begun = Instant::now();
     let hash = front.in_turn(&mut reader.long_hash()?).await?.hash;
     front.metrics.hash_seconds.observe(begun.elapsed());
+    front.permitted(|access| access.root())?;
     Ok(HashResponse { header: Some(front.header_at(revision)), hash })
 }
 
@@ -162,6 +171,7 @@ pub async fn hash_kv<B: Backend>(
     request: HashKvRequest,
 ) -> Result<HashKvResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
+    front.confirm_root().await?;
     let reader = front.backend.reader();
     let revision = reader.revision();
     let begun = Instant::now();
@@ -170,6 +180,7 @@ pub async fn hash_kv<B: Backend>(
         None => front.in_turn(&mut reader.long_hash_kv(request.revision)?).await?,
     };
     front.metrics.hash_kv_seconds.observe(begun.elapsed());
+    front.permitted(|access| access.root())?;
     Ok(HashKvResponse {
         header: Some(front.header_at(revision)),
         hash: hashed.hash,

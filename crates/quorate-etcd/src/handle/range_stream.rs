@@ -6,6 +6,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use bytes::Bytes;
 use quorate_kv::{RangeStream, RequestError, StreamStep, auth::Right, check};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
 use tokio_stream::Stream;
@@ -33,6 +34,7 @@ pub async fn range_stream<B: Backend>(
     refuse_unsupported(&request)?;
     let open = front.admission.range_streams.acquire(front.client, 1)?.await;
     front.settle(request.serializable).await?;
+    front.check_token()?;
     let file_bytes = front.backend.status().file_bytes;
     let reader =
         front.permitted(|access| access.keys(Right::Read, &request.key, &request.range_end))?;
@@ -40,6 +42,7 @@ pub async fn range_stream<B: Backend>(
     let chunks = RangeChunks {
         front: Arc::clone(front),
         pieces,
+        keys: (request.key, request.range_end),
         turns: Turns::default(),
         charge: front.account.charge(0),
         _open: open,
@@ -63,6 +66,8 @@ fn refuse_unsupported(request: &RangeRequest) -> Result<(), ServerError> {
 pub struct RangeChunks<B> {
     front: Arc<Front<B>>,
     pieces: RangeStream,
+    /// The key and range end, which the caller must be permitted to read at each piece.
+    keys: (Bytes, Bytes),
     turns: Turns,
     /// For the piece in the making. A range with a sort target is one piece.
     charge: Charge,
@@ -89,6 +94,10 @@ impl<B: Backend> Stream for RangeChunks<B> {
                 Ok(StreamStep::Working) => continue,
                 Ok(StreamStep::Ended) => None,
                 Ok(StreamStep::Chunk(mut piece)) => {
+                    let (key, end) = &this.keys;
+                    if let Err(error) = this.front.permitted(|it| it.keys(Right::Read, key, end)) {
+                        return Poll::Ready(Some(Err(error.into())));
+                    }
                     if piece.header.is_some() {
                         this.front.complete(&mut piece.header);
                     }

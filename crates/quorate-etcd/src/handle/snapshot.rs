@@ -32,17 +32,23 @@ const PIECE_BYTES: usize = 32 * 1024;
 
 type Item = Result<SnapshotResponse, ServerError>;
 
-/// Opens a snapshot of the newest applied state.
+/// Opens a snapshot that holds every write acknowledged before this call, so it needs a quorum.
+/// The stream ends if its caller loses the role `root`.
 ///
 /// # Errors
-/// Those of [`Backend::snapshot`]; [`ServerError::TooManyRequests`] when too many wait.
+/// Those of a read barrier and of [`Backend::snapshot`]; the caller is refused;
+/// [`ServerError::TooManyRequests`] when too many wait.
 pub async fn snapshot<B: Backend>(
     front: &Arc<Front<B>>,
     _: SnapshotRequest,
 ) -> Result<StallGuard<SnapshotPieces<B>>, ServerError> {
     let open = front.admission.snapshots.acquire(front.client, 1)?.await;
+    front.backend.read_barrier().await?;
     let file_bytes = front.backend.status().file_bytes;
     let source = front.backend.snapshot()?;
+    // Checked second, so the state that permits the call is not older than the one that is sent.
+    front.check_token()?;
+    front.permitted(|access| access.root())?;
     let cutter = Cutter {
         version: front.settings.minor_version(),
         size_bytes: 0,
@@ -79,6 +85,11 @@ impl<B: Backend> Stream for SnapshotPieces<B> {
         let this = &mut *self;
         loop {
             if let Some(piece) = this.cutter.ready.pop_front() {
+                if let Err(error) = this.front.permitted(|access| access.root()) {
+                    this.cutter.source = None;
+                    this.cutter.ready.clear();
+                    return Poll::Ready(Some(Err(error.into())));
+                }
                 return Poll::Ready(Some(piece));
             }
             if this.cutter.source.is_none() {

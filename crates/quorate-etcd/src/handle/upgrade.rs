@@ -16,6 +16,7 @@ pub async fn status<B: Backend>(
     _: UpgradeStatusRequest,
 ) -> Result<UpgradeResponse, ServerError> {
     let members = front.backend.builds().await;
+    front.check_user()?;
     let feature_level = front.backend.reader().feature_level()?.into();
     Ok(UpgradeResponse { header: Some(front.header()), feature_level, members })
 }
@@ -29,6 +30,6 @@ pub async fn finalize<B: Backend>(
     request: UpgradeFinalizeRequest,
 ) -> Result<UpgradeResponse, ServerError> {
     front.audit(format_args!("feature level {}", request.feature_level));
-    front.backend.raise_level(request.feature_level).await?;
+    front.backend.raise_level(front.caller.as_ref(), request.feature_level).await?;
     status(front, UpgradeStatusRequest {}).await
 }

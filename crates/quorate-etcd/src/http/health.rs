@@ -12,7 +12,7 @@ use crate::{
     handle::kv,
 };
 
-/// Alarms first, then the leader, then what the member says of itself, then a read. `exclude=NAME` ignores an alarm; `serializable=true` asks only this member.
+/// Catching up first, then alarms, the leader, then what the member says of itself, then a read. `exclude=NAME` ignores an alarm; `serializable=true` asks only this member.
 pub(super) async fn health<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Response<ReplyBody> {
     match fault(front, query).await {
         None => {
@@ -32,6 +32,9 @@ pub(super) async fn health<B: Backend>(front: &Front<B>, query: &Query<'_>) -> R
 
 /// Why clients should go elsewhere.
 async fn fault<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Option<String> {
+    if let Some(reason) = front.backend.catching_up() {
+        return Some(format!("CATCHING UP: {reason}"));
+    }
     let serializable = query.says("serializable", "true");
     match alarms(front) {
         Err(error) => return Some(range_error(&error)),
@@ -72,9 +75,6 @@ pub(super) async fn read<B: Backend>(
         ..RangeRequest::default()
     };
     kv::range(&front.for_probe(), request).await?;
-    if !serializable {
-        front.backend.published().await;
-    }
     Ok(())
 }
 

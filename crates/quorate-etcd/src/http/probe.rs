@@ -43,8 +43,15 @@ impl Check {
         }
     }
 
-    async fn look<B: Backend>(self, front: &Front<B>) -> Result<(), String> {
+    /// A member that is catching up is alive, and not ready: a restart would only begin that anew.
+    async fn look<B: Backend>(self, front: &Front<B>, is_liveness: bool) -> Result<(), String> {
         let told = |error| status_of(&error).message().to_owned();
+        if !is_liveness
+            && self != Self::NonLearner
+            && let Some(reason) = front.backend.catching_up()
+        {
+            return Err(told(ServerError::CatchingUp(reason)));
+        }
         match self {
             Self::DataCorruption => {
                 let corrupt = health::alarms(front).map_err(told)?.contains(&AlarmType::Corrupt);
@@ -87,7 +94,7 @@ pub(super) async fn run<B: Backend>(
     let kind = if path.starts_with("/livez") { "livez" } else { "readyz" };
     for check in checks.iter().filter(|check| !query.says("exclude", check.name())) {
         let name = check.name();
-        let outcome = check.look(front).await;
+        let outcome = check.look(front, kind == "livez").await;
         let status = if outcome.is_ok() { "success" } else { "error" };
         front.metrics.probes.feed([kind, name, status], Counter::increment);
         front.metrics.probe_results.feed([kind, name], |it| it.set(outcome.is_ok().into()));

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header::CACHE_CONTROL, request::Parts};
 use http_body_util::BodyExt;
 use hyper::body::Body;
+use quorate_kv::auth::{AuthError, Caller};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -50,6 +51,8 @@ pub struct SiteVisitor {
     pub user: Option<String>,
     /// Whether the API would let them do what needs the role `root`.
     pub is_root: bool,
+    /// For [`Backend::confirm_root`], which precedes work that needs that role.
+    pub caller: Option<Caller>,
 }
 
 /// Whether a path is the site's.
@@ -90,14 +93,25 @@ async fn call<B: Backend>(
     }
     let turn = front.admission.gateway_calls.acquire(front.client, 1);
     let _place = turn.map_err(ServerError::from)?.await;
-    let visitor = admit(front, head).await?;
+    // Before the body, so that a stranger's is not read; after it and after the answer, since both
+    // may take long.
+    admit(front, head).await?;
     let mut charge = front.account.charge(0);
     let body = read(body, front.settings.message_bytes_max(), &mut charge).await?;
-    Arc::clone(site).call(visitor, body).await
+    let visitor = admit(front, head).await?;
+    let was_root = visitor.is_root;
+    let answer = Arc::clone(site).call(visitor, body).await?;
+    if !admit(front, head).await?.is_root && was_root {
+        return Err(ServerError::from(AuthError::PermissionDenied).into());
+    }
+    Ok(answer)
 }
 
 async fn admit<B: Backend>(front: &Front<B>, head: &Parts) -> Result<SiteVisitor, ServerError> {
-    front.ready().await?;
+    // The page asks every second, and shows the reason.
+    if let Some(reason) = front.backend.catching_up() {
+        return Err(ServerError::CatchingUp(reason));
+    }
     // It has neither keys nor the means to tell who may see the others.
     if front.backend.is_witness() {
         return Err(ServerError::Witness);
@@ -108,7 +122,8 @@ async fn admit<B: Backend>(front: &Front<B>, head: &Parts) -> Result<SiteVisitor
     front.enter(Method::Status).await?;
     let is_root = front.permitted(|access| access.root()).is_ok();
     let caller = front.caller.as_ref().filter(|_| front.backend.reader().auth().is_enabled());
-    Ok(SiteVisitor { user: caller.map(|caller| caller.user.clone()), is_root })
+    let user = caller.map(|caller| caller.user.clone());
+    Ok(SiteVisitor { user, is_root, caller: front.caller })
 }
 
 async fn read(

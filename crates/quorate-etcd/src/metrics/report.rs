@@ -52,6 +52,11 @@ fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
         flag(status.is_learner),
     );
     page.gauge(
+        "quorate_catching_up",
+        "Whether this member has yet to catch up after its start, and serves no clients: 1 or 0.",
+        flag(front.backend.catching_up().is_some()),
+    );
+    page.gauge(
         "etcd_server_proposals_committed_total",
         "The total number of consensus proposals committed.",
         status.commit_index,

@@ -30,7 +30,7 @@ use tonic::{
 use crate::server::{Home, Memory, assert_refused};
 
 /// The one key there is. It hangs on [`LEASE`], and holds the lock and the election `k`.
-const KEY: &str = "k/7";
+pub(crate) const KEY: &str = "k/7";
 const LEASE: i64 = 7;
 /// Each has a role of its name, and its name as password. `stranger` may do all with other keys.
 const USERS: [(&str, Type, &str, &str); 5] = [
@@ -41,7 +41,7 @@ const USERS: [(&str, Type, &str, &str); 5] = [
     ("stranger", Type::Readwrite, "l", "\0"),
 ];
 
-fn as_root(server: &Memory, command: impl Into<Command>) {
+pub(crate) fn as_root(server: &Memory, command: impl Into<Command>) {
     server.apply(&Command::By(Caller::certified(ROOT), Box::new(command.into()))).unwrap();
 }
 
@@ -49,7 +49,7 @@ fn put() -> Command {
     Command::Put(pb::PutRequest { key: KEY.into(), lease: LEASE, ..Default::default() })
 }
 
-fn home() -> Home {
+pub(crate) fn home() -> Home {
     let auth = AuthSettings { bcrypt_cost: 4, ..AuthSettings::default() };
     let home = Home::with(Settings { auth, ..Settings::default() }, WatchLimits::default());
     for (name, kind, key, end) in USERS {
@@ -114,7 +114,12 @@ fn by_request(name: &str) -> (Vec<u8>, &'static str) {
 }
 
 /// The text of the error that a call ends with before its first answer, or that a watch is refused with.
-async fn refusal(home: &Home, path: &str, message: Vec<u8>, token: Option<String>) -> String {
+pub(crate) async fn refusal(
+    home: &Home,
+    path: &str,
+    message: Vec<u8>,
+    token: Option<String>,
+) -> String {
     let mut client = tonic::client::Grpc::new(home.channel().await);
     client.ready().await.unwrap();
     let mut request = tonic::Request::new(message);
@@ -266,7 +271,7 @@ async fn leases_before_a_forbidden_one_are_renewed() {
 }
 
 /// Messages as their bytes.
-struct Raw;
+pub(crate) struct Raw;
 
 impl Codec for Raw {
     type Encode = Vec<u8>;

@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 use crate::server::{Home, Memory};
 
 /// Sends a request and gives the status and the body.
-fn ask(address: SocketAddr, method: &str, target: &str) -> (u16, String) {
+pub(crate) fn ask(address: SocketAddr, method: &str, target: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     let head = format!("{method} {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
     stream.write_all(head.as_bytes()).unwrap();

@@ -27,4 +27,5 @@ mod reflection;
 mod server;
 mod stalled;
 mod turns;
+mod waiting_calls;
 mod watch;

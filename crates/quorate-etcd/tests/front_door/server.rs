@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex, RwLock,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     thread::{self, ThreadId},
     time::{Duration, Instant},
@@ -27,6 +27,7 @@ use quorate_kv::{
     Command, Committed, HashKv, Lessor, Reader, Reply, Store, lessor::Renewal, watch::WatchLimits,
 };
 use quorate_proto::{etcdserverpb::Member, inspect::RaftResponse};
+use tokio::sync::Notify;
 use tonic::{Code, Status, transport::Channel};
 
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0xa1 };
@@ -43,6 +44,8 @@ struct Inner {
     leaderless_since: Mutex<Option<Instant>>,
     /// Applied as soon as somebody has taken a reader.
     after_next_read: Mutex<Option<Command>>,
+    applied_after_read: Notify,
+    is_catching_up: AtomicBool,
     /// Applied between the weighing of a proposal and itself.
     before_next_write: Mutex<Option<Command>>,
     /// Proposals that are never answered, once there may be any.
@@ -72,6 +75,8 @@ impl Memory {
             lessor: Mutex::new(lessor),
             leaderless_since: Mutex::new(None),
             after_next_read: Mutex::new(None),
+            applied_after_read: Notify::new(),
+            is_catching_up: AtomicBool::new(false),
             before_next_write: Mutex::new(None),
             proposals_kept: Mutex::new(None),
             started: Instant::now(),
@@ -107,6 +112,15 @@ impl Memory {
     /// Applies `command` as soon as the next reader was taken: a change in the middle of whatever reads next.
     pub(crate) fn apply_after_next_read(&self, command: Command) {
         *self.0.after_next_read.lock().unwrap() = Some(command);
+    }
+
+    /// Resolves when that command has been applied.
+    pub(crate) async fn applied_after_read(&self) {
+        self.0.applied_after_read.notified().await;
+    }
+
+    pub(crate) fn set_catching_up(&self, is_catching_up: bool) {
+        self.0.is_catching_up.store(is_catching_up, Relaxed);
     }
 
     /// Applies `command` when the next proposal was let in, before it.
@@ -164,12 +178,21 @@ impl Backend for Memory {
         let due = self.0.after_next_read.lock().unwrap().take();
         if let Some(command) = due {
             self.apply(&command).unwrap();
+            self.0.applied_after_read.notify_one();
         }
         reader
     }
 
     fn raft_term(&self) -> u64 {
         TERM
+    }
+
+    async fn ready(&self) -> Result<(), ServerError> {
+        self.catching_up().map_or(Ok(()), |why| Err(ServerError::CatchingUp(why)))
+    }
+
+    fn catching_up(&self) -> Option<String> {
+        self.0.is_catching_up.load(Relaxed).then(|| "it lags".to_owned())
     }
 
     async fn propose(

@@ -36,7 +36,7 @@ fn written(level: u8) -> MemoryVfs {
     let mut cluster = Cluster::new(1, &config());
     cluster.leader();
     let handle = cluster.handle(0);
-    cluster.wait(handle.raise_level(level.into())).unwrap();
+    cluster.wait(handle.raise_level(None, level.into())).unwrap();
     let before = [
         Command::LeaseGrant(LeaseGrantRequest { id: LEASE, ttl: 3_600 }),
         put("a", "1", 0),

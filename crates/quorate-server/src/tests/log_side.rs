@@ -17,7 +17,7 @@ use crate::{ServerConfig, Started, testing};
 
 const MS: u64 = 1_000_000;
 
-/// A member that leads, and whose writes are all done.
+/// A member that leads, and has committed two entries: that of its term, and its client URLs.
 fn leader(vfs: &Arc<MemoryVfs>, now: &Arc<AtomicU64>) -> Started {
     let mut server = testing::started(vfs, now, ServerConfig::default());
     while server.raft.view(SYSTEM_GROUP).is_none_or(|view| view.role != Role::Leader) {
@@ -80,7 +80,7 @@ fn clients_are_answered_in_time_while_the_state_machine_hangs() {
     while server.log.is_ready() || server.raft.is_ready() {
         server.turn().unwrap();
     }
-    assert_eq!((server.handle.0.replica.status.commit(), puts.lock().len()), (2, 0));
+    assert_eq!((server.handle.0.replica.status.commit(), puts.lock().len()), (3, 0));
     now.fetch_add(7_200 * MS, SeqCst);
     assert!(server.raft.is_ready(), "it is time");
     server.raft.round().unwrap();
@@ -103,7 +103,7 @@ fn what_gathers_during_a_write_is_the_next_one() {
     while server.log.is_ready() || server.raft.is_ready() {
         server.turn().unwrap();
     }
-    assert_eq!(server.handle.0.replica.status.commit(), 10);
+    assert_eq!(server.handle.0.replica.status.commit(), 11);
     assert_eq!(vfs.counts().syncs - syncs, 2, "one batch under way, and all the others");
 }
 

@@ -2,6 +2,7 @@
 
 mod auth;
 mod backups;
+mod callers;
 mod directories;
 mod flight;
 mod held;

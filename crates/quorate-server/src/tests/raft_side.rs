@@ -12,11 +12,10 @@ use quorate_etcd::backend::Backend;
 use quorate_kv::Command;
 use quorate_node::Scope;
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
-use quorate_raft::Role;
 use quorate_storage::vfs::MemoryVfs;
 
 use crate::{
-    LowerLimits, SYSTEM_GROUP, ServerConfig, Started,
+    LowerLimits, ServerConfig, Started,
     leader_rpc::{Answer, Call},
     testing::{self, Cluster, Later, MS},
 };
@@ -87,6 +86,9 @@ fn lessor(now: &Arc<AtomicU64>, jobs: &Arc<Later>) -> Started {
     server.handle.0.propose(&command, Scope::Anywhere, None);
     let granted = |server: &Started| server.handle.reader().lease(7).is_ok_and(|it| it.is_some());
     pass_until(&mut server, now, granted);
+    pass_until(&mut server, now, |server| server.handle.0.readiness.has_caught_up());
+    jobs.begin();
+    pass_until(&mut server, now, |server| server.handle.serves());
     server
 }
 
@@ -154,11 +156,7 @@ fn room_in_a_full_apply_queue_is_heard_of_at_once() {
     let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
     let config = ServerConfig { apply_bytes_max: Some(1), ..ServerConfig::default() };
     let mut server = testing::started(&vfs, &now, config);
-    while server.raft.view(SYSTEM_GROUP).is_some_and(|view| view.role != Role::Leader) {
-        server.turn().unwrap();
-        server.apply.round().unwrap();
-        now.fetch_add(1_000_000, SeqCst);
-    }
+    pass_until(&mut server, &now, |server| server.handle.serves());
     for key in 0..8_u8 {
         let request = PutRequest { key: vec![key].into(), ..PutRequest::default() };
         server.handle.0.propose(&Command::Put(request), Scope::Anywhere, None);
@@ -168,11 +166,11 @@ fn room_in_a_full_apply_queue_is_heard_of_at_once() {
     }
     assert_eq!(
         server.handle.0.replica.status.commit(),
-        9,
-        "the first entry of a term and eight more"
+        10,
+        "the first entry of a term, the client URLs, and eight more"
     );
     let mut turns = 0;
-    while server.handle.0.replica.status.applied() < 9 {
+    while server.handle.0.replica.status.applied() < 10 {
         turns += 1;
         assert!(turns < 100, "applied {}", server.handle.0.replica.status.applied());
         let works = server.raft.is_ready() || server.log.is_ready();

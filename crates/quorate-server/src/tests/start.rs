@@ -1,10 +1,11 @@
 //! What clients see of a member that has just started.
 
-use quorate_etcd::backend::Backend;
+use quorate_etcd::backend::{Backend, MembersChange, ServerError};
 use quorate_kv::Command;
 use quorate_node::Admission;
 use quorate_proto::etcdserverpb::PutRequest;
 
+use super::auth::guarded;
 use crate::{ServerConfig, testing::Cluster};
 
 /// After a crash of all, a member's state is that of its last checkpoint until there is a leader and the log is applied.
@@ -31,13 +32,58 @@ fn a_member_that_starts_shows_nothing_older_than_it_told_before() {
 }
 
 #[test]
-fn a_member_without_a_quorum_serves_after_a_while() {
+fn member_without_a_quorum_refuses_until_it_has_one() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
     cluster.cut.extend(0..3);
     let handle = cluster.handle(0);
+    for _ in 0..3 {
+        let begun_ms = cluster.now_ms();
+        let refusal = cluster.wait(handle.ready()).unwrap_err().to_string();
+        assert!(refusal.contains("it is founding a cluster of 3 members"), "{refusal}");
+        let waited_ms = cluster.now_ms() - begun_ms;
+        assert!((5_000..5_500).contains(&waited_ms), "{waited_ms} ms");
+    }
+    cluster.cut.clear();
     cluster.wait(handle.ready()).unwrap();
-    let waited_ms = cluster.now_ms();
-    assert!((5_000..5_500).contains(&waited_ms), "{waited_ms} ms");
+
+    cluster.pass_ms(1_000);
+    cluster.cut.insert(0);
+    cluster.crash(0);
+    let handle = cluster.handle(0);
+    let refusal = cluster.wait(handle.ready()).unwrap_err().to_string();
+    assert_eq!(refusal, "member is catching up: it knows no leader");
+}
+
+#[test]
+fn joining_member_serves_nothing_from_its_empty_state() {
+    let (mut cluster, leader) = guarded();
+    let peer_urls = vec!["http://m3:2380".to_owned()];
+    let add = MembersChange::Add { peer_urls, is_learner: true, is_witness: false };
+    let asked = cluster.handle(leader);
+    cluster.wait(asked.change_members(add)).unwrap();
+    let new = cluster.join(leader);
+    cluster.hung.insert(new);
+    let handle = cluster.handle(new);
+    assert!(handle.status().is_learner);
+    cluster.pass_ms(15_000);
+    assert!(!handle.reader().auth().is_enabled(), "the state is still empty");
+    assert!(matches!(cluster.wait(handle.ready()), Err(ServerError::CatchingUp(_))));
+    cluster.hung.clear();
+    cluster.run_until(|_| handle.serves());
+    assert!(handle.reader().auth().is_enabled() && handle.status().is_learner);
+}
+
+#[test]
+fn member_that_serves_is_listed_with_its_client_urls() {
+    let urls = vec!["http://m:2379".to_owned()];
+    let config = ServerConfig { advertise_client_urls: urls.clone(), ..ServerConfig::default() };
+    for size in [1, 3] {
+        let mut cluster = Cluster::new(size, &config);
+        let handle = cluster.handle(0);
+        cluster.wait(handle.ready()).unwrap();
+        let own = handle.members().into_iter().find(|it| it.id == handle.identity().member_id);
+        assert_eq!(own.unwrap().client_ur_ls, urls);
+    }
 }
 
 /// A directory that lacks some of its parts is refused, or has forgotten its number as well: then nobody takes it for the one

@@ -27,16 +27,16 @@ fn the_level_rises_only_when_asked_and_stays() {
     let asked = cluster.handle(follower);
     let told_to_new_members =
         || Roster::decode(&*members::roster(&asked.0)).unwrap().command_version;
-    let unmet = cluster.wait(asked.raise_level(3)).unwrap_err().to_string();
+    let unmet = cluster.wait(asked.raise_level(None, 3)).unwrap_err().to_string();
     assert!(unmet.contains("can't be read by all members"), "{unmet}");
     shake_hands(&cluster);
     cluster.pass_ms(1_000);
     assert_eq!((levels(&cluster), told_to_new_members()), ([2; 3], 2));
     for _ in 0..2 {
-        cluster.wait(asked.raise_level(3)).unwrap();
+        cluster.wait(asked.raise_level(None, 3)).unwrap();
     }
     assert_eq!(told_to_new_members(), 3);
-    let refusal = cluster.wait(asked.raise_level(2)).unwrap_err().to_string();
+    let refusal = cluster.wait(asked.raise_level(None, 2)).unwrap_err().to_string();
     assert!(refusal.contains("never lowered"), "{refusal}");
     drop(asked);
     // No checkpoint was taken: the level comes back from the log.
@@ -49,10 +49,10 @@ fn a_member_that_is_away_or_too_old_keeps_the_level_down() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
     let leader = cluster.leader();
     let asked = cluster.handle(leader);
-    let refusal = cluster.wait(asked.raise_level(259)).unwrap_err().to_string();
+    let refusal = cluster.wait(asked.raise_level(None, 259)).unwrap_err().to_string();
     assert!(refusal.contains("supports level 3 at most"), "{refusal}");
     cluster.cut.insert((leader + 1) % 3);
-    let refusal = cluster.wait(asked.raise_level(3)).unwrap_err().to_string();
+    let refusal = cluster.wait(asked.raise_level(None, 3)).unwrap_err().to_string();
     assert!(refusal.contains("does not answer"), "{refusal}");
     assert_eq!(levels(&cluster), [2; 3]);
 }

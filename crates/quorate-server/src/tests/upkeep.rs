@@ -111,19 +111,6 @@ fn defragmenting_does_not_begin_on_a_disk_without_room() {
 }
 
 #[test]
-fn a_probe_waits_until_the_member_is_listed_with_its_urls() {
-    let urls = vec!["http://m0:2379".to_owned()];
-    let mut cluster = Cluster::new(
-        1,
-        &ServerConfig { advertise_client_urls: urls.clone(), ..ServerConfig::default() },
-    );
-    let handle = cluster.handle(0);
-    assert_ne!(handle.members()[0].client_ur_ls, urls);
-    cluster.wait(handle.published());
-    assert_eq!(handle.members()[0].client_ur_ls, urls);
-}
-
-#[test]
 fn a_file_that_is_mostly_free_shrinks_unasked() {
     let mut cluster = filled(1, &ServerConfig::default(), 40, 1_000_000);
     // What is written last lies at the end of the file, which can't simply be cut then.

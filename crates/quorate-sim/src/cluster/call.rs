@@ -182,5 +182,6 @@ pub(super) fn is_definite(error: &ServerError) -> bool {
             | ServerError::RequestTooLarge
             | ServerError::ReadsTooMuch(_)
             | ServerError::NoLeader
+            | ServerError::CatchingUp(_)
     )
 }

@@ -27,9 +27,14 @@ restarts() {
 
 # Whether pod 0 is founding a cluster of this size, in which this pod has yet to run. No majority is there to log in with.
 is_expected() {
-    members=$(ETCDCTL_ENDPOINTS="${ETCDCTL_ENDPOINTS%%//*}//$SET_NAME-0.$MEMBERS_DOMAIN:2379" ETCDCTL_USER='' ETCDCTL_PASSWORD='' \
-        quorate ctl member list --consistency=s) &&
-        [ "$(echo "$members" | wc -l)" -eq "$FOUNDERS" ] &&
+    if ! members=$(ETCDCTL_ENDPOINTS="${ETCDCTL_ENDPOINTS%%//*}//$SET_NAME-0.$MEMBERS_DOMAIN:2379" ETCDCTL_USER='' ETCDCTL_PASSWORD='' \
+        quorate ctl member list --consistency=s --command-timeout=30s 2>&1); then
+        # Until it has a majority, pod 0 refuses the call and says why.
+        case $members in *"it is founding a cluster of $FOUNDERS members"*) return 0 ;; esac
+        echo "$members" >&2
+        return 1
+    fi
+    [ "$(echo "$members" | wc -l)" -eq "$FOUNDERS" ] &&
         [ "$(member_column "$ordinal" 3)" = "$ETCD_NAME" ] &&
         [ -z "$(member_column "$ordinal" 5)" ]
 }

@@ -205,7 +205,7 @@ pub(super) const FLAGS: &[Flag] = &[
         kind: Kind::Duration,
         effect: Effect::Set(
             cluster_ready_wait,
-            "How long after its start a member that hears of no quorum keeps clients waiting.",
+            "How long a request waits at a member that is catching up, before it is refused.",
         ),
     },
     Flag {
