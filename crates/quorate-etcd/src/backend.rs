@@ -28,6 +28,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// A view of the newest state this member has applied.
     fn reader(&self) -> Reader;
 
+    /// Whether this bug is injected: never, but in a build for the simulator.
+    fn makes(&self, _: crate::Bug) -> bool {
+        false
+    }
+
     /// The newest Raft term this member knows, for response headers. Cheap: called for every response.
     fn raft_term(&self) -> u64;
 

@@ -15,6 +15,7 @@
 mod accounts;
 pub mod auth;
 pub mod backend;
+mod bugs;
 pub mod errors;
 mod fair;
 mod freshness;
@@ -22,6 +23,7 @@ mod front;
 mod grpc;
 pub mod handle;
 mod http;
+pub mod in_process;
 pub mod json;
 mod limits;
 mod long_work;
@@ -33,6 +35,7 @@ mod watch_history;
 mod watch_shares;
 pub mod watches;
 
+pub use bugs::Bug;
 pub use fair::Load;
 pub use front::{Front, MESSAGE_OVERHEAD_BYTES, Settings};
 pub use http::{HttpAccess, Site, SiteAnswer, SiteVisitor};

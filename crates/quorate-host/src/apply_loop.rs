@@ -256,10 +256,9 @@ impl<M: StateMachine> ApplyLoop<M> {
         // Before anybody sees the new state: whoever is known there is a member, or was removed.
         members.begin(snapshot.last.index, snapshot.membership.clone());
         let mut counted = UnderWay::begin(Activity::Installing, &host.observer, &host.clock);
-        let chunk_bytes = host.config.snapshot_chunk_bytes;
         let (replaced, mut is_new_file) = (&mut self.replaced, false);
         let install = |old| {
-            let (new, old) = installing::install(&dir, arrived, old, chunk_bytes)?;
+            let (new, old) = installing::install(&dir, arrived, old, host)?;
             snapshots.installed();
             is_new_file = old.is_some();
             replaced.extend(old.filter(|_| !host.makes(Bug::ReplacedStateCloses)));

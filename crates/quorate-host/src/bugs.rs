@@ -28,4 +28,8 @@ pub enum Bug {
     ReplacedStateCloses,
     /// A member that comes back from another data directory is talked to as if it were the old one. Ours.
     WipedReadmitted,
+    /// A start leaves out the membership entry that is the last applied entry.
+    LastMembershipForgotten,
+    /// The difference between a base and a snapshot is written into a state that has moved on from that base.
+    MovedBasePatched,
 }

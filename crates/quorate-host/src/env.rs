@@ -52,6 +52,10 @@ pub trait Turns: fmt::Debug + Send + Sync {
     /// Whether an apply side's round ends here, between two things that a run makes visible. The next round goes on
     /// there, before anything else.
     fn ends_round(&self) -> bool;
+
+    /// A serving thread is about to look at the newest state, or just has. A world without threads may run the apply side here,
+    /// as a scheduler could.
+    fn interleave(&self) {}
 }
 
 /// Nobody needs a turn: other threads look whenever they like.

@@ -4,7 +4,7 @@ use anyhow::Context;
 use quorate_engine::Engine;
 use quorate_storage::{StateDir, snapshot::Base};
 
-use crate::receiving::Arrived;
+use crate::{Host, bugs::Bug, receiving::Arrived};
 
 /// So many chunks' bytes may the writes take that turn the old state into the new one at once. Where it is more, a new file is
 /// written, beside which the old one goes on: that takes as long as the state is large, and little memory.
@@ -24,12 +24,12 @@ pub(crate) fn install(
     dir: &StateDir,
     arrived: Arrived,
     mut old: Box<dyn Engine>,
-    chunk_bytes: usize,
+    host: &Host,
 ) -> anyhow::Result<Installed> {
     let Arrived { file, base } = arrived;
-    let bytes_max = chunk_bytes.saturating_mul(PATCH_CHUNKS_MAX);
+    let bytes_max = host.config.snapshot_chunk_bytes.saturating_mul(PATCH_CHUNKS_MAX);
     if let Some(base) = &base
-        && holds(&*old, base)?
+        && (holds(&*old, base)? || host.makes(Bug::MovedBasePatched))
         && dir.patch(&file, base, (&mut *old, bytes_max)).context("install a snapshot")?
     {
         return Ok((old, None));

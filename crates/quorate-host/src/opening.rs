@@ -308,7 +308,9 @@ fn remember_members(replica: &Replica, start: &GroupStart) {
     let changes = indices.zip(&start.log.entries);
     let changes = changes.filter(|(_, entry)| entry.kind == EntryKind::Membership);
     for ((index, _), membership) in changes.zip(&start.memberships) {
-        if index <= start.applied.index {
+        let is_forgotten =
+            index == start.applied.index && replica.host.makes(Bug::LastMembershipForgotten);
+        if index <= start.applied.index && !is_forgotten {
             replica.members.change(index, membership.clone());
         }
     }

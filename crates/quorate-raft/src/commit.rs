@@ -34,6 +34,9 @@ impl Core {
             return false;
         }
         lead.lease.follow_quorum(reached);
+        if self.config.has(Mutant::LeaseFromAcknowledgement) {
+            lead.lease.since = Some(now);
+        }
         if is_held {
             return false;
         }

@@ -96,6 +96,7 @@ mutants! {
     TermUnbounded = 60: "one message uses up the terms", "Quorate";
     WitnessKnowsMost = 61: "a witness gets what no other member has on its disk", "Quorate";
     InheritedLeaseIgnoresOpen = 62: "a new leader reads by its lease past entries that its predecessor may have committed", "LeaseGuard, arXiv 2512.15659";
+    LeaseFromAcknowledgement = 63: "a lease counts from the acknowledgement, not from when its entry was made", "thesis 6.4.1";
 }
 
 impl Mutant {

@@ -67,7 +67,14 @@ impl Backend for Handle {
     }
 
     fn reader(&self) -> Reader {
-        Reader::clone(&self.0.state.reader.load())
+        self.0.host.turns.interleave();
+        let reader = Reader::clone(&self.0.state.reader.load());
+        self.0.host.turns.interleave();
+        reader
+    }
+
+    fn makes(&self, bug: quorate_etcd::Bug) -> bool {
+        self.0.makes(Bug::Handler(bug))
     }
 
     fn raft_term(&self) -> u64 {

@@ -8,6 +8,8 @@ use crate::{ServerConfig, shared::Shared};
 pub enum Bug {
     /// One of the host's.
     Host(quorate_host::Bug),
+    /// One of the request handlers'.
+    Handler(quorate_etcd::Bug),
     /// A compaction's hash that fails since a snapshot replaced the state ends the member. Ours.
     StaleHashEnds,
     /// A run's last revision is not told to watches.
@@ -47,6 +49,12 @@ pub enum Bug {
     RunsUnbounded,
     /// A client keeps an old state, whatever space it takes. Ours, and etcd's.
     ViewsKept,
+    /// A read lease counts from the acknowledgement of an entry: the core's own switch 63.
+    LeaseFromAcknowledgement,
+    /// The leader makes a member change without checking its caller.
+    ForwardedCallerTrusted,
+    /// A follower is removed without a health check of the voters that remain.
+    RemovalUnchecked,
 }
 
 impl Shared {
@@ -68,5 +76,16 @@ impl ServerConfig {
     #[cfg(feature = "breakable")]
     pub(crate) fn makes(&self, bug: Bug) -> bool {
         self.breaks.bug == Some(bug)
+    }
+
+    /// The switch of the Raft core that is on.
+    #[cfg(feature = "breakable")]
+    pub(crate) fn core_mutant(&self) -> Option<quorate_raft::Mutant> {
+        use quorate_raft::Mutant;
+        let switches = [
+            (Bug::TermUnbounded, Mutant::TermUnbounded),
+            (Bug::LeaseFromAcknowledgement, Mutant::LeaseFromAcknowledgement),
+        ];
+        switches.into_iter().find(|(bug, _)| self.makes(*bug)).map(|(_, mutant)| mutant)
     }
 }

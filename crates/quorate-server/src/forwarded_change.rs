@@ -25,6 +25,7 @@ use quorate_proto::etcdserverpb::{MemberAddRequest, MemberUpdateRequest};
 use quorate_raft::{Index, NodeId};
 
 use crate::{
+    bugs::Bug,
     leader_rpc::Answer,
     member_changes::{self, Changed},
     shared::Shared,
@@ -109,6 +110,9 @@ impl ForwardedChange {
     pub(crate) fn perform(self, shared: &Arc<Shared>, done: impl FnOnce(Answer) + Send + 'static) {
         let reader = shared.state.reader.load_full();
         match &self.requester {
+            Requester::Client(_) if shared.makes(Bug::ForwardedCallerTrusted) => {
+                self.make(shared, done)
+            }
             Requester::Client(caller) => match require_root(&reader, caller.as_ref()) {
                 Ok(()) => self.make(shared, done),
                 Err(ServerError::Request(RequestError::Auth(why))) => done(Answer::Denied(why)),

@@ -23,6 +23,7 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_raft::{Membership, NodeId, PeerView, Role, Term};
 
 use crate::{
+    bugs::Bug,
     health_check::{self, Failure, Healthy, Requirement},
     members::{self, are_free},
     shared::Shared,
@@ -133,7 +134,9 @@ fn check_health(
     done: impl FnOnce(Changed) + Send + 'static,
 ) {
     let term = seen.term;
-    if plan.requirement == Requirement::default() {
+    let removes_other = plan.removed.is_some_and(|old| old != shared.host.identity.me);
+    let is_unchecked = removes_other && shared.makes(Bug::RemovalUnchecked);
+    if plan.requirement == Requirement::default() || is_unchecked {
         return carry_out(shared, term, (from, plan), done);
     }
     let begun = shared.changes_begun.load(SeqCst);

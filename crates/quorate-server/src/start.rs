@@ -144,8 +144,7 @@ fn node_config(config: &ServerConfig, me: NodeId, incarnation: u64) -> NodeConfi
         adaptive_timeout: config.adaptive_timeout,
         quiesces: config.quiesces,
         #[cfg(feature = "breakable")]
-        mutant: (config.breaks.bug == Some(Bug::TermUnbounded))
-            .then_some(quorate_raft::Mutant::TermUnbounded),
+        mutant: config.core_mutant(),
         ..Config::default()
     };
     let mut usual = NodeConfig::new(raft, incarnation);

@@ -59,8 +59,14 @@ const fn of(number: u16, title: &'static str, source: &'static str) -> KnownBug 
 
 /// All of them: those of the core, of its drivers, and of whole servers.
 pub fn catalogue() -> impl Iterator<Item = KnownBug> {
-    // Only a world of whole servers shows what uses up the terms; it is number 222 there. Witnesses are the explorer's to judge.
-    let is_for_others = |mutant| matches!(mutant, Mutant::TermUnbounded | Mutant::WitnessKnowsMost);
+    // Only a world of whole servers shows what uses up the terms; it is number 222 there, and a lease that
+    // begins too late is 302. Witnesses are the explorer's to judge.
+    let is_for_others = |mutant| {
+        matches!(
+            mutant,
+            Mutant::TermUnbounded | Mutant::LeaseFromAcknowledgement | Mutant::WitnessKnowsMost
+        )
+    };
     let cores = Mutant::ALL.iter().filter(move |mutant| !is_for_others(**mutant));
     let cores = cores.map(|mutant| of(mutant.id(), mutant.title(), mutant.source()));
     cores.chain(OUTSIDE_THE_CORE.iter().copied())
@@ -146,6 +152,16 @@ const OUTSIDE_THE_CORE: &[KnownBug] = &[
     of(252, "the state is read by whoever brings a chunk's acknowledgement", "Quorate"),
     of(253, "the Raft side reads entries that are no longer in memory itself", "Quorate"),
     of(254, "forwarded proposals are bounded by their number only", "Quorate"),
+    of(290, "a member judges callers by its state before it has caught up", "Quorate, 91dd2a3"),
+    of(291, "a backup is older than its call", "Quorate, 91dd2a3"),
+    of(292, "a caller is checked only when its headers arrive", "Quorate, 91dd2a3"),
+    of(293, "a watch outlives its permission", "Quorate"),
+    of(294, "the leader does not check the caller of a member change", "Quorate, 91dd2a3"),
+    of(300, "a watch takes its view of the state before it pulls revisions", "Quorate"),
+    of(301, "a restart forgets a membership entry that was applied last", "Quorate"),
+    of(302, "a read lease counts from the acknowledgement", "thesis 6.4.1"),
+    of(303, "a snapshot's difference is applied to a state that has moved", "Quorate"),
+    of(304, "a member is removed just after others have died", "Quorate, 91dd2a3"),
 ];
 
 /// Who convicted a mutant.

@@ -24,6 +24,7 @@ use super::{
     segments::Segments,
 };
 use crate::{
+    Bug,
     accounts::Charge,
     auth::{audit::Audited, gate::Credentials},
     backend::{Backend, ServerError},
@@ -380,6 +381,7 @@ where
             noting_waits.await?
         };
         *self.charge = charge;
+        has_waited &= !front.backend.makes(Bug::CheckedAtHeadersOnly);
         if has_waited && front.backend.reader().auth().is_enabled() {
             Box::pin(front.enter_again(self.method)).await?;
         }

@@ -21,6 +21,7 @@ use tokio_stream::Stream;
 
 use super::stall::StallGuard;
 use crate::{
+    Bug,
     backend::{Backend, ServerError, SnapshotStream},
     fair::Permit,
     front::Front,
@@ -43,7 +44,9 @@ pub async fn snapshot<B: Backend>(
     _: SnapshotRequest,
 ) -> Result<StallGuard<SnapshotPieces<B>>, ServerError> {
     let open = front.admission.snapshots.acquire(front.client, 1)?.await;
-    front.backend.read_barrier().await?;
+    if !front.backend.makes(Bug::BackupUnconfirmed) {
+        front.backend.read_barrier().await?;
+    }
     let file_bytes = front.backend.status().file_bytes;
     let source = front.backend.snapshot()?;
     // Checked second, so the state that permits the call is not older than the one that is sent.

@@ -1,13 +1,15 @@
 //! Bugs between the core and the clients, by their number in [`mutants`](crate::mutants).
 
 #[cfg(feature = "mutants")]
+use quorate_etcd::Bug as HandlerBug;
+#[cfg(feature = "mutants")]
 use quorate_host::Bug as HostBug;
 #[cfg(feature = "mutants")]
 use quorate_server::Bug;
 use quorate_server::ServerConfig;
 use quorate_storage::vfs::MemoryVfs;
 
-use super::plan::InjectedFault;
+use super::{focus::Focus, plan::InjectedFault};
 
 /// The first number of a bug that only a world of whole servers can show.
 pub(crate) const FIRST: u16 = 200;
@@ -46,6 +48,18 @@ pub(super) const OF_FORWARDS: u16 = 254;
 
 /// A bug that shows where states that are still read are replaced by snapshots.
 pub(super) const OF_REPLACED_STATES: u16 = 243;
+
+/// The focus that a bug needs.
+pub(super) fn focus(mutant: u16) -> Option<Focus> {
+    match mutant {
+        290..300 => Some(Focus::Access),
+        300 => Some(Focus::WatchSteps),
+        301 | 304 => Some(Focus::MembershipRestarts),
+        302 => Some(Focus::LateAnswers),
+        303 => Some(Focus::MovingBase),
+        _ => None,
+    }
+}
 
 /// What goes wrong in the world of a bug that takes one of its own.
 pub(super) fn faults(mutant: u16) -> Option<Vec<InjectedFault>> {
@@ -107,6 +121,16 @@ const BUGS: &[(u16, Bug)] = &[
     (252, Bug::Host(HostBug::ChunksReadAtOnce)),
     (253, Bug::Host(HostBug::RaftReadsLog)),
     (OF_FORWARDS, Bug::ForwardsByNumber),
+    (290, Bug::ServesAtOnce),
+    (291, Bug::Handler(HandlerBug::BackupUnconfirmed)),
+    (292, Bug::Handler(HandlerBug::CheckedAtHeadersOnly)),
+    (293, Bug::Handler(HandlerBug::WatchOutlivesPermission)),
+    (294, Bug::ForwardedCallerTrusted),
+    (300, Bug::Handler(HandlerBug::WatchViewBeforePull)),
+    (301, Bug::Host(HostBug::LastMembershipForgotten)),
+    (302, Bug::LeaseFromAcknowledgement),
+    (303, Bug::Host(HostBug::MovedBasePatched)),
+    (304, Bug::RemovalUnchecked),
 ];
 
 /// Switches a bug on, in a build that has switches.

@@ -94,23 +94,32 @@ impl World {
     /// A watcher's turn: to open its stream, or to ask how far it is.
     pub(super) fn turn_of_watcher(&mut self, number: usize) -> Result<(), Violation> {
         let now = self.now;
-        let Some(watcher) = self.watchers.get_mut(number) else { return Ok(()) };
+        let Some(watcher) = self.watchers.get(number) else { return Ok(()) };
         let member = watcher.member;
         let Some(one) = self.members.get(member) else { return Ok(()) };
         if watcher.next_at <= now && one.paused_until <= now {
-            match one.served().filter(|_| !self.doors.is_wiped(member)) {
-                Some(running) if !running.handle.serves() => {}
-                Some(running) if !watcher.is_open() => watcher.open(&running.front, now),
-                Some(_) => watcher.ask_for_progress(now),
-                None => watcher.disconnect(now, &mut self.history.watches),
-            }
-            let polled = watcher.poll(now, &mut self.history.watches);
-            let excused = self.excused.contains(&member);
-            watcher.forgive(polled, excused, &mut self.history.watches)?;
+            self.arm_interleaving(member);
+            self.poll_watcher(number, member)?;
+            self.end_interleaving(number, member)?;
         }
-        let at = watcher.next_at.max(now + 100 * MS);
-        self.put(at, Event::Watcher(number));
+        let next_at = self.watchers.get(number).map_or(0, |watcher| watcher.next_at);
+        self.put(next_at.max(now + 100 * MS), Event::Watcher(number));
         self.settle(member)
+    }
+
+    fn poll_watcher(&mut self, number: usize, member: usize) -> Result<(), Violation> {
+        let now = self.now;
+        let Some(watcher) = self.watchers.get_mut(number) else { return Ok(()) };
+        let Some(one) = self.members.get(member) else { return Ok(()) };
+        match one.served().filter(|_| !self.doors.is_wiped(member)) {
+            Some(running) if !running.handle.serves() => {}
+            Some(running) if !watcher.is_open() => watcher.open(&running.front, now),
+            Some(_) => watcher.ask_for_progress(now),
+            None => watcher.disconnect(now, &mut self.history.watches),
+        }
+        let polled = watcher.poll(now, &mut self.history.watches);
+        let excused = self.excused.contains(&member);
+        watcher.forgive(polled, excused, &mut self.history.watches)
     }
 
     /// A dawdler's turn: to ask for the state, or for more of it.

@@ -71,9 +71,10 @@ impl Running {
 
 fn held_by(member: &Member) -> Option<String> {
     let running = member.running.as_ref()?;
-    let Running { handle, raft, apply, views, .. } = running;
+    let Running { handle, raft, views, .. } = running;
     let beside = [("views of old states", views.pinned()), ("jobs", running.backlog.len())];
-    let all = [handle.held(), held_by_raft(raft), held_by_apply(apply), beside.to_vec()].concat();
+    let all = [handle.held(), held_by_raft(raft), held_by_apply(&running.apply()), beside.to_vec()]
+        .concat();
     let kept = all.into_iter().find(|(_, count)| *count > 0);
     let kept = kept.map(|(what, count)| format!("{count} {what}"));
     kept.or_else(|| {

@@ -11,11 +11,12 @@ use crate::core::Options;
 pub const HEAD: &str = "quorate-sim full 1";
 
 /// What can be made simpler, each with its simplest values: the first that does is taken, in this order.
-pub(super) const SIMPLER: [(&str, u64); 32] = [
+pub(super) const SIMPLER: [(&str, u64); 33] = [
     ("seconds", 2),
     ("seconds", 5),
     ("seconds", 10),
     ("seconds", 30),
+    ("focus", 0),
     ("joins", 0),
     ("members", 1),
     ("members", 3),
@@ -54,6 +55,7 @@ impl Plan {
         match name {
             "seconds" => self.safety_ns = value.checked_mul(SECOND)?,
             "members" => self.members = count.max(1),
+            "focus" => self.focus = self.focus.filter(|_| value > 0),
             "joins" => self.joins = count,
             "witness" => self.has_witness = value > 0,
             "clients" => self.load.clients = count,

@@ -79,7 +79,7 @@ impl World {
                     (one.awake_since, one.unheard_since) = (until + SECOND, None);
                 }
             }
-            InjectedFault::Isolate => self.cut(until, |from, to| from == member || to == member),
+            InjectedFault::Isolate => self.isolate(member, until),
             InjectedFault::Split => {
                 let side = self.rng.draw();
                 let of = |number: usize| side >> (number % 64) & 1;
@@ -130,6 +130,8 @@ impl World {
                 self.leave_proposals(member, 1, &forged_headers(segment, (lead, FORGED_BYTES)));
             }
             InjectedFault::InstallCut => self.install_cut = true,
+            InjectedFault::LateAnswers => self.delay_answers(),
+            InjectedFault::LagThenIsolate => self.lag_then_isolate(member),
         }
     }
 
@@ -161,7 +163,7 @@ impl World {
     }
 
     /// The member that leads, or says so.
-    fn leader(&self) -> Option<usize> {
+    pub(super) fn leader(&self) -> Option<usize> {
         let leads = |member: &&Member| {
             let view = member.running.as_ref().and_then(|running| running.raft.view(SYSTEM_GROUP));
             view.is_some_and(|view| view.role == Role::Leader)
@@ -169,7 +171,7 @@ impl World {
         self.members.iter().find(leads).map(|member| member.number)
     }
 
-    fn crash_if_up(&mut self, member: usize) {
+    pub(super) fn crash_if_up(&mut self, member: usize) {
         if self.members.get(member).is_some_and(|one| one.running.is_some()) {
             self.crash(member);
         }
@@ -193,7 +195,7 @@ impl World {
     }
 
     /// Removes a key that is not there. Nobody waits for the answers, and nothing is changed: no history has to know of them.
-    fn leave_proposals(&mut self, member: usize, count: u64, key: &[u8]) {
+    pub(super) fn leave_proposals(&mut self, member: usize, count: u64, key: &[u8]) {
         let Some(one) = self.members.get(member) else { return };
         let Some(running) = &one.running else { return };
         one.tell_time(self.now);
@@ -226,6 +228,11 @@ impl World {
         let used: u64 = one.disk.files().iter().map(|(_, size_bytes)| size_bytes).sum();
         let capacity_bytes = Some(used + self.rng.below(64 << 10));
         self.break_disk(member, Faults { capacity_bytes, ..Faults::default() });
+    }
+
+    /// Nothing passes between a member and the others until then.
+    pub(super) fn isolate(&mut self, member: usize, until: u64) {
+        self.cut(until, |from, to| from == member || to == member);
     }
 
     fn cut(&mut self, until: u64, cuts: impl Fn(usize, usize) -> bool) {

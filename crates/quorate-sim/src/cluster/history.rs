@@ -21,21 +21,14 @@ pub(super) struct History {
     pub(super) watches: Vec<watch::Watch>,
     /// The newest revision in an answer to anybody.
     acknowledged: i64,
-    /// What a member that has started must show, by its number.
-    floors: BTreeMap<usize, Floor>,
+    /// The revision that was acknowledged when each member started: it shows nothing older.
+    floors: BTreeMap<usize, i64>,
     /// The first answer from before a member's start.
     went_back: Option<String>,
     /// The first answer against a grant or a revocation that was acknowledged.
     misjudged: Option<String>,
     /// A member told a client of a failure of its own.
     failure: Option<String>,
-}
-
-/// What was acknowledged when a member started: nothing older is shown until it may serve whatever it has.
-#[derive(Clone, Copy, Debug)]
-struct Floor {
-    revision: i64,
-    until: u64,
 }
 
 impl History {
@@ -62,17 +55,15 @@ impl History {
         self.failure.take()
     }
 
-    /// A member starts. Up to `until` its clients must see what anybody was told before.
-    pub(super) fn starts(&mut self, member: usize, until: u64) {
-        self.floors.insert(member, Floor { revision: self.acknowledged, until });
+    /// A member starts. Its clients must see what anybody was told before.
+    pub(super) fn starts(&mut self, member: usize) {
+        self.floors.insert(member, self.acknowledged);
     }
 
     /// A member shows its state at a revision.
-    pub(super) fn shows(&mut self, member: usize, now: u64, revision: i64) {
+    pub(super) fn shows(&mut self, member: usize, revision: i64) {
         self.acknowledged = self.acknowledged.max(revision);
-        let floor = self.floors.get(&member).filter(|floor| now < floor.until);
-        if let Some(floor) = floor.filter(|floor| revision < floor.revision) {
-            let known = floor.revision;
+        if let Some(known) = self.floors.get(&member).filter(|floor| revision < **floor) {
             let text = || {
                 format!("member {member} shows {revision}, but before it started {known} was told")
             };

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
@@ -92,7 +92,9 @@ pub(super) struct Running {
     pub(super) handle: Handle,
     pub(super) raft: RaftLoop,
     pub(super) log: LogLoop,
-    pub(super) apply: ApplyLoop,
+    /// Shared only while it is to run in the middle of a request.
+    pub(super) apply: Arc<Mutex<ApplyLoop>>,
+    pub(super) turns: Arc<Chances>,
     /// The further groups that are here.
     pub(super) groups: BTreeMap<GroupId, Further>,
     /// Groups that were removed from here and whose files are still to go.
@@ -128,14 +130,25 @@ impl std::fmt::Debug for Running {
 }
 
 impl Running {
+    /// The apply side of the key space.
+    pub(super) fn apply(&self) -> MutexGuard<'_, ApplyLoop> {
+        self.apply.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The state machine does nothing before `until`.
     pub(super) fn hang(&mut self, until: u64) {
         self.busy_until = self.busy_until.max(until);
     }
 
+    /// The state machine goes on now.
+    pub(super) fn resume(&mut self) {
+        self.busy_until = 0;
+    }
+
     /// When an apply side has something to do: now, or at the latest then.
     fn next_apply(&self) -> (bool, Option<Mono>) {
-        let first = (self.apply.is_ready(), self.apply.next_deadline());
+        let apply = self.apply();
+        let first = (apply.is_ready(), apply.next_deadline());
         let further = self.groups.values().map(Further::next_round);
         further.fold(first, |(ready, due), (is_ready, deadline)| {
             (ready || is_ready, due.into_iter().chain(deadline).min())
@@ -218,7 +231,7 @@ impl Member {
                 disk: bugs::disk(plan.mutant, rng.draw()),
                 clock: MemberClock { shown: Arc::default(), drift_ppm },
                 running: None,
-                caller: plan.load.has_warden.then(|| Caller::certified(ROOT)),
+                caller: plan.authenticates().then(|| Caller::certified(ROOT)),
                 boots: 0,
                 rng,
                 turn_ppm: plan.turn_ppm,
@@ -287,12 +300,13 @@ impl Member {
         let (outbox, backlog) = (Arc::new(Outbox::default()), Arc::new(Backlog::default()));
         let metrics = Arc::new(Metrics::default());
         let mut rng = Rng::new(self.rng.draw());
+        let turns = Arc::new(Chances::new(Rng::new(rng.draw()), self.turn_ppm));
         let env = Env {
             vfs: Arc::new(disk.clone()),
             clock: Clock::Simulated(Arc::clone(&self.clock.shown)),
             peers: Arc::clone(&outbox) as _,
             jobs: Arc::clone(&backlog) as _,
-            turns: Arc::new(Chances::new(Rng::new(rng.draw()), self.turn_ppm)),
+            turns: Arc::clone(&turns) as _,
             random: Box::new(move || rng.draw()),
         };
         let (started, groups) = start_with(
@@ -314,7 +328,8 @@ impl Member {
             handle,
             raft,
             log,
-            apply,
+            apply: Arc::new(Mutex::new(apply)),
+            turns,
             groups,
             leftovers: BTreeSet::new(),
             tasks,

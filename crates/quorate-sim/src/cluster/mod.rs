@@ -12,6 +12,7 @@
 //! | File | What |
 //! |---|---|
 //! | `plan` | what the seed decides beforehand |
+//! | `focus`, `boundaries`, `access` | seeds that concentrate on a coincidence, or on authentication |
 //! | `world` | the queue of all that happens |
 //! | `member`, `ports`, `processes` | one server, its ports, its beginning and end |
 //! | `network`, `frames` | what lies between members |
@@ -25,6 +26,8 @@
 //!
 //! Left out: syncs that lie: a majority of such disks loses data whatever one does.
 
+mod access;
+mod boundaries;
 pub(crate) mod bugs;
 mod call;
 mod chronicle;
@@ -34,6 +37,7 @@ mod cuts;
 mod dawdler;
 mod doors;
 mod faults;
+mod focus;
 mod frames;
 mod groups;
 mod history;
@@ -208,7 +212,7 @@ impl Member {
         hold(waiting <= max, Judge::Contract, || {
             format!("member {} has {waiting} proposals in flight, not {max}", self.number)
         })?;
-        let (made, max) = (made_by_apply(&running.apply), running.run_bytes_max);
+        let (made, max) = (made_by_apply(&running.apply()), running.run_bytes_max);
         hold(made <= max, Judge::Contract, || {
             format!("a run of member {} made {made} bytes, not {max}", self.number)
         })
@@ -290,6 +294,7 @@ impl World {
             self.witness.look_at_hash(member.number, &reader).map_err(Look::into_violation)?;
         }
         self.members.iter().try_for_each(returned)?;
+        self.access.check()?;
         let early = 11 * SECOND * self.plan.drift_ppm / 1_000_000 + 2 * MS;
         self.history.judge(self.witness.revisions(), Bounds { early, late: LATE_NS })
     }

@@ -1,6 +1,6 @@
 //! The way between members: who reaches whom, how long it takes, and what gets lost.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use quorate_node::PeerMessage;
 
@@ -14,6 +14,8 @@ pub(super) struct Network {
     rng: Rng,
     /// The directions in which nothing passes, and until when.
     cut: BTreeMap<(usize, usize), u64>,
+    /// The members that are reached ever later: during which time, and by how many times what has passed of it.
+    slowing: BTreeMap<usize, (Range<u64>, u64)>,
     /// When the last message of a lane arrives.
     last_arrival: BTreeMap<(usize, usize, bool), u64>,
     /// When a lane is free of what it carries already.
@@ -26,6 +28,7 @@ impl Network {
             plan,
             rng,
             cut: BTreeMap::new(),
+            slowing: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
             free_at: BTreeMap::new(),
         }
@@ -46,10 +49,12 @@ impl Network {
         let is_chunk = matches!(message, PeerMessage::SnapshotChunk { .. });
         let overtakes = self.plan.overtakes && !is_chunk;
         let lane = (from, to, message.is_urgent());
+        let slowing = self.slowing.get(&to).filter(|(time, _)| time.contains(&now));
+        let late_ns = slowing.map_or(0, |(time, factor)| (now - time.start) * factor);
         (0..copies)
             .map(|_| {
                 let leaves = self.departure(now, lane, message);
-                self.arrival(leaves, lane, overtakes)
+                self.arrival(leaves + late_ns, lane, overtakes)
             })
             .collect()
     }
@@ -85,9 +90,15 @@ impl Network {
         *end = until.max(*end);
     }
 
+    /// What is sent to a member during `time` is late by `factor` times what has passed of that time, as behind a queue that fills.
+    pub(super) fn slow_down_towards(&mut self, member: usize, time: Range<u64>, factor: u64) {
+        self.slowing.insert(member, (time, factor));
+    }
+
     /// From now on everything passes, soon and once.
     pub(super) fn heal(&mut self) {
         self.cut.clear();
+        self.slowing.clear();
         self.plan.lost_ppm = 0;
         self.plan.twice_ppm = 0;
         self.plan.delay_more_ns = self.plan.delay_more_ns.min(1_000_000);

@@ -102,9 +102,13 @@ impl World {
     pub(super) fn turn_of_operator(&mut self) -> Result<(), Violation> {
         self.put(self.now + LOOKS_NS, Event::Operator);
         self.hear_answer();
+        self.check_removal()?;
         let step = self.operator.step;
         let next = match step {
             Step::Rests if self.now < self.operator.next_at || self.healed_at.is_some() => step,
+            Step::Rests if self.operator.removed.is_empty() && self.removes_first() => {
+                Step::Removes(self.rng.position(self.plan.members))
+            }
             Step::Rests => self.operator.to_come.first().copied().map_or(step, Step::Adds),
             Step::Adds(new) => {
                 if self.join(new)? {
@@ -145,6 +149,11 @@ impl World {
             self.operator.asked = None;
             self.operator.next_at = self.now + self.rng.below(RESTS_NS);
             self.chronicle.fault(self.now, None, format!("the operator: {next:?}"), None);
+            if let Step::Removes(old) = next
+                && !self.operator.removed.contains(&old)
+            {
+                self.before_removal(old);
+            }
         }
         self.operator.step = next;
         Ok(())

@@ -8,7 +8,7 @@ use quorate_etcd::Limits;
 use quorate_kv::StoreLimits;
 use quorate_server::LowerLimits;
 
-use super::bugs;
+use super::{bugs, focus::Focus};
 use crate::{core::Options, rng::Rng};
 
 /// One millisecond, in nanoseconds.
@@ -87,6 +87,8 @@ pub(super) struct Plan {
     pub(super) limits: Limits,
     /// What the state may hold, in bytes.
     pub(super) quota_bytes: u64,
+    /// What the seed concentrates on.
+    pub(super) focus: Option<Focus>,
     /// A bug that is switched on, by its number; 0: none.
     pub(super) mutant: u16,
 }
@@ -199,6 +201,10 @@ pub(super) enum InjectedFault {
     Strand,
     /// The power goes at some call of the disk while the next snapshot is installed, at whichever member.
     InstallCut,
+    /// Acknowledgements reach the leader ever later, and then it is cut off. Only with a focus.
+    LateAnswers,
+    /// A member stops applying, and is cut off until it needs a snapshot. Only with a focus.
+    LagThenIsolate,
 }
 
 impl InjectedFault {
@@ -297,9 +303,10 @@ impl Plan {
             load,
             limits: Self::limits(&mut rng),
             quota_bytes: 0,
+            focus: None,
             mutant: options.mutant,
         };
-        if options.mutant >= bugs::FIRST {
+        if options.mutant >= bugs::FIRST && bugs::focus(options.mutant).is_none() {
             plan.aim();
         }
         if matches!(options.mutant, bugs::OF_INSTALLS | bugs::OF_REPLACED_STATES) {
@@ -312,6 +319,7 @@ impl Plan {
             plan.aim_at_forwards();
         }
         plan.faults = bugs::faults(options.mutant).unwrap_or(plan.faults);
+        plan.concentrate();
         if plan.is_far() {
             // Members far apart carry little beside the key space.
             (plan.groups, plan.joins) = (0, 0);

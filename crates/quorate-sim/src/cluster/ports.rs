@@ -11,6 +11,7 @@ use quorate_host::{Job, Jobs, Peers, Turns};
 use quorate_net::handshake::CallerStanding;
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
+use quorate_server::ApplyLoop;
 
 use crate::rng::Rng;
 
@@ -120,17 +121,52 @@ pub(super) struct Chances {
     rng: Mutex<Rng>,
     /// How many of a million places are such.
     ppm: u32,
+    interleaving: Mutex<Interleaving>,
+}
+
+/// A round of the apply side in the middle of a request.
+#[derive(Debug, Default)]
+enum Interleaving {
+    #[default]
+    Off,
+    /// It runs after so many further points have passed.
+    Armed(Arc<Mutex<ApplyLoop>>, u64),
+    Ran(anyhow::Result<()>),
 }
 
 impl Chances {
     pub(super) fn new(rng: Rng, ppm: u32) -> Self {
-        Self { rng: Mutex::new(rng), ppm }
+        Self { rng: Mutex::new(rng), ppm, interleaving: Mutex::default() }
+    }
+
+    /// The apply side is to run inside the next request, after `skipped` points at which it could.
+    pub(super) fn arm(&self, apply: &Arc<Mutex<ApplyLoop>>, skipped: u64) {
+        *lock(&self.interleaving) = Interleaving::Armed(Arc::clone(apply), skipped);
+    }
+
+    /// What became of that round, if it ran.
+    pub(super) fn disarm(&self) -> Option<anyhow::Result<()>> {
+        match std::mem::take(&mut *lock(&self.interleaving)) {
+            Interleaving::Ran(outcome) => Some(outcome),
+            Interleaving::Off | Interleaving::Armed(..) => None,
+        }
     }
 }
 
 impl Turns for Chances {
     fn ends_round(&self) -> bool {
         self.ppm > 0 && lock(&self.rng).chance(self.ppm)
+    }
+
+    fn interleave(&self) {
+        // Not locked during the round, which may pass such a point itself.
+        let state = std::mem::take(&mut *lock(&self.interleaving));
+        let next = match state {
+            Interleaving::Armed(apply, 0) => Interleaving::Ran(lock(&apply).round().map(drop)),
+            Interleaving::Armed(apply, skipped) => Interleaving::Armed(apply, skipped - 1),
+            Interleaving::Off | Interleaving::Ran(_) => state,
+        };
+        *lock(&self.interleaving) = next;
     }
 }
 

@@ -7,7 +7,7 @@ use quorate_storage::vfs::CrashStyle;
 
 use super::{
     plan::{MS, SECOND},
-    world::{Event, READY_LEAST_NS, TICK_NS, World},
+    world::{Event, TICK_NS, World},
 };
 use crate::core::world::{Judge, Violation};
 
@@ -31,6 +31,8 @@ impl World {
             one.paused_until = 0;
         }
         self.operator.disconnect(member);
+        self.access.disconnect(member);
+        self.boundaries.disconnect(member);
         self.connections(member, false);
     }
 
@@ -105,11 +107,13 @@ impl World {
         match one.start(now, &further) {
             Ok(()) => {
                 let boot = one.boots;
-                self.history.starts(member, now + READY_LEAST_NS);
+                self.history.starts(member);
                 let ticks_at = now + self.rng.below(TICK_NS);
                 self.put(ticks_at, Event::Tick { member, boot });
                 self.connections(member, true);
                 self.chronicle.fault(now, Some(member), "starts".into(), None);
+                self.note_start(member);
+                self.check_member_list(member)?;
                 self.settle(member)
             }
             Err(_) if self.excused.contains(&member) => {

@@ -138,7 +138,7 @@ impl Session {
         };
         if let Outcome::Ok(Answer::Keys(reply)) = &outcome {
             self.told = Some(reply.revision);
-            history.shows(self.member, now, reply.revision);
+            history.shows(self.member, reply.revision);
         }
         let heard = Heard { now, call: &call, outcome: &outcome };
         if let Ask::Keys(request, lease) = &call.ask {

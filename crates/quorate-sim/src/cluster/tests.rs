@@ -1,6 +1,6 @@
 //! The world of whole servers, judged: honest runs are let go, much happens in them, and they repeat.
 
-use super::{chronicle::Chronicle, plan::Plan, run, run_seed};
+use super::{World, chronicle::Chronicle, focus::Focus, plan::Plan, run, run_seed};
 use crate::{core::Options, core::world::Counts};
 
 fn short() -> Options {
@@ -38,6 +38,37 @@ fn a_witness_comes_to_vote_and_keeps_entries() {
         world.members.iter().any(|one| one.id.is_witness() && is_kept(one.number))
     });
     assert!(votes.count() > 0);
+}
+
+/// The first seeds with this focus, each of which must pass.
+fn focused(focus: Focus, count: usize) -> impl Iterator<Item = World> {
+    let options = Options { seconds: Some(25), ..Options::default() };
+    let plans = (0..).map(move |seed| Plan::new(seed, &options));
+    plans.filter(move |plan| plan.focus == Some(focus)).take(count).map(|plan| {
+        let (outcome, world) = run(plan, Chronicle::default());
+        assert_eq!(outcome.failure, None, "seed {}", outcome.seed);
+        world
+    })
+}
+
+#[test]
+fn callers_are_served_and_refused_and_runs_repeat() {
+    let counts = || -> Vec<_> {
+        focused(Focus::Access, 2).map(|world| (world.access.counts(), world.hash.value())).collect()
+    };
+    let first = counts();
+    let sum = |nth: usize| first.iter().map(|(counts, _)| counts[nth]).sum::<usize>();
+    let (replies, refusals, backups) = (sum(0), sum(1), sum(2));
+    assert!(refusals > 0 && backups > 0 && replies > refusals + backups, "{first:?}");
+    assert_eq!(first, counts());
+}
+
+#[test]
+fn each_focus_reaches_its_boundary() {
+    let all = [Focus::WatchSteps, Focus::MembershipRestarts, Focus::LateAnswers, Focus::MovingBase];
+    for focus in all {
+        assert!(focused(focus, 5).any(|world| world.boundaries.hits > 0), "{focus:?}");
+    }
 }
 
 #[test]

@@ -21,6 +21,7 @@ use tokio_stream::Stream;
 
 use super::{
     call::Alarm,
+    focus::Focus,
     plan::{MS, Plan, SECOND},
     wire,
 };
@@ -83,7 +84,8 @@ impl Watcher {
             range,
             start_revision: 1,
             // After a compaction the pair before may be gone, and then isn't told.
-            prev_kv: !plan.load.compacts && rng.chance(300_000),
+            prev_kv: !plan.load.compacts
+                && (rng.chance(300_000) || plan.focus == Some(Focus::WatchSteps)),
             no_put: rng.chance(100_000),
             no_delete: rng.chance(100_000),
             responses: Vec::new(),
@@ -153,6 +155,8 @@ impl Watcher {
         if self.created {
             watches.push(told);
         }
+        // What it was told holds for the member that it leaves.
+        self.told = None;
         self.member = self.rng.position(self.members);
         self.next_at = now + self.rng.within(MS, 500 * MS);
     }

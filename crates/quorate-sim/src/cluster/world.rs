@@ -15,10 +15,13 @@ use quorate_raft::NodeId;
 use quorate_server::SYSTEM_GROUP;
 
 use super::{
+    access::Access,
+    boundaries::{Boundaries, FaultStep},
     chronicle::Chronicle,
     clients::{sessions, watchers},
     dawdler::Dawdler,
     doors::Doors,
+    focus::Focus,
     groups::{Further, Groups},
     history::History,
     judge::Witness,
@@ -37,9 +40,6 @@ use crate::{
 
 /// How often a server looks at its clock.
 pub(super) const TICK_NS: u64 = 200 * MS;
-/// How long a member that has just started must not show an old state: what it waits for a quorum, less what its clock may be
-/// ahead.
-pub(super) const READY_LEAST_NS: u64 = 4_500 * MS;
 /// How much later than it could a thread runs, at most.
 const THREAD_DELAY_NS: u64 = 40_000;
 
@@ -97,7 +97,10 @@ pub(super) enum Event {
     Groups,
     /// The members may be changed.
     Operator,
+    /// The callers of a seed about authentication.
+    Callers,
     InjectedFault,
+    FaultStep(FaultStep),
     Restart(usize),
     /// The safety phase is over.
     Heal,
@@ -116,6 +119,8 @@ pub(super) struct World {
     pub(super) sessions: Vec<Session>,
     pub(super) watchers: Vec<Watcher>,
     pub(super) dawdlers: Vec<Dawdler>,
+    pub(super) access: Access,
+    pub(super) boundaries: Boundaries,
     pub(super) history: History,
     pub(super) witness: Witness,
     /// Members whose disk was told to fail: they may stop with an error.
@@ -156,6 +161,8 @@ impl World {
             sessions: sessions(&plan),
             watchers: watchers(&plan),
             dawdlers: Dawdler::all(&plan),
+            access: Access::new(plan.seed),
+            boundaries: Boundaries::new(plan.seed),
             history: History::default(),
             excused: BTreeSet::new(),
             rotten: BTreeSet::new(),
@@ -196,6 +203,9 @@ impl World {
             self.put(SECOND, Event::Dawdler(dawdler));
         }
         self.plan_groups();
+        if self.plan.focus == Some(Focus::Access) {
+            self.put(SECOND, Event::Callers);
+        }
         if self.plan.joins > 0 {
             self.put(5 * SECOND, Event::Operator);
         }
@@ -231,6 +241,8 @@ impl World {
             Event::Dawdler(dawdler) => self.turn_of_dawdler(dawdler),
             Event::Groups => self.turn_of_groups(),
             Event::Operator => self.turn_of_operator(),
+            Event::Callers => self.turn_of_callers(),
+            Event::FaultStep(step) => self.continue_fault(step),
             Event::InjectedFault => {
                 self.inject();
                 Ok(())
@@ -298,10 +310,10 @@ impl World {
                 running.log.round();
                 Ok(())
             }
-            Side::Apply => running
-                .apply
-                .round()
-                .and_then(|_| running.groups.values_mut().try_for_each(Further::round)),
+            Side::Apply => {
+                let outcome = running.apply().round();
+                outcome.and_then(|_| running.groups.values_mut().try_for_each(Further::round))
+            }
             Side::Beside => {
                 running.backlog.take().into_iter().for_each(|job| job());
                 Ok(())
@@ -317,7 +329,8 @@ impl World {
                     self.look_at_calls(member, calls, "the Raft side")?;
                 }
                 self.maybe_cut_install(member, installs);
-                self.settle(member)
+                self.settle(member)?;
+                self.maybe_restart_at_membership(member)
             }
             Err(error) => self.stopped(member, &error),
         }
@@ -370,6 +383,7 @@ impl World {
             }
         }
         self.redialled(member);
+        self.check_member_list(member)?;
         self.settle(member)
     }
 
@@ -412,6 +426,7 @@ impl World {
         }
         self.look_where_told(member)?;
         self.look_at_groups()?;
+        self.check_whole_state(member)?;
         let Some(one) = self.members.get_mut(member) else { return Ok(()) };
         if let (Some(reader), Some(running)) = (one.reader(), &mut one.running) {
             running.views.note(reader.view());
@@ -430,10 +445,10 @@ impl World {
             self.hash.add(view.last.index.0);
             self.chronicle.note(self.now, member, &view);
         }
-        Ok(())
+        self.wake_callers(member)
     }
 
-    fn carry(&mut self, from: usize) -> Result<(), Violation> {
+    pub(super) fn carry(&mut self, from: usize) -> Result<(), Violation> {
         let Some(card) = self.card(from) else { return Ok(()) };
         let sent = self.members.get(from).and_then(|one| one.running.as_ref());
         let sent = sent.map(|running| running.outbox.take()).unwrap_or_default();
@@ -451,6 +466,9 @@ impl World {
             if matches!(message, PeerMessage::SnapshotAck { progress: SnapshotProgress::Done, .. })
             {
                 self.counts.installs += 1;
+            }
+            if matches!(message, PeerMessage::SnapshotHas { .. }) {
+                self.move_base(from);
             }
             let Some(message) = self.over_the_wire((from, to), message)? else { continue };
             let arrivals = self.network.arrivals(self.now, (from, to), &message);
