@@ -406,6 +406,7 @@ impl Handle {
     /// Tells everybody who still waits for an answer that the server is gone. The last thing to do.
     pub fn answer_all(&self) {
         self.0.pending.stop(quorate_host::Error::Stopped);
+        health_check::stop(&self.0);
     }
 
     /// Refuses what makes the state grow beyond its quota, and raises the alarm that makes everybody refuse it. `kept_bytes` are

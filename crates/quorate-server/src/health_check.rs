@@ -12,7 +12,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -58,7 +61,7 @@ pub(crate) enum Failure {
     Candidate,
     /// Too few of the voters are healthy.
     Quorum,
-    /// Leadership was lost, or too many checks run.
+    /// Leadership was lost, too many checks run, or the server has stopped.
     Aborted,
 }
 
@@ -69,7 +72,11 @@ type Done = Box<dyn FnOnce(&Arc<Shared>, Result<Healthy, Failure>) + Send>;
 
 /// The running checks, by the call number that their questions and answers carry.
 #[derive(Debug, Default)]
-pub(crate) struct HealthChecks(Mutex<BTreeMap<u64, Check>>);
+pub(crate) struct HealthChecks {
+    running: Mutex<BTreeMap<u64, Check>>,
+    /// The server has stopped. Set before `running` is emptied, and read under its lock.
+    is_stopped: AtomicBool,
+}
 
 struct Check {
     requirement: Requirement,
@@ -85,7 +92,7 @@ struct Check {
 impl HealthChecks {
     /// Whether a check of this candidate is running.
     pub(crate) fn has_candidate(&self, node: NodeId) -> bool {
-        self.0.lock().values().any(|check| check.requirement.candidate == Some(node))
+        self.running.lock().values().any(|check| check.requirement.candidate == Some(node))
     }
 }
 
@@ -101,8 +108,8 @@ pub(crate) fn begin(
     if requirement.judge(|node| healthy.contains_key(&node)).is_ok() {
         return done(shared, Ok(healthy));
     }
-    let mut checks = shared.health_checks.0.lock();
-    if checks.len() >= CHECKS_MAX {
+    let mut checks = shared.health_checks.running.lock();
+    if checks.len() >= CHECKS_MAX || shared.health_checks.is_stopped.load(SeqCst) {
         drop(checks);
         return done(shared, Err(Failure::Aborted));
     }
@@ -141,9 +148,19 @@ pub(crate) async fn transferee(shared: &Arc<Shared>, to: NodeId) -> Result<(), S
 
 /// Asks again, and ends the checks whose time is over. To be called at each tick.
 pub(crate) fn tick(shared: &Arc<Shared>) {
-    let ids: Vec<u64> = shared.health_checks.0.lock().keys().copied().collect();
+    let ids: Vec<u64> = shared.health_checks.running.lock().keys().copied().collect();
     for id in ids {
         advance(shared, id);
+    }
+}
+
+/// Aborts every check, now and later. One that answers another member holds the server, and would
+/// keep it in memory for ever.
+pub(crate) fn stop(shared: &Arc<Shared>) {
+    shared.health_checks.is_stopped.store(true, SeqCst);
+    let checks = std::mem::take(&mut *shared.health_checks.running.lock());
+    for check in checks.into_values() {
+        (check.done)(shared, Err(Failure::Aborted));
     }
 }
 
@@ -154,7 +171,7 @@ pub(crate) fn take_reply(
     id: u64,
     body: Bytes,
 ) -> Option<Bytes> {
-    let mut checks = shared.health_checks.0.lock();
+    let mut checks = shared.health_checks.running.lock();
     let Some(check) = checks.get_mut(&id) else { return Some(body) };
     let Answer::Inspected(encoded) = Answer::decode(body)? else { return None };
     let report = RaftResponse::decode(encoded).ok()?;
@@ -174,7 +191,7 @@ pub(crate) fn take_reply(
 
 /// Asks the members that are not known to be healthy, or ends the check if it can't pass.
 fn advance(shared: &Arc<Shared>, id: u64) {
-    let checks = shared.health_checks.0.lock();
+    let checks = shared.health_checks.running.lock();
     let Some(check) = checks.get(&id) else { return };
     let (requirement, term) = (check.requirement.clone(), check.term);
     let mut hopeful: BTreeSet<NodeId> = check.healthy.keys().copied().collect();
@@ -194,7 +211,7 @@ fn advance(shared: &Arc<Shared>, id: u64) {
         Err(Failure::Aborted)
     };
     let Err(failure) = outcome else { return };
-    let ended = shared.health_checks.0.lock().remove(&id);
+    let ended = shared.health_checks.running.lock().remove(&id);
     if let Some(check) = ended {
         (check.done)(shared, Err(failure));
     }
