@@ -29,7 +29,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn reader(&self) -> Reader;
 
     /// Whether this bug is injected: never, but in a build for the simulator.
-    fn makes(&self, _: crate::Bug) -> bool {
+    fn makes(&self, _: crate::HandlerBug) -> bool {
         false
     }
 

@@ -3,7 +3,7 @@
 
 /// A bug in a request handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
+pub enum HandlerBug {
     /// A watch stream takes its view of the state before it pulls revisions from the hub.
     WatchViewBeforePull,
     /// A watch is checked when it is created, and never again.

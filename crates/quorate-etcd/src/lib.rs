@@ -35,7 +35,7 @@ mod watch_history;
 mod watch_shares;
 pub mod watches;
 
-pub use bugs::Bug;
+pub use bugs::HandlerBug;
 pub use fair::Load;
 pub use front::{Front, MESSAGE_OVERHEAD_BYTES, Settings};
 pub use http::{HttpAccess, Site, SiteAnswer, SiteVisitor};

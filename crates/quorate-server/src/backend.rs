@@ -73,7 +73,7 @@ impl Backend for Handle {
         reader
     }
 
-    fn makes(&self, bug: quorate_etcd::Bug) -> bool {
+    fn makes(&self, bug: quorate_etcd::HandlerBug) -> bool {
         self.0.makes(Bug::Handler(bug))
     }
 

@@ -9,7 +9,7 @@ pub enum Bug {
     /// One of the host's.
     Host(quorate_host::Bug),
     /// One of the request handlers'.
-    Handler(quorate_etcd::Bug),
+    Handler(quorate_etcd::HandlerBug),
     /// A compaction's hash that fails since a snapshot replaced the state ends the member. Ours.
     StaleHashEnds,
     /// A run's last revision is not told to watches.

@@ -24,7 +24,7 @@ use super::{
     segments::Segments,
 };
 use crate::{
-    Bug,
+    HandlerBug,
     accounts::Charge,
     auth::{audit::Audited, gate::Credentials},
     backend::{Backend, ServerError},
@@ -381,7 +381,7 @@ where
             noting_waits.await?
         };
         *self.charge = charge;
-        has_waited &= !front.backend.makes(Bug::CheckedAtHeadersOnly);
+        has_waited &= !front.backend.makes(HandlerBug::CheckedAtHeadersOnly);
         if has_waited && front.backend.reader().auth().is_enabled() {
             Box::pin(front.enter_again(self.method)).await?;
         }

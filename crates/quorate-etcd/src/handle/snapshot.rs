@@ -21,7 +21,7 @@ use tokio_stream::Stream;
 
 use super::stall::StallGuard;
 use crate::{
-    Bug,
+    HandlerBug,
     backend::{Backend, ServerError, SnapshotStream},
     fair::Permit,
     front::Front,
@@ -44,7 +44,7 @@ pub async fn snapshot<B: Backend>(
     _: SnapshotRequest,
 ) -> Result<StallGuard<SnapshotPieces<B>>, ServerError> {
     let open = front.admission.snapshots.acquire(front.client, 1)?.await;
-    if !front.backend.makes(Bug::BackupUnconfirmed) {
+    if !front.backend.makes(HandlerBug::BackupUnconfirmed) {
         front.backend.read_barrier().await?;
     }
     let file_bytes = front.backend.status().file_bytes;

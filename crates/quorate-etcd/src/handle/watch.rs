@@ -29,7 +29,7 @@ use tokio::time::Sleep;
 use tokio_stream::Stream;
 
 use crate::{
-    Bug,
+    HandlerBug,
     accounts::{Account, Charge, SHARED_BYTES_MIN},
     backend::{Backend, ServerError},
     errors::status_of,
@@ -273,10 +273,11 @@ where
         let Some(stream) = &mut self.stream else { return Ok(()) };
         let watches = self.front.backend.watches();
         let backend = &self.front.backend;
-        let early = backend.makes(Bug::WatchViewBeforePull).then(|| backend.reader());
+        let early = backend.makes(HandlerBug::WatchViewBeforePull).then(|| backend.reader());
         watches.with_hub(|hub| stream.pull(hub));
         let reader = early.unwrap_or_else(|| backend.reader());
-        let is_checked = reader.auth().is_enabled() && !backend.makes(Bug::WatchOutlivesPermission);
+        let is_checked =
+            reader.auth().is_enabled() && !backend.makes(HandlerBug::WatchOutlivesPermission);
         if is_checked && self.permitted_at != reader.auth().revision() {
             still_permitted(&self.front, &reader, stream)
                 .map_err(|_| ServerError::PermissionsChanged)?;

@@ -1,7 +1,7 @@
 //! Bugs between the core and the clients, by their number in [`mutants`](crate::mutants).
 
 #[cfg(feature = "mutants")]
-use quorate_etcd::Bug as HandlerBug;
+use quorate_etcd::HandlerBug;
 #[cfg(feature = "mutants")]
 use quorate_host::Bug as HostBug;
 #[cfg(feature = "mutants")]
