@@ -2,28 +2,29 @@
 //!
 //! ## What you write
 //!
-//! A [`Test`]: how to make your [`StateMachine`](quorate::StateMachine), what clients propose, and what they read. Then one call in a
+//! A [`Test`]: how to make your [state machine](quorate::TryStateMachine), what clients propose, and what they read. Then one call in a
 //! `#[test]`:
 //!
 //! ```
-//! use quorate::StateMachine;
+//! use quorate::{SnapshotError, TryStateMachine};
 //! use quorate_testkit::{Model, Plan, Random, Test};
 //!
 //! /// A sum that everybody adds to.
 //! #[derive(Default)]
 //! struct Sum(u64);
 //!
-//! impl StateMachine for Sum {
+//! impl TryStateMachine for Sum {
 //!     type Answer = u64;
 //!     fn apply(&mut self, _index: u64, command: &[u8]) -> u64 {
 //!         self.0 += command.len() as u64;
 //!         self.0
 //!     }
-//!     fn snapshot(&self) -> Vec<u8> {
-//!         self.0.to_le_bytes().to_vec()
+//!     fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+//!         Ok(self.0.to_le_bytes().to_vec())
 //!     }
-//!     fn restore(&mut self, snapshot: &[u8]) {
-//!         self.0 = snapshot.try_into().map_or(0, u64::from_le_bytes);
+//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+//!         self.0 = u64::from_le_bytes(snapshot.try_into()?);
+//!         Ok(())
 //!     }
 //! }
 //!

@@ -6,13 +6,13 @@
 
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 
-use quorate::{Config, StateMachine};
+use quorate::{Config, SnapshotError, TryStateMachine};
 
 /// What is replicated: a number, and nothing that knows of disks or networks.
 #[derive(Default)]
 struct Counter(i64);
 
-impl StateMachine for Counter {
+impl TryStateMachine for Counter {
     type Answer = i64;
 
     /// A command is a number in text. What is no number adds nothing: commands are answered, never a panic.
@@ -22,12 +22,13 @@ impl StateMachine for Counter {
         self.0
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.to_le_bytes().to_vec()
+    fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+        Ok(self.0.to_le_bytes().to_vec())
     }
 
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.0 = snapshot.try_into().map_or(0, i64::from_le_bytes);
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+        self.0 = i64::from_le_bytes(snapshot.try_into()?);
+        Ok(())
     }
 }
 

@@ -10,9 +10,9 @@
 
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 
-use std::{collections::BTreeMap, env, error::Error, io, path::PathBuf};
+use std::{collections::BTreeMap, env, error::Error, io};
 
-use quorate::{Config, Member, StateMachine};
+use quorate::{Config, Member, SnapshotError, TryStateMachine};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
@@ -21,7 +21,7 @@ use tokio::{
 #[derive(Default)]
 struct Store(BTreeMap<String, String>);
 
-impl StateMachine for Store {
+impl TryStateMachine for Store {
     type Answer = String;
 
     fn apply(&mut self, _index: u64, command: &[u8]) -> String {
@@ -44,12 +44,13 @@ impl StateMachine for Store {
         if done { "ok".to_owned() } else { "no".to_owned() }
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.0).unwrap_or_default()
+    fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+        Ok(serde_json::to_vec(&self.0)?)
     }
 
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.0 = serde_json::from_slice(snapshot).unwrap_or_default();
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+        self.0 = serde_json::from_slice(snapshot)?;
+        Ok(())
     }
 }
 
@@ -65,8 +66,8 @@ async fn serve(member: Member<Store>, client: TcpStream) -> io::Result<()> {
             }
             _ => member.propose(&line).await,
         };
-        let answer = answer.unwrap_or_else(|error| format!("error: {error}"));
-        to.write_all(format!("{answer}\n").as_bytes()).await?;
+        let line = answer.unwrap_or_else(|error| format!("error: {error}")) + "\n";
+        to.write_all(line.as_bytes()).await?;
     }
     Ok(())
 }
@@ -85,8 +86,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [id, directory] = &arguments[..] else { return Err("kv ID DIRECTORY".into()) };
     let id: u64 = id.parse()?;
     let members = [1, 2, 3].map(|id| (id, format!("127.0.0.1:{}", 7110 + id)));
-    let member = Config::new(PathBuf::from(directory).join(id.to_string()), id, members)
-        .start(Store::default())?;
+    let member = Config::new(format!("{directory}/{id}"), id, members).start(Store::default())?;
     let clients = TcpListener::bind(format!("127.0.0.1:{}", 7200 + id)).await?;
     println!("member {id} serves {}", clients.local_addr()?);
     loop {

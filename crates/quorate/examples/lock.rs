@@ -8,13 +8,13 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Config, StateMachine};
+use quorate::{Config, SnapshotError, TryStateMachine};
 
 /// Who holds which lock, and the token of the grant.
 #[derive(Default)]
 struct Locks(BTreeMap<String, (String, u64)>);
 
-impl StateMachine for Locks {
+impl TryStateMachine for Locks {
     /// The token, if the lock was granted or released.
     type Answer = Option<u64>;
 
@@ -39,12 +39,13 @@ impl StateMachine for Locks {
         }
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.0).unwrap_or_default()
+    fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+        Ok(serde_json::to_vec(&self.0)?)
     }
 
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.0 = serde_json::from_slice(snapshot).unwrap_or_default();
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+        self.0 = serde_json::from_slice(snapshot)?;
+        Ok(())
     }
 }
 

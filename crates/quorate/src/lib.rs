@@ -3,7 +3,8 @@
 //!
 //! ## What you write
 //!
-//! A [`StateMachine`]: `apply` a command, give a `snapshot`, `restore` it. It knows nothing of disks, sockets or Raft.
+//! A [`TryStateMachine`]: `apply` a command, give a `snapshot`, `restore` it. It knows nothing of disks, sockets or Raft. A snapshot that
+//! it cannot write or read ends the member with its error.
 //!
 //! ## What you get
 //!
@@ -12,22 +13,23 @@
 //! run on any executor.
 //!
 //! ```
-//! use quorate::{Config, StateMachine};
+//! use quorate::{Config, SnapshotError, TryStateMachine};
 //!
 //! #[derive(Default)]
 //! struct Visits(u64);
 //!
-//! impl StateMachine for Visits {
+//! impl TryStateMachine for Visits {
 //!     type Answer = u64;
 //!     fn apply(&mut self, _index: u64, _command: &[u8]) -> u64 {
 //!         self.0 += 1;
 //!         self.0
 //!     }
-//!     fn snapshot(&self) -> Vec<u8> {
-//!         self.0.to_le_bytes().to_vec()
+//!     fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+//!         Ok(self.0.to_le_bytes().to_vec())
 //!     }
-//!     fn restore(&mut self, snapshot: &[u8]) {
-//!         self.0 = snapshot.try_into().map_or(0, u64::from_le_bytes);
+//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+//!         self.0 = u64::from_le_bytes(snapshot.try_into()?);
+//!         Ok(())
 //!     }
 //! }
 //!
@@ -76,5 +78,5 @@ mod threads;
 
 pub use config::Config;
 pub use error::{Error, FatalError};
-pub use machine::StateMachine;
+pub use machine::{SnapshotError, StateMachine, TryStateMachine};
 pub use member::{COMMAND_BYTES_MAX, Member};

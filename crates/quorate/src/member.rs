@@ -1,6 +1,13 @@
 //! A running member, as the program that it belongs to sees it.
 
-use std::{cell::Cell, fmt, sync::Arc};
+use std::{
+    cell::Cell,
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use parking_lot::RwLock;
 use quorate_host::{
@@ -23,6 +30,8 @@ pub struct Member<M: StateMachine>(pub(crate) Arc<Running<M>>);
 pub(crate) struct Running<M: StateMachine> {
     pub(crate) replica: Arc<Replica>,
     pub(crate) machine: Arc<RwLock<M>>,
+    /// Under the read lock of `machine`: an error or a panic has left it half changed.
+    pub(crate) is_incomplete: Arc<AtomicBool>,
     pub(crate) pending: Arc<Pending<M::Answer>>,
     pub(crate) threads: Arc<Threads>,
 }
@@ -69,11 +78,15 @@ impl<M: StateMachine> Member<M> {
         let slot = Slot::anywhere();
         self.0.replica.read(Waiter::Task(Arc::clone(&slot)));
         Wait(slot).await?;
-        Ok(self.read_stale(look))
+        // The apply thread may have failed between the confirmation and this look.
+        let is_incomplete = &self.0.is_incomplete;
+        self.read_stale(|state| (!is_incomplete.load(Relaxed)).then(|| look(state)))
+            .ok_or(Error::Stopped)
     }
 
     /// Looks at the state as it is here now. It may be older than what others were answered, by as much as this member lags.
-    /// While somebody looks, nothing is carried out here.
+    /// While somebody looks, nothing is carried out here. Once the member has [ended](Self::ended) by itself, this is whatever
+    /// its state machine left behind, perhaps half of a restored snapshot.
     ///
     /// # Panics
     /// The state machine calls it while it applies a command or restores a snapshot: it would wait for itself.
@@ -108,7 +121,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Waits until the member has ended: because it was [stopped](Self::stop), or by itself, when its disk failed or its state machine
-    /// panicked. Then `stop` says why. A program that serves others waits for this too, and ends.
+    /// panicked or refused a snapshot. Then `stop` says why. A program that serves others waits for this too, and ends.
     pub async fn ended(&self) {
         self.0.threads.ended().await;
     }

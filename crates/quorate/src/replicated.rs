@@ -6,10 +6,13 @@
 use std::{
     fmt,
     ops::{Bound, ControlFlow},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use arc_swap::ArcSwap;
 use parking_lot::RwLock;
 use quorate_engine::{Batch, Direction, Durability, Engine, MemoryEngine, Table, View};
@@ -91,10 +94,22 @@ fn read(view: &dyn View) -> anyhow::Result<Vec<u8>> {
     Ok(snapshot)
 }
 
+/// Makes `machine` the state of a snapshot in the engine.
+fn restore<M: StateMachine>(machine: &mut M, state: &NewestState) -> anyhow::Result<()> {
+    let snapshot = read(&*state.view).context("read the snapshot")?;
+    machine.try_restore(&snapshot).map_err(|error| anyhow!(error)).with_context(|| {
+        let (index, bytes) = (state.applied.index, snapshot.len());
+        format!("the state machine cannot restore the snapshot of index {index} ({bytes} bytes)")
+    })
+}
+
 /// What the apply side owns: a program's state machine, and its newest snapshot on the disk.
 pub struct Replicated<M: StateMachine> {
     replica: Arc<Replica>,
     machine: Arc<RwLock<M>>,
+    /// A change of `machine` has begun and not ended. Written under its write lock, so a reader that finds it set has a state that
+    /// an error or a panic left half changed.
+    pub(crate) is_incomplete: Arc<AtomicBool>,
     pending: Arc<Pending<M::Answer>>,
     kept: Arc<Kept>,
     engine: Box<dyn Engine>,
@@ -124,12 +139,13 @@ impl<M: StateMachine> Replicated<M> {
     ) -> anyhow::Result<Self> {
         let applied = kept.applied();
         if applied != EntryId::default() {
-            machine.write().restore(&read(&*kept.newest().view).context("read the snapshot")?);
+            restore(&mut *machine.write(), &kept.newest())?;
         }
         let (answers, bytes_since) = (Vec::new(), 0);
         Ok(Self {
             replica,
             machine,
+            is_incomplete: Arc::default(),
             pending,
             kept,
             engine,
@@ -150,6 +166,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         let me = self.replica.host.identity.me;
         let _changing = Changing::begin(&self.machine);
         let mut machine = self.machine.write();
+        self.is_incomplete.store(true, Relaxed);
         for (index, entry) in run {
             self.applied = EntryId { term: entry.meta.term, index };
             self.bytes_since += entry.payload.len() as u64;
@@ -163,6 +180,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
                 self.answers.push((envelope.sequence, answer));
             }
         }
+        self.is_incomplete.store(false, Relaxed);
         Ok(Run::new())
     }
 
@@ -179,7 +197,10 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         if count < self.snapshot_count && self.bytes_since <= self.log_bytes_max() {
             return Ok(kept);
         }
-        let snapshot = self.machine.read().snapshot();
+        let snapshot = self.machine.read().try_snapshot().map_err(|error| anyhow!(error));
+        let snapshot = snapshot.with_context(|| {
+            format!("the state machine cannot make a snapshot of index {}", self.applied.index)
+        })?;
         let mut batch = Batch::new();
         let old = self.kept.newest().view;
         old.scan(
@@ -213,7 +234,10 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         self.engine = install(old)?;
         let newest = newest(&*self.engine)?;
         let _changing = Changing::begin(&self.machine);
-        self.machine.write().restore(&read(&*newest.view).context("read the snapshot")?);
+        let mut machine = self.machine.write();
+        self.is_incomplete.store(true, Relaxed);
+        restore(&mut *machine, &newest)?;
+        self.is_incomplete.store(false, Relaxed);
         (self.applied, self.bytes_since) = (newest.applied, 0);
         self.kept.0.store(Arc::new(newest));
         Ok(())

@@ -3,7 +3,10 @@
 //! [`open`] recovers what the directory holds, and gives the member's sides. Each waits to be called whenever it has something to do;
 //! `quorate-host` says what they are and what they need of the world. [`Config::start`] gives them threads, sockets and a disk.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use anyhow::Context;
 use parking_lot::RwLock;
@@ -42,6 +45,15 @@ impl<M: StateMachine> fmt::Debug for Sides<M> {
 /// # Errors
 /// The directory is damaged, in use or another member's, or a setting makes no sense.
 pub fn open<M: StateMachine>(config: &Config, machine: M, env: Env) -> anyhow::Result<Sides<M>> {
+    open_with_flag(config, machine, env).map(|(sides, _)| sides)
+}
+
+/// As [`open`], with the flag that says whether the state machine was left half changed.
+pub(crate) fn open_with_flag<M: StateMachine>(
+    config: &Config,
+    machine: M,
+    env: Env,
+) -> anyhow::Result<(Sides<M>, Arc<AtomicBool>)> {
     let identity = config.identity()?;
     config.check(&identity)?;
     let (host, wal) = (config.host(), config.wal());
@@ -70,8 +82,9 @@ pub fn open<M: StateMachine>(config: &Config, machine: M, env: Env) -> anyhow::R
     opening.add(&replica, (replicated.applied(), installed), config.group());
     let (node, seed) = (config.node(opening.draw()), opening.draw());
     let (raft, log) = opening.start(node, seed)?;
+    let is_incomplete = Arc::clone(&replicated.is_incomplete);
     let apply = ApplyLoop::new(Arc::clone(&replica), replicated);
-    Ok(Sides { replica, machine, pending, raft, log, apply })
+    Ok((Sides { replica, machine, pending, raft, log, apply }, is_incomplete))
 }
 
 /// A directory belongs to one member of one cluster, whose members are the same for good.

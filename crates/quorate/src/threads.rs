@@ -36,7 +36,7 @@ use quorate_storage::vfs::RealVfs;
 use crate::{
     Config, FatalError, Member, StateMachine,
     member::Running,
-    sides::{Replicated, Sides, open},
+    sides::{Replicated, Sides, open_with_flag},
 };
 
 /// How often snapshots in flight are looked after.
@@ -145,7 +145,8 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
         // A number that nobody can guess, from the system's source.
         random: Box::new(|| RandomState::new().build_hasher().finish()),
     };
-    let Sides { replica, machine, pending, raft, log, apply } = open(config, machine, env)?;
+    let (sides, is_incomplete) = open_with_flag(config, machine, env)?;
+    let Sides { replica, machine, pending, raft, log, apply } = sides;
     let threads = Arc::new(Threads {
         running: Mutex::default(),
         ended: Arc::default(),
@@ -155,7 +156,7 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     let raft = RaftThreads::new(raft, log, config.heartbeat_interval);
     let standby = Arc::clone(&raft);
     // From here on an error ends what has begun: the member is dropped.
-    let running = Running { replica, machine, pending, threads };
+    let running = Running { replica, machine, is_incomplete, pending, threads };
     let Running { replica, threads, .. } = &running;
     threads.spawn("raft", replica, move || raft.drive())?;
     threads.spawn("raft-standby", replica, move || standby.stand_by())?;

@@ -408,3 +408,76 @@ fn is_free_soon(root: &TempDir) {
         assert!(since.elapsed() < Duration::from_secs(20), "{in_use}");
     }
 }
+
+/// Counts commands. Its snapshots begin with its version, and it reads no other; version 0 cannot write any.
+struct Versioned {
+    version: u8,
+    count: u64,
+}
+
+impl quorate::TryStateMachine for Versioned {
+    type Answer = u64;
+
+    fn apply(&mut self, _index: u64, _command: &[u8]) -> u64 {
+        self.count += 1;
+        self.count
+    }
+
+    fn snapshot(&self) -> Result<Vec<u8>, quorate::SnapshotError> {
+        if self.version == 0 {
+            return Err("no version".into());
+        }
+        Ok([&[self.version][..], &self.count.to_le_bytes()].concat())
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), quorate::SnapshotError> {
+        self.count = 0;
+        if snapshot[0] != self.version {
+            return Err(format!("version {} is unknown", snapshot[0]).into());
+        }
+        self.count = u64::from_le_bytes(snapshot[1..].try_into()?);
+        Ok(())
+    }
+}
+
+#[test]
+fn failed_snapshots_and_restores_stop_the_member_and_lose_nothing() {
+    let root = tempfile::tempdir().unwrap();
+    let start = |version| {
+        let config = Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).snapshot_count(2);
+        config.start(Versioned { version, count: 0 })
+    };
+    let member = start(0).unwrap();
+    assert_eq!(block_on(member.propose("a")), Ok(1));
+    let unwritten = member.stop().unwrap_err().to_string();
+    assert!(unwritten.contains("cannot make a snapshot") && unwritten.ends_with("no version"));
+    let member = start(2).unwrap();
+    assert_eq!(block_on(member.propose("b")), Ok(2));
+    member.stop().unwrap();
+    let unread = start(1).unwrap_err().to_string();
+    assert!(unread.contains("cannot restore") && unread.ends_with("version 2 is unknown"));
+    assert_eq!(block_on(start(2).unwrap().read(|machine| machine.count)), Ok(2));
+}
+
+#[test]
+fn follower_that_refuses_the_leaders_snapshot_ends_and_answers_no_read() {
+    let root = tempfile::tempdir().unwrap();
+    let start = |id: u64, version| {
+        let members = (11..=13).map(|id| (id, address(id)));
+        let config = Config::new(root.path().join(id.to_string()), id, members).snapshot_count(2);
+        config.start(Versioned { version, count: 0 }).unwrap()
+    };
+    // A stop writes a snapshot, and the log is cut behind it.
+    let majority = [start(11, 2), start(12, 2)];
+    for _ in 0..20 {
+        block_on(majority[0].propose("a")).unwrap();
+    }
+    block_on(majority[1].read(|_| ())).unwrap();
+    drop(majority);
+    let _majority = [start(11, 2), start(12, 2)];
+    let older = start(13, 1);
+    block_on(older.ended());
+    assert_eq!(block_on(older.read(|machine| machine.count)), Err(quorate::Error::Stopped));
+    assert!(older.stop().unwrap_err().to_string().ends_with("version 2 is unknown"));
+    assert_eq!(block_on(start(13, 2).read(|machine| machine.count)), Ok(20));
+}
