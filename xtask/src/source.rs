@@ -53,6 +53,9 @@ fn collect(folder: &Path, extension: &str, files: &mut Vec<PathBuf>) -> io::Resu
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default();
+        if path.is_symlink() {
+            continue;
+        }
         if path.is_dir() {
             if !NOT_OURS.iter().any(|other| name == *other) {
                 collect(&path, extension, files)?;

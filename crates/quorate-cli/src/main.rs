@@ -26,7 +26,7 @@ mod version;
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
 // Built without transparent huge pages: with them a server keeps twice the memory, and a request that touches a fresh one
-// waits for 2 MiB of zeros (docs/performance.md).
+// waits for 2 MiB of zeros (decision 25).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -104,7 +104,7 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), Fail
         }
         Some("top") => ctl::top::run(arguments),
         Some("log") => log::run(arguments),
-        Some("completion" | "manual") => manual::run([vec![verb], arguments].concat()),
+        Some("completion" | "explain" | "manual") => manual::run([vec![verb], arguments].concat()),
         Some("version" | "--version" | "-V") => Ok(output::line(version::own())?),
         Some("help") if arguments.first().is_some_and(|topic| topic != "help") => {
             dispatch(program, [arguments, vec!["--help".into()]].concat())

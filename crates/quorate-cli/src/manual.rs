@@ -13,7 +13,7 @@ use clap::{Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
-use crate::{Failure, ctl, demo, flags, log, output, version};
+use crate::{Failure, ctl, demo, error_code::ErrorCode, flags, log, output, version};
 
 /// How alike a wrong word and a known one must be for a suggestion, from 0 to 1.
 const LIKENESS_MIN: f64 = 0.6;
@@ -24,6 +24,11 @@ enum Task {
     Completion {
         /// The shell that is to read it
         shell: Shell,
+    },
+    /// Say what an error code means and what to do; without a code, list them
+    Explain {
+        /// As it stands in `help[CODE]` below an error
+        code: Option<String>,
     },
     /// Write manual pages for all commands
     Manual {
@@ -77,7 +82,7 @@ pub(crate) fn suggestion(wrong: &str, known: impl Iterator<Item = String>) -> St
     best.map(|(_, word)| format!("; did you mean {word}?")).unwrap_or_default()
 }
 
-/// Runs `completion` or `manual`, which is the first of the `arguments`.
+/// Runs `completion`, `explain` or `manual`, which is the first of the `arguments`.
 ///
 /// # Errors
 /// Wrong arguments; a page can't be written.
@@ -85,6 +90,7 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
     let matches = grammar().try_get_matches_from([vec!["quorate".into()], arguments].concat());
     match matches.and_then(|matches| Task::from_arg_matches(&matches)) {
         Ok(Task::Completion { shell }) => print_completion(shell, grammar()),
+        Ok(Task::Explain { code }) => explain(code.as_deref()),
         Ok(Task::Manual { directory }) => Ok(write_manual(&directory)
             .with_context(|| format!("write manual pages to {}", directory.display()))?),
         Err(error) if error.use_stderr() => Err(Failure::Usage(error.to_string())),
@@ -102,6 +108,15 @@ pub(crate) fn print_completion(shell: Shell, mut grammar: Command) -> Result<(),
     Ok(output::line(String::from_utf8_lossy(&script))?)
 }
 
+fn explain(code: Option<&str>) -> Result<(), Failure> {
+    let names = || ErrorCode::all().map(|known| known.name.to_owned());
+    let Some(code) = code else { return Ok(output::line(Vec::from_iter(names()).join("\n"))?) };
+    let known = ErrorCode::all().find(|known| known.name == code).ok_or_else(|| {
+        Failure::Usage(format!("unknown error code {code:?}{}", suggestion(code, names())))
+    })?;
+    Ok(output::line(known.page.trim_end())?)
+}
+
 fn write_manual(directory: &Path) -> std::io::Result<()> {
     fs::create_dir_all(directory)?;
     let mut program = grammar();
@@ -114,4 +129,38 @@ fn write_manual(directory: &Path) -> std::io::Result<()> {
         unwritten.extend(command.get_subcommands());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// A line for each spelling of each command and flag below `command`, hidden ones too.
+    fn spellings(path: &str, command: &Command, lines: &mut BTreeSet<String>) {
+        for flag in command.get_arguments() {
+            let longs =
+                flag.get_long().into_iter().chain(flag.get_all_aliases().unwrap_or_default());
+            lines.extend(longs.map(|long| format!("{path} --{long}")));
+            lines.extend(flag.get_short().map(|short| format!("{path} -{short}")));
+            lines.extend(flag.get_env().map(|name| format!("{path} ${}", name.display())));
+        }
+        for below in command.get_subcommands() {
+            lines.extend(below.get_all_aliases().map(|alias| format!("{path} {alias}")));
+            let path = format!("{path} {}", below.get_name());
+            spellings(&path, below, lines);
+            lines.insert(path);
+        }
+    }
+
+    /// The server's flags are also its variables and the keys of its configuration file.
+    #[test]
+    fn released_commands_and_flags_are_still_there() {
+        let mut offered = BTreeSet::new();
+        spellings("quorate", &grammar(), &mut offered);
+        let released = include_str!("../testdata/released/commands.txt").lines();
+        let gone: Vec<_> = released.filter(|line| !offered.contains(*line)).collect();
+        assert_eq!(gone, [""; 0]);
+    }
 }

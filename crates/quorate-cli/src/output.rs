@@ -35,7 +35,7 @@ pub(crate) fn error(text: &str) {
 pub(crate) fn advise(text: &str) {
     if let Some(code) = ErrorCode::of(text).filter(|_| !terminal::stands_in_for_etcd()) {
         let label = paint(Screen::of(&io::stderr()), GOOD, format_args!("help[{}]:", code.name));
-        complain(format_args!("{label} {}\nsee {}", code.help, code.page()));
+        complain(format_args!("{label} {}\nsee quorate explain {}", code.help, code.name));
     }
 }
 

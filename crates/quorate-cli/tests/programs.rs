@@ -46,6 +46,9 @@ mod releases;
 #[path = "programs/runbooks.rs"]
 mod runbooks;
 #[cfg(test)]
+#[path = "programs/promises.rs"]
+mod promises;
+#[cfg(test)]
 #[path = "programs/server.rs"]
 mod server;
 #[cfg(test)]

@@ -56,6 +56,10 @@ impl Tree {
         let listed = listed.context("list the files with git")?;
         ensure!(listed.status.success(), "git ls-files: {}", listed.status);
         for name in String::from_utf8(listed.stdout)?.split('\0').filter(|name| !name.is_empty()) {
+            if let Ok(target) = fs::read_link(whole.join(name)) {
+                tree.link(name, &target)?;
+                continue;
+            }
             let content = fs::read(whole.join(name));
             // A file that was removed and not yet committed.
             let Ok(content) = content else { continue };
@@ -133,6 +137,16 @@ impl Tree {
             Some(TIMED_OUT) => Verdict::Hung,
             _ => Verdict::Noticed,
         })
+    }
+
+    /// Makes a symbolic link in the copy, if it is not there.
+    fn link(&self, name: &str, target: &Path) -> Result<()> {
+        let path = self.root.join(name);
+        if path.is_symlink() {
+            return Ok(());
+        }
+        fs::create_dir_all(path.parent().unwrap_or(Path::new(".")))?;
+        std::os::unix::fs::symlink(target, &path).with_context(|| format!("make {name}"))
     }
 
     /// Writes a file of the copy, if it is another one.

@@ -108,3 +108,14 @@ fn a_server_that_can_not_start_says_why() {
     assert_eq!(code, Some(1), "{stderr}");
     assert!(stderr.contains(&format!("{} is not a directory", text(&file))), "{stderr}");
 }
+
+#[test]
+fn explain_prints_the_page_of_a_code() {
+    let explain = |words: &[&str]| quorate().arg("explain").args(words).output().unwrap();
+    let page = String::from_utf8(explain(&["no-leader"]).stdout).unwrap();
+    assert!(page.starts_with("# no-leader\n") && page.contains("What to do"), "{page}");
+    assert!(String::from_utf8(explain(&[]).stdout).unwrap().contains("\nno-leader\n"));
+    let wrong = explain(&["no-leeder"]);
+    assert_eq!(wrong.status.code(), Some(2));
+    assert!(String::from_utf8(wrong.stderr).unwrap().contains("did you mean no-leader?"));
+}
