@@ -9,6 +9,9 @@ use crate::source;
 /// Workspaces beside the main one, each with a lock file of its own.
 const OTHER_WORKSPACES: [&str; 4] = ["bench", "fuzz", "interop/rust", "xtask/codegen"];
 
+/// Documents every library.
+pub(crate) const DOC: [&str; 5] = ["doc", "--workspace", "--no-deps", "--locked", "--quiet"];
+
 /// Whether the other workspaces' lock files still fit: they depend on crates of the main one, whose dependencies change.
 pub(crate) fn locks() -> Result<()> {
     for workspace in OTHER_WORKSPACES {
@@ -35,7 +38,7 @@ pub(crate) fn clippy() -> Result<()> {
 
 /// Documentation builds without a warning.
 pub(crate) fn doc() -> Result<()> {
-    let mut command = command(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"]);
+    let mut command = command(&DOC);
     run(command.env("RUSTDOCFLAGS", "-D warnings"))
 }
 
@@ -58,9 +61,10 @@ pub(crate) fn fix() -> Result<()> {
     cargo(&["fmt", "--all"])
 }
 
-/// Tests; `more` goes to the test programs.
+/// Tests, with the injected bugs compiled in, so that CI needs no other build; `more` goes to the test programs.
 pub(crate) fn test(more: &[String]) -> Result<()> {
-    let mut command = command(&["test", "--workspace", "--release", "--locked"]);
+    let mut command =
+        command(&["test", "--workspace", "--profile=ci", "--features=mutants", "--locked"]);
     if !more.is_empty() {
         command.arg("--").args(more);
     }
@@ -69,8 +73,8 @@ pub(crate) fn test(more: &[String]) -> Result<()> {
 }
 
 /// Runs what must pass before a change lands.
-pub(crate) fn ci() -> Result<()> {
-    run(Command::new(source::root().join(".ci/run")).current_dir(source::root()))
+pub(crate) fn ci(arguments: &[String]) -> Result<()> {
+    run(Command::new(source::root().join(".ci/run")).args(arguments).current_dir(source::root()))
 }
 
 /// Writes generated code, or with `--check` compares it.
@@ -94,7 +98,7 @@ fn cargo(arguments: &[&str]) -> Result<()> {
     run(&mut command(arguments))
 }
 
-fn command(arguments: &[&str]) -> Command {
+pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments).current_dir(source::root());
     command

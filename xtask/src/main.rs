@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask check | fix | test | ci | mutate | codegen`.
+//! Development tasks: `cargo xtask check | fix | promise | test | ci | mutate | codegen`.
 //!
 //! `check` only reads; `fix` writes. Each check has a file: [`walls`] for what a crate may know, [`purity`] for what pure
 //! code may touch, [`tidy`] for what a reviewer would otherwise say twice, [`pages`] for what pages and code say of each other,
@@ -26,8 +26,9 @@ const USAGE: &str = "Usage: cargo xtask <task>
 
   check [NAME...]  Read only: walls, purity, tidy, names, pages, locks, fmt, package, api, clippy, doc; with --codegen also whether generated code is current
   fix              Format, apply what clippy can, and list the libraries' public API in docs/api
+  promise          For a release: add the libraries' public API to what later commits must keep, docs/api/released.txt
   test             All tests that need only Rust and a C compiler
-  ci               All that must pass before a change lands: `.ci/run`
+  ci               All that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
   mutate           Plant faults in product code and tell which of them no test notices: --sample N --seed S --path PREFIX --seconds N
   codegen          Write quorate-proto's code from its protocol definitions";
 
@@ -53,6 +54,9 @@ const CHECKS: [Check; 11] = [
 ];
 
 fn main() -> ExitCode {
+    if let Some(code) = api::rustdoc::stand_in() {
+        return code;
+    }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match dispatch(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
@@ -68,8 +72,9 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     match task {
         "check" => check(rest),
         "fix" => cargo::fix().and_then(|()| api::write()),
+        "promise" => api::release(),
         "test" => cargo::test(rest),
-        "ci" => cargo::ci(),
+        "ci" => cargo::ci(rest),
         "mutate" => mutate::run(rest),
         "codegen" => cargo::codegen(&[]),
         _ => bail!("{USAGE}"),

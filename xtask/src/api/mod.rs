@@ -1,0 +1,86 @@
+//! What other programs can name.
+//!
+//! `docs/api` has a listing of each promised library, so that a change shows in a diff, and `docs/api/released.txt`: what releases
+//! have offered, which every later commit must still offer ([`promise`]). Commands, flags, routes and metrics are checked by the
+//! tests of the program.
+
+mod promise;
+pub(crate) mod rustdoc;
+
+use std::{collections::BTreeSet, env, fmt::Write as _, fs, path::PathBuf, process::Command};
+
+use anyhow::{Context, Result, bail};
+
+use self::rustdoc::Descriptions;
+use crate::source;
+
+/// The libraries whose public items are promised.
+const LIBRARIES: [&str; 4] = ["quorate", "quorate-check", "quorate-raft", "quorate-testkit"];
+
+/// The listing of what releases have offered.
+const RELEASED: &str = "released";
+
+/// Whether the listings are those of today's code, and it offers all that was released. Only the oldest compiler that can build it
+/// is asked, as each describes code in a form of its own.
+pub(crate) fn check() -> Result<()> {
+    if !is_oldest_compiler()? {
+        println!("  left out: only the compiler that Cargo.toml names as rust-version checks this");
+        return Ok(());
+    }
+    let descriptions = Descriptions::write()?;
+    let mut problems = String::new();
+    for library in LIBRARIES {
+        let kept = fs::read_to_string(listing_path(library)).unwrap_or_default();
+        let current = descriptions.listing(library)?;
+        for line in kept.lines().filter(|line| current.iter().all(|other| other != line)) {
+            writeln!(problems, "{library}: - {line}")?;
+        }
+        for line in current.iter().filter(|line| kept.lines().all(|other| other != *line)) {
+            writeln!(problems, "{library}: + {line}")?;
+        }
+    }
+    if !problems.is_empty() {
+        writeln!(problems, "the public API differs from docs/api; `cargo xtask fix` writes it")?;
+    }
+    for line in released()?.difference(&promise::offered(&descriptions, &LIBRARIES)?) {
+        writeln!(problems, "released, and now removed or changed: {line}")?;
+    }
+    if problems.is_empty() { Ok(()) } else { bail!("{}", problems.trim_end()) }
+}
+
+/// Writes the listings.
+pub(crate) fn write() -> Result<()> {
+    let descriptions = Descriptions::write()?;
+    LIBRARIES.iter().try_for_each(|library| write_lines(library, descriptions.listing(library)?))
+}
+
+/// Adds what today's code offers to what is promised: a step of each release.
+pub(crate) fn release() -> Result<()> {
+    let mut lines = released()?;
+    lines.extend(promise::offered(&Descriptions::write()?, &LIBRARIES)?);
+    write_lines(RELEASED, lines)
+}
+
+fn released() -> Result<BTreeSet<String>> {
+    let path = listing_path(RELEASED);
+    let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
+    Ok(text.lines().map(str::to_owned).collect())
+}
+
+fn write_lines(name: &str, lines: impl IntoIterator<Item = String>) -> Result<()> {
+    let (path, text) = (listing_path(name), lines.into_iter().map(|line| line + "\n"));
+    fs::write(&path, text.collect::<String>()).with_context(|| format!("write {}", path.display()))
+}
+
+fn is_oldest_compiler() -> Result<bool> {
+    let manifest = fs::read_to_string(source::root().join("Cargo.toml"))?;
+    let oldest = manifest.lines().find_map(|line| line.strip_prefix("rust-version = "));
+    let oldest = oldest.context("Cargo.toml names no rust-version")?.trim_matches('"');
+    let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
+    let output = Command::new(rustc).arg("--version").output().context("run rustc")?;
+    Ok(String::from_utf8(output.stdout)?.starts_with(&format!("rustc {oldest}.")))
+}
+
+fn listing_path(name: &str) -> PathBuf {
+    source::root().join("docs/api").join(format!("{name}.txt"))
+}

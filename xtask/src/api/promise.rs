@@ -1,0 +1,178 @@
+//! What the promised libraries offer, as lines of which none may ever go.
+//!
+//! There is a line for each public item of those libraries, and for each member of a type of an internal crate that such a line
+//! names, and so on. An addition can break programs too: a variant of an exhaustive enum, a field of a struct that programs can
+//! build, a trait's function without a default. So each such type has a `closed` line that lists its members. Private modules are
+//! left out of all paths, so code may move.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use serde_json::Value;
+
+use super::rustdoc::Descriptions;
+
+/// The internal crates that the promised ones depend on.
+const INTERNAL: [&str; 7] = [
+    "quorate-engine",
+    "quorate-flight",
+    "quorate-host",
+    "quorate-net",
+    "quorate-node",
+    "quorate-storage",
+    "quorate-tls",
+];
+
+/// Automatic traits that follow from private fields and that programs do not ask for.
+const INCIDENTAL: [&str; 4] = ["Freeze for", "Unpin for", "UnwindSafe for", "StructuralPartialEq"];
+
+/// All that `libraries` offer.
+pub(super) fn offered(descriptions: &Descriptions, libraries: &[&str]) -> Result<BTreeSet<String>> {
+    let (mut promised, mut internal) = (Vec::new(), Vec::new());
+    for (crates, lines) in [(libraries, &mut promised), (&INTERNAL[..], &mut internal)] {
+        for library in crates {
+            lines.extend(descriptions.listing(library)?);
+            lines.extend(descriptions.impls(library)?);
+            lines.extend(closed_types(&descriptions.json(library)?));
+        }
+        lines.retain(|line| {
+            !line.starts_with("impl !") && INCIDENTAL.iter().all(|name| !line.contains(name))
+        });
+    }
+    Ok(with_exposed(&promised, &internal))
+}
+
+/// `promised`, and those of the `internal` lines that belong to a type that programs can reach from there.
+fn with_exposed(promised: &[String], internal: &[String]) -> BTreeSet<String> {
+    let modules = promised.iter().chain(internal).filter_map(|line| line.strip_prefix("pub mod "));
+    let modules: BTreeSet<&str> = modules.collect();
+    let public = |line: &String| without_private_modules(line, &modules);
+    let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for line in internal.iter().map(public) {
+        if let Some(owner) = owner(&line) {
+            members.entry(owner.to_owned()).or_default().push(line);
+        }
+    }
+    let mut unread: Vec<String> = promised.iter().map(public).collect();
+    let mut offered = BTreeSet::new();
+    while let Some(line) = unread.pop() {
+        unread.extend(types(&line).filter_map(|name| members.remove(name)).flatten());
+        offered.insert(line);
+    }
+    offered
+}
+
+fn is_in_path(c: char) -> bool {
+    c.is_alphanumeric() || matches!(c, '_' | ':')
+}
+
+/// Our types that a text names, each with its path.
+fn types(text: &str) -> impl Iterator<Item = &str> {
+    let paths = text.split(|c| !is_in_path(c)).filter(|path| path.starts_with("quorate"));
+    paths.filter_map(|path| {
+        let (module, rest) = path.split_at(path.find(char::is_uppercase)?);
+        path.get(..module.len() + rest.find(':').unwrap_or(rest.len()))
+    })
+}
+
+/// The type of which a line tells; none for functions and modules, and for the head of an inherent `impl`.
+fn owner(line: &str) -> Option<&str> {
+    if line.starts_with("impl") {
+        let (_, implementor) = line.split_once(" for ")?;
+        return types(implementor).next().filter(|name| implementor.starts_with(name));
+    }
+    let subject = line.split(|c| !is_in_path(c)).find(|path| path.starts_with("quorate"))?;
+    types(subject).next()
+}
+
+fn without_private_modules(line: &str, modules: &BTreeSet<&str>) -> String {
+    types(line).collect::<BTreeSet<_>>().into_iter().rev().fold(line.to_owned(), |line, path| {
+        let (mut module, name) = path.rsplit_once("::").unwrap_or_default();
+        while !modules.contains(module)
+            && let Some((outer, _)) = module.rsplit_once("::")
+        {
+            module = outer;
+        }
+        line.replace(path, &format!("{module}::{name}"))
+    })
+}
+
+/// A line for each type to which nothing can be added without a break.
+fn closed_types(description: &Value) -> Vec<String> {
+    let paths = description.get("paths").and_then(Value::as_object).into_iter().flatten();
+    let closed = paths.filter_map(|(id, summary)| {
+        let item = description.get("index")?.get(id).filter(|it| is(it, "/crate_id", 0))?;
+        let path: Vec<_> = list(summary, "/path").filter_map(Value::as_str).collect();
+        Some(format!("closed {} {{ {} }}", path.join("::"), members(description, item)?))
+    });
+    closed.collect()
+}
+
+/// What a program must name to match, build or implement `item`; `None` if no program can, or more may come.
+fn members(description: &Value, item: &Value) -> Option<String> {
+    let is_open = list(item, "/attrs").any(|attribute| attribute == "non_exhaustive")
+        || is(item, "/inner/struct/kind/plain/has_stripped_fields", true);
+    let places = [
+        "/inner/enum/variants",
+        "/inner/variant/kind/struct/fields",
+        "/inner/struct/kind/plain/fields",
+        "/inner/trait/items",
+    ];
+    let place = places.into_iter().find(|place| item.pointer(place).is_some() && !is_open)?;
+    let items = list(item, place).filter_map(|id| description.get("index")?.get(id.to_string()));
+    let required = items.filter(|member| !is(member, "/inner/function/has_body", true));
+    let names: BTreeSet<_> = required.filter_map(|member| member.get("name")?.as_str()).collect();
+    Some(Vec::from_iter(names).join(", "))
+}
+
+fn list<'a>(value: &'a Value, place: &str) -> impl Iterator<Item = &'a Value> {
+    value.pointer(place).and_then(Value::as_array).into_iter().flatten()
+}
+
+fn is(value: &Value, place: &str, expected: impl Into<Value>) -> bool {
+    value.pointer(place) == Some(&expected.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn exposed_types_are_followed_and_private_modules_dropped() {
+        let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
+        let promised = lines("pub fn quorate::open(quorate_host::env::Env)");
+        let internal = lines(
+            "pub mod quorate_host::vfs\n\
+             pub quorate_host::Env::vfs: quorate_host::vfs::real::Real\n\
+             impl core::clone::Clone for quorate_host::vfs::Real\n\
+             pub fn quorate_host::Hidden::env() -> quorate_host::Env\n\
+             pub fn quorate_host::free(quorate_host::Env)",
+        );
+        let expected = [
+            "impl core::clone::Clone for quorate_host::vfs::Real",
+            "pub fn quorate::open(quorate_host::Env)",
+            "pub quorate_host::Env::vfs: quorate_host::vfs::Real",
+        ];
+        assert_eq!(Vec::from_iter(with_exposed(&promised, &internal)), expected);
+    }
+
+    #[test]
+    fn exhaustive_enums_and_required_functions_are_listed() {
+        let variants = json!({ "enum": { "variants": [4, 5] } });
+        let description = json!({
+            "paths": { "1": { "path": ["q", "A"] }, "2": { "path": ["q", "B"] }, "3": { "path": ["q", "T"] } },
+            "index": {
+                "1": { "crate_id": 0, "inner": variants },
+                "2": { "crate_id": 0, "inner": variants, "attrs": ["non_exhaustive"] },
+                "3": { "crate_id": 0, "inner": { "trait": { "items": [6, 7] } } },
+                "4": { "name": "X" },
+                "5": { "name": "Y" },
+                "6": { "name": "needed", "inner": { "function": { "has_body": false } } },
+                "7": { "name": "given", "inner": { "function": { "has_body": true } } },
+            },
+        });
+        assert_eq!(closed_types(&description), ["closed q::A { X, Y }", "closed q::T { needed }"]);
+    }
+}
