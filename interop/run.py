@@ -20,6 +20,7 @@ Jobs, all by default, in this order:
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
   damage         one bit flipped anywhere in a member's directory
+  syscalls       strace on real members, a backup and a restore: every sync comes where docs/formats says
   crowds         one Go client with 20,000 leases, 100,000 watches, 20,000 streams: all of them served
   book           the commands of docs/book and the README's first ones, beside a demo on the default ports, and what they print
   upgrade        from the version before to this one and back, member by member, under load; then the feature level is raised
@@ -54,6 +55,7 @@ import fencing
 import members
 import moving
 import secured
+import syscalls
 import version_before
 from shipping import chart, clean_root, monitoring, packages, traces
 from shipping.programs import passes
@@ -61,6 +63,7 @@ from shipping.programs import passes
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 BUILD = HERE / ".build"
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 READY_SECONDS = 30
 
 
@@ -69,20 +72,10 @@ def sh(*command, cwd=HERE, **options):
     subprocess.run([str(part) for part in command], cwd=cwd, check=True, **options)
 
 
-def build_quorate(*features):
-    """An example is built along, since dependencies have the features of the workspace's tests then, and none that these have built is built again."""
-    sh("cargo", "build", "--release", "--locked", "--workspace", "--bin", "quorate", "--example", "judge", *features, cwd=ROOT)
-    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-    return target / "release" / "quorate"
-
-
-def build_breakable():
-    """A server that can be told to break promises; the real one stands again where it is looked for before anybody looks."""
-    path = BUILD / "bin" / "quorate-breakable"
-    path.parent.mkdir(parents=True, exist_ok=True)
-    shutil.copy2(build_quorate("--features", "quorate-cli/breakable"), path)
-    build_quorate()
-    return path
+def build_quorate(*more):
+    """As `cargo xtask test` builds it. An example is built along, since dependencies have the features of the workspace's tests then."""
+    sh("cargo", "build", "--profile", "ci", "--features", "mutants", "--locked", "--workspace", "--bin", "quorate", "--example", "judge", *more, cwd=ROOT)
+    return TARGET / "ci" / "quorate"
 
 
 def program_in_crate(workspace, crate, name):
@@ -132,9 +125,8 @@ def python_with_etcd3():
 def rust_program(name):
     """The build script of the crate etcd-client needs a protobuf compiler; that one finds its own definitions beside itself."""
     protoc = program_in_crate("rust", "protoc-bin-vendored-linux", "protoc")
-    sh("cargo", "build", "--release", "--locked", "--workspace", cwd=HERE / "rust", env={**os.environ, "PROTOC": str(protoc)})
-    target = Path(os.environ.get("CARGO_TARGET_DIR", HERE / "rust" / "target"))
-    return target / "release" / name
+    sh("cargo", "build", "--profile", "ci", "--target-dir", TARGET, "--locked", "--workspace", cwd=HERE / "rust", env={**os.environ, "PROTOC": str(protoc)})
+    return TARGET / "ci" / name
 
 
 @contextlib.contextmanager
@@ -277,7 +269,7 @@ def job_book(options):
 
 def job_upgrade(options):
     """Under quake's clients and judges; then under etcd's Go client, up to the point of no return."""
-    before = (options.before or version_before.build(BUILD)).resolve()
+    before = (options.before or version_before.build(BUILD, TARGET)).resolve()
     line = [rust_program("quake"), "--binary", options.binary, "--upgrade-from", before, "--seed", options.quake_seed,
             "--seconds", 30, "--faults", 6, "--ops", 2000, "--port", options.port + 60, "--report", BUILD / "quake" / "upgrade"]
     yield "upgrade/quake", quake(line, 120)[0] == 0
@@ -308,6 +300,10 @@ def job_monitoring(options):
 
 def job_damage(options):
     yield "damage", damage.run(options.binary, etcdctl(), options.port + 40, options.flips, options.seed)
+
+
+def job_syscalls(options):
+    yield "syscalls", passes(syscalls.run, options.binary, options.port + 44)
 
 
 def job_crowds(options):
@@ -352,7 +348,7 @@ def quake_line(options, report):
 
 
 def job_quake(options):
-    """Three members as they are shipped."""
+    """Three members on a real disk."""
     seconds = options.quake_seconds
     three = [*quake_line(options, "three"), "--binary", options.binary, "--seconds", seconds, "--ops", 700 * seconds, "--wipe"]
     yield "quake/three", quake(three, 3 * seconds)[0] == 0
@@ -360,7 +356,7 @@ def job_quake(options):
 
 def job_broken(options):
     """With the build that can break: five members on a disk that forgets what was not synced, and three broken servers."""
-    breakable = (options.breakable or build_breakable()).resolve()
+    breakable = (options.breakable or build_quorate()).resolve()
     seconds = options.quake_seconds
     few = ["--seconds", seconds // 4, "--ops", 200 * seconds, "--faults", seconds // 8]
     five = [*quake_line(options, "five"), "--binary", breakable, "--members", 5, "--power-cut", "--auth", "--tls", *few]
@@ -378,18 +374,18 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "crowds": job_crowds, "load": job_load, "tikv": job_tikv, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
+JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "syscalls": job_syscalls, "crowds": job_crowds, "load": job_load, "tikv": job_tikv, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--binary", type=Path, help="the quorate binary; built in release when not given")
+    parser.add_argument("--binary", type=Path, help="the quorate binary; built when not given")
     parser.add_argument("--quake-seed", type=int, default=1, help="chooses the faults of the quake job, and what its clients do")
-    parser.add_argument("--breakable", type=Path, help="a quorate binary with the feature `breakable`; built in release when not given")
+    parser.add_argument("--breakable", type=Path, help="a quorate binary with the feature `mutants`; built when not given")
     parser.add_argument("--moving-etcd", type=Path, help="an earlier etcd for the moving job")
     parser.add_argument("--before", type=Path, help="the quorate binary to upgrade from; built from version-before.txt when not given")
-    parser.add_argument("--simulator", type=Path, help="quorate-sim, for the book; built in release when not given")
-    parser.add_argument("--counter", type=Path, help="the library's example of that name, for the book; built in release when not given")
+    parser.add_argument("--simulator", type=Path, help="quorate-sim, for the book; built when not given")
+    parser.add_argument("--counter", type=Path, help="the library's example of that name, for the book; built when not given")
     parser.add_argument("--book-only", default="", metavar="REGEX", help="only the pages with such a path")
     parser.add_argument("--clean-root", type=Path, metavar="DIR", help="a minimal Debian for the packages job; mmdebstrap makes it if it is not there")
     parser.add_argument("--otelcol", type=Path, help="an OpenTelemetry Collector, through which the monitoring job sends its traces")
@@ -408,8 +404,9 @@ def main():
     parser.add_argument("jobs", nargs="*", choices=[[], *JOBS], help="which jobs to run")
     options = parser.parse_args()
     options.binary = (options.binary or build_quorate()).resolve()
-    results = []
+    results, began = [], time.monotonic()
     for job in [job for job in options.jobs or JOBS if job not in options.without]:
+        print(f"-- {job} (after {time.monotonic() - began:.0f} s)", flush=True)
         for name, passed in JOBS[job](options):
             print(f"{'ok' if passed else 'FAILED'}: {name}", flush=True)
             results.append(passed)

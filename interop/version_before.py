@@ -8,24 +8,23 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 
 
-def build(home):
+def build(home, shared):
     """Its `quorate`, below `home`.
 
-    Compiled dependencies are shared with this tree's release build. Its own crates are not optimised: that is quick, and gives their
+    Compiled dependencies are shared with this tree's, in the target directory `shared`. Its own crates are not optimised: that is quick, and gives their
     files other names than those of this tree's crates.
     """
     commit = (HERE / "version-before.txt").read_text().strip()
     tree = home / f"before-{commit[:12]}"
-    binary = tree / "target" / "release" / "quorate"
+    binary = tree / "target" / "ci" / "quorate"
     if binary.exists():
         return binary
     unpack(commit, tree)
-    settings = [f"--config=profile.release.package.{crate.name}.opt-level=0" for crate in (tree / "crates").iterdir()]
-    shared = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+    settings = [f"--config=profile.ci.package.{crate.name}.opt-level=0" for crate in (tree / "crates").iterdir()]
     environment = {**os.environ, "CARGO_BUILD_BUILD_DIR": str(shared), "CARGO_TARGET_DIR": str(tree / "target")}
     # With an example, dependencies have the features that they have in run.py's build.
     targets = ["--workspace", "--bin", "quorate", "--example", "judge"]
-    subprocess.run(["cargo", "build", "--release", "--locked", *targets, *settings], cwd=tree, env=environment, check=True)
+    subprocess.run(["cargo", "build", "--profile", "ci", "--locked", *targets, *settings], cwd=tree, env=environment, check=True)
     return binary
 
 

@@ -57,14 +57,15 @@ func main() {
 	}
 
 	t.roll(*binary, t.Members[:1])
-	t.expect("an earlier build, supports level 2", "upgrade", "status")
-	t.expect("supports level 2 at most", "upgrade", "finalize", "3")
+	t.expect("feature level 2\n", "upgrade", "status")
 	t.roll(*binary, t.Members[1:])
 	t.expect("feature level 2\n", "upgrade", "status")
 	t.roll(*before, t.Members)
 	t.roll(*binary, t.Members)
 	t.expect("feature level 3\n", "upgrade", "finalize", "3")
-	t.refuseWayBack(t.Members[0])
+	// The earlier build supports that level too.
+	t.roll(*before, t.Members[:1])
+	t.roll(*binary, t.Members[:1])
 
 	t.over.Store(true)
 	load.Wait()
@@ -107,17 +108,6 @@ func (t *trial) roll(build string, members []*cluster.Member) {
 		enough := t.written.Load() + writesPerStep
 		await("writes", func() bool { return t.written.Load() >= enough })
 	}
-}
-
-// refuseWayBack sees that the earlier build does not start any more, and leaves the directory fit for the later one.
-func (t *trial) refuseWayBack(m *cluster.Member) {
-	stop(m)
-	said, err := output(*before, append([]string{"server"}, m.Args...)...)
-	if err == nil || !strings.Contains(said, "schema version 3 is not supported") {
-		log.Fatalf("the earlier build was not refused: %v\n%s", err, said)
-	}
-	must(t.Start(m))
-	awaitHealth(m)
 }
 
 func (t *trial) write(key string) {
