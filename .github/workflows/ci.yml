@@ -15,18 +15,29 @@ concurrency:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    # The jobs install Debian's packages as root, make network namespaces and boot a minimal Debian.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --shm-size 6g
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrade job builds the last release from the history.
+          fetch-depth: 0
+      - run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add clippy rustfmt
+          apt-get update
+          apt-get install --yes --no-install-recommends jq maven openjdk-17-jdk-headless python3-venv
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
           cache: false
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.11"
       - uses: actions/setup-node@v4
         with:
           node-version: "20"
-      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run

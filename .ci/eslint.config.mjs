@@ -1,0 +1,5 @@
+// `.ci/lint` copies this file to where it installs the packages that it imports.
+import js from "@eslint/js";
+import globals from "globals";
+
+export default [js.configs.recommended, { languageOptions: { globals: { ...globals.browser, ...globals.node } } }];
