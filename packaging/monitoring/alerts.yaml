@@ -141,4 +141,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is a build that can lose data on purpose"
-          description: Replace it with a build without the feature `breakable`.
+          description: Replace it with a build without the feature `mutants`.

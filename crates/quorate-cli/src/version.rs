@@ -6,10 +6,10 @@ use std::{fs::File, io::Read};
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// What kind of build it is, when it is not one for data that anybody needs.
-#[cfg(feature = "breakable")]
+#[cfg(feature = "mutants")]
 pub(crate) const BUILD: &str = ", breakable: a build for tests, which can break its promises";
 /// What kind of build it is: the usual one.
-#[cfg(not(feature = "breakable"))]
+#[cfg(not(feature = "mutants"))]
 pub(crate) const BUILD: &str = "";
 
 /// One line for people.

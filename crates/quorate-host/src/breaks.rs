@@ -1,4 +1,4 @@
-//! Promises broken on purpose, so that a judge of real processes can be judged: only with the feature `breakable`.
+//! Promises broken on purpose, so that a judge of real processes can be judged: only with the feature `mutants`.
 
 use quorate_node::LogRecord;
 use quorate_raft::{HardState, Index, Term};

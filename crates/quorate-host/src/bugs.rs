@@ -1,5 +1,5 @@
 //! Mistakes that were made, here or elsewhere, each behind a switch of one line: so that the judges of simulated processes can be
-//! judged. Without the feature `breakable` no switch can be on.
+//! judged. Without the feature `mutants` no switch can be on.
 
 /// A mistake in what happens between the core and a state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -55,7 +55,7 @@ pub struct HostConfig {
     /// it too.
     pub forces_new_cluster: bool,
     /// Promises broken on purpose. Only in builds that judge the judges.
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     pub breaks: crate::Breaks,
 }
 
@@ -346,14 +346,14 @@ impl Host {
     }
 
     /// Whether this mistake is made: never, but in a build that judges the judges.
-    #[cfg(not(feature = "breakable"))]
+    #[cfg(not(feature = "mutants"))]
     #[allow(clippy::unused_self, reason = "the same call as in a build that makes mistakes")]
     pub(crate) const fn makes(&self, _: Bug) -> bool {
         false
     }
 
     /// Whether this mistake is made.
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     pub(crate) fn makes(&self, bug: Bug) -> bool {
         self.config.breaks.bug == Some(bug)
     }

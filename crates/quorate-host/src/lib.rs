@@ -23,7 +23,7 @@
 mod activity;
 mod apply_loop;
 mod beside;
-#[cfg(feature = "breakable")]
+#[cfg(feature = "mutants")]
 mod breaks;
 mod bugs;
 mod busy;
@@ -72,7 +72,7 @@ mod waiting;
 
 pub use activity::Activity;
 pub use apply_loop::ApplyLoop;
-#[cfg(feature = "breakable")]
+#[cfg(feature = "mutants")]
 pub use breaks::Breaks;
 pub use bugs::Bug;
 pub use clock::{Clock, nanoseconds};

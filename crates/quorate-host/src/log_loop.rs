@@ -75,7 +75,7 @@ pub(crate) struct LogJob {
     pub(crate) log: Box<Wal>,
     pub(crate) work: Work,
     /// The term of the log's last entry, and the commit index: for a build that forgets votes.
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     pub(crate) forget: Option<(crate::Breaks, quorate_raft::Term, Index)>,
 }
 
@@ -142,7 +142,7 @@ impl LogJob {
     fn write(&mut self, appended: impl FnOnce()) -> Result<(), LogError> {
         let Work::Write(io) = &self.work else { return Ok(()) };
         let records: Vec<LogRecord<'_>> = io.iter().map(NodeIo::record).collect();
-        #[cfg(feature = "breakable")]
+        #[cfg(feature = "mutants")]
         let records = {
             let mut records = records;
             if let Some((breaks, last, commit)) = self.forget {

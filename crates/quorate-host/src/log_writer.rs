@@ -154,7 +154,7 @@ impl LogWriter {
         Some(LogJob {
             log,
             work,
-            #[cfg(feature = "breakable")]
+            #[cfg(feature = "mutants")]
             forget: None,
         })
     }

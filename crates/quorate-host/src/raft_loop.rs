@@ -27,7 +27,7 @@ use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, ReadAnswer};
 use quorate_raft::{GroupId, Index, Mono, NodeId, Notice, SnapshotMeta, Term, View};
 use quorate_storage::Wal;
 
-#[cfg(feature = "breakable")]
+#[cfg(feature = "mutants")]
 use crate::log_loop::LogJob;
 use crate::{
     Error, Host, Milestone, apply_loop::ApplyInput, bugs::Bug, busy::Busy, clock::nanoseconds,
@@ -434,7 +434,7 @@ impl RaftLoop {
         }
         self.log.stage(&mut effects.io);
         let job = self.log.next_job();
-        #[cfg(feature = "breakable")]
+        #[cfg(feature = "mutants")]
         let job = job.map(|job| LogJob { forget: self.forgotten(), ..job });
         if let Some(job) = job {
             self.host.log.put(job);
@@ -442,7 +442,7 @@ impl RaftLoop {
     }
 
     /// For a build that forgets votes: the term of the log's last entry, and the commit index.
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     fn forgotten(&self) -> Option<(crate::Breaks, Term, Index)> {
         let view = self.view(*self.replicas.keys().next()?)?;
         Some((self.host.config.breaks, view.last.term, view.commit))

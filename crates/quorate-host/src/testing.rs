@@ -184,7 +184,7 @@ pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, Around) {
         snapshot_bytes_per_second: crate::SNAPSHOT_BYTES_PER_SECOND,
         command_versions: (1, 2),
         forces_new_cluster: forces,
-        #[cfg(feature = "breakable")]
+        #[cfg(feature = "mutants")]
         breaks: crate::Breaks::default(),
     };
     let wal = WalConfig { segment_bytes: 1 << 20, ..WalConfig::default() };

@@ -1,7 +1,7 @@
 //! Bugs that others have had, brought back one at a time, so that the judges of the simulator can be judged.
 //!
 //! Each is a switch of one line beside the code that does it right, chosen by `Config::mutant`, which only builds with the feature
-//! `mutants` have. Ids are those of `quorate-sim mutants` and of the table in `docs/robustness.md`: they never change their meaning.
+//! `mutants` have. Ids are those of `quorate-sim mutants`: they never change their meaning.
 
 /// Declares [`Mutant`]: the name and id of each bug, what is wrong, and who had it or which rule it breaks.
 macro_rules! mutants {
@@ -100,7 +100,7 @@ mutants! {
 }
 
 impl Mutant {
-    /// Its number in scripts, in the simulator's command line and in `docs/robustness.md`.
+    /// Its number in scripts and in the simulator's command line.
     pub const fn id(self) -> u16 {
         self as u16
     }

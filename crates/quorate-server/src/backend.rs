@@ -117,7 +117,7 @@ impl Backend for Handle {
     }
 
     async fn read_barrier(&self) -> Result<(), ServerError> {
-        #[cfg(feature = "breakable")]
+        #[cfg(feature = "mutants")]
         if self.0.config.breaks.stale_reads
             && self.0.replica.status.leader() == Some(self.0.host.identity.me)
         {

@@ -1,4 +1,4 @@
-//! Promises broken on purpose, so that a judge of real servers can be judged: only with the feature `breakable`, never in a server
+//! Promises broken on purpose, so that a judge of real servers can be judged: only with the feature `mutants`, never in a server
 //! that anybody uses.
 //!
 //! A disk that forgets is not here: that is the binary's, as all of the disk is.

@@ -1,5 +1,5 @@
 //! Mistakes that were made, here or elsewhere, each behind a switch of one line: so that the judges of simulated servers can be
-//! judged. Without the feature `breakable` no switch can be on.
+//! judged. Without the feature `mutants` no switch can be on.
 
 use crate::{ServerConfig, shared::Shared};
 
@@ -66,20 +66,20 @@ impl Shared {
 
 impl ServerConfig {
     /// Whether this mistake is made: never, but in a build that judges the judges.
-    #[cfg(not(feature = "breakable"))]
+    #[cfg(not(feature = "mutants"))]
     #[allow(clippy::unused_self, reason = "the same call as in a build that makes mistakes")]
     pub(crate) const fn makes(&self, _: Bug) -> bool {
         false
     }
 
     /// Whether this mistake is made.
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     pub(crate) fn makes(&self, bug: Bug) -> bool {
         self.breaks.bug == Some(bug)
     }
 
     /// The switch of the Raft core that is on.
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     pub(crate) fn core_mutant(&self) -> Option<quorate_raft::Mutant> {
         use quorate_raft::Mutant;
         let switches = [

@@ -136,7 +136,7 @@ pub struct ServerConfig {
     /// Never wait for the disk. Loses acknowledged writes in a power cut; for tests only.
     pub unsafe_no_fsync: bool,
     /// Promises broken on purpose. Only in builds that judge the judges.
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     pub breaks: crate::Breaks,
 }
 
@@ -250,7 +250,7 @@ impl Default for ServerConfig {
             lower_limits: None,
             flight_recorder_bytes: quorate_flight::RING_BYTES_DEFAULT,
             unsafe_no_fsync: false,
-            #[cfg(feature = "breakable")]
+            #[cfg(feature = "mutants")]
             breaks: crate::Breaks::default(),
         }
     }

@@ -19,7 +19,7 @@
 //! Left out: sockets of clients (`quorate-etcd`) and of peers (`quorate-net`), signals and flags (the program).
 
 mod backend;
-#[cfg(feature = "breakable")]
+#[cfg(feature = "mutants")]
 mod breaks;
 mod bugs;
 mod config;
@@ -62,7 +62,7 @@ mod troubles;
 mod upgrade;
 
 pub use backend::Handle;
-#[cfg(feature = "breakable")]
+#[cfg(feature = "mutants")]
 pub use breaks::Breaks;
 pub use bugs::Bug;
 pub use config::{AutoCompaction, BackupSchedule, QUOTA_BYTES_DEFAULT, ServerConfig};

@@ -131,7 +131,7 @@ fn host_config(config: &ServerConfig) -> HostConfig {
         snapshot_bytes_per_second: config.snapshot_bytes_per_second,
         command_versions: (COMMAND_VERSION_FIRST, COMMAND_VERSION),
         forces_new_cluster: config.forces_new_cluster,
-        #[cfg(feature = "breakable")]
+        #[cfg(feature = "mutants")]
         breaks: config.breaks.of_host(),
     }
 }
@@ -143,7 +143,7 @@ fn node_config(config: &ServerConfig, me: NodeId, incarnation: u64) -> NodeConfi
         election_timeout_ns: nanoseconds(config.election_timeout),
         adaptive_timeout: config.adaptive_timeout,
         quiesces: config.quiesces,
-        #[cfg(feature = "breakable")]
+        #[cfg(feature = "mutants")]
         mutant: config.core_mutant(),
         ..Config::default()
     };

@@ -78,7 +78,7 @@ pub(super) struct Draft {
     pub(super) flight_recorder_bytes: usize,
     pub(super) memtable_bytes: usize,
     pub(super) unsafe_no_fsync: bool,
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     pub(super) breaks: quorate_server::Breaks,
     pub(super) client_tls: TlsDraft,
     pub(super) peer_tls: TlsDraft,
@@ -147,7 +147,7 @@ impl Default for Draft {
             flight_recorder_bytes: server.flight_recorder_bytes,
             memtable_bytes: server.memtable_bytes,
             unsafe_no_fsync: false,
-            #[cfg(feature = "breakable")]
+            #[cfg(feature = "mutants")]
             breaks: quorate_server::Breaks::default(),
             client_tls: TlsDraft::default(),
             peer_tls: TlsDraft::default(),
@@ -254,7 +254,7 @@ impl Draft {
             lower_limits: None,
             flight_recorder_bytes: self.flight_recorder_bytes,
             unsafe_no_fsync: self.unsafe_no_fsync,
-            #[cfg(feature = "breakable")]
+            #[cfg(feature = "mutants")]
             breaks: self.breaks,
             name: self.name,
         };

@@ -21,7 +21,7 @@ mod member_names;
 mod notify;
 mod peer_counts;
 mod peer_hints;
-#[cfg(any(feature = "breakable", test))]
+#[cfg(any(feature = "mutants", test))]
 mod power_cut;
 mod replacing;
 mod sockets;
@@ -272,7 +272,7 @@ fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
 }
 
 /// Nobody may take this build for one that keeps its promises.
-#[cfg(feature = "breakable")]
+#[cfg(feature = "mutants")]
 fn tell_breakable(config: &ServerConfig, metrics: &Metrics) {
     metrics.breakable.set(1);
     let breaks = format!("{:?}", config.breaks);
@@ -283,7 +283,7 @@ fn tell_breakable(config: &ServerConfig, metrics: &Metrics) {
 }
 
 /// This build keeps its promises.
-#[cfg(not(feature = "breakable"))]
+#[cfg(not(feature = "mutants"))]
 fn tell_breakable(_: &ServerConfig, _: &Metrics) {}
 
 /// What the server makes is for its own user alone; a directory that was there before may not be.
@@ -296,7 +296,7 @@ fn warn_if_open_to_others(dir: &Path) {
 }
 
 fn disk(config: &ServerConfig) -> Arc<dyn Vfs> {
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     if config.breaks.power_cut || config.breaks.no_fsync {
         return Arc::new(power_cut::PowerCutVfs::new(!config.breaks.no_fsync));
     }

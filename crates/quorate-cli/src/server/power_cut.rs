@@ -1,4 +1,4 @@
-//! A disk whose unsynced writes die with the process: `kill -9` is a power cut to it. Only with the feature `breakable`.
+//! A disk whose unsynced writes die with the process: `kill -9` is a power cut to it. Only with the feature `mutants`.
 //!
 //! What is written stays in pages in memory, where readers find it, and goes to the system's file at a sync. A process that is killed
 //! between two pages of a sync leaves a part of it, as a disk may.

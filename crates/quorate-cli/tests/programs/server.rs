@@ -115,7 +115,7 @@ fn metrics(port: u16) -> String {
 
 #[test]
 fn a_build_that_can_break_its_promises_says_so_and_no_other() {
-    let breakable = cfg!(feature = "breakable");
+    let breakable = cfg!(feature = "mutants");
     let version = quorate().arg("version").output().unwrap().stdout;
     assert_eq!(String::from_utf8_lossy(&version).contains("breakable"), breakable);
     let home = tempfile::tempdir().unwrap();

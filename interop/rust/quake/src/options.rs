@@ -15,7 +15,7 @@ Runs real members under real clients, breaks what can be broken, and judges what
 --auth turns authentication on, and --tls certificates for clients and between members; neither goes with --break.
 --upgrade-from starts the members with that build. The only fault is then SIGTERM and a start with the other build, member by member,
 forth and back. A call that fails is a violation, unless the member that is stopping is of the earlier build: those are counted.
---power-cut and --break need a server that was built with the feature `breakable`. A broken server has to be convicted: it is run with
+--power-cut and --break need a server that was built with the feature `mutants`. A broken server has to be convicted: it is run with
 one seed after the other until it is, for two minutes; then the end is 1, and 0 if it never was.";
 
 /// A promise that the server is told to break.

@@ -250,14 +250,14 @@ pub(super) const FLAGS: &[Flag] = &[
         flight_recorder,
         "Memory for what the Raft core was told of late; SIGUSR1 writes it to DATA-DIR/flight. 0: none (Quorate's own flag).",
     ),
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     text(
         "break",
         "''",
         breaks::promise,
         "A promise to break: 'no-fsync', 'stale-reads' or 'vote-not-persisted'. For judging judges.",
     ),
-    #[cfg(feature = "breakable")]
+    #[cfg(feature = "mutants")]
     text(
         "power-cut",
         "'false'",
@@ -525,7 +525,7 @@ fn config_file(_: &mut Draft, _: &str) -> Result<(), Problem> {
 }
 
 /// Setters that only a build for judging judges has.
-#[cfg(feature = "breakable")]
+#[cfg(feature = "mutants")]
 mod breaks {
     use super::{Draft, Problem, values};
 
