@@ -141,6 +141,7 @@ const CODES: &[ErrorCode] = &[
     },
     ErrorCode {
         name: "catching-up",
+        page: include_str!("../errors/catching-up.md"),
         signs: &["member is catching up"],
         help: "ask another member, or wait; if this one knows no leader, start or reconnect a majority of the members",
     },
