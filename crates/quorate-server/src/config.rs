@@ -105,8 +105,8 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// When old revisions are dropped without being asked.
     pub auto_compaction: AutoCompaction,
-    /// How long a request waits at a member that is catching up, before it is refused (etcd 3.6:
-    /// `--wait-cluster-ready-timeout`).
+    /// How long a request waits at a member that is catching up, before it is refused
+    /// (`--wait-cluster-ready-timeout`).
     pub cluster_ready_wait: Duration,
     /// How often a leader notes in the log how much time is left of a lease that has longer, in whole seconds.
     pub lease_checkpoint_interval: Duration,

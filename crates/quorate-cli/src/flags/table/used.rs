@@ -212,7 +212,7 @@ pub(super) const FLAGS: &[Flag] = &[
         name: "experimental-wait-cluster-ready-timeout",
         default: "'5s'",
         kind: Kind::Duration,
-        effect: Effect::Set(cluster_ready_wait, "The same, by its name before etcd 3.6."),
+        effect: Effect::Set(cluster_ready_wait, "The same, by another name."),
     },
     text("logger", "'zap'", logger, "'zap': structured lines."),
     text(
