@@ -227,8 +227,8 @@ class Scene:
 
 # For each run, kinds of syncs that it needs: with any one kind left out of its calls, the check must fail.
 NEEDED_SYNCS = {
-    "first": (r"\.wal>", r"/n0/wal>", r"/n0/state/state>", r"/state\.new>", r"/n0/state>", r"/identity\.new>", r"/members\.new>", r"/n0>"),
-    "joined": (r"\.wal>", r"/n1/state>"),
+    "first": (r"\.wal>", r"/wal>", r"/state/state>", r"/state\.new>", r"/quorate/state>", r"/identity\.new>", r"/members\.new>", r"/quorate>", r"/n0>"),
+    "joined": (r"\.wal>", r"/quorate/state>"),
     "backup": (r"\.part>", r"fsync\(\d+<[^>]*quorate-syscalls-\w+>"),
     "restore": (r"\.wal>", r"/state\.new>", r"/identity\.new>"),
 }
