@@ -24,7 +24,7 @@ use super::{
     focus::Focus,
     member::{Member, Running},
     plan::{MS, SECOND},
-    world::{Event, World},
+    world::{Event, Side, World},
 };
 use crate::{
     core::world::{Judge, Violation, hold},
@@ -40,7 +40,7 @@ const RESTART_PPM: u32 = 120_000;
 /// How many of a million removals follow the death of other voters.
 const DEATHS_PPM: u32 = 400_000;
 /// How long after a member is reached again a snapshot for it has usually begun.
-const SNAPSHOT_BEGINS_NS: u64 = 3 * SECOND;
+const SNAPSHOT_BEGINS_NS: u64 = 8 * SECOND;
 /// A poll of a watch stream passes about so many points at which the apply side may run.
 const WATCH_POINTS: u64 = 4;
 
@@ -212,6 +212,12 @@ impl World {
     /// A member stops applying, and is then cut off until it needs a snapshot. Among the entries that it has left is the grant of a
     /// lease that ends meanwhile: a row that is neither in its state nor in the snapshot, only in between.
     pub(super) fn lag_then_isolate(&mut self, member: usize) {
+        // The leader must go on applying, or it never cuts its log: one follower at a time.
+        let is_lagging = |running: &Running| running.busy_until(Side::Apply) > self.now + SECOND;
+        if self.members.iter().filter_map(|one| one.running.as_ref()).any(is_lagging) {
+            return;
+        }
+        let member = (member + usize::from(self.leader() == Some(member))) % self.members.len();
         let cut_at = self.now + self.rng.within(300 * MS, SECOND);
         let until = cut_at + self.rng.within(3 * SECOND, 8 * SECOND);
         self.put(cut_at, Event::FaultStep(FaultStep::Isolate { member, until }));

@@ -3,6 +3,8 @@
 //! A focus changes the plan after everything else is drawn, and draws from streams of its own: a seed without one runs as if
 //! there were none. A bug that needs a focus is hunted in the same worlds as ordinary seeds of that focus.
 
+use quorate_server::LowerLimits;
+
 use super::{
     bugs,
     plan::{InjectedFault, MS, Plan, SECOND},
@@ -75,6 +77,13 @@ impl Plan {
             Some(Focus::MovingBase) => {
                 (self.snapshot_count, self.catchup_entries) = (3, 0);
                 (self.apply_bytes_max, self.job_delay_ns) = (64 << 20, MS);
+                // A state that fits into the first chunk is sent whole.
+                self.lower_limits = Some(LowerLimits {
+                    snapshot_chunk_bytes: 1_000,
+                    inbox_bytes_max: 64 << 20,
+                    unwritten_bytes_max: 640 << 20,
+                    ..Self::drawn_limits(rng)
+                });
                 self.prefer(InjectedFault::LagThenIsolate);
             }
         }

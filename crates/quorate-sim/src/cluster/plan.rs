@@ -457,7 +457,7 @@ impl Plan {
     }
 
     /// All but the bytes of whole members.
-    fn drawn_limits(rng: &mut Rng) -> LowerLimits {
+    pub(super) fn drawn_limits(rng: &mut Rng) -> LowerLimits {
         let mut size = |of: &[u64]| usize::try_from(one_of(rng, of)).unwrap_or(1);
         LowerLimits {
             append_entries_max: size(&[1, 2, 8]) as u64,

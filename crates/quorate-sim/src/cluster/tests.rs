@@ -67,7 +67,7 @@ fn callers_are_served_and_refused_and_runs_repeat() {
 fn each_focus_reaches_its_boundary() {
     let all = [Focus::WatchSteps, Focus::MembershipRestarts, Focus::LateAnswers, Focus::MovingBase];
     for focus in all {
-        assert!(focused(focus, 5).any(|world| world.boundaries.hits > 0), "{focus:?}");
+        assert!(focused(focus, 8).any(|world| world.boundaries.hits > 0), "{focus:?}");
     }
 }
 
