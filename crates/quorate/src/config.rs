@@ -145,6 +145,8 @@ impl Config {
             snapshot_bytes_per_second: quorate_host::SNAPSHOT_BYTES_PER_SECOND,
             command_versions: (COMMAND_VERSION, COMMAND_VERSION),
             forces_new_cluster: false,
+            #[cfg(feature = "mutants")]
+            breaks: quorate_host::Breaks::default(),
         }
     }
 
