@@ -123,6 +123,19 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// [`ServerError::TransferTimeout`] when it did not take over in time.
     fn move_leader(&self, to: u64) -> impl Future<Output = Result<(), ServerError>> + Send;
 
+    /// The same for a client. A server that waits for `to` first checks `caller` again afterwards.
+    ///
+    /// # Errors
+    /// Those of [`Backend::move_leader`]; [`ServerError::Request`]: `caller` has lost the role `root`.
+    fn move_leader_for(
+        &self,
+        caller: Option<&Caller>,
+        to: u64,
+    ) -> impl Future<Output = Result<(), ServerError>> + Send {
+        let _ = caller;
+        self.move_leader(to)
+    }
+
     /// How long no leader has been known; `None` while there is one. Cheap: asked each second for each stream that
     /// wants a leader.
     fn leaderless_for(&self) -> Option<Duration>;

@@ -22,7 +22,10 @@ use quorate_host::{
     Host, Identity as ClusterIdentity, Unanswered, Waiter, nanoseconds,
     oneshot::{Slot, Wait, WakeBatch},
 };
-use quorate_kv::{Command, HashKv, Reader, Reply, RequestError, auth::Caller};
+use quorate_kv::{
+    Command, HashKv, Reader, Reply, RequestError,
+    auth::{Caller, ROOT},
+};
 use quorate_proto::{
     etcdserverpb::{Member, TxnRequest, request_op::Request},
     inspect::{MemberBuild, RaftResponse},
@@ -182,6 +185,10 @@ impl Backend for Handle {
     }
 
     async fn move_leader(&self, to: u64) -> Result<(), ServerError> {
+        self.move_leader_for(Some(&Caller::certified(ROOT)), to).await
+    }
+
+    async fn move_leader_for(&self, caller: Option<&Caller>, to: u64) -> Result<(), ServerError> {
         let Shared { host, replica, config, .. } = &*self.0;
         let (status, clock) = (&replica.status, &host.clock);
         let to = NodeId(to);
@@ -192,6 +199,7 @@ impl Backend for Handle {
             return Err(ServerError::BadLeaderTransferee);
         }
         health_check::transferee(&self.0, to).await?;
+        require_root(&self.reader(), caller)?;
         replica.transfer_leader(to);
         let wait = config.election_timeout * TRANSFER_ELECTIONS_MAX;
         let deadline = clock.now().after(nanoseconds(wait));

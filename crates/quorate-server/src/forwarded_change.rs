@@ -61,8 +61,17 @@ pub(crate) struct ForwardedChange {
 pub(crate) enum Requester {
     /// A client, which may be anonymous.
     Client(Option<Caller>),
-    /// A member that has checked the client itself.
+    /// A member that has checked the client itself, or acts without one.
     Member(NodeId),
+}
+
+impl Requester {
+    /// Whether this is a client that lacks the role `root` in the newest state here.
+    pub(crate) fn has_lost_right(&self, shared: &Shared) -> bool {
+        let Self::Client(caller) = self else { return false };
+        !shared.makes(Bug::ForwardedCallerTrusted)
+            && require_root(&shared.state.reader.load(), caller.as_ref()).is_err()
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -135,14 +144,14 @@ impl ForwardedChange {
     }
 
     fn make(self, shared: &Arc<Shared>, done: impl FnOnce(Answer) + Send + 'static) {
-        let Self { id, change, .. } = self;
+        let Self { id, change, requester } = self;
         let then = |changed| match changed {
             Changed::TryAgain => done(Answer::TryAgain),
             Changed::Done | Changed::Refused(_) | Changed::Unknown => {
                 done(Answer::Members(changed));
             }
         };
-        member_changes::make(shared, id, change, then);
+        member_changes::make(shared, id, change, requester, then);
     }
 
     /// The bytes that it holds on the heap, roughly.

@@ -2,6 +2,7 @@
 //!
 //! 1. It plans the change, and has a [health check](crate::health_check) show that the voters of
 //!    afterwards have a quorum. Other changes may run during the check; then it plans again.
+//!    The requester may lose its right meanwhile, so it is checked again afterwards.
 //! 2. Where a new member is found goes into the log, so that everybody can reach it once it is one.
 //! 3. The membership changes (Raft paper 6). Whoever is to vote is a learner first, which costs nobody their majority, and gets its vote
 //!    from the leader when it has what the leader has.
@@ -24,6 +25,7 @@ use quorate_raft::{Membership, NodeId, PeerView, Role, Term};
 
 use crate::{
     bugs::Bug,
+    forwarded_change::Requester,
     health_check::{self, Failure, Healthy, Requirement},
     members::{self, are_free},
     shared::Shared,
@@ -87,11 +89,13 @@ struct Plan {
     requirement: Requirement,
 }
 
-/// Makes a change, for the member `id`, if this node leads.
+/// Makes a change, for the member `id`, if this node leads. A requester that has lost its right
+/// gets [`Changed::TryAgain`], and the reason at its next try.
 pub(crate) fn make(
     shared: &Arc<Shared>,
     id: u64,
     change: MembersChange,
+    requester: Requester,
     done: impl FnOnce(Changed) + Send + 'static,
 ) {
     if shared.changes_members.swap(true, SeqCst) {
@@ -111,7 +115,7 @@ pub(crate) fn make(
             let (list, membership) = (members::list(&plans), plans.replica.members());
             let learners = Learners::count(&plans, &membership);
             match plan(&list, &membership, &learners, id, change) {
-                Ok(plan) => check_health(&plans, &seen, (membership, plan), done),
+                Ok(plan) => check_health(&plans, &seen, (membership, plan), requester, done),
                 Err(error) => finish(&plans, Changed::Refused(error), done),
             }
         }));
@@ -131,8 +135,12 @@ fn check_health(
     shared: &Arc<Shared>,
     seen: &Inspection,
     (from, plan): (Membership, Plan),
+    requester: Requester,
     done: impl FnOnce(Changed) + Send + 'static,
 ) {
+    if requester.has_lost_right(shared) {
+        return finish(shared, Changed::TryAgain, done);
+    }
     let term = seen.term;
     let removes_other = plan.removed.is_some_and(|old| old != shared.host.identity.me);
     let is_unchecked = removes_other && shared.makes(Bug::RemovalUnchecked);
@@ -153,7 +161,7 @@ fn check_health(
         if shared.changes_members.swap(true, SeqCst) {
             return done(Changed::TryAgain);
         }
-        if shared.changes_begun.load(SeqCst) != begun {
+        if shared.changes_begun.load(SeqCst) != begun || requester.has_lost_right(shared) {
             return finish(shared, Changed::TryAgain, done);
         }
         if plan.removed == Some(shared.host.identity.me) {
@@ -199,7 +207,8 @@ pub(crate) fn promote_ready(shared: &Arc<Shared>, turn: usize) {
     else {
         return;
     };
-    make(shared, id, MembersChange::Promote(id), move |changed| {
+    let requester = Requester::Member(shared.host.identity.me);
+    make(shared, id, MembersChange::Promote(id), requester, move |changed| {
         if changed == Changed::Done {
             tracing::info!(
                 member = format!("{id:x}"),

@@ -19,6 +19,7 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_raft::NodeId;
 
 use crate::{
+    forwarded_change::Requester,
     identity::replacement_id,
     member_changes::{self, Changed},
     members::{Roster, addresses, same_urls},
@@ -130,7 +131,8 @@ pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: Director
         };
         tracing::warn!(member, new_member, outcome, "a member with damaged files is replaced");
     };
-    member_changes::make(shared, new.0, MembersChange::Replace(damaged.0), then);
+    let change = MembersChange::Replace(damaged.0);
+    member_changes::make(shared, new.0, change, Requester::Member(damaged), then);
 }
 
 #[cfg(test)]

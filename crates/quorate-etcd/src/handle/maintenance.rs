@@ -127,7 +127,7 @@ fn refused_target(version: &str) -> EtcdError {
 /// Hands leadership to the member that is named. As in etcd only the leader does it, and the answer has no header.
 ///
 /// # Errors
-/// Those of [`Backend::move_leader`].
+/// Those of [`Backend::move_leader_for`].
 pub async fn move_leader<B: Backend>(
     front: &Front<B>,
     request: MoveLeaderRequest,
@@ -138,7 +138,7 @@ pub async fn move_leader<B: Backend>(
         return Err(ServerError::NotLeader);
     }
     front.confirm_root().await?;
-    front.backend.move_leader(request.target_id).await?;
+    front.backend.move_leader_for(front.caller.as_ref(), request.target_id).await?;
     Ok(MoveLeaderResponse { header: None })
 }
 

@@ -49,16 +49,34 @@ async fn waiter_past_its_deadline_loses_its_key() {
         home.server.apply(&Command::LeaseGrant(LeaseGrantRequest { ttl: 600, id: 7 })).unwrap();
         let lock = LockRequest { name: "L".into(), lease: 7 };
         assert_eq!(call(&home, path, "2S", &lock), End::Bytes(0));
-        let mut client = WatchClient::new(home.channel().await);
-        let mut events =
-            client.watch(tokio_stream::once(watch("L/7", 1))).await.unwrap().into_inner();
-        let deleted = async {
-            let is_deletion =
-                |event: &quorate_proto::mvccpb::Event| event.r#type() == EventType::Delete;
-            while !events.message().await.unwrap().unwrap().events.iter().any(is_deletion) {}
-        };
-        tokio::time::timeout(Duration::from_mins(1), deleted).await.unwrap();
+        deletion_of_waiter(&home).await;
     }
+}
+
+#[tokio::test]
+async fn key_that_is_written_after_the_deadline_is_removed() {
+    for path in ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"] {
+        let home = Home::open();
+        home.server.apply(&Command::LeaseGrant(LeaseGrantRequest { ttl: 600, id: 7 })).unwrap();
+        let delay = home.server.delay_proposals();
+        let lock = LockRequest { name: "L".into(), lease: 7 };
+        assert_eq!(call(&home, path, "2S", &lock), End::Bytes(0));
+        assert_eq!(quorate_etcd::backend::Backend::reader(&home.server).revision(), 1);
+        drop(delay);
+        deletion_of_waiter(&home).await;
+    }
+}
+
+/// Resolves once the key of lease 7 in the line `L` has been written and deleted.
+async fn deletion_of_waiter(home: &Home) {
+    let mut client = WatchClient::new(home.channel().await);
+    let mut events = client.watch(tokio_stream::once(watch("L/7", 1))).await.unwrap().into_inner();
+    let deleted = async {
+        let is_deletion =
+            |event: &quorate_proto::mvccpb::Event| event.r#type() == EventType::Delete;
+        while !events.message().await.unwrap().unwrap().events.iter().any(is_deletion) {}
+    };
+    tokio::time::timeout(Duration::from_mins(1), deleted).await.unwrap();
 }
 
 #[test]

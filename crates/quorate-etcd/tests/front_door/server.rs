@@ -50,6 +50,8 @@ struct Inner {
     before_next_write: Mutex<Option<Command>>,
     /// Proposals that are never answered, once there may be any.
     proposals_kept: Mutex<Option<Vec<Admitted>>>,
+    /// Proposals wait while this is locked for writing.
+    proposal_gate: tokio::sync::RwLock<()>,
     started: Instant,
     /// How often leases were renewed, one or many.
     renewals: AtomicU64,
@@ -79,6 +81,7 @@ impl Memory {
             is_catching_up: AtomicBool::new(false),
             before_next_write: Mutex::new(None),
             proposals_kept: Mutex::new(None),
+            proposal_gate: tokio::sync::RwLock::new(()),
             started: Instant::now(),
             renewals: AtomicU64::new(0),
             reading_threads: Mutex::default(),
@@ -102,6 +105,11 @@ impl Memory {
     /// From now on proposals are kept without an answer; or all that were kept are answered, as far as anybody cares.
     pub(crate) fn keep_proposals(&self, keep: bool) {
         *self.0.proposals_kept.lock().unwrap() = keep.then(Vec::new);
+    }
+
+    /// Proposals wait until the guard is dropped, and are applied then.
+    pub(crate) fn delay_proposals(&self) -> tokio::sync::RwLockWriteGuard<'_, ()> {
+        self.0.proposal_gate.try_write().unwrap()
     }
 
     fn keeps(&self, admitted: Admitted) -> bool {
@@ -204,6 +212,9 @@ impl Backend for Memory {
         let reply_bytes_max = admitted.reply_bytes_max();
         if self.keeps(admitted) {
             return std::future::pending().await;
+        }
+        if self.0.proposal_gate.try_read().is_err() {
+            drop(self.0.proposal_gate.read().await);
         }
         self.needs_leader()?;
         if let Some(first) = self.0.before_next_write.lock().unwrap().take() {

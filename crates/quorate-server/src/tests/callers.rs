@@ -93,6 +93,50 @@ fn leader_refuses_changes_that_a_stale_follower_lets_through() {
     assert_eq!(cluster.handle(leader).members().len(), 4);
 }
 
+/// Makes a call that waits for the member `lagging`, which catches up once `ann` is deleted.
+fn delete_ann_during<T>(
+    cluster: &mut Cluster,
+    (leader, lagging): (usize, usize),
+    call: impl Future<Output = T>,
+) -> T {
+    cluster.hung.insert(lagging);
+    cluster.propose(leader, &AuthChange::Enable(true).into()).unwrap();
+    let due_ms = cluster.now_ms() + 100;
+    cluster.wait_while(call, |cluster| {
+        if cluster.now_ms() == due_ms {
+            cluster.propose(leader, &AuthChange::UserDelete("ann".into()).into()).unwrap();
+            cluster.hung.clear();
+        }
+    })
+}
+
+#[test]
+fn change_of_members_checks_its_caller_after_the_health_check() {
+    let (mut cluster, leader, _) = with_administrators();
+    let (handle, ann) = (cluster.handle(leader), Caller::certified("ann"));
+    let peer_urls = vec!["http://m3:2380".to_owned()];
+    let add = MembersChange::Add { peer_urls, is_learner: true, is_witness: false };
+    let added = cluster.wait(handle.change_members(add)).unwrap();
+    let learner = cluster.join(leader);
+    cluster.pass_ms(1_500);
+    let promote = handle.change_members_for(Some(&ann), MembersChange::Promote(added));
+    let outcome = delete_ann_during(&mut cluster, (leader, learner), promote);
+    assert_eq!(denial(outcome), AuthError::UserNotFound);
+    assert!(handle.members().iter().any(|member| member.id == added && member.is_learner));
+    cluster.wait(handle.change_members(MembersChange::Promote(added))).unwrap();
+}
+
+#[test]
+fn move_leader_checks_its_caller_after_the_health_check() {
+    let (mut cluster, leader, follower) = with_administrators();
+    let (handle, ann) = (cluster.handle(leader), Caller::certified("ann"));
+    let transfer = handle.move_leader_for(Some(&ann), id(&cluster, follower));
+    let outcome = delete_ann_during(&mut cluster, (leader, follower), transfer);
+    assert_eq!(denial(outcome), AuthError::UserNotFound);
+    cluster.pass_ms(500);
+    assert_eq!(cluster.leader(), leader);
+}
+
 #[test]
 fn change_without_a_caller_needs_a_sender_with_the_latest_users() {
     let (mut cluster, leader, follower) = with_administrators();

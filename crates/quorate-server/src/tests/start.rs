@@ -116,3 +116,16 @@ fn no_part_of_a_directory_speaks_for_the_whole() {
         cluster.pass_ms(waits_ms);
     }
 }
+
+#[test]
+fn member_whose_publication_is_lost_publishes_again() {
+    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let follower = (cluster.leader() + 1) % 3;
+    let handle = cluster.handle(follower);
+    cluster.run_until(|_| handle.0.readiness.has_caught_up());
+    cluster.cut.insert(follower);
+    cluster.pass_ms(10_000);
+    assert!(!handle.serves());
+    cluster.cut.clear();
+    cluster.run_until(|_| handle.serves());
+}

@@ -8,7 +8,8 @@ has_served=/run/quorate/has-served
 trap 'exit 0' TERM
 
 restarts() {
-    [ -e "$ETCD_DATA_DIR/identity" ] || return 1
+    # The link at the top is missing where only member/ was put back, or a start was cut short.
+    [ -e "$ETCD_DATA_DIR/identity" ] || [ -e "$ETCD_DATA_DIR/member/quorate/identity" ] || return 1
     # Where no majority answers, this member may be the one that it lacks.
     if ! read_members || is_member "$ordinal"; then
         state=existing cluster="$ETCD_NAME=$(peer_url "$ordinal")"
