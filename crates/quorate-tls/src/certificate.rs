@@ -9,7 +9,7 @@ use rustls::{
 use x509_parser::{
     certificate::X509Certificate,
     objects::{oid_registry, oid2sn},
-    oid_registry::Oid,
+    oid_registry::{OID_X509_EXT_EXTENDED_KEY_USAGE, Oid},
     parse_x509_certificate,
     public_key::PublicKey,
     x509::X509Version,
@@ -79,8 +79,12 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Whether the extended key usage, if there is one, allows `purpose`.
+/// Whether the extended key usage allows `purpose`. As in Go, an empty one counts as none.
 pub(crate) fn allows(certificate: &X509Certificate<'_>, purpose: Purpose) -> bool {
+    let extension = certificate.get_extension_unique(&OID_X509_EXT_EXTENDED_KEY_USAGE);
+    if matches!(extension, Ok(Some(extension)) if extension.value == [der::SEQUENCE, 0]) {
+        return true;
+    }
     certificate.extended_key_usage().is_ok_and(|usage| {
         usage.is_none_or(|usage| match purpose {
             Purpose::Client => usage.value.any || usage.value.client_auth,
@@ -91,6 +95,7 @@ pub(crate) fn allows(certificate: &X509Certificate<'_>, purpose: Purpose) -> boo
 
 /// Checks that a certificate may sign others, with `depth` authorities between it and the leaf.
 /// Version 1 cannot say so; `webpki` takes such an issuer from the trusted file only.
+/// As in Go, an empty key usage counts as none.
 pub(crate) fn check_issuer(
     issuer: &X509Certificate<'_>,
     depth: usize,
@@ -100,7 +105,7 @@ pub(crate) fn check_issuer(
     let depth_max = constraints.and_then(|it| it.value.path_len_constraint);
     let cause = if !issuer.is_ca() && issuer.version() != X509Version::V1 {
         "is not an authority (no CA:TRUE)"
-    } else if usage.is_some_and(|usage| !usage.value.key_cert_sign()) {
+    } else if usage.is_some_and(|usage| usage.value.flags != 0 && !usage.value.key_cert_sign()) {
         "lacks the key usage keyCertSign"
     } else if depth_max.is_some_and(|max| depth as u64 > u64::from(max)) {
         "allows no path of this length"

@@ -141,6 +141,16 @@ fn only_authorities_issue() {
 }
 
 #[test]
+fn empty_usage_restricts_nothing() {
+    let key_usage = critical(&[2, 5, 29, 15], vec![3, 1, 0]);
+    let extended_key_usage = critical(&[2, 5, 29, 37], vec![SEQUENCE, 0]);
+    for adjust in [key_usage, extended_key_usage] {
+        let root = Party::new("root", None, authority_and(adjust));
+        Site::new(&[&root], None).call(&[&root.issue("ann", plain)]).unwrap();
+    }
+}
+
+#[test]
 fn constraints_of_the_trusted_authority_hold() {
     let root = Party::new("root", None, |params| {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
