@@ -1,5 +1,7 @@
 //! What comes from the other members.
 
+use std::collections::BTreeMap;
+
 use quorate_host::ServiceMessage;
 use quorate_node::{Admission, DirectoryId, MemberCard, PeerMessage};
 use quorate_raft::NodeId;
@@ -54,6 +56,21 @@ impl Handle {
     /// Where this member is found by the others, `host:port`, as far as it knows.
     pub fn own_address(&self) -> String {
         members::own_address(&self.0)
+    }
+
+    /// The peers of the first start that are still members, at their present addresses. Those of
+    /// the first start may be `http` where the cluster has moved to `https`.
+    ///
+    /// # Errors
+    /// A member has no peer URL.
+    pub fn first_peers(&self) -> anyhow::Result<BTreeMap<NodeId, String>> {
+        let first = self.0.host.identity.peer_addresses()?;
+        let mut listed = members::addresses(&members::list(&self.0));
+        if listed.is_empty() {
+            return Ok(first);
+        }
+        listed.retain(|node, _| first.contains_key(node));
+        Ok(listed)
     }
 
     /// Who the members are, for somebody who is to become one and [joins](crate::join).

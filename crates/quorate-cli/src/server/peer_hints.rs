@@ -5,11 +5,13 @@
 //! answers count only if they carry the cluster's id, so a stale or damaged line does no harm.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+use quorate_host::dial_address;
 use quorate_proto::etcdserverpb::Member;
 use quorate_raft::NodeId;
 use quorate_storage::vfs::{Open, Vfs};
@@ -76,4 +78,34 @@ pub(super) fn read(vfs: &dyn Vfs, data_dir: &Path) -> Vec<String> {
     let bytes = content().unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     text.lines().filter(|line| line.contains("://")).map(str::to_owned).collect()
+}
+
+/// Where to ask: at the URLs of the file, `latest`, and at `older` ones. Once all peers use TLS, an
+/// older URL without it is left out, since anybody could answer there.
+pub(super) fn addresses<'a>(
+    latest: &'a [String],
+    older: impl Iterator<Item = &'a String>,
+) -> BTreeSet<String> {
+    let is_secure = |url: &String| url.starts_with("https://") || url.starts_with("unixs://");
+    let needs_tls = !latest.is_empty() && latest.iter().all(is_secure);
+    let urls = older.filter(|url| !needs_tls || is_secure(url)).chain(latest);
+    urls.map(|url| dial_address(url).to_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_urls_are_not_asked_once_all_peers_use_tls() {
+        let older = ["http://a:1", "https://b:1"].map(str::to_owned);
+        for (latest, asked) in [
+            ("", "a:1 https://b:1"),
+            ("http://c:1 https://d:1", "a:1 c:1 https://b:1 https://d:1"),
+            ("https://a:1", "https://a:1 https://b:1"),
+        ] {
+            let latest: Vec<_> = latest.split_whitespace().map(str::to_owned).collect();
+            assert_eq!(Vec::from_iter(addresses(&latest, older.iter())).join(" "), asked);
+        }
+    }
 }

@@ -16,7 +16,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use quorate_host::{Identity, Remains, address, dial_address};
+use quorate_host::{Identity, Remains, address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
 use quorate_server::{MemberFate, ServerConfig, fate_by};
@@ -178,8 +178,8 @@ impl<'a> Others<'a> {
         let Identity { me, members, .. } = &remains.identity;
         let first = members.values().filter(|one| one.id != *me).flat_map(|one| &one.peer_urls);
         let latest = peer_hints::read(&RealVfs, &config.data_dir);
-        let known = first.chain(config.initial_cluster.values().flatten()).chain(&latest);
-        let addresses = known.map(|url| dial_address(url).to_owned()).collect();
+        let older = first.chain(config.initial_cluster.values().flatten());
+        let addresses = peer_hints::addresses(&latest, older);
         Self { remains, own, addresses, tls: config.peer_tls.as_deref() }
     }
 

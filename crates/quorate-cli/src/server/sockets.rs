@@ -58,7 +58,7 @@ impl PeerSockets {
             card: handle.card(),
             address: handle.own_address(),
             listen: config.listen_peer.clone(),
-            peers: identity.peer_addresses()?,
+            peers: handle.first_peers()?,
             tls: config.peer_tls.clone(),
             limits,
         };

@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{Read, Write},
-    net::{Shutdown, TcpStream},
+    net::{Shutdown, TcpListener, TcpStream},
     os::unix::net::UnixStream,
     path::PathBuf,
     time::Instant,
@@ -240,6 +240,32 @@ fn plain_member_and_tls_member_form_a_cluster() {
     let _members =
         [site.start("a", "unix://@/plain", &a, &more), site.start("b", CLIENT, &b, &more)];
     assert_eq!(ctl_at_last(&site.words("unix://@/plain")[0], &["put", "key", "value"]), "OK\n");
+}
+
+#[test]
+fn peer_that_moved_to_https_is_not_dialled_plainly_after_a_restart() {
+    const PLAIN: &str = "unix://@/plain";
+    let (site, port) = (Site::new(), free_ports());
+    let moving = format!("127.0.0.1:{}", port + 1);
+    let (a, b) = (format!("http://127.0.0.1:{port}"), format!("http://{moving}"));
+    let more = format!("--initial-cluster a={a},b={b}");
+    let (first, second) = (site.start("a", PLAIN, &a, &more), site.start("b", CLIENT, &b, &more));
+    let endpoint = site.words(PLAIN).remove(0);
+    let members = ctl_at_last(&endpoint, &["member", "list"]);
+    let line = members.lines().find(|line| line.contains(&b)).unwrap();
+    let (id, url) = (line.split(',').next().unwrap(), format!("https://{moving}"));
+    ctl_at_last(&endpoint, &["member", "update", id, "--peer-urls", &url]);
+    // The first member has applied the update when it answers a later write.
+    ctl_at_last(&endpoint, &["put", "key", "value"]);
+    assert!(first.end(Signal::TERM).success());
+    drop(second);
+    let listener = TcpListener::bind(&moving).unwrap();
+    let _first = site.start("a", PLAIN, &a, &more);
+    for attempt in listener.incoming().take(4) {
+        let mut record_type = [0];
+        attempt.unwrap().read_exact(&mut record_type).unwrap();
+        assert_eq!(record_type, [22], "a TLS handshake");
+    }
 }
 
 #[test]
