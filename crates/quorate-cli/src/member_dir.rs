@@ -3,7 +3,7 @@
 //! | In the data directory | What |
 //! |---|---|
 //! | `member/quorate/` | the member's files: the server's real data directory |
-//! | `member/snap`, `member/wal` | guard files on which etcd fails to start |
+//! | `member/snap`, `member/wal` | guard files on which etcd fails to start; they end with the token |
 //! | `identity`, `members`, `wal`, `state`, `flight` | links into `member/quorate/`, for release 91dd2a3 |
 //! | `member.token` | equals `member/quorate/token` while `member/` has not been swapped |
 //! | `superseded-N/` | files that a swap made obsolete; never read or removed |
@@ -34,6 +34,7 @@ pub(crate) const MEMBER: &str = "member";
 const HOME: &str = "member/quorate";
 const HOME_DRAFT: &str = "member/quorate.new";
 const TOKEN: &str = "token";
+const TOKEN_BYTES: usize = 17;
 const LINKED_TOKEN: &str = "member.token";
 const SUPERSEDED_DRAFT: &str = "superseded.new";
 const IDENTITY: &str = "identity";
@@ -50,9 +51,23 @@ const ENTRIES: [&str; 9] =
 const LINKED_DIRS: [&str; 3] = ["flight", "wal", "state"];
 const LINKED_FILES: [&str; 2] = ["members", IDENTITY];
 
-/// Whether `dir` holds a member of Quorate, in either layout.
+/// Whether `dir` holds a member of Quorate, in either layout, that [`arrange`] does not supersede.
 pub(crate) fn holds_member(dir: &Path) -> bool {
-    dir.join(HOME).join(IDENTITY).exists() || dir.join(IDENTITY).exists()
+    let (layout, home) = (Layout::of(dir), dir.join(HOME));
+    if home.is_dir() && GUARDS.iter().any(|guard| dir.join(guard).is_file()) {
+        return home.join(IDENTITY).exists() || (layout.is_real(IDENTITY) && !layout.is_swapped());
+    }
+    layout.is_real(IDENTITY) && !layout.has_links()
+}
+
+/// Where the member of `dir`, which may also be a copy of `member/`, has its entry `name`. Changes
+/// nothing, so a server may be running.
+pub(crate) fn find(dir: &Path, name: &str) -> PathBuf {
+    let layout = Layout::of(dir);
+    let is_inside = !layout.has(name) || (layout.is_real(name) && layout.is_swapped());
+    let mut homes = [HOME, "quorate"].into_iter().map(|home| dir.join(home));
+    let home = homes.find(|home| is_inside && home.join(TOKEN).exists());
+    home.as_deref().unwrap_or(dir).join(name)
 }
 
 /// Brings `dir` into the layout above, and returns the directory that a server opens.
@@ -148,6 +163,7 @@ impl<'a> Layout<'a> {
             self.supersede(HOME)?;
         }
         let token = fs::read(home.join(TOKEN)).ok();
+        self.check_guards(token.as_deref())?;
         let is_swapped = match &token {
             Some(token) => fs::read(dir.join(LINKED_TOKEN))? != *token,
             None => self.has_links(),
@@ -156,7 +172,7 @@ impl<'a> Layout<'a> {
         if is_swapped {
             self.real_entries().into_iter().try_for_each(|name| self.supersede(name))?;
         }
-        self.make_guards()?;
+        self.make_guards(token.as_deref().unwrap_or_default())?;
         match token {
             Some(token) if is_swapped => self.write(LINKED_TOKEN, &token)?,
             Some(_) => {}
@@ -211,6 +227,12 @@ impl<'a> Layout<'a> {
         linked().any(|name| self.is_link(name))
     }
 
+    /// Whether the home is another one than the top of the directory was last arranged for.
+    fn is_swapped(&self) -> bool {
+        fs::read(self.dir.join(HOME).join(TOKEN))
+            .is_ok_and(|token| fs::read(self.dir.join(LINKED_TOKEN)).ok() != Some(token))
+    }
+
     fn is_real(&self, name: &str) -> bool {
         self.has(name) && !self.is_link(name)
     }
@@ -235,14 +257,38 @@ impl<'a> Layout<'a> {
         Ok(())
     }
 
-    fn make_guards(&self) -> Result<()> {
+    /// A runbook that copies only `snap` and `wal` has copied no data. `token` is the home's.
+    fn check_guards(&self, token: Option<&[u8]>) -> Result<()> {
+        if token.is_none() && is_flat_member(self.dir) {
+            return Ok(());
+        }
+        // Guards that stayed while only the home was swapped still name the previous one.
+        let previous = token.and_then(|_| fs::read(self.dir.join(LINKED_TOKEN)).ok());
+        for guard in GUARDS {
+            let content = fs::read(self.dir.join(guard)).unwrap_or_default();
+            let named = content.strip_prefix(GUARD_NOTE.as_bytes());
+            // A write that was cut short names no token.
+            let named = named.filter(|it| it.len() == TOKEN_BYTES && it.ends_with(b"\n"));
+            ensure!(
+                named.is_none() || named == token || named == previous.as_deref(),
+                "{} came without its {HOME}, which holds the data: put the whole {MEMBER} in place, or remove {MEMBER} to start empty",
+                self.dir.join(guard).display()
+            );
+        }
+        Ok(())
+    }
+
+    /// `token` is empty until the home exists.
+    fn make_guards(&self, token: &[u8]) -> Result<()> {
         // An import leaves a note under this name.
         if self.dir.join(MEMBER).is_file() {
             self.step("remove", MEMBER, |path| fs::remove_file(path))?;
         }
         self.make_dir(MEMBER)?;
-        let mut missing = GUARDS.into_iter().filter(|guard| !self.has(guard));
-        missing.try_for_each(|guard| self.write(guard, GUARD_NOTE.as_bytes()))
+        let content = [GUARD_NOTE.as_bytes(), token].concat();
+        let is_current = |guard: &str| fs::read(self.dir.join(guard)).is_ok_and(|it| it == content);
+        let mut outdated = GUARDS.into_iter().filter(|guard| !is_current(guard));
+        outdated.try_for_each(|guard| self.write(guard, &content))
     }
 
     /// The tokens match from the moment that the home exists.
@@ -256,7 +302,8 @@ impl<'a> Layout<'a> {
         self.write(LINKED_TOKEN, token.as_bytes())?;
         self.make_dir(HOME_DRAFT)?;
         self.write(&format!("{HOME_DRAFT}/{TOKEN}"), token.as_bytes())?;
-        self.rename(HOME_DRAFT, HOME)
+        self.rename(HOME_DRAFT, HOME)?;
+        self.make_guards(token.as_bytes())
     }
 
     /// Moves a real entry at the top into the home. A directory on another disk stays, and the home

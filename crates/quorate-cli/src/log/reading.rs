@@ -31,7 +31,7 @@ pub(super) struct Owner {
 
 impl Owner {
     pub(super) fn of(directory: &Path) -> Option<Self> {
-        let text = std::fs::read_to_string(directory.join("identity")).ok()?;
+        let text = std::fs::read_to_string(crate::member_dir::find(directory, "identity")).ok()?;
         let value =
             |name: &str| text.lines().find_map(|line| Some(line.strip_prefix(name)?.to_owned()));
         Some(Self { cluster: value("cluster ")?, member: value("member ")? })
@@ -67,7 +67,7 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 /// # Errors
 /// It can't be read at all.
 pub(super) fn read(directory: &Path) -> anyhow::Result<Found> {
-    let wal = directory.join("wal");
+    let wal = crate::member_dir::find(directory, "wal");
     anyhow::ensure!(
         wal.is_dir(),
         "{} has no log: give the --data-dir of a member of Quorate",

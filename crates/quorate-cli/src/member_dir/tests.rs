@@ -47,6 +47,8 @@ fn check(prepare: impl Fn(&Path), served: &str, kept: Option<(&str, &str)>) {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("data");
         prepare(&dir);
+        // The flags are judged before the directory is arranged.
+        assert_eq!(holds_member(&dir), !served.ends_with('-'));
         let left = Cell::new(steps);
         let before_step = || left.get().checked_sub(1).map(|it| left.set(it));
         let before_step = || before_step().ok_or(io::Error::other("crash"));
@@ -89,6 +91,14 @@ fn swapped_member_is_served() {
         swap_in(dir, "b");
     };
     check(only_member, "b b b b", None);
+    let only_home = |dir: &Path| {
+        let beside = dir.with_file_name("beside");
+        arranged(dir, "a");
+        arranged(&beside, "b");
+        fs::remove_dir_all(dir.join(HOME)).unwrap();
+        fs::rename(beside.join(HOME), dir.join(HOME)).unwrap();
+    };
+    check(only_home, "b b b b", None);
 }
 
 #[test]
@@ -130,6 +140,45 @@ fn deleting_snap_and_wal_wipes_the_member() {
     };
     check(without(&GUARDS), "- - - -", Some(("superseded-1/quorate", "a a a a")));
     check(without(&["member/wal"]), "a a a a", None);
+}
+
+#[test]
+fn snap_and_wal_without_their_data_are_refused() {
+    let root = tempfile::tempdir().unwrap();
+    let [used, empty, source] = ["used", "empty", "source"].map(|name| root.path().join(name));
+    arranged(&used, "a");
+    arranged(&source, "b");
+    fs::create_dir_all(empty.join(MEMBER)).unwrap();
+    for dir in [&used, &empty] {
+        for guard in GUARDS {
+            fs::copy(source.join(guard), dir.join(guard)).unwrap();
+        }
+        assert!(arrange(dir).unwrap_err().to_string().contains("came without its member/quorate"));
+    }
+    assert_eq!(read_member(&used), "a a a a");
+    // As a restore into that directory leaves it.
+    write_member(&empty, "c");
+    for _ in 0..2 {
+        assert_eq!(read_member(&arrange(&empty).unwrap()), "c c c c");
+    }
+}
+
+#[test]
+fn entries_are_found_where_a_start_would_take_them() {
+    let root = tempfile::tempdir().unwrap();
+    let [flat, bare, linked] = ["flat", "bare", "linked"].map(|name| root.path().join(name));
+    let identity = |dir: &Path| fs::read_to_string(find(dir, IDENTITY)).unwrap();
+    write_member(&flat, "a");
+    assert_eq!(identity(&flat), "a");
+    swap_in(&flat, "b");
+    assert_eq!(identity(&flat), "b");
+    fs::create_dir(&bare).unwrap();
+    swap_in(&bare, "c");
+    assert_eq!([identity(&bare), identity(&bare.join(MEMBER))], ["c", "c"]);
+    arranged(&linked, "d");
+    assert_eq!(identity(&linked), "d");
+    rewrite(&linked, IDENTITY, "new");
+    assert_eq!(identity(&linked), "new");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The Helm chart's upgrade hook and start script, with shell functions in place of a cluster.
 
-use std::process::Command;
+use std::{fs, os::unix::fs::symlink, process::Command};
 
 /// `quorate` serves the members in `$ALL`, except at the pod `$DOWN`. A wait ends the script.
 const CLUSTER: &str = r#"
@@ -38,26 +38,30 @@ fn upgrade_waits_until_every_remaining_voter_is_healthy() {
     assert_eq!(hook(3, "4"), "removes 4\nremoves 3\n");
 }
 
+/// Whether the start script takes a volume with these files, and the links of a start, for a member's.
+fn is_restart(files: &[&str], has_links: bool) -> bool {
+    let volume = tempfile::tempdir().unwrap();
+    for file in files.iter().map(|file| volume.path().join(file)) {
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, "").unwrap();
+    }
+    for name in ["identity", "flight"].into_iter().filter(|it| has_links && !files.contains(it)) {
+        symlink(format!("member/quorate/{name}"), volume.path().join(name)).unwrap();
+    }
+    let start = include_str!("../../../../packaging/helm/quorate/scripts/start.sh");
+    let (functions, _) = start.split_once("\nrestarts ||").unwrap();
+    let script = format!("read_members() {{ false; }}\npeer_url() {{ :; }}\n{functions}\nrestarts");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &script]).env("ETCD_NAME", "db-0").env("ETCD_DATA_DIR", volume.path());
+    shell.status().unwrap().success()
+}
+
 #[test]
-fn pod_with_its_data_restarts_in_either_layout() {
-    // The script's last lines would become the server.
-    let script = format!(
-        "{CLUSTER}\ntouch() {{ echo \"$state $cluster\"; exit 0; }}\n. \"$0/members.sh\"\n. \"$0/start.sh\""
-    );
-    let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/helm/quorate/scripts");
-    for place in ["", "member/quorate"] {
-        let data = tempfile::tempdir().unwrap();
-        std::fs::create_dir_all(data.path().join(place)).unwrap();
-        std::fs::write(data.path().join(place).join("identity"), "").unwrap();
-        let output = Command::new("sh")
-            .args(["-c", &script, scripts])
-            .envs([("SET_NAME", "db"), ("MEMBERS_DOMAIN", "svc"), ("ALL", "0 1 2"), ("DOWN", "-")])
-            .envs([("ETCDCTL_ENDPOINTS", "http://db:2379"), ("PEER_SCHEME", "http")])
-            .env("ETCD_NAME", "db-1")
-            .env("ETCD_DATA_DIR", data.path())
-            .output()
-            .unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert_eq!(said, "existing db-1=http://db-1.svc:2380\n", "{place:?}");
+fn pod_restarts_only_on_a_volume_whose_member_the_server_keeps() {
+    let whole = ["member/quorate/identity", "member/snap", "member/wal"];
+    assert!(is_restart(&whole, true) && is_restart(&whole, false));
+    assert!(is_restart(&["identity"], false) && is_restart(&["member/snap/db"], true));
+    for wiped in [&[][..], &whole[..1], &["identity"]] {
+        assert!(!is_restart(wiped, true), "{wiped:?}");
     }
 }

@@ -7,9 +7,17 @@ ordinal=${ETCD_NAME##*-}
 has_served=/run/quorate/has-served
 trap 'exit 0' TERM
 
+# Whether the server will find a member on the volume: docs/formats/directory.md.
+holds_member() {
+    if [ -f "$ETCD_DATA_DIR/member/snap" ] || [ -f "$ETCD_DATA_DIR/member/wal" ]; then
+        [ -e "$ETCD_DATA_DIR/member/quorate/identity" ] || [ -e "$ETCD_DATA_DIR/identity" ]
+    else
+        [ -e "$ETCD_DATA_DIR/member/snap/db" ] || { [ -e "$ETCD_DATA_DIR/identity" ] && [ ! -L "$ETCD_DATA_DIR/flight" ]; }
+    fi
+}
+
 restarts() {
-    # The link at the top is missing where only member/ was put back, or a start was cut short.
-    [ -e "$ETCD_DATA_DIR/identity" ] || [ -e "$ETCD_DATA_DIR/member/quorate/identity" ] || return 1
+    holds_member || return 1
     # Where no majority answers, this member may be the one that it lacks.
     if ! read_members || is_member "$ordinal"; then
         state=existing cluster="$ETCD_NAME=$(peer_url "$ordinal")"
