@@ -25,6 +25,11 @@ impl Connections {
     pub(crate) fn is_open(&self, peer: NodeId) -> bool {
         self.0.lock().contains_key(&peer)
     }
+
+    /// Whether what was sent to `peer` at `sent` can still be answered: the connection of that time is still open.
+    pub(crate) fn is_open_since(&self, peer: NodeId, sent: Mono) -> bool {
+        self.0.lock().get(&peer).is_some_and(|since| *since <= sent)
+    }
 }
 
 pub(crate) fn made(shared: &Shared, peer: NodeId) {

@@ -36,6 +36,8 @@ use crate::{
 const COMPARED_MAX: u64 = 4;
 /// How long the hashes of one comparison are waited for.
 const PATIENCE: Duration = Duration::from_mins(2);
+/// The same for a member whose connection was not open all the time since it was asked.
+const PATIENCE_UNCONNECTED: Duration = Duration::from_secs(5);
 
 /// When members compare their hashes. By default never, as in etcd.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -201,7 +203,11 @@ async fn gather(
     for (member, mut answer) in answers {
         let in_time = poll_fn(|cx| {
             let polled = Pin::new(&mut answer).poll(cx);
-            let is_late = polled.is_pending() && shared.host.clock.elapsed(begun) >= PATIENCE;
+            // A question that was lost with its connection must not hold up the next comparisons.
+            let will_answer = member == shared.host.identity.me
+                || shared.connections.is_open_since(member, begun);
+            let patience = if will_answer { PATIENCE } else { PATIENCE_UNCONNECTED };
+            let is_late = polled.is_pending() && shared.host.clock.elapsed(begun) >= patience;
             if is_late { Poll::Ready(Answer::TryAgain) } else { polled }
         });
         if let Answer::Hash(hashed) = in_time.await {

@@ -178,6 +178,19 @@ fn a_member_with_another_history_gets_the_alarm() {
 }
 
 #[test]
+fn lost_question_does_not_hold_up_later_comparisons() {
+    let history_interval = Duration::from_secs(1);
+    let (mut cluster, odd) =
+        diverged(CorruptionChecks { history_interval, ..CorruptionChecks::default() });
+    cluster.cut.insert(odd);
+    cluster.pass_ms(2_000);
+    assert!(!cluster.handle(0).reader().is_corrupt());
+    cluster.cut.clear();
+    cluster.pass_ms(10_000);
+    assert!(cluster.handle(0).reader().is_corrupt());
+}
+
+#[test]
 fn a_member_that_lacks_a_revision_gets_the_alarm() {
     let corruption_checks = CorruptionChecks {
         history_interval: Duration::from_secs(1),
