@@ -34,6 +34,7 @@ impl Core {
             return false;
         }
         lead.lease.follow_quorum(reached);
+        #[cfg(feature = "mutants")]
         if self.config.has(Mutant::LeaseFromAcknowledgement) {
             lead.lease.since = Some(now);
         }

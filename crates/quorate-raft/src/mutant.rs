@@ -5,31 +5,32 @@
 
 /// Declares [`Mutant`]: the name and id of each bug, what is wrong, and who had it or which rule it breaks.
 macro_rules! mutants {
-    ($($name:ident = $id:literal: $title:literal, $source:literal;)*) => {
+    ($($(#[$only:meta])? $name:ident = $id:literal: $title:literal, $source:literal;)*) => {
         /// A historical bug that can be switched on in a core.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mutant {
             $(
                 #[doc = concat!($title, ". Source: ", $source, ".")]
+                $(#[$only])?
                 $name = $id,
             )*
         }
 
         impl Mutant {
             /// Every one, in order of ids.
-            pub const ALL: &[Self] = &[$(Self::$name),*];
+            pub const ALL: &[Self] = &[$($(#[$only])? Self::$name),*];
 
             /// What is wrong, without a full stop.
             pub const fn title(self) -> &'static str {
                 match self {
-                    $(Self::$name => $title,)*
+                    $($(#[$only])? Self::$name => $title,)*
                 }
             }
 
             /// Who had it, or which rule of the paper it breaks.
             pub const fn source(self) -> &'static str {
                 match self {
-                    $(Self::$name => $source,)*
+                    $($(#[$only])? Self::$name => $source,)*
                 }
             }
         }
@@ -96,6 +97,8 @@ mutants! {
     TermUnbounded = 60: "one message uses up the terms", "Quorate";
     WitnessKnowsMost = 61: "a witness gets what no other member has on its disk", "Quorate";
     InheritedLeaseIgnoresOpen = 62: "a new leader reads by its lease past entries that its predecessor may have committed", "LeaseGuard, arXiv 2512.15659";
+    // A released enum is exhaustive, so later bugs exist only where they can be switched on.
+    #[cfg(feature = "mutants")]
     LeaseFromAcknowledgement = 63: "a lease counts from the acknowledgement, not from when its entry was made", "thesis 6.4.1";
 }
 

@@ -60,12 +60,9 @@ const fn of(number: u16, title: &'static str, source: &'static str) -> KnownBug 
 /// All of them: those of the core, of its drivers, and of whole servers.
 pub fn catalogue() -> impl Iterator<Item = KnownBug> {
     // Only a world of whole servers shows what uses up the terms; it is number 222 there, and a lease that
-    // begins too late is 302. Witnesses are the explorer's to judge.
-    let is_for_others = |mutant| {
-        matches!(
-            mutant,
-            Mutant::TermUnbounded | Mutant::LeaseFromAcknowledgement | Mutant::WitnessKnowsMost
-        )
+    // begins too late (63) is 302. Witnesses are the explorer's to judge.
+    let is_for_others = |mutant: Mutant| {
+        matches!(mutant, Mutant::TermUnbounded | Mutant::WitnessKnowsMost) || mutant.id() == 63
     };
     let cores = Mutant::ALL.iter().filter(move |mutant| !is_for_others(**mutant));
     let cores = cores.map(|mutant| of(mutant.id(), mutant.title(), mutant.source()));
