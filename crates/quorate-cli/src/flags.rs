@@ -179,6 +179,11 @@ fn apply_file(
             names.clone_from(items);
         }
     }
+    for (name, value) in environment {
+        if !value.is_empty() && table::flags().all(|flag| variable(flag.name) != *name) {
+            unknown_variable(draft, name)?;
+        }
+    }
     // With a file, etcd advertises its default URL when none is given.
     draft.given.insert("advertise-client-urls");
     for flag in table::flags().map(|flag| flag.name).filter(|flag| *flag != "config-file") {
@@ -196,6 +201,13 @@ fn apply_file(
     Ok(())
 }
 
+/// Warns of a variable that names no setting, or refuses it if it resembles one that must not be lost.
+fn unknown_variable(draft: &mut Draft, name: &str) -> Result<(), String> {
+    let loss = Loss::of_name(name.trim_start_matches("ETCD_"));
+    let hint = table::suggestion(name, variable);
+    draft.unused(loss, format!("{}: no such setting{hint}", secrets::name_only(name)))
+}
+
 fn apply_given(
     draft: &mut Draft,
     given: &Given,
@@ -203,9 +215,7 @@ fn apply_given(
 ) -> Result<(), String> {
     for (name, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
         let Some(flag) = table::flags().find(|flag| variable(flag.name) == *name) else {
-            let loss = Loss::of_name(name.trim_start_matches("ETCD_"));
-            let hint = table::suggestion(name, variable);
-            draft.unused(loss, format!("{}: no such setting{hint}", secrets::name_only(name)))?;
+            unknown_variable(draft, name)?;
             continue;
         };
         let Some(stronger) = given.value(flag.name) else {

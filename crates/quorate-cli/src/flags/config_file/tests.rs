@@ -171,6 +171,8 @@ fn a_restriction_that_would_not_count_stops_the_start() {
         let problem = started(b"name: a", line, &[("ETCD_TRUSTED_CA_FILE", variable)]).unwrap_err();
         assert!(problem.contains("restricts access"), "{problem}");
     }
+    let misspelt = started(b"name: a", "", &[("ETCD_CLIENT_CERT_AUT", "true")]).unwrap_err();
+    assert!(misspelt.contains("restricts access"), "{misspelt}");
     let same = [("ETCD_HOST_WHITELIST", "b, a"), ("ETCD_CLIENT_CERT_AUTH", "0")];
     assert_eq!(started(b"host-whitelist: a,b", "", &same).unwrap().warnings.len(), 2);
     settings(
