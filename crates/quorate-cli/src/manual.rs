@@ -110,7 +110,7 @@ pub(crate) fn print_completion(shell: Shell, mut grammar: Command) -> Result<(),
 
 fn explain(code: Option<&str>) -> Result<(), Failure> {
     let names = || ErrorCode::all().map(|known| known.name.to_owned());
-    let Some(code) = code else { return Ok(output::line(Vec::from_iter(names()).join("\n"))?) };
+    let Some(code) = code else { return Ok(output::line(names().collect::<Vec<_>>().join("\n"))?) };
     let known = ErrorCode::all().find(|known| known.name == code).ok_or_else(|| {
         Failure::Usage(format!("unknown error code {code:?}{}", suggestion(code, names())))
     })?;

@@ -40,14 +40,14 @@ mod members;
 #[path = "programs/process.rs"]
 mod process;
 #[cfg(test)]
+#[path = "programs/promises.rs"]
+mod promises;
+#[cfg(test)]
 #[path = "programs/releases.rs"]
 mod releases;
 #[cfg(test)]
 #[path = "programs/runbooks.rs"]
 mod runbooks;
-#[cfg(test)]
-#[path = "programs/promises.rs"]
-mod promises;
 #[cfg(test)]
 #[path = "programs/server.rs"]
 mod server;

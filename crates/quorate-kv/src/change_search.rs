@@ -121,7 +121,9 @@ impl ChangeSearch {
         let Some((after, mut passed)) = self.in_index.take() else { return Ok(()) };
         if let Some(key) = keys.single() {
             let newest = index::newest(view, key, revision)?;
-            newest.into_iter().for_each(|meta| self.include(meta.rev));
+            if let Some(meta) = newest {
+                self.include(meta.rev);
+            }
             return Ok(());
         }
         let IndexRange { low, high } = IndexRange::new(keys);

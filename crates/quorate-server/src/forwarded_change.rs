@@ -120,7 +120,7 @@ impl ForwardedChange {
         let reader = shared.state.reader.load_full();
         match &self.requester {
             Requester::Client(_) if shared.makes(Bug::ForwardedCallerTrusted) => {
-                self.make(shared, done)
+                self.make(shared, done);
             }
             Requester::Client(caller) => match require_root(&reader, caller.as_ref()) {
                 Ok(()) => self.make(shared, done),

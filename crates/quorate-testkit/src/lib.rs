@@ -6,7 +6,7 @@
 //! `#[test]`:
 //!
 //! ```
-//! use quorate::{SnapshotError, TryStateMachine};
+//! use quorate::{BoxError, TryStateMachine};
 //! use quorate_testkit::{Model, Plan, Random, Test};
 //!
 //! /// A sum that everybody adds to.
@@ -19,10 +19,10 @@
 //!         self.0 += command.len() as u64;
 //!         self.0
 //!     }
-//!     fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+//!     fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
 //!         Ok(self.0.to_le_bytes().to_vec())
 //!     }
-//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
 //!         self.0 = u64::from_le_bytes(snapshot.try_into()?);
 //!         Ok(())
 //!     }

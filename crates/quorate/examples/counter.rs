@@ -6,7 +6,7 @@
 
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 
-use quorate::{Config, SnapshotError, TryStateMachine};
+use quorate::{BoxError, Config, TryStateMachine};
 
 /// What is replicated: a number, and nothing that knows of disks or networks.
 #[derive(Default)]
@@ -22,11 +22,11 @@ impl TryStateMachine for Counter {
         self.0
     }
 
-    fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+    fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
         Ok(self.0.to_le_bytes().to_vec())
     }
 
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
         self.0 = i64::from_le_bytes(snapshot.try_into()?);
         Ok(())
     }

@@ -12,7 +12,7 @@
 
 use std::{collections::BTreeMap, env, error::Error, io};
 
-use quorate::{Config, Member, SnapshotError, TryStateMachine};
+use quorate::{BoxError, Config, Member, TryStateMachine};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
@@ -44,11 +44,11 @@ impl TryStateMachine for Store {
         if done { "ok".to_owned() } else { "no".to_owned() }
     }
 
-    fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+    fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
         Ok(serde_json::to_vec(&self.0)?)
     }
 
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
         self.0 = serde_json::from_slice(snapshot)?;
         Ok(())
     }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Config, SnapshotError, TryStateMachine};
+use quorate::{BoxError, Config, TryStateMachine};
 
 /// Who holds which lock, and the token of the grant.
 #[derive(Default)]
@@ -39,11 +39,11 @@ impl TryStateMachine for Locks {
         }
     }
 
-    fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+    fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
         Ok(serde_json::to_vec(&self.0)?)
     }
 
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
         self.0 = serde_json::from_slice(snapshot)?;
         Ok(())
     }

@@ -13,7 +13,7 @@
 //! run on any executor.
 //!
 //! ```
-//! use quorate::{Config, SnapshotError, TryStateMachine};
+//! use quorate::{Config, BoxError, TryStateMachine};
 //!
 //! #[derive(Default)]
 //! struct Visits(u64);
@@ -24,10 +24,10 @@
 //!         self.0 += 1;
 //!         self.0
 //!     }
-//!     fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+//!     fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
 //!         Ok(self.0.to_le_bytes().to_vec())
 //!     }
-//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
 //!         self.0 = u64::from_le_bytes(snapshot.try_into()?);
 //!         Ok(())
 //!     }
@@ -78,5 +78,5 @@ mod threads;
 
 pub use config::Config;
 pub use error::{Error, FatalError};
-pub use machine::{SnapshotError, StateMachine, TryStateMachine};
+pub use machine::{BoxError, StateMachine, TryStateMachine};
 pub use member::{COMMAND_BYTES_MAX, Member};

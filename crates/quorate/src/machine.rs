@@ -1,7 +1,7 @@
 //! What a program replicates.
 
 /// Why a state machine could not write or read a snapshot. Any error or text converts to it with `?` or `into`.
-pub type SnapshotError = Box<dyn std::error::Error + Send + Sync>;
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A replicated state machine: what every member does with the same commands in the same order.
 ///
@@ -13,7 +13,7 @@ pub type SnapshotError = Box<dyn std::error::Error + Send + Sync>;
 /// Every type with this trait is a [`StateMachine`], which is what [`Config::start`](crate::Config::start) takes.
 ///
 /// ```
-/// use quorate::{SnapshotError, TryStateMachine};
+/// use quorate::{BoxError, TryStateMachine};
 ///
 /// /// A sum that every client adds to.
 /// #[derive(Default)]
@@ -28,11 +28,11 @@ pub type SnapshotError = Box<dyn std::error::Error + Send + Sync>;
 ///         self.0
 ///     }
 ///
-///     fn snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+///     fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
 ///         Ok(self.0.to_le_bytes().to_vec())
 ///     }
 ///
-///     fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+///     fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
 ///         self.0 = i64::from_le_bytes(snapshot.try_into()?);
 ///         Ok(())
 ///     }
@@ -52,14 +52,14 @@ pub trait TryStateMachine: Send + Sync + 'static {
     ///
     /// # Errors
     /// An error ends the member. Its previous snapshot and its log stay, so nothing is lost.
-    fn snapshot(&self) -> Result<Vec<u8>, SnapshotError>;
+    fn snapshot(&self) -> Result<Vec<u8>, BoxError>;
 
     /// Becomes the state of which these bytes were the snapshot, whatever it was before.
     ///
     /// # Errors
     /// Return one for a snapshot that this program cannot read, such as one of a later version: a member that went on with another
     /// state would give wrong answers. The member ends, or does not start, and keeps the snapshot for a program that can read it.
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError>;
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError>;
 }
 
 /// The state machine that a member drives. Implement [`TryStateMachine`], which provides this trait and has the rules for both.
@@ -83,7 +83,7 @@ pub trait StateMachine: Send + Sync + 'static {
     ///
     /// # Errors
     /// As [`TryStateMachine::snapshot`].
-    fn try_snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+    fn try_snapshot(&self) -> Result<Vec<u8>, BoxError> {
         Ok(self.snapshot())
     }
 
@@ -91,7 +91,7 @@ pub trait StateMachine: Send + Sync + 'static {
     ///
     /// # Errors
     /// As [`TryStateMachine::restore`].
-    fn try_restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+    fn try_restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
         self.restore(snapshot);
         Ok(())
     }
@@ -116,11 +116,11 @@ impl<M: TryStateMachine> StateMachine for M {
         }
     }
 
-    fn try_snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
+    fn try_snapshot(&self) -> Result<Vec<u8>, BoxError> {
         TryStateMachine::snapshot(self)
     }
 
-    fn try_restore(&mut self, snapshot: &[u8]) -> Result<(), SnapshotError> {
+    fn try_restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
         TryStateMachine::restore(self, snapshot)
     }
 }

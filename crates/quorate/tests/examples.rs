@@ -22,7 +22,11 @@ fn example(name: &str) -> Command {
         let packages = if is_all { "--workspace" } else { "--package=quorate" };
         cargo.args(["build", "--quiet", packages, "--examples", "--target-dir"]);
         cargo.arg(profile.parent().unwrap());
-        cargo.args(profile.ends_with("release").then_some("--release"));
+        let name = profile.file_name().unwrap();
+        if name != "debug" {
+            cargo.arg("--profile").arg(name);
+        }
+        cargo.args(cfg!(feature = "mutants").then_some("--features=mutants"));
         assert!(cargo.status().unwrap().success());
         profile.join("examples")
     });

@@ -423,14 +423,14 @@ impl quorate::TryStateMachine for Versioned {
         self.count
     }
 
-    fn snapshot(&self) -> Result<Vec<u8>, quorate::SnapshotError> {
+    fn snapshot(&self) -> Result<Vec<u8>, quorate::BoxError> {
         if self.version == 0 {
             return Err("no version".into());
         }
         Ok([&[self.version][..], &self.count.to_le_bytes()].concat())
     }
 
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), quorate::SnapshotError> {
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), quorate::BoxError> {
         self.count = 0;
         if snapshot[0] != self.version {
             return Err(format!("version {} is unknown", snapshot[0]).into());

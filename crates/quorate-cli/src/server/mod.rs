@@ -275,9 +275,13 @@ fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
 #[cfg(feature = "mutants")]
 fn tell_breakable(config: &ServerConfig, metrics: &Metrics) {
     metrics.breakable.set(1);
-    let breaks = format!("{:?}", config.breaks);
+    let quorate_server::Breaks { stale_reads, vote_not_persisted, power_cut, no_fsync, .. } =
+        config.breaks;
     tracing::warn!(
-        breaks,
+        stale_reads,
+        vote_not_persisted,
+        power_cut,
+        no_fsync,
         "a build for tests, which can break its promises: never for data that anybody needs"
     );
 }

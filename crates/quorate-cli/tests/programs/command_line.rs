@@ -21,7 +21,9 @@ fn wrong_use_names_what_is_wrong() {
         ("ctl get a --prefx", "'--prefix'"),
         ("completion tcsh", "bash"),
         ("server --no-such-flag", "unknown flag --no-such-flag"),
+        #[cfg(not(feature = "mutants"))]
         ("server --break=stale-reads", "unknown flag --break"),
+        #[cfg(not(feature = "mutants"))]
         ("server --power-cut=true", "unknown flag --power-cut"),
         ("server --snapshot-count=many", "invalid value \"many\" for --snapshot-count"),
         ("server --config-file /nowhere", "--config-file /nowhere"),

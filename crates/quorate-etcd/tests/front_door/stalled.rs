@@ -155,15 +155,17 @@ async fn a_range_that_is_read_twice_is_the_same_answer_and_keeps_no_turn() {
     let mut client = KvClient::new(home.channel().await);
     for (limit, sort_order) in [(0, 0), (2000, 0), (13, 1), (0, 2)] {
         let request = RangeRequest { limit, sort_order, ..all.clone() };
-        let expected = home.server.reader().range(&request).unwrap();
-        // Both readings have to be of the state before this.
+        // Both readings have to be of one state, the one that the header names. This comes between
+        // them, unless a check of the caller has looked at the state first.
         let later = PutRequest {
             key: "k1500".into(),
             value: format!("{limit}").into(),
             ..PutRequest::default()
         };
         home.server.apply_after_next_read(Command::Put(later));
-        let found = client.range(request).await.unwrap().into_inner();
+        let found = client.range(request.clone()).await.unwrap().into_inner();
+        let revision = found.header.as_ref().unwrap().revision;
+        let expected = home.server.reader().range(&RangeRequest { revision, ..request }).unwrap();
         assert_eq!((found.more, found.count), (expected.more, expected.count));
         assert!(found.kvs == expected.kvs, "limit {limit}, order {sort_order}");
     }

@@ -132,7 +132,7 @@ impl WatchHub {
             };
             match self.surveyed.take() {
                 Some((of, streams)) if of == revision.revision => {
-                    streams.into_iter().for_each(concern)
+                    streams.into_iter().for_each(concern);
                 }
                 _ if self.watchers > 0 => self.interest.visit_any(revision.keys(), concern),
                 _ => {}

@@ -50,8 +50,9 @@ fn id(cluster: &Cluster, number: usize) -> u64 {
 
 #[track_caller]
 fn denial<T: std::fmt::Debug>(outcome: Result<T, ServerError>) -> AuthError {
-    let Err(ServerError::Request(RequestError::Auth(why))) = outcome else {
-        panic!("the caller was not refused: {outcome:?}")
+    let error = outcome.unwrap_err();
+    let ServerError::Request(RequestError::Auth(why)) = error else {
+        panic!("the caller was not refused: {error:?}")
     };
     why
 }

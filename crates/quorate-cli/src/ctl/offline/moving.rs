@@ -61,6 +61,7 @@ pub(super) struct ExportArgs {
     etcd_version: Option<String>,
 }
 
+#[allow(clippy::large_enum_variant, reason = "an import makes one")]
 enum Source {
     File(Database),
     Directory(EtcdDir),
