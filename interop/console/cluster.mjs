@@ -118,7 +118,7 @@ export const monitoring = {
         try {
           await tab.seeRow("Groups", /^Group 0 .* 1$/);
           await tab.seeRow("Replicas", /^old Leader .* sending to/);
-          await tab.seeRow("Replicas", / Learner .* receiving from old/);
+          await tab.seeRow("Replicas", / Catching up .* receiving from old/);
         } finally {
           await tab.page.goto(demo.console);
         }

@@ -160,7 +160,7 @@ export default {
     await demo.put("/large/f", large("needle"));
     await tab.page.evaluate(() => {
       const parse = JSON.parse;
-      JSON.parse = (text) => ((window.longest = Math.max(window.longest ?? 0, text.length)), parse(text));
+      JSON.parse = (text, reviver) => ((window.longest = Math.max(window.longest ?? 0, text.length)), parse(text, reviver));
     });
     await tab.open("keys", { prefix: "/large/", search: "needle", values: "on" });
     await tab.see("1 found in 21 keys");
