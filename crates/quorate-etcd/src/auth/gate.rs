@@ -75,7 +75,12 @@ impl<B: Backend> Front<B> {
 
     /// The same once more, for a call whose message came later than its headers.
     pub(crate) async fn enter_again(&self, method: Method) -> Result<(), ServerError> {
-        self.check_token()?;
+        // A token that means what it meant is judged where it is without a wait, so that the
+        // error of a request with several faults does not depend on how its frames arrive.
+        let owner = self.token.as_ref().map(|token| self.owner(&self.backend.reader(), token));
+        if owner.is_some() && owner != self.caller {
+            self.check_token()?;
+        }
         self.enter(method).await
     }
 

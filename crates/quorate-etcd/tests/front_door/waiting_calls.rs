@@ -91,6 +91,26 @@ async fn every_method_checks_its_caller_when_the_message_arrives() {
 }
 
 #[tokio::test]
+async fn late_message_with_a_bad_token_is_validated_first() {
+    let home = home();
+    // The read is the look at the token; the command changes nothing.
+    home.server.apply_after_next_read(by_root(AuthChange::Enable(true)));
+    let mut client = tonic::client::Grpc::new(home.channel().await);
+    client.ready().await.unwrap();
+    let (message, held) = mpsc::channel(1);
+    let mut request = tonic::Request::new(ReceiverStream::new(held));
+    request.metadata_mut().insert("token", "bad".parse().unwrap());
+    let call = client.streaming(request, "/etcdserverpb.KV/Put".parse().unwrap(), Raw);
+    let send_late = async {
+        home.server.applied_after_read().await;
+        message.send(Vec::new()).await.unwrap();
+        drop(message);
+    };
+    let (answer, ()) = tokio::join!(call, send_late);
+    assert_eq!(answer.err().unwrap().message(), "etcdserver: key is not provided");
+}
+
+#[tokio::test]
 async fn snapshot_checks_its_caller_after_the_queue_and_at_each_piece() {
     let (server, front) = administrator(Limits { snapshots_max: 1, ..Limits::default() });
     let mut first = snapshot(&front, pb::SnapshotRequest {}).await.unwrap();
