@@ -319,7 +319,8 @@ impl World {
                 Ok(())
             }
         };
-        if side == Side::Apply && one.disk.counts().syncs > calls.syncs {
+        let has_synced_state = side == Side::Apply && one.disk.counts().syncs > calls.syncs;
+        if has_synced_state {
             running.hang(now + busy_ns);
         }
         let installs = running.raft.is_installing();
@@ -330,6 +331,9 @@ impl World {
                 }
                 self.maybe_cut_install(member, installs);
                 self.settle(member)?;
+                if installs && has_synced_state && self.aims_at_installs() {
+                    self.crash_if_up(member);
+                }
                 self.maybe_restart_at_membership(member)
             }
             Err(error) => self.stopped(member, &error),
