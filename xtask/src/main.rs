@@ -1,13 +1,15 @@
-//! Development tasks: `cargo xtask check | fix | promise | test | ci | mutate | codegen`.
+//! Development tasks: `cargo xtask check | folders | fix | promise | test | ci | mutate | codegen`.
 //!
 //! `check` only reads; `fix` writes. Each check has a file: [`walls`] for what a crate may know, [`purity`] for what pure
 //! code may touch, [`tidy`] for what a reviewer would otherwise say twice, [`pages`] for what pages and code say of each other,
-//! [`names`] for one word for one thing, [`api`] for what other programs can name. Nothing is to be installed beyond Rust.
+//! [`names`] for one word for one thing, [`folders`] for import cycles inside a crate,
+//! [`api`] for what other programs can name. Nothing is to be installed beyond Rust.
 
 #![allow(clippy::print_stdout, reason = "a tool for a terminal says what it does")]
 
 mod api;
 mod cargo;
+mod folders;
 mod links;
 mod mutate;
 mod names;
@@ -24,7 +26,8 @@ use anyhow::{Result, bail};
 
 const USAGE: &str = "Usage: cargo xtask <task>
 
-  check [NAME...]  Read only: walls, purity, tidy, names, pages, locks, fmt, package, api, clippy, doc; with --codegen also whether generated code is current
+  check [NAME...]  Read only: walls, folders, purity, tidy, names, pages, locks, fmt, package, api, clippy, doc; with --codegen also whether generated code is current
+  folders CRATE    Print the imports between the top-level modules of a crate, and refuse a cycle
   fix              Format, apply what clippy can, and list the libraries' public API in docs/api
   promise          For a release: add the libraries' public API to what later commits must keep, docs/api/released.txt
   test             All tests that need only Rust and a C compiler
@@ -39,8 +42,9 @@ struct Check {
 }
 
 /// From the quickest to the slowest.
-const CHECKS: [Check; 11] = [
+const CHECKS: [Check; 12] = [
     Check { name: "walls", run: walls::check },
+    Check { name: "folders", run: folders::check },
     Check { name: "purity", run: purity::check },
     Check { name: "tidy", run: tidy::check },
     Check { name: "names", run: names::check },
@@ -71,6 +75,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     let (task, rest) = arguments.split_first().map_or(("", arguments), |(task, rest)| (task, rest));
     match task {
         "check" => check(rest),
+        "folders" => folders::show(rest),
         "fix" => cargo::fix().and_then(|()| api::write()),
         "promise" => api::release(),
         "test" => cargo::test(rest),

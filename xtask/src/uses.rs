@@ -2,6 +2,11 @@
 
 /// Every path that a `use` in these lines brings in, with the line where its declaration begins.
 pub(crate) fn paths(lines: &[(usize, &str)]) -> Vec<(usize, String)> {
+    imports(lines).into_iter().map(|(line, path, _)| (line, path)).collect()
+}
+
+/// As [`paths`], each with the name that the declaration gives it.
+pub(crate) fn imports(lines: &[(usize, &str)]) -> Vec<(usize, String, String)> {
     let mut paths = Vec::new();
     let mut open: Option<(usize, String)> = None;
     for (number, line) in lines {
@@ -11,7 +16,9 @@ pub(crate) fn paths(lines: &[(usize, &str)]) -> Vec<(usize, String)> {
         let part = if text.is_empty() { declaration(line).unwrap_or(line) } else { line };
         text.push_str(part);
         match text.split_once(';') {
-            Some((tree, _)) => flatten("", tree, &mut |path| paths.push((number, path))),
+            Some((tree, _)) => {
+                flatten("", tree, &mut |path, name| paths.push((number, path, name)));
+            }
             None => open = Some((number, text)),
         }
     }
@@ -28,11 +35,13 @@ fn declaration(line: &str) -> Option<&str> {
     line.strip_prefix("use ")
 }
 
-fn flatten(prefix: &str, tree: &str, found: &mut impl FnMut(String)) {
+fn flatten(prefix: &str, tree: &str, found: &mut impl FnMut(String, String)) {
     let tree = tree.trim();
     let Some((head, group)) = tree.split_once('{') else {
-        let name = tree.split(" as ").next().unwrap_or_default().trim();
-        return found(join(prefix, name));
+        let mut parts = tree.split(" as ").map(str::trim);
+        let path = join(prefix, parts.next().unwrap_or_default());
+        let name = parts.next().or_else(|| path.rsplit("::").next()).unwrap_or_default().to_owned();
+        return found(path, name);
     };
     let prefix = join(prefix, head.trim().trim_end_matches("::"));
     let group = group.strip_suffix('}').unwrap_or(group);
