@@ -1,4 +1,4 @@
-//! Writes `quorate-proto`'s Rust code from its protocol definitions, or with `--check` says whether it is current.
+//! Writes the Rust code of `quorate-proto` and `quorate-kvproto` from their protocol definitions, or with `--check` says whether it is current.
 //!
 //! Messages go to `src/generated/*.rs`; clients, which need tonic, go to `*.grpc.rs` beside them; tables that describe
 //! both go to `schema.rs`.
@@ -23,11 +23,32 @@ const FILES: [&str; 7] = [
     "quorate/upgrade.proto",
 ];
 
+/// The files of `quorate-kvproto` that import all its others.
+const KVPROTO_FILES: [&str; 2] = ["tikvpb.proto", "keyspacepb.proto"];
+
+/// The messages of `kvrpcpb` whose field `error` is a `KeyError`, which is large and rare.
+const WITH_KEY_ERROR: [&str; 13] = [
+    "BatchGetResponse",
+    "BatchRollbackResponse",
+    "CheckSecondaryLocksResponse",
+    "CheckTxnStatusResponse",
+    "CleanupResponse",
+    "CommitResponse",
+    "GCResponse",
+    "GetResponse",
+    "KvPair",
+    "ResolveLockResponse",
+    "ScanLockResponse",
+    "ScanResponse",
+    "TxnHeartBeatResponse",
+];
+
 fn main() -> Result<()> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/quorate-proto");
-    let fresh = generate(&root)?;
-    let home = root.join("src/generated");
-    if std::env::args().any(|argument| argument == "--check") { check(&home, &fresh) } else { write(&home, &fresh) }
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
+    let finish = if std::env::args().any(|argument| argument == "--check") { check } else { write };
+    let (etcd, tikv) = (crates.join("quorate-proto"), crates.join("quorate-kvproto"));
+    finish(&etcd.join("src/generated"), &generate(&etcd)?)?;
+    finish(&tikv.join("src/generated"), &generate_kvproto(&tikv)?)
 }
 
 /// File name to content.
@@ -60,6 +81,18 @@ fn generate(root: &Path) -> Result<Generated> {
     generated.extend(read(&services, ".grpc.rs")?);
     generated.insert("schema.rs".to_owned(), schema::tables(&descriptors)?);
     Ok(generated)
+}
+
+fn generate_kvproto(root: &Path) -> Result<Generated> {
+    let descriptors = protox::compile(KVPROTO_FILES, [root.join("proto")]).context("compile kvproto")?;
+    let messages = temporary("kvproto")?;
+    let mut config = prost_build::Config::new();
+    config.bytes(["."]).btree_map(["."]).boxed("region_error").out_dir(&messages);
+    for message in WITH_KEY_ERROR {
+        config.boxed(format!(".kvrpcpb.{message}.error"));
+    }
+    config.compile_fds(descriptors).context("generate kvproto's messages")?;
+    read(&messages, ".rs")
 }
 
 fn temporary(name: &str) -> Result<PathBuf> {

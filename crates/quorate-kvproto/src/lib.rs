@@ -1,0 +1,69 @@
+//! TiKV's and PD's protocols: the messages that a server needs, as plain values.
+//!
+//! Names and numbers are those of [kvproto](https://github.com/pingcap/kvproto) (Apache-2.0).
+//! `proto/` keeps the messages and fields that Quorate uses; a decoder skips the others. In
+//! `BatchCommands`, a request that is not served is opaque bytes under its own number.
+//!
+//! Keys and values are `Bytes`. A `region_error`, and a single `KeyError` named `error`, are boxed,
+//! so that a successful response and each pair of a scan stay small.
+//!
+//! `xtask/codegen` writes everything under `generated`; a normal build needs no protobuf compiler.
+
+pub mod methods;
+
+/// Modules of generated code, which is exempt from lints.
+macro_rules! generated {
+    ($($(#[$about:meta])* $name:ident = $file:literal;)*) => {$(
+        $(#[$about])*
+        #[allow(
+            missing_docs,
+            unused_qualifications,
+            clippy::all,
+            clippy::pedantic,
+            clippy::allow_attributes_without_reason,
+            reason = "generated code"
+        )]
+        pub mod $name {
+            include!(concat!("generated/", $file));
+        }
+    )*};
+}
+
+generated! {
+    /// An edge of the wait-for graph.
+    deadlock = "deadlock.rs";
+    /// Region errors.
+    errorpb = "errorpb.rs";
+    /// Keyspaces of API V2.
+    keyspacepb = "keyspacepb.rs";
+    /// Raw and transactional requests and responses.
+    kvrpcpb = "kvrpcpb.rs";
+    /// Stores, regions and peers.
+    metapb = "metapb.rs";
+    /// PD's requests and responses.
+    pdpb = "pdpb.rs";
+    /// The messages of the `BatchCommands` stream.
+    tikvpb = "tikvpb.rs";
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use crate::{
+        kvrpcpb::KvPair,
+        tikvpb::batch_commands_request::{Request, request::Cmd},
+    };
+
+    #[test]
+    fn an_unserved_batch_command_keeps_its_bytes() {
+        // Field 22, the coprocessor's request, with two bytes.
+        let request = Request::decode(&[0xb2, 0x01, 2, 0x10, 103][..]).unwrap();
+        assert_eq!(request.cmd, Some(Cmd::Coprocessor(vec![0x10, 103].into())));
+    }
+
+    #[test]
+    fn a_pair_has_no_room_for_an_inline_error() {
+        assert!(size_of::<KvPair>() <= 80);
+    }
+}
