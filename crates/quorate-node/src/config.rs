@@ -1,6 +1,6 @@
 //! The settings and limits of a node and of its groups, all named.
 
-use crate::CommandPort;
+use crate::command::CommandPort;
 
 /// The settings of one node; the same for all of its groups.
 #[derive(Clone, Debug)]

@@ -14,51 +14,35 @@
 //! What this crate does not know: what commands mean, clocks, files, sockets, threads, and whether a change of the members is
 //! wise.
 
-mod admission;
-mod agenda;
-mod batch;
-mod budget;
-mod cache;
-mod carry;
-mod changes;
+mod api;
+mod command;
 mod config;
-mod cutting;
-mod envelope;
 mod group;
-mod holds;
-mod inbox;
-mod liveness;
-mod log_store;
-mod memory_log;
+mod log;
 mod node;
-mod node_effects;
-mod node_event;
-mod pace;
-mod peer_message;
-mod proposals;
-mod reads;
-mod roster;
-mod seat;
-mod start;
+mod peers;
+mod requests;
 #[cfg(feature = "serde")]
-mod text;
+mod serde_base64;
+mod sharing;
 mod throttle;
-mod unwritten;
 
-pub use admission::CommandPort;
-pub use changes::{ChangeAnswer, ChangeError, MembershipChange};
-pub use config::{GroupConfig, NodeConfig};
-pub use envelope::{ENVELOPE_BYTES, ENVELOPE_VERSION, Envelope, EnvelopeError};
-pub use log_store::{Entry, LogError, LogRecord, LogStore};
-pub use memory_log::{GroupLog, MemoryLogStore};
-pub use node::{AddGroupError, Node, Progress};
-pub use node_effects::{
+pub use api::Progress;
+pub use api::{
     Answer, Apply, NodeEffects, NodeIo, ProposeError, REMOVED, ReadAnswer, Refused, RoleChange,
-    SnapshotOrder, Unreadable,
+    SnapshotOrder,
 };
-pub use node_event::{NodeEvent, Proposal, Scope};
-pub use pace::Pace;
-pub use peer_message::{PeerMessage, SnapshotProgress};
-pub use roster::{Acquaintance, Admission, DirectoryId, MemberCard, Roster};
-pub use start::{GroupStart, StateApart};
+pub use api::{ChangeAnswer, ChangeError, MembershipChange};
+pub use api::{NodeEvent, Proposal, Scope};
+pub use command::CommandPort;
+pub use command::Unreadable;
+pub use command::{ENVELOPE_BYTES, ENVELOPE_VERSION, Envelope, EnvelopeError};
+pub use config::{GroupConfig, NodeConfig};
+pub use group::{GroupStart, StateApart};
+pub use log::{Entry, LogError, LogRecord, LogStore};
+pub use log::{GroupLog, MemoryLogStore};
+pub use node::{AddGroupError, Node};
+pub use peers::Pace;
+pub use peers::{Acquaintance, Admission, DirectoryId, MemberCard, Roster};
+pub use peers::{PeerMessage, SnapshotProgress};
 pub use throttle::Throttle;

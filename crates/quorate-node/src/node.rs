@@ -3,18 +3,17 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_raft::{Broken, Core, EntryId, GroupId, Index, Mono, NodeId, RecoverError, Role, View};
+use quorate_raft::{Broken, Core, EntryId, GroupId, Mono, NodeId, RecoverError, Role, View};
 
-use crate::agenda::Agenda;
-use crate::budget::{Amounts, Budget};
-use crate::group::{Group, Round};
-use crate::liveness::Liveness;
-use crate::node_effects::REMOVED;
-use crate::seat::{Rest, Seat};
-use crate::{
-    Answer, ChangeAnswer, ChangeError, GroupStart, LogStore, NodeConfig, NodeEffects, NodeEvent,
-    NodeIo, PeerMessage, ProposeError, ReadAnswer,
+use crate::api::{
+    Answer, ChangeAnswer, ChangeError, NodeEffects, NodeEvent, NodeIo, Progress, ProposeError,
+    REMOVED, ReadAnswer,
 };
+use crate::config::NodeConfig;
+use crate::group::{Group, GroupSlot, GroupStart, HibernatedGroup, Round};
+use crate::log::LogStore;
+use crate::peers::{Liveness, PeerMessage};
+use crate::sharing::{Amounts, Budget, Scheduler};
 
 /// Drives the groups of one node. Neither clock nor disk nor network: time, log and messages are arguments.
 ///
@@ -22,19 +21,19 @@ use crate::{
 /// that was queued while the disk was busy becomes one batch that way.
 #[derive(Debug)]
 pub struct Node {
-    groups: BTreeMap<GroupId, Seat>,
+    groups: BTreeMap<GroupId, GroupSlot>,
     /// Groups whose removal is not durable yet.
     leaving: BTreeSet<GroupId>,
-    agenda: Agenda,
+    scheduler: Scheduler,
     liveness: Liveness,
     /// Groups whose core somebody looked at since the last round.
-    looked_at: RefCell<Vec<GroupId>>,
-    common: Common,
+    unpacked: RefCell<Vec<GroupId>>,
+    shared: NodeShared,
 }
 
-/// What all groups have in common.
+/// What all groups have in shared.
 #[derive(Debug)]
-struct Common {
+struct NodeShared {
     config: NodeConfig,
     budget: Budget,
     /// The newest version of commands that every member can apply.
@@ -49,7 +48,7 @@ struct Call<'a> {
     out: &'a mut NodeEffects,
 }
 
-impl Common {
+impl NodeShared {
     /// Lets a group do something, within its part of the limits.
     fn visit(
         &mut self,
@@ -108,7 +107,7 @@ impl Node {
         now: Mono,
         seed: u64,
     ) -> Result<Self, AddGroupError> {
-        let common = Common {
+        let shared = NodeShared {
             budget: Budget::new(&config),
             config,
             command_version: 0,
@@ -117,10 +116,10 @@ impl Node {
         let mut node = Self {
             groups: BTreeMap::new(),
             leaving: BTreeSet::new(),
-            agenda: Agenda::default(),
+            scheduler: Scheduler::default(),
             liveness: Liveness::default(),
-            looked_at: RefCell::default(),
-            common,
+            unpacked: RefCell::default(),
+            shared,
         };
         for start in groups {
             node.add_group(start, now, seed)?;
@@ -147,12 +146,12 @@ impl Node {
         if self.leaving.contains(&id) {
             return Err(AddGroupError::Leaving(id));
         }
-        let Common { config, budget, .. } = &mut self.common;
+        let NodeShared { config, budget, .. } = &mut self.shared;
         let group = Group::recover(&config.raft, start, now, seed ^ id.0.rotate_left(32));
         let mut group = group.map_err(|source| AddGroupError::Recover { group: id, source })?;
         let deadline = group.next_deadline(config);
-        self.agenda.visited(id, &mut group.slot, deadline, false);
-        self.groups.insert(id, Seat::AtHand(Box::new(group)));
+        self.scheduler.visited(id, &mut group.schedule, deadline, false);
+        self.groups.insert(id, GroupSlot::Active(Box::new(group)));
         budget.share_among(self.groups.len());
         Ok(())
     }
@@ -165,15 +164,15 @@ impl Node {
     /// old one may still be on their way.
     pub fn remove_group(&mut self, group: GroupId, out: &mut NodeEffects) -> bool {
         let Some(removed) = self.groups.remove(&group) else { return false };
-        self.common.budget.share_among(self.groups.len());
+        self.shared.budget.share_among(self.groups.len());
         match removed {
-            Seat::PutAway(_) => self.liveness.woke(),
-            Seat::AtHand(removed) => {
+            GroupSlot::Hibernated(_) => self.liveness.woke(),
+            GroupSlot::Active(removed) => {
                 if removed.is_quiet {
                     self.liveness.woke();
                 }
-                self.agenda.forget(group, &removed.slot);
-                self.common.budget.count(&removed.counted, &Amounts::default());
+                self.scheduler.forget(group, &removed.schedule);
+                self.shared.budget.count(&removed.counted, &Amounts::default());
                 removed.close(out);
             }
         }
@@ -197,10 +196,10 @@ impl Node {
     ) {
         let mut call = Call { now, log, out };
         self.watch_nodes(&event, &mut call);
-        if let Some(group) = event_group(&event) {
+        if let Some(group) = event.group() {
             self.step_group(group, event, &mut call);
         } else if let NodeEvent::CommandVersion { version } = event {
-            self.common.command_version = version;
+            self.shared.command_version = version;
         } else {
             for group in self.concerned(&event, now) {
                 self.step_group(group, event.clone(), &mut call);
@@ -211,27 +210,27 @@ impl Node {
     /// Ends a round: what was queued becomes batches. Call it before carrying out the effects. Its work is in proportion to the
     /// groups that were told something.
     pub fn finish(&mut self, now: Mono, log: &mut dyn LogStore, out: &mut NodeEffects) {
-        for id in self.looked_at.take() {
-            self.groups.get_mut(&id).into_iter().for_each(Seat::forget_look);
+        for id in self.unpacked.take() {
+            self.groups.get_mut(&id).into_iter().for_each(GroupSlot::drop_unpacked_core);
         }
         let mut call = Call { now, log, out };
-        for id in self.agenda.take_ready() {
-            let Some(Seat::AtHand(group)) = self.groups.get_mut(&id) else { continue };
-            self.common.visit(group, &mut call, Group::finish);
-            let deadline = group.next_deadline(&self.common.config);
+        for id in self.scheduler.take_ready() {
+            let Some(GroupSlot::Active(group)) = self.groups.get_mut(&id) else { continue };
+            self.shared.visit(group, &mut call, Group::finish);
+            let deadline = group.next_deadline(&self.shared.config);
             let waits_for_log = group.waits_for_log();
             if group.lacks_room {
-                self.agenda.found_no_room(id);
+                self.scheduler.found_no_room(id);
             }
-            self.agenda.visited(id, &mut group.slot, deadline, waits_for_log);
-            self.rest(id, now);
+            self.scheduler.visited(id, &mut group.schedule, deadline, waits_for_log);
+            self.update_hibernation(id, now);
         }
     }
 
     /// Counts a group that fell silent, or woke, and puts it away if it waits for nothing.
-    fn rest(&mut self, id: GroupId, now: Mono) {
-        let Some(seat) = self.groups.get_mut(&id) else { return };
-        let Seat::AtHand(group) = seat else { return };
+    fn update_hibernation(&mut self, id: GroupId, now: Mono) {
+        let Some(slot) = self.groups.get_mut(&id) else { return };
+        let GroupSlot::Active(group) = slot else { return };
         let view = group.core.view();
         match (std::mem::replace(&mut group.is_quiet, view.is_quiet), view.is_quiet) {
             (true, false) => self.liveness.woke(),
@@ -243,43 +242,43 @@ impl Node {
         }
         if view.is_quiet
             && group.is_idle()
-            && let Some(rest) = Rest::of(group)
+            && let Some(hibernated) = HibernatedGroup::of(group)
         {
-            self.common.budget.count(&group.counted, &Amounts::default());
-            *seat = Seat::PutAway(Box::new(rest));
+            self.shared.budget.count(&group.counted, &Amounts::default());
+            *slot = GroupSlot::Hibernated(Box::new(hibernated));
         }
     }
 
     /// Quiet groups rely on the nodes that their members are on.
     fn watch_nodes(&mut self, event: &NodeEvent, call: &mut Call<'_>) {
-        let raft = &self.common.config.raft;
+        let raft = &self.shared.config.raft;
         if let NodeEvent::Peer { from, .. } = event {
             if self.liveness.heard(*from, call.now) {
-                self.tell_of(*from, true, call);
+                self.notify_peer_liveness(*from, true, call);
             }
         } else if let NodeEvent::Wake = event {
             let silent = self.liveness.newly_silent(call.now, raft);
             let told = self.liveness.due_to_tell(call.now, raft);
             call.out.send.extend(told.into_iter().map(|node| (node, PeerMessage::Alive)));
             for node in silent {
-                self.tell_of(node, false, call);
+                self.notify_peer_liveness(node, false, call);
             }
         }
     }
 
     /// A node is silent, or is heard again.
-    fn tell_of(&mut self, node: NodeId, is_back: bool, call: &mut Call<'_>) {
-        let concerned = self.groups.iter().filter(|(_, seat)| seat.is_concerned(node, is_back));
+    fn notify_peer_liveness(&mut self, node: NodeId, is_back: bool, call: &mut Call<'_>) {
+        let concerned = self.groups.iter().filter(|(_, slot)| slot.is_concerned(node, is_back));
         let concerned: Vec<GroupId> = concerned.map(|(id, _)| *id).collect();
         for id in concerned {
-            self.visit(id, call, |group, round| group.hear_of(node, is_back, round));
+            self.visit(id, call, |group, round| group.on_peer_liveness(node, is_back, round));
         }
     }
 
     /// When [`NodeEvent::Wake`] is due at the latest, as of the end of the last round; a moment in the past means at once.
     pub fn next_deadline(&self) -> Option<Mono> {
-        let nodes = self.liveness.next_deadline(&self.common.config.raft);
-        [self.agenda.next_deadline(), nodes].into_iter().flatten().min()
+        let nodes = self.liveness.next_deadline(&self.shared.config.raft);
+        [self.scheduler.next_deadline(), nodes].into_iter().flatten().min()
     }
 
     fn step_group(&mut self, id: GroupId, event: NodeEvent, call: &mut Call<'_>) {
@@ -299,13 +298,13 @@ impl Node {
         call: &mut Call<'_>,
         act: impl FnOnce(&mut Group, &mut Round<'_>),
     ) {
-        let Some(seat) = self.groups.get_mut(&id) else { return };
-        let Some(group) = seat.at_hand(id, &self.common.config.raft) else {
+        let Some(slot) = self.groups.get_mut(&id) else { return };
+        let Some(group) = slot.activate(id, &self.shared.config.raft) else {
             call.out.broken.get_or_insert((id, Broken("a quiet core can be read again")));
             return;
         };
-        self.common.visit(group, call, act);
-        self.agenda.mark_ready(id, &mut group.slot);
+        self.shared.visit(group, call, act);
+        self.scheduler.mark_ready(id, &mut group.schedule);
     }
 
     /// The groups that an event is for that names none.
@@ -315,10 +314,10 @@ impl Node {
         | NodeEvent::PeerGone { node } = event
         {
             let is_back = matches!(event, NodeEvent::PeerUp { .. });
-            let groups = self.groups.iter().filter(|(_, seat)| seat.is_concerned(*node, is_back));
+            let groups = self.groups.iter().filter(|(_, slot)| slot.is_concerned(*node, is_back));
             groups.map(|(id, _)| *id).collect()
         } else if let NodeEvent::Wake = event {
-            self.agenda.due(now)
+            self.scheduler.due(now)
         } else {
             Vec::new()
         }
@@ -331,12 +330,12 @@ impl Node {
 
     /// The part that this node plays in `group`. Cheaper to ask for than [`Node::view`], where groups are quiet.
     pub fn role(&self, group: GroupId) -> Option<Role> {
-        self.groups.get(&group).map(Seat::role)
+        self.groups.get(&group).map(GroupSlot::role)
     }
 
     /// What tells this run of the process from others.
     pub fn incarnation(&self) -> u64 {
-        self.common.config.incarnation
+        self.shared.config.incarnation
     }
 
     /// The first entry of each term in the log of `group`, in order.
@@ -345,11 +344,11 @@ impl Node {
     }
 
     fn core(&self, group: GroupId) -> Option<&Core> {
-        let seat = self.groups.get(&group)?;
-        if let Seat::PutAway(_) = seat {
-            self.looked_at.borrow_mut().push(group);
+        let slot = self.groups.get(&group)?;
+        if let GroupSlot::Hibernated(_) = slot {
+            self.unpacked.borrow_mut().push(group);
         }
-        seat.core(&self.common.config.raft)
+        slot.core(&self.shared.config.raft)
     }
 
     /// Checks the invariants of the core of `group` as it is now, and with a flight recorder those since its last check as well. Takes
@@ -358,7 +357,7 @@ impl Node {
     /// # Errors
     /// Which one does not hold: a defect of the core. The node must stop.
     pub fn check(&mut self, group: GroupId) -> Result<(), Broken> {
-        if let Some(Seat::AtHand(group)) = self.groups.get_mut(&group)
+        if let Some(GroupSlot::Active(group)) = self.groups.get_mut(&group)
             && let Some(recorder) = &mut group.recorder
         {
             return recorder.check(&group.core);
@@ -369,31 +368,14 @@ impl Node {
     /// The flight recording of `group`: what its core was told of late, as a file for `quorate-sim replay`. `None` if there is no
     /// such group, or no recorder. May be called at any time, also from a panic in the middle of a step.
     pub fn recording(&self, group: GroupId) -> Option<Vec<u8>> {
-        let Seat::AtHand(found) = self.groups.get(&group)? else { return None };
+        let GroupSlot::Active(found) = self.groups.get(&group)? else { return None };
         Some(found.recorder.as_ref()?.recording(group))
     }
 
     /// How far the log of `group` is committed, as far as this node gave it out, and applied.
     pub fn progress(&self, group: GroupId) -> Option<Progress> {
-        self.groups.get(&group).map(Seat::progress)
+        self.groups.get(&group).map(GroupSlot::progress)
     }
-}
-
-/// How far a group is on this node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
-    /// The last entry that is committed and durable here.
-    pub committed: Index,
-    /// The last entry that the state machine was given; it gets more as it applies.
-    pub handed: Index,
-    /// The last entry that the state machine has applied.
-    pub applied: Index,
-    /// Proposals of this node without an answer.
-    pub proposals: usize,
-    /// Reads of this node without an answer.
-    pub reads: usize,
-    /// Proposals of other nodes that wait to be appended, and their content in bytes.
-    pub forwarded: (usize, u64),
 }
 
 /// Answers who asks for a group that is not here.
@@ -409,37 +391,16 @@ fn refuse(event: &NodeEvent, out: &mut NodeEffects) {
     }
 }
 
-/// The group that an event names.
-pub(crate) fn event_group(event: &NodeEvent) -> Option<GroupId> {
-    match event {
-        NodeEvent::Wake
-        | NodeEvent::PeerUp { .. }
-        | NodeEvent::PeerDown { .. }
-        | NodeEvent::PeerGone { .. }
-        | NodeEvent::CommandVersion { .. } => None,
-        NodeEvent::Peer { message, .. } => message.group(),
-        NodeEvent::Unsent { group, .. }
-        | NodeEvent::Propose { group, .. }
-        | NodeEvent::Read { group, .. }
-        | NodeEvent::Applied { group, .. }
-        | NodeEvent::Checkpointed { group, .. }
-        | NodeEvent::IoDone { group, .. }
-        | NodeEvent::Fault { group, .. }
-        | NodeEvent::Repaired { group }
-        | NodeEvent::SnapshotSent { group, .. }
-        | NodeEvent::SnapshotReceived { group, .. }
-        | NodeEvent::ChangeMembership { group, .. }
-        | NodeEvent::TransferLeader { group, .. } => Some(*group),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::{BufMut, Bytes, BytesMut};
     use quorate_raft::{Config, Membership};
 
     use super::*;
-    use crate::{CommandPort, Envelope, GroupConfig, MemoryLogStore, Proposal, Scope};
+    use crate::api::{Proposal, Scope};
+    use crate::command::{CommandPort, Envelope};
+    use crate::config::GroupConfig;
+    use crate::log::MemoryLogStore;
 
     const ONE: GroupId = GroupId(1);
     const TWO: GroupId = GroupId(2);
@@ -449,7 +410,7 @@ mod tests {
         let version_of = |command: &Bytes| command.first().copied();
         GroupStart {
             group,
-            log: crate::GroupLog::default(),
+            log: crate::log::GroupLog::default(),
             memberships: Vec::new(),
             applied: EntryId::default(),
             installed: None,

@@ -5,18 +5,18 @@
 pub struct Throttle {
     /// Nothing passes before.
     open_at_ns: u64,
-    held_back: u64,
+    compaction_limit: u64,
 }
 
 impl Throttle {
     /// Whether one may pass at `now_ns`; if so, how many were held back since the last that did.
     pub fn pass(&mut self, now_ns: u64, interval_ns: u64) -> Option<u64> {
         if now_ns < self.open_at_ns {
-            self.held_back += 1;
+            self.compaction_limit += 1;
             return None;
         }
         self.open_at_ns = now_ns.saturating_add(interval_ns);
-        Some(std::mem::take(&mut self.held_back))
+        Some(std::mem::take(&mut self.compaction_limit))
     }
 }
 

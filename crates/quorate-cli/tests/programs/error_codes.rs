@@ -25,7 +25,7 @@ const LOOKED_UP: &[(&str, &str)] = &[
     ("has already been bootstrapped", "quorate-host/src/door.rs"),
     ("written by a later version", "quorate-server/src/kv_machine.rs"),
     ("a build that supports feature level", "quorate-kv/src/error.rs"),
-    ("no space left", "quorate-node/src/log_store.rs"),
+    ("no space left", "quorate-node/src/log/store.rs"),
     ("sha256 checksum not found", "quorate-cli/src/ctl/snapshot.rs"),
 ];
 /// musl's words for what glibc calls "Address already in use".

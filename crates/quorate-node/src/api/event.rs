@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use quorate_raft::{Fault, GroupId, Index, IoToken, NodeId, SnapshotMeta, Term};
 
-use crate::{MembershipChange, PeerMessage};
+use super::membership::MembershipChange;
+use crate::peers::PeerMessage;
 
 /// One thing that happened to a node.
 #[derive(Clone, Debug)]
@@ -135,7 +136,26 @@ pub enum NodeEvent {
 impl NodeEvent {
     /// The group it is for; `None`: all of them.
     pub fn group(&self) -> Option<GroupId> {
-        crate::node::event_group(self)
+        match self {
+            Self::Wake
+            | Self::PeerUp { .. }
+            | Self::PeerDown { .. }
+            | Self::PeerGone { .. }
+            | Self::CommandVersion { .. } => None,
+            Self::Peer { message, .. } => message.group(),
+            Self::Unsent { group, .. }
+            | Self::Propose { group, .. }
+            | Self::Read { group, .. }
+            | Self::Applied { group, .. }
+            | Self::Checkpointed { group, .. }
+            | Self::IoDone { group, .. }
+            | Self::Fault { group, .. }
+            | Self::Repaired { group }
+            | Self::SnapshotSent { group, .. }
+            | Self::SnapshotReceived { group, .. }
+            | Self::ChangeMembership { group, .. }
+            | Self::TransferLeader { group, .. } => Some(*group),
+        }
     }
 }
 

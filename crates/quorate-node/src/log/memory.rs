@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate_raft::{EntryId, EntryMeta, EntryRange, GroupId, HardState, Index, SnapshotMeta, Term};
 
-use crate::log_store::{Entry, LogError, LogRecord, LogStore};
+use super::store::{Entry, LogError, LogRecord, LogStore};
 
 /// A log in memory.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,10 @@ use quorate_raft::{
     SnapshotMeta, Term,
 };
 
-use crate::{ChangeAnswer, Entry, LogError, LogRecord, PeerMessage};
+use super::membership::ChangeAnswer;
+use crate::command::Unreadable;
+use crate::log::{Entry, LogError, LogRecord};
+use crate::peers::PeerMessage;
 
 /// Effects of one or more steps, in buffers that the caller owns and reuses.
 ///
@@ -252,16 +255,6 @@ impl ProposeError {
             Self::LeaderLost | Self::Timeout | Self::Superseded | Self::GroupRemoved => false,
         }
     }
-}
-
-/// What was refused of a member's message, since it can't be applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unreadable {
-    /// How many entries or proposals.
-    pub count: u64,
-    /// The newest version among those that could be read: above what this member, or another, can apply. `None`: they are no
-    /// commands.
-    pub version: Option<u8>,
 }
 
 /// A read that is over.

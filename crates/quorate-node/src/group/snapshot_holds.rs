@@ -13,9 +13,9 @@ pub(crate) const ENTRY_BYTES: u64 = 64;
 
 /// By receiver: the last position that it will not need.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Holds(BTreeMap<NodeId, Index>);
+pub(crate) struct SnapshotHolds(BTreeMap<NodeId, Index>);
 
-impl Holds {
+impl SnapshotHolds {
     /// A snapshot is about to be made, of the state at `state` or later: of what the state machine has made durable, since that may
     /// be the newest that it can give away.
     pub(crate) fn begin(&mut self, to: NodeId, state: Index) {
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn the_log_stays_from_the_order_until_the_receiver_has_caught_up() {
-        let mut holds = Holds::default();
+        let mut holds = SnapshotHolds::default();
         holds.begin(SLOW, Index(10));
         assert_eq!(holds.limit(), Some(Index(10)));
         holds.sent(SLOW, Some(Index(12)));
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn who_failed_or_costs_too_much_holds_nothing() {
-        let mut holds = Holds::default();
+        let mut holds = SnapshotHolds::default();
         holds.begin(SLOW, Index(20));
         holds.begin(SLOWER, Index(10));
         holds.give_up_first();

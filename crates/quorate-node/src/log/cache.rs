@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use quorate_raft::{EntryRange, Index};
 
-use crate::Entry;
+use super::store::Entry;
 
 /// What an entry costs beside its content, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;

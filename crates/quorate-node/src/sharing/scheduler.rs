@@ -8,16 +8,16 @@ use std::collections::BTreeSet;
 
 use quorate_raft::{GroupId, Mono};
 
-/// What the agenda knows of one group; kept with it.
+/// What the scheduler knows of one group; kept with it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Slot {
+pub(crate) struct ScheduleEntry {
     is_ready: bool,
     deadline: Option<Mono>,
 }
 
-/// The agenda of a node.
+/// The scheduler of a node.
 #[derive(Debug, Default)]
-pub(crate) struct Agenda {
+pub(crate) struct Scheduler {
     /// Groups that the end of this round visits, each once.
     ready: Vec<GroupId>,
     deadlines: BTreeSet<(Mono, GroupId)>,
@@ -25,16 +25,16 @@ pub(crate) struct Agenda {
     first: Option<GroupId>,
 }
 
-impl Agenda {
+impl Scheduler {
     /// The end of this round has to visit the group.
-    pub(crate) fn mark_ready(&mut self, group: GroupId, slot: &mut Slot) {
-        if !slot.is_ready {
-            slot.is_ready = true;
+    pub(crate) fn mark_ready(&mut self, group: GroupId, schedule: &mut ScheduleEntry) {
+        if !schedule.is_ready {
+            schedule.is_ready = true;
             self.ready.push(group);
         }
     }
 
-    /// Takes the groups that the end of this round visits, in order; each is told [`Agenda::visited`] then.
+    /// Takes the groups that the end of this round visits, in order; each is told [`Scheduler::visited`] then.
     pub(crate) fn take_ready(&mut self) -> Vec<GroupId> {
         let mut ready = std::mem::take(&mut self.ready);
         ready.sort_unstable();
@@ -54,17 +54,17 @@ impl Agenda {
     pub(crate) fn visited(
         &mut self,
         group: GroupId,
-        slot: &mut Slot,
+        schedule: &mut ScheduleEntry,
         deadline: Option<Mono>,
         waits_for_log: bool,
     ) {
-        slot.is_ready = false;
+        schedule.is_ready = false;
         if waits_for_log {
-            self.mark_ready(group, slot);
+            self.mark_ready(group, schedule);
         }
-        if slot.deadline != deadline {
-            self.cancel(group, slot);
-            slot.deadline = deadline;
+        if schedule.deadline != deadline {
+            self.cancel(group, schedule);
+            schedule.deadline = deadline;
             self.deadlines.extend(deadline.map(|deadline| (deadline, group)));
         }
     }
@@ -81,15 +81,15 @@ impl Agenda {
     }
 
     /// The group is gone.
-    pub(crate) fn forget(&mut self, group: GroupId, slot: &Slot) {
-        self.cancel(group, slot);
-        if slot.is_ready {
+    pub(crate) fn forget(&mut self, group: GroupId, schedule: &ScheduleEntry) {
+        self.cancel(group, schedule);
+        if schedule.is_ready {
             self.ready.retain(|ready| *ready != group);
         }
     }
 
-    fn cancel(&mut self, group: GroupId, slot: &Slot) {
-        if let Some(deadline) = slot.deadline {
+    fn cancel(&mut self, group: GroupId, schedule: &ScheduleEntry) {
+        if let Some(deadline) = schedule.deadline {
             self.deadlines.remove(&(deadline, group));
         }
     }
@@ -104,24 +104,25 @@ mod tests {
 
     #[test]
     fn the_end_of_a_round_visits_each_group_that_was_told_something_once_and_in_order() {
-        let (mut agenda, mut one, mut two) = (Agenda::default(), Slot::default(), Slot::default());
-        agenda.mark_ready(TWO, &mut two);
-        agenda.mark_ready(ONE, &mut one);
-        agenda.mark_ready(TWO, &mut two);
-        assert_eq!(agenda.take_ready(), [ONE, TWO]);
-        agenda.visited(ONE, &mut one, None, false);
-        agenda.visited(TWO, &mut two, None, true);
-        assert_eq!(agenda.take_ready(), [TWO], "it waits for the log");
+        let (mut scheduler, mut one, mut two) =
+            (Scheduler::default(), ScheduleEntry::default(), ScheduleEntry::default());
+        scheduler.mark_ready(TWO, &mut two);
+        scheduler.mark_ready(ONE, &mut one);
+        scheduler.mark_ready(TWO, &mut two);
+        assert_eq!(scheduler.take_ready(), [ONE, TWO]);
+        scheduler.visited(ONE, &mut one, None, false);
+        scheduler.visited(TWO, &mut two, None, true);
+        assert_eq!(scheduler.take_ready(), [TWO], "it waits for the log");
     }
 
     #[test]
     fn a_round_begins_with_whoever_found_no_room_in_the_one_before() {
-        let mut agenda = Agenda::default();
+        let mut scheduler = Scheduler::default();
         let mut round = |without_room: &[u64]| {
-            (1..=3).for_each(|id| agenda.mark_ready(GroupId(id), &mut Slot::default()));
-            let order = agenda.take_ready();
+            (1..=3).for_each(|id| scheduler.mark_ready(GroupId(id), &mut ScheduleEntry::default()));
+            let order = scheduler.take_ready();
             for id in without_room {
-                agenda.found_no_room(GroupId(*id));
+                scheduler.found_no_room(GroupId(*id));
             }
             order
         };
@@ -133,15 +134,16 @@ mod tests {
 
     #[test]
     fn a_group_is_due_at_its_newest_deadline() {
-        let (mut agenda, mut one, mut two) = (Agenda::default(), Slot::default(), Slot::default());
-        agenda.visited(ONE, &mut one, Some(Mono(5)), false);
-        agenda.visited(TWO, &mut two, Some(Mono(7)), false);
-        agenda.visited(ONE, &mut one, Some(Mono(9)), false);
-        assert_eq!(agenda.next_deadline(), Some(Mono(7)));
-        assert_eq!(agenda.due(Mono(8)), [TWO]);
-        assert_eq!(agenda.due(Mono(9)), [TWO, ONE]);
-        agenda.forget(TWO, &two);
-        agenda.visited(ONE, &mut one, None, false);
-        assert_eq!(agenda.next_deadline(), None);
+        let (mut scheduler, mut one, mut two) =
+            (Scheduler::default(), ScheduleEntry::default(), ScheduleEntry::default());
+        scheduler.visited(ONE, &mut one, Some(Mono(5)), false);
+        scheduler.visited(TWO, &mut two, Some(Mono(7)), false);
+        scheduler.visited(ONE, &mut one, Some(Mono(9)), false);
+        assert_eq!(scheduler.next_deadline(), Some(Mono(7)));
+        assert_eq!(scheduler.due(Mono(8)), [TWO]);
+        assert_eq!(scheduler.due(Mono(9)), [TWO, ONE]);
+        scheduler.forget(TWO, &two);
+        scheduler.visited(ONE, &mut one, None, false);
+        assert_eq!(scheduler.next_deadline(), None);
     }
 }

@@ -10,11 +10,11 @@ use quorate_raft::{
     Membership, Message, NodeId, Notice, Origin, Reject, SnapshotMeta, Term, Verdict, View,
 };
 
-use crate::group::{Group, Round};
-use crate::{
-    Apply, Entry, Envelope, LogError, NodeIo, PeerMessage, Refused, RoleChange, SnapshotOrder,
-    Unreadable,
-};
+use super::{Group, Round};
+use crate::api::{Apply, NodeIo, Refused, RoleChange, SnapshotOrder};
+use crate::command::{Envelope, Unreadable};
+use crate::log::{Entry, LogError};
+use crate::peers::PeerMessage;
 
 /// The most content of one [`Apply`], in bytes; a single larger entry goes alone.
 const APPLY_BYTES_MAX: u64 = 4 << 20;
@@ -54,7 +54,7 @@ impl Group {
         {
             round.out.broken.get_or_insert((self.id, broken));
         }
-        self.carry_out(&mut effects, content, round);
+        self.execute_effects(&mut effects, content, round);
         *round.effects = effects;
         verdict
     }
@@ -104,7 +104,7 @@ impl Group {
     }
 
     /// Gives the state machine committed entries, as far as it may hold more.
-    pub(crate) fn hand_over(&mut self, round: &mut Round<'_>) {
+    pub(crate) fn dispatch_committed(&mut self, round: &mut Round<'_>) {
         while self.handed < self.committed && self.bytes_at_machine < round.allowance.apply_bytes {
             let range = EntryRange { first: self.handed.next(), last: self.committed };
             let bytes_max = APPLY_BYTES_MAX.min(round.allowance.apply_bytes);
@@ -124,7 +124,7 @@ impl Group {
     }
 
     /// Makes `upto` the start of the log.
-    pub(crate) fn cut_log_at(&mut self, upto: Index, round: &mut Round<'_>) {
+    pub(crate) fn compact_log_to(&mut self, upto: Index, round: &mut Round<'_>) {
         self.tell(Event::Compacted { upto }, round);
         let view = self.core.view();
         if view.compacted.index == upto {
@@ -134,7 +134,12 @@ impl Group {
         }
     }
 
-    fn carry_out(&mut self, effects: &mut Effects, content: Content<'_>, round: &mut Round<'_>) {
+    fn execute_effects(
+        &mut self,
+        effects: &mut Effects,
+        content: Content<'_>,
+        round: &mut Round<'_>,
+    ) {
         for io in effects.io.drain(..) {
             self.persist(io, content, round);
         }
@@ -142,11 +147,11 @@ impl Group {
             self.post(send, round);
         }
         for notice in effects.notices.drain(..) {
-            self.take_note(notice, round);
+            self.on_notice(notice, round);
         }
         if let Some(range) = effects.commit.take() {
             self.committed = self.committed.max(range.last);
-            self.hand_over(round);
+            self.dispatch_committed(round);
         }
         for grant in effects.reads.drain(..) {
             self.reads.grant(grant.context, grant.index);
@@ -210,7 +215,7 @@ impl Group {
     /// What had to wait for the log goes on, if the log is there now. Were these appends lost instead, a follower that needs
     /// more than the cache has would get nothing from a leader that always writes.
     pub(crate) fn read_again(&mut self, round: &mut Round<'_>) {
-        self.hand_over(round);
+        self.dispatch_committed(round);
         for send in std::mem::take(&mut self.starved) {
             self.post(send, round);
         }
@@ -269,7 +274,7 @@ impl Group {
         self.held.push((token, to, message));
     }
 
-    fn take_note(&mut self, notice: Notice, round: &mut Round<'_>) {
+    fn on_notice(&mut self, notice: Notice, round: &mut Round<'_>) {
         if let Notice::RoleChanged { role, term, leader } = notice {
             let leads = self.leads();
             self.holds.clear();
@@ -375,10 +380,11 @@ mod tests {
     use quorate_raft::{AppendOutcome, Config, EntryId, GroupId, Mono};
 
     use super::*;
-    use crate::{
-        GroupConfig, GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig, NodeEffects,
-        NodeEvent,
-    };
+    use crate::api::{NodeEffects, NodeEvent};
+    use crate::config::{GroupConfig, NodeConfig};
+    use crate::group::recovery::GroupStart;
+    use crate::log::{GroupLog, LogRecord, LogStore};
+    use crate::node::Node;
 
     /// A log of empty entries, which has none at hand while it is busy.
     struct SlowLog {

@@ -1,37 +1,52 @@
-//! One group on this node: its core, and everything that waits for it.
+//! One Raft group on this node: its core and the requests, messages and writes that wait for it.
 //!
-//! [`Group::step`] takes an event in; [`Group::finish`] ends a round: what was queued in it becomes one `Propose`, one
-//! question for all reads, one message of forwarded proposals. How the core's effects are carried out is `carry.rs`.
+//! [`Group::step`] takes one event. [`Group::finish`] ends a round, turning what was queued into
+//! one `Propose`, one `ReadIndex` request and the messages that forward proposals.
 //!
-//! Invariants
-//! - `applied <= handed <= committed`; `handed` is what the state machine was given, and it is given everything once and in order.
+//! | File | Topic |
+//! |---|---|
+//! | `recovery` | the state that a group starts from |
+//! | `write_path`, `read_path` | proposals and linearizable reads |
+//! | `effects` | the core's effects: log records, messages, committed entries |
+//! | `membership` | membership changes |
+//! | `log_compaction`, `snapshot_holds` | dropping applied entries, except those a snapshot needs |
+//! | `unwritten` | the limit on entries that are not yet durable |
+//! | `hibernation` | the compact form of an idle group |
+//!
+//! Invariant: `applied <= handed <= committed`. `handed` is the last entry given to the state
+//! machine, which receives every entry once and in order.
+
+mod effects;
+mod hibernation;
+mod log_compaction;
+mod membership;
+mod read_path;
+mod recovery;
+mod snapshot_holds;
+mod unwritten;
+mod write_path;
+
+pub(crate) use hibernation::{GroupSlot, HibernatedGroup};
+pub use recovery::{GroupStart, StateApart};
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use quorate_flight::Recorder;
 use quorate_raft::{
-    Core, Event, GroupId, Index, IoToken, Mono, NodeId, RecoverError, Recovered, Reject, Role,
-    SnapshotMeta, Term, Verdict,
+    Core, Event, GroupId, Index, IoToken, Mono, NodeId, RecoverError, Recovered, Role,
+    SnapshotMeta, Term,
 };
 
-use crate::admission::tally;
-use crate::agenda::Slot;
-use crate::batch::Batch;
-use crate::budget::Amounts;
-use crate::cache::EntryCache;
-use crate::carry::Content;
-use crate::changes::Change;
-use crate::holds::Holds;
-use crate::inbox::{Inbox, Room};
-use crate::proposals::Proposals;
-use crate::reads::Reads;
-use crate::seat::Rest;
-use crate::unwritten::Unwritten;
-use crate::{
-    Answer, GroupConfig, GroupStart, LogStore, NodeConfig, NodeEffects, NodeEvent, PeerMessage,
-    Proposal, ProposeError, ReadAnswer, Scope,
-};
+use self::effects::Content;
+use self::membership::Change;
+use self::snapshot_holds::SnapshotHolds;
+use self::unwritten::Unwritten;
+use crate::api::{Answer, NodeEffects, NodeEvent, ProposeError, ReadAnswer};
+use crate::config::{GroupConfig, NodeConfig};
+use crate::log::{EntryCache, LogStore};
+use crate::peers::PeerMessage;
+use crate::requests::{ForwardedQueue, Proposals, Reads};
+use crate::sharing::{Amounts, ScheduleEntry};
 
 /// One group on this node.
 #[derive(Debug)]
@@ -59,16 +74,16 @@ pub(crate) struct Group {
     pub(crate) bytes_at_machine: u64,
     pub(crate) checkpoint: Index,
     pub(crate) proposals: Proposals,
-    pub(crate) inbox: Inbox,
+    pub(crate) forwarded_queue: ForwardedQueue,
     pub(crate) reads: Reads,
     /// The change of the members that this node makes, and somebody waits for.
     pub(crate) change: Option<Change>,
-    pub(crate) holds: Holds,
+    pub(crate) holds: SnapshotHolds,
     /// The log is not looked at again before this much may be cut.
-    pub(crate) next_cut: Index,
+    pub(crate) next_compaction: Index,
     pub(crate) config: GroupConfig,
-    /// What the node's agenda knows of it.
-    pub(crate) slot: Slot,
+    /// What the node's scheduler knows of it.
+    pub(crate) schedule: ScheduleEntry,
     /// What the node's budget knows of it.
     pub(crate) counted: Amounts,
     /// A full round was taken, and there is more.
@@ -126,18 +141,21 @@ impl Group {
     /// A group that was put away. `None`: its core was broken.
     pub(crate) fn resume(
         id: GroupId,
-        rest: &mut Rest,
+        hibernated: &mut HibernatedGroup,
         raft: &quorate_raft::Config,
     ) -> Option<Self> {
-        let core = rest.unpack(raft)?;
+        let core = hibernated.unpack(raft)?;
         Some(Self {
-            checkpoint: rest.checkpoint,
-            next_cut: rest.next_cut,
-            done: rest.done,
-            proposals: Proposals::resume(rest.forwarded),
-            inbox: rest.inbox.take().map_or_else(Inbox::default, |inbox| *inbox),
+            checkpoint: hibernated.checkpoint,
+            next_compaction: hibernated.next_compaction,
+            done: hibernated.done,
+            proposals: Proposals::resume(hibernated.forwarded),
+            forwarded_queue: hibernated
+                .forwarded_queue
+                .take()
+                .map_or_else(ForwardedQueue::default, |forwarded_queue| *forwarded_queue),
             is_quiet: true,
-            ..Self::new(id, core, rest.applied, rest.config)
+            ..Self::new(id, core, hibernated.applied, hibernated.config)
         })
     }
 
@@ -162,23 +180,24 @@ impl Group {
             bytes_at_machine: 0,
             checkpoint: applied,
             proposals: Proposals::default(),
-            inbox: Inbox::default(),
+            forwarded_queue: ForwardedQueue::default(),
             reads: Reads::default(),
             change: None,
-            holds: Holds::default(),
-            next_cut: Index(0),
+            holds: SnapshotHolds::default(),
+            next_compaction: Index(0),
             config,
-            slot: Slot::default(),
+            schedule: ScheduleEntry::default(),
             counted: Amounts::default(),
             more: false,
             is_quiet: false,
         }
     }
 
-    /// Whether nothing here would be missed if the group were [put away](Rest).
+    /// Whether nothing here would be missed if the group were [put away](HibernatedGroup).
     pub(crate) fn is_idle(&self) -> bool {
         let waits = self.waits_for_log() || self.more || self.change.is_some();
-        let held = [self.proposals.len(), self.reads.len(), self.inbox.len(), self.held.len()];
+        let held =
+            [self.proposals.len(), self.reads.len(), self.forwarded_queue.len(), self.held.len()];
         !waits
             && held == [0; 4]
             && self.applied == self.committed
@@ -204,7 +223,7 @@ impl Group {
             NodeEvent::Applied { index, .. } => self.note_applied(index, round),
             NodeEvent::Checkpointed { index, log_bytes_max, .. } => {
                 self.checkpoint = self.checkpoint.max(index);
-                self.cut_large_log(log_bytes_max, round);
+                self.compact_large_log(log_bytes_max, round);
             }
             NodeEvent::IoDone { token, .. } => self.io_done(token, round),
             NodeEvent::Fault { fault, .. } => self.tell(Event::Fault(fault), round),
@@ -234,7 +253,7 @@ impl Group {
         self.ask_for_reads(round);
         self.release_reads(round);
         self.end_change(round);
-        self.cut_log(round);
+        self.compact_log(round);
         let durable = self.core.view().durable;
         let Amounts { cache_bytes, apply_bytes, .. } = round.allowance;
         self.cache.evict(self.applied.min(durable), cache_bytes);
@@ -259,8 +278,8 @@ impl Group {
             proposals: self.proposals.len() as u64,
             proposal_bytes: self.proposals.bytes(),
             reads: self.reads.len() as u64,
-            forwarded: self.inbox.len() as u64,
-            forwarded_bytes: self.inbox.bytes(),
+            forwarded: self.forwarded_queue.len() as u64,
+            forwarded_bytes: self.forwarded_queue.bytes(),
             cache_bytes: self.cache.bytes(),
             apply_bytes: self.bytes_at_machine,
             unwritten_bytes: self.unwritten.bytes(),
@@ -310,51 +329,15 @@ impl Group {
             self.proposals.rewind();
             self.reads.hurry();
         }
-        self.hear_of(node, true, round);
+        self.on_peer_liveness(node, true, round);
     }
 
     /// A node is silent, or is heard again: a quiet group may have to know.
-    pub(crate) fn hear_of(&mut self, node: NodeId, is_back: bool, round: &mut Round<'_>) {
+    pub(crate) fn on_peer_liveness(&mut self, node: NodeId, is_back: bool, round: &mut Round<'_>) {
         if !is_back {
             self.tell(Event::Silent { node }, round);
         } else if self.leads().is_some() && self.core.view().is_quiet {
             self.tell(Event::Wake, round);
-        }
-    }
-
-    fn propose(&mut self, proposal: Proposal, round: &mut Round<'_>) {
-        match self.refusal(&proposal, round) {
-            Some(error) => round.answer(self.id)(proposal.sequence, error),
-            None => self.proposals.push(proposal, round.now),
-        }
-        if self.core.view().is_quiet && self.leads().is_none() {
-            // Whether its leader is still one shows when it is asked for something.
-            self.tell(Event::Wake, round);
-        }
-    }
-
-    fn refusal(&self, proposal: &Proposal, round: &Round<'_>) -> Option<ProposeError> {
-        let Round { config, command_version, ref allowance, .. } = *round;
-        let bytes = self.proposals.bytes() + proposal.payload.len() as u64;
-        let lag = self.committed.0 - self.applied.0;
-        let full = self.proposals.len() as u64 >= allowance.proposals
-            || bytes > allowance.proposal_bytes
-            || lag > config.apply_lag_max;
-        if self.config.commands.admit(&proposal.payload, command_version).is_err() {
-            return Some(ProposeError::Refused);
-        }
-        match proposal.scope {
-            Scope::LeaderOf(term) if self.leads() != Some(term) => Some(ProposeError::NotLeader),
-            Scope::LeaderOf(_) | Scope::Anywhere => full.then_some(ProposeError::Overloaded),
-        }
-    }
-
-    fn read(&mut self, id: u64, round: &mut Round<'_>) {
-        if (self.reads.len() as u64) < round.allowance.reads {
-            self.reads.push(id, round.now);
-        } else {
-            let result = Err(ProposeError::Overloaded);
-            round.out.reads.push(ReadAnswer { group: self.id, id, result });
         }
     }
 
@@ -387,66 +370,12 @@ impl Group {
         }
     }
 
-    fn receive_forward(
-        &mut self,
-        from: NodeId,
-        term: Term,
-        (incarnation, number): (u64, u64),
-        proposals: Vec<Bytes>,
-        round: &mut Round<'_>,
-    ) {
-        // Refused without a word in any other term: the sender learns of the new term from Raft itself. Whoever left is served for as long
-        // as its clients wait.
-        let is_served = self.core.view().peers().any(|peer| peer.node == from);
-        if self.leads() != Some(term) || !is_served {
-            return;
-        }
-        self.inbox.enter(term);
-        let proposals = self.examine(from, term, (incarnation, number), proposals, round);
-        let Amounts { forwarded, forwarded_bytes, .. } = round.allowance;
-        let room = Room { proposals: forwarded, bytes: forwarded_bytes };
-        let taken = self.inbox.take((from, incarnation), number, proposals, room);
-        let (next, gap) = (taken.next, taken.gap);
-        let ack = PeerMessage::ForwardAck { group: self.id, term, incarnation, next, gap };
-        round.out.send.push((from, ack));
-    }
-
-    /// Forwarded proposals without those that not every member can apply; their sender hears of these.
-    fn examine(
-        &self,
-        from: NodeId,
-        term: Term,
-        (incarnation, number): (u64, u64),
-        proposals: Vec<Bytes>,
-        round: &mut Round<'_>,
-    ) -> Vec<Option<Bytes>> {
-        let mut refused = Vec::new();
-        let commands = &self.config.commands;
-        let mut examine =
-            |(nth, payload): (u64, Bytes)| match commands.admit(&payload, round.command_version) {
-                Ok(()) => Some(payload),
-                Err(version) => {
-                    refused.push((number.wrapping_add(nth), version));
-                    None
-                }
-            };
-        let proposals = (0..).zip(proposals).map(&mut examine).collect();
-        if let Some(refusal) = tally(refused.iter().map(|(_, version)| *version)) {
-            round.out.unreadable.push((from, refusal));
-            let numbers = refused.into_iter().map(|(number, _)| number).collect();
-            let group = self.id;
-            let answer = PeerMessage::ForwardRefused { group, term, incarnation, numbers };
-            round.out.send.push((from, answer));
-        }
-        proposals
-    }
-
     fn note_applied(&mut self, index: Index, round: &mut Round<'_>) {
         self.applied = self.applied.max(index.min(self.handed));
         while self.at_machine.front().is_some_and(|(end, _)| *end <= self.applied) {
             self.bytes_at_machine -= self.at_machine.pop_front().map_or(0, |(_, bytes)| bytes);
         }
-        self.hand_over(round);
+        self.dispatch_committed(round);
         self.release_reads(round);
     }
 
@@ -461,88 +390,6 @@ impl Group {
     /// Gives the core an event that brings no content along.
     pub(crate) fn tell(&mut self, event: Event<'_>, round: &mut Round<'_>) {
         self.step_core(event, Content::None, round);
-    }
-
-    fn send_proposals(&mut self, round: &mut Round<'_>) {
-        (self.more, self.lacks_room) = (false, false);
-        let (role, term, leader) = {
-            let view = self.core.view();
-            (view.role, view.term, view.leader)
-        };
-        self.inbox.enter(term);
-        if role == Role::Leader {
-            self.append_proposals(term, round);
-        } else if let Some(leader) = leader {
-            self.forward_proposals(term, leader, round);
-        }
-    }
-
-    /// One `Propose` of everything that waits here and in the inbox, up to a round's limits.
-    fn append_proposals(&mut self, term: Term, round: &mut Round<'_>) {
-        let own = self.proposals.may_send_in(term);
-        let room_bytes = self.unwritten.room_bytes(round);
-        let mut batch = Batch::new(round.config, room_bytes);
-        let forwarded = batch.take(self.inbox.waiting());
-        let queued = if own { batch.take(self.proposals.queued()) } else { 0 };
-        self.lacks_room = batch.bytes > room_bytes && !self.unwritten.may_exceed(round);
-        if batch.payloads.is_empty() || self.lacks_room {
-            return;
-        }
-        let event = Event::Propose { sizes: &batch.sizes };
-        // Counted before the step: in a group of one, the step's own effects commit nothing yet, since nothing is durable.
-        match self.step_core(event, Content::Proposed(&batch.payloads), round) {
-            Verdict::Proposed { term, .. } => {
-                self.inbox.appended(forwarded);
-                self.proposals.appended(queued, term);
-                self.more = batch.is_full;
-            }
-            Verdict::Rejected(Reject::Faulted) => self.refuse_queued(round),
-            // The window is full or leadership is being handed over: they wait for the next event.
-            Verdict::Ok | Verdict::Stale | Verdict::Rejected(_) => {}
-        }
-    }
-
-    fn refuse_queued(&mut self, round: &mut Round<'_>) {
-        self.proposals.refuse(ProposeError::Faulted, &mut round.answer(self.id));
-    }
-
-    fn forward_proposals(&mut self, term: Term, leader: NodeId, round: &mut Round<'_>) {
-        let NodeConfig { inbox_max, batch_entries_max, batch_bytes_max, .. } = *round.config;
-        if !self.proposals.may_send_in(term) {
-            return;
-        }
-        let window_bytes_max = round.config.raft.inflight_bytes_max;
-        self.proposals.admit(term, inbox_max, window_bytes_max);
-        if self.proposals.resend_at().is_none() {
-            self.proposals.expect_ack(round.now, round.config.resend_ns, window_bytes_max);
-        }
-        let mut sent = false;
-        while let Some((number, proposals)) =
-            self.proposals.transmit(round.now, batch_entries_max, batch_bytes_max)
-        {
-            let (group, incarnation) = (self.id, round.config.incarnation);
-            let forward = PeerMessage::Forward { group, term, incarnation, number, proposals };
-            round.out.send.push((leader, forward));
-            sent = true;
-        }
-        if sent {
-            self.proposals.expect_ack(round.now, round.config.resend_ns, window_bytes_max);
-        }
-    }
-
-    fn ask_for_reads(&mut self, round: &mut Round<'_>) {
-        if !self.is_leaderless() && self.reads.wants_to_ask(round.now) {
-            let again_at = round.now.after(round.config.resend_ns.max(1));
-            let context = self.reads.ask(again_at);
-            self.tell(Event::Read { context }, round);
-        }
-    }
-
-    pub(crate) fn release_reads(&mut self, round: &mut Round<'_>) {
-        let group = self.id;
-        self.reads.release(self.applied, |id| {
-            round.out.reads.push(ReadAnswer { group, id, result: Ok(()) });
-        });
     }
 
     fn oldest(&self) -> Option<Mono> {

@@ -14,7 +14,7 @@ const SENDERS_MAX: usize = 4_096;
 
 /// What a leader took in and has not appended.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Inbox {
+pub(crate) struct ForwardedQueue {
     term: Term,
     expected: BTreeMap<(NodeId, u64), u64>,
     queue: VecDeque<Bytes>,
@@ -24,7 +24,7 @@ pub(crate) struct Inbox {
 
 /// How much a leader holds before it takes no more; one proposal of any size is taken when there is no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct Capacity {
     pub(crate) proposals: u64,
     pub(crate) bytes: u64,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Taken {
     pub(crate) gap: bool,
 }
 
-impl Inbox {
+impl ForwardedQueue {
     /// This node leads `term`, and no other: what came for another one is gone.
     pub(crate) fn enter(&mut self, term: Term) {
         if self.term != term {
@@ -56,7 +56,7 @@ impl Inbox {
         sender: (NodeId, u64),
         number: u64,
         proposals: Vec<Option<Bytes>>,
-        room: Room,
+        room: Capacity,
     ) -> Taken {
         let known = self.expected.contains_key(&sender);
         if !known && self.expected.len() >= SENDERS_MAX {
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     const SENDER: (NodeId, u64) = (NodeId(2), 77);
-    const ROOM: Room = Room { proposals: 100, bytes: 1 << 20 };
+    const ROOM: Capacity = Capacity { proposals: 100, bytes: 1 << 20 };
 
     /// A dot is one that is refused.
     fn proposals(names: &str) -> Vec<Option<Bytes>> {
@@ -121,15 +121,15 @@ mod tests {
         names.bytes().map(proposal).collect()
     }
 
-    fn held(inbox: &Inbox) -> String {
+    fn held(inbox: &ForwardedQueue) -> String {
         inbox.waiting().map(|proposal| char::from(proposal[0])).collect()
     }
 
     #[test]
     fn takes_each_number_once_and_in_order() {
-        let mut inbox = Inbox::default();
+        let mut inbox = ForwardedQueue::default();
         inbox.enter(Term(3));
-        let check = |inbox: &mut Inbox, number, names, next, gap| {
+        let check = |inbox: &mut ForwardedQueue, number, names, next, gap| {
             let taken = inbox.take(SENDER, number, proposals(names), ROOM);
             assert_eq!(taken, Taken { next, gap }, "number {number}");
         };
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_refused_one_is_counted_and_not_held() {
-        let mut inbox = Inbox::default();
+        let mut inbox = ForwardedQueue::default();
         assert_eq!(inbox.take(SENDER, 0, proposals("a.b"), ROOM), Taken { next: 3, gap: false });
         assert_eq!(inbox.take(SENDER, 2, proposals("b."), ROOM), Taken { next: 4, gap: false });
         assert_eq!(held(&inbox), "ab");
@@ -154,8 +154,8 @@ mod tests {
 
     #[test]
     fn stops_where_it_is_full_and_goes_on_later() {
-        for room in [Room { proposals: 2, ..ROOM }, Room { bytes: 2, ..ROOM }] {
-            let mut inbox = Inbox::default();
+        for room in [Capacity { proposals: 2, ..ROOM }, Capacity { bytes: 2, ..ROOM }] {
+            let mut inbox = ForwardedQueue::default();
             assert_eq!(
                 inbox.take(SENDER, 0, proposals("abc"), room),
                 Taken { next: 2, gap: false }
@@ -169,16 +169,16 @@ mod tests {
     /// A peer once filled a leader's memory with 16,384 proposals of the largest size.
     #[test]
     fn one_larger_than_all_room_is_taken_alone() {
-        let mut inbox = Inbox::default();
+        let mut inbox = ForwardedQueue::default();
         let large = || Some(Bytes::from_static(b"larger"));
-        let room = Room { bytes: 2, ..ROOM };
+        let room = Capacity { bytes: 2, ..ROOM };
         let taken = inbox.take(SENDER, 0, vec![large(), large()], room);
         assert_eq!(taken, Taken { next: 1, gap: false });
     }
 
     #[test]
     fn a_new_term_and_a_new_incarnation_begin_at_zero() {
-        let mut inbox = Inbox::default();
+        let mut inbox = ForwardedQueue::default();
         inbox.enter(Term(3));
         inbox.take(SENDER, 0, proposals("ab"), ROOM);
         inbox.take((NodeId(2), 78), 0, proposals("x"), ROOM);
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn only_so_many_senders_are_remembered() {
-        let mut inbox = Inbox::default();
+        let mut inbox = ForwardedQueue::default();
         let taken = |run| inbox.take((NodeId(2), run), 0, proposals("."), ROOM).next;
         assert_eq!((0..5_000).map(taken).sum::<u64>(), SENDERS_MAX as u64);
     }

@@ -2,16 +2,16 @@
 
 use quorate_raft::Index;
 
-use crate::group::{Group, Round};
-use crate::holds::ENTRY_BYTES;
-use crate::{GroupConfig, NodeConfig};
+use super::snapshot_holds::ENTRY_BYTES;
+use super::{Group, Round};
+use crate::config::{GroupConfig, NodeConfig};
 
 /// While a log is held back, it is looked at this often for as many entries as pile up between two cuts.
-const CUT_LOOKS: u64 = 16;
+const HELD_COMPACTION_CHECKS: u64 = 16;
 
 impl Group {
     /// Drops the log's head, once enough piled up that the state machine holds durably.
-    pub(crate) fn cut_log(&mut self, round: &mut Round<'_>) {
+    pub(crate) fn compact_log(&mut self, round: &mut Round<'_>) {
         let base = self.core.view().compacted.index;
         let GroupConfig { snapshot_count, snapshot_catchup_entries, .. } = self.config;
         let upto =
@@ -20,33 +20,33 @@ impl Group {
         if upto <= base || due < snapshot_count.saturating_sub(snapshot_catchup_entries) {
             return;
         }
-        if upto >= self.next_cut || self.holds.is_empty() {
+        if upto >= self.next_compaction || self.holds.is_empty() {
             // Held back, it is looked at again when there is some more to drop.
-            self.next_cut = Index(upto.0 + (snapshot_count / CUT_LOOKS).max(1));
-            let upto = self.held_back(upto, round.config);
+            self.next_compaction = Index(upto.0 + (snapshot_count / HELD_COMPACTION_CHECKS).max(1));
+            let upto = self.compaction_limit(upto, round.config);
             if upto > base {
-                self.cut_log_at(upto, round);
+                self.compact_log_to(upto, round);
             }
         }
     }
 
     /// Drops what the state machine holds durably down to `bytes_max`, where few entries are much.
-    pub(crate) fn cut_large_log(&mut self, bytes_max: u64, round: &mut Round<'_>) {
+    pub(crate) fn compact_large_log(&mut self, bytes_max: u64, round: &mut Round<'_>) {
         let (base, durable) = (self.core.view().compacted.index, self.checkpoint.min(self.applied));
         let mut upto = base;
         while self.core.log_bytes(upto, durable) > bytes_max {
             upto.0 += (durable.0 - upto.0).div_ceil(2);
         }
         if upto > base {
-            let upto = self.held_back(upto, round.config);
+            let upto = self.compaction_limit(upto, round.config);
             if upto > base {
-                self.cut_log_at(upto, round);
+                self.compact_log_to(upto, round);
             }
         }
     }
 
     /// How far of `upto` the log may be cut while snapshots are on their way.
-    fn held_back(&mut self, upto: Index, config: &NodeConfig) -> Index {
+    fn compaction_limit(&mut self, upto: Index, config: &NodeConfig) -> Index {
         let view = self.core.view();
         let last = view.last.index;
         let enough = Index(last.0.saturating_sub(self.config.snapshot_catchup_entries)).max(upto);

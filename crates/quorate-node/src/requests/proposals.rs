@@ -19,7 +19,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use quorate_raft::{Mono, Term};
 
-use crate::{Pace, Proposal, ProposeError, Scope};
+use crate::api::{Proposal, ProposeError, Scope};
+use crate::peers::Pace;
 
 #[derive(Clone, Debug)]
 struct Waiting {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_raft::{GroupId, Message, SnapshotMeta, Term};
 
-use crate::Entry;
+use crate::log::Entry;
 
 /// One message from a node to another.
 ///
@@ -33,7 +33,7 @@ pub enum PeerMessage {
         /// Number of the first proposal.
         number: u64,
         /// Sealed proposals, in order.
-        #[cfg_attr(feature = "serde", serde(with = "crate::text::list"))]
+        #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64::list"))]
         proposals: Vec<Bytes>,
     },
     /// The answer to `Forward`: everything before `next` was taken in, or is appended already.
@@ -65,7 +65,7 @@ pub enum PeerMessage {
         /// The caller's number for it.
         id: u64,
         /// What is called.
-        #[cfg_attr(feature = "serde", serde(with = "crate::text"))]
+        #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64"))]
         body: Bytes,
     },
     /// The answer to `ServiceRequest`.
@@ -73,7 +73,7 @@ pub enum PeerMessage {
         /// The caller's number.
         id: u64,
         /// The result.
-        #[cfg_attr(feature = "serde", serde(with = "crate::text"))]
+        #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64"))]
         body: Bytes,
     },
     /// A piece of a snapshot file. The sender sends the next one when the receiver acknowledged enough.
@@ -91,7 +91,7 @@ pub enum PeerMessage {
         /// Whether it is the last one.
         last: bool,
         /// The piece.
-        #[cfg_attr(feature = "serde", serde(with = "crate::text"))]
+        #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64"))]
         data: Bytes,
     },
     /// The first piece of a snapshot is there, and more are to come: which pieces of the state does the receiver have?
@@ -116,7 +116,7 @@ pub enum PeerMessage {
         /// Whether it is the last one.
         last: bool,
         /// Names of pieces, 16 bytes each.
-        #[cfg_attr(feature = "serde", serde(with = "crate::text"))]
+        #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64"))]
         names: Bytes,
     },
     /// The answer to `SnapshotChunk`.

@@ -6,7 +6,8 @@
 
 use quorate_raft::{EntryId, EntryMeta, GroupId, HardState, Index, Membership, SnapshotMeta, Term};
 
-use crate::{GroupConfig, GroupLog};
+use crate::config::GroupConfig;
+use crate::log::GroupLog;
 
 /// What a group starts from.
 #[derive(Clone, Debug)]

@@ -8,40 +8,40 @@ use std::cell::OnceCell;
 use quorate_flight::Packed;
 use quorate_raft::{Config, Core, GroupId, Index, IoToken, NodeId, Role, Term};
 
-use crate::GroupConfig;
-use crate::group::Group;
-use crate::inbox::Inbox;
-use crate::node::Progress;
+use super::Group;
+use crate::api::Progress;
+use crate::config::GroupConfig;
+use crate::requests::ForwardedQueue;
 
 /// A group on its node.
 #[derive(Debug)]
-pub(crate) enum Seat {
+pub(crate) enum GroupSlot {
     /// Boxed: a map has room for twice as many as it holds.
-    AtHand(Box<Group>),
-    PutAway(Box<Rest>),
+    Active(Box<Group>),
+    Hibernated(Box<HibernatedGroup>),
 }
 
 /// What is left of a quiet group.
 #[derive(Debug)]
-pub(crate) struct Rest {
+pub(crate) struct HibernatedGroup {
     core: Packed,
     /// The core, if somebody looked at it since the last round.
-    looked_at: OnceCell<Option<Box<Core>>>,
+    unpacked: OnceCell<Option<Box<Core>>>,
     pub(crate) config: GroupConfig,
     pub(crate) applied: Index,
     pub(crate) checkpoint: Index,
-    pub(crate) next_cut: Index,
+    pub(crate) next_compaction: Index,
     pub(crate) done: Option<IoToken>,
     /// In which term this node forwarded proposals last, and how many.
     pub(crate) forwarded: (Term, u64),
     /// Whose proposals it took as a leader.
-    pub(crate) inbox: Option<Box<Inbox>>,
+    pub(crate) forwarded_queue: Option<Box<ForwardedQueue>>,
     leads: bool,
     /// Its leader; of a leader, all others.
     others: Box<[NodeId]>,
 }
 
-impl Rest {
+impl HibernatedGroup {
     /// What stays of a group that waits for nothing. `None`: it has to stay as it is.
     pub(crate) fn of(group: &mut Group) -> Option<Self> {
         let core = Packed::of(&group.core)?;
@@ -52,14 +52,14 @@ impl Rest {
             .filter(|node| if leads { *node != view.id } else { view.leader == Some(*node) });
         Some(Self {
             core,
-            looked_at: OnceCell::new(),
+            unpacked: OnceCell::new(),
             config: group.config,
             applied: group.applied,
             checkpoint: group.checkpoint,
-            next_cut: group.next_cut,
+            next_compaction: group.next_compaction,
             done: group.done,
             forwarded: group.proposals.numbers(),
-            inbox: group.inbox.take_senders(),
+            forwarded_queue: group.forwarded_queue.take_senders(),
             leads,
             others: others.collect(),
         })
@@ -71,31 +71,32 @@ impl Rest {
     }
 }
 
-impl Seat {
+impl GroupSlot {
     /// The group, for which something is to be done. `None`: its core was broken.
-    pub(crate) fn at_hand(&mut self, id: GroupId, config: &Config) -> Option<&mut Box<Group>> {
-        if let Self::PutAway(rest) = self {
-            *self = Self::AtHand(Box::new(Group::resume(id, rest, config)?));
+    pub(crate) fn activate(&mut self, id: GroupId, config: &Config) -> Option<&mut Box<Group>> {
+        if let Self::Hibernated(hibernated) = self {
+            *self = Self::Active(Box::new(Group::resume(id, hibernated, config)?));
         }
         match self {
-            Self::AtHand(group) => Some(group),
-            Self::PutAway(_) => None,
+            Self::Active(group) => Some(group),
+            Self::Hibernated(_) => None,
         }
     }
 
     /// Nobody looks at it any more.
-    pub(crate) fn forget_look(&mut self) {
-        if let Self::PutAway(rest) = self {
-            rest.looked_at = OnceCell::new();
+    pub(crate) fn drop_unpacked_core(&mut self) {
+        if let Self::Hibernated(hibernated) = self {
+            hibernated.unpacked = OnceCell::new();
         }
     }
 
     /// Its core, as it is now.
     pub(crate) fn core(&self, config: &Config) -> Option<&Core> {
         match self {
-            Self::AtHand(group) => Some(&group.core),
-            Self::PutAway(rest) => {
-                let core = rest.looked_at.get_or_init(|| rest.unpack(config).map(Box::new));
+            Self::Active(group) => Some(&group.core),
+            Self::Hibernated(hibernated) => {
+                let core =
+                    hibernated.unpacked.get_or_init(|| hibernated.unpack(config).map(Box::new));
                 core.as_deref()
             }
         }
@@ -104,35 +105,37 @@ impl Seat {
     /// The part that this member plays.
     pub(crate) fn role(&self) -> Role {
         match self {
-            Self::AtHand(group) => group.core.view().role,
-            Self::PutAway(rest) if rest.leads => Role::Leader,
-            Self::PutAway(_) => Role::Follower,
+            Self::Active(group) => group.core.view().role,
+            Self::Hibernated(hibernated) if hibernated.leads => Role::Leader,
+            Self::Hibernated(_) => Role::Follower,
         }
     }
 
     /// Whether it may matter to it that `node` is there again, or is not.
     pub(crate) fn is_concerned(&self, node: NodeId, is_back: bool) -> bool {
         match self {
-            Self::AtHand(group) => group.core.view().membership.contains(node),
-            Self::PutAway(rest) => (rest.leads || !is_back) && rest.others.contains(&node),
+            Self::Active(group) => group.core.view().membership.contains(node),
+            Self::Hibernated(hibernated) => {
+                (hibernated.leads || !is_back) && hibernated.others.contains(&node)
+            }
         }
     }
 
     /// How far it is.
     pub(crate) fn progress(&self) -> Progress {
         match self {
-            Self::AtHand(group) => Progress {
+            Self::Active(group) => Progress {
                 committed: group.committed,
                 handed: group.handed,
                 applied: group.applied,
                 proposals: group.proposals.len(),
                 reads: group.reads.len(),
-                forwarded: group.inbox.held(),
+                forwarded: group.forwarded_queue.held(),
             },
-            Self::PutAway(rest) => Progress {
-                committed: rest.applied,
-                handed: rest.applied,
-                applied: rest.applied,
+            Self::Hibernated(hibernated) => Progress {
+                committed: hibernated.applied,
+                handed: hibernated.applied,
+                applied: hibernated.applied,
                 ..Progress::default()
             },
         }

@@ -16,7 +16,7 @@ pub struct Entry {
     /// What the Raft core knows of it.
     pub meta: EntryMeta,
     /// Its content, encoded once and shared by log, wire and state machine.
-    #[cfg_attr(feature = "serde", serde(with = "crate::text"))]
+    #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64"))]
     pub payload: Bytes,
 }
 

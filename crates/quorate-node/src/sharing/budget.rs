@@ -3,7 +3,7 @@
 //! The limits of [`NodeConfig`] are the process's. A group may hold what the others leave of a limit, so that one busy group has
 //! all of it; but never less than an equal part, so that none is shut out by others. All together hold no more than twice the limit.
 
-use crate::NodeConfig;
+use crate::config::NodeConfig;
 
 /// Amounts of everything that has a limit for all groups together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::NodeConfig;
+use crate::config::NodeConfig;
 
 /// Proposals on their way into one `Propose`.
 pub(crate) struct Batch {

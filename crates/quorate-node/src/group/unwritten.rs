@@ -8,7 +8,10 @@ use std::collections::VecDeque;
 
 use quorate_raft::IoToken;
 
-use crate::{Entry, NodeIo, budget::Amounts, group::Round};
+use super::Round;
+use crate::api::NodeIo;
+use crate::log::Entry;
+use crate::sharing::Amounts;
 
 /// The records of one group that hold entries and are not durable.
 #[derive(Clone, Debug, Default)]
@@ -93,10 +96,13 @@ mod tests {
         Role, SnapshotMeta, Term,
     };
 
-    use crate::{
-        Entry, Envelope, GroupConfig, GroupLog, GroupStart, MemoryLogStore, Node, NodeConfig,
-        NodeEffects, NodeEvent, NodeIo, PeerMessage, Proposal, Scope,
-    };
+    use crate::api::{NodeEffects, NodeEvent, NodeIo, Proposal, Scope};
+    use crate::command::Envelope;
+    use crate::config::{GroupConfig, NodeConfig};
+    use crate::group::recovery::GroupStart;
+    use crate::log::{Entry, GroupLog, MemoryLogStore};
+    use crate::node::Node;
+    use crate::peers::PeerMessage;
 
     const GROUPS: u64 = 50;
     const LIMIT_BYTES: u64 = 10_000;

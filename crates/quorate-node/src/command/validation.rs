@@ -7,7 +7,8 @@
 
 use bytes::Bytes;
 
-use crate::{ENVELOPE_BYTES, Entry, Envelope, Unreadable};
+use super::envelope::{ENVELOPE_BYTES, Envelope};
+use crate::log::Entry;
 use quorate_raft::{EntryKind, EntryMeta};
 
 /// How the state machine tells what it can apply.
@@ -63,6 +64,16 @@ impl CommandPort {
     }
 }
 
+/// What was refused of a member's message, since it can't be applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unreadable {
+    /// How many entries or proposals.
+    pub count: u64,
+    /// The newest version among those that could be read: above what this member, or another, can apply. `None`: they are no
+    /// commands.
+    pub version: Option<u8>,
+}
+
 /// Counts what was refused; `None`: nothing was.
 pub(crate) fn tally(found: impl Iterator<Item = Option<u8>>) -> Option<Unreadable> {
     let add = |sum: Option<Unreadable>, version: Option<u8>| {
@@ -80,10 +91,12 @@ mod tests {
     };
 
     use super::*;
-    use crate::{
-        GroupConfig, GroupLog, GroupStart, MemoryLogStore, Node, NodeConfig, NodeEffects,
-        NodeEvent, NodeIo, PeerMessage,
-    };
+    use crate::api::{NodeEffects, NodeEvent, NodeIo};
+    use crate::config::{GroupConfig, NodeConfig};
+    use crate::group::GroupStart;
+    use crate::log::{GroupLog, MemoryLogStore};
+    use crate::node::Node;
+    use crate::peers::PeerMessage;
 
     const GROUP: GroupId = GroupId(0);
     const TWO: NodeId = NodeId(2);

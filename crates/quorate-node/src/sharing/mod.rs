@@ -1,0 +1,9 @@
+//! How the groups of one node share its time and memory.
+//!
+//! `scheduler` picks the groups that a round visits. `budget` divides the process-wide limits.
+
+mod budget;
+mod scheduler;
+
+pub(crate) use budget::{Amounts, Budget};
+pub(crate) use scheduler::{ScheduleEntry, Scheduler};
