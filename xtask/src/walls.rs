@@ -11,10 +11,12 @@ use serde::Deserialize;
 use crate::cargo;
 
 /// Arrows inside a layer, and why. One that no crate uses is refused.
-const WITHIN_LAYER: [(&str, &str, &str); 11] = [
+const WITHIN_LAYER: [(&str, &str, &str); 13] = [
     ("quorate-backup", "quorate-host", "a backup is restored into the host's data directory"),
     ("quorate-console", "quorate-etcd", "the console is served behind the same front door"),
     ("quorate-console", "quorate-server", "the console shows a member, and asks others through it"),
+    ("quorate-ctl", "quorate-cli-common", "the tools share code with the server process"),
+    ("quorate-daemon", "quorate-cli-common", "the server process shares code with the tools"),
     ("quorate-flight", "quorate-raft", "a recording is the core's own events, played to the core"),
     ("quorate-kv", "quorate-engine", "the key space is stored through the port"),
     ("quorate-kv", "quorate-proto", "the key space takes and gives etcd's own messages"),

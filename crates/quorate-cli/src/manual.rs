@@ -12,11 +12,9 @@ use anyhow::Context;
 use clap::{Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 use clap_mangen::Man;
-
-use crate::{Failure, ctl, demo, error_code::ErrorCode, flags, log, output, version};
-
-/// How alike a wrong word and a known one must be for a suggestion, from 0 to 1.
-const LIKENESS_MIN: f64 = 0.6;
+use quorate_cli_common::{CliError, error_code::ErrorCode, flags::suggestion, output};
+use quorate_ctl::{bench, log, offline, print_completion, top, verb_meant_by, verbs};
+use quorate_daemon::{demo, server_grammar, version};
 
 #[derive(Debug, Subcommand)]
 enum Task {
@@ -40,13 +38,13 @@ enum Task {
 /// Every command that `quorate` takes.
 pub(crate) fn grammar() -> Command {
     let program = Command::new("quorate")
-        .subcommand(flags::grammar())
+        .subcommand(server_grammar())
         .subcommand(demo::grammar().name("demo"))
-        .subcommand(ctl::grammar().name("ctl"))
-        .subcommand(ctl::top::grammar().name("top"))
-        .subcommand(ctl::bench::grammar().name("bench"))
+        .subcommand(verbs::grammar().name("ctl"))
+        .subcommand(top::grammar().name("top"))
+        .subcommand(bench::grammar().name("bench"))
         .subcommand(log::grammar().name("log"))
-        .subcommands(ctl::offline::grammars());
+        .subcommands(offline::grammars());
     Task::augment_subcommands(program)
         .subcommand(Command::new("version").about("Say which version this is"))
         .about("A replicated key-value store that etcd's clients use unchanged")
@@ -62,7 +60,7 @@ pub(crate) fn usage() -> String {
 
 /// What to say of a first word that is no command.
 pub(crate) fn unknown_command(word: &str) -> String {
-    let hint = if let Some(verb) = ctl::hints::verb(word) {
+    let hint = if let Some(verb) = verb_meant_by(word) {
         format!("; did you mean quorate ctl {verb}?")
     } else if word == "restore" {
         "; did you mean quorate snapshot restore?".to_owned()
@@ -74,45 +72,27 @@ pub(crate) fn unknown_command(word: &str) -> String {
     format!("unknown command {word}{hint}\n\n{}", usage())
 }
 
-/// The end of a sentence about the `wrong` word: which of the `known` ones may be meant, or nothing.
-pub(crate) fn suggestion(wrong: &str, known: impl Iterator<Item = String>) -> String {
-    let rated = known.map(|word| (strsim::normalized_damerau_levenshtein(wrong, &word), word));
-    let alike = rated.filter(|(likeness, _)| *likeness >= LIKENESS_MIN);
-    let best = alike.max_by(|one, other| one.0.total_cmp(&other.0));
-    best.map(|(_, word)| format!("; did you mean {word}?")).unwrap_or_default()
-}
-
 /// Runs `completion`, `explain` or `manual`, which is the first of the `arguments`.
 ///
 /// # Errors
 /// Wrong arguments; a page can't be written.
-pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
+pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let matches = grammar().try_get_matches_from([vec!["quorate".into()], arguments].concat());
     match matches.and_then(|matches| Task::from_arg_matches(&matches)) {
         Ok(Task::Completion { shell }) => print_completion(shell, grammar()),
         Ok(Task::Explain { code }) => explain(code.as_deref()),
         Ok(Task::Manual { directory }) => Ok(write_manual(&directory)
             .with_context(|| format!("write manual pages to {}", directory.display()))?),
-        Err(error) if error.use_stderr() => Err(Failure::Usage(error.to_string())),
+        Err(error) if error.use_stderr() => Err(CliError::Usage(error.to_string())),
         Err(help) => Ok(output::line(help)?),
     }
 }
 
-/// Prints the script for the program that `grammar` names.
-///
-/// # Errors
-/// Nobody takes it.
-pub(crate) fn print_completion(shell: Shell, mut grammar: Command) -> Result<(), Failure> {
-    let (name, mut script) = (grammar.get_name().to_owned(), Vec::new());
-    clap_complete::generate(shell, &mut grammar, name, &mut script);
-    Ok(output::line(String::from_utf8_lossy(&script))?)
-}
-
-fn explain(code: Option<&str>) -> Result<(), Failure> {
+fn explain(code: Option<&str>) -> Result<(), CliError> {
     let names = || ErrorCode::all().map(|known| known.name.to_owned());
     let Some(code) = code else { return Ok(output::line(names().collect::<Vec<_>>().join("\n"))?) };
     let known = ErrorCode::all().find(|known| known.name == code).ok_or_else(|| {
-        Failure::Usage(format!("unknown error code {code:?}{}", suggestion(code, names())))
+        CliError::Usage(format!("unknown error code {code:?}{}", suggestion(code, names())))
     })?;
     Ok(output::line(known.page.trim_end())?)
 }

@@ -26,7 +26,7 @@ const LOOKED_UP: &[(&str, &str)] = &[
     ("written by a later version", "quorate-server/src/kv_machine.rs"),
     ("a build that supports feature level", "quorate-kv/src/error.rs"),
     ("no space left", "quorate-node/src/log/store.rs"),
-    ("sha256 checksum not found", "quorate-cli/src/ctl/snapshot.rs"),
+    ("sha256 checksum not found", "quorate-ctl/src/verbs/maintenance/snapshot.rs"),
 ];
 /// musl's words for what glibc calls "Address already in use".
 const OF_ANOTHER_SYSTEM: &str = "Address in use";

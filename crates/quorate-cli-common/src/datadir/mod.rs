@@ -1,0 +1,17 @@
+//! The directory that `--data-dir` names, as both the server and the offline tools see it.
+//!
+//! [`member_dir`] keeps Quorate's files in `DIR/member`. [`etcd_dir`] recognizes a member of etcd
+//! in the same place and imports it.
+
+pub mod etcd_dir;
+pub mod member_dir;
+
+use std::path::Path;
+
+use etcd_dir::EtcdDir;
+
+/// Whether `data_dir` holds a member of Quorate or of etcd. Other files do not count: a new file
+/// system has some, and a first start may have been interrupted.
+pub fn holds_member(data_dir: &Path) -> bool {
+    member_dir::holds_member(data_dir) || EtcdDir::is_member(data_dir)
+}

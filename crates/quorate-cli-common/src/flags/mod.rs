@@ -1,0 +1,23 @@
+//! Flag values that the server and the tools read in the same way.
+//!
+//! [`values`] parses numbers, durations and URLs in Go's syntax, [`initial_cluster`] and
+//! [`peer_urls`] check the first members, and [`secrets`] keeps passwords out of messages.
+
+pub mod initial_cluster;
+pub mod peer_urls;
+pub mod secrets;
+pub mod values;
+
+pub use initial_cluster::first_members;
+pub use values::{duration, go_integer};
+
+/// How alike a wrong word and a known one must be for a suggestion, from 0 to 1.
+const LIKENESS_MIN: f64 = 0.6;
+
+/// The end of a sentence about the `wrong` word: which of the `known` ones may be meant, or nothing.
+pub fn suggestion(wrong: &str, known: impl Iterator<Item = String>) -> String {
+    let rated = known.map(|word| (strsim::normalized_damerau_levenshtein(wrong, &word), word));
+    let alike = rated.filter(|(likeness, _)| *likeness >= LIKENESS_MIN);
+    let best = alike.max_by(|one, other| one.0.total_cmp(&other.0));
+    best.map(|(_, word)| format!("; did you mean {word}?")).unwrap_or_default()
+}

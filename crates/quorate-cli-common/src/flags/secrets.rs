@@ -1,0 +1,40 @@
+//! Which values of settings are secret. Warnings, errors and the console show a value only through
+//! this module.
+
+/// The value of a flag whose name ends so is secret. A URL of `--discovery` holds a token.
+const SECRET_ENDINGS: [&str; 6] = ["password", "token", "secret", "user", "headers", "discovery"];
+
+/// What a message shows in place of a secret.
+pub const HIDDEN: &str = "(hidden)";
+
+/// Whether `value` must not be shown: by its flag, or because it may hold credentials of a URL or a
+/// key.
+pub fn is_secret(flag: &str, value: &str) -> bool {
+    SECRET_ENDINGS.iter().any(|ending| flag.ends_with(ending))
+        || value.contains('@')
+        || (value.contains("://") && value.contains('?'))
+        || is_pem(value)
+}
+
+/// Whether `value` is the content of a certificate or key file.
+pub fn is_pem(value: &str) -> bool {
+    value.contains("-----BEGIN")
+}
+
+/// `value` for a message.
+pub fn shown<'v>(flag: &str, value: &'v str) -> &'v str {
+    if is_secret(flag, value) { HIDDEN } else { value }
+}
+
+/// `value` in quotes, for a message.
+pub fn quoted(flag: &str, value: &str) -> String {
+    if is_secret(flag, value) { HIDDEN.to_owned() } else { format!("{value:?}") }
+}
+
+/// An unknown name without the value that a wrong separator may have joined to it.
+pub fn name_only(word: &str) -> String {
+    match word.split_once(|c: char| c == '=' || c == ':' || c.is_whitespace()) {
+        Some((name, _)) => format!("{}...", name.escape_debug()),
+        None => word.escape_debug().to_string(),
+    }
+}

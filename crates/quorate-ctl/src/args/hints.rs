@@ -1,0 +1,71 @@
+//! What somebody may have meant, where the nearest spelling does not tell.
+
+use clap::{
+    Command,
+    error::{ContextKind, ErrorKind},
+};
+use quorate_cli_common::output;
+
+/// Verbs of other programs, etcdctl 2 among them, and those that do the same here.
+const SYNONYMS: &[(&str, &str)] = &[
+    ("backup", "snapshot save"),
+    ("cluster-health", "endpoint health --cluster"),
+    ("delete", "del"),
+    ("health", "endpoint health"),
+    ("ls", "get PREFIX --prefix --keys-only"),
+    ("rm", "del"),
+    ("set", "put"),
+    ("status", "endpoint status"),
+];
+/// `watch` reads these itself; scripts for etcdctl 3.3 set the last.
+const VARIABLES_WITHOUT_FLAG: [&str; 3] =
+    ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END", "ETCDCTL_API"];
+
+/// The verb of `quorate ctl` that `word` is, or stands for.
+pub fn verb(word: &str) -> Option<&str> {
+    let synonym = SYNONYMS.iter().find(|(other, _)| *other == word).map(|(_, ours)| *ours);
+    synonym.or_else(|| crate::verbs::grammar().find_subcommand(word).map(|_| word))
+}
+
+/// Why a line makes no sense: in the parser's words, unless there are better ones.
+pub(crate) fn explain(error: &clap::Error) -> String {
+    let told = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let (usage, word) = (told(ContextKind::Usage), told(ContextKind::InvalidSubcommand));
+    if error.kind() == ErrorKind::UnknownArgument && told(ContextKind::InvalidArg).contains(':') {
+        return format!("{error}An address goes behind --endpoints.");
+    }
+    if error.kind() != ErrorKind::InvalidSubcommand {
+        return error.to_string();
+    }
+    // Its verbs are in two places, as in etcdctl and etcdutl.
+    if usage.contains(" snapshot ") {
+        return format!(
+            "{error}quorate ctl snapshot save takes a backup; quorate snapshot status and quorate snapshot restore read one."
+        );
+    }
+    match verb(&word).filter(|_| usage.contains("quorate ctl [")) {
+        Some(verb) => format!("unknown command {word}; did you mean quorate ctl {verb}?"),
+        None => error.to_string(),
+    }
+}
+
+/// A mistyped `ETCDCTL_ENDPOINTS` would send a command to another cluster without a word. Values are not shown: some are passwords.
+pub(crate) fn warn_of_unknown_variables() {
+    let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
+    let names = set.filter_map(|(name, _)| name.into_string().ok());
+    let given: Vec<_> = names.filter(|name| name.starts_with("ETCDCTL_")).collect();
+    if given.is_empty() {
+        return;
+    }
+    let mut known = variables(&crate::verbs::grammar());
+    known.extend(VARIABLES_WITHOUT_FLAG.map(str::to_owned));
+    for name in given.iter().filter(|name| !known.contains(name)) {
+        let hint = quorate_cli_common::flags::suggestion(name, known.iter().cloned());
+        output::complain(format_args!("Warning: {name} has no effect{hint}"));
+    }
+}
+
+fn variables(command: &Command) -> Vec<String> {
+    let own = command.get_arguments().filter_map(|flag| Some(flag.get_env()?.to_str()?.to_owned()));
+    own.chain(command.get_subcommands().flat_map(variables)).collect()
+}

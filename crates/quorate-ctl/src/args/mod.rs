@@ -1,0 +1,286 @@
+//! The flags of all commands, and arguments as bytes.
+//!
+//! [`syntax`] adapts clap to etcdctl's parser, and [`hints`] suggests what a wrong word meant.
+
+pub(crate) mod hints;
+pub(crate) mod syntax;
+
+use std::{ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
+
+use bytes::Bytes;
+use clap::Args;
+use quorate_cli_common::{CliError, dns, flags, go, terminal};
+use quorate_tls::{CertificateFiles, Tls, TlsConfig};
+
+use crate::{exit, print::Format};
+
+/// The largest request, unless a flag says otherwise: etcdctl's.
+const CTL_REQUEST_BYTES_MAX: usize = 2 << 20;
+
+/// The largest answer, unless a flag says otherwise: etcdctl's.
+const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+
+/// Flags that every command takes.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Options of all commands")]
+pub(crate) struct Global {
+    /// gRPC endpoints, separated by commas
+    #[arg(
+        long,
+        global = true,
+        env = "ETCDCTL_ENDPOINTS",
+        default_value = "127.0.0.1:2379",
+        value_delimiter = ','
+    )]
+    pub(crate) endpoints: Vec<String>,
+    /// Output format: fields, json, protobuf, simple or table
+    #[arg(short, long, global = true, env = "ETCDCTL_WRITE_OUT", default_value = "simple")]
+    pub(crate) write_out: String,
+    /// Print byte strings as hex encoded strings
+    #[arg(long, global = true, env = "ETCDCTL_HEX")]
+    pub(crate) hex: bool,
+    /// Verify certificates of TLS-enabled secure servers using this CA bundle
+    #[arg(long, global = true, env = "ETCDCTL_CACERT", value_name = "FILE")]
+    pub(crate) cacert: Option<String>,
+    /// Identify secure client using this TLS certificate file
+    #[arg(long, global = true, env = "ETCDCTL_CERT", value_name = "FILE")]
+    pub(crate) cert: Option<String>,
+    /// Identify secure client using this TLS key file
+    #[arg(long, global = true, env = "ETCDCTL_KEY", value_name = "FILE")]
+    pub(crate) key: Option<String>,
+    /// Skip server certificate verification: only for tests
+    #[arg(long, global = true, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY")]
+    pub(crate) insecure_skip_tls_verify: bool,
+    /// Speak plainly to endpoints without a scheme, unless another flag says otherwise
+    #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", default_value_t = true)]
+    pub(crate) insecure_transport: bool,
+    /// How long to wait for a connection
+    #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", default_value = "2s", value_parser = flags::duration)]
+    pub(crate) dial_timeout: Duration,
+    /// How long a short command may take
+    #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", default_value = "5s", value_parser = flags::duration)]
+    pub(crate) command_timeout: Duration,
+    /// Time between two pings of a quiet connection
+    #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", default_value = "2s", value_parser = flags::duration)]
+    pub(crate) keepalive_time: Duration,
+    /// How long to wait for a ping's answer
+    #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIMEOUT", default_value = "6s", value_parser = flags::duration)]
+    pub(crate) keepalive_timeout: Duration,
+    /// NAME, or NAME:PASSWORD; a password that is missing is asked for
+    #[arg(long, global = true, env = "ETCDCTL_USER", default_value = "")]
+    pub(crate) user: String,
+    /// The user's password; the name may hold colons then
+    #[arg(
+        long,
+        global = true,
+        env = "ETCDCTL_PASSWORD",
+        default_value = "",
+        allow_hyphen_values = true
+    )]
+    pub(crate) password: String,
+    /// A signed token to show in place of a user and password
+    #[arg(long, global = true, env = "ETCDCTL_AUTH_JWT_TOKEN", default_value = "")]
+    pub(crate) auth_jwt_token: String,
+    /// The largest request that is sent; 0 for 2 MiB
+    #[arg(long, global = true, env = "ETCDCTL_MAX_REQUEST_BYTES", default_value_t = 0)]
+    pub(crate) max_request_bytes: usize,
+    /// The largest answer that is taken; 0 for 2 GiB
+    #[arg(long, global = true, env = "ETCDCTL_MAX_RECV_BYTES", default_value_t = 0)]
+    pub(crate) max_recv_bytes: usize,
+    /// Tell each connection and call on standard error
+    #[arg(long, global = true, env = "ETCDCTL_DEBUG")]
+    pub(crate) debug: bool,
+    /// Take the endpoints from the SRV records of this domain
+    #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV", short, default_value = "")]
+    pub(crate) discovery_srv: String,
+    /// A suffix of the service in these records
+    #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV_NAME", default_value = "")]
+    pub(crate) discovery_srv_name: String,
+    /// If false, take only endpoints under TLS whose certificates name that domain
+    #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", default_value_t = true)]
+    pub(crate) insecure_discovery: bool,
+}
+
+impl Global {
+    /// What endpoints are spoken to under TLS, if anything was said of it.
+    ///
+    /// # Errors
+    /// A file can't be used.
+    pub(crate) fn tls(&self) -> Result<Option<Tls>, CliError> {
+        // An empty variable says nothing, as in etcdctl.
+        let file = |path: &Option<String>| {
+            path.as_ref().filter(|path| !path.is_empty()).map(PathBuf::from)
+        };
+        let [cacert, cert, key] = [&self.cacert, &self.cert, &self.key].map(file);
+        let is_asked = [&cacert, &cert, &key].into_iter().any(Option::is_some)
+            || self.insecure_skip_tls_verify
+            || !self.insecure_transport
+            || self.endpoints.iter().any(|it| it.contains("https://") || it.contains("unixs:"));
+        let identity = match (cert, key) {
+            (None, None) => None,
+            (Some(cert_file), Some(key_file)) => Some(CertificateFiles { cert_file, key_file }),
+            (_, _) => return Err(bad_arguments("--cert and --key go together")),
+        };
+        let config = TlsConfig {
+            client_identity: identity,
+            trusted_ca_file: cacert,
+            trusts_any_server: self.insecure_skip_tls_verify,
+            ..TlsConfig::default()
+        };
+        let tls = is_asked.then(|| Tls::open(config)).transpose();
+        tls.map_err(|error| CliError::Failed(error.into()))
+    }
+
+    /// Settles the endpoints: those in DNS if a domain was given, else the given ones.
+    pub(crate) fn discover(&mut self) -> Result<(), CliError> {
+        self.endpoints = self.endpoints.iter().map(|given| endpoint(given)).collect();
+        let domain = &self.discovery_srv;
+        if domain.is_empty() {
+            return Ok(());
+        }
+        self.endpoints = dns::urls_in_dns("etcd-client", &self.discovery_srv_name, domain)?;
+        self.endpoints.retain(|url| self.insecure_discovery || url.starts_with("https://"));
+        if self.endpoints.is_empty() {
+            return Err(coded(1, format!("--discovery-srv {domain}: no endpoint is under TLS")));
+        }
+        Ok(())
+    }
+
+    /// What certificates must name in place of their host, where DNS is not trusted to name hosts.
+    pub(crate) fn server_name(&self) -> Option<String> {
+        (!self.insecure_discovery && !self.discovery_srv.is_empty())
+            .then(|| self.discovery_srv.clone())
+    }
+
+    /// The largest request that is sent.
+    pub(crate) fn request_bytes_max(&self) -> usize {
+        if self.max_request_bytes == 0 { CTL_REQUEST_BYTES_MAX } else { self.max_request_bytes }
+    }
+
+    /// The largest answer that is taken.
+    pub(crate) fn answer_bytes_max(&self) -> usize {
+        if self.max_recv_bytes == 0 { ANSWER_BYTES_MAX } else { self.max_recv_bytes }
+    }
+}
+
+/// An endpoint as etcdctl reads it: an item of CSV, whose user and password are not used. Errors
+/// quote endpoints, so those are dropped here.
+fn endpoint(given: &str) -> String {
+    let given = given.trim().trim_matches('"');
+    match given.rsplit_once('@') {
+        Some((before, address)) if !given.starts_with("unix") => match before.split_once("://") {
+            Some((scheme, _)) => format!("{scheme}://{address}"),
+            None => address.to_owned(),
+        },
+        _ => given.to_owned(),
+    }
+}
+
+/// The output format of this name.
+///
+/// # Errors
+/// For one that is not known.
+pub(crate) fn format(name: &str) -> Result<Format, CliError> {
+    match name {
+        "simple" => Ok(Format::Simple),
+        "json" => Ok(Format::Json),
+        "fields" => Ok(Format::Fields),
+        "table" => Ok(Format::Table),
+        "protobuf" => Ok(Format::Protobuf),
+        _ if terminal::stands_in_for_etcd() => {
+            Err(coded(exit::FEATURE, "unsupported output format"))
+        }
+        _ => Err(coded(exit::FEATURE, format!("unsupported output format {name:?}"))),
+    }
+}
+
+/// The failure with this code and text.
+pub(crate) fn coded(code: u8, text: impl Into<String>) -> CliError {
+    CliError::Coded(code, text.into())
+}
+
+/// The failure for wrong arguments.
+pub(crate) fn bad_arguments(text: impl Into<String>) -> CliError {
+    coded(exit::ARGUMENTS, text)
+}
+
+/// So many arguments, or the failure with the text `wrong`.
+pub(crate) fn exactly<const N: usize>(
+    arguments: Vec<String>,
+    wrong: &str,
+) -> Result<[String; N], CliError> {
+    arguments.try_into().map_err(|_| bad_arguments(wrong))
+}
+
+/// An argument, whatever bytes it has.
+pub(crate) fn bytes(argument: OsString) -> Bytes {
+    Bytes::from(argument.into_vec())
+}
+
+/// A lease's id, in hexadecimal. `what` it is, for the error.
+pub(crate) fn lease_id(text: &str, what: &str) -> Result<i64, CliError> {
+    i64::from_str_radix(text, 16).map_err(|_| {
+        let why = no_number("ParseInt", text, "a hexadecimal number of 64 bits");
+        bad_arguments(format!("bad {what} ({why}), expecting ID in Hex"))
+    })
+}
+
+/// Says that `text` is not the number that is `wanted`; as etcdctl, in the words of the Go function `parser`.
+pub(crate) fn no_number(parser: &str, text: &str, wanted: &str) -> String {
+    if terminal::stands_in_for_etcd() {
+        format!("strconv.{parser}: parsing {text:?}: invalid syntax")
+    } else {
+        format!("{text:?} is not {wanted}")
+    }
+}
+
+/// Refuses an argument behind the last one of `verb`, which etcdctl drops without a word.
+pub(crate) fn no_more(verb: &str, surplus: Option<Bytes>) -> Result<(), CliError> {
+    match surplus.filter(|_| !terminal::stands_in_for_etcd()) {
+        None => Ok(()),
+        Some(surplus) => Err(bad_arguments(format!(
+            "{verb} takes two arguments at most, and {} is a third: put what has spaces in quotes",
+            go::quoted(&surplus)
+        ))),
+    }
+}
+
+/// Key and end of the range of all keys with this prefix.
+pub(crate) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
+    let first = if prefix.is_empty() { no_end() } else { Bytes::copy_from_slice(prefix) };
+    (first, prefix_end(prefix))
+}
+
+/// The first key behind all keys with this prefix; for none, the mark of "no end".
+pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return end.into();
+        }
+    }
+    no_end()
+}
+
+/// A range's end that means: all keys from the first on.
+pub(crate) fn no_end() -> Bytes {
+    Bytes::from_static(b"\0")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_lose_quotes_and_credentials() {
+        for (given, read) in [
+            (" \"a:1\"\r", "a:1"),
+            ("https://ann:p@ss@a:1", "https://a:1"),
+            ("ann:pass@a:1", "a:1"),
+            ("unix:///run/etcd@1.sock", "unix:///run/etcd@1.sock"),
+        ] {
+            assert_eq!(endpoint(given), read);
+        }
+    }
+}

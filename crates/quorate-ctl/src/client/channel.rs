@@ -1,0 +1,146 @@
+//! What calls are sent through: a connection that shows the user's token, and sends a call again where that is safe.
+//!
+//! It is safe after two refusals, both of which say that nothing was carried out: the token is no longer good, or this member
+//! (a witness, a learner, one that is catching up) does not serve such calls. A call whose fate is unknown is never sent again.
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use parking_lot::Mutex;
+use tonic::{
+    Status,
+    body::Body,
+    codegen::{
+        BoxFuture, Service,
+        http::{Request, Response},
+    },
+    transport::Channel as Connection,
+};
+
+use super::session::Session;
+
+/// How often one call gets a new token. Each change of a user or role spoils signed tokens, so once may not be enough.
+const TOKEN_RENEWALS_MAX: usize = 8;
+
+/// A message's flag and length.
+const MESSAGE_PREFIX_BYTES: usize = 5;
+
+/// Calls whose requests are a stream. Their callers take them up again.
+const STREAMS: [&str; 2] = ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"];
+
+/// The way to one member, and on to others.
+#[derive(Clone, Debug)]
+pub(crate) struct Channel {
+    session: Session,
+    route: Arc<Mutex<Route>>,
+}
+
+#[derive(Debug)]
+struct Route {
+    connection: Connection,
+    untried: VecDeque<String>,
+}
+
+impl Channel {
+    /// Sends to `connection`, and to the `untried` endpoints if that member serves no clients.
+    pub(crate) fn new(session: Session, connection: Connection, untried: VecDeque<String>) -> Self {
+        Self { session, route: Arc::new(Mutex::new(Route { connection, untried })) }
+    }
+
+    /// The largest answer that is taken.
+    pub(crate) fn answer_bytes_max(&self) -> usize {
+        self.session.global.answer_bytes_max()
+    }
+
+    async fn send(self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let credentials = &self.session.credentials;
+        if STREAMS.contains(&request.uri().path()) {
+            // An old token is refused in the middle of a stream, where nothing can be sent again.
+            credentials.forget_token();
+            return self.send_once(request).await;
+        }
+        let (head, body) = request.into_parts();
+        let message = body.collect().await?.to_bytes();
+        self.check_size(&message)?;
+        let mut renewals = 0;
+        loop {
+            let body = Body::new(Full::new(message.clone()));
+            let response = self.send_once(Request::from_parts(head.clone(), body)).await?;
+            let Some(refusal) = Status::from_header_map(response.headers()) else {
+                return Ok(response);
+            };
+            if wants_new_token(refusal.message())
+                && renewals < TOKEN_RENEWALS_MAX
+                && credentials.forget_token()
+            {
+                renewals += 1;
+            } else if !(is_wrong_member(&refusal) && self.move_on().await) {
+                return Ok(response);
+            }
+        }
+    }
+
+    async fn send_once(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        let mut connection = self.route.lock().connection.clone();
+        if let Some(token) = self.session.credentials.token(connection.clone()).await? {
+            request.headers_mut().insert("token", token);
+        }
+        self.session.debug(format_args!("calling {}", request.uri().path()));
+        let broken = |error| Status::from_error(Box::new(error));
+        poll_fn(|cx| connection.poll_ready(cx)).await.map_err(broken)?;
+        connection.call(request).await.map_err(broken)
+    }
+
+    fn check_size(&self, message: &Bytes) -> Result<(), Status> {
+        let bytes = message.len().saturating_sub(MESSAGE_PREFIX_BYTES);
+        let max = self.session.global.request_bytes_max();
+        if bytes > max {
+            let text = format!("trying to send message larger than max ({bytes} vs. {max})");
+            return Err(Status::resource_exhausted(text));
+        }
+        Ok(())
+    }
+
+    /// Whether another endpoint answers.
+    async fn move_on(&self) -> bool {
+        let mut untried = self.route.lock().untried.clone();
+        let Ok(connection) = self.session.dial_first(&mut untried).await else { return false };
+        *self.route.lock() = Route { connection, untried };
+        true
+    }
+}
+
+impl Service<Request<Body>> for Channel {
+    type Response = Response<Body>;
+    type Error = Status;
+    type Future = BoxFuture<Self::Response, Self::Error>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        Box::pin(self.clone().send(request))
+    }
+}
+
+/// By text, since etcd's lock and election services lose the code. No name is given where authentication was turned on meanwhile.
+fn wants_new_token(refusal: &str) -> bool {
+    ["invalid auth token", "revision of auth store is old", "user name is empty"]
+        .iter()
+        .any(|text| refusal.ends_with(text))
+}
+
+/// Whether another member would take what this one has refused.
+pub(crate) fn is_wrong_member(refusal: &Status) -> bool {
+    ["member is a witness and has no data", "rpc not supported for learner"]
+        .iter()
+        .any(|text| refusal.message().ends_with(text))
+        || refusal.message().starts_with("etcdserver: member is catching up")
+}

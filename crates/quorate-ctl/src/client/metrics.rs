@@ -1,0 +1,146 @@
+//! A server's `/metrics`: fetching the page, and reading figures from it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use anyhow::anyhow;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Limited};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tonic::{
+    body::Body,
+    codegen::{Service, http::Request},
+};
+
+use super::{
+    channel::Channel,
+    session::{Session, Target},
+};
+
+/// How much of a page of metrics is read.
+const METRICS_PAGE_BYTES_MAX: usize = 16 << 20;
+
+/// A page in Prometheus' text format.
+#[derive(Debug, Default)]
+pub(crate) struct Metrics(pub(crate) String);
+
+impl Metrics {
+    /// That of `endpoint`, to which `channel` leads, within `--command-timeout`.
+    pub(crate) async fn fetch(
+        session: &Session,
+        endpoint: &str,
+        channel: Channel,
+    ) -> anyhow::Result<Self> {
+        let page = page(session, endpoint, channel);
+        let page = tokio::time::timeout(session.global.command_timeout, page).await??;
+        Ok(Self(String::from_utf8_lossy(&page).into_owned()))
+    }
+
+    /// The sum of all series of this name whose labels contain `label`; `None` if there is none.
+    pub(crate) fn sum(&self, name: &str, label: &str) -> Option<f64> {
+        let wanted = self.series(name).filter(|(labels, _)| labels.contains(label));
+        wanted.map(|(_, value)| value).reduce(|sum, value| sum + value)
+    }
+
+    /// The same of something that is counted.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts are whole")]
+    pub(crate) fn count(&self, name: &str, label: &str) -> Option<u64> {
+        self.sum(name, label).map(|sum| sum as u64)
+    }
+
+    /// The time within which this `share` of a histogram's observations since the page `before` lie, interpolated within its bucket as by
+    /// Prometheus. `None` without observations.
+    pub(crate) fn quantile(&self, before: &Self, histogram: &str, share: f64) -> Option<Duration> {
+        let mut buckets = self.buckets(histogram);
+        for (bound, count) in before.buckets(histogram) {
+            *buckets.get_mut(&bound)? -= count;
+        }
+        let rank = share * buckets.get(&Duration::MAX).filter(|all| **all > 0.0)?;
+        let (mut lower, mut below) = (Duration::ZERO, 0.0);
+        for (&bound, &count) in buckets.range(..Duration::MAX) {
+            if count >= rank {
+                let within = bound.abs_diff(lower).as_secs_f64() * (rank - below) / (count - below);
+                return lower.checked_add(Duration::try_from_secs_f64(within).ok()?);
+            }
+            (lower, below) = (bound, count);
+        }
+        Some(lower)
+    }
+
+    /// How many observations lie at or below each bound, over all other labels.
+    fn buckets(&self, histogram: &str) -> BTreeMap<Duration, f64> {
+        let bound = |labels: &str| {
+            let seconds = labels.rsplit_once("le=\"")?.1.split('"').next()?.parse().ok()?;
+            Some(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
+        };
+        let mut buckets = BTreeMap::new();
+        for (labels, count) in self.series(&format!("{histogram}_bucket")) {
+            if let Some(bound) = bound(labels) {
+                *buckets.entry(bound).or_default() += count;
+            }
+        }
+        buckets
+    }
+
+    fn series(&self, name: &str) -> impl Iterator<Item = (&str, f64)> {
+        self.0.lines().filter_map(move |line| {
+            let rest = line.strip_prefix(name).filter(|rest| rest.starts_with(['{', ' ']))?;
+            let (labels, value) = rest.rsplit_once(' ')?;
+            Some((labels, value.parse().ok()?))
+        })
+    }
+}
+
+/// Under TLS our connections agree on HTTP/2; without it, etcd takes all HTTP/2 for gRPC.
+async fn page(session: &Session, endpoint: &str, mut channel: Channel) -> anyhow::Result<Bytes> {
+    let Target { uri, mut connector, is_secure, .. } =
+        session.target(endpoint).map_err(|text| anyhow!(text))?;
+    if is_secure {
+        let response = channel.call(Request::get("/metrics").body(Body::empty())?).await?;
+        let page = Limited::new(response.into_body(), METRICS_PAGE_BYTES_MAX).collect().await;
+        return Ok(page.map_err(|error| anyhow!(error))?.to_bytes());
+    }
+    // The answer to HTTP/1.0 is not cut into chunks, and ends with its connection.
+    let request =
+        format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", uri.host().unwrap_or_default());
+    let mut stream = connector.call(uri).await?.into_inner();
+    stream.write_all(request.as_bytes()).await?;
+    read_page(stream).await
+}
+
+async fn read_page(stream: impl AsyncRead + Unpin) -> anyhow::Result<Bytes> {
+    let mut page = Vec::new();
+    stream.take(METRICS_PAGE_BYTES_MAX as u64).read_to_end(&mut page).await?;
+    Ok(page.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn histogram([one, two, all]: [u32; 3]) -> Metrics {
+        Metrics(format!(
+            "t_bucket{{le=\"1\"}} {one}\nt_bucket{{le=\"2\"}} {two}\nt_bucket{{le=\"+Inf\"}} {all}\n"
+        ))
+    }
+
+    #[test]
+    fn a_quantile_is_of_what_came_since_the_page_before() {
+        let median = |now| histogram(now).quantile(&histogram([90; 3]), "t", 0.5);
+        assert_eq!(median([90, 100, 100]), Some(Duration::from_millis(1500)));
+        assert_eq!(median([90, 90, 100]), Some(Duration::from_secs(2)), "beyond the last bound");
+        assert_eq!(median([90; 3]), None);
+        assert_eq!(median([1; 3]), None, "the server was started again");
+    }
+
+    #[test]
+    fn series_are_summed_by_whole_names() {
+        let page = Metrics("a{To=\"1\"} 2\na{To=\"2\"} 1e+03\na_more 5\n".into());
+        assert_eq!((page.count("a", ""), page.count("a", "To=\"1\"")), (Some(1002), Some(2)));
+    }
+
+    #[tokio::test]
+    async fn a_page_of_metrics_without_an_end_is_cut() {
+        let page = read_page(tokio::io::repeat(b'#')).await.unwrap();
+        assert_eq!(page.len(), METRICS_PAGE_BYTES_MAX);
+    }
+}

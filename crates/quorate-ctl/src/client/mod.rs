@@ -1,0 +1,14 @@
+//! The etcd client that all commands use.
+//!
+//! A [`session`] holds the flags of one run and dials endpoints through the [`connector`]; a
+//! failure becomes a [`dial_error`]. Calls go through a [`channel`], which adds the token of the
+//! [`credentials`] and retries where that is safe. [`metrics`] fetches a server's `/metrics`, and
+//! [`discovery`] is the client of a server's discovery service.
+
+pub(crate) mod channel;
+mod connector;
+pub(crate) mod credentials;
+mod dial_error;
+pub(crate) mod discovery;
+pub(crate) mod metrics;
+pub(crate) mod session;

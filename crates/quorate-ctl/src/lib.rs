@@ -1,0 +1,88 @@
+//! The command-line tools: `quorate ctl`, `top`, `bench`, `log` and the offline commands.
+//!
+//! | Module | Holds |
+//! |---|---|
+//! | [`verbs`] | `quorate ctl`: etcdctl's verbs |
+//! | [`offline`] | commands on backups and stopped members: etcdutl's verbs, `import`, `export` |
+//! | [`top`], [`mod@bench`], [`log`] | the commands of those names |
+//! | `args` | the flags of all commands, and etcdctl's command-line syntax |
+//! | `client` | connections, credentials and calls |
+//! | `print` | output formats |
+
+mod args;
+pub mod bench;
+mod client;
+pub mod log;
+pub mod offline;
+mod print;
+mod signals;
+pub mod top;
+pub mod verbs;
+
+use anyhow::Context;
+use clap::Command;
+use clap_complete::Shell;
+use quorate_cli_common::{CliError, output};
+
+use args::hints;
+pub use args::hints::verb as verb_meant_by;
+pub use client::discovery::connect_discovery;
+
+/// What `etcdctl version` prints, in the version whose verbs and formats `ctl` has.
+const ETCDCTL_VERSION: &str = "etcdctl version: 3.7.1\nAPI version: 3.7";
+
+/// etcdctl's exit codes, besides 1; and one of our own.
+mod exit {
+    /// The lease to keep alive is not there, or the password is wrong.
+    pub(crate) const CONNECTION: u8 = 2;
+    /// What was read from standard input makes no sense.
+    pub(crate) const INPUT: u8 = 3;
+    /// A value of a flag that is not known.
+    pub(crate) const FEATURE: u8 = 4;
+    /// The server ended a watch.
+    pub(crate) const INTERRUPTED: u8 = 5;
+    /// Nothing is wrong as far as one can see, and that is not far enough. Not one of etcdctl's.
+    pub(crate) const UNKNOWN: u8 = 7;
+    /// Wrong number or form of arguments.
+    pub(crate) const ARGUMENTS: u8 = 128;
+}
+
+/// The name under which the binary was called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    /// `quorate ctl`
+    Quorate,
+    /// A link named `etcdctl`: where scripts could tell the two apart, it does as etcdctl does.
+    Etcdctl,
+}
+
+/// Prints the script for the program that `grammar` names.
+///
+/// # Errors
+/// Standard output is closed.
+pub fn print_completion(shell: Shell, mut grammar: Command) -> Result<(), CliError> {
+    let (name, mut script) = (grammar.get_name().to_owned(), Vec::new());
+    clap_complete::generate(shell, &mut grammar, name, &mut script);
+    Ok(output::line(String::from_utf8_lossy(&script))?)
+}
+
+/// Help was asked for, or the line makes no sense.
+fn not_run(program: Program, error: &clap::Error) -> Result<(), CliError> {
+    let text = error.to_string();
+    match (program, text.strip_prefix("error: ")) {
+        (Program::Quorate, _) if error.use_stderr() => Err(CliError::Usage(hints::explain(error))),
+        (Program::Etcdctl, Some(problem)) => Err(args::coded(1, problem)),
+        _ => Ok(output::line(text)?),
+    }
+}
+
+fn block_on(work: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("start a runtime")?;
+    let outcome = runtime.block_on(work);
+    // A thread that still reads standard input must not hold the end back.
+    runtime.shutdown_background();
+    outcome
+}

@@ -1,0 +1,200 @@
+//! `quorate log`: reads the log of members that are dead, or alive.
+//!
+//! Nothing is written: the files are read into memory and recovered there, as a server would recover them. Of a member that runs
+//! one sees what it had written when its files were read. Of a damaged log one sees what stands before the damage, and where that is.
+
+mod entries;
+mod merge;
+mod protojson;
+mod reader;
+mod summary;
+
+use std::{
+    ffi::OsString,
+    io::{self, BufWriter, Write},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, anyhow, bail};
+use clap::{Parser, Subcommand};
+use quorate_cli_common::{CliError, output};
+use quorate_raft::{GroupId, Index, NodeId};
+
+use self::{
+    merge::Source,
+    reader::{Found, Owner},
+};
+
+/// The group whose log holds etcd's key space.
+const GROUP: GroupId = GroupId(0);
+
+/// Read the log of members, dead or alive
+#[derive(Debug, Parser)]
+#[command(name = "quorate log")]
+struct Arguments {
+    #[command(subcommand)]
+    task: Task,
+}
+
+#[derive(Debug, Subcommand)]
+enum Task {
+    /// What the logs of members hold: entries by term and kind, how far they are committed, damage
+    Summary {
+        /// As JSON, one object for each directory
+        #[arg(long)]
+        json: bool,
+        /// The members' data directories
+        #[arg(required = true)]
+        directories: Vec<PathBuf>,
+    },
+    /// The entries of one member's log, one line each
+    Print {
+        /// As JSON: {"index":N,"term":N,"kind":"...","bytes":N,"request":{...}}
+        #[arg(long)]
+        json: bool,
+        /// The first entry
+        #[arg(long, default_value_t = 1)]
+        from: u64,
+        /// The last entry
+        #[arg(long, default_value_t = u64::MAX)]
+        to: u64,
+        /// The member's data directory
+        #[arg(required = true)]
+        directory: PathBuf,
+    },
+    /// Checks every byte of the logs of members; ends with 1 if anything is damaged
+    Verify {
+        /// The members' data directories
+        #[arg(required = true)]
+        directories: Vec<PathBuf>,
+    },
+    /// Every committed entry that the given members still hold, merged, one line each
+    Requests {
+        /// As JSON: {"index":N,"term":N,"request":{...}}, the request in the form of etcd's raft log
+        #[arg(long, required = true)]
+        json: bool,
+        /// Also show Quorate's own commands, which etcd's schema lacks; without this their request is null
+        #[arg(long)]
+        own_commands: bool,
+        /// The members' data directories; with all members of the cluster, the end of the log is found as well
+        #[arg(required = true)]
+        directories: Vec<PathBuf>,
+    },
+}
+
+/// Its flags, for completion and the manual.
+pub fn grammar() -> clap::Command {
+    <Arguments as clap::CommandFactory>::command()
+}
+
+/// Reads logs as asked.
+///
+/// # Errors
+/// A directory can't be read, a log is damaged, or the directories are not of different members of one cluster. Nothing is
+/// printed then.
+pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+    let name = OsString::from("quorate log");
+    let parsed = Arguments::try_parse_from(std::iter::once(name).chain(arguments));
+    let Arguments { task } = match parsed {
+        Ok(arguments) => arguments,
+        Err(error) if error.use_stderr() => return Err(CliError::Usage(error.to_string())),
+        Err(error) => return Ok(output::line(error)?),
+    };
+    Ok(match task {
+        Task::Summary { json, directories } => tell(&directories, |found| {
+            if json { summary::json(found).to_string() } else { summary::text(found) }
+        }),
+        Task::Print { json, from, to, directory } => {
+            let found = reader::read(&directory)?;
+            let printed = entries::print(&found, Index(from)..=Index(to), json);
+            // What was not found may be behind the damage.
+            found.check().and(printed)
+        }
+        Task::Verify { directories } => tell(&directories, summary::verdict),
+        Task::Requests { directories, own_commands, .. } => requests(&directories, own_commands),
+    }?)
+}
+
+/// Prints something of each directory, and ends with an error if one of them is damaged.
+fn tell(directories: &[PathBuf], what: impl Fn(&Found) -> String) -> anyhow::Result<()> {
+    let mut damaged = 0;
+    for directory in directories {
+        let found = reader::read(directory)?;
+        damaged += usize::from(found.damage.is_some());
+        output::line(what(&found))?;
+    }
+    match damaged {
+        0 => Ok(()),
+        _ => Err(anyhow!("{damaged} of {} logs are damaged", directories.len())),
+    }
+}
+
+/// Prints the committed entries of several members, merged.
+fn requests(directories: &[PathBuf], own_commands: bool) -> anyhow::Result<()> {
+    check_members(directories)?;
+    let sources =
+        directories.iter().map(|directory| source(directory)).collect::<Result<Vec<_>, _>>()?;
+    let merged = merge::committed(&sources)?;
+    let mut out = BufWriter::new(io::stdout().lock());
+    for (index, entry) in &merged.entries {
+        let line = entries::request_line(*index, entry, own_commands);
+        writeln!(out, "{}", line.with_context(|| format!("entry {index}"))?)?;
+    }
+    out.flush()?;
+    if let Some((first, _)) = merged.entries.first().filter(|(first, _)| first.0 > 1) {
+        output::complain(format_args!(
+            "entries 1 to {} are not here: the logs were cut behind them, and only the members' state has what they did",
+            first.0 - 1
+        ));
+    }
+    if let Some((first, last)) = merged.undecided {
+        output::complain(format_args!(
+            "entries {first} to {last} are left out: no majority of the {} given members holds them alike, so they were not committed, or others hold them",
+            directories.len()
+        ));
+    }
+    Ok(())
+}
+
+/// The log of the key space in a member's directory.
+fn source(directory: &Path) -> anyhow::Result<Source> {
+    let mut found = reader::read(directory)?;
+    found.check()?;
+    match found.groups.remove(&GROUP) {
+        Some(log) => Ok(Source { place: directory.display().to_string(), log }),
+        None => bail!("{} holds no log of the key space", directory.display()),
+    }
+}
+
+/// Logs fit together when they are of different members of one cluster. A directory without a readable identity is judged by its
+/// log alone.
+fn check_members(directories: &[PathBuf]) -> anyhow::Result<()> {
+    let mut known: Vec<(&Path, Owner)> = Vec::new();
+    for directory in directories {
+        let Some(owner) = Owner::of(directory) else { continue };
+        if u64::from_str_radix(&owner.member, 16).is_ok_and(|id| NodeId(id).is_witness()) {
+            bail!("{} is a witness's, which has no requests: leave it out", directory.display());
+        }
+        if let Some((first, other)) =
+            known.first().filter(|(_, other)| other.cluster != owner.cluster)
+        {
+            bail!(
+                "{} is of cluster {}, and {} of cluster {}: give the directories of one cluster",
+                first.display(),
+                other.cluster,
+                directory.display(),
+                owner.cluster
+            );
+        }
+        if let Some((twin, _)) = known.iter().find(|(_, other)| other.member == owner.member) {
+            bail!(
+                "{} and {} are both of member {}, which would count twice: give each member once",
+                twin.display(),
+                directory.display(),
+                owner.member
+            );
+        }
+        known.push((directory, owner));
+    }
+    Ok(())
+}

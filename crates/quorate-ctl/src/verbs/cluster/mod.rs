@@ -1,0 +1,9 @@
+//! The verbs on members: [`member`] with [`member_change`] and [`member_wait`], [`endpoint`],
+//! [`move_leader`] and [`upgrade`].
+
+pub(crate) mod endpoint;
+pub(super) mod member;
+mod member_change;
+mod member_wait;
+pub(super) mod move_leader;
+pub(super) mod upgrade;

@@ -1,0 +1,109 @@
+//! `snapshot save`: a backup of one member, which gets its name when it is whole and durable.
+
+use std::{
+    io::Write,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, anyhow, ensure};
+use clap::Subcommand;
+use quorate_cli_common::{
+    CliError, output,
+    progress::{ProgressReporter, ProgressUnit},
+};
+use quorate_proto::etcdserverpb::SnapshotRequest;
+use quorate_storage::vfs::{RealVfs, Vfs};
+use tempfile::NamedTempFile;
+
+use crate::{
+    args::{bad_arguments, coded},
+    client::session::{self, CallError, Session},
+    exit,
+};
+
+/// `snapshot`
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum SnapshotVerb {
+    /// Store a backup of one member in a file
+    Save {
+        /// The file
+        arguments: Vec<PathBuf>,
+    },
+}
+
+/// # Errors
+/// With etcdctl's exit code.
+pub(crate) async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), CliError> {
+    let SnapshotVerb::Save { arguments } = verb;
+    let [path] = arguments.as_slice() else {
+        return Err(bad_arguments("snapshot save expects one argument <filename>"));
+    };
+    let version = save(session, path)
+        .await
+        .map_err(|error| coded(exit::INTERRUPTED, format!("{error:#}")))?;
+    output::line(format_args!("Snapshot saved at {}", path.display()))?;
+    if !version.is_empty() {
+        output::line(format_args!("Server version {version}"))?;
+    }
+    Ok(())
+}
+
+/// Saves the snapshot of the session's endpoint, and checks its hash. The server's version.
+///
+/// # Errors
+/// The server's, and the disk's. `path` is as it was then.
+pub(crate) async fn save(session: &Session, path: &Path) -> anyhow::Result<String> {
+    let endpoints = session.endpoints();
+    ensure!(
+        endpoints.len() == 1,
+        "snapshot must be requested to one selected node, not multiple [{}]",
+        endpoints.join(" ")
+    );
+    let failed = |error: CallError| anyhow!(error.text);
+    let mut client = session::maintenance(session.connect().await.map_err(failed)?);
+    let (progress, mut saved_bytes) =
+        (ProgressReporter::begin("save snapshot", ProgressUnit::Bytes, None), 0);
+    let pieces =
+        client.snapshot(SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
+    let (mut pieces, mut draft, mut version) =
+        (pieces.into_inner(), draft_of(path)?, String::new());
+    while let Some(piece) = pieces.message().await.map_err(|status| failed(status.into()))? {
+        draft.write_all(&piece.blob)?;
+        saved_bytes += piece.blob.len() as u64;
+        progress.set(saved_bytes, saved_bytes.saturating_add(piece.remaining_bytes));
+        version = piece.version;
+    }
+    progress.finish();
+    ensure!(crate::offline::check_hash(draft.path())?, "sha256 checksum not found");
+    publish(draft, path)?;
+    Ok(version)
+}
+
+/// A file beside `path`, for its owner alone, that goes unless it is [published](publish).
+pub(crate) fn draft_of(path: &Path) -> anyhow::Result<NamedTempFile> {
+    // The new name would replace a device, such as /dev/null.
+    ensure!(path.is_file() || !path.exists(), "{} is no regular file", path.display());
+    let directory = directory_of(path);
+    ensure!(
+        directory.is_dir(),
+        "write {}: there is no directory {}",
+        path.display(),
+        directory.display()
+    );
+    let draft = NamedTempFile::with_suffix_in(".part", directory);
+    draft.with_context(|| format!("make a file beside {}", path.display()))
+}
+
+/// Gives a draft its name, durably.
+pub(crate) fn publish(draft: NamedTempFile, path: &Path) -> anyhow::Result<()> {
+    let publish = || {
+        draft.as_file().sync_data()?;
+        draft.persist(path)?;
+        RealVfs.sync_dir(directory_of(path))
+    };
+    publish().with_context(|| format!("write {}", path.display()))
+}
+
+pub(crate) fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|dir| *dir != "").unwrap_or(Path::new("."))
+}

@@ -1,0 +1,343 @@
+//! etcd's configuration file, YAML or JSON, read as etcd reads it.
+//!
+//! Most keys are the names of flags; [`keys`] has the others. Case does not matter, the last of two
+//! equal keys counts, and an empty value leaves the default. Text is taken as typed. Only a setting
+//! that is a number, a duration (in nanoseconds) or a truth value reads YAML's spellings of those.
+
+mod keys;
+mod yaml;
+
+use std::{collections::BTreeMap, fs, io::Read, path::Path};
+
+use quorate_cli_common::flags::secrets;
+
+use super::{
+    table::{self, Flag, Kind},
+    unused::Loss,
+};
+use keys::Meaning;
+use yaml::{Entry, Node, Value};
+
+/// A config file larger than this is a mistake.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Values that etcd takes for "not set", beside the empty one.
+const UNSET: [(&str, &str); 5] = [
+    ("initial-cluster", "default=http://localhost:2380"),
+    ("self-signed-cert-validity", "0"),
+    ("snapshot-catchup-entries", "0"),
+    ("snapshot-count", "0"),
+    ("watch-progress-notify-interval", "0ns"),
+];
+
+/// What a file says.
+#[derive(Debug, Default)]
+pub(super) struct File {
+    /// By the name of the flag.
+    pub(super) settings: BTreeMap<&'static str, Setting>,
+    /// What does not count, and why.
+    pub(super) unused: Vec<(Loss, String)>,
+}
+
+impl File {
+    /// Whether `flag` belongs to a feature that the file leaves off. etcd does not check its value then.
+    pub(super) fn is_dormant(&self, flag: &str) -> bool {
+        let is_on = |switch: &str| {
+            let mut switches = self.settings.iter().filter(|(name, _)| name.ends_with(switch));
+            switches.any(|(_, setting)| {
+                quorate_cli_common::flags::values::boolean(&setting.value) == Ok(true)
+            })
+        };
+        (flag == "log-rotation-config-json" && !is_on("enable-log-rotation"))
+            || (flag.contains("distributed-tracing-") && !is_on("enable-distributed-tracing"))
+    }
+}
+
+/// One setting of the file.
+#[derive(Debug)]
+pub(super) struct Setting {
+    pub(super) flag: &'static Flag,
+    /// As the flag would be given.
+    pub(super) value: String,
+    /// The items, if it is written as a list. They may hold commas.
+    pub(super) items: Option<Vec<String>>,
+    /// Where it stands, for messages: `FILE:LINE: KEY`.
+    pub(super) place: String,
+    rank: Rank,
+}
+
+/// Of two keys for one flag the one with the higher rank counts: that is the one that etcd reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    FlagInBlock,
+    FlagAtTop,
+    KeyOfBlock,
+}
+
+/// Reads the file at `path`.
+///
+/// # Errors
+/// A text that names the file, the line and what is wrong there.
+pub(super) fn read(path: &Path) -> Result<File, String> {
+    let problem = |why: &dyn std::fmt::Display| format!("--config-file {}: {why}", path.display());
+    let mut bytes = Vec::new();
+    fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| problem(&error))?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(problem(&format_args!("too large, at most {FILE_BYTES_MAX} bytes are read")));
+    }
+    let text = yaml::decode(bytes).ok_or_else(|| problem(&"it is not UTF-8"))?;
+    parse(&text, &path.display().to_string())
+}
+
+fn parse(text: &str, name: &str) -> Result<File, String> {
+    let documents =
+        yaml::documents(text).map_err(|(line, what)| format!("{name}:{line}: {what}"))?;
+    let mut walk = Walk::new(name);
+    match documents.first().map(|first| &first.value) {
+        Some(Value::Map(entries)) => walk.block("", entries)?,
+        None | Some(Value::Null) => walk.note(Loss::Harmless, format!("{name}: it sets nothing")),
+        Some(_) => {
+            return Err(format!(
+                "{name}:1: not a list of settings; each is written \"name: value\""
+            ));
+        }
+    }
+    for later in documents.iter().skip(1).filter(|later| !later.is_zero()) {
+        let text = format!("{name}: only the first YAML document counts, up to its --- or ...");
+        walk.note(loss_within(later), text);
+    }
+    Ok(walk.finish())
+}
+
+/// Collects the settings of a document.
+struct Walk<'n> {
+    name: &'n str,
+    file: File,
+    /// Settings that another key has overridden.
+    overridden: Vec<Setting>,
+}
+
+impl<'n> Walk<'n> {
+    fn new(name: &'n str) -> Self {
+        Self { name, file: File::default(), overridden: Vec::new() }
+    }
+
+    fn block(&mut self, block: &str, entries: &[Entry]) -> Result<(), String> {
+        for entry in entries {
+            if entry.is_replaced {
+                // etcd never looks at it, so it need not be valid.
+                let mut replaced = Self::new(self.name);
+                let _ = replaced.entry(block, entry, entries);
+                self.overridden.extend(replaced.file.settings.into_values());
+            } else {
+                self.entry(block, entry, entries)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn entry(&mut self, block: &str, entry: &Entry, siblings: &[Entry]) -> Result<(), String> {
+        let (key, node) = (entry.key.to_lowercase(), &*entry.node);
+        if matches!(node.value, Value::Null) {
+            return Ok(());
+        }
+        let place = format!("{}:{}: {}", self.name, entry.line, secrets::name_only(&entry.key));
+        let (flag, rank) = match keys::meaning(block, &key) {
+            Some(Meaning::Flag(flag)) => (table::find(flag), Rank::KeyOfBlock),
+            Some(Meaning::Block(inner)) => {
+                let Value::Map(entries) = &node.value else {
+                    return Err(format!("{place}: its settings stand below it, indented"));
+                };
+                return self.block(inner, entries);
+            }
+            Some(Meaning::NoEffect(_) | Meaning::Refused(_)) if is_unset(node) => return Ok(()),
+            Some(Meaning::NoEffect(reason)) => {
+                self.note(Loss::Harmless, format!("{place}: {reason}"));
+                return Ok(());
+            }
+            Some(Meaning::Refused(reason)) => {
+                return Err(format!("{place} can't be served: {reason}"));
+            }
+            None if block.is_empty() => (keys::flag_by_name(block, &key), Rank::FlagAtTop),
+            None => (keys::flag_by_name(block, &key), Rank::FlagInBlock),
+        };
+        let Some(flag) = flag else {
+            let hint = quorate_cli_common::flags::suggestion(&key, keys::of_block(block));
+            let loss = loss_of_unknown(block, entry, siblings);
+            self.note(loss, format!("{place}: no such setting{hint}"));
+            return Ok(());
+        };
+        let (value, items) = value(flag, node).map_err(|problem| format!("{place}: {problem}"))?;
+        if let Value::Plain(typed) = &node.value
+            && flag.is_number()
+            && typed.parse::<u64>().is_ok_and(|decimal| decimal.to_string() != value)
+        {
+            self.note(Loss::Harmless, format!("{place}: {typed} is octal, as in etcd: {value}"));
+        }
+        self.set(Setting { flag, value, items, place, rank });
+        Ok(())
+    }
+
+    fn set(&mut self, setting: Setting) {
+        let (name, settings) = (setting.flag.name, &mut self.file.settings);
+        let earlier = settings.get(name).map(|earlier| earlier.rank);
+        if setting.is_unset() {
+            if earlier == Some(setting.rank) {
+                self.overridden.extend(settings.remove(name));
+            }
+        } else if earlier > Some(setting.rank) {
+            self.overridden.push(setting);
+        } else {
+            self.overridden.extend(settings.insert(name, setting));
+        }
+    }
+
+    fn note(&mut self, loss: Loss, text: String) {
+        self.file.unused.push((loss, text));
+    }
+
+    fn finish(mut self) -> File {
+        for lost in std::mem::take(&mut self.overridden) {
+            let (name, place) = (lost.flag.name, &lost.place);
+            let winner = self.file.settings.get(name);
+            let loss = Loss::of_value(name, &lost.value, winner.map(|winner| &*winner.value));
+            let (loss, text) = match winner {
+                Some(winner) if winner.value == lost.value => continue,
+                // A key that is given again is overridden on purpose.
+                Some(winner) => (
+                    if winner.rank == lost.rank { Loss::Harmless } else { loss },
+                    format!("{place}: not used, {} counts", winner.place),
+                ),
+                None => (loss, format!("{place}: not used, its key or block is given again")),
+            };
+            self.note(loss, text);
+        }
+        self.file
+    }
+}
+
+impl Setting {
+    /// An empty cluster token is a token of its own, and an empty name is an error.
+    fn is_unset(&self) -> bool {
+        let flag = self.flag;
+        let is_text = flag.kind == Kind::Text && !flag.is_number();
+        // etcd does not read these keys any more, and so takes any value.
+        let is_text = is_text || flag.name.starts_with("experimental-");
+        let is_empty = self.value.is_empty();
+        (is_text && is_empty && !["name", "initial-cluster-token"].contains(&flag.name))
+            || UNSET.contains(&(flag.name, &self.value))
+    }
+}
+
+/// `node` as the value of `flag`, and its items if it is a list.
+fn value(flag: &Flag, node: &Node) -> Result<(String, Option<Vec<String>>), &'static str> {
+    let value = match &node.value {
+        Value::Null => String::new(),
+        Value::Text(text) => text.clone(),
+        Value::Plain(text) => match flag.kind {
+            Kind::Bool => yaml::boolean(text).map(|it| it.to_string()),
+            Kind::Duration => yaml::whole_number(text).map(|number| number + "ns"),
+            Kind::Text if flag.is_number() => yaml::whole_number(text),
+            Kind::Text => None,
+        }
+        .unwrap_or_else(|| text.clone()),
+        Value::List(items) => {
+            let item = |item: &Node| match &item.value {
+                Value::Null => Ok(String::new()),
+                Value::Plain(text) | Value::Text(text) => Ok(text.clone()),
+                Value::List(_) | Value::Map(_) => Err("an item of its list is not a single value"),
+            };
+            let items = items.iter().map(|it| item(it)).collect::<Result<Vec<_>, _>>()?;
+            if items.len() > 1 && !is_list(flag.name) {
+                return Err("it takes one value, not a list");
+            }
+            // In etcd this lets no certificate in. As a flag it would let all in.
+            if flag.name.contains("allowed") && items == [""] {
+                return Err("the list has no name, and would restrict nothing");
+            }
+            return Ok((items.join(","), Some(items)));
+        }
+        Value::Map(entries) if flag.name == "log-rotation-config-json" => json(entries)?,
+        Value::Map(_) => return Err("it takes a value, not a block; quote text that has { or :"),
+    };
+    Ok((value, None))
+}
+
+/// Whether the flag takes several values, separated by commas.
+fn is_list(flag: &str) -> bool {
+    const ENDINGS: [&str; 11] = [
+        "-urls",
+        "allowed-cn",
+        "allowed-hostname",
+        "auth-token",
+        "cipher-suites",
+        "cors",
+        "endpoints",
+        "feature-gates",
+        "host-whitelist",
+        "initial-cluster",
+        "log-outputs",
+    ];
+    ENDINGS.iter().any(|ending| flag.ends_with(ending))
+}
+
+/// A block of numbers and truth values as JSON.
+fn json(entries: &[Entry]) -> Result<String, &'static str> {
+    let member = |entry: &Entry| {
+        let Value::Plain(text) = &entry.node.value else { return None };
+        let value =
+            yaml::boolean(text).map(|it| it.to_string()).or_else(|| yaml::whole_number(text))?;
+        Some(format!("{}:{value}", serde_json::Value::from(&*entry.key)))
+    };
+    let members: Option<Vec<_>> = entries.iter().filter(|it| !it.is_replaced).map(member).collect();
+    Ok(format!("{{{}}}", members.ok_or("its block takes numbers and truth values")?.join(",")))
+}
+
+/// Whether a field of Go holds its zero value. A set is written as keys with empty blocks.
+fn is_unset(node: &Node) -> bool {
+    let is_block = |entry: &Entry| matches!(entry.node.value, Value::Map(_));
+    node.is_zero() && !matches!(&node.value, Value::Map(entries) if entries.iter().any(is_block))
+}
+
+fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Loss {
+    let text = |entry: &Entry| match &entry.node.value {
+        Value::Plain(text) | Value::Text(text) => Some(text.clone()),
+        Value::Null | Value::List(_) | Value::Map(_) => None,
+    };
+    // Files from before etcd 3.4 often name the authority under both keys.
+    let repeats_authority = &*entry.key == "ca-file"
+        && siblings.iter().any(|it| &*it.key == "trusted-ca-file" && text(it) == text(entry));
+    match block {
+        _ if entry.node.is_zero() || repeats_authority => Loss::Harmless,
+        "" => loss_of_entry(entry),
+        "socket-options" => Loss::of_name(&entry.key),
+        _ if keys::is_tls(block) => Loss::Access,
+        _ => Loss::Cluster,
+    }
+}
+
+fn loss_of_entry(entry: &Entry) -> Loss {
+    match &entry.node {
+        node if node.is_zero() => Loss::Harmless,
+        // It is there for its aliases.
+        node if node.is_anchored => Loss::Harmless,
+        node => Loss::of_name(&entry.key).max(loss_within(node)),
+    }
+}
+
+/// The gravest loss among the keys inside a value that does not count.
+fn loss_within(node: &Node) -> Loss {
+    let gravest = match &node.value {
+        Value::Map(entries) => entries.iter().map(loss_of_entry).max(),
+        Value::List(items) => {
+            items.iter().filter(|item| !item.is_anchored).map(|item| loss_within(item)).max()
+        }
+        Value::Null | Value::Plain(_) | Value::Text(_) => None,
+    };
+    gravest.unwrap_or(Loss::Harmless)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,52 @@
+//! The flags of backups on a schedule, which etcd does not have.
+
+use std::time::Duration;
+
+use quorate_cli_common::flags::values::{self, ValueError};
+
+use super::{Effect, Flag, Kind};
+use crate::flags::settings::Draft;
+
+/// Backups are named by the second.
+const BACKUP_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+pub(super) const FLAGS: &[Flag] = &[
+    Flag {
+        name: "backup-dir",
+        default: "''",
+        kind: Kind::Text,
+        effect: Effect::Set(dir, "Where verified backups are written; none without it."),
+    },
+    Flag {
+        name: "backup-interval",
+        default: "'1h'",
+        kind: Kind::Duration,
+        effect: Effect::Set(interval, "Time from one backup to the next."),
+    },
+    Flag {
+        name: "backup-keep",
+        default: "'24'",
+        kind: Kind::Text,
+        effect: Effect::Set(keep, "How many backups of this member are kept."),
+    },
+];
+
+#[allow(clippy::unnecessary_wraps, reason = "all setters have the type of those that can fail")]
+fn dir(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    draft.backups.dir = (!text.is_empty()).then(|| text.into());
+    Ok(())
+}
+
+fn interval(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    draft.backups.interval = values::duration(text)?;
+    if draft.backups.interval < BACKUP_INTERVAL_MIN {
+        return Err(format!("less than {BACKUP_INTERVAL_MIN:?}"));
+    }
+    Ok(())
+}
+
+fn keep(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    let count: usize = values::number(text)?;
+    draft.backups.keep = count.try_into().map_err(|_| "at least one is kept".to_owned())?;
+    Ok(())
+}

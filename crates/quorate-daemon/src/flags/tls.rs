@@ -1,0 +1,207 @@
+//! TLS settings: those that etcd has for clients and for peers, and the checks that look at several of them.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use quorate_cli_common::flags::values::{host_of, is_secure};
+use quorate_tls::{CertificateFiles, TlsConfig};
+
+use super::settings::Draft;
+use crate::tls::{SelfSigned, TlsPlan};
+
+/// What is given for one kind of port; empty: nothing.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TlsDraft {
+    pub(super) cert_file: String,
+    pub(super) key_file: String,
+    pub(super) client_cert_file: String,
+    pub(super) client_key_file: String,
+    pub(super) trusted_ca_file: String,
+    pub(super) crl_file: String,
+    pub(super) requires_client_cert: bool,
+    pub(super) makes_own: bool,
+    pub(super) allowed_cns: Vec<String>,
+    pub(super) allowed_hostnames: Vec<String>,
+    pub(super) skips_address: bool,
+}
+
+/// Whom a port is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Port {
+    Client,
+    Peer,
+}
+
+impl Port {
+    /// What its flags begin with.
+    fn prefix(self) -> &'static str {
+        if self == Self::Peer { "peer-" } else { "" }
+    }
+
+    fn name(self) -> &'static str {
+        if self == Self::Peer { "peer" } else { "client" }
+    }
+}
+
+/// What is to be spoken at the client ports, and between members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TlsPlans {
+    pub(crate) client: Option<TlsPlan>,
+    pub(crate) peer: Option<TlsPlan>,
+}
+
+impl Draft {
+    /// The TLS of both kinds of ports, if any URL asks for it.
+    ///
+    /// # Errors
+    /// A text that names the flags.
+    pub(super) fn tls(&mut self, data_dir: &Path) -> Result<TlsPlans, String> {
+        let lists =
+            [&self.listen_client_urls, &self.listen_client_http_urls, &self.listen_metrics_urls];
+        let client_urls = lists.map(Vec::as_slice).concat();
+        let peer_urls = self.listen_peer_urls.clone();
+        self.warn_of_peer_schemes();
+        let client = self.plan(Port::Client, &client_urls, data_dir)?;
+        let peer = self.plan(Port::Peer, &peer_urls, data_dir)?;
+        let legacy = self.tls_policy.legacy_suites().join(", ");
+        if !legacy.is_empty() {
+            self.warnings.push(format!(
+                "--cipher-suites: not offered, for lack of forward secrecy or of authenticated encryption: {legacy}"
+            ));
+        }
+        Ok(TlsPlans { client, peer })
+    }
+
+    /// Only a proxy in between makes such a URL work.
+    fn warn_of_peer_schemes(&mut self) {
+        if !self.given.contains("initial-advertise-peer-urls") {
+            return;
+        }
+        for url in &self.initial_advertise_peer_urls {
+            if !self.listen_peer_urls.iter().any(|own| is_secure(own) == is_secure(url)) {
+                self.warnings.push(format!(
+                    "--initial-advertise-peer-urls has {url}, and no --listen-peer-urls has its scheme"
+                ));
+            }
+        }
+    }
+
+    fn plan(
+        &mut self,
+        port: Port,
+        urls: &[String],
+        data_dir: &Path,
+    ) -> Result<Option<TlsPlan>, String> {
+        let (prefix, name) = (port.prefix(), port.name());
+        let draft = if port == Port::Peer { &self.peer_tls } else { &self.client_tls };
+        let identity = draft.identity(prefix)?;
+        let Some(url) = urls.iter().find(|url| is_secure(url)) else {
+            if identity.is_some() || draft.makes_own {
+                let unless = if port == Port::Peer { ", but to dial https peers" } else { "" };
+                self.warnings.push(format!(
+                    "no --listen-{name}-urls is https: certificates are there and not used{unless}"
+                ));
+            }
+            let has_files = identity.is_some()
+                || draft.makes_own
+                || !draft.client_cert_file.is_empty()
+                || !draft.trusted_ca_file.is_empty();
+            let is_needed = self.initial_cluster.values().flatten().any(|url| is_secure(url));
+            let dials = port == Port::Peer && (has_files || is_needed);
+            return Ok(dials.then(|| self.dialling_plan(identity, !is_needed)));
+        };
+        if !draft.allowed_cns.is_empty() && !draft.allowed_hostnames.is_empty() {
+            return Err(format!(
+                "--{prefix}cert-allowed-cn and --{prefix}cert-allowed-hostname exclude each other"
+            ));
+        }
+        if let Some(plain) = urls.iter().find(|url| !is_secure(url)) {
+            self.warnings.push(format!("{plain} is served without TLS, and without certificates"));
+        }
+        let makes_own = draft.makes_own && identity.is_none();
+        if identity.is_none() && !makes_own {
+            if self.listen_metrics_urls.contains(url) {
+                return Err(format!(
+                    "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url {url}"
+                ));
+            }
+            return Err(format!(
+                "TLS key/cert (--{prefix}cert-file, --{prefix}key-file) must be provided for {name} url {url} with HTTPS scheme"
+            ));
+        }
+        if draft.requires_client_cert && draft.trusted_ca_file.is_empty() {
+            return Err(format!(
+                "--{prefix}client-cert-auth needs --{prefix}trusted-ca-file: whose certificates are good?"
+            ));
+        }
+        let client_identity = draft.client_identity();
+        let checks_address = port == Port::Peer && !makes_own && !draft.skips_address;
+        // Members show one certificate in both directions unless they are told otherwise (CVE-2021-37219).
+        let names_callers = !draft.allowed_cns.is_empty() || !draft.allowed_hostnames.is_empty();
+        let requires_server_cert = checks_address && client_identity.is_none() && !names_callers;
+        let config = TlsConfig {
+            identity,
+            client_identity,
+            trusted_ca_file: file(&draft.trusted_ca_file),
+            crl_file: file(&draft.crl_file),
+            // As in etcd: who names an authority wants its certificates.
+            requires_client_cert: draft.requires_client_cert || !draft.trusted_ca_file.is_empty(),
+            allowed_cns: draft.allowed_cns.clone(),
+            allowed_hostnames: draft.allowed_hostnames.clone(),
+            checks_address,
+            requires_server_cert,
+            trusts_any_server: makes_own,
+            policy: self.tls_policy.clone(),
+        };
+        let makes = makes_own.then(|| SelfSigned {
+            directory: data_dir.join("fixtures").join(name),
+            hosts: urls.iter().map(|url| host_of(url).to_owned()).collect(),
+            validity: Duration::from_hours(24 * 365 * u64::from(self.self_signed_years)),
+        });
+        Ok(Some(TlsPlan { config, makes, is_optional: false }))
+    }
+
+    /// For a member that listens for peers in the clear, and dials those that have `https` URLs.
+    fn dialling_plan(&self, identity: Option<CertificateFiles>, is_optional: bool) -> TlsPlan {
+        let draft = &self.peer_tls;
+        let config = TlsConfig {
+            trusts_any_server: draft.makes_own && identity.is_none(),
+            client_identity: draft.client_identity().or(identity),
+            trusted_ca_file: file(&draft.trusted_ca_file),
+            crl_file: file(&draft.crl_file),
+            policy: self.tls_policy.clone(),
+            ..TlsConfig::default()
+        };
+        TlsPlan { config, makes: None, is_optional }
+    }
+}
+
+fn file(path: &str) -> Option<PathBuf> {
+    (!path.is_empty()).then(|| path.into())
+}
+
+impl TlsDraft {
+    fn client_identity(&self) -> Option<CertificateFiles> {
+        match (&*self.client_cert_file, &*self.client_key_file) {
+            ("", "") => None,
+            (cert_file, key_file) => {
+                Some(CertificateFiles { cert_file: cert_file.into(), key_file: key_file.into() })
+            }
+        }
+    }
+
+    fn identity(&self, prefix: &str) -> Result<Option<CertificateFiles>, String> {
+        match (&*self.cert_file, &*self.key_file) {
+            ("", "") => Ok(None),
+            ("", _) | (_, "") => Err(format!(
+                "--{prefix}cert-file and --{prefix}key-file go together: one of them is missing"
+            )),
+            (cert_file, key_file) => Ok(Some(CertificateFiles {
+                cert_file: cert_file.into(),
+                key_file: key_file.into(),
+            })),
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! The server process: `quorate server`, and `quorate demo`, which starts several of them.
+//!
+//! [`run_server`] reads the settings (`flags`, `tls`), finds the first members (`discovery`) and
+//! starts the threads and sockets of one member (`server`). `traces` exports its spans.
+
+pub mod demo;
+mod discovery;
+mod flags;
+mod server;
+mod tls;
+mod traces;
+pub mod version;
+
+use std::ffi::OsString;
+
+use quorate_cli_common::{CliError, discovery::DiscoveryConnector, error_code, logging, output};
+
+pub use flags::grammar as server_grammar;
+
+/// Runs a server until it stops, or prints its help or version. `program` is the name for messages.
+pub fn run_server(
+    program: &str,
+    arguments: Vec<OsString>,
+    connect: DiscoveryConnector,
+) -> Result<(), CliError> {
+    let environment = std::env::vars_os().collect();
+    let asked = flags::read(program, arguments, environment).map_err(CliError::Usage)?;
+    let mut settings = match asked {
+        flags::Asked::Serve(settings) => settings,
+        flags::Asked::Help => return Ok(output::line(flags::help(program))?),
+        flags::Asked::Version(reported) => return Ok(output::line(version::as_etcd(&reported))?),
+    };
+    server::bootstrap::has_served::check(&settings.server).map_err(CliError::Usage)?;
+    logging::start(&settings.log)?;
+    demo::stop_with_parent()?;
+    for warning in &settings.warnings {
+        tracing::warn!(warning, "a setting has no effect");
+    }
+    settings.discovery.complete(&mut settings.server, connect)?;
+    server::run(&settings.server, &settings.tls, settings.console.as_deref()).map_err(|error| {
+        let error = format!("{error:#}");
+        let (code, help) = error_code::ErrorCode::of(&error).map(|it| (it.name, it.help)).unzip();
+        tracing::error!(error, code, help, "the server stopped");
+        CliError::Silent(1)
+    })
+}

@@ -1,0 +1,425 @@
+//! One server process: the threads that drive a `quorate-server`, and its sockets.
+//!
+//! | Thread | Owns | Waits for |
+//! |---|---|---|
+//! | `raft` | the node, the log | peers, clients, the disk, time |
+//! | `raft-standby` | the node, while the disk takes long | the same |
+//! | `apply` | the state machine | committed entries |
+//! | `client-N` | connections of clients | requests, answers |
+//! | `peer-*` | connections of members | messages |
+//! | `tasks` | the clock's work of a leader | time |
+//! | `names` | the log's names of members | time, the disk |
+//! | `backups` | backups on a schedule | time, the disk |
+//! | `traces` | the connection to a collector | time, the collector |
+//! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one job beside | the disk, locks |
+
+mod backups;
+pub(crate) mod bootstrap;
+mod descriptors;
+mod peers;
+mod sd_notify;
+mod shutdown;
+mod vfs;
+
+use std::{
+    collections::hash_map::RandomState,
+    hash::{BuildHasher, Hasher},
+    os::unix::fs::PermissionsExt,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+        mpsc,
+    },
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use quorate_cli_common::{logging, output::listed};
+use quorate_console::{Console, SettingInForce};
+use quorate_etcd::{
+    Settings,
+    metrics::Metrics,
+    serve::{self, Running, ServeConfig, serve},
+};
+use quorate_host::{Clock, Env, JobThreads, RaftThreads, Remains, Unbroken, is_damage};
+use quorate_net::PeerListener;
+use quorate_server::{
+    ApplyLoop, AutoCompaction, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity,
+    start,
+};
+use quorate_storage::vfs::{RealVfs, Vfs};
+use signal_hook::{
+    consts::{SIGINT, SIGTERM, SIGUSR1},
+    iterator::Signals,
+};
+
+use self::{
+    bootstrap::{join, replace},
+    peers::{member_names, peer_counts::PeerCounts, peer_hints, sockets::PeerSockets},
+    vfs::no_fsync::UnsyncedVfs,
+};
+use crate::{demo, flags::TlsPlans, tls::TlsPlan, traces::Traces};
+
+/// A step of stopping that takes longer hangs: a disk does not answer.
+const STOP_STEP_MAX: Duration = Duration::from_secs(30);
+
+/// What the process hears of.
+#[derive(Debug)]
+enum News {
+    /// SIGUSR1 keeps a flight recording, the others end the server.
+    Signal(i32),
+    /// It can't go on.
+    Failed(anyhow::Error),
+}
+
+/// Runs a server until it is told to stop by SIGTERM or SIGINT. SIGUSR1 keeps a flight recording.
+///
+/// # Errors
+/// What kept it from starting, or what stopped it: the message names file, offset or value.
+pub(crate) fn run(
+    config: &ServerConfig,
+    tls: &TlsPlans,
+    console: Option<&[SettingInForce]>,
+) -> anyhow::Result<()> {
+    let data_dir = &config.data_dir;
+    ensure!(
+        data_dir.is_dir() || !data_dir.exists(),
+        "--data-dir {} is not a directory",
+        data_dir.display()
+    );
+    tell_settings(config);
+    let (sender, news) = mpsc::channel();
+    listen_for_signals(sender.clone())?;
+    let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
+    let client_tls = open(&tls.client).context("set up TLS for clients")?;
+    let peer_tls = open(&tls.peer).context("set up TLS between members")?;
+    let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
+    quorate_cli_common::datadir::etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
+    warn_if_open_to_others(data_dir);
+    let config = &ServerConfig {
+        data_dir: quorate_cli_common::datadir::member_dir::arrange(data_dir)?,
+        ..config.clone()
+    };
+    let Ok(known_damage) = replace::make_up_for_noted(config, &news) else { return Ok(()) };
+    let config = &ServerConfig { known_damage, ..config.clone() };
+    let server = match Server::begin(config, console, &sender) {
+        Err(damage) if config.replaces_damaged && is_damage(&damage) => {
+            if let Err(error) = replace::replace(config, &format!("{damage:#}"), &news) {
+                if error.is::<replace::Interrupted>() {
+                    return Ok(());
+                }
+                return Err(damage.context(format!("this member can't be replaced: {error:#}")));
+            }
+            // What the old member's files lacked is nothing to the new one.
+            Server::begin(&ServerConfig { known_damage: None, ..config.clone() }, console, &sender)?
+        }
+        begun => begun?,
+    };
+    loop {
+        match news.recv().context("every thread has ended")? {
+            News::Signal(SIGUSR1) => server.handle.keep_recording(),
+            News::Signal(signal) => {
+                tracing::info!(signal, "stopping");
+                return shutdown::within(STOP_STEP_MAX, move |step| server.stop(step));
+            }
+            News::Failed(error) if error.is::<Removed>() => {
+                tracing::error!(%error, "stopping");
+                shutdown::within(STOP_STEP_MAX, move |step| server.stop(step))?;
+                let was_replaced = replace::was_replaced(config)?;
+                ensure!(!was_replaced, "it was replaced: the next start goes on as the new member");
+                return Ok(());
+            }
+            News::Failed(error) => {
+                if is_damage(&error) {
+                    replace::note_end(config, server.handle.membership().me, &error);
+                }
+                return Err(error);
+            }
+        }
+    }
+}
+
+/// The running threads.
+struct Server {
+    handle: Handle,
+    front: Running,
+    raft: [JoinHandle<()>; 2],
+    apply: JoinHandle<()>,
+    tasks: JoinHandle<()>,
+    tasks_stop: Arc<AtomicBool>,
+    names: mpsc::Sender<()>,
+    traces: Option<Traces>,
+}
+
+impl Server {
+    fn begin(
+        config: &ServerConfig,
+        console: Option<&[SettingInForce]>,
+        exit: &mpsc::Sender<News>,
+    ) -> anyhow::Result<Self> {
+        let identity = if config.joins { join::identity(config)? } else { identity(config)? };
+        // After the first start the directory says who this is, whatever the flags do.
+        let kept = Remains::find(&(Arc::new(RealVfs) as _), &config.data_dir);
+        logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
+        try_addresses(config)?;
+        let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
+        tell_breakable(config, &metrics);
+        metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());
+        let env = Env {
+            vfs: disk(config),
+            clock: Clock::start(),
+            peers: Arc::clone(&peers) as _,
+            jobs: Arc::new(JobThreads),
+            turns: Arc::new(Unbroken),
+            random: Box::new(random),
+        };
+        let Started { handle, raft, log, apply, tasks } =
+            start(config.clone(), identity, env, Arc::clone(&metrics))?;
+        let apply = spawn(exit, "apply", move || drive_apply(apply))?;
+        let threads = RaftThreads::new(raft, log, config.heartbeat_interval);
+        let second = Arc::clone(&threads);
+        let raft = [
+            spawn(exit, "raft", move || threads.drive())?,
+            spawn(exit, "raft-standby", move || second.stand_by())?,
+        ];
+        let console = console.map(|settings| Console::open(&handle, &metrics, config, settings));
+        let sampled = console.clone();
+        let tasks_stop = Arc::new(AtomicBool::new(false));
+        let (stop, counted) = (Arc::clone(&tasks_stop), (Arc::clone(&peers), Arc::clone(&metrics)));
+        let tasks = spawn(exit, "tasks", move || {
+            drive_tasks(tasks, &stop, &counted, sampled.as_deref())
+                .map_or(Ok(()), |removed| Err(removed.into()))
+        })?;
+        let hints = peer_hints::PeerHints::open(Arc::clone(&handle.host().vfs), &config.data_dir);
+        let names = member_names::follow(handle.clone(), hints).context("start a thread")?;
+        peers.open(config, &handle).context("listen for peers")?;
+        backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
+        let traces = Traces::begin(config, &metrics).context("set up distributed tracing")?;
+        let front = open_front(config, &handle, metrics, console, traces.as_ref())?;
+        // Not before clients are listened to, which may take longer.
+        let (member, cluster) = (handle.membership().me.0, handle.membership().cluster_id);
+        handle.announce_when_ready(move || tell_ready(member, cluster));
+        Ok(Self { handle, front, raft, apply, tasks, tasks_stop, names, traces })
+    }
+
+    /// Clients first, so that what they began can end; then leadership, then the disk. Says before each step what it is to do.
+    fn stop(self, step: &dyn Fn(&'static str)) {
+        drop(self.names);
+        step("answer the clients' open calls");
+        self.front.stop();
+        self.tasks_stop.store(true, Relaxed);
+        step("hand leadership over and end the log");
+        self.handle.stop_raft();
+        let mut clean = self.raft.into_iter().all(|thread| thread.join().is_ok());
+        step("make the state durable, which the log can replay");
+        self.handle.stop_apply();
+        clean &= self.apply.join().is_ok() && self.tasks.join().is_ok();
+        self.handle.answer_all();
+        if let Some(traces) = self.traces {
+            traces.flush();
+        }
+        tracing::info!(clean, "stopped");
+    }
+}
+
+fn tell_settings(config: &ServerConfig) {
+    let auto_compaction = match config.auto_compaction {
+        AutoCompaction::Off => "off".to_owned(),
+        AutoCompaction::Periodic(kept) => format!("keeps {kept:?}"),
+        AutoCompaction::Revision(kept) => format!("keeps {kept} revisions"),
+    };
+    tracing::info!(
+        version = crate::version::VERSION,
+        etcd_version = config.reported_version,
+        name = config.name,
+        data_dir = %config.data_dir.display(),
+        heartbeat_interval = ?config.heartbeat_interval,
+        election_timeout = ?config.election_timeout,
+        snapshot_count = config.snapshot_count,
+        snapshot_catchup_entries = config.snapshot_catchup_entries,
+        quota_backend_bytes = config.quota_bytes(),
+        auto_compaction,
+        listen_client_urls = listed(&config.listen_client),
+        listen_client_http_urls = listed(&config.listen_client_http),
+        listen_metrics_urls = listed(&config.listen_metrics),
+        listen_peer_addresses = listed(&config.listen_peer),
+        "starting a server"
+    );
+}
+
+fn tell_ready(member: u64, cluster: u64) {
+    let (member, cluster) = (format!("{member:x}"), format!("{cluster:x}"));
+    tracing::info!(member, cluster, "ready to serve client requests");
+    sd_notify::ready();
+}
+
+/// A first start makes the directory its member's for good, with the addresses that are configured. So they are tried before.
+fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
+    if config.data_dir.join("identity").exists() {
+        return Ok(());
+    }
+    let peers = config.listen_peer.iter().map(|address| PeerListener::bind(address));
+    let _peers = peers.collect::<Result<Vec<_>, _>>()?;
+    serve::try_addresses(&[
+        &config.listen_client,
+        &config.listen_client_http,
+        &config.listen_metrics,
+    ])
+    .context("listen for clients")
+}
+
+/// Nobody may take this build for one that keeps its promises.
+#[cfg(feature = "mutants")]
+fn tell_breakable(config: &ServerConfig, metrics: &Metrics) {
+    metrics.breakable.set(1);
+    let quorate_server::Breaks { stale_reads, vote_not_persisted, power_cut, no_fsync, .. } =
+        config.breaks;
+    tracing::warn!(
+        stale_reads,
+        vote_not_persisted,
+        power_cut,
+        no_fsync,
+        "a build for tests, which can break its promises: never for data that anybody needs"
+    );
+}
+
+/// This build keeps its promises.
+#[cfg(not(feature = "mutants"))]
+fn tell_breakable(_: &ServerConfig, _: &Metrics) {}
+
+/// What the server makes is for its own user alone; a directory that was there before may not be.
+fn warn_if_open_to_others(dir: &Path) {
+    let mode = std::fs::metadata(dir).map_or(0, |found| found.permissions().mode() & 0o777);
+    if mode & 0o077 != 0 {
+        let (dir, mode) = (dir.display(), format!("{mode:03o}"));
+        tracing::warn!(%dir, mode, "others on this machine can look into the data directory; 0700 is right");
+    }
+}
+
+fn disk(config: &ServerConfig) -> Arc<dyn Vfs> {
+    #[cfg(feature = "mutants")]
+    if config.breaks.power_cut || config.breaks.no_fsync {
+        return Arc::new(vfs::power_cut::PowerCutVfs::new(!config.breaks.no_fsync));
+    }
+    if config.unsafe_no_fsync { Arc::new(UnsyncedVfs) } else { Arc::new(RealVfs) }
+}
+
+fn drive_apply(mut apply: ApplyLoop) -> anyhow::Result<()> {
+    loop {
+        apply.wait();
+        if apply.round()? {
+            return Ok(());
+        }
+    }
+}
+
+/// Until it is to stop, or the member was removed.
+fn drive_tasks(
+    mut tasks: LeaderTasks,
+    stop: &AtomicBool,
+    counted: &(Arc<PeerSockets>, Arc<Metrics>),
+    console: Option<&Console>,
+) -> Option<Removed> {
+    let mut counts = PeerCounts::default();
+    while !stop.load(Relaxed) {
+        thread::park_timeout(TICK);
+        counted.0.count(&mut counts, &counted.1);
+        tasks.tick();
+        if let Some(console) = console {
+            console.tick();
+        }
+        if let Some(removed) = tasks.removed() {
+            return Some(removed);
+        }
+    }
+    None
+}
+
+fn open_front(
+    config: &ServerConfig,
+    handle: &Handle,
+    metrics: Arc<Metrics>,
+    console: Option<Arc<Console>>,
+    traces: Option<&Traces>,
+) -> anyhow::Result<Running> {
+    let serve_config = ServeConfig {
+        listen: config.listen_client.clone(),
+        listen_http: config.listen_client_http.clone(),
+        listen_metrics: config.listen_metrics.clone(),
+        threads: config.client_threads,
+        tls: config.client_tls.clone(),
+        settings: settings(config, console, traces),
+        metrics,
+        ..ServeConfig::default()
+    };
+    let running = serve(handle.clone(), &serve_config).context("listen for clients")?;
+    demo::tell_parent();
+    for address in &config.listen_client {
+        tracing::info!(%address, "serving client traffic");
+    }
+    Ok(running)
+}
+
+/// What the front door is told.
+fn settings(
+    config: &ServerConfig,
+    console: Option<Arc<Console>>,
+    traces: Option<&Traces>,
+) -> Settings {
+    Settings {
+        version: config.reported_version.clone(),
+        max_request_bytes: config.max_request_bytes as usize,
+        http: config.http.clone(),
+        console: console.map(|console| console as _),
+        max_txn_ops: config.max_txn_ops,
+        reporting: config.reporting.clone(),
+        tracer: traces.map(|traces| Arc::clone(&traces.tracer)),
+        quota_backend_bytes: config.quota_bytes(),
+        election_timeout: config.election_timeout,
+        watch_progress_notify_interval: config.watch_progress_notify_interval,
+        auth: config.auth.clone(),
+        serializable_age_max: config.serializable_age_max,
+        limits: quorate_etcd::Limits {
+            connections_max: descriptors::connections_max(config.limits.connections_max),
+            ..config.limits.clone()
+        },
+    }
+}
+
+/// Runs `work` on a thread of its own; its error or panic ends the server.
+fn spawn(
+    exit: &mpsc::Sender<News>,
+    name: &'static str,
+    work: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
+) -> anyhow::Result<JoinHandle<()>> {
+    let exit = exit.clone();
+    let guarded = move || {
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+        let outcome = outcome.unwrap_or_else(|_| Err(anyhow::anyhow!("thread {name} panicked")));
+        if let Err(error) = outcome {
+            // Nobody listens any more: it ends already.
+            let _ = exit.send(News::Failed(error));
+        }
+    };
+    thread::Builder::new().name(name.into()).spawn(guarded).context("start a thread")
+}
+
+fn listen_for_signals(exit: mpsc::Sender<News>) -> anyhow::Result<()> {
+    let mut signals = Signals::new([SIGINT, SIGTERM, SIGUSR1]).context("listen for signals")?;
+    let wait = move || {
+        for signal in signals.forever() {
+            if exit.send(News::Signal(signal)).is_err() {
+                return;
+            }
+        }
+    };
+    thread::Builder::new().name("signals".into()).spawn(wait).context("start a thread")?;
+    Ok(())
+}
+
+/// A number that nobody can guess, from the system's source.
+fn random() -> u64 {
+    RandomState::new().build_hasher().finish()
+}
