@@ -42,7 +42,7 @@ pub(crate) fn check() -> Result<()> {
     if !problems.is_empty() {
         writeln!(problems, "the public API differs from docs/api; `cargo xtask fix` writes it")?;
     }
-    for line in released()?.difference(&promise::offered(&descriptions, &LIBRARIES)?) {
+    for line in promise::broken(&released()?, &promise::offered(&descriptions, &LIBRARIES)?) {
         writeln!(problems, "released, and now removed or changed: {line}")?;
     }
     if problems.is_empty() { Ok(()) } else { bail!("{}", problems.trim_end()) }

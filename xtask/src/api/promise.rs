@@ -4,6 +4,9 @@
 //! names, and so on. An addition can break programs too: a variant of an exhaustive enum, a field of a struct that programs can
 //! build, a trait's function without a default. So each such type has a `closed` line that lists its members. Private modules are
 //! left out of all paths, so code may move.
+//!
+//! A type may be renamed if its old name stays as an alias, `pub type Old<'a> = New<'a>`: lines are
+//! then compared with the new name in place of the old.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +45,42 @@ pub(super) fn offered(descriptions: &Descriptions, libraries: &[&str]) -> Result
     Ok(with_exposed(&promised, &internal))
 }
 
+/// The `released` lines that are not `offered`, neither as they are nor under a type's new name.
+pub(super) fn broken<'a>(
+    released: &'a BTreeSet<String>,
+    offered: &BTreeSet<String>,
+) -> Vec<&'a str> {
+    let aliases: BTreeMap<&str, &str> = offered.iter().filter_map(|line| renaming(line)).collect();
+    let renamed = |line: &str| -> String {
+        let pieces = line.split_inclusive(|c| !is_in_path(c));
+        let rename =
+            |piece: &str| match types(piece).next().and_then(|old| aliases.get_key_value(old)) {
+                Some((old, new)) => piece.replacen(old, new, 1),
+                None => piece.to_owned(),
+            };
+        pieces.map(rename).collect()
+    };
+    let offered_renamed: BTreeSet<String> = offered.iter().map(|line| renamed(line)).collect();
+    // An alias cannot be used as the constructor of a tuple struct.
+    let may_be_renamed = |line: &str| {
+        let is_constructor = line.contains("pub struct ") && line.contains("(pub ");
+        let subject = types(line).next().filter(|_| is_constructor);
+        subject.is_none_or(|name| !aliases.contains_key(name))
+    };
+    let is_kept = |line: &str| {
+        offered.contains(line) || (may_be_renamed(line) && offered_renamed.contains(&renamed(line)))
+    };
+    released.iter().map(String::as_str).filter(|line| !is_kept(line)).collect()
+}
+
+/// The old and the new name, if `line` is an alias of one of our types with the same parameters.
+fn renaming(line: &str) -> Option<(&str, &str)> {
+    let (alias, target) = line.split_once("pub type ")?.1.split_once(" = ")?;
+    let (old, new) = (types(alias).next()?, types(target).next()?);
+    let parameters = alias.strip_prefix(old)?;
+    (!parameters.starts_with(':') && target.strip_prefix(new)? == parameters).then_some((old, new))
+}
+
 /// `promised`, and those of the `internal` lines that belong to a type that programs can reach from there.
 fn with_exposed(promised: &[String], internal: &[String]) -> BTreeSet<String> {
     let modules = promised.iter().chain(internal).filter_map(|line| line.strip_prefix("pub mod "));
@@ -49,6 +88,10 @@ fn with_exposed(promised: &[String], internal: &[String]) -> BTreeSet<String> {
     let public = |line: &String| without_private_modules(line, &modules);
     let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for line in internal.iter().map(public) {
+        // An old name is reachable wherever the new one is.
+        if let Some((_, new)) = renaming(&line) {
+            members.entry(new.to_owned()).or_default().push(line.clone());
+        }
         if let Some(owner) = owner(&line) {
             members.entry(owner.to_owned()).or_default().push(line);
         }
@@ -156,6 +199,40 @@ mod tests {
             "pub quorate_host::Env::vfs: quorate_host::vfs::Real",
         ];
         assert_eq!(Vec::from_iter(with_exposed(&promised, &internal)), expected);
+    }
+
+    #[test]
+    fn renamed_type_keeps_its_promise_only_through_an_alias() {
+        let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
+        let released = BTreeSet::from_iter(lines(
+            "pub fn quorate::open() -> quorate_host::Bell<'_>\n\
+             pub fn quorate_host::Bell<'_>::ring(self, quorate_host::BellRope)\n\
+             impl<'a> core::marker::Send for quorate_host::Bell<'a>\n\
+             pub struct quorate_host::Bell<'a>(_)",
+        ));
+        let promised = lines("pub fn quorate::open() -> quorate_host::wake::Waker<'_>");
+        let ring = "pub fn quorate_host::Waker<'_>::ring(self, quorate_host::BellRope)";
+        let rest = "impl<'a> core::marker::Send for quorate_host::wake::Waker<'a>\n\
+                    pub struct quorate_host::Waker<'a>(_)";
+        let alias = "pub type quorate_host::Bell<'a> = quorate_host::wake::Waker<'a>";
+        let narrower = "pub type quorate_host::Bell = quorate_host::wake::Waker<'static>";
+        let count = |internal: &[&str]| {
+            broken(&released, &with_exposed(&promised, &lines(&internal.join("\n")))).len()
+        };
+        assert_eq!(count(&[ring, rest, alias]), 0);
+        assert_eq!(count(&[rest, alias]), 1, "a method is gone");
+        assert_eq!(count(&[ring, rest]), 4, "the old name is gone");
+        assert_eq!(count(&[ring, rest, narrower]), 4, "the parameters differ");
+    }
+
+    #[test]
+    fn alias_does_not_replace_a_constructor_or_hide_a_new_target() {
+        let set = |text: &str| text.lines().map(str::to_owned).collect::<BTreeSet<_>>();
+        let released = set("pub struct quorate::Id(pub u64)\npub type quorate::Key = quorate::A");
+        let offered = set("pub struct quorate::NodeId(pub u64)\n\
+             pub type quorate::Id = quorate::NodeId\n\
+             pub type quorate::Key = quorate::B");
+        assert_eq!(broken(&released, &offered).len(), 2);
     }
 
     #[test]
