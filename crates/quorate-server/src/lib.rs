@@ -18,65 +18,37 @@
 //!
 //! Left out: sockets of clients (`quorate-etcd`) and of peers (`quorate-net`), signals and flags (the program).
 
-mod backend;
-#[cfg(feature = "mutants")]
-mod breaks;
-mod bugs;
+mod apply;
 mod config;
-mod connections;
-mod corruption;
-mod counts;
-mod defragment;
-mod forwarded_change;
-mod hashes;
-mod health_check;
-mod held;
-mod identity;
-mod inspection;
-#[cfg(test)]
-mod install_crashes;
+mod diagnostics;
+mod handle;
 pub mod invariants;
-mod key_count;
-mod kv_machine;
-mod leader_rpc;
 mod leader_tasks;
-mod lower;
-mod member_changes;
+mod leases;
+mod maintenance;
 mod members;
-mod peers;
-#[cfg(test)]
-mod power_cuts;
-mod proposal_trace;
-mod publication;
-mod questions;
+mod messages;
+mod metrics;
+mod peer_calls;
 mod readiness;
-mod replacement;
 mod shared;
-mod space_alarm;
 mod start;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
-mod troubles;
 mod upgrade;
 
-pub use backend::Handle;
+pub use apply::{ApplyLoop, KvMachine};
 #[cfg(feature = "mutants")]
-pub use breaks::Breaks;
-pub use bugs::Bug;
-pub use config::{AutoCompaction, BackupSchedule, QUOTA_BYTES_DEFAULT, ServerConfig};
-pub use corruption::CorruptionChecks;
-pub use held::{Held, held_by_apply, held_by_raft, made_by_apply};
-pub use identity::identity;
-pub use kv_machine::KvMachine;
-pub use leader_tasks::{LeaderTasks, TICK};
-pub use lower::LowerLimits;
-pub use members::{Removed, join, join_by, same_urls};
-pub use questions::{Respond, Respondent};
+pub use config::Breaks;
+pub use config::{
+    AutoCompaction, BackupSchedule, Bug, CorruptionChecks, LowerLimits, QUOTA_BYTES_DEFAULT,
+    ServerConfig, TICK,
+};
+pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
+pub use leader_tasks::LeaderTasks;
+pub use members::{MemberFate, Removed, fate, fate_by, identity, join, join_by, same_urls};
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
-pub use replacement::{MemberFate, fate, fate_by};
+pub use shared::{Respond, Respondent};
 pub use start::{Started, start, start_with};
-
-/// The apply side: etcd's key space.
-pub type ApplyLoop = quorate_host::ApplyLoop<KvMachine>;

@@ -17,22 +17,15 @@ use quorate_node::{CommandPort, GroupConfig, NodeConfig};
 use quorate_raft::{Config, NodeId};
 use quorate_storage::{EngineConfig, WalConfig, snapshot::CHUNK_BYTES};
 
-use crate::{
-    ApplyLoop, ServerConfig,
-    backend::Handle,
-    bugs::Bug,
-    connections::Connections,
-    counts::Counted,
-    defragment::Defragments,
-    forwarded_change::AuthIndex,
-    hashes::CompactionHashes,
-    health_check::HealthChecks,
-    key_count::SharedKeyCount,
-    kv_machine::{KvMachine, directory},
-    leader_rpc::Calls,
-    leader_tasks::LeaderTasks,
-    readiness::{self, Readiness},
-    shared::{Published, Shared, Sizes},
+use crate::apply::{ApplyLoop, KvMachine, directory};
+use crate::config::{Bug, ServerConfig};
+use crate::handle::Handle;
+use crate::leader_tasks::LeaderTasks;
+use crate::metrics::MetricsObserver;
+use crate::readiness;
+use crate::shared::{
+    AuthIndex, Calls, CompactionHashes, Connections, Defragments, HealthChecks, Published,
+    Readiness, Shared, SharedKeyCount, Sizes,
 };
 
 /// A server whose sides wait to be driven.
@@ -77,7 +70,7 @@ pub fn start_with<T>(
 ) -> anyhow::Result<(Started, T)> {
     let mut wal = WalConfig::default();
     wal.segment_bytes = config.wal_segment_bytes.unwrap_or(wal.segment_bytes);
-    let observer = Arc::new(Counted {
+    let observer = Arc::new(MetricsObserver {
         metrics: Arc::clone(&metrics),
         heartbeat_interval: config.heartbeat_interval,
     });
@@ -191,7 +184,7 @@ fn share(
 ) -> anyhow::Result<Shared> {
     let reader = state.reader.load_full();
     let leases = reader.leases().context("read the leases")?;
-    crate::counts::count_leases(&metrics, leases.len());
+    crate::metrics::count_leases(&metrics, leases.len());
     let checkpoint_seconds = config.lease_checkpoint_interval.as_secs();
     let checkpoint_seconds = u32::try_from(checkpoint_seconds).unwrap_or(u32::MAX);
     let mut watch_limits = WatchLimits {

@@ -25,11 +25,12 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_raft::NodeId;
 use quorate_storage::vfs::{CrashStyle, MemoryVfs, Vfs};
 
-use crate::{
-    Handle, ServerConfig, Started, identity, join,
-    shared::{MachineInput, reply},
-    start,
-};
+use crate::config::ServerConfig;
+use crate::handle::Handle;
+use crate::members::{identity, join};
+use crate::shared::{MachineInput, reply};
+use crate::start;
+use crate::start::Started;
 
 /// How many rounds a busy apply side has in a millisecond.
 const ROUNDS_MAX: usize = 8;

@@ -12,10 +12,9 @@ use quorate_node::Scope;
 use quorate_proto::inspect::MemberBuild;
 use quorate_raft::NodeId;
 
-use crate::{
-    inspection, members,
-    shared::{Shared, reply},
-};
+use crate::members;
+use crate::peer_calls::inspection;
+use crate::shared::{Shared, reply};
 
 /// Asks one member after the other, learners and witnesses too.
 pub(crate) async fn builds(shared: &Arc<Shared>) -> Vec<MemberBuild> {

@@ -23,7 +23,7 @@ use crate::{
 const LOOKED_UP: &[(&str, &str)] = &[
     ("request timed out", "quorate-etcd/src/errors.rs"),
     ("has already been bootstrapped", "quorate-host/src/door.rs"),
-    ("written by a later version", "quorate-server/src/kv_machine.rs"),
+    ("written by a later version", "quorate-server/src/apply/kv_machine.rs"),
     ("a build that supports feature level", "quorate-kv/src/error.rs"),
     ("no space left", "quorate-node/src/log/store.rs"),
     ("sha256 checksum not found", "quorate-ctl/src/verbs/maintenance/snapshot.rs"),

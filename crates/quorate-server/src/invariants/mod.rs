@@ -14,21 +14,18 @@ pub use self::{
     judge::{Ruling, StateHash, Survey, Surveyed, judge},
     picture::RaftPicture,
 };
-use crate::{
-    Handle,
-    counts::label,
-    inspection,
-    leader_rpc::{Answer, Call},
-    members,
-    questions::call_once,
-};
+use crate::handle::Handle;
+use crate::members;
+use crate::messages::{Answer, Call};
+use crate::metrics::label;
+use crate::peer_calls::{call_once, inspection};
 
 /// How much later members are asked again.
 pub const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long a member may take to tell of its Raft side.
-const PICTURE_PATIENCE: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long it may take to hash its state.
-const HASH_PATIENCE: Duration = Duration::from_mins(1);
+const HASH_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl Handle {
     /// Asks every member twice. Needs no leader.
@@ -58,7 +55,7 @@ impl Handle {
         let revision = self.0.state.reader.load().revision();
         for member in survey.members.iter().filter(|member| !NodeId(member.id).is_witness()) {
             let (id, endpoint) = (NodeId(member.id), member.endpoint.clone());
-            match call_once(&self.0, id, Call::Hash { revision }, HASH_PATIENCE).await {
+            match call_once(&self.0, id, Call::Hash { revision }, HASH_TIMEOUT).await {
                 Some(Answer::Hash(hashed)) => survey.hashes.push(StateHash {
                     endpoint,
                     value: hashed.hash,
@@ -73,7 +70,7 @@ impl Handle {
     }
 
     async fn picture(&self, member: u64) -> Option<RaftPicture> {
-        inspection::ask(&self.0, NodeId(member), PICTURE_PATIENCE)
+        inspection::ask(&self.0, NodeId(member), REPORT_TIMEOUT)
             .await
             .as_ref()
             .map(RaftPicture::from)

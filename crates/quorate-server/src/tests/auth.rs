@@ -10,7 +10,8 @@ use quorate_proto::{
     etcdserverpb::{AuthUserGrantRoleRequest, LeaseGrantRequest},
 };
 
-use crate::{ServerConfig, testing::Cluster};
+use crate::config::ServerConfig;
+use crate::testing::Cluster;
 
 /// With one lease of two seconds; and who leads.
 pub(super) fn guarded() -> (Cluster, usize) {

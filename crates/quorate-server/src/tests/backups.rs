@@ -14,10 +14,9 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_storage::vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
-use crate::{
-    ServerConfig, identity,
-    testing::{Cluster, try_start},
-};
+use crate::config::ServerConfig;
+use crate::members::identity;
+use crate::testing::{Cluster, try_start};
 
 fn small() -> ServerConfig {
     ServerConfig { wal_segment_bytes: Some(64 << 10), ..ServerConfig::default() }
@@ -58,7 +57,7 @@ fn restored(
     restore(&(Arc::new(disk.clone()) as _), &config.data_dir, member, load, &mut |_| {})
 }
 
-fn started(disk: &MemoryVfs) -> anyhow::Result<crate::Started> {
+fn started(disk: &MemoryVfs) -> anyhow::Result<crate::start::Started> {
     try_start(Arc::new(disk.clone()), &Arc::default(), small())
 }
 

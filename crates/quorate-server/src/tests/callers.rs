@@ -20,14 +20,10 @@ use quorate_proto::{
 };
 use tokio_stream::StreamExt;
 
-use crate::{
-    ServerConfig,
-    forwarded_change::{ForwardedChange, Requester, checks_callers},
-    leader_rpc::{Answer, Call},
-    member_changes::Changed,
-    questions::call_once,
-    testing::Cluster,
-};
+use crate::config::ServerConfig;
+use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, checks_callers};
+use crate::peer_calls::call_once;
+use crate::testing::Cluster;
 
 /// Three members that serve, with the administrators `root` and `ann`; the leader and a follower.
 fn with_administrators() -> (Cluster, usize, usize) {
@@ -157,7 +153,7 @@ fn change_without_a_caller_needs_a_sender_with_the_latest_users() {
     assert_eq!(cluster.handle(leader).members().len(), 3);
     cluster.cut.clear();
     cluster.pass_ms(500);
-    assert_eq!(ask(&mut cluster), Answer::Members(Changed::Done));
+    assert_eq!(ask(&mut cluster), Answer::Members(ChangeOutcome::Done));
 }
 
 #[test]
@@ -166,8 +162,8 @@ fn release_91dd2a3_is_recognized_and_gets_its_own_message() {
     let older = RaftResponse { build: "0.1.0".into(), ..RaftResponse::default() };
     assert_eq!(checks_callers(Answer::Inspected(older.encode_to_vec().into())), Some(false));
     let (asking, asked) = (cluster.handle(follower), cluster.handle(leader).membership().me);
-    let patience = asking.0.config.election_timeout;
-    let answer = cluster.wait(call_once(&asking.0, asked, Call::Inspect, patience)).unwrap();
+    let timeout = asking.0.config.election_timeout;
+    let answer = cluster.wait(call_once(&asking.0, asked, Call::Inspect, timeout)).unwrap();
     assert_eq!(checks_callers(answer.clone()), Some(true));
     let Answer::Inspected(encoded) = answer else { panic!("{answer:?}") };
     assert_eq!(RaftResponse::decode(encoded).unwrap().leader, asked.0);

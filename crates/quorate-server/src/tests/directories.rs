@@ -11,7 +11,8 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_storage::vfs::MemoryVfs;
 
-use crate::{ServerConfig, testing::Cluster};
+use crate::config::ServerConfig;
+use crate::testing::Cluster;
 
 /// Each with its feature level; `docs/formats/README.md` says which formats they hold.
 const VERSIONS: [(&str, u8); 3] = [("v1", 2), ("v2", 2), ("v3", 3)];

@@ -8,7 +8,8 @@ use std::{
 use quorate_flight::{Recording, replay};
 use quorate_storage::vfs::{Faults, MemoryVfs, Vfs};
 
-use crate::{ServerConfig, testing};
+use crate::config::ServerConfig;
+use crate::testing;
 
 /// The steps of the only recording, whose name ends like this.
 fn steps_of(vfs: &MemoryVfs, end: &str) -> u64 {

@@ -9,7 +9,10 @@ use quorate_proto::etcdserverpb::PutRequest;
 use quorate_raft::Role;
 use quorate_storage::vfs::MemoryVfs;
 
-use crate::{ServerConfig, Started, held_by_apply, held_by_raft, testing};
+use crate::config::ServerConfig;
+use crate::handle::{held_by_apply, held_by_raft};
+use crate::start::Started;
+use crate::testing;
 
 /// What is held shows while it is held, and is gone with its answer.
 #[test]

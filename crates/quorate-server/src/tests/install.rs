@@ -4,7 +4,9 @@ use quorate_etcd::backend::Backend;
 use quorate_kv::{Command, Reader};
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 
-use crate::{SYSTEM_GROUP, ServerConfig, testing::Cluster};
+use crate::SYSTEM_GROUP;
+use crate::config::ServerConfig;
+use crate::testing::Cluster;
 
 /// Two members that know of 40 keys, of as many bytes each, and one that was cut off since the fifth: leader and follower. The
 /// log has been cut, and nobody is cut off any more.

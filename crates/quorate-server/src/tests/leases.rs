@@ -9,7 +9,9 @@ use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
 };
 
-use crate::{SYSTEM_GROUP, ServerConfig, testing::Cluster};
+use crate::SYSTEM_GROUP;
+use crate::config::ServerConfig;
+use crate::testing::Cluster;
 
 const LEASE: i64 = 7;
 

@@ -15,12 +15,12 @@ use quorate_kv::Command;
 use quorate_node::Scope;
 use quorate_proto::etcdserverpb::PutRequest;
 
-use crate::{
-    ServerConfig, corruption, held_by_apply,
-    leader_rpc::Answer,
-    shared::server_error,
-    testing::{self, Cluster},
-};
+use crate::config::ServerConfig;
+use crate::handle::held_by_apply;
+use crate::maintenance::corruption;
+use crate::messages::Answer;
+use crate::shared::server_error;
+use crate::testing::{self, Cluster};
 
 #[test]
 fn who_waits_for_a_purge_no_more_is_forgotten() {

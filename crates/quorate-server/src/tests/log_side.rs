@@ -13,7 +13,9 @@ use quorate_proto::etcdserverpb::PutRequest;
 use quorate_raft::Role;
 use quorate_storage::vfs::MemoryVfs;
 
-use crate::{ServerConfig, Started, testing};
+use crate::config::ServerConfig;
+use crate::start::Started;
+use crate::testing;
 
 const MS: u64 = 1_000_000;
 

@@ -8,7 +8,9 @@ use quorate_node::{Admission, DirectoryId};
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_raft::{Membership, NodeId};
 
-use crate::{MemberFate, ServerConfig, fate, testing::Cluster};
+use crate::config::ServerConfig;
+use crate::members::{MemberFate, fate};
+use crate::testing::Cluster;
 
 mod quorum;
 

@@ -4,7 +4,8 @@ use quorate_etcd::backend::Backend;
 use quorate_kv::Command;
 use quorate_proto::etcdserverpb::PutRequest;
 
-use crate::{ServerConfig, testing::Cluster};
+use crate::config::ServerConfig;
+use crate::testing::Cluster;
 
 /// It once followed without a word, and lacked the entries for as long as nobody else led.
 #[test]

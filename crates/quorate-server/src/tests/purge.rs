@@ -4,7 +4,8 @@ use quorate_etcd::backend::Backend;
 use quorate_kv::{Command, RequestError};
 use quorate_proto::etcdserverpb::{CompactionRequest, PutRequest};
 
-use crate::{ServerConfig, testing::Cluster};
+use crate::config::ServerConfig;
+use crate::testing::Cluster;
 
 fn put(cluster: &mut Cluster, round: u64) {
     let request = PutRequest {

@@ -10,7 +10,8 @@ use quorate_etcd::{
 use quorate_kv::{Command, RequestError};
 use quorate_proto::etcdserverpb::PutRequest;
 
-use crate::{ServerConfig, testing::Cluster};
+use crate::config::ServerConfig;
+use crate::testing::Cluster;
 
 /// Each refusal once proposed an alarm and wrote a line: without a quorum as many as clients could ask for, until there was no
 /// room for other proposals.

@@ -14,11 +14,10 @@ use quorate_node::Scope;
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use quorate_storage::vfs::MemoryVfs;
 
-use crate::{
-    LowerLimits, ServerConfig, Started,
-    leader_rpc::{Answer, Call},
-    testing::{self, Cluster, Later, MS},
-};
+use crate::config::{LowerLimits, ServerConfig};
+use crate::messages::{Answer, Call};
+use crate::start::Started;
+use crate::testing::{self, Cluster, Later, MS};
 
 /// Hardly anything that is applied stays in memory.
 fn forgetful() -> ServerConfig {

@@ -13,10 +13,10 @@ use quorate_storage::{
     vfs::{CrashStyle, Faults, MemoryVfs, Vfs},
 };
 
-use crate::{
-    ServerConfig, Started, identity,
-    testing::{Cluster, try_start},
-};
+use crate::config::ServerConfig;
+use crate::members::identity;
+use crate::start::Started;
+use crate::testing::{Cluster, try_start};
 
 /// Identity 1, wal 1, state 1, and a backup of `QSN1` chunks.
 const FIRST: &str = "6742364";

@@ -6,7 +6,8 @@ use quorate_node::Admission;
 use quorate_proto::etcdserverpb::PutRequest;
 
 use super::auth::guarded;
-use crate::{ServerConfig, testing::Cluster};
+use crate::config::ServerConfig;
+use crate::testing::Cluster;
 
 /// After a crash of all, a member's state is that of its last checkpoint until there is a leader and the log is applied.
 #[test]

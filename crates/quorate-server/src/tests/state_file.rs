@@ -15,7 +15,8 @@ use quorate_kv::Command;
 use quorate_proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, SnapshotRequest};
 use tokio_stream::{Stream, StreamExt};
 
-use crate::{ServerConfig, testing::Cluster};
+use crate::config::ServerConfig;
+use crate::testing::Cluster;
 
 const QUOTA_BYTES: u64 = 1 << 20;
 const VALUE_BYTES: usize = 20_000;

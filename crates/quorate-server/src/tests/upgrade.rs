@@ -3,11 +3,10 @@
 use prost::Message as _;
 use quorate_etcd::backend::Backend;
 
-use crate::{
-    ServerConfig,
-    members::{self, Roster},
-    testing::Cluster,
-};
+use crate::config::ServerConfig;
+use crate::members;
+use crate::members::MemberListing;
+use crate::testing::Cluster;
 
 fn levels(cluster: &Cluster) -> [u8; 3] {
     [0, 1, 2].map(|number| cluster.handle(number).reader().feature_level().unwrap())
@@ -26,7 +25,7 @@ fn the_level_rises_only_when_asked_and_stays() {
     let follower = (cluster.leader() + 1) % 3;
     let asked = cluster.handle(follower);
     let told_to_new_members =
-        || Roster::decode(&*members::roster(&asked.0)).unwrap().command_version;
+        || MemberListing::decode(&*members::roster(&asked.0)).unwrap().command_version;
     let unmet = cluster.wait(asked.raise_level(None, 3)).unwrap_err().to_string();
     assert!(unmet.contains("can't be read by all members"), "{unmet}");
     shake_hands(&cluster);

@@ -10,7 +10,8 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_storage::vfs::Faults;
 
-use crate::{CorruptionChecks, ServerConfig, testing::Cluster};
+use crate::config::{CorruptionChecks, ServerConfig};
+use crate::testing::Cluster;
 
 fn put(key: u8, bytes: usize) -> Command {
     Command::Put(PutRequest {

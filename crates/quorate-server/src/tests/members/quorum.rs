@@ -1,7 +1,7 @@
 //! No change of members or of the leader costs the quorum.
 
 use super::*;
-use crate::join;
+use crate::members::join;
 
 /// A settled cluster of three: its leader and the two followers.
 fn three(config: &ServerConfig) -> (Cluster, [usize; 3]) {

@@ -1,0 +1,402 @@
+//! etcd's key space as a replicated state machine.
+//!
+//! A run of committed entries is one engine commit with the applied index inside. Then others see what it did, one thing after
+//! another; [`publication`](super::publication) says in which order, and where a round may end. Beside that it removes what
+//! compaction left, a little at a time: in idle moments, and for a share of its time when there are none.
+
+use std::{fmt, sync::Arc};
+
+use anyhow::Context;
+use quorate_engine::{Durability, Engine};
+use quorate_etcd::backend::Admitted;
+use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
+use quorate_kv::{Committed, Reader, Store};
+use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
+use quorate_raft::{EntryId, EntryKind, Index, Mono, NodeId, Role, Term};
+
+use super::publication::{Publication, Publications};
+use crate::config::Bug;
+use crate::maintenance::Defragmenter;
+use crate::metrics;
+use crate::shared::{MachineInput, Shared, hashes, key_count};
+
+/// How many changes one step of purging looks at when nothing waits: some milliseconds.
+const PURGE_KEYS_MAX: usize = 500;
+/// How many changes are looked at for each change, or entry without one, that is applied when something always waits: more
+/// than one, so that what compaction left becomes less.
+const PURGE_SHARE: usize = 2;
+/// The most changes that one step of purging looks at between two runs.
+const PURGE_BUSY_KEYS_MAX: usize = 4_000;
+
+/// What to do about an entry that this version can't apply.
+const LATER_VERSION: &str =
+    "the log was written by a later version of this program: start this member with that version";
+
+/// The key space, with what waits to be seen of it.
+pub struct KvMachine {
+    shared: Arc<Shared>,
+    store: Store,
+    /// What is applied and not visible yet.
+    publications: Publications,
+    /// This node leads in this term, of which nothing is applied yet.
+    elected: Option<Term>,
+    /// There may be something to purge.
+    purging: bool,
+    /// How many changes it may look at before the next run.
+    purge_share: usize,
+    purge_waiters: Vec<(i64, Waiter<()>)>,
+    /// The most that a run has written, and read for replies, in bytes.
+    made_bytes_most: usize,
+    /// A compaction is being hashed.
+    hashing: bool,
+    /// What is being hashed is of a state that a snapshot has replaced since: its end means nothing.
+    hash_is_stale: bool,
+    /// Since when there is something to purge.
+    purging_since: Option<Mono>,
+    /// Since when a checkpoint is under way, and how many versions were purged before it.
+    checkpointing: Option<(Mono, u64)>,
+    /// How many were purged before the last one that has ended: only those have left the file, and its size.
+    purged_durably: u64,
+    defragmenter: Defragmenter,
+    /// A run was applied since the last step of a rewrite.
+    owes_rewrite_step: bool,
+    /// The engine that a rewrite has just replaced.
+    replaced: Option<Box<dyn Engine>>,
+}
+
+impl fmt::Debug for KvMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KvMachine").field("applied", &self.store.applied()).finish_non_exhaustive()
+    }
+}
+
+impl StateMachine for KvMachine {
+    fn applied(&self) -> EntryId {
+        let applied = self.store.applied();
+        EntryId { term: Term(applied.term), index: Index(applied.index) }
+    }
+
+    /// The first entry of the term in which this node was elected ends its run: the lessor is promoted right behind it.
+    fn ends_run(&self, entry: &Entry) -> bool {
+        self.elected.is_some_and(|elected| entry.meta.term >= elected)
+    }
+
+    fn apply(&mut self, mut run: Run) -> anyhow::Result<Run> {
+        let mut committed = Vec::with_capacity(run.len());
+        let mut mine = Vec::with_capacity(run.len());
+        for (index, entry) in &run {
+            let envelope = open(*index, entry)?;
+            let is_mine = |envelope: &Envelope<'_>| envelope.origin == self.shared.host.identity.me;
+            let sequence = envelope.filter(is_mine).map(|envelope| envelope.sequence);
+            if envelope.is_some() {
+                mine.push(sequence);
+            }
+            committed.push(Committed {
+                index: index.0,
+                term: entry.meta.term.0,
+                command: envelope.map(|envelope| envelope.command),
+                reply_bytes_max: self.reply_bytes_max(sequence),
+            });
+        }
+        let begun = self.shared.host.clock.now();
+        let output = self.store.apply(&committed, Durability::Relaxed).map_err(|error| {
+            let is_later = matches!(error, quorate_kv::Error::CommandVersion { .. });
+            let what = if is_later { LATER_VERSION } else { "the state machine can't apply" };
+            anyhow::Error::new(error).context(what)
+        })?;
+        let applied = self.store.applied();
+        let rest = run.split_off(run.partition_point(|(index, _)| index.0 <= applied.index));
+        let took = self.shared.host.clock.elapsed(begun);
+        let slow_apply = self.shared.config.reporting.slow_apply;
+        metrics::time_applied(&self.shared.metrics, slow_apply, &output, took);
+        self.owes_rewrite_step = true;
+        if output.compacted.is_some() {
+            self.purging = true;
+            self.hash_compaction(&self.store.reader());
+        }
+        self.made_bytes_most = self.made_bytes_most.max(output.made_bytes);
+        self.shared.keys.add(metrics::count_applied(&self.shared.metrics, &output));
+        if self.purging {
+            let changes: usize = output.revisions.iter().map(|one| one.changes()).sum();
+            self.purge_share += PURGE_SHARE * changes.max(run.len());
+        }
+        if output.members_changed {
+            self.learn_directories()?;
+        }
+        self.publish_state()?;
+        let promotion = self.elected.take_if(|elected| applied.term >= elected.0);
+        self.publications.push_run(output, mine, promotion, applied.index);
+        Ok(rest)
+    }
+
+    fn publish(&mut self) -> bool {
+        self.publications.publish(&self.shared)
+    }
+
+    fn checkpoint(&mut self) -> anyhow::Result<Index> {
+        let begun = self.shared.host.clock.now();
+        self.store.checkpoint()?;
+        self.shared.metrics.checkpoint_seconds.observe(self.shared.host.clock.elapsed(begun));
+        self.purged_durably = self.store.purged_versions();
+        Ok(Index(self.store.applied().index))
+    }
+
+    fn wants_checkpoint(&self) -> bool {
+        self.store.wants_checkpoint() || (!self.purging && !self.is_purged())
+    }
+
+    fn begin_checkpoint(&mut self) -> anyhow::Result<Option<Job>> {
+        self.checkpointing = Some((self.shared.host.clock.now(), self.store.purged_versions()));
+        Ok(Some(self.store.begin_checkpoint()?))
+    }
+
+    fn end_checkpoint(&mut self) -> anyhow::Result<bool> {
+        if !self.store.end_checkpoint()? {
+            return Ok(false);
+        }
+        if let Some((begun, purged)) = self.checkpointing.take() {
+            self.shared.metrics.checkpoint_seconds.observe(self.shared.host.clock.elapsed(begun));
+            self.purged_durably = self.purged_durably.max(purged);
+        }
+        self.publish_state()?;
+        Ok(true)
+    }
+
+    /// Whoever reads the old state goes on with it.
+    fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
+        self.store.restore(install)?;
+        (self.checkpointing, self.purged_durably) = (None, 0);
+        self.shared.keys.forget();
+        let reader = self.store.reader();
+        let revision = reader.revision();
+        self.learn_directories()?;
+        if !self.shared.makes(Bug::LeasesNotReloaded) {
+            let leases = reader.leases().context("read the leases")?;
+            self.publications.push(Publication::AllLeases(leases));
+        }
+        self.publish_state()?;
+        self.publications.push(Publication::Restored(revision));
+        self.publications.push(Publication::Applied(reader.applied().index));
+        self.purging = true;
+        self.hash_is_stale = self.hashing;
+        Ok(())
+    }
+
+    /// A leader counts the time of leases, once everything of earlier terms is applied: what those terms acknowledged of a
+    /// lease is in the lessor only then. Everybody else doesn't count.
+    ///
+    /// Source: etcd promotes its lessor at the applied empty entry of its term (`server/etcdserver/server.go`,
+    /// `applyEntryNormal`).
+    fn change_role(&mut self, change: &RoleChange) {
+        let leads = change.role == Role::Leader;
+        self.elected = leads.then_some(change.term);
+        if self.shared.lessor.lock().demote_unless(self.elected.map(|term| term.0)) {
+            self.elected = None;
+        }
+        let applied = self.store.applied().term;
+        if let Some(term) = self.elected.take_if(|elected| applied >= elected.0) {
+            self.publications.push(Publication::Promotion(term));
+        }
+    }
+
+    fn look(&mut self) -> anyhow::Result<()> {
+        key_count::begin_if_wanted(&self.shared, self.store.reader());
+        let inputs = std::mem::take(&mut *self.shared.machine.lock());
+        for input in inputs {
+            match input {
+                MachineInput::Purged(revision, waiter) => {
+                    if self.purge_waiters.len() == self.purge_waiters.capacity() {
+                        self.purge_waiters.retain(|(_, waiter)| !waiter.is_abandoned());
+                    }
+                    self.purge_waiters.push((revision, waiter));
+                }
+                MachineInput::Hashed(outcome) => {
+                    let is_stale = std::mem::take(&mut self.hash_is_stale);
+                    self.hashing = false;
+                    if is_stale {
+                        let is_wrong = self.shared.makes(Bug::StaleHashEnds);
+                        anyhow::ensure!(!is_wrong, "the state that was hashed is gone");
+                    } else {
+                        outcome?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn work(&mut self, is_idle: bool) -> anyhow::Result<bool> {
+        let has_turn = std::mem::take(&mut self.owes_rewrite_step) || is_idle;
+        if has_turn && self.publications.is_empty() && self.rewrite()? {
+            return Ok(true);
+        }
+        if is_idle {
+            return if self.publications.is_empty() && self.purges_at_rest() {
+                self.purge(PURGE_KEYS_MAX)
+            } else {
+                Ok(false)
+            };
+        }
+        if self.purge_share < PURGE_KEYS_MAX {
+            return Ok(false);
+        }
+        let keys_max = std::mem::take(&mut self.purge_share).min(PURGE_BUSY_KEYS_MAX);
+        self.purge(keys_max)
+    }
+
+    fn has_work(&self) -> bool {
+        self.purges_at_rest() || !self.publications.is_empty() || self.must_rewrite()
+    }
+
+    fn take_replaced(&mut self) -> Option<Box<dyn Engine>> {
+        self.replaced.take()
+    }
+
+    /// Tells those who wait that there is nothing left to purge.
+    fn end_round(&mut self) {
+        if !self.is_purged() || self.hashing || self.purge_waiters.is_empty() {
+            return;
+        }
+        let compacted = self.store.reader().compact_revision();
+        let mut batch = WakeBatch::default();
+        let done = self.purge_waiters.extract_if(.., |(revision, _)| *revision <= compacted);
+        done.for_each(|(_, waiter)| waiter.give(Ok(()), &mut batch));
+    }
+}
+
+impl KvMachine {
+    pub(crate) fn new(shared: Arc<Shared>, store: Store) -> Self {
+        Self {
+            shared,
+            store,
+            publications: Publications::default(),
+            elected: None,
+            purging: true,
+            purge_share: 0,
+            purge_waiters: Vec::new(),
+            made_bytes_most: 0,
+            hashing: false,
+            hash_is_stale: false,
+            purging_since: None,
+            checkpointing: None,
+            purged_durably: 0,
+            defragmenter: Defragmenter::default(),
+            owes_rewrite_step: false,
+            replaced: None,
+        }
+    }
+
+    /// The most that a run has written, and read for replies, in bytes.
+    pub(crate) fn made_bytes_most(&self) -> usize {
+        self.made_bytes_most
+    }
+
+    /// How much may be read for the reply to a proposal of this process.
+    fn reply_bytes_max(&self, sequence: Option<u64>) -> usize {
+        if self.shared.makes(Bug::RunsUnbounded) {
+            return usize::MAX;
+        }
+        let Some(sequence) = sequence else { return 0 };
+        self.shared.pending.held(sequence, Admitted::reply_bytes_max).unwrap_or(0)
+    }
+
+    /// How many wait until what was compacted is gone.
+    pub(crate) fn purges_waiting(&self) -> usize {
+        self.purge_waiters.len()
+    }
+
+    /// The group knows more of its members' directories.
+    fn learn_directories(&self) -> anyhow::Result<()> {
+        let agreed = self.store.reader().member_directories().context("read the members")?;
+        if let Err(known) = self.shared.host.learn_directories(agreed.iter().map(directory)) {
+            self.shared.host.end(known.into());
+        }
+        Ok(())
+    }
+
+    /// One at a time: a compaction that comes while another is being hashed has no hash kept, nor has one for which there is no
+    /// thread.
+    fn hash_compaction(&mut self, reader: &Reader) {
+        if self.hashing {
+            return;
+        }
+        let previous = self.shared.state.reader.load().compact_revision();
+        match hashes::start(Arc::clone(&self.shared), reader.clone(), previous) {
+            Ok(()) => self.hashing = true,
+            Err(error) => tracing::warn!(%error, "a compaction is not hashed"),
+        }
+    }
+
+    /// The state that was just committed is what reads are to see.
+    fn publish_state(&mut self) -> anyhow::Result<()> {
+        let size = self.store.size().context("the state's size is not known")?;
+        self.shared.metrics.views_held.set((self.store.views_held() as u64).cast_signed());
+        self.publications.push(Publication::State(Box::new(self.store.reader()), size));
+        Ok(())
+    }
+
+    /// Whether all that compactions left is out of the file.
+    fn is_purged(&self) -> bool {
+        !self.purging && self.purged_durably == self.store.purged_versions()
+    }
+
+    /// During a checkpoint the second half of the memtable is the writers'.
+    fn purges_at_rest(&self) -> bool {
+        self.purging && !(self.checkpointing.is_some() && self.store.wants_checkpoint())
+    }
+
+    /// One step of removing what compaction left. Whether there was something to look at.
+    fn purge(&mut self, keys_max: usize) -> anyhow::Result<bool> {
+        if !self.purging {
+            return Ok(false);
+        }
+        let Shared { host, metrics, .. } = &*self.shared;
+        let (begun, before) = (host.clock.now(), self.store.purged_versions());
+        self.purging = self.store.purge(keys_max).context("purge")?;
+        let compacted = self.store.reader().compact_revision();
+        if compacted > 0 {
+            metrics.purge_step_ms.observe(host.clock.elapsed(begun));
+            metrics.purged_versions.add(self.store.purged_versions() - before);
+            let since = self.purging_since.unwrap_or(begun);
+            self.purging_since = self.purging.then_some(since);
+            if !self.purging {
+                metrics::count_purged(metrics, compacted, host.clock.elapsed(since));
+            }
+        }
+        self.publish_state()?;
+        Ok(true)
+    }
+
+    /// A rewrite waits for a purge, which leaves less to copy, and for a hash, which reads the old file.
+    fn must_rewrite(&self) -> bool {
+        self.defragmenter.is_due(&self.shared, self.is_purged() && !self.hashing)
+    }
+
+    /// One step of rewriting the file of the state, if one is due. Whether the state is in another file now.
+    fn rewrite(&mut self) -> anyhow::Result<bool> {
+        if !self.must_rewrite() {
+            return Ok(false);
+        }
+        self.replaced =
+            self.defragmenter.step(&self.shared, &mut self.store).context("defragment")?;
+        if self.replaced.is_some() {
+            self.publish_state()?;
+        }
+        Ok(self.replaced.is_some())
+    }
+}
+
+/// What the group agreed on, as the host takes it.
+pub(crate) fn directory(known: &quorate_kv::MemberDirectory) -> (NodeId, DirectoryId) {
+    (NodeId(known.member), DirectoryId(known.directory))
+}
+
+/// The command in an entry, if it has one.
+fn open(index: Index, entry: &Entry) -> anyhow::Result<Option<Envelope<'_>>> {
+    match entry.meta.kind {
+        EntryKind::Noop | EntryKind::Membership => Ok(None),
+        EntryKind::Normal => Envelope::open(&entry.payload)
+            .map(Some)
+            .with_context(|| format!("entry {index} can't be read; {LATER_VERSION}")),
+    }
+}

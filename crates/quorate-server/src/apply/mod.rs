@@ -1,0 +1,13 @@
+//! The apply side: etcd's key space as the state machine of the system group.
+//!
+//! `kv_machine` applies committed entries, purges compacted revisions and takes checkpoints.
+//! `publication` makes the results visible in a fixed order.
+
+mod kv_machine;
+mod publication;
+
+pub use kv_machine::KvMachine;
+pub(crate) use kv_machine::directory;
+
+/// The apply side: etcd's key space.
+pub type ApplyLoop = quorate_host::ApplyLoop<KvMachine>;

@@ -1,0 +1,18 @@
+//! A member's configuration.
+//!
+//! `settings` holds what flags and files set. `lower_limits` lets simulations reach limits that have
+//! no flag. `bugs` and `breaks` inject bugs, only in builds with the feature `mutants`.
+
+#[cfg(feature = "mutants")]
+mod breaks;
+mod bugs;
+mod lower_limits;
+mod settings;
+
+#[cfg(feature = "mutants")]
+pub use breaks::Breaks;
+pub use bugs::Bug;
+pub use lower_limits::LowerLimits;
+pub use settings::{
+    AutoCompaction, BackupSchedule, CorruptionChecks, QUOTA_BYTES_DEFAULT, ServerConfig, TICK,
+};

@@ -1,0 +1,103 @@
+//! Sends a client's call to the leader, and retries until the request times out.
+
+use quorate_etcd::backend::{Backend, ServerError};
+use quorate_host::{
+    nanoseconds,
+    oneshot::{Slot, Wait, WakeBatch},
+};
+use quorate_kv::{RequestError, auth::Caller};
+use quorate_raft::{Mono, NodeId};
+use std::{sync::Arc, time::Duration};
+
+use super::Handle;
+use crate::members::require_root;
+use crate::messages::{Answer, Call, ForwardedChange, Requester, checks_callers};
+use crate::shared::CallGuard;
+
+/// How long to wait before asking the leader again.
+pub(crate) const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+impl Handle {
+    /// Requires the role `root` in a state that holds everything acknowledged before this call.
+    pub(crate) async fn require_root_now(
+        &self,
+        caller: Option<&Caller>,
+    ) -> Result<(), ServerError> {
+        self.read_barrier().await?;
+        require_root(&self.reader(), caller)
+    }
+
+    /// Asks the leader, this node or another, until it answers or the time of a request is over.
+    pub(crate) async fn ask_leader(&self, call: &Call) -> Result<Answer, ServerError> {
+        let clock = &self.0.host.clock;
+        let deadline = clock.now().after(nanoseconds(self.0.request_timeout()));
+        loop {
+            let answer = self.ask_once(call, deadline).await;
+            if answer != Answer::TryAgain {
+                return Ok(answer);
+            }
+            if clock.now() >= deadline {
+                let leaderless = self.leaderless_for().is_some();
+                return Err(if leaderless { ServerError::NoLeader } else { ServerError::Timeout });
+            }
+            clock.sleep_until(clock.now().after(nanoseconds(ASK_AGAIN_AFTER))).await;
+        }
+    }
+
+    async fn ask_once(&self, call: &Call, deadline: Mono) -> Answer {
+        match self.0.replica.status.leader() {
+            None => Answer::TryAgain,
+            Some(leader) if leader == self.0.host.identity.me => {
+                let slot = Slot::here();
+                let filled = Arc::clone(&slot);
+                let done = move |answer| filled.fill(answer, &mut WakeBatch::default());
+                self.0.host.quietly(|| call.clone().serve(&self.0, done)).attend_last().await;
+                let answer = self.0.host.clock.before(deadline, Wait(slot)).await;
+                answer.unwrap_or(Answer::TryAgain)
+            }
+            Some(leader) => match call {
+                Call::Members(change) => Box::pin(self.forward(leader, change, deadline)).await,
+                Call::Renew { .. }
+                | Call::TimeToLive { .. }
+                | Call::Question(_)
+                | Call::Hash { .. }
+                | Call::Inspect => self.ask_other(leader, call, deadline).await,
+            },
+        }
+    }
+
+    /// Sends a membership change in the form that this leader understands.
+    async fn forward(&self, leader: NodeId, change: &ForwardedChange, deadline: Mono) -> Answer {
+        let inspected = self.ask_other(leader, &Call::Inspect, deadline).await;
+        let Some(is_checked) = checks_callers(inspected) else {
+            return Answer::TryAgain;
+        };
+        let mut change = change.clone();
+        if !is_checked && let Requester::Client(caller) = &change.requester {
+            match self.require_root_now(caller.as_ref()).await {
+                Ok(()) => change.requester = Requester::Member(self.0.host.identity.me),
+                Err(ServerError::Request(RequestError::Auth(why))) => return Answer::Denied(why),
+                Err(_) => return Answer::TryAgain,
+            }
+        }
+        self.ask_other(leader, &Call::Members(change), deadline).await
+    }
+
+    /// Asks another member for as long as it leads: again after each election timeout, since a call may be lost. Whichever
+    /// call is answered first counts, so that a link may be slower than that.
+    async fn ask_other(&self, leader: NodeId, call: &Call, deadline: Mono) -> Answer {
+        let shared = &self.0;
+        let (slot, mut asked) = (Slot::here(), CallGuard::new(shared));
+        let mut answer = Wait(Arc::clone(&slot));
+        while shared.replica.status.leader() == Some(leader) && shared.host.clock.now() < deadline {
+            let ask = || shared.calls.ask(shared, (leader, call), &slot, &mut asked);
+            shared.host.quietly(ask).attend_last().await;
+            let timeout_ns = nanoseconds(shared.config.election_timeout);
+            let until = shared.host.clock.now().after(timeout_ns).min(deadline);
+            if let Some(answer) = shared.host.clock.before(until, &mut answer).await {
+                return answer;
+            }
+        }
+        Answer::TryAgain
+    }
+}

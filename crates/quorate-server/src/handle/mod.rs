@@ -1,0 +1,82 @@
+//! [`Handle`], through which the rest of the process reaches a running member.
+//!
+//! | File | Caller |
+//! |---|---|
+//! | `backend` | etcd's services: proposals, reads, leases, members, maintenance |
+//! | `forwarding` | the same, for calls that only the leader can answer |
+//! | `peers` | the peer transport |
+//! | `console` | the web console |
+//! | `backlog` | tests that look for leaked requests |
+
+mod backend;
+mod backlog;
+mod console;
+mod forwarding;
+mod peers;
+
+pub use backlog::{Held, held_by_apply, held_by_raft, made_by_apply};
+
+use quorate_backup::Provenance;
+use quorate_etcd::backend::Backend;
+use quorate_host::{Host, Identity as ClusterIdentity, Unanswered, Waiter};
+use std::sync::Arc;
+
+use crate::members::health_check;
+use crate::shared::Shared;
+
+/// A handle on the server, one for each connection.
+#[derive(Clone, Debug)]
+pub struct Handle(pub(crate) Arc<Shared>);
+
+impl Handle {
+    /// What a backup says of this cluster.
+    pub fn provenance(&self) -> Provenance {
+        Provenance { members: self.members(), version: self.0.config.reported_version.clone() }
+    }
+
+    /// The process, which may have further groups.
+    pub fn host(&self) -> &Arc<Host> {
+        &self.0.host
+    }
+
+    /// Who this member is, and who the others are.
+    pub fn membership(&self) -> &ClusterIdentity {
+        &self.0.host.identity
+    }
+
+    /// Calls `announce` when this member begins to serve clients; at once if it has.
+    pub fn announce_when_ready(&self, announce: impl FnOnce() + Send + 'static) {
+        self.0.readiness.announce(Waiter::Call(Box::new(|_| announce())));
+    }
+
+    /// Whether clients are served: this member has caught up since its start.
+    pub fn serves(&self) -> bool {
+        self.0.readiness.serves()
+    }
+
+    /// How many proposals of this member's clients wait for their answer, whether the clients do or not.
+    pub fn proposals_waiting(&self) -> usize {
+        self.0.pending.tasks()
+    }
+
+    /// Asks the Raft side to keep a flight recording: `flight/NNNNNNNN-asked.flight` in the data directory, soon.
+    pub fn keep_recording(&self) {
+        self.0.host.keep_recording();
+    }
+
+    /// Asks the Raft side to end, after handing leadership over if that is quick.
+    pub fn stop_raft(&self) {
+        self.0.host.stop_raft();
+    }
+
+    /// Asks the apply side to end, with a durable state.
+    pub fn stop_apply(&self) {
+        self.0.replica.stop_apply();
+    }
+
+    /// Tells everybody who still waits for an answer that the server is gone. The last thing to do.
+    pub fn answer_all(&self) {
+        self.0.pending.stop(quorate_host::Error::Stopped);
+        health_check::stop(&self.0);
+    }
+}

@@ -1,0 +1,282 @@
+//! Joining a running cluster: the member list that peers send, and the checks of the new member.
+
+use anyhow::Context;
+use prost::Message as _;
+use quorate_host::{Identity, MemberConfig};
+use quorate_kv::COMMAND_VERSION;
+use quorate_proto::etcdserverpb::Member;
+use quorate_raft::NodeId;
+use std::collections::BTreeSet;
+
+use super::list;
+use crate::config::ServerConfig;
+use crate::shared::Shared;
+
+/// What a member tells somebody who is to become one.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct MemberListing {
+    #[prost(uint64, tag = "1")]
+    pub(crate) cluster_id: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) members: Vec<Member>,
+    /// The newest version of commands that may be in the log.
+    #[prost(uint32, tag = "3")]
+    pub(crate) command_version: u32,
+    /// How far whoever tells it has come.
+    #[prost(uint64, tag = "4")]
+    pub(crate) applied: u64,
+    /// Who tells it.
+    #[prost(uint64, tag = "5")]
+    pub(crate) told_by: u64,
+    /// The voters of which the sender knows no start. Release 91dd2a3 names none.
+    #[prost(uint64, repeated, tag = "6")]
+    pub(crate) never_met: Vec<u64>,
+}
+
+impl MemberListing {
+    /// What some members tell.
+    ///
+    /// # Errors
+    /// It can't be read.
+    pub(crate) fn read(told: &[Vec<u8>]) -> anyhow::Result<Vec<Self>> {
+        let read = told.iter().map(|told| Self::decode(&**told)).collect::<Result<Vec<_>, _>>();
+        read.context("what the cluster tells of its members can't be read")
+    }
+
+    /// What the one tells who has come furthest.
+    ///
+    /// # Errors
+    /// Nobody tells anything, or this program is too old for the cluster.
+    pub(crate) fn newest(rosters: Vec<Self>) -> anyhow::Result<Self> {
+        let newest = rosters.into_iter().max_by_key(|roster| roster.applied);
+        let newest = newest.context("nobody tells who the members are")?;
+        let version = newest.command_version;
+        anyhow::ensure!(
+            version <= COMMAND_VERSION.into(),
+            "the cluster writes commands of version {version}, and this program knows {COMMAND_VERSION}: start a later one"
+        );
+        Ok(newest)
+    }
+
+    /// The identity of a member that starts with an empty directory: it knows the voters. It is one
+    /// of them only if the cluster was founded with it, since no entry will tell it so.
+    pub(crate) fn identity_of(&self, me: NodeId) -> Identity {
+        let is_added = |one: &Member| one.id == me.0 && one.name.is_empty();
+        let others = self.members.iter().filter(|one| !is_added(one) && !one.is_learner);
+        let other = |member: &Member| {
+            let (id, peer_urls) = (NodeId(member.id), member.peer_ur_ls.clone());
+            (id, MemberConfig { id, name: member.name.clone(), peer_urls })
+        };
+        Identity { cluster_id: self.cluster_id, me, members: others.map(other).collect() }
+    }
+}
+
+/// The members, for somebody who is to become one: [`join`] reads it.
+pub(crate) fn roster(shared: &Shared) -> Vec<u8> {
+    let cluster_id = shared.host.identity.cluster_id;
+    let command_version =
+        shared.state.reader.load().feature_level().unwrap_or(COMMAND_VERSION).into();
+    let applied = shared.state.reader.load().applied().index;
+    let (members, told_by) = (list(shared), shared.host.identity.me.0);
+    let has_started = |one: &Member| {
+        !one.client_ur_ls.is_empty() || shared.host.knows_any_directory(NodeId(one.id))
+    };
+    let never_met = members.iter().filter(|one| !one.is_learner && !has_started(one));
+    let never_met = never_met.map(|one| one.id).collect();
+    MemberListing { cluster_id, members, command_version, applied, told_by, never_met }
+        .encode_to_vec()
+}
+
+/// Who a new member is, by what the others tell, of whom the one counts that has come furthest: the one that was added with its peer URLs.
+///
+/// # Errors
+/// It was not added, or the configuration names others than the members.
+pub fn join(config: &ServerConfig, told: &[Vec<u8>]) -> anyhow::Result<Identity> {
+    join_by(config, told, |one, other| one == other)
+}
+
+/// The same as [`join`], where `same` says whether two spellings of a peer URL are equivalent.
+///
+/// # Errors
+/// Those of [`join`].
+pub fn join_by(
+    config: &ServerConfig,
+    told: &[Vec<u8>],
+    same: impl Fn(&str, &str) -> bool,
+) -> anyhow::Result<Identity> {
+    let rosters = MemberListing::read(told)?;
+    let roster = MemberListing::newest(rosters.clone())?;
+    let members = &roster.members;
+    // Members that have not started have no name yet, and stand there together.
+    let nameless = config.initial_cluster.get("").into_iter().flatten();
+    let nameless = nameless.map(|url| ("", std::slice::from_ref(url)));
+    let named = config.initial_cluster.iter().filter(|(name, _)| !name.is_empty());
+    let told: Vec<_> =
+        named.map(|(name, urls)| (name.as_str(), &urls[..])).chain(nameless).collect();
+    let (mut taken, mut own) = (BTreeSet::new(), None);
+    for (name, urls) in &told {
+        let member = find(members, urls, &same)?.with_context(|| {
+            format!(
+                "--initial-cluster: no member of the cluster is found at {}, where {name:?} is to be: add it first, with `member add`",
+                urls.join(",")
+            )
+        })?;
+        anyhow::ensure!(
+            taken.insert(member.id),
+            "--initial-cluster names the member at {} twice",
+            member.peer_ur_ls.join(",")
+        );
+        own = own.or((*name == config.name).then_some(member));
+    }
+    let (named, known) = (told.len(), members.len());
+    anyhow::ensure!(
+        named == known,
+        "--initial-cluster names {named} members, and the cluster has {known}: {}",
+        members.iter().flat_map(|one| &one.peer_ur_ls).cloned().collect::<Vec<_>>().join(",")
+    );
+    let own = own.with_context(|| format!("--initial-cluster does not name {:?}", config.name))?;
+    // An added member has no name before its first start; a founding member has one all along.
+    if !own.name.is_empty() {
+        check_never_started(own.id, &roster, &rosters)?;
+    }
+    Ok(roster.identity_of(NodeId(own.id)))
+}
+
+/// Whether two lists hold the same peer URLs in any order, where `same` compares two URLs.
+pub fn same_urls(one: &[String], other: &[String], same: impl Fn(&str, &str) -> bool) -> bool {
+    let covers = |all: &[String], some: &[String]| {
+        some.iter().all(|url| all.contains(url) || all.iter().any(|known| same(known, url)))
+    };
+    covers(one, other) && covers(other, one)
+}
+
+/// The member with these peer URLs: with this spelling, or else the only one with an equivalent.
+fn find<'a>(
+    members: &'a [Member],
+    urls: &[String],
+    same: &impl Fn(&str, &str) -> bool,
+) -> anyhow::Result<Option<&'a Member>> {
+    if let Some(exact) = members.iter().find(|one| same_urls(&one.peer_ur_ls, urls, |_, _| false)) {
+        return Ok(Some(exact));
+    }
+    let mut equivalent = members.iter().filter(|one| same_urls(&one.peer_ur_ls, urls, same));
+    let first = equivalent.next();
+    anyhow::ensure!(
+        equivalent.next().is_none(),
+        "--initial-cluster: {} is the address of several members: spell it as `member list` does",
+        urls.join(",")
+    );
+    Ok(first)
+}
+
+/// Makes sure that a founding member with an empty directory has forgotten nothing.
+///
+/// Members record each other durably before they exchange a message. So if the voters that did not
+/// answer are no quorum together with it, and no other knows it, it was never part of a quorum.
+fn check_never_started(
+    id: u64,
+    newest: &MemberListing,
+    rosters: &[MemberListing],
+) -> anyhow::Result<()> {
+    let rosters = || rosters.iter().filter(|roster| roster.cluster_id == newest.cluster_id);
+    anyhow::ensure!(
+        rosters().all(|roster| roster.never_met.contains(&id)),
+        "member {id:x} has started before, and this directory does not say that it is that member's. Put its own back as it was when it last \
+         ran; if it is lost, `quorate ctl member replace {id:x}` makes room for a new member, which is to be started like this one, with an \
+         empty directory"
+    );
+    let voters = || newest.members.iter().filter(|one| !one.is_learner);
+    let is_silent = |one: &&Member| one.id != id && rosters().all(|it| it.told_by != one.id);
+    let silent: Vec<_> =
+        voters().filter(is_silent).filter_map(|one| one.peer_ur_ls.first()).collect();
+    anyhow::ensure!(
+        2 * (silent.len() + 1) <= voters().count(),
+        "too few members answer to rule out that member {id:x} has started before: start those at {}. If this member has never run, \
+         start it with --initial-cluster-state new",
+        silent.iter().map(|url| url.as_str()).collect::<Vec<_>>().join(",")
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u64, is_learner: bool) -> Member {
+        let peer_ur_ls = vec![format!("http://m{id}:2380")];
+        Member { id, peer_ur_ls, is_learner, ..Member::default() }
+    }
+
+    fn roster(command_version: u32) -> Vec<u8> {
+        let members = vec![member(1, false), member(2, true), member(3, true)];
+        let roster =
+            MemberListing { cluster_id: 9, members, command_version, ..MemberListing::default() };
+        MemberListing { applied: 5, told_by: 1, ..roster }.encode_to_vec()
+    }
+
+    fn config(ids: &[u64]) -> ServerConfig {
+        let of = |id: &u64| (format!("m{id}"), vec![format!("http://m{id}:2380")]);
+        let initial_cluster = ids.iter().map(of).collect();
+        ServerConfig { name: "m3".into(), initial_cluster, ..ServerConfig::default() }
+    }
+
+    #[test]
+    fn a_new_member_is_the_one_that_was_added_with_its_urls() {
+        // Whoever lags may still know one that was removed.
+        let removed = Member { id: 7, ..member(3, true) };
+        let old =
+            MemberListing { cluster_id: 9, members: vec![removed], ..MemberListing::default() };
+        let old = old.encode_to_vec();
+        let joined = join(&config(&[1, 2, 3]), &[old, roster(1)]).unwrap();
+        assert_eq!((joined.cluster_id, joined.me), (9, NodeId(3)));
+        assert_eq!(joined.members.into_keys().collect::<Vec<_>>(), [NodeId(1)], "the voters");
+    }
+
+    #[test]
+    fn joiner_may_spell_peer_urls_differently() {
+        let same = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
+        let respelled = |name: &str, url: &str| {
+            let mut config = config(&[1, 2, 3]);
+            config.initial_cluster.insert(name.into(), vec![url.into()]);
+            join_by(&config, &[roster(1)], same).map(|identity| identity.me)
+        };
+        assert_eq!(respelled("m3", "http://M3:2380").unwrap(), NodeId(3));
+        assert_eq!(respelled("m1", "http://M1:2380").unwrap(), NodeId(3));
+        assert!(respelled("m3", "http://M2:2380").unwrap_err().to_string().contains("twice"));
+        let members = [member(1, false), member(2, false)];
+        let found = |url: &str| find(&members, &[url.into()], &|_, _| true);
+        assert_eq!(found("http://m2:2380").unwrap(), Some(&members[1]));
+        assert!(found("http://any:2380").unwrap_err().to_string().contains("several members"));
+    }
+
+    #[test]
+    fn founder_starts_late_only_if_no_quorum_can_have_met_it() {
+        let told = |told_by: u64, never_met: &[u64]| {
+            let members = (1..=5).map(|id| Member { name: format!("m{id}"), ..member(id, false) });
+            let (members, never_met) = (members.collect(), never_met.to_vec());
+            MemberListing { members, told_by, never_met, ..MemberListing::default() }
+                .encode_to_vec()
+        };
+        let late = |told: &[Vec<u8>]| join(&config(&[1, 2, 3, 4, 5]), told);
+        let identity = late(&[told(1, &[3]), told(2, &[3]), told(4, &[3])]).unwrap();
+        assert_eq!((identity.me, identity.members.len()), (NodeId(3), 5));
+        let met = late(&[told(1, &[3]), told(2, &[]), told(4, &[3])]).unwrap_err();
+        assert!(met.to_string().contains("member replace 3"), "{met}");
+        let unsure = late(&[told(1, &[3]), told(2, &[3]), told(2, &[3])]).unwrap_err();
+        assert!(unsure.to_string().contains("http://m4:2380,http://m5:2380"), "{unsure}");
+    }
+
+    #[test]
+    fn whoever_was_not_added_or_knows_others_is_told_so() {
+        let refusal = |ids: &[u64], told: &[u8]| {
+            join(&config(ids), &[told.to_vec()]).unwrap_err().to_string()
+        };
+        assert!(refusal(&[1, 2, 3, 4], &roster(1)).contains("http://m4:2380"));
+        assert!(refusal(&[1, 3], &roster(1)).contains("names 2 members, and the cluster has 3"));
+        assert!(refusal(&[1, 2, 3], &roster(99)).contains("version 99"));
+        let mut started = MemberListing::decode(&*roster(1)).unwrap();
+        started.members[2].name = "m3".into();
+        assert!(refusal(&[1, 2, 3], &started.encode_to_vec()).contains("member replace 3"));
+        assert!(refusal(&[1, 2, 3], b"what").contains("can't be read"));
+    }
+}

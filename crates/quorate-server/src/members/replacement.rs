@@ -1,0 +1,182 @@
+//! A member whose files are damaged gets another one in its place.
+//!
+//! 1. Its process asks the others who the members are, and looks whether it can be replaced at all ([`fate`]).
+//! 2. It asks them to ([`Handle::replace`](crate::Handle::replace)). That it is that member, the number of its directory says; and a member
+//!    that the leader has a connection from is never replaced, so that a copy of its directory does it no harm.
+//! 3. The leader replaces it, in one change. The new member's id is made of the old one's and the directory's, so that it is the same however
+//!    often it is asked for.
+//! 4. The process finds itself replaced, and goes on as the new member.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use quorate_etcd::backend::MembersChange;
+use quorate_host::{Identity, Remains};
+use quorate_node::DirectoryId;
+use quorate_proto::etcdserverpb::Member;
+use quorate_raft::NodeId;
+
+use super::identity::replacement_id;
+use super::join::{MemberListing, same_urls};
+use super::{addresses, changes};
+use crate::messages::{ChangeOutcome, Requester};
+use crate::shared::Shared;
+
+/// What is to become of a member whose files are damaged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberFate {
+    /// It was replaced: its process goes on as this one.
+    Replaced(Identity),
+    /// The others are enough to replace it.
+    Replaceable,
+    /// Nobody may or can replace it now: why.
+    Stuck(String),
+}
+
+/// What is to become of a member of which only that `remains`, and whose process is started for `peer_urls`, by what the others have `told`;
+/// and where they are found, `host:port`.
+///
+/// # Errors
+/// What they tell can't be read, or this program is too old for the cluster.
+pub fn fate(
+    remains: &Remains,
+    peer_urls: &[String],
+    told: &[Vec<u8>],
+) -> anyhow::Result<(MemberFate, BTreeSet<String>)> {
+    fate_by(remains, peer_urls, told, |one, other| one == other)
+}
+
+/// The same as [`fate`], where `same` says whether two spellings of a peer URL are equivalent.
+///
+/// # Errors
+/// Those of [`fate`].
+pub fn fate_by(
+    remains: &Remains,
+    peer_urls: &[String],
+    told: &[Vec<u8>],
+    same: impl Fn(&str, &str) -> bool,
+) -> anyhow::Result<(MemberFate, BTreeSet<String>)> {
+    let Remains { identity, directory } = remains;
+    let mut rosters = MemberListing::read(told)?;
+    // Another cluster may have come to an address that was this one's.
+    rosters.retain(|roster| roster.cluster_id == identity.cluster_id);
+    let answers: BTreeSet<u64> = rosters.iter().map(|roster| roster.told_by).collect();
+    if answers.is_empty() {
+        return Ok((MemberFate::Stuck("no other member answers".to_owned()), BTreeSet::new()));
+    }
+    let roster = MemberListing::newest(rosters)?;
+    let found = addresses(&roster.members).into_values().collect();
+    let (me, new) = (identity.me, replacement_id(identity.me, *directory));
+    let by_id: BTreeMap<u64, &Member> = roster.members.iter().map(|one| (one.id, one)).collect();
+    if let Some(new) = by_id.get(&new.0) {
+        // It tells its name when it starts.
+        let has_started = !new.name.is_empty();
+        let elsewhere = "it was replaced, and the new member has started already, from another directory or by another process";
+        let fate = if has_started {
+            MemberFate::Stuck(elsewhere.to_owned())
+        } else {
+            MemberFate::Replaced(roster.identity_of(NodeId(new.id)))
+        };
+        return Ok((fate, found));
+    }
+    let Some(listed) = by_id.get(&me.0) else {
+        // Or whoever answers lags. If it was, it will hear so when it runs.
+        let why = "it is not among the members that the others know: it may have been removed";
+        return Ok((MemberFate::Stuck(why.to_owned()), found));
+    };
+    let voters: Vec<_> = roster.members.iter().filter(|one| !one.is_learner).collect();
+    let there = voters.iter().filter(|one| one.id != me.0 && answers.contains(&one.id)).count();
+    let stuck = if !same_urls(&listed.peer_ur_ls, peer_urls, same) {
+        let (theirs, ours) = (listed.peer_ur_ls.join(","), peer_urls.join(","));
+        Some(format!(
+            "the others find it at {theirs}, and this process is started for {ours:?}: is the directory a copy?"
+        ))
+    } else if 2 * there <= voters.len() {
+        let all = voters.len();
+        Some(format!("{there} of {all} voters answer, which is no majority without this member"))
+    } else {
+        None
+    };
+    Ok((stuck.map_or(MemberFate::Replaceable, MemberFate::Stuck), found))
+}
+
+/// Somebody says to be a member whose files are damaged, and asks to be replaced. Only the leader does something; what became of it is in the
+/// [roster](MemberListing).
+pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: DirectoryId) {
+    let (members, new) = (shared.replica.members(), replacement_id(damaged, directory));
+    let is_wanted = members.contains(damaged) && !members.contains(new);
+    // This one lives: somebody has a copy of its directory.
+    let is_own = damaged == shared.host.identity.me;
+    if is_own || !is_wanted || shared.replica.status.leads().is_none() {
+        return;
+    }
+    let member = format!("{:x}", damaged.0);
+    if !shared.host.knows(damaged, directory) {
+        if shared.impostors.lock().is_due(shared.host.clock.now()) {
+            tracing::warn!(member, "somebody asks to replace a member, and is not known to be it");
+        }
+        return;
+    }
+    let then = move |changed| {
+        let new_member = format!("{:x}", new.0);
+        let outcome = match changed {
+            ChangeOutcome::Done => "done".to_owned(),
+            ChangeOutcome::Refused(why) => format!("refused: {why}"),
+            ChangeOutcome::TryAgain => "not yet".to_owned(),
+            ChangeOutcome::Unknown => "unknown".to_owned(),
+        };
+        tracing::warn!(member, new_member, outcome, "a member with damaged files is replaced");
+    };
+    let change = MembersChange::Replace(damaged.0);
+    changes::make(shared, new.0, change, Requester::Member(damaged), then);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use prost::Message as _;
+
+    use super::*;
+
+    /// What a member tells that has come so far: the last digit is its id.
+    fn roster(cluster_id: u64, ids: &[u64], applied: u64) -> Vec<u8> {
+        let member = |id: &u64| {
+            let peer_ur_ls = vec![format!("http://m{id}:2380")];
+            Member { id: *id, peer_ur_ls, ..Member::default() }
+        };
+        let members = ids.iter().map(member).collect();
+        let told_by = applied % 10;
+        MemberListing { cluster_id, members, applied, told_by, ..MemberListing::default() }
+            .encode_to_vec()
+    }
+
+    #[test]
+    fn a_damaged_member_looks_before_it_asks() {
+        let (me, directory) = (NodeId(1), DirectoryId(5));
+        let identity = Identity { cluster_id: 9, me, members: BTreeMap::new() };
+        let remains = Remains { identity, directory };
+        let own = ["http://m1:2380".to_owned()];
+        let judge = |urls: &[String], told: &[Vec<u8>]| fate(&remains, urls, told).unwrap().0;
+        let stuck = |urls: &[String], told: &[Vec<u8>]| {
+            let MemberFate::Stuck(why) = judge(urls, told) else { panic!("it can be replaced") };
+            why
+        };
+        let (here, there) = (roster(9, &[1, 2, 3], 72), roster(9, &[1, 2, 3], 73));
+        assert_eq!(judge(&own, &[here.clone(), there]), MemberFate::Replaceable);
+        assert!(stuck(&own, std::slice::from_ref(&here)).starts_with("1 of 3 voters answer"));
+        let elsewhere = ["http://copy:2380".to_owned()];
+        assert!(stuck(&elsewhere, &[here.clone(), here.clone()]).ends_with("a copy?"));
+        let foreign = roster(8, &[2, 3], 99);
+        assert!(stuck(&own, std::slice::from_ref(&foreign)).starts_with("no other member answers"));
+        let told = [here, roster(9, &[2, 3], 82), foreign];
+        assert!(stuck(&own, &told).starts_with("it is not among the members"));
+        let new = replacement_id(me, directory);
+        let MemberFate::Replaced(identity) = judge(&own, &[roster(9, &[2, 3, new.0], 8)]) else {
+            panic!("it is replaced")
+        };
+        assert_eq!((identity.me, identity.members.len()), (new, 2));
+    }
+}

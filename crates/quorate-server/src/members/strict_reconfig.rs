@@ -1,0 +1,38 @@
+//! etcd's `--strict-reconfig-check`: a change needs a majority with steady connections.
+//!
+//! Source: etcd `server/etcdserver/server.go`, `mayAddMember` and `mayRemoveMember`.
+
+use std::time::Duration;
+
+use quorate_etcd::backend::{MembersChange, MembersError};
+use quorate_raft::{Mono, NodeId};
+
+use crate::shared::Shared;
+
+/// A connection counts after so long: etcd's 5 s, less the longest pause between two dials. Whoever waits as long as etcd wants is
+/// not refused here.
+const STEADY_AFTER: Duration = Duration::from_millis(4_500);
+
+/// Refuses a change after which those with steady connections would be no majority, were a new member to vote at once.
+pub(crate) fn check(shared: &Shared, change: &MembersChange) -> Result<(), MembersError> {
+    let (voters, me) = (shared.replica.members().voters, shared.host.identity.me);
+    if !shared.config.changes_need_connections || voters.len() == 1 {
+        return Ok(());
+    }
+    let since = shared.connections.opened_at();
+    let has_lasted = |since: &Mono| shared.host.clock.elapsed(*since) >= STEADY_AFTER;
+    let is_steady = |node: &&NodeId| **node == me || since.get(node).is_some_and(has_lasted);
+    let steady = voters.iter().filter(is_steady).count();
+    let takes_part = |node| voters.contains(&node) && (node == me || since.contains_key(&node));
+    let (steady, all) = match change {
+        MembersChange::Add { .. } => (steady, voters.len() + 1),
+        MembersChange::Remove(id) if takes_part(NodeId(*id)) => {
+            (steady.saturating_sub(1), voters.len() - 1)
+        }
+        MembersChange::Remove(_)
+        | MembersChange::Update { .. }
+        | MembersChange::Promote(_)
+        | MembersChange::Replace(_) => return Ok(()),
+    };
+    if 2 * steady > all { Ok(()) } else { Err(MembersError::Unhealthy) }
+}

@@ -1,0 +1,12 @@
+//! The calls that members make to each other outside Raft, as values and as bytes.
+//!
+//! They travel in `PeerMessage::ServiceRequest` and `ServiceReply`. A body is one byte for its kind,
+//! followed by little-endian numbers or a protobuf message. `peer_calls` serves them.
+
+mod answer;
+mod call;
+mod member_change;
+
+pub(crate) use answer::{Answer, Capabilities, TimeLeft, checks_callers};
+pub(crate) use call::Call;
+pub(crate) use member_change::{ChangeOutcome, ForwardedChange, Requester};

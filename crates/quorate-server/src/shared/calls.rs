@@ -1,0 +1,118 @@
+//! Outgoing calls to other members that wait for an answer.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::Mutex;
+use quorate_host::oneshot::{Slot, WakeBatch};
+use quorate_node::PeerMessage;
+use quorate_raft::NodeId;
+
+use super::Shared;
+use crate::config::Bug;
+use crate::messages::{Answer, Call};
+
+/// Calls of other nodes that are under way.
+#[derive(Debug, Default)]
+pub(crate) struct Calls {
+    next: AtomicU64,
+    pub(crate) served_bytes: Arc<AtomicUsize>,
+    waiting: Mutex<HashMap<u64, Arc<Slot<Answer>>>>,
+}
+
+impl Calls {
+    /// Asks `to`; the answer comes to `slot`, if it comes. `asked` notes it, so that it is forgotten with the others.
+    pub(crate) fn ask(
+        &self,
+        shared: &Shared,
+        (to, call): (NodeId, &Call),
+        slot: &Arc<Slot<Answer>>,
+        asked: &mut CallGuard<'_>,
+    ) {
+        let id = self.next.fetch_add(1, Relaxed);
+        self.waiting.lock().insert(id, Arc::clone(slot));
+        asked.ids.push(id);
+        let message = PeerMessage::ServiceRequest { id, body: call.encode() };
+        if !send(shared, to, message, call.is_frequent()) {
+            self.answer(id, Answer::TryAgain);
+        }
+    }
+
+    /// A number that no other call of this process has.
+    pub(crate) fn next_id(&self) -> u64 {
+        self.next.fetch_add(1, Relaxed)
+    }
+
+    /// How many are under way.
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.lock().len()
+    }
+
+    pub(crate) fn answer(&self, id: u64, answer: Answer) {
+        let waiting = self.waiting.lock().remove(&id);
+        if let Some(slot) = waiting {
+            slot.fill(answer, &mut WakeBatch::default());
+        }
+    }
+}
+
+/// The numbers under which a call was made, again and again, until one is answered. Forgotten when dropped, also when the client
+/// goes away.
+#[derive(Debug)]
+pub(crate) struct CallGuard<'a> {
+    shared: &'a Shared,
+    ids: Vec<u64>,
+}
+
+impl<'a> CallGuard<'a> {
+    /// None yet.
+    pub(crate) fn new(shared: &'a Shared) -> Self {
+        Self { shared, ids: Vec::new() }
+    }
+}
+
+impl Drop for CallGuard<'_> {
+    fn drop(&mut self) {
+        if self.shared.makes(Bug::CallsKept) {
+            return;
+        }
+        let mut waiting = self.shared.calls.waiting.lock();
+        for id in &self.ids {
+            waiting.remove(id);
+        }
+    }
+}
+
+/// Frequent messages share a write, unless that would hide a loss which can be told at once. Whether it was taken.
+pub(crate) fn send(shared: &Shared, to: NodeId, message: PeerMessage, is_frequent: bool) -> bool {
+    if is_frequent && shared.connections.is_open(to) {
+        shared.host.send_soon(to, message)
+    } else {
+        shared.host.send(to, message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::ServerConfig;
+    use crate::testing;
+
+    /// The slot of an answer once stayed behind when the client did not wait for it.
+    #[test]
+    fn a_call_is_forgotten_with_its_client() {
+        let (vfs, now) = (Arc::default(), Arc::default());
+        let server = testing::started(&vfs, &now, ServerConfig::default());
+        let (shared, slot) = (&*server.handle.0, Slot::here());
+        shared.calls.waiting.lock().insert(3, slot);
+        let asked = CallGuard { shared, ids: vec![3] };
+        assert_eq!(shared.calls.len(), 1);
+        drop(asked);
+        assert_eq!(shared.calls.len(), 0);
+    }
+}

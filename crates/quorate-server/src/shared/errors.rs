@@ -1,0 +1,36 @@
+//! Maps the host's errors to those that etcd's clients see.
+
+use quorate_etcd::backend::ServerError;
+use quorate_host::Error;
+use quorate_kv::Reply;
+use quorate_node::ProposeError;
+
+use super::Answered;
+
+/// What a client hears when a group did not do what it was asked.
+pub(crate) fn server_error(error: Error) -> ServerError {
+    match error {
+        Error::Refused(error) => refusal(error),
+        Error::Stopped => ServerError::Stopped,
+        // `Error` may grow.
+        Error::Exists | _ => ServerError::Internal(error.to_string()),
+    }
+}
+
+fn refusal(error: ProposeError) -> ServerError {
+    match error {
+        ProposeError::Overloaded => ServerError::TooManyRequests,
+        ProposeError::NoLeader => ServerError::NoLeader,
+        ProposeError::NotLeader => ServerError::NotLeader,
+        ProposeError::LeaderLost => ServerError::TimeoutDueToLeaderFail,
+        ProposeError::Superseded => ServerError::LeaderChanged,
+        ProposeError::Timeout => ServerError::Timeout,
+        // `ProposeError` may grow.
+        ProposeError::Faulted | _ => ServerError::Internal(error.to_string()),
+    }
+}
+
+/// What a client gets for a proposal.
+pub(crate) fn reply(outcome: Result<Answered, Error>) -> Result<Reply, ServerError> {
+    outcome.map_err(server_error)?.map_err(Into::into)
+}

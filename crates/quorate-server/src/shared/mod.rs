@@ -1,0 +1,222 @@
+//! [`Shared`]: the state that a member's threads share, and the way to propose a command.
+//!
+//! Every topic folder builds on this one, so the data that a topic shares between threads is defined
+//! here and its logic lives with the topic: `health_checks` and `auth_index` belong to `members`,
+//! `maintenance` and `hashes` to the folder `maintenance`, `readiness_gate` to `readiness`, and `calls`
+//! and `respondent` to `peer_calls`.
+
+mod auth_index;
+mod calls;
+pub(crate) mod connections;
+mod errors;
+pub(crate) mod hashes;
+mod health_checks;
+pub(crate) mod key_count;
+mod maintenance;
+mod proposal_trace;
+mod readiness_gate;
+mod respondent;
+
+pub(crate) use auth_index::AuthIndex;
+pub(crate) use calls::{CallGuard, Calls, send};
+pub(crate) use connections::{Connections, DiscoveredAddress};
+pub(crate) use errors::{reply, server_error};
+pub(crate) use hashes::CompactionHashes;
+pub(crate) use health_checks::{Check, Failure, HealthChecks, Healthy, Requirement};
+pub(crate) use key_count::SharedKeyCount;
+pub(crate) use maintenance::{Defragments, SpaceAlarm};
+pub(crate) use readiness_gate::Readiness;
+pub use respondent::{Respond, Respondent};
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use quorate_engine::Table;
+use quorate_etcd::{backend::Admitted, metrics::Metrics, open_views::OpenViews, watches::Watches};
+use quorate_host::{
+    Host, LinePace, NewestState, Pending, Replica, StateSource, Waiter, oneshot::WakeBatch,
+};
+use quorate_kv::{
+    Command, FEATURE_LEVEL_FIRST, Lessor, Reader, Reply, RequestError, TABLES, WITNESS_TABLES,
+    auth::{Caller, ROOT},
+};
+use quorate_node::{ProposeError, Scope};
+use quorate_raft::{EntryId, Index, NodeId, Term};
+
+use self::proposal_trace::ProposalTrace;
+use crate::config::{Bug, ServerConfig};
+
+/// What the state machine answers.
+pub(crate) type Answered = Result<Reply, RequestError>;
+
+/// What the sides share.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) config: ServerConfig,
+    pub(crate) host: Arc<Host>,
+    /// The group whose state is the key space.
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) pending: Arc<Pending<Answered, Admitted>>,
+    pub(crate) state: Arc<Published>,
+    /// What waits for the state machine, beside its entries.
+    pub(crate) machine: Mutex<Vec<MachineInput>>,
+    pub(crate) calls: Calls,
+    pub(crate) respondent: OnceLock<Weak<dyn Respondent>>,
+    pub(crate) space_alarm: Mutex<SpaceAlarm>,
+    pub(crate) defragments: Defragments,
+    pub(crate) keys: SharedKeyCount,
+    pub(crate) connections: Connections,
+    /// How many hashes are being made for a comparison of members.
+    pub(crate) hashes_compared: AtomicU64,
+    pub(crate) watches: Arc<Watches>,
+    pub(crate) views: Arc<OpenViews>,
+    pub(crate) lessor: Mutex<Lessor>,
+    pub(crate) readiness: Readiness,
+    pub(crate) auth_index: AuthIndex,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) hashes: CompactionHashes,
+    /// A change of the members is under way.
+    pub(crate) changes_members: AtomicBool,
+    /// How many changes of the members this process has begun to carry out.
+    pub(crate) changes_begun: AtomicU64,
+    pub(crate) health_checks: HealthChecks,
+    /// When a line about somebody who says to be a damaged member, and is not known to be it, is due.
+    pub(crate) impostors: Mutex<LinePace>,
+    /// Who says to be a member, and where that is found, when it is not known here.
+    pub(crate) found: Mutex<BTreeMap<NodeId, DiscoveredAddress>>,
+}
+
+/// What the state machine is given of this process's own.
+#[derive(Debug)]
+pub(crate) enum MachineInput {
+    /// Somebody waits until what was compacted up to this revision is gone.
+    Purged(i64, Waiter<()>),
+    /// The compaction that was being hashed is, or can't be.
+    Hashed(anyhow::Result<()>),
+}
+
+impl Shared {
+    /// Whether this mistake is made: never, but in a build that judges the judges.
+    pub(crate) fn makes(&self, bug: Bug) -> bool {
+        self.config.makes(bug)
+    }
+
+    /// Proposes a command of this server itself; nobody waits for it, or somebody does something short.
+    pub(crate) fn propose(
+        &self,
+        command: &Command,
+        scope: Scope,
+        waiter: Option<Waiter<Answered>>,
+    ) {
+        if !self.has_level_for(command) {
+            return waiter.into_iter().for_each(refuse);
+        }
+        let waiter = waiter.map(|waiter| (waiter, None));
+        // What crosses the entry that turns authentication on is refused, and comes again like anything that was lost.
+        let bytes = if command.needs_caller() && self.state.reader.load().auth().is_enabled() {
+            Command::By(Caller::certified(ROOT), Box::new(command.clone())).encode()
+        } else {
+            command.encode()
+        };
+        self.replica.propose(&self.pending, &bytes, scope, waiter);
+    }
+
+    /// Proposes a client's command. The trace of a sampled call is to be kept until the answer.
+    pub(crate) fn propose_admitted(
+        &self,
+        command: &Command,
+        waiter: Waiter<Answered>,
+        admitted: Admitted,
+    ) -> Option<Box<ProposalTrace>> {
+        if !self.has_level_for(command) {
+            refuse(waiter);
+            return None;
+        }
+        let trace = admitted.trace();
+        let mut room = Some(admitted);
+        if self.makes(Bug::RoomGivenBackEarly) {
+            room = None;
+        }
+        if self.makes(Bug::RoomKept) {
+            room.take().into_iter().for_each(std::mem::forget);
+        }
+        if self.makes(Bug::RefusedWithoutLeader) && self.replica.status.leader().is_none() {
+            waiter.give(Err(ProposeError::NoLeader.into()), &mut WakeBatch::default());
+            return None;
+        }
+        let waiter = Some((waiter, room));
+        let Some(call) = trace else {
+            self.replica.propose(&self.pending, &command.encode(), Scope::Anywhere, waiter);
+            return None;
+        };
+        let stopwatch = self.replica.propose_timed(&self.pending, &command.encode(), waiter)?;
+        Some(Box::new(ProposalTrace { call, stopwatch }))
+    }
+
+    /// Whether the cluster's feature level allows a command. The level never falls, so this member's state is enough to tell.
+    fn has_level_for(&self, command: &Command) -> bool {
+        let needed = command.level();
+        needed <= FEATURE_LEVEL_FIRST
+            || self.state.reader.load().feature_level().is_ok_and(|level| needed <= level)
+    }
+
+    /// Gives the state machine something of this process's own.
+    pub(crate) fn tell_machine(&self, input: MachineInput) {
+        self.machine.lock().push(input);
+        self.replica.wake_machine();
+    }
+
+    /// How long a request may take (etcd: `ReqTimeout`).
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.host.config.request_timeout
+    }
+}
+
+fn refuse(waiter: Waiter<Answered>) {
+    waiter.give(Err(ProposeError::Refused.into()), &mut WakeBatch::default());
+}
+
+/// The newest state that others may see.
+#[derive(Debug)]
+pub(crate) struct Published {
+    pub(crate) reader: ArcSwap<Reader>,
+    pub(crate) sizes: Sizes,
+}
+
+/// How large the state is, as the apply side last saw it, in bytes.
+#[derive(Debug, Default)]
+pub(crate) struct Sizes {
+    pub(crate) total: AtomicU64,
+    pub(crate) live: AtomicU64,
+    /// Memtables that only readers of older states keep in memory.
+    pub(crate) pinned: AtomicU64,
+}
+
+impl StateSource for Published {
+    fn newest(&self) -> NewestState {
+        let held_bytes = self.sizes.live.load(Relaxed);
+        let reader = self.reader.load_full();
+        // Either may belong to the run before.
+        let held_bytes = held_bytes.max(self.sizes.live.load(Relaxed));
+        let applied = reader.applied();
+        let applied = EntryId { term: Term(applied.term), index: Index(applied.index) };
+        NewestState {
+            view: Arc::clone(reader.view()),
+            tables: TABLES.to_vec(),
+            applied,
+            held_bytes,
+        }
+    }
+
+    fn witness_tables(&self) -> Vec<Table> {
+        WITNESS_TABLES.to_vec()
+    }
+}
