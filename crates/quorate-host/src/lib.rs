@@ -20,81 +20,44 @@
 //!
 //! What the cores were told of late is kept in flight recorders, and goes to files when something is wrong: `flight`.
 
-mod activity;
-mod apply_loop;
-mod beside;
-#[cfg(feature = "mutants")]
-mod breaks;
+mod apply;
 mod bugs;
-mod busy;
-mod clock;
-mod directory;
-mod door;
-mod doorbell;
+mod datadir;
 mod env;
 mod error;
-mod flight;
-mod forcing;
-mod format_version;
-mod group_files;
-mod holding;
 mod host;
-mod identity;
-mod inspect;
-mod installing;
-mod log_loop;
-mod log_writer;
-mod losses;
-mod members;
-mod notices;
+mod log;
 pub mod oneshot;
-mod opening;
-mod pauses;
-mod pending;
+mod peers;
 mod queue;
-mod raft_loop;
-mod raft_status;
-mod receiving;
-mod refusals;
-mod remains;
-mod replica;
-mod seeding;
-mod send_rate;
-mod sending;
-mod snapshots;
-mod state_machine;
-mod stopwatch;
+mod raft;
+mod requests;
+mod runtime;
+mod snapshot;
 #[cfg(test)]
 mod testing;
-mod threads;
-mod waiter;
-mod waiting;
 
-pub use activity::Activity;
-pub use apply_loop::ApplyLoop;
+pub use apply::{ApplyLoop, Install, Run, StateMachine};
 #[cfg(feature = "mutants")]
-pub use breaks::Breaks;
+pub use bugs::Breaks;
 pub use bugs::Bug;
-pub use clock::{Clock, nanoseconds};
-pub use door::AlreadyBootstrapped;
-pub use doorbell::Doorbell;
-pub use env::{Env, Job, Jobs, Observed, Observer, Peers, Turns, Unbroken, Unobserved};
+pub use datadir::{
+    DataDirError, Identity, MemberConfig, OpenState, Remains, SYSTEM_GROUP, Seeding, address,
+    dial_address, is_damage, log_unopened, owner,
+};
+pub use env::{
+    Activity, Clock, Env, Job, Jobs, LinePace, Observed, Observer, Peers, Turns, Unbroken,
+    Unobserved, nanoseconds,
+};
 pub use error::Error;
-pub use host::{Host, HostConfig, KnownMembers, ServiceMessage};
-pub use identity::{Identity, MemberConfig, address, dial_address};
-pub use inspect::Inspection;
-pub use log_loop::LogLoop;
-pub use opening::{OpenState, Opening, SYSTEM_GROUP};
-pub use pending::{Open, Pending, Unanswered};
-pub use raft_loop::RaftLoop;
-pub use raft_status::{Leadership, RaftStatus};
-pub use receiving::head as snapshot_head;
-pub use refusals::LinePace;
-pub use remains::{Remains, is_damage, log_unopened, owner};
-pub use replica::{NewestState, Parts, Replica, StateSource};
-pub use seeding::Seeding;
-pub use send_rate::SNAPSHOT_BYTES_PER_SECOND;
-pub use state_machine::{Install, Run, StateMachine};
-pub use stopwatch::{Milestone, Stopwatch};
-pub use threads::{JobThreads, RaftThreads};
-pub use waiter::Waiter;
+pub use host::{Host, HostConfig, Inspection, Leadership, Parts, RaftStatus, RaftWaker, Replica};
+pub use log::LogLoop;
+pub use peers::{AlreadyBootstrapped, KnownMembers, ServiceMessage};
+pub use raft::RaftLoop;
+pub use requests::{Milestone, Open, Pending, Stopwatch, Unanswered, Waiter};
+pub use runtime::{JobThreads, Opening, RaftThreads, StartError};
+pub use snapshot::{NewestState, SNAPSHOT_BYTES_PER_SECOND, StateSource, head as snapshot_head};
+
+/// The earlier name of [`RaftWaker`].
+#[deprecated = "renamed to `RaftWaker`"]
+pub type Doorbell<'a> = RaftWaker<'a>;

@@ -35,13 +35,13 @@ pub(crate) const TWO: NodeId = NodeId(0xb);
 
 /// What was sent: to whom, what.
 #[derive(Debug, Default)]
-pub(crate) struct Wire {
+pub(crate) struct RecordedPeers {
     sent: Mutex<Vec<(NodeId, PeerMessage)>>,
     /// Nothing of this group is taken.
     pub(crate) refuses: Mutex<Option<GroupId>>,
 }
 
-impl Peers for Wire {
+impl Peers for RecordedPeers {
     fn send(&self, to: NodeId, message: PeerMessage) -> bool {
         let refused = *self.refuses.lock();
         let is_taken = refused.is_none() || message.group() != refused;
@@ -52,22 +52,22 @@ impl Peers for Wire {
 
 /// Jobs that wait until they are told to begin.
 #[derive(Default)]
-pub(crate) struct Later(Mutex<Vec<Job>>);
+pub(crate) struct DeferredJobs(Mutex<Vec<Job>>);
 
-impl fmt::Debug for Later {
+impl fmt::Debug for DeferredJobs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Later").finish_non_exhaustive()
     }
 }
 
-impl Jobs for Later {
+impl Jobs for DeferredJobs {
     fn run(&self, _: &'static str, job: Job) -> io::Result<()> {
         self.0.lock().push(job);
         Ok(())
     }
 }
 
-impl Later {
+impl DeferredJobs {
     /// Does all that wait.
     pub(crate) fn begin(&self) {
         let jobs = std::mem::take(&mut *self.0.lock());
@@ -107,7 +107,7 @@ pub(crate) fn state() -> Arc<dyn View> {
 pub(crate) struct Process {
     pub(crate) replica: Arc<Replica>,
     pub(crate) vfs: Arc<MemoryVfs>,
-    pub(crate) around: Around,
+    pub(crate) env: TestEnv,
 }
 
 /// The members `a` and `b`, of which this one is the first.
@@ -128,31 +128,31 @@ impl Process {
 
     /// The same, whose disk is `disk`; `vfs` is what is under it.
     pub(crate) fn on(disk: Arc<dyn Vfs>, vfs: Arc<MemoryVfs>) -> Self {
-        let (opening, around) = open(disk, false);
+        let (opening, env) = open(disk, false);
         let OpenState { dir, .. } = opening.open_state(SYSTEM_GROUP).unwrap();
         let (replica, _) = replica(opening.host(), SYSTEM_GROUP, dir);
         replica.host.replicas.insert(&replica);
-        Self { replica, vfs, around }
+        Self { replica, vfs, env }
     }
 
     pub(crate) fn pass(&self, time: Duration) {
-        self.around.pass(time);
+        self.env.pass(time);
     }
 
     /// Takes what was sent.
     pub(crate) fn sent(&self) -> Vec<(NodeId, PeerMessage)> {
-        std::mem::take(&mut *self.around.wire.sent.lock())
+        std::mem::take(&mut *self.env.wire.sent.lock())
     }
 }
 
 /// What is around a process.
-pub(crate) struct Around {
-    pub(crate) wire: Arc<Wire>,
-    pub(crate) jobs: Arc<Later>,
+pub(crate) struct TestEnv {
+    pub(crate) wire: Arc<RecordedPeers>,
+    pub(crate) jobs: Arc<DeferredJobs>,
     now: Arc<AtomicU64>,
 }
 
-impl Around {
+impl TestEnv {
     /// Moves the clock.
     pub(crate) fn pass(&self, time: Duration) {
         self.now.fetch_add(crate::nanoseconds(time), SeqCst);
@@ -160,9 +160,9 @@ impl Around {
 }
 
 /// The data directory on `disk`, opened. `forces`: to make a new cluster of it.
-pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, Around) {
+pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, TestEnv) {
     let now = Arc::new(AtomicU64::new(1));
-    let (wire, jobs) = (Arc::<Wire>::default(), Arc::<Later>::default());
+    let (wire, jobs) = (Arc::<RecordedPeers>::default(), Arc::<DeferredJobs>::default());
     let mut drawn = 0;
     let env = Env {
         vfs: disk,
@@ -189,7 +189,7 @@ pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, Around) {
     };
     let wal = WalConfig { segment_bytes: 1 << 20, ..WalConfig::default() };
     let opening = Opening::open(config, identity(), wal, env, Arc::new(Unobserved)).unwrap();
-    (opening, Around { wire, jobs, now })
+    (opening, TestEnv { wire, jobs, now })
 }
 
 /// A group whose state is in `dir`, and never changes, and who waits for its answers.
@@ -205,30 +205,30 @@ fn replica(host: &Arc<Host>, group: GroupId, dir: StateDir) -> (Arc<Replica>, Ar
 }
 
 /// What somebody who waits has heard.
-pub(crate) type Heard = Arc<Mutex<Option<Result<(), Error>>>>;
+pub(crate) type Answer = Arc<Mutex<Option<Result<(), Error>>>>;
 
 /// Somebody who waits.
-pub(crate) fn listen() -> (Heard, Waiter<()>) {
-    let heard = Heard::default();
+pub(crate) fn listen() -> (Answer, Waiter<()>) {
+    let heard = Answer::default();
     let note = Arc::clone(&heard);
     (heard, Waiter::Call(Box::new(move |outcome| *note.lock() = Some(outcome))))
 }
 
-/// A group of a [`Driven`] process, without an apply side.
-pub(crate) struct Held {
+/// A group of a [`SteppedProcess`] process, without an apply side.
+pub(crate) struct TestGroup {
     pub(crate) replica: Arc<Replica>,
     pub(crate) pending: Arc<Pending<()>>,
     /// Keeps the directory, as an apply side does.
     pub(crate) engine: Box<dyn Engine>,
 }
 
-impl Held {
+impl TestGroup {
     fn new(host: &Arc<Host>, group: GroupId, state: OpenState) -> Self {
         let (replica, pending) = replica(host, group, state.dir);
         Self { replica, pending, engine: state.engine }
     }
 
-    pub(crate) fn propose(&self) -> Heard {
+    pub(crate) fn propose(&self) -> Answer {
         let (heard, waiter) = listen();
         self.replica.propose(&self.pending, b"x", Scope::Anywhere, Some((waiter, None)));
         heard
@@ -236,15 +236,15 @@ impl Held {
 }
 
 /// A process whose sides run when they are told to.
-pub(crate) struct Driven {
+pub(crate) struct SteppedProcess {
     pub(crate) host: Arc<Host>,
     pub(crate) raft: RaftLoop,
     pub(crate) log: LogLoop,
-    pub(crate) groups: Vec<Held>,
-    pub(crate) around: Around,
+    pub(crate) groups: Vec<TestGroup>,
+    pub(crate) env: TestEnv,
 }
 
-impl Driven {
+impl SteppedProcess {
     /// Starts on `vfs`, with the first group and those that the log knows.
     pub(crate) fn start(vfs: &MemoryVfs) -> Self {
         Self::start_with(vfs, false)
@@ -252,7 +252,7 @@ impl Driven {
 
     /// The same, which `forces` a new cluster.
     pub(crate) fn start_with(vfs: &MemoryVfs, forces: bool) -> Self {
-        let (mut opening, around) = open(Arc::new(vfs.clone()), forces);
+        let (mut opening, env) = open(Arc::new(vfs.clone()), forces);
         let host = Arc::clone(opening.host());
         let mut known: Vec<_> = opening.groups().collect();
         if !known.contains(&SYSTEM_GROUP) {
@@ -260,34 +260,34 @@ impl Driven {
         }
         let mut groups = Vec::new();
         for group in known {
-            let held = Held::new(&host, group, opening.open_state(group).unwrap());
+            let held = TestGroup::new(&host, group, opening.open_state(group).unwrap());
             opening.add(&held.replica, (EntryId::default(), None), GroupConfig::default());
             groups.push(held);
         }
         let config = Config { id: ME, ..Config::default() };
         let (raft, log) = opening.start(NodeConfig::new(config, 1), 1).unwrap();
-        Self { host, raft, log, groups, around }
+        Self { host, raft, log, groups, env }
     }
 
     /// All sides and jobs do what there is to do.
     pub(crate) fn turn(&mut self) {
         for _ in 0..4 {
             self.raft.round().unwrap();
-            self.around.jobs.begin();
+            self.env.jobs.begin();
             self.log.round();
         }
     }
 
     /// Asks for a group; the Raft side has yet to hear of it.
-    pub(crate) fn add(&mut self, group: GroupId) -> Heard {
-        let held = Held::new(&self.host, group, self.host.make_state(group).unwrap());
+    pub(crate) fn add(&mut self, group: GroupId) -> Answer {
+        let held = TestGroup::new(&self.host, group, self.host.make_state(group).unwrap());
         let (heard, waiter) = listen();
         self.host.add_group(Arc::clone(&held.replica), GroupConfig::default(), waiter);
         self.groups.push(held);
         heard
     }
 
-    pub(crate) fn remove(&mut self, group: GroupId) -> Heard {
+    pub(crate) fn remove(&mut self, group: GroupId) -> Answer {
         let (heard, waiter) = listen();
         self.host.remove_group(group, waiter);
         heard

@@ -22,7 +22,7 @@ use crate::{
 /// Words that take too much to provoke, beside others of their codes that don't; and the file that has to hold them.
 const LOOKED_UP: &[(&str, &str)] = &[
     ("request timed out", "quorate-etcd/src/errors.rs"),
-    ("has already been bootstrapped", "quorate-host/src/door.rs"),
+    ("has already been bootstrapped", "quorate-host/src/peers/admission.rs"),
     ("written by a later version", "quorate-server/src/apply/kv_machine.rs"),
     ("a build that supports feature level", "quorate-kv/src/error.rs"),
     ("no space left", "quorate-node/src/log/store.rs"),

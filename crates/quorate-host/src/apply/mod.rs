@@ -1,0 +1,460 @@
+//! The apply side of a group: owns its state machine.
+//!
+//! It takes all committed ranges that wait and applies them as one run: one atomic write with the applied index inside. Then
+//! others see what it did, one thing after another, and nothing else happens before all of it is visible.
+//!
+//! The write of a run isn't synced; the log can replay it. A checkpoint syncs the state every few seconds, beside the apply side where
+//! the state machine can, and then the log may be cut behind it. No group waits for another's apply side.
+
+mod state_machine;
+
+use std::{
+    collections::VecDeque,
+    fmt,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::Context;
+use quorate_engine::Engine;
+use quorate_node::{Apply, Entry, NodeEvent};
+use quorate_raft::{EntryKind, Index, Membership, Mono, SnapshotMeta};
+
+pub use self::state_machine::{Install, Run, StateMachine};
+use crate::{
+    bugs::Bug,
+    env::{Activity, ActivityGuard, nanoseconds},
+    host::{ApplyInput, RaftInput, Replica},
+    requests::Milestone,
+    snapshot,
+};
+
+/// The longest that applied entries stay without a checkpoint. A start replays what is behind the last.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
+/// The most runs without a checkpoint.
+const CHECKPOINT_RUNS_MAX: u64 = 50_000;
+/// The most content of one run, in bytes.
+const RUN_BYTES_MAX: usize = 4 << 20;
+/// How many states that a snapshot has replaced are kept for their readers.
+const REPLACED_MAX: usize = 2;
+/// How often it is looked whether such a state still has readers, when nothing else happens.
+const REPLACED_LOOK: Duration = Duration::from_secs(1);
+
+const NOT_DURABLE: &str = "the state can't be made durable";
+
+/// The apply side of one group.
+pub struct ApplyLoop<M> {
+    replica: Arc<Replica>,
+    machine: M,
+    /// What waits, oldest first.
+    inputs: VecDeque<ApplyInput>,
+    /// Entries out of the inputs that are to be applied next.
+    entries: VecDeque<(Index, Entry)>,
+    runs_unsynced: u64,
+    last_checkpoint: Mono,
+    /// What the checkpoint under way makes durable.
+    checkpointing: Option<Index>,
+    /// States that a snapshot or a rewrite has replaced and somebody still reads, oldest first.
+    replaced: VecDeque<Box<dyn Engine>>,
+    /// When they were last looked at.
+    replaced_looked_at: Mono,
+    /// The state has become a snapshot, and the Raft side is to hear so.
+    installed: bool,
+    stopping: bool,
+}
+
+impl<M: StateMachine> fmt::Debug for ApplyLoop<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (group, applied) = (self.replica.group, self.machine.applied());
+        let mut debug = f.debug_struct("ApplyLoop");
+        debug.field("group", &group).field("applied", &applied).finish_non_exhaustive()
+    }
+}
+
+impl<M: StateMachine> ApplyLoop<M> {
+    /// The apply side of `replica`, whose state machine this is.
+    pub fn new(replica: Arc<Replica>, machine: M) -> Self {
+        let last_checkpoint = replica.host.clock.now();
+        Self {
+            replica,
+            machine,
+            inputs: VecDeque::new(),
+            entries: VecDeque::new(),
+            runs_unsynced: 0,
+            last_checkpoint,
+            checkpointing: None,
+            replaced: VecDeque::new(),
+            replaced_looked_at: last_checkpoint,
+            installed: false,
+            stopping: false,
+        }
+    }
+
+    /// The state machine.
+    pub fn machine(&self) -> &M {
+        &self.machine
+    }
+
+    /// Whether a round has something to do now.
+    pub fn is_ready(&self) -> bool {
+        let due = self.next_deadline().is_some_and(|due| due <= self.replica.host.clock.now());
+        self.goes_on() || due || !self.replica.apply.is_empty()
+    }
+
+    /// When a round is due at the latest.
+    pub fn next_deadline(&self) -> Option<Mono> {
+        let checkpoint = self.last_checkpoint.after(nanoseconds(CHECKPOINT_INTERVAL));
+
+        let checkpoint = self.may_checkpoint().then_some(checkpoint);
+        let look = self.replaced_looked_at.after(nanoseconds(REPLACED_LOOK));
+        let look = (!self.replaced.is_empty()).then_some(look);
+        checkpoint.into_iter().chain(look).min()
+    }
+
+    /// Blocks until a round has something to do.
+    pub fn wait(&mut self) {
+        if !self.goes_on() {
+            let until = self.next_deadline().and_then(|due| self.replica.host.clock.instant(due));
+            self.replica.apply.wait(until);
+        }
+    }
+
+    /// Whether there is more to do without anything new.
+    fn goes_on(&self) -> bool {
+        let has_work = self.machine.has_work() && !self.replica.snapshots.is_healing();
+        has_work || !self.is_done()
+    }
+
+    /// Whether everything that was taken is applied. What is not visible yet is the state machine's to say: it publishes first.
+    fn is_done(&self) -> bool {
+        self.entries.is_empty() && self.inputs.is_empty()
+    }
+
+    /// Applies everything that waits, or as much as the world's [turns](crate::Turns) allow. Whether it was told to stop,
+    /// and then the state is durable.
+    ///
+    /// # Errors
+    /// The state machine failed; which file or table, where and how. Final.
+    pub fn round(&mut self) -> anyhow::Result<bool> {
+        let mut new = Vec::new();
+        self.replica.apply.take(&mut new);
+        self.inputs.extend(new);
+        if self.is_done() {
+            self.work(true)?;
+        }
+        while self.publish()? {
+            if !self.step()? {
+                self.machine.end_round();
+                self.drop_replaced();
+                if self.stopping {
+                    self.checkpoint()?;
+                }
+                return Ok(self.stopping);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Makes visible what is done. Whether all of it is.
+    fn publish(&mut self) -> anyhow::Result<bool> {
+        if !self.machine.publish() {
+            return Ok(false);
+        }
+        if std::mem::take(&mut self.installed) {
+            self.replica.host.raft.put(RaftInput::Installed(self.replica.group));
+            self.checkpoint()?;
+        }
+        Ok(true)
+    }
+
+    /// Does the next thing that waits. Whether there was one.
+    fn step(&mut self) -> anyhow::Result<bool> {
+        if self.tend_checkpoint()? || self.work(false)? {
+            return Ok(true);
+        }
+        if !self.entries.is_empty() {
+            self.apply_run()?;
+            return Ok(true);
+        }
+        let Some(input) = self.inputs.pop_front() else { return Ok(false) };
+        match input {
+            ApplyInput::Entries(apply) => self.take_entries(apply)?,
+            ApplyInput::Role(change) => self.machine.change_role(&change),
+            ApplyInput::Install(snapshot) => self.install(&snapshot)?,
+            ApplyInput::Look => self.machine.look()?,
+            ApplyInput::Stop => self.stopping = true,
+        }
+        Ok(true)
+    }
+
+    /// Lets the state machine do what it has beside applying. Whether it wrote anything.
+    fn work(&mut self, is_idle: bool) -> anyhow::Result<bool> {
+        if self.replica.snapshots.is_healing() {
+            return Ok(false);
+        }
+        let has_written = self.machine.work(is_idle)?;
+        self.runs_unsynced += u64::from(has_written);
+        self.replaced.extend(self.machine.take_replaced());
+        Ok(has_written)
+    }
+
+    /// All ranges that follow one another are applied together.
+    fn take_entries(&mut self, first: Apply) -> anyhow::Result<()> {
+        let known = self.entries.len();
+        self.entries.extend(indexed(first));
+        while matches!(self.inputs.front(), Some(ApplyInput::Entries(_))) {
+            if let Some(ApplyInput::Entries(next)) = self.inputs.pop_front() {
+                self.entries.extend(indexed(next));
+            }
+        }
+        let new = self.entries.iter().skip(known);
+        for (index, entry) in new.filter(|(_, entry)| entry.meta.kind == EntryKind::Membership) {
+            let membership = Membership::from_bytes(&entry.payload);
+            let membership = membership.with_context(|| format!("entry {index} can't be read"))?;
+            self.replica.members.change(*index, membership);
+        }
+        Ok(())
+    }
+
+    /// Applies as many entries as go into one write.
+    fn apply_run(&mut self) -> anyhow::Result<()> {
+        let length = run_length(&self.entries, |entry| self.machine.ends_run(entry));
+        let entries =
+            self.entries.iter().take(length).map(|(_, entry)| (self.replica.group, entry));
+        let timed = self.replica.host.stopwatches.among(entries);
+        timed.reach(Milestone::Applying);
+        let run = self.entries.drain(..length).collect();
+        for entry in self.machine.apply(run)?.into_iter().rev() {
+            self.entries.push_front(entry);
+        }
+        timed.reach(Milestone::Applied);
+        self.runs_unsynced += 1;
+        Ok(())
+    }
+
+    /// The state becomes the snapshot that arrived; durably, before the log hears of it. Whoever reads the old one goes on
+    /// with it.
+    fn install(&mut self, snapshot: &SnapshotMeta) -> anyhow::Result<()> {
+        let replica = &*self.replica;
+        let Replica { snapshots, host, members, .. } = replica;
+        let (arrived, dir) = (snapshots.take_ready(snapshot)?, snapshots.dir()?);
+        // Before anybody sees the new state: whoever is known there is a member, or was removed.
+        members.begin(snapshot.last.index, snapshot.membership.clone());
+        let mut counted = ActivityGuard::begin(Activity::Installing, &host.observer, &host.clock);
+        let (replaced, mut is_new_file) = (&mut self.replaced, false);
+        let install = |old| {
+            let (new, old) = snapshot::install(&dir, arrived, old, replica)?;
+            snapshots.installed();
+            is_new_file = old.is_some();
+            replaced.extend(old.filter(|_| !host.makes(Bug::ReplacedStateCloses)));
+            Ok(new)
+        };
+        self.machine.restore(Box::new(install)).context("become a snapshot")?;
+        let applied = self.machine.applied();
+        anyhow::ensure!(
+            applied == snapshot.last,
+            "a snapshot of {} holds the state at {applied}",
+            snapshot.last
+        );
+        let group = self.replica.group.0;
+        tracing::info!(group, last = %snapshot.last, is_new_file, "installed a snapshot");
+        counted.done();
+        self.installed = true;
+        Ok(())
+    }
+
+    /// Closes replaced states that nobody reads any more, and the oldest of too many.
+    fn drop_replaced(&mut self) {
+        self.replaced_looked_at = self.replica.host.clock.now();
+        self.replaced.retain(|engine| engine.views_held() > 0);
+        while self.replaced.len() > REPLACED_MAX {
+            tracing::warn!("too many replaced states have readers: the oldest is closed");
+            self.replaced.pop_front();
+        }
+    }
+
+    /// A damaged state is left alone while a snapshot comes that takes its place.
+    fn may_checkpoint(&self) -> bool {
+        self.runs_unsynced > 0
+            && self.checkpointing.is_none()
+            && !self.replica.snapshots.is_healing()
+    }
+
+    fn is_checkpoint_due(&self) -> bool {
+        let lasted = self.replica.host.clock.now().since(self.last_checkpoint);
+        lasted >= nanoseconds(CHECKPOINT_INTERVAL)
+            || self.runs_unsynced >= CHECKPOINT_RUNS_MAX
+            || self.machine.wants_checkpoint()
+    }
+
+    /// Ends the checkpoint under way if it is done, or begins one that is due. Whether it did either.
+    fn tend_checkpoint(&mut self) -> anyhow::Result<bool> {
+        if let Some(index) = self.checkpointing
+            && !self.replica.snapshots.is_healing()
+            && self.machine.end_checkpoint().context(NOT_DURABLE)?
+        {
+            self.checkpointing = None;
+            let is_wrong = self.replica.host.makes(Bug::CheckpointOvertaken);
+            self.report_checkpoint(if is_wrong { self.machine.applied().index } else { index });
+            return Ok(true);
+        }
+        let begins = self.may_checkpoint() && self.is_checkpoint_due();
+        if begins {
+            self.begin_checkpoint()?;
+        }
+        Ok(begins)
+    }
+
+    fn begin_checkpoint(&mut self) -> anyhow::Result<()> {
+        if self.replica.host.makes(Bug::CheckpointUnsynced) {
+            return self.checkpoint();
+        }
+        let Some(flush) = self.machine.begin_checkpoint().context(NOT_DURABLE)? else {
+            return self.checkpoint();
+        };
+        self.checkpointing = Some(self.machine.applied().index);
+        (self.runs_unsynced, self.last_checkpoint) = (0, self.replica.host.clock.now());
+        let replica = Arc::clone(&self.replica);
+        let job = move || {
+            // The state machine tells of a panic as of any other failure, once it is asked.
+            let _ = catch_unwind(AssertUnwindSafe(flush));
+            replica.wake_machine();
+        };
+        self.replica.host.jobs.run("flush", Box::new(job)).or_else(|_| self.checkpoint())
+    }
+
+    /// Makes one now, and waits for it.
+    fn checkpoint(&mut self) -> anyhow::Result<()> {
+        let index = if self.replica.host.makes(Bug::CheckpointUnsynced) {
+            self.machine.applied().index
+        } else {
+            self.machine.checkpoint().context(NOT_DURABLE)?
+        };
+        (self.runs_unsynced, self.last_checkpoint) = (0, self.replica.host.clock.now());
+        self.report_checkpoint(index);
+        Ok(())
+    }
+
+    fn report_checkpoint(&self, index: Index) {
+        let (group, log_bytes_max) = (self.replica.group, self.machine.log_bytes_max());
+        let event = NodeEvent::Checkpointed { group, index, log_bytes_max };
+        self.replica.host.raft.put(RaftInput::Event(event));
+    }
+}
+
+fn indexed(apply: Apply) -> impl Iterator<Item = (Index, Entry)> {
+    (apply.first.0..).map(Index).zip(apply.entries)
+}
+
+/// How many of `entries` fit into one run; at least one. One that `ends` it is its last.
+fn run_length(entries: &VecDeque<(Index, Entry)>, ends: impl Fn(&Entry) -> bool) -> usize {
+    let (mut bytes, mut ended) = (0, false);
+    let fitting = entries.iter().take_while(|(_, entry)| {
+        let fits = bytes < RUN_BYTES_MAX && !ended;
+        bytes += entry.payload.len();
+        ended = ends(entry);
+        fits
+    });
+    fitting.count()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_raft::{EntryId, EntryMeta, GroupId, Term};
+
+    use super::*;
+    use crate::testing::Process;
+
+    /// Notes what it is asked to do.
+    #[derive(Debug, Default)]
+    struct RecordingMachine {
+        /// The length of each run.
+        runs: Vec<usize>,
+        /// After how many runs each checkpoint was made.
+        checkpoints: Vec<usize>,
+        is_full: bool,
+        replaced: Option<Box<dyn Engine>>,
+    }
+
+    impl StateMachine for RecordingMachine {
+        fn applied(&self) -> EntryId {
+            EntryId::default()
+        }
+
+        fn apply(&mut self, run: Run) -> anyhow::Result<Run> {
+            self.runs.push(run.len());
+            Ok(Run::new())
+        }
+
+        fn publish(&mut self) -> bool {
+            true
+        }
+
+        fn checkpoint(&mut self) -> anyhow::Result<Index> {
+            self.checkpoints.push(self.runs.len());
+            Ok(Index(0))
+        }
+
+        fn wants_checkpoint(&self) -> bool {
+            self.is_full
+        }
+
+        fn restore(&mut self, _: Install<'_>) -> anyhow::Result<()> {
+            anyhow::bail!("no snapshot comes")
+        }
+
+        fn take_replaced(&mut self) -> Option<Box<dyn Engine>> {
+            self.replaced.take()
+        }
+    }
+
+    fn start() -> (ApplyLoop<RecordingMachine>, Process) {
+        let process = Process::new();
+        (ApplyLoop::new(Arc::clone(&process.replica), RecordingMachine::default()), process)
+    }
+
+    fn apply(side: &mut ApplyLoop<RecordingMachine>, count: usize, bytes: u32) {
+        let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes };
+        let entry = Entry { meta, payload: vec![0; bytes as usize].into() };
+        side.entries.extend(vec![(Index(1), entry); count]);
+        side.round().unwrap();
+    }
+
+    #[test]
+    fn a_run_takes_four_mebibytes_or_one_larger_entry() {
+        let (mut side, _process) = start();
+        apply(&mut side, 10, 1 << 20);
+        apply(&mut side, 2, 5 << 20);
+        assert_eq!(side.machine.runs, [4, 4, 2, 1, 1]);
+    }
+
+    #[test]
+    fn a_checkpoint_is_made_by_runs_by_time_and_for_a_full_memtable() {
+        let (mut side, process) = start();
+        (0..=CHECKPOINT_RUNS_MAX).for_each(|_| apply(&mut side, 1, 0));
+        process.pass(CHECKPOINT_INTERVAL);
+        (0..3).for_each(|_| apply(&mut side, 1, 0));
+        side.machine.is_full = true;
+        side.round().unwrap();
+        assert_eq!(side.machine.checkpoints, [50_000, 50_001, 50_004]);
+    }
+
+    #[test]
+    fn the_oldest_of_too_many_replaced_states_is_closed() {
+        let (mut side, process) = start();
+        let mut views = Vec::new();
+        for group in 1..=3 {
+            let engine = process.replica.host.make_state(GroupId(group)).unwrap().engine;
+            views.push(engine.view().unwrap());
+            side.machine.replaced = Some(engine);
+            side.round().unwrap();
+        }
+        for kept in [REPLACED_MAX, REPLACED_MAX, 1] {
+            assert_eq!(side.replaced.len(), kept);
+            views.remove(0);
+            side.round().unwrap();
+        }
+        assert!(side.replaced.is_empty());
+    }
+}

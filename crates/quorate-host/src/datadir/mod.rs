@@ -1,0 +1,39 @@
+//! The data directory: what it holds, which member owns it, and how it changes owner.
+//!
+//! | Path | Content | Code |
+//! |---|---|---|
+//! | `identity` | the owner and the first members | `directory`, `identity` |
+//! | `members` | the ids of this directory and of the peers' directories | `members_file` |
+//! | `wal/` | the log of all groups | `quorate-storage` |
+//! | `state/`, `groups/` | the state machines | `group_files`, `state` |
+//! | `flight/` | flight recordings | `flight_files` |
+//! | `restoring` | marks an unfinished restore | `bootstrap` |
+//!
+//! Three operations give a directory a new owner or cluster, each safe against a crash at any
+//! point: `bootstrap` restores a backup, `replacement` replaces a damaged member, and
+//! `force_new_cluster` recovers from the loss of a quorum.
+
+mod bootstrap;
+mod directory;
+mod error;
+pub(crate) mod flight_files;
+pub(crate) mod force_new_cluster;
+mod format_version;
+pub(crate) mod group_files;
+mod identity;
+pub(crate) mod members_file;
+mod replacement;
+mod state;
+
+pub use self::{
+    bootstrap::Seeding,
+    error::DataDirError,
+    group_files::SYSTEM_GROUP,
+    identity::{Identity, MemberConfig, address, dial_address},
+    replacement::{Remains, is_damage, log_unopened, owner},
+    state::OpenState,
+};
+pub(crate) use self::{
+    directory::{DataDir, PriorUse},
+    state::{open_state, open_state_of},
+};

@@ -1,0 +1,232 @@
+//! What remains of a member whose files are damaged: two small files that are whole, and say who it was.
+//!
+//! It can't go on, since it may have forgotten what it promised. The group can replace it, though, by a member that is found at the same
+//! place: whoever asks for that proves to be the damaged one by the number of its directory. Then the directory is the new member's, and its
+//! next start removes all else in it. A start that is cut short is made up for by the next one.
+
+use std::{io, path::Path, sync::Arc};
+
+use quorate_engine::Error as EngineError;
+use quorate_node::{DirectoryId, LogError};
+use quorate_raft::NodeId;
+use quorate_storage::{
+    StateDir,
+    snapshot::SnapshotError,
+    vfs::{Vfs, VfsLock},
+};
+
+use super::{DataDir, DataDirError, Identity, members_file};
+
+/// Whether an error says that stored bytes are not those that were written. A whole part of the directory that is not there is another
+/// matter: its disk may only not be mounted yet, and come back.
+pub fn is_damage(error: &anyhow::Error) -> bool {
+    error.chain().any(|cause| {
+        matches!(cause.downcast_ref(), Some(LogError::Corrupt { .. }))
+            || matches!(cause.downcast_ref(), Some(EngineError::Corrupt { .. }))
+            || matches!(cause.downcast_ref(), Some(SnapshotError::Corrupt { .. }))
+    })
+}
+
+/// The member whose directory `data_dir` is, of any release. `None`: it has no `identity`.
+///
+/// # Errors
+/// `identity` or `members` is damaged, lost, or of an unknown version.
+pub fn owner(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Option<NodeId>, DataDirError> {
+    let found = DataDir::look(vfs, data_dir)?;
+    if let Some(identity) = found.remembered() {
+        members_file::own_directory(&**vfs, data_dir, identity.me)?;
+    }
+    Ok(found.owner())
+}
+
+/// Whose a directory was that can't be used as it is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remains {
+    /// The member, and who the others were when it became one.
+    pub identity: Identity,
+    /// The directory's number, which the others know it by.
+    pub directory: DirectoryId,
+}
+
+impl Remains {
+    /// Looks for them in `data_dir`. `None`: nobody has used it, or one of the two files is damaged as well.
+    pub fn find(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Option<Self> {
+        let identity = DataDir::look(vfs, data_dir).ok()?.remembered()?.clone();
+        let directory = members_file::own_directory(&**vfs, data_dir, identity.me).ok()?;
+        Some(Self { identity, directory })
+    }
+
+    /// Gives `data_dir` to `successor`, as which the group has replaced its member. Durable when it returns.
+    ///
+    /// # Errors
+    /// Another process has the directory, or has given it away. Those of the disk: the directory is as it was, or the successor's.
+    pub fn leave_to(
+        &self,
+        successor: Identity,
+        vfs: &Arc<dyn Vfs>,
+        data_dir: &Path,
+    ) -> Result<(), DataDirError> {
+        let held = lock(&**vfs, data_dir)?;
+        let found = DataDir::look(vfs, data_dir)?;
+        let is_own = found.remembered() == Some(&self.identity);
+        if !is_own {
+            return Err(DataDirError::OwnerChanged(data_dir.to_owned()));
+        }
+        found.give(successor)?;
+        drop(held);
+        Ok(())
+    }
+}
+
+/// Removes what remains of a member, but for its `identity` and what people may want to look at, if `is_due` says so while no other process
+/// can open the log.
+pub(crate) fn clear(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    is_due: impl FnOnce() -> Result<bool, DataDirError>,
+) -> Result<(), DataDirError> {
+    let (wal, state) = (dir.join("wal"), dir.join("state"));
+    let held = lock(vfs, dir)?;
+    if !is_due()? {
+        return Ok(());
+    }
+    let names = vfs.list(&wal).map_err(DataDirError::io("list", &wal))?;
+    let rest = names.iter().filter(|name| *name != LOCK_FILE).map(|name| wal.join(name));
+    for path in rest.chain([dir.join(members_file::FILE)]) {
+        match vfs.remove(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(DataDirError::io("remove", &path)(error));
+            }
+            Ok(()) | Err(_) => {}
+        }
+    }
+    StateDir::remove_all(vfs, &state).map_err(|source| DataDirError::State {
+        action: format!("remove {}", state.display()),
+        source,
+    })?;
+    for dir in [&wal, &state, dir] {
+        match vfs.sync_dir(dir) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(DataDirError::io("sync", dir)(error));
+            }
+            Ok(()) | Err(_) => {}
+        }
+    }
+    drop(held);
+    Ok(())
+}
+
+/// Held by whoever has the log open.
+pub(crate) const LOCK_FILE: &str = "LOCK";
+
+/// Keeps every other process from opening the log in the data directory `dir`.
+pub(crate) fn lock(vfs: &dyn Vfs, dir: &Path) -> Result<Box<dyn VfsLock>, DataDirError> {
+    let wal = dir.join("wal");
+    vfs.create_dir_all(&wal).map_err(DataDirError::io("make", &wal))?;
+    let lock = wal.join(LOCK_FILE);
+    match vfs.lock(&lock) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            Err(DataDirError::InUse(dir.to_owned()))
+        }
+        locked => locked.map_err(DataDirError::io("lock", &lock)),
+    }
+}
+
+/// Why the log in `data_dir` could not be opened, for an operator.
+pub fn log_unopened(error: LogError, data_dir: &Path) -> DataDirError {
+    if matches!(&error, LogError::Io { source, .. } if source.kind() == io::ErrorKind::WouldBlock) {
+        return DataDirError::InUse(data_dir.to_owned());
+    }
+    DataDirError::log("open the log")(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    use quorate_node::MemberCard;
+    use quorate_raft::Term;
+    use quorate_storage::vfs::{CrashStyle, Faults, MemoryVfs};
+
+    use super::*;
+    use crate::{
+        SYSTEM_GROUP,
+        testing::{ME, SteppedProcess, TWO},
+    };
+
+    const NEW: NodeId = NodeId(99);
+
+    /// The directory of a member that has met another one, and has led.
+    fn used() -> (MemoryVfs, Arc<dyn Vfs>) {
+        let vfs = MemoryVfs::new();
+        drop(SteppedProcess::start(&vfs));
+        let process = SteppedProcess::start_with(&vfs, true);
+        let card = MemberCard { directory: DirectoryId(5), command_version: 2 };
+        process.host.admits(TWO, card);
+        drop(process);
+        let disk = Arc::new(vfs.clone());
+        (vfs, disk)
+    }
+
+    fn successor(remains: &Remains) -> Identity {
+        let mut identity = remains.identity.clone();
+        identity.members.remove(&ME);
+        Identity { me: NEW, ..identity }
+    }
+
+    #[test]
+    fn a_damaged_directory_says_whose_it_was() {
+        let (vfs, disk) = used();
+        let data = Path::new("data");
+        let remains = Remains::find(&disk, data).unwrap();
+        let running = SteppedProcess::start(&vfs);
+        let refused = remains.leave_to(successor(&remains), &disk, data).unwrap_err().to_string();
+        assert!(refused.contains("in use"), "{refused}");
+        drop(running);
+        let stale = Remains { identity: successor(&remains), ..remains.clone() };
+        let refused = stale.leave_to(successor(&remains), &disk, data).unwrap_err().to_string();
+        assert!(refused.contains("another member's by now"), "{refused}");
+        assert_eq!(remains.identity.me, ME);
+        for gone in ["identity", "members"] {
+            let copy = vfs.crashed_copy(CrashStyle::KeepAll, 0);
+            copy.remove(&data.join(gone)).unwrap();
+            let copy: Arc<dyn Vfs> = Arc::new(copy);
+            assert_eq!(Remains::find(&copy, data), None, "{gone}");
+        }
+    }
+
+    #[test]
+    fn damage_is_recognized_through_typed_errors() {
+        let is_damaged = |error: DataDirError| is_damage(&crate::StartError::from(error).into());
+        let corrupt =
+            LogError::Corrupt { location: "wal".into(), offset: 8, what: "checksum".into() };
+        assert!(is_damaged(log_unopened(corrupt, Path::new("data"))));
+        assert!(!is_damaged(DataDirError::InUse("data".into())));
+    }
+
+    /// Nothing of the old member may speak for the new one, and the new one must come to be.
+    #[test]
+    fn a_power_cut_leaves_the_old_member_or_the_new_one() {
+        let data = Path::new("data");
+        for cut in 0.. {
+            let (vfs, disk) = used();
+            let remains = Remains::find(&disk, data).unwrap();
+            vfs.crash(CrashStyle::KeepAll, 0);
+            vfs.set_faults(Faults { power_off_at_call: Some(cut), ..Faults::default() });
+            let begun = catch_unwind(AssertUnwindSafe(|| {
+                remains.leave_to(successor(&remains), &disk, data).unwrap();
+                drop(SteppedProcess::start(&vfs));
+            }));
+            vfs.crash(CrashStyle::LoseAll, cut);
+            let process = SteppedProcess::start(&vfs);
+            let me = process.host.identity.me;
+            let term = process.raft.view(SYSTEM_GROUP).unwrap().term;
+            let remembers = (process.host.admission.has_met(), term > Term(0));
+            assert_eq!(remembers, (me == ME, me == ME), "cut at call {cut}: {me}");
+            if begun.is_ok() {
+                assert_eq!(me, NEW);
+                return;
+            }
+        }
+    }
+}

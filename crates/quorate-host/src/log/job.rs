@@ -1,0 +1,203 @@
+//! One job of the log loop, a batch to write or ranges to read, and the slot in which it waits.
+
+use std::{
+    fmt,
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use quorate_node::{Entry, LogError, LogRecord, LogStore, NodeIo};
+use quorate_raft::{EntryRange, GroupId, Index};
+use quorate_storage::Wal;
+
+use crate::env::Observed;
+
+/// No moment: nothing is under way.
+const IDLE: u64 = u64::MAX;
+
+/// Something to do, with the log that it is done to.
+pub(crate) struct LogJob {
+    pub(crate) log: Box<Wal>,
+    pub(crate) work: Work,
+    /// The term of the log's last entry, and the commit index: for a build that forgets votes.
+    #[cfg(feature = "mutants")]
+    pub(crate) forget: Option<(crate::bugs::Breaks, quorate_raft::Term, Index)>,
+}
+
+/// What is done to the log.
+#[derive(Debug)]
+pub(crate) enum Work {
+    /// A batch on its way to the disk.
+    Write(Vec<NodeIo>),
+    /// Ranges to be read.
+    Read(Vec<ReadRange>),
+}
+
+impl Work {
+    /// The entries that are written.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (GroupId, &Entry)> {
+        let io = if let Self::Write(io) = self { io.as_slice() } else { &[] };
+        let saves = io.iter().filter_map(|one| {
+            let NodeIo::Save { group, entries, .. } = one else { return None };
+            Some(entries.iter().map(|entry| (*group, entry)))
+        });
+        saves.flatten()
+    }
+
+    /// The size of what is written, if it has entries.
+    pub(super) fn batch(&self) -> Option<Observed> {
+        let Self::Write(io) = self else { return None };
+        let (mut entries, mut bytes) = (0, 0);
+        for one in io {
+            if let NodeIo::Save { entries: saved, .. } = one {
+                entries += saved.len() as u64;
+                bytes += content_bytes(saved);
+            }
+        }
+        (entries > 0).then_some(Observed::LogBatch { entries, bytes })
+    }
+}
+
+/// Entries that the Raft side lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReadRange {
+    pub(crate) group: GroupId,
+    pub(crate) range: EntryRange,
+    /// How much of it, in bytes of content, but one entry at least.
+    pub(crate) bytes_max: u64,
+}
+
+/// Entries that were read for the Raft side, the first of a range.
+#[derive(Debug)]
+pub(crate) struct Fetched {
+    wanted: ReadRange,
+    entries: Vec<Entry>,
+}
+
+impl LogJob {
+    /// `appended` is called between a write and its sync.
+    pub(crate) fn perform(&mut self, appended: impl FnOnce()) -> Result<Vec<Fetched>, LogError> {
+        match &self.work {
+            Work::Write(_) => self.write(appended).map(|()| Vec::new()),
+            Work::Read(wanted) => wanted.iter().map(|one| one.read(&mut self.log)).collect(),
+        }
+    }
+
+    /// One write and one sync for everything.
+    fn write(&mut self, appended: impl FnOnce()) -> Result<(), LogError> {
+        let Work::Write(io) = &self.work else { return Ok(()) };
+        let records: Vec<LogRecord<'_>> = io.iter().map(NodeIo::record).collect();
+        #[cfg(feature = "mutants")]
+        let records = {
+            let mut records = records;
+            if let Some((breaks, last, commit)) = self.forget {
+                breaks.forget(&mut records, last, commit);
+            }
+            records
+        };
+        self.log.append(&records)?;
+        appended();
+        self.log.sync()
+    }
+}
+
+impl ReadRange {
+    /// Reads as much as is wanted; one read of the log may be less.
+    fn read(&self, log: &mut Wal) -> Result<Fetched, LogError> {
+        let Self { group, range, bytes_max } = *self;
+        let mut entries = log.read(group, range, bytes_max)?;
+        let mut rest = behind(range, &entries);
+        while !entries.is_empty() && !rest.is_empty() {
+            let left = bytes_max.saturating_sub(content_bytes(&entries));
+            let mut more = log.read(group, rest, left)?;
+            if more.is_empty() || content_bytes(&more) > left {
+                break;
+            }
+            rest = behind(rest, &more);
+            entries.append(&mut more);
+        }
+        Ok(Fetched { wanted: *self, entries })
+    }
+}
+
+impl Fetched {
+    /// The entries of a range from its first on, as far as they are here and within its limit, but at least one. `None` if the
+    /// first is not here.
+    pub(crate) fn give(&self, wanted: ReadRange) -> Option<Vec<Entry>> {
+        let ReadRange { group, range, bytes_max } = wanted;
+        let skip = range.first.0.checked_sub(self.wanted.range.first.0)?;
+        let is_here = group == self.wanted.group && skip < self.entries.len() as u64;
+        let (skip, count) = (usize::try_from(skip).ok()?, usize::try_from(range.len()).ok()?);
+        let mut bytes = 0;
+        let fits = |(nth, entry): &(usize, &Entry)| {
+            bytes += entry.payload.len() as u64;
+            *nth == 0 || bytes <= bytes_max
+        };
+        let here = self.entries.iter().skip(skip).take(count).enumerate().take_while(fits);
+        is_here.then(|| here.map(|(_, entry)| entry.clone()).collect())
+    }
+}
+
+fn behind(range: EntryRange, entries: &[Entry]) -> EntryRange {
+    EntryRange { first: Index(range.first.0 + entries.len() as u64), last: range.last }
+}
+
+fn content_bytes(entries: &[Entry]) -> u64 {
+    entries.iter().map(|entry| entry.payload.len() as u64).sum()
+}
+
+impl fmt::Debug for LogJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LogJob").field("work", &self.work).finish_non_exhaustive()
+    }
+}
+
+/// A job that was done, or could not be, and what was read.
+#[derive(Debug)]
+pub(crate) struct CompletedJob {
+    pub(crate) job: LogJob,
+    pub(crate) outcome: Result<Vec<Fetched>, LogError>,
+}
+
+/// Between the Raft side and the log side: room for one job.
+#[derive(Debug)]
+pub(crate) struct LogQueue {
+    waiting: Mutex<Option<LogJob>>,
+    /// When the job under way began, in nanoseconds of the server's clock.
+    since: AtomicU64,
+}
+
+impl Default for LogQueue {
+    fn default() -> Self {
+        Self { waiting: Mutex::new(None), since: AtomicU64::new(IDLE) }
+    }
+}
+
+impl LogQueue {
+    /// Gives a job. There is none: its log is that of the last one.
+    pub(crate) fn put(&self, job: LogJob) {
+        *self.waiting.lock() = Some(job);
+    }
+
+    /// Whether a job waits.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.waiting.lock().is_some()
+    }
+
+    pub(crate) fn take(&self, now: u64) -> Option<LogJob> {
+        let job = self.waiting.lock().take()?;
+        self.since.store(now, SeqCst);
+        Some(job)
+    }
+
+    pub(crate) fn done(&self) {
+        self.since.store(IDLE, SeqCst);
+    }
+
+    /// How long the job under way has taken; `None`: there is none.
+    pub(crate) fn busy_for(&self, now: u64) -> Option<Duration> {
+        let since = self.since.load(SeqCst);
+        (since != IDLE).then(|| Duration::from_nanos(now.saturating_sub(since)))
+    }
+}

@@ -1,0 +1,299 @@
+//! Admits a peer only from the data directory with which it was first seen.
+//!
+//! A member whose directory was replaced has forgotten its votes and acknowledgements, so peers
+//! reject it. First contacts are stored in [`members_file`]. A state machine may also replicate
+//! them, so that a member knows the directory of a peer that it has never been connected to.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
+
+use parking_lot::Mutex;
+use quorate_node::{Acquaintance, DirectoryId, MemberCard, Roster};
+use quorate_raft::NodeId;
+use quorate_storage::vfs::Vfs;
+
+use crate::datadir::{DataDirError, members_file};
+
+/// This directory speaks for a member that another one has spoken for.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "member {member:x} has already been bootstrapped: {by} knows it from another data directory than {dir}, which \
+     holds nothing of what the member has promised. Put the member's own data directory back as it was when the member \
+     last ran; an older copy will not do. If it is lost, so is this member: `quorate ctl member replace {member:x}` puts a \
+     new one in its place"
+)]
+pub struct AlreadyBootstrapped {
+    member: u64,
+    by: String,
+    dir: String,
+}
+
+impl AlreadyBootstrapped {
+    /// `by` knows the member from another directory.
+    pub(crate) fn new(member: NodeId, by: String, data_dir: &Path) -> Self {
+        Self { member: member.0, by, dir: data_dir.display().to_string() }
+    }
+}
+
+/// What this member knows of the others' directories, and its own. The Raft thread and the apply thread ask it, so nothing that
+/// they need is held while the disk is waited for.
+#[derive(Debug)]
+pub(crate) struct PeerAdmission {
+    vfs: Arc<dyn Vfs>,
+    dir: PathBuf,
+    /// An injected bug: peers are admitted from any directory.
+    admits_any_directory: bool,
+    directory: DirectoryId,
+    /// Held for a look or a change, never for the disk.
+    roster: Mutex<Roster>,
+    /// Who the members are now, unless it is those of the beginning.
+    members: Mutex<Option<BTreeSet<NodeId>>>,
+    /// Who was one: nobody needs to know its directory.
+    removed_peers: Mutex<BTreeSet<NodeId>>,
+    /// The file is being written; who has it takes `roster` as well, and never the other way round.
+    writing: Mutex<()>,
+    /// A proposal of what is not agreed on is under way.
+    proposing: AtomicBool,
+    /// Another member said that this one was removed.
+    removed: AtomicBool,
+}
+
+impl PeerAdmission {
+    /// `roster` is the content of the members file in `dir`.
+    pub(crate) fn new(
+        vfs: Arc<dyn Vfs>,
+        dir: PathBuf,
+        roster: Roster,
+        admits_any_directory: bool,
+    ) -> Self {
+        Self {
+            vfs,
+            dir,
+            admits_any_directory,
+            directory: roster.own(),
+            roster: Mutex::new(roster),
+            members: Mutex::default(),
+            removed_peers: Mutex::default(),
+            writing: Mutex::default(),
+            proposing: AtomicBool::default(),
+            removed: AtomicBool::default(),
+        }
+    }
+
+    /// What this member says of itself, which can apply commands up to this version.
+    pub(crate) fn card(&self, command_version: u8) -> MemberCard {
+        MemberCard { directory: self.directory, command_version }
+    }
+
+    /// Whether this directory has ever met another member.
+    pub(crate) fn has_met(&self) -> bool {
+        self.roster.lock().met().next().is_some()
+    }
+
+    /// Whether `peer` may be talked to; if it is met for the first time, it is remembered when this returns.
+    pub(crate) fn admits(
+        &self,
+        peer: NodeId,
+        card: MemberCard,
+        on_first_contact: impl FnOnce(),
+    ) -> Result<bool, DataDirError> {
+        let judged = self.roster.lock().judge(peer, card);
+        self.verdict(judged).map_or_else(|| self.remember(peer, card, on_first_contact), Ok)
+    }
+
+    /// Writes down that this one was met, one at a time; the others are asked meanwhile, however long it takes. Whether it may be
+    /// talked to by what is known afterwards.
+    fn remember(
+        &self,
+        peer: NodeId,
+        card: MemberCard,
+        on_first_contact: impl FnOnce(),
+    ) -> Result<bool, DataDirError> {
+        let writing = self.writing.lock();
+        let mut met = self.roster.lock().clone();
+        if let Some(verdict) = self.verdict(met.judge(peer, card)) {
+            return Ok(verdict);
+        }
+        met.meet(peer, card);
+        met.forget(&self.removed_peers.lock());
+        members_file::write(&*self.vfs, &self.dir, &met)?;
+        let judged = {
+            let mut roster = self.roster.lock();
+            // Not `met`: the group may have agreed on something since.
+            roster.meet(peer, card);
+            roster.judge(peer, card)
+        };
+        drop(writing);
+        on_first_contact();
+        tracing::info!(
+            peer = format!("{:x}", peer.0),
+            directory = format!("{:x}", card.directory.0),
+            command_version = card.command_version,
+            "a member was met"
+        );
+        Ok(self.verdict(judged).unwrap_or_default())
+    }
+
+    /// These are the members from now on, and those were some.
+    pub(crate) fn expect(&self, members: impl Iterator<Item = NodeId>, removed: &BTreeSet<NodeId>) {
+        *self.members.lock() = Some(members.collect());
+        self.removed_peers.lock().clone_from(removed);
+        self.roster.lock().forget(removed);
+    }
+
+    /// Takes in what the group agreed on. Whether it knows this member from another directory.
+    pub(crate) fn learn(&self, agreed: impl IntoIterator<Item = (NodeId, DirectoryId)>) -> bool {
+        self.roster.lock().learn(agreed)
+    }
+
+    /// What to propose now: nothing while a proposal is in flight, until [`PeerAdmission::proposed`].
+    pub(crate) fn to_propose(&self) -> Option<Vec<(NodeId, DirectoryId)>> {
+        let unagreed = self.roster.lock().unagreed();
+        let is_due = !unagreed.is_empty() && !self.proposing.swap(true, SeqCst);
+        is_due.then_some(unagreed)
+    }
+
+    /// A proposal has its answer.
+    pub(crate) fn proposed(&self) {
+        self.proposing.store(false, SeqCst);
+    }
+
+    pub(crate) fn knows(&self, member: NodeId, directory: DirectoryId) -> bool {
+        self.roster.lock().knows(member, directory)
+    }
+
+    pub(crate) fn knows_any(&self, member: NodeId) -> bool {
+        self.roster.lock().knows_any(member)
+    }
+
+    pub(crate) fn note_removed(&self) {
+        self.removed.store(true, SeqCst);
+    }
+
+    pub(crate) fn was_removed(&self) -> bool {
+        self.removed.load(SeqCst)
+    }
+
+    /// The newest command version that all members can apply, within this build's `versions`.
+    /// `first` are the members with which this one began.
+    pub(crate) fn command_version(&self, first: &BTreeSet<NodeId>, versions: (u8, u8)) -> u8 {
+        let members = self.members.lock().clone().unwrap_or_else(|| first.clone());
+        let (oldest, newest) = versions;
+        let roster = self.roster.lock();
+        // Whoever joined later was told what the others write before it did, and may not have started yet.
+        let asked = members.iter().filter(|one| first.contains(one) || roster.has_met(**one));
+        roster.command_version(asked, newest).unwrap_or(oldest).max(oldest)
+    }
+
+    /// Whether a peer is admitted; `None` if it must be recorded first.
+    fn verdict(&self, judged: Acquaintance) -> Option<bool> {
+        match judged {
+            Acquaintance::Known => Some(true),
+            Acquaintance::Other => Some(self.admits_any_directory),
+            Acquaintance::New => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io, sync::OnceLock};
+
+    use quorate_node::Admission;
+    use quorate_storage::vfs::{MemoryVfs, Open, VfsFile, VfsLock};
+
+    use super::*;
+    use crate::{
+        Host,
+        testing::{Process, TWO},
+    };
+
+    fn card(directory: u64) -> MemberCard {
+        MemberCard { directory: DirectoryId(directory), command_version: 2 }
+    }
+
+    /// Taken in, it once kept every other member from proposing anything.
+    #[test]
+    fn nobody_is_met_who_can_apply_nothing() {
+        let process = Process::new();
+        let host = &process.replica.host;
+        let card = MemberCard { command_version: 0, ..card(5) };
+        assert_eq!(host.admits(TWO, card), Admission::Unavailable);
+        assert_eq!(host.admission.roster.lock().judge(TWO, card), Acquaintance::New);
+    }
+
+    /// A disk that asks at each call, once there is somebody to ask, whether the roster is free.
+    #[derive(Debug, Default)]
+    struct ProbingVfs {
+        disk: MemoryVfs,
+        asked: OnceLock<Arc<Host>>,
+        answers: Mutex<Vec<bool>>,
+    }
+
+    impl ProbingVfs {
+        fn ask(&self) -> &MemoryVfs {
+            if let Some(host) = self.asked.get() {
+                self.answers.lock().push(host.admission.roster.try_lock().is_some());
+            }
+            &self.disk
+        }
+    }
+
+    impl Vfs for ProbingVfs {
+        fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn VfsFile>> {
+            self.ask().open(path, open)
+        }
+
+        fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+            self.ask().create_dir_all(dir)
+        }
+
+        fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+            self.ask().list(dir)
+        }
+
+        fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+            self.ask().rename(from, to)
+        }
+
+        fn remove(&self, path: &Path) -> io::Result<()> {
+            self.ask().remove(path)
+        }
+
+        fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+            self.ask().sync_dir(dir)
+        }
+
+        fn random(&self) -> io::Result<u64> {
+            self.disk.random()
+        }
+
+        fn lock(&self, path: &Path) -> io::Result<Box<dyn VfsLock>> {
+            self.disk.lock(path)
+        }
+    }
+
+    /// The thread that tells the door of an answered proposal is the Raft thread.
+    #[test]
+    fn nobody_waits_for_the_disk_while_a_member_is_remembered() {
+        let vfs = Arc::new(ProbingVfs::default());
+        let process = Process::on(Arc::clone(&vfs) as _, Arc::new(vfs.disk.clone()));
+        let host = &process.replica.host;
+        vfs.asked.set(Arc::clone(host)).unwrap();
+        assert_eq!(host.admits(TWO, card(5)), Admission::Admitted);
+        assert_eq!(*vfs.answers.lock(), [true; 3], "open, rename, sync");
+        assert_eq!(host.admits(TWO, card(5)), Admission::Admitted);
+        assert_eq!(host.admits(TWO, card(6)), Admission::OtherDirectory);
+        assert_eq!(vfs.answers.lock().len(), 3, "it is written once");
+        let admission = &host.admission;
+        assert!(admission.to_propose().is_some() && admission.to_propose().is_none());
+        admission.proposed();
+        assert!(admission.to_propose().is_some());
+    }
+}

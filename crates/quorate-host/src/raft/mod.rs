@@ -1,0 +1,502 @@
+//! The Raft side: owns the node, with all groups of this process.
+//!
+//! A round takes everything that waits, lets the node decide, sends what may leave at once, and then gives the log side what is to
+//! be durable, one batch at a time; meanwhile the peers already work on the same entries, and the next batch gathers. There are no
+//! batch timers.
+//!
+//! Order of durability: messages that promise something are held back inside the node until their batch is synced and the node
+//! was told; entries go to the state machine only when they are durable here. The record of a snapshot's install, and whatever
+//! comes after it, is written only when the state machine is that snapshot, durably. Neither a write nor an install keeps this
+//! side from its other work.
+//!
+//! This side uses no disk at all, and waits for nobody who does: what is to be read or removed, others read or remove. It looks only
+//! at groups that are [busy](Busy): a group that is at rest costs a round nothing.
+
+mod active_groups;
+mod groups;
+mod inspect;
+mod notices;
+mod shutdown;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::Context;
+use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, ReadAnswer};
+use quorate_raft::{GroupId, Index, Mono, NodeId, Notice, SnapshotMeta, Term, View};
+use quorate_storage::Wal;
+
+use self::{active_groups::ActiveGroups, inspect::Inspections, notices::Notices};
+#[cfg(feature = "mutants")]
+use crate::log::LogJob;
+use crate::{
+    Error,
+    bugs::Bug,
+    datadir::{SYSTEM_GROUP, flight_files::Reason},
+    env::{Observed, nanoseconds},
+    host::{ApplyInput, Host, RaftInput, Replica},
+    log::LogWriter,
+    oneshot::WakeBatch,
+    requests::{Milestone, Waiter},
+    snapshot::Snapshots,
+};
+
+/// How much longer than a request may take the state machine has to answer what is committed.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// The Raft side.
+pub struct RaftLoop {
+    pub(crate) host: Arc<Host>,
+    node: Node,
+    log: LogWriter,
+    replicas: BTreeMap<GroupId, Arc<Replica>>,
+    active: ActiveGroups,
+    effects: NodeEffects,
+    inputs: Vec<RaftInput>,
+    /// Who waits for a linearizable read, by the number that the node knows it by.
+    reads: BTreeMap<u64, Vec<Waiter<()>>>,
+    reads_begun: u64,
+    /// Who asked for one in this round.
+    new_reads: BTreeMap<GroupId, Vec<Waiter<()>>>,
+    /// Who asks what this side knows.
+    inspections: Inspections,
+    notices: Notices,
+    /// Whose messages could not be sent, and to whom.
+    unsent: BTreeSet<(GroupId, NodeId)>,
+    /// Who waits for a change of members, by the number that the node knows it by.
+    changes: BTreeMap<u64, Waiter<()>>,
+    changes_begun: u64,
+    /// Groups that are being removed, and who waits for that.
+    removing: BTreeMap<GroupId, Vec<Waiter<()>>>,
+    /// Drives the random choices of groups that are made.
+    seed: u64,
+    /// When to end, once it was asked for.
+    end_at: Option<Mono>,
+}
+
+impl fmt::Debug for RaftLoop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RaftLoop").field("groups", &self.replicas.len()).finish_non_exhaustive()
+    }
+}
+
+/// Whoever waits hears of the end, also where no round ever ran: what waits may hold the whole process in memory.
+impl Drop for RaftLoop {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.fail(Some(Reason::Panic));
+        } else {
+            self.close();
+        }
+    }
+}
+
+impl RaftLoop {
+    pub(crate) fn new(
+        host: Arc<Host>,
+        node: Node,
+        log: Wal,
+        replicas: BTreeMap<GroupId, Arc<Replica>>,
+        seed: u64,
+    ) -> Self {
+        let log = LogWriter::new(log, host.makes(Bug::RaftReadsLog));
+        let active = ActiveGroups::new(replicas.values(), &node);
+        Self {
+            host,
+            node,
+            log,
+            replicas,
+            active,
+            effects: NodeEffects::default(),
+            inputs: Vec::new(),
+            reads: BTreeMap::new(),
+            reads_begun: 0,
+            new_reads: BTreeMap::new(),
+            inspections: Inspections::default(),
+            notices: Notices::default(),
+            unsent: BTreeSet::new(),
+            changes: BTreeMap::new(),
+            changes_begun: 0,
+            removing: BTreeMap::new(),
+            seed,
+            end_at: None,
+        }
+    }
+
+    /// What the core of `group` shows of itself.
+    pub fn view(&self, group: GroupId) -> Option<View<'_>> {
+        self.node.view(group)
+    }
+
+    /// When a round is due at the latest.
+    pub fn next_deadline(&self) -> Option<Mono> {
+        if self.is_stalled_by_bug() {
+            return None;
+        }
+        let inspections = self.inspections.next_deadline(self.host.config.request_timeout);
+        let pending =
+            self.active.oldest_proposal().map(|since| since.after(self.proposal_timeout_ns()));
+        [self.node.next_deadline(), inspections, pending, self.end_at].into_iter().flatten().min()
+    }
+
+    /// Whether a round has something to do now.
+    pub fn is_ready(&self) -> bool {
+        let due = || self.next_deadline().is_some_and(|due| due <= self.host.clock.now());
+        let has_work =
+            || self.active.must_hear_of_applied(&self.node) || !self.host.raft.is_empty() || due();
+        !self.is_stalled_by_bug() && has_work()
+    }
+
+    /// Whether this build makes the mistake of waiting for the disk or a state machine, and does now.
+    fn is_stalled_by_bug(&self) -> bool {
+        let (log, host) = (&self.log, &self.host);
+        let writes = host.makes(Bug::RaftWaitsForDisk) && host.log.is_ready();
+        let is_done = |input: &RaftInput| matches!(input, RaftInput::Installed(_));
+        let installs = host.makes(Bug::DeafWhileInstalling) && log.is_installing();
+        writes || (installs && !host.raft.any(is_done))
+    }
+
+    /// Whether a state machine is becoming a snapshot that the log does not know of yet.
+    pub fn is_installing(&self) -> bool {
+        self.log.is_installing()
+    }
+
+    /// The term of the entry at `index` in the log of `group`, if the core knows it.
+    pub fn term_at(&self, group: GroupId, index: Index) -> Option<Term> {
+        let view = self
+            .view(group)
+            .filter(|view| index >= view.compacted.index && index <= view.last.index)?;
+        let mut runs = self.node.log_terms(group).rev();
+        let run = runs.find(|first| first.index <= index);
+        Some(run.map_or(view.compacted.term, |first| first.term))
+    }
+
+    /// Until when whoever drives it may wait for input; `None`: as long as it takes.
+    pub(crate) fn sleep_deadline(&self) -> Option<Mono> {
+        if self.active.must_hear_of_applied(&self.node) {
+            Some(Mono(0))
+        } else {
+            self.next_deadline()
+        }
+    }
+
+    /// How many proposals of other members wait to be appended by the leader of this group, and their content in bytes.
+    pub fn forwarded(&self, group: GroupId) -> (usize, u64) {
+        self.node.progress(group).map(|progress| progress.forwarded).unwrap_or_default()
+    }
+
+    /// How many wait for a linearizable read.
+    pub fn reads_waiting(&self) -> usize {
+        self.reads.values().map(Vec::len).sum()
+    }
+
+    /// The flight recording of `group`: what its core was told of late, as a file for `quorate-sim replay`. `None` if nothing is
+    /// recorded.
+    pub fn recording(&self, group: GroupId) -> Option<Vec<u8>> {
+        self.node.recording(group)
+    }
+
+    /// Takes everything that waits, decides, and gives the log side what is to be durable. Whether it was told to stop, and has.
+    ///
+    /// # Errors
+    /// The log failed; which file, where and how. Or an invariant of a core does not hold. Final; what the cores were told before is
+    /// kept in files.
+    pub fn round(&mut self) -> anyhow::Result<bool> {
+        let outcome = self.take_round();
+        match &outcome {
+            Ok(false) => {}
+            Ok(true) => self.close(),
+            Err(error) => self.fail(shutdown::reason(error)),
+        }
+        outcome
+    }
+
+    fn take_round(&mut self) -> anyhow::Result<bool> {
+        let mut inputs = std::mem::take(&mut self.inputs);
+        self.host.raft.take(&mut inputs);
+        self.inputs = inputs;
+        let now = self.host.clock.now();
+        self.count_lateness(now);
+        let limit = now.0.checked_sub(self.proposal_timeout_ns()).map(Mono);
+        self.active.end_waits(limit);
+        self.step_all(now)?;
+        self.carry_out(now)?;
+        self.show(now)?;
+        self.active.rest(&self.node);
+        Ok(self.end_at.is_some_and(|end| end <= now || self.can_stop_now()))
+    }
+
+    fn count_lateness(&self, now: Mono) {
+        let Some(due) = self.node.next_deadline().filter(|due| *due < now) else { return };
+        let first = self.replicas.get(&SYSTEM_GROUP);
+        if first.is_some_and(|replica| replica.status.leads().is_some()) {
+            self.host.observer.observe(Observed::LeaderLate(Duration::from_nanos(now.since(due))));
+        }
+    }
+
+    /// How long a proposal may wait: a little longer than the node keeps it, which knows better what became of it.
+    fn proposal_timeout_ns(&self) -> u64 {
+        nanoseconds(self.host.config.request_timeout.saturating_add(GRACE))
+    }
+
+    fn step_all(&mut self, now: Mono) -> anyhow::Result<()> {
+        for (group, index) in self.active.newly_applied() {
+            self.step(now, NodeEvent::Applied { group, index });
+        }
+        // The log comes back first: what peers said meanwhile may have to be read from it.
+        self.take_inputs(now, |input| matches!(input, RaftInput::LogDone(_)))?;
+        self.take_inputs(now, |_| true)?;
+        self.inputs.clear();
+        self.begin_reads(now);
+        for (group, to) in std::mem::take(&mut self.unsent) {
+            self.step(now, NodeEvent::Unsent { group, to });
+        }
+        if self.node.next_deadline().is_some_and(|deadline| deadline <= now) {
+            self.step(now, NodeEvent::Wake);
+        }
+        self.node.finish(now, &mut self.log, &mut self.effects);
+        Ok(())
+    }
+
+    /// One by one: after an error or a panic, whoever asked something is still in there, and hears that there is no other round.
+    fn take_inputs(
+        &mut self,
+        now: Mono,
+        wanted: impl Fn(&RaftInput) -> bool,
+    ) -> anyhow::Result<()> {
+        let mut next = 0;
+        while let Some(slot) = self.inputs.get_mut(next) {
+            next += 1;
+            if wanted(slot) {
+                let input = std::mem::replace(slot, RaftInput::Applied);
+                self.take_in(now, input)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take_in(&mut self, now: Mono, input: RaftInput) -> anyhow::Result<()> {
+        match input {
+            RaftInput::Event(event) => self.take_event(now, event),
+            RaftInput::Read(group, waiter) => {
+                self.new_reads.entry(group).or_default().push(waiter);
+            }
+            RaftInput::Inspect(group, waiter) => self.inspections.push(now, group, waiter),
+            RaftInput::Change(group, change, waiter) => {
+                self.changes_begun += 1;
+                let id = self.changes_begun;
+                self.changes.insert(id, waiter);
+                self.step(now, NodeEvent::ChangeMembership { group, id, change });
+            }
+            RaftInput::Add(new, waiter) => {
+                waiter.give(self.add_group(now, *new), &mut WakeBatch::default());
+            }
+            RaftInput::Remove(group, waiter) => self.remove_group(group, waiter),
+            RaftInput::Retired(group, outcome) => self.retired(group, outcome),
+            RaftInput::LogDone(written) => {
+                for (group, token) in self.log.take_back(*written)? {
+                    self.step(now, NodeEvent::IoDone { group, token });
+                    if token == REMOVED {
+                        self.host.replicas.forgotten(group);
+                        self.end_removal(group, Ok(()));
+                    }
+                }
+            }
+            RaftInput::Applied => {}
+            RaftInput::Send(to, message) => self.effects.send.push((to, message)),
+            RaftInput::Installed(group) => self.log.installed(group),
+            RaftInput::Failed(error) => return Err(error),
+            RaftInput::Recording(group, waiter) => {
+                waiter.give(Ok(self.node.recording(group)), &mut WakeBatch::default());
+            }
+            RaftInput::KeepRecording => self.keep_asked_recordings(),
+            RaftInput::Stop => self.begin_to_stop(now),
+        }
+        Ok(())
+    }
+
+    fn take_event(&mut self, now: Mono, event: NodeEvent) {
+        let received = if let NodeEvent::SnapshotReceived { group, snapshot, .. } = &event {
+            Some((*group, snapshot.clone()))
+        } else {
+            None
+        };
+        self.step(now, event);
+        if let Some((group, received)) = received {
+            self.discard_unwanted(group, received);
+        }
+    }
+
+    fn step(&mut self, now: Mono, event: NodeEvent) {
+        if let Some(replica) = event.group().and_then(|group| self.replicas.get(&group)) {
+            self.active.note(replica, &self.node);
+        }
+        self.node.step(now, event, &mut self.log, &mut self.effects);
+    }
+
+    /// A received snapshot that the node doesn't install makes room for another.
+    fn discard_unwanted(&self, of: GroupId, received: SnapshotMeta) {
+        let installs = |io: &NodeIo| matches!(io, NodeIo::Install { group, .. } if *group == of);
+        if let Some(replica) = self.replicas.get(&of)
+            && !self.effects.io.iter().any(installs)
+        {
+            Snapshots::discard(replica, received);
+        }
+    }
+
+    /// All reads of a group that came in one round are one to the node.
+    fn begin_reads(&mut self, now: Mono) {
+        while let Some((group, waiters)) = self.new_reads.pop_first() {
+            self.reads_begun += 1;
+            let id = self.reads_begun;
+            self.reads.insert(id, waiters);
+            self.step(now, NodeEvent::Read { group, id });
+        }
+    }
+
+    fn carry_out(&mut self, now: Mono) -> anyhow::Result<()> {
+        let mut effects = std::mem::take(&mut self.effects);
+        let outcome = self.carry_out_all(now, &mut effects);
+        effects.clear();
+        self.effects = effects;
+        outcome
+    }
+
+    /// Tells those who asked what this side knows, once it is durable.
+    fn show(&mut self, now: Mono) -> anyhow::Result<()> {
+        let Self { log, replicas, .. } = self;
+        let applied = |group| {
+            replicas.get(&group).map_or(Index(0), |replica| Index(replica.status.applied()))
+        };
+        let of_group = |group| (log.counts(group).0, applied(group));
+        let broken = self.inspections.capture(&mut self.node, of_group);
+        let written = |group| replicas.contains_key(&group).then(|| log.counts(group).1);
+        self.inspections.answer(written, now, self.host.config.request_timeout);
+        broken.map_or(Ok(()), |broken| Err(broken.into()))
+    }
+
+    fn carry_out_all(&mut self, now: Mono, effects: &mut NodeEffects) -> anyhow::Result<()> {
+        if let Some((group, broken)) = effects.broken.take() {
+            return Err(anyhow::Error::new(broken).context(format!("the core of group {group}")));
+        }
+        self.unsent.extend(self.host.send_all(&mut effects.send));
+        self.unsent.append(&mut effects.unsent);
+        self.report(now, effects);
+        self.hand_over(effects);
+        self.answer(effects);
+        for order in effects.snapshots.drain(..) {
+            if let Some(replica) = self.replicas.get(&order.group) {
+                Snapshots::send(replica, order);
+            }
+        }
+        if let Some(error) = effects.fault.take() {
+            return Err(error).context("the log can't be read");
+        }
+        self.write(effects);
+        Ok(())
+    }
+
+    /// Gives the state machines what is committed.
+    fn hand_over(&mut self, effects: &mut NodeEffects) {
+        for mut apply in effects.apply.drain(..) {
+            if self.host.makes(Bug::GroupsMixed) && apply.group != SYSTEM_GROUP {
+                apply.group = self.replicas.keys().next_back().copied().unwrap_or(apply.group);
+            }
+            if let Some(replica) = self.replicas.get(&apply.group) {
+                self.active.note(replica, &self.node);
+                let entries = apply.entries.iter().map(|entry| (apply.group, entry));
+                self.host.stopwatches.among(entries).reach(Milestone::Committed);
+                replica.apply.put(ApplyInput::Entries(apply));
+            }
+        }
+    }
+
+    fn answer(&mut self, effects: &mut NodeEffects) {
+        let mut batch = WakeBatch::default();
+        for answer in effects.answers.drain(..) {
+            self.host.observer.observe(Observed::ProposalFailed);
+            if let Some(replica) = self.replicas.get(&answer.group) {
+                replica.unanswered.fail(answer.sequence, answer.error.into(), &mut batch);
+            }
+        }
+        for read in effects.reads.drain(..) {
+            self.end_read(read, &mut batch);
+        }
+        for change in effects.changes.drain(..) {
+            if let Some(waiter) = self.changes.remove(&change.id) {
+                waiter.give(change.result.map_err(Error::from), &mut batch);
+            }
+        }
+    }
+
+    /// Gives the log side what is to be durable, and the state machines the snapshots that they are to become before.
+    fn write(&mut self, effects: &mut NodeEffects) {
+        for io in &effects.io {
+            if let NodeIo::Install { group, snapshot, .. } = io
+                && let Some(replica) = self.replicas.get(group)
+            {
+                replica.apply.put(ApplyInput::Install(snapshot.clone()));
+            }
+        }
+        self.log.stage(&mut effects.io);
+        let job = self.log.next_job();
+        #[cfg(feature = "mutants")]
+        let job = job.map(|job| LogJob { forget: self.forgotten(), ..job });
+        if let Some(job) = job {
+            self.host.log.put(job);
+        }
+    }
+
+    /// For a build that forgets votes: the term of the log's last entry, and the commit index.
+    #[cfg(feature = "mutants")]
+    fn forgotten(&self) -> Option<(crate::bugs::Breaks, Term, Index)> {
+        let view = self.view(*self.replicas.keys().next()?)?;
+        Some((self.host.config.breaks, view.last.term, view.commit))
+    }
+
+    fn end_read(&mut self, read: ReadAnswer, batch: &mut WakeBatch) {
+        for waiter in self.reads.remove(&read.id).into_iter().flatten() {
+            if read.result.is_err() {
+                self.host.observer.observe(Observed::ReadFailed);
+            }
+            waiter.give(read.result.map_err(Error::from), batch);
+        }
+    }
+
+    fn report(&mut self, now: Mono, effects: &mut NodeEffects) {
+        for change in effects.roles.drain(..) {
+            let Some(replica) = self.replicas.get(&change.group) else { continue };
+            if change.leader.is_some() && change.leader != replica.status.leader() {
+                self.host.observer.observe(Observed::LeaderChanged);
+            }
+            replica.status.set_role(now, &change);
+            let leader = change.leader.map(|leader| format!("{:x}", leader.0));
+            let (group, term) = (change.group.0, change.term.0);
+            tracing::info!(group, role = ?change.role, term, leader, "role");
+            replica.apply.put(ApplyInput::Role(change));
+        }
+        for (group, notice) in effects.notices.drain(..) {
+            let replica = self.replicas.get(&group);
+            if let (Notice::AcknowledgedLost { member, acknowledged, last }, Some(replica)) =
+                (notice, replica)
+            {
+                replica.losses.note(member, acknowledged, last);
+            } else {
+                self.notices.log(&*self.host.observer, now, group, notice);
+            }
+        }
+        for refused in effects.refused.drain(..) {
+            if let Some(replica) = self.replicas.get(&refused.group) {
+                replica.refusals.note(now, refused);
+            }
+        }
+        for (from, refusal) in effects.unreadable.drain(..) {
+            self.notices.log_unreadable(&self.host, now, from, refusal);
+        }
+        self.active.show_commits(&self.node);
+    }
+}

@@ -1,0 +1,83 @@
+//! What the node notices, in the log: one line in a second where somebody else can cause many.
+
+use quorate_node::{Throttle, Unreadable};
+use quorate_raft::{GroupId, Mono, NodeId, Notice};
+
+use crate::{
+    env::{LOGGED_EVERY_NS, Observed, Observer},
+    host::Host,
+};
+
+/// When lines came last.
+#[derive(Debug, Default)]
+pub(crate) struct Notices {
+    jumps: Throttle,
+    refusals: Throttle,
+}
+
+impl Notices {
+    /// Tells one of a group's core.
+    pub(crate) fn log(
+        &mut self,
+        observer: &dyn Observer,
+        now: Mono,
+        group: GroupId,
+        notice: Notice,
+    ) {
+        let group = group.0;
+        match notice {
+            Notice::TermJump { from, claimed, term } => {
+                observer.observe(Observed::TermJumped);
+                if let Some(more) = self.jumps.pass(now.0, LOGGED_EVERY_NS) {
+                    let from = format!("{:x}", from.0);
+                    let (claimed, term) = (claimed.0, term.0);
+                    tracing::warn!(
+                        group,
+                        from,
+                        claimed,
+                        term,
+                        more,
+                        "a member claims a term far ahead"
+                    );
+                }
+            }
+            Notice::LogTruncated { first } => {
+                tracing::info!(group, first = first.0, "the log's tail is replaced");
+            }
+            Notice::QuorumLost { term } => {
+                tracing::warn!(group, term = term.0, "stepped down: no majority answers");
+            }
+            Notice::DiskStalled { term } => {
+                tracing::warn!(group, term = term.0, "stepped down: the disk does not answer");
+            }
+            Notice::Faulted => {
+                tracing::warn!(group, "neither votes nor leads until it is repaired");
+            }
+            // The Raft side has lines of its own for these.
+            Notice::RoleChanged { .. } | Notice::AcknowledgedLost { .. } => {}
+            _ => tracing::warn!(group, ?notice, "raft"),
+        }
+    }
+
+    /// Tells what a member sent and not everybody could apply.
+    pub(crate) fn log_unreadable(
+        &mut self,
+        host: &Host,
+        now: Mono,
+        from: NodeId,
+        refusal: Unreadable,
+    ) {
+        let Unreadable { count, version } = refusal;
+        host.observer.observe(Observed::CommandsRefused(count));
+        let Some(more) = self.refusals.pass(now.0, LOGGED_EVERY_NS) else { return };
+        let from = format!("{:x}", from.0);
+        if let Some(version) = version {
+            let newest = host.config.command_versions.1;
+            let what =
+                "a member sent commands of a version that not all members can apply: not taken in";
+            tracing::warn!(from, count, version, newest, more, "{what}");
+        } else {
+            tracing::warn!(from, count, more, "a member sent what is no command: not taken in");
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! What happens before the sides begin: the disk is opened and checked, and becomes a process with its groups.
+//!
+//! 1. [`Opening::open`] opens the data directory and its log.
+//! 2. The state of each group is [opened](Opening::open_state), and whoever knows what it means makes a [`Replica`] of it, which is
+//!    [added](Opening::add).
+//! 3. [`Opening::start`] claims the directory, when log and states are durable, makes up for a crash in the middle of an install, and
+//!    recovers the node.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
+
+use parking_lot::Mutex;
+use quorate_node::{GroupConfig, GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig};
+use quorate_raft::{
+    EntryId, EntryKind, EntryMeta, EntryRange, GroupId, Index, Membership, SnapshotMeta, Term,
+};
+use quorate_storage::{Wal, WalConfig, wal::SyncObserver};
+
+use super::StartError;
+use crate::{
+    bugs::Bug,
+    datadir::{
+        DataDir, DataDirError, Identity, OpenState, PriorUse, SYSTEM_GROUP, force_new_cluster,
+        group_files, log_unopened, members_file, open_state_of,
+    },
+    env::{Env, Observed, Observer},
+    host::{Host, HostConfig, RaftInput, Replica, Replicas},
+    log::LogLoop,
+    peers::PeerAdmission,
+    queue::{BlockingQueue, Queue},
+    raft::RaftLoop,
+    requests::Stopwatches,
+    snapshot::SnapshotEnv,
+};
+
+/// A process whose data directory is open.
+pub struct Opening {
+    host: Arc<Host>,
+    directory: DataDir,
+    /// All other members are given up.
+    forces: bool,
+    log: Wal,
+    logs: BTreeMap<GroupId, GroupLog<EntryMeta>>,
+    groups: Vec<(Arc<Replica>, GroupStart)>,
+    random: Box<dyn FnMut() -> u64 + Send>,
+}
+
+impl std::fmt::Debug for Opening {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Opening").field("host", &self.host).finish_non_exhaustive()
+    }
+}
+
+impl Opening {
+    /// Opens the data directory of `config`. One that was used before is whose it says, whatever `identity` is; another one
+    /// becomes `identity`'s.
+    ///
+    /// # Errors
+    /// The directory is in use, damaged, or part of it is missing: which file, where.
+    pub fn open(
+        config: HostConfig,
+        identity: Identity,
+        mut wal: WalConfig,
+        env: Env,
+        observer: Arc<dyn Observer>,
+    ) -> Result<Self, StartError> {
+        let Env { vfs, clock, peers, jobs, turns, mut random } = env;
+        let mut directory = DataDir::open(&vfs, &config.data_dir, config.forces_new_cluster)?;
+        directory.complete_from(&identity)?;
+        let mut identity = directory.identity(identity);
+        if config.forces_new_cluster && identity.me.is_witness() {
+            return Err(StartError::ForcedWitness);
+        }
+        let forced = directory.forced_now(&mut random);
+        if let Some(cluster_id) = forced {
+            tracing::warn!(
+                cluster = format!("{cluster_id:x}"),
+                old_cluster = format!("{:x}", identity.cluster_id),
+                "a new cluster is made of this member alone: all others are given up"
+            );
+            identity.cluster_id = cluster_id;
+        }
+        let forces = forced.is_some();
+        let counted = Arc::clone(&observer);
+        let on_sync = SyncObserver::new(move |took| counted.observe(Observed::LogSynced(took)));
+        wal.on_sync = Some(on_sync);
+        let (log, logs) = Wal::open(Arc::clone(&vfs), &config.data_dir.join("wal"), wal)
+            .map_err(|error| log_unopened(error, &config.data_dir))?;
+        let is_known = |group| logs.contains_key(&group);
+        let removed = group_files::tidy(&*vfs, &config.data_dir, is_known)?;
+        let is_fresh = logs.is_empty() || directory.is_version_1();
+        let roster =
+            members_file::open(&*vfs, &config.data_dir, identity.me, is_fresh, &mut random)?;
+        let admits_any = config.makes(Bug::WipedReadmitted);
+        let admission =
+            PeerAdmission::new(Arc::clone(&vfs), config.data_dir.clone(), roster, admits_any);
+        let stopwatches = Arc::new(Stopwatches::new(identity.me, clock.clone()));
+        let snapshot_env = SnapshotEnv {
+            vfs: Arc::clone(&vfs),
+            clock: clock.clone(),
+            jobs: Arc::clone(&jobs),
+            peers: Arc::clone(&peers),
+            observer: Arc::clone(&observer),
+            chunk_bytes: config.snapshot_chunk_bytes,
+            bytes_per_second: config.snapshot_bytes_per_second,
+            transferring: Mutex::default(),
+            buffered_bytes: Arc::default(),
+            send_rate: Mutex::default(),
+            failed_transfers: Mutex::default(),
+        };
+        let host = Host {
+            config,
+            identity,
+            vfs,
+            clock,
+            jobs,
+            turns,
+            observer,
+            peers,
+            admission,
+            raft: Queue::default(),
+            threads: OnceLock::new(),
+            log: Arc::default(),
+            stopwatches,
+            blocking: BlockingQueue::default(),
+            replicas: Replicas::new(logs.keys().copied(), removed),
+            making: Mutex::default(),
+            snapshot_env,
+        };
+        let (host, groups) = (Arc::new(host), Vec::new());
+        Ok(Self { host, directory, forces, log, logs, groups, random })
+    }
+
+    /// What the groups share.
+    pub fn host(&self) -> &Arc<Host> {
+        &self.host
+    }
+
+    /// A number that nobody can guess, or one of a seed.
+    pub fn draw(&mut self) -> u64 {
+        (self.random)()
+    }
+
+    /// The groups that the log knows of.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.logs.keys().copied()
+    }
+
+    /// The members of a group that the log knows, as of the log's beginning.
+    pub fn membership(&self, group: GroupId) -> Option<&Membership> {
+        self.logs.get(&group)?.base.as_ref().map(|base| &base.membership)
+    }
+
+    /// Opens the state of a group that the log knows, or of the first, which is made if it is missing. That of any other is
+    /// [made](Host::make_state).
+    ///
+    /// # Errors
+    /// It is in use, or damaged; those of making one.
+    pub fn open_state(&self, group: GroupId) -> Result<OpenState, DataDirError> {
+        if group != SYSTEM_GROUP && !self.logs.contains_key(&group) {
+            return self.host.create_state(group);
+        }
+        let Host { vfs, config, identity, .. } = &*self.host;
+        let first = self.membership(group).cloned().unwrap_or_else(|| identity.membership());
+        open_state_of(vfs, &group_files::state(&config.data_dir, group), config.engine, Some(first))
+    }
+
+    /// One more group to start with, whose state has applied entries up to `applied`, and began with the snapshot `installed`.
+    pub fn add(
+        &mut self,
+        replica: &Arc<Replica>,
+        (applied, installed): (EntryId, Option<SnapshotMeta>),
+        config: GroupConfig,
+    ) {
+        let start = GroupStart {
+            group: replica.group,
+            log: GroupLog::default(),
+            memberships: Vec::new(),
+            applied,
+            installed,
+            first_membership: replica.first_membership.clone(),
+            config,
+        };
+        self.groups.push((Arc::clone(replica), start));
+    }
+
+    /// Makes it a process whose sides wait to be driven. `seed` drives the cores' random choices: another one at each start.
+    ///
+    /// # Errors
+    /// State and log of a group don't belong together; the disk failed.
+    pub fn start(
+        mut self,
+        config: NodeConfig,
+        seed: u64,
+    ) -> Result<(RaftLoop, LogLoop), StartError> {
+        self.claim()?;
+        let Self { host, mut directory, forces, mut log, mut logs, groups, .. } = self;
+        if forces {
+            directory.begin_forcing(host.identity.cluster_id)?;
+        }
+        let (mut starts, mut replicas) = (Vec::new(), BTreeMap::new());
+        for (replica, mut start) in groups {
+            start.log = logs.remove(&replica.group).unwrap_or_default();
+            let mut start = catch_up(&host, start, &mut log)?;
+            if forces {
+                force_new_cluster::make_sole_voter(host.identity.me, &mut start, &mut log)?;
+            }
+            remember_members(&replica, &start);
+            starts.push(start);
+            replicas.insert(replica.group, replica);
+        }
+        if !logs.is_empty() {
+            return Err(StartError::UnopenedGroups(logs.into_keys().collect()));
+        }
+        directory.settle()?;
+        log_start(&host, &starts);
+        let node = Node::recover(config, starts, host.clock.now(), seed)?;
+        for (group, replica) in &replicas {
+            replica.status.recovered(node.view(*group).map_or(Term(0), |view| view.term));
+            host.replicas.insert(replica);
+        }
+        host.report_command_version();
+        let raft = RaftLoop::new(Arc::clone(&host), node, log, replicas, seed);
+        Ok((raft, log_loop(host)))
+    }
+
+    /// Log and states are open and durable: the directory is this member's from now on.
+    fn claim(&mut self) -> Result<(), StartError> {
+        let Self { host, directory, logs, groups, .. } = self;
+        let mut has_entries = !logs.is_empty();
+        for (replica, start) in groups {
+            let applied = start.applied.index;
+            if applied.0 > 0 && !logs.contains_key(&replica.group) {
+                let state_dir = group_files::state(&host.config.data_dir, replica.group);
+                return Err(StartError::LogMissing { state_dir, applied });
+            }
+            has_entries |= applied.0 > 0;
+        }
+        let has_met = host.admission.has_met().then_some(PriorUse::Met);
+        let prior_use = if has_entries { Some(PriorUse::Entries) } else { has_met };
+        Ok(directory.claim(&host.identity, prior_use)?)
+    }
+}
+
+fn log_loop(host: Arc<Host>) -> LogLoop {
+    LogLoop {
+        queue: Arc::clone(&host.log),
+        clock: host.clock.clone(),
+        observer: Arc::clone(&host.observer),
+        stopwatches: Arc::clone(&host.stopwatches),
+        complete: Box::new(move |job| host.raft.put(RaftInput::LogDone(Box::new(job)))),
+    }
+}
+
+fn catch_up(host: &Host, mut start: GroupStart, log: &mut Wal) -> Result<GroupStart, StartError> {
+    if host.makes(Bug::InstallByIndex)
+        && let Some(term) = start.log.term_at(start.applied.index)
+    {
+        start.applied.term = term;
+    }
+    let installed = start.catch_up().map_err(|source| StartError::StateAndLogDiffer {
+        data_dir: host.config.data_dir.clone(),
+        source,
+    })?;
+    if let Some((hard_state, snapshot)) = installed {
+        tracing::info!(last = %snapshot.last, "the log goes on behind an installed snapshot");
+        let record = LogRecord::Install { group: start.group, hard_state, snapshot: &snapshot };
+        log.append(&[record]).map_err(DataDirError::log("note an installed snapshot"))?;
+        log.sync().map_err(DataDirError::log("note an installed snapshot"))?;
+    }
+    start.memberships = read_memberships(&start, log)?;
+    Ok(start)
+}
+
+/// The state that the group starts with has the members of its last entry. Those behind it are applied once more.
+fn remember_members(replica: &Replica, start: &GroupStart) {
+    let base = start.log.base();
+    let first = start.log.base.as_ref().map_or(&start.first_membership, |base| &base.membership);
+    replica.members.begin(base.index, first.clone());
+    let indices = (base.index.0 + 1..).map(Index);
+    let changes = indices.zip(&start.log.entries);
+    let changes = changes.filter(|(_, entry)| entry.kind == EntryKind::Membership);
+    for ((index, _), membership) in changes.zip(&start.memberships) {
+        let is_forgotten =
+            index == start.applied.index && replica.host.makes(Bug::LastMembershipForgotten);
+        if index <= start.applied.index && !is_forgotten {
+            replica.members.change(index, membership.clone());
+        }
+    }
+}
+
+/// What the entries hold that change the membership.
+fn read_memberships(start: &GroupStart, log: &mut Wal) -> Result<Vec<Membership>, StartError> {
+    let indices = (start.log.base().index.0 + 1..).map(Index);
+    let entries = indices.zip(&start.log.entries);
+    let changes = entries.filter(|(_, entry)| entry.kind == EntryKind::Membership);
+    let read = |(index, _)| {
+        let entries = log.read(start.group, EntryRange { first: index, last: index }, u64::MAX)?;
+        let membership = entries.first().and_then(|entry| Membership::from_bytes(&entry.payload));
+        membership
+            .ok_or_else(|| format!("entry {index} of group {} can't be read", start.group).into())
+    };
+    changes.map(read).collect::<Result<_, _>>().map_err(StartError::Membership)
+}
+
+fn log_start(host: &Host, starts: &[GroupStart]) {
+    let Host { identity, config, .. } = host;
+    let system = starts.iter().find(|start| start.group == SYSTEM_GROUP);
+    tracing::info!(
+        name = identity.members.get(&identity.me).map(|own| own.name.as_str()),
+        member = format!("{:x}", identity.me.0),
+        is_witness = identity.me.is_witness(),
+        cluster = format!("{:x}", identity.cluster_id),
+        members = system.map(|start| start.newest_membership().members().len()),
+        data_dir = %config.data_dir.display(),
+        groups = starts.len(),
+        log_entries = system.map_or(0, |start| start.log.entries.len()),
+        last = %system.map(|start| start.log.last()).unwrap_or_default(),
+        applied = %system.map(|start| start.applied).unwrap_or_default(),
+        "starting"
+    );
+}

@@ -1,0 +1,424 @@
+//! A snapshot on its way out: which chunks were read, sent and acknowledged.
+//!
+//! | Numbers | What |
+//! |---|---|
+//! | before `acked` | the receiver has them |
+//! | `acked..next` | under way; lost if there is silence, and sent again from what is kept |
+//! | `next..acked + kept` | read, and not sent yet, or not since the last silence |
+//!
+//! Behind the first chunk the receiver is asked which [pieces](quorate_storage::snapshot::Pieces) of the state it has, and they are left
+//! out of the others.
+//!
+//! Nothing here waits: the state is read by a job, to which [`Sender::lend`] lends the source and which brings it back with
+//! what it read. No chunk is read twice. Of each transfer at most [`WINDOW_BOUNDS`] chunks are in memory.
+
+use std::{collections::VecDeque, time::Duration};
+
+use anyhow::Context;
+use quorate_node::{Pace, PeerMessage, SnapshotOrder, SnapshotProgress};
+use quorate_raft::{Mono, SnapshotMeta};
+use quorate_storage::snapshot::{Chunk, Known, SnapshotError, SnapshotWriter, piece_bytes};
+
+use super::{GIVE_UP_AFTER, NewestState, Owner, head};
+use crate::env::{Activity, ActivityGuard, nanoseconds};
+
+/// How many chunks are under way at first.
+const WINDOW: u64 = 2;
+/// How few and how many they become, as the link carries them. So many are kept in memory, too.
+const WINDOW_BOUNDS: (u64, u64) = (1, 16);
+/// At least so long a silence means that what is under way was lost, and longer where round trips are.
+const RESEND_AFTER: Duration = Duration::from_secs(1);
+
+/// What is known of the receiver's state.
+#[derive(Debug)]
+enum BaseExchange {
+    /// It was not asked: the first chunk goes before that.
+    NotAsked,
+    /// The parts before this one have come.
+    Awaiting(u64, Known),
+    /// What it said is left out.
+    Complete,
+}
+
+/// One transfer under way.
+#[derive(Debug)]
+pub(crate) struct Sender {
+    pub(crate) order: SnapshotOrder,
+    pub(crate) snapshot: SnapshotMeta,
+    transfer: u64,
+    /// Where the next chunks come from: away while they are read, and gone after the last one.
+    source: Option<SnapshotWriter>,
+    /// What was read and is not acknowledged, oldest first: number `acked` and those behind it.
+    kept: VecDeque<Chunk>,
+    /// The receiver has everything before.
+    acked: u64,
+    base_exchange: BaseExchange,
+    /// How large pieces of the state are on average, in bytes.
+    piece_bytes: u32,
+    /// The next one to send.
+    next: u64,
+    /// Everything before was sent, at least once.
+    furthest: u64,
+    pace: Pace,
+    /// No chunk is read before: the process's [rate](crate::send_rate) is used up.
+    read_at: Mono,
+    /// When it was last heard of, or the first of what is under way was sent.
+    heard_at: Mono,
+    /// When it last got further.
+    progressed_at: Mono,
+    counted: ActivityGuard,
+}
+
+/// What became of a transfer.
+pub(crate) type Outcome = anyhow::Result<TransferState>;
+
+/// Whether a transfer goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransferState {
+    Active,
+    Done,
+}
+
+impl Sender {
+    /// A transfer of the newest state.
+    ///
+    /// # Errors
+    /// There is no random number, or that state is so old that nobody knows who the members were.
+    pub(crate) fn new(
+        replica: &impl Owner,
+        order: SnapshotOrder,
+        transfer: u64,
+    ) -> anyhow::Result<Self> {
+        let NewestState { view, mut tables, applied, held_bytes } = replica.state().newest();
+        if order.to.is_witness() {
+            tables = replica.state().witness_tables();
+        }
+        let membership = replica.membership_at(applied.index);
+        let membership = membership.context("who the members of that state were is forgotten")?;
+        let snapshot = SnapshotMeta { last: applied, membership };
+        let head = head(&snapshot, held_bytes);
+        let salt = replica.env().vfs.random()?;
+        let chunk_bytes = replica.env().chunk_bytes;
+        let source = SnapshotWriter::new(view, tables, head, (chunk_bytes, salt));
+        let now = replica.env().clock.now();
+        Ok(Self {
+            order,
+            snapshot,
+            transfer,
+            source: Some(source),
+            kept: VecDeque::new(),
+            acked: 0,
+            base_exchange: BaseExchange::NotAsked,
+            piece_bytes: piece_bytes(chunk_bytes, held_bytes),
+            next: 0,
+            furthest: 0,
+            pace: Pace::new(WINDOW, WINDOW_BOUNDS, nanoseconds(RESEND_AFTER)),
+            read_at: now,
+            heard_at: now,
+            progressed_at: now,
+            counted: ActivityGuard::begin(
+                Activity::Sending(order.to),
+                &replica.env().observer,
+                &replica.env().clock,
+            ),
+        })
+    }
+
+    /// Lends what the next chunks are to be read from, if some are lacking and due, and nobody reads.
+    pub(crate) fn lend(&mut self, now: Mono) -> Option<SnapshotWriter> {
+        let is_lacking = (self.kept.len() as u64) < self.window();
+        self.source.take_if(|_| is_lacking && self.read_at <= now)
+    }
+
+    /// Takes what was read, with what it was read from.
+    pub(crate) fn take_read(
+        &mut self,
+        replica: &impl Owner,
+        source: SnapshotWriter,
+        read: Result<Option<Chunk>, SnapshotError>,
+    ) -> Outcome {
+        let Some(chunk) = read? else { return Ok(TransferState::Active) };
+        if !chunk.last {
+            self.source = Some(source);
+        }
+        let env = replica.env();
+        let (now, rate) = (env.clock.now(), env.bytes_per_second);
+        self.read_at = env.send_rate.lock().charge(now, chunk.bytes.len(), rate);
+        self.kept.push_back(chunk);
+        self.send_window(replica);
+        Ok(TransferState::Active)
+    }
+
+    /// The receiver says how far it is.
+    pub(crate) fn take_ack(&mut self, replica: &impl Owner, progress: SnapshotProgress) -> Outcome {
+        self.heard_at = replica.env().clock.now();
+        match progress {
+            SnapshotProgress::Done => {
+                self.counted.done();
+                return Ok(TransferState::Done);
+            }
+            SnapshotProgress::Refused => anyhow::bail!("the receiver refused it"),
+            // It was sent a later chunk, so it had the first one when that was sent: this is no answer that was overtaken.
+            SnapshotProgress::Expect(0) => anyhow::bail!("the receiver has lost what it had"),
+            // Nobody has what was not sent.
+            SnapshotProgress::Expect(next) if next > self.acked && next <= self.furthest => {
+                (self.acked..next).for_each(|_| drop(self.kept.pop_front()));
+                self.acked = next;
+                self.next = self.next.max(next);
+                self.pace.acked(self.heard_at, next);
+                self.progressed_at = self.heard_at;
+                if matches!(self.base_exchange, BaseExchange::NotAsked) {
+                    self.base_exchange = BaseExchange::Awaiting(0, Known::default());
+                }
+            }
+            SnapshotProgress::Expect(_) => {}
+        }
+        self.send_window(replica);
+        Ok(TransferState::Active)
+    }
+
+    /// The receiver says what it has: names of pieces, and whether they are the last.
+    pub(crate) fn take_names(
+        &mut self,
+        replica: &impl Owner,
+        part: u64,
+        (names, is_last): (&[u8], bool),
+    ) {
+        if let BaseExchange::Awaiting(wanted, known) = &mut self.base_exchange
+            && *wanted == part
+        {
+            self.heard_at = replica.env().clock.now();
+            self.progressed_at = self.heard_at;
+            *wanted += 1;
+            // Whoever says nothing, and does not end, would keep the state here for ever.
+            let goes_on = known.add(names) && !is_last && !names.is_empty();
+            if !goes_on {
+                let known = std::mem::take(known);
+                self.base_exchange = BaseExchange::Complete;
+                if let Some(source) = &mut self.source {
+                    source.leave_out(known, self.piece_bytes);
+                }
+            }
+            self.send_window(replica);
+        }
+    }
+
+    /// After a silence, what is under way is sent again.
+    pub(crate) fn tick(&mut self, replica: &impl Owner) -> Outcome {
+        let now = replica.env().clock.now();
+        let lasted = now.since(self.progressed_at);
+        anyhow::ensure!(lasted < nanoseconds(GIVE_UP_AFTER), "there is no progress");
+        if now.since(self.heard_at) < self.pace.wait_ns() {
+            return Ok(TransferState::Active);
+        }
+        self.heard_at = now;
+        if self.next > self.acked {
+            self.pace.lost();
+            self.next = self.acked;
+        }
+        self.send_window(replica);
+        Ok(TransferState::Active)
+    }
+
+    /// How many chunks may be under way. The first one goes alone: whoever is sent another one and knows of no transfer has
+    /// started again since, and can say so at once. The next ones leave out what the receiver has, once it has said so.
+    fn window(&self) -> u64 {
+        match self.base_exchange {
+            BaseExchange::NotAsked => 1,
+            BaseExchange::Awaiting(..) => 0,
+            BaseExchange::Complete => self.pace.window(),
+        }
+    }
+
+    /// Sends what is read and may be under way.
+    fn send_window(&mut self, replica: &impl Owner) {
+        let now = replica.env().clock.now();
+        if let BaseExchange::Awaiting(part, _) = self.base_exchange {
+            let (group, transfer, piece_bytes) =
+                (self.order.group, self.transfer, self.piece_bytes);
+            let ask = PeerMessage::SnapshotAsk { group, transfer, part, piece_bytes };
+            // If it gets lost, it is sent again after a silence.
+            replica.env().peers.send(self.order.to, ask);
+        }
+        while self.next < self.acked + self.window() {
+            let nth = usize::try_from(self.next - self.acked).unwrap_or(usize::MAX);
+            let Some(chunk) = self.kept.get(nth) else { break };
+            if !replica.env().peers.send(self.order.to, self.message(chunk)) {
+                break;
+            }
+            if self.next == self.acked {
+                self.heard_at = now;
+            }
+            self.next += 1;
+            if self.next > self.furthest {
+                self.furthest = self.next;
+                self.pace.sent(now, self.furthest);
+            }
+        }
+    }
+
+    fn message(&self, chunk: &Chunk) -> PeerMessage {
+        PeerMessage::SnapshotChunk {
+            group: self.order.group,
+            term: self.order.term,
+            transfer: self.transfer,
+            snapshot: self.snapshot.clone(),
+            number: chunk.sequence,
+            last: chunk.last,
+            data: chunk.bytes.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    };
+
+    use bytes::Bytes;
+    use quorate_engine::{Direction, Error, KeyBounds, Table, View, Visitor};
+    use quorate_raft::{NodeId, Term};
+    use quorate_storage::snapshot::SnapshotHead;
+
+    use super::*;
+    use crate::{
+        Replica,
+        snapshot::Snapshots,
+        testing::{self, Process, TWO},
+    };
+
+    const TRANSFER: u64 = 7;
+
+    /// A state that counts how often it is read, and looks who waits meanwhile.
+    #[derive(Debug)]
+    struct Watched {
+        view: Arc<dyn View>,
+        replica: Arc<Replica>,
+        scans: AtomicU64,
+        keeps_waiting: AtomicBool,
+    }
+
+    impl View for Watched {
+        fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
+            self.view.get(table, key)
+        }
+
+        fn scan(
+            &self,
+            table: Table,
+            range: KeyBounds<'_>,
+            direction: Direction,
+            visit: &mut Visitor<'_>,
+        ) -> Result<(), Error> {
+            self.scans.fetch_add(1, SeqCst);
+            self.keeps_waiting.fetch_or(self.replica.snapshots.are_busy(), SeqCst);
+            self.view.scan(table, range, direction, visit)
+        }
+    }
+
+    fn watched(replica: &Arc<Replica>) -> Arc<Watched> {
+        let (view, replica) = (testing::state(), Arc::clone(replica));
+        let (scans, keeps_waiting) = (AtomicU64::new(0), AtomicBool::new(false));
+        Arc::new(Watched { view, replica, scans, keeps_waiting })
+    }
+
+    fn source(view: &Arc<Watched>) -> SnapshotWriter {
+        SnapshotWriter::new(
+            Arc::clone(view) as _,
+            vec![testing::TABLE],
+            SnapshotHead::default(),
+            (500, 3),
+        )
+    }
+
+    /// Begins a transfer to another member.
+    fn begin(replica: &Arc<Replica>, to: NodeId, view: &Arc<Watched>) {
+        let order = SnapshotOrder { group: replica.group, to, term: Term(1) };
+        let mut sending = Sender::new(&**replica, order, TRANSFER).unwrap();
+        sending.source = Some(source(view));
+        assert!(replica.snapshots.push(TRANSFER, sending));
+        Snapshots::go_on(replica, TRANSFER, |_| Ok(TransferState::Active));
+    }
+
+    /// The chunks that are on the wire now.
+    fn arrived(process: &Process) -> Vec<(u64, Bytes)> {
+        let chunk = |(_, message)| {
+            let PeerMessage::SnapshotChunk { number, data, .. } = message else { return None };
+            Some((number, data))
+        };
+        process.sent().into_iter().filter_map(chunk).collect()
+    }
+
+    #[test]
+    fn a_transfer_waits_while_others_have_used_up_the_rate() {
+        let process = Process::new();
+        let replica = &process.replica;
+        replica.host.snapshot_env.send_rate.lock().charge(replica.host.clock.now(), 1, 1);
+        begin(replica, TWO, &watched(replica));
+        process.env.jobs.begin();
+        assert_eq!(arrived(&process).len(), 1);
+        Snapshots::take_ack(replica, TWO, TRANSFER, SnapshotProgress::Expect(1));
+        Snapshots::take_names(replica, (TWO, TRANSFER), 0, (&[], true));
+        for goes_on in [false, true] {
+            process.pass(Duration::from_millis(500));
+            Snapshots::tick(replica);
+            process.env.jobs.begin();
+            assert_eq!(!arrived(&process).is_empty(), goes_on);
+        }
+    }
+
+    /// A lost chunk once had the whole state read again from its beginning, with the transfers locked: every acknowledgement
+    /// waited, and with it the votes and heartbeats behind it on the urgent lane.
+    #[test]
+    fn lost_chunks_are_sent_again_unread_and_nobody_waits_for_the_state() {
+        let process = Process::new();
+        let (replica, to) = (&process.replica, TWO);
+        let mut plain = Vec::new();
+        let alone = watched(replica);
+        let mut reading = source(&alone);
+        while let Some(chunk) = reading.next_chunk().unwrap() {
+            if plain.is_empty() {
+                reading.leave_out(Known::default(), piece_bytes(500, 0));
+            }
+            plain.push((chunk.sequence, chunk.bytes));
+        }
+        let view = watched(replica);
+        process.sent();
+        begin(replica, to, &view);
+        assert_eq!(view.scans.load(SeqCst), 0, "a job reads");
+        process.env.jobs.begin();
+        let (mut received, mut losses) = (Vec::new(), 0);
+        for _ in 0..1_000 {
+            if received.len() == plain.len() {
+                break;
+            }
+            let mut chunks = arrived(&process);
+            assert!(chunks.len() as u64 <= WINDOW_BOUNDS.1);
+            if losses < 5 && chunks.len() > 3 {
+                // The first gets through, or none at all; then nothing is heard.
+                losses += 1;
+                chunks.truncate(losses % 2);
+                process.pass(Duration::from_secs(30));
+                let scans = view.scans.load(SeqCst);
+                Snapshots::tick(replica);
+                process.env.jobs.begin();
+                assert_eq!(view.scans.load(SeqCst), scans, "what is sent again was kept");
+            }
+            for (number, data) in chunks.drain(..) {
+                if number == received.len() as u64 {
+                    received.push((number, data));
+                }
+                let progress = SnapshotProgress::Expect(received.len() as u64);
+                Snapshots::take_ack(replica, to, TRANSFER, progress);
+                // It is asked behind the first one, and has nothing.
+                Snapshots::take_names(replica, (to, TRANSFER), 0, (&[], true));
+            }
+            process.env.jobs.begin();
+        }
+        assert_eq!((received, losses), (plain, 5));
+        assert_eq!(view.scans.load(SeqCst), alone.scans.load(SeqCst), "each chunk is read once");
+        assert!(!view.keeps_waiting.load(SeqCst), "nobody waited while it was read");
+    }
+}

@@ -1,0 +1,580 @@
+//! All transfers of one group: routes snapshot messages, runs the jobs, and reports to the node.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use anyhow::Context;
+use parking_lot::Mutex;
+use quorate_node::{NodeEvent, PeerMessage, SnapshotOrder, SnapshotProgress};
+use quorate_raft::{Mono, NodeId, SnapshotMeta};
+use quorate_storage::{StateDir, snapshot::SnapshotWriter};
+
+use super::{
+    Owner,
+    backoff::Backoff,
+    buffered_chunk::BufferedChunk,
+    receiver::{BaseQuery, ReceivedChunk, ReceivedSnapshot, Receiver},
+    sender::{Outcome, Sender, TransferState},
+};
+use crate::{bugs::Bug, env::LOGGED_EVERY_NS, queue::BlockingQueue};
+
+/// How many chunks wait to be written: as many as a sender has under way.
+const ARRIVED_MAX: usize = 16;
+/// How much of them waits in all groups, in bytes. Of each group one chunk always may.
+const ARRIVED_BYTES_MAX: u64 = 64 << 20;
+
+/// The transfers of a group on this process, in both directions.
+#[derive(Debug)]
+pub(crate) struct Snapshots {
+    /// The directory of the state; `None` once the process has let go of it.
+    dir: Mutex<Option<Arc<StateDir>>>,
+    transfers: AtomicU64,
+    outgoing: Mutex<BTreeMap<u64, Sender>>,
+    backoff: Mutex<Backoff>,
+    /// Chunks that came and are not written yet. Those that find no room are lost, as on the way.
+    arrived: BlockingQueue,
+    incoming: Mutex<Receiver>,
+    /// The state here is damaged, and what comes takes its place.
+    is_healing: AtomicBool,
+    /// What is ready and the node does not want. Never locked while the disk is used, as `incoming` is.
+    unwanted: Mutex<Option<SnapshotMeta>>,
+}
+
+impl Snapshots {
+    /// `first_transfer` is drawn at random: numbers of an earlier run mean nothing here.
+    pub(crate) fn new(dir: StateDir, first_transfer: u64) -> Self {
+        Self {
+            dir: Mutex::new(Some(Arc::new(dir))),
+            transfers: AtomicU64::new(first_transfer),
+            outgoing: Mutex::default(),
+            backoff: Mutex::default(),
+            arrived: BlockingQueue::new("receive", ARRIVED_MAX),
+            incoming: Mutex::default(),
+            is_healing: AtomicBool::new(false),
+            unwanted: Mutex::default(),
+        }
+    }
+
+    /// The directory of the state.
+    ///
+    /// # Errors
+    /// The process has let go of it.
+    pub(crate) fn dir(&self) -> anyhow::Result<Arc<StateDir>> {
+        self.dir.lock().clone().context("the process has ended")
+    }
+
+    /// Nothing is sent or received any more, and another process may have the directory.
+    pub(crate) fn close(&self) {
+        drop(self.dir.lock().take());
+        drop(std::mem::take(&mut *self.outgoing.lock()));
+        drop(std::mem::take(&mut *self.incoming.lock()));
+    }
+
+    /// How many are in flight to others.
+    pub(crate) fn sending(&self) -> usize {
+        self.outgoing.lock().len()
+    }
+
+    /// Whether there is nothing to look after. Waits for nobody.
+    pub(crate) fn are_over(&self) -> bool {
+        let nothing_comes =
+            || self.incoming.try_lock().is_some_and(|it| matches!(&*it, Receiver::Nothing));
+        let nothing_waits = || self.unwanted.lock().is_none() && !self.backoff.lock().have_orders();
+        self.outgoing.lock().is_empty() && nothing_waits() && nothing_comes()
+    }
+
+    /// Whether the transfers to others are looked at by somebody at this moment.
+    #[cfg(test)]
+    pub(crate) fn are_busy(&self) -> bool {
+        self.outgoing.is_locked()
+    }
+
+    /// Whether one comes in, or is here and not installed. Waits for nobody: where it is being written, there is one.
+    pub(crate) fn is_receiving(&self) -> bool {
+        self.incoming.try_lock().is_none_or(|incoming| !matches!(&*incoming, Receiver::Nothing))
+    }
+
+    /// Sends a snapshot of the newest state; the node hears how it went, in a [pause](Pauses) at its end.
+    pub(crate) fn send(replica: &Arc<impl Owner>, order: SnapshotOrder) {
+        let now = replica.env().clock.now();
+        if !replica.snapshots().backoff.lock().pass(now, order.to) {
+            return note_transfer(replica);
+        }
+        let behind = Arc::clone(replica);
+        if let Err(error) =
+            replica.env().jobs.run("snapshot", Box::new(move || begin(&behind, order)))
+        {
+            fail(replica, order.to, &error.into());
+        }
+    }
+
+    /// A transfer is under way from now on, and no earlier one to its receiver: the node has forgotten the order of that one, and
+    /// would take how it ended for the end of this one. So nobody is told. Orders of several terms may begin in any order; says
+    /// whether this one is the newest.
+    pub(crate) fn push(&self, transfer: u64, sender: Sender) -> bool {
+        let mut outgoing = self.outgoing.lock();
+        let SnapshotOrder { to, term, .. } = sender.order;
+        let mut others = outgoing.values().map(|other| &other.order);
+        if others.any(|other| other.to == to && other.term > term) {
+            return false;
+        }
+        outgoing.retain(|_, other| other.order.to != to);
+        outgoing.insert(transfer, sender);
+        true
+    }
+
+    /// A receiver tells how far it is. Waits for nothing.
+    pub(crate) fn take_ack(
+        replica: &Arc<impl Owner>,
+        from: NodeId,
+        transfer: u64,
+        progress: SnapshotProgress,
+    ) {
+        Self::go_on(replica, transfer, |sender| {
+            if sender.order.to == from {
+                sender.take_ack(&**replica, progress)
+            } else {
+                Ok(TransferState::Active)
+            }
+        });
+    }
+
+    /// A receiver names pieces of the state that it has. Waits for nothing.
+    pub(crate) fn take_names(
+        replica: &Arc<impl Owner>,
+        (from, transfer): (NodeId, u64),
+        part: u64,
+        names: (&[u8], bool),
+    ) {
+        Self::go_on(replica, transfer, |sender| {
+            if sender.order.to == from {
+                sender.take_names(&**replica, part, names);
+            }
+            Ok(TransferState::Active)
+        });
+    }
+
+    /// A sender asks what is here of its snapshot's state: a job reads that, behind the chunks that came before.
+    pub(crate) fn take_ask(replica: &Arc<impl Owner>, ask: BaseQuery) {
+        let receiver = Arc::downgrade(replica);
+        let answer = move |has_room: bool| {
+            if let Some(replica) = receiver.upgrade().filter(|_| has_room) {
+                let answer = replica.snapshots().incoming.lock().answer_query(&*replica, &ask);
+                if let Some(answer) = answer {
+                    replica.env().peers.send(ask.from, answer);
+                }
+            }
+        };
+        replica.snapshots().arrived.put(&*replica.env().jobs, Box::new(answer));
+    }
+
+    /// Looks after the transfers under way.
+    pub(crate) fn tick(replica: &Arc<impl Owner>) {
+        if replica.snapshots().unwanted.lock().is_some() {
+            Self::remove_in_job(replica);
+        }
+        if replica.snapshots().is_silent(replica.env().clock.now()) {
+            Self::give_up_in_job(replica);
+        }
+        let due = replica.snapshots().backoff.lock().take_due(replica.env().clock.now());
+        for to in due {
+            report_sent(replica, to, None);
+        }
+        let transfers: Vec<u64> = replica.snapshots().outgoing.lock().keys().copied().collect();
+        for transfer in transfers {
+            Self::go_on(replica, transfer, |sender| sender.tick(&**replica));
+        }
+    }
+
+    /// Goes on with a transfer, and has a job read what it lacks.
+    pub(crate) fn go_on(
+        replica: &Arc<impl Owner>,
+        transfer: u64,
+        act: impl FnOnce(&mut Sender) -> Outcome,
+    ) {
+        let Some(source) = Self::step(replica, transfer, act) else { return };
+        if replica.makes(Bug::ChunksReadAtOnce) {
+            return read_ahead(replica, transfer, source);
+        }
+        let behind = Arc::clone(replica);
+        let job = move || read_ahead(&behind, transfer, source);
+        if let Err(error) = replica.env().jobs.run("chunks", Box::new(job)) {
+            Self::step(replica, transfer, |_| Err(error.into()));
+        }
+    }
+
+    /// Goes on with a transfer, if it is still there. Nobody else does meanwhile, so this waits for nothing. What is answered is
+    /// to be read from, and then given back.
+    fn step(
+        replica: &Arc<impl Owner>,
+        transfer: u64,
+        act: impl FnOnce(&mut Sender) -> Outcome,
+    ) -> Option<SnapshotWriter> {
+        let mut outgoing = replica.snapshots().outgoing.lock();
+        let sender = outgoing.get_mut(&transfer)?;
+        let outcome = act(sender);
+        let (to, snapshot) = (sender.order.to, sender.snapshot.clone());
+        match outcome {
+            Ok(TransferState::Active) => return sender.lend(replica.env().clock.now()),
+            Ok(TransferState::Done) => {
+                tracing::info!(to = format!("{:x}", to.0), last = %snapshot.last, "sent database snapshot");
+                replica.snapshots().backoff.lock().sent(to);
+                report_sent(replica, to, Some(snapshot));
+            }
+            Err(error) => fail(replica, to, &error),
+        }
+        let ended = outgoing.remove(&transfer);
+        drop(outgoing);
+        // The state that it held is let go without the lock.
+        drop(ended);
+        None
+    }
+
+    /// A chunk came: a job writes it. Where much waits in all groups, those that have nothing else waiting go on.
+    pub(crate) fn take_chunk(replica: &Arc<impl Owner>, chunk: ReceivedChunk) {
+        let arrived = &replica.snapshots().arrived;
+        let waiting = BufferedChunk::count(&replica.env().buffered_bytes, chunk.data.len());
+        if waiting.all_bytes() > ARRIVED_BYTES_MAX && arrived.len() > 0 {
+            return;
+        }
+        // What waits does not keep the group.
+        let receiver = Arc::downgrade(replica);
+        let write = move |has_room: bool| {
+            let _waiting = waiting;
+            if let Some(replica) = receiver.upgrade().filter(|_| has_room) {
+                Self::write_chunk(&replica, &chunk);
+            }
+        };
+        arrived.put(&*replica.env().jobs, Box::new(write));
+    }
+
+    fn write_chunk(replica: &Arc<impl Owner>, chunk: &ReceivedChunk) {
+        let (from, transfer) = (chunk.from, chunk.transfer);
+        let accepted = replica.snapshots().incoming.lock().accept(&**replica, chunk);
+        let accepted = accepted.unwrap_or_else(|error| {
+            log_failure(replica, from, &error, "a snapshot can't be received");
+            Some(SnapshotProgress::Refused)
+        });
+        let Some(progress) = accepted else { return };
+        note_transfer(replica);
+        if progress == SnapshotProgress::Done {
+            let (term, snapshot) = (chunk.term, chunk.snapshot.clone());
+            tracing::info!(from = format!("{:x}", from.0), last = %snapshot.last, "received a snapshot");
+            let event =
+                NodeEvent::SnapshotReceived { group: replica.group(), from, term, snapshot };
+            replica.report(event);
+        }
+        replica
+            .env()
+            .peers
+            .send(from, PeerMessage::SnapshotAck { group: replica.group(), transfer, progress });
+    }
+
+    /// The node doesn't want this one, which is ready. Others wait until it is removed, and nobody here does.
+    pub(crate) fn discard(replica: &Arc<impl Owner>, unwanted: SnapshotMeta) {
+        *replica.snapshots().unwanted.lock() = Some(unwanted);
+        note_transfer(replica);
+        Self::remove_in_job(replica);
+    }
+
+    fn remove_in_job(replica: &Arc<impl Owner>) {
+        let behind = Arc::clone(replica);
+        let remove = move || behind.snapshots().remove_unwanted(&behind);
+        if let Err(error) = replica.env().jobs.run("discard", Box::new(remove)) {
+            tracing::warn!(%error, "a snapshot that nobody wants is removed a little later");
+        }
+    }
+
+    /// Removes what is not wanted, if it is still there.
+    fn remove_unwanted(&self, replica: &Arc<impl Owner>) {
+        let Some(unwanted) = self.unwanted.lock().take() else { return };
+        let mut incoming = self.incoming.lock();
+        if !matches!(&*incoming, Receiver::Ready { snapshot, .. } if *snapshot == unwanted) {
+            return;
+        }
+        if replica.makes(Bug::UnwantedKept) {
+            *incoming = Receiver::Nothing;
+        }
+        incoming.discard();
+    }
+
+    /// Whether the sender has said nothing for so long that it has given up, or is gone. While a chunk is being written, which
+    /// may take as long as the disk does, it is not silent.
+    fn is_silent(&self, now: Mono) -> bool {
+        self.incoming.try_lock().is_some_and(|incoming| incoming.is_silent(now))
+    }
+
+    /// Gives up what a silent sender sent.
+    fn give_up_in_job(replica: &Arc<impl Owner>) {
+        let behind = Arc::clone(replica);
+        let give_up = move || {
+            let mut incoming = behind.snapshots().incoming.lock();
+            if incoming.is_silent(behind.env().clock.now()) {
+                incoming.discard();
+                if behind.snapshots().is_healing() {
+                    let why = "the state is damaged, and what was to replace it did not come";
+                    behind.fail_process(anyhow::Error::msg(why));
+                }
+            }
+        };
+        if let Err(error) = replica.env().jobs.run("discard", Box::new(give_up)) {
+            tracing::warn!(%error, "a snapshot that nobody sends any more is removed a little later");
+        }
+    }
+
+    /// Takes the snapshot that the node wants installed. Others wait until [`Snapshots::installed`].
+    ///
+    /// # Errors
+    /// It is not there: a mistake of ours.
+    pub(crate) fn take_ready(&self, wanted: &SnapshotMeta) -> anyhow::Result<ReceivedSnapshot> {
+        let found = std::mem::replace(&mut *self.incoming.lock(), Receiver::Installing);
+        if let Receiver::Ready { snapshot, arrived } = found
+            && snapshot == *wanted
+        {
+            return Ok(arrived);
+        }
+        anyhow::bail!("snapshot {} is to be installed, but it is not there", wanted.last)
+    }
+
+    /// The state here is damaged. If what comes does not arrive, the process ends for it.
+    pub(crate) fn note_damage(&self) {
+        self.is_healing.store(true, Relaxed);
+    }
+
+    /// Whether the state here is damaged, and about to be replaced.
+    pub(crate) fn is_healing(&self) -> bool {
+        self.is_healing.load(Relaxed)
+    }
+
+    /// The file that was taken is not needed any more.
+    pub(crate) fn installed(&self) {
+        self.is_healing.store(false, Relaxed);
+        *self.incoming.lock() = Receiver::Nothing;
+    }
+}
+
+fn begin(replica: &Arc<impl Owner>, order: SnapshotOrder) {
+    let transfer = replica.snapshots().transfers.fetch_add(1, Relaxed);
+    let to = format!("{:x}", order.to.0);
+    let sender = match Sender::new(&**replica, order, transfer) {
+        Ok(sender) => sender,
+        Err(error) => return fail(replica, order.to, &error),
+    };
+    let last = sender.snapshot.last;
+    if replica.snapshots().push(transfer, sender) {
+        note_transfer(replica);
+        tracing::info!(to, %last, "sending a snapshot");
+        if let Some(source) = Snapshots::step(replica, transfer, |_| Ok(TransferState::Active)) {
+            read_ahead(replica, transfer, source);
+        }
+    }
+}
+
+/// Reads chunks for as long as the transfer lacks some, and no lock is held meanwhile. A transfer that has ended takes no more:
+/// the state is let go then.
+fn read_ahead(replica: &Arc<impl Owner>, transfer: u64, source: SnapshotWriter) {
+    let mut next = Some(source);
+    while let Some(mut source) = next {
+        let read = source.next_chunk();
+        next =
+            Snapshots::step(replica, transfer, |sender| sender.take_read(&**replica, source, read));
+    }
+}
+
+/// A transfer has ended, and its receiver lacks the snapshot.
+fn fail(replica: &Arc<impl Owner>, to: NodeId, error: &anyhow::Error) {
+    log_failure(replica, to, error, "a snapshot was not sent");
+    replica.snapshots().backoff.lock().failed(replica.env().clock.now(), to);
+    report_sent(replica, to, None);
+}
+
+/// One line a second, however many groups and members fail, with the number of those that were left out.
+fn log_failure(replica: &Arc<impl Owner>, peer: NodeId, error: &anyhow::Error, what: &str) {
+    let now = replica.env().clock.now();
+    let passed = replica.env().failed_transfers.lock().pass(now.0, LOGGED_EVERY_NS);
+    let Some(more) = passed else { return };
+    let (group, peer) = (replica.group().0, format!("{:x}", peer.0));
+    tracing::warn!(group, peer, error = format!("{error:#}"), more, "{what}");
+}
+
+/// There is something to look after.
+fn note_transfer(replica: &Arc<impl Owner>) {
+    replica.env().transferring.lock().insert(replica.group());
+}
+
+fn report_sent(replica: &Arc<impl Owner>, to: NodeId, snapshot: Option<SnapshotMeta>) {
+    let event = NodeEvent::SnapshotSent { group: replica.group(), to, snapshot };
+    replica.report(event);
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_raft::{EntryId, Index, Term};
+    use quorate_storage::snapshot::SnapshotWriter;
+
+    use super::*;
+    use crate::{
+        Replica, SYSTEM_GROUP,
+        snapshot::{GIVE_UP_AFTER, head},
+        testing::{self, Process, TWO},
+    };
+
+    fn order(to: NodeId, term: u64) -> SnapshotOrder {
+        SnapshotOrder { group: SYSTEM_GROUP, to, term: Term(term) }
+    }
+
+    fn in_flight(replica: &Replica) -> Vec<(NodeId, u64)> {
+        let outgoing = replica.snapshots.outgoing.lock();
+        outgoing.values().map(|sender| (sender.order.to, sender.order.term.0)).collect()
+    }
+
+    /// A leader that lost and won an election went on with what it had sent before: the receiver refused it, and the node took
+    /// that for the end of the one it had ordered since.
+    #[test]
+    fn a_new_transfer_takes_the_place_of_an_older_one_and_is_not_ended_with_it() {
+        let process = Process::new();
+        let replica = &process.replica;
+        begin(replica, order(TWO, 1));
+        begin(replica, order(NodeId(3), 1));
+        let older = *replica.snapshots.outgoing.lock().keys().next().unwrap();
+        begin(replica, order(TWO, 3));
+        assert_eq!(in_flight(replica), [(NodeId(3), 1), (TWO, 3)]);
+        begin(replica, order(TWO, 2));
+        assert_eq!(in_flight(replica), [(NodeId(3), 1), (TWO, 3)], "of an earlier term");
+        let told = replica.host.raft.len();
+        Snapshots::take_ack(replica, TWO, older, SnapshotProgress::Refused);
+        assert_eq!(replica.host.raft.len(), told, "nobody ordered it any more");
+        let newer = *replica.snapshots.outgoing.lock().keys().last().unwrap();
+        Snapshots::take_ack(replica, TWO, newer, SnapshotProgress::Refused);
+        assert_eq!((in_flight(replica), replica.host.raft.len()), (vec![(NodeId(3), 1)], told + 1));
+    }
+
+    /// The first chunk of a transfer by the leader, of as many bytes.
+    fn first_chunk(replica: &Replica, transfer: u64, bytes: usize) -> ReceivedChunk {
+        let last = EntryId { term: Term(1), index: Index(9) };
+        let membership = replica.members.at(last.index).unwrap();
+        let snapshot = SnapshotMeta { last, membership };
+        let head = head(&snapshot, 20_000);
+        let mut writer =
+            SnapshotWriter::new(testing::state(), vec![testing::TABLE], head, (bytes, 7));
+        let change = quorate_node::RoleChange {
+            group: SYSTEM_GROUP,
+            role: quorate_raft::Role::Follower,
+            term: Term(1),
+            leader: Some(TWO),
+        };
+        replica.status.set_role(Mono(1), &change);
+        ReceivedChunk {
+            from: TWO,
+            term: Term(1),
+            transfer,
+            snapshot,
+            number: 0,
+            data: writer.next_chunk().unwrap().unwrap().bytes,
+        }
+    }
+
+    fn incoming_file(process: &Process) -> Option<(std::path::PathBuf, u64)> {
+        let mut files = process.vfs.files().into_iter();
+        files.find(|(path, _)| path.ends_with("snapshot.incoming"))
+    }
+
+    /// The next transfer once began the file anew that was being installed, and the member ended: "the file ends inside a chunk".
+    #[test]
+    fn a_file_that_is_being_installed_is_left_alone() {
+        let process = Process::new();
+        let replica = &process.replica;
+        let whole = first_chunk(replica, 5, 1 << 20);
+        Snapshots::write_chunk(replica, &whole);
+        let before = incoming_file(&process);
+        let _taken = replica.snapshots.take_ready(&whole.snapshot).unwrap();
+        Snapshots::write_chunk(replica, &first_chunk(replica, 6, 16));
+        assert_eq!(incoming_file(&process), before);
+        replica.snapshots.installed();
+        Snapshots::write_chunk(replica, &first_chunk(replica, 7, 16));
+        assert_ne!(incoming_file(&process), before, "the next one is welcome");
+    }
+
+    /// The Raft side once removed it itself, however long the disk took.
+    #[test]
+    fn a_snapshot_that_nobody_wants_is_removed_beside() {
+        let process = Process::new();
+        let replica = &process.replica;
+        let whole = first_chunk(replica, 5, 1 << 20);
+        Snapshots::write_chunk(replica, &whole);
+        let calls = process.vfs.counts();
+        Snapshots::discard(replica, whole.snapshot);
+        assert_eq!(process.vfs.counts(), calls);
+        let is_there = || incoming_file(&process).is_some();
+        assert!(replica.receives_snapshot() && is_there(), "others wait until it is gone");
+        process.env.jobs.begin();
+        assert!(!replica.receives_snapshot() && !is_there());
+    }
+
+    /// The thread that reads a member's entries once wrote them, and made the whole file durable at the end.
+    #[test]
+    fn nobody_waits_for_a_chunk_to_be_written() {
+        let process = Process::new();
+        let replica = &process.replica;
+        let ReceivedChunk { from, term, transfer, snapshot, number, data } =
+            first_chunk(replica, 5, 1 << 20);
+        let message = PeerMessage::SnapshotChunk {
+            group: SYSTEM_GROUP,
+            term,
+            transfer,
+            snapshot,
+            number,
+            last: true,
+            data,
+        };
+        let calls = process.vfs.counts();
+        let PeerMessage::SnapshotChunk { data, .. } = &message else { unreachable!() };
+        let message_bytes = data.len();
+        for _ in 0..2 * ARRIVED_MAX {
+            replica.host.take_peer_message(from, message.clone());
+        }
+        assert_eq!((process.vfs.counts(), process.sent()), (calls, Vec::new()));
+        assert_eq!(replica.snapshots.arrived.len(), ARRIVED_MAX);
+        let waiting = || replica.host.snapshot_env.buffered_bytes.load(Relaxed);
+        assert_eq!(waiting(), (ARRIVED_MAX * message_bytes) as u64);
+        let full = BufferedChunk::count(&replica.host.snapshot_env.buffered_bytes, 64 << 20);
+        process.env.jobs.begin();
+        assert_eq!(waiting(), full.bytes);
+        for _ in 0..3 {
+            replica.host.take_peer_message(from, message.clone());
+        }
+        assert_eq!(replica.snapshots.arrived.len(), 1, "whatever the other groups have");
+        let answers = process.sent();
+        let done = PeerMessage::SnapshotAck {
+            group: SYSTEM_GROUP,
+            transfer,
+            progress: SnapshotProgress::Done,
+        };
+        assert_eq!(answers, [(from, done)], "the others are the first chunk again");
+    }
+
+    /// Half a snapshot and its file once stayed until the next one came.
+    #[test]
+    fn half_a_snapshot_goes_when_its_sender_falls_silent() {
+        let process = Process::new();
+        let replica = &process.replica;
+        Snapshots::write_chunk(replica, &first_chunk(replica, 5, 16));
+        replica.host.tick();
+        process.env.jobs.begin();
+        assert!(replica.receives_snapshot() && incoming_file(&process).is_some());
+        process.pass(GIVE_UP_AFTER);
+        replica.host.tick();
+        process.env.jobs.begin();
+        assert!(!replica.receives_snapshot() && incoming_file(&process).is_none());
+        replica.host.tick();
+        assert!(
+            replica.host.snapshot_env.transferring.lock().is_empty(),
+            "nobody looks after it any more"
+        );
+    }
+}
