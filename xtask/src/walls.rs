@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::cargo;
 
 /// Arrows inside a layer, and why. One that no crate uses is refused.
-const WITHIN_LAYER: [(&str, &str, &str); 13] = [
+const WITHIN_LAYER: [(&str, &str, &str); 14] = [
     ("quorate-backup", "quorate-host", "a backup is restored into the host's data directory"),
     ("quorate-console", "quorate-etcd", "the console is served behind the same front door"),
     ("quorate-console", "quorate-server", "the console shows a member, and asks others through it"),
@@ -20,6 +20,7 @@ const WITHIN_LAYER: [(&str, &str, &str); 13] = [
     ("quorate-flight", "quorate-raft", "a recording is the core's own events, played to the core"),
     ("quorate-kv", "quorate-engine", "the key space is stored through the port"),
     ("quorate-kv", "quorate-proto", "the key space takes and gives etcd's own messages"),
+    ("quorate-lsm", "quorate-storage", "the engine's files are on the storage crate's file system"),
     ("quorate-net", "quorate-tls", "members speak under TLS"),
     ("quorate-server", "quorate-backup", "a snapshot for a client is a backup"),
     ("quorate-server", "quorate-etcd", "the server is the backend of etcd's services"),

@@ -1,0 +1,92 @@
+//! Sizes and split keys of key ranges, from the indexes and a few blocks.
+
+use std::sync::Arc;
+
+use quorate_engine::{Direction, Error};
+
+use crate::{
+    TableRange,
+    memtable::MemoryRun,
+    segment::{Segment, overlapping},
+    table::Tally,
+    view::Content,
+};
+
+/// A split key is chosen among samples that each stand for about this fraction of the range.
+const SAMPLES: u64 = 32;
+
+/// What is stored in a key range. Overwritten and deleted pairs count until compaction drops them,
+/// so both numbers are upper bounds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RangeSize {
+    /// Bytes of keys and values.
+    pub bytes: u64,
+    /// Pairs.
+    pub keys: u64,
+}
+
+fn memory_runs<'a>(
+    content: &'a Content,
+    range: &TableRange,
+) -> impl Iterator<Item = &'a MemoryRun> {
+    let table = range.table;
+    content.memtables().flat_map(move |memtable| memtable.runs(table))
+}
+
+fn segments<'a>(
+    content: &'a Content,
+    range: &TableRange,
+) -> impl Iterator<Item = &'a Arc<Segment>> {
+    let runs = content.tree(range.table).into_iter().flat_map(|tree| tree.runs.values());
+    runs.flat_map(|run| overlapping(run, range.span()))
+}
+
+pub(crate) fn size(content: &Content, range: &TableRange) -> Result<RangeSize, Error> {
+    let mut tally: Tally = memory_runs(content, range).map(|run| run.tally(range.span())).sum();
+    for segment in segments(content, range) {
+        tally = tally.plus(segment.measure(range.span())?.1);
+    }
+    Ok(RangeSize { bytes: tally.bytes, keys: tally.entries.saturating_sub(tally.deletions) })
+}
+
+pub(crate) fn split_key(content: &Content, range: &TableRange) -> Result<Option<Vec<u8>>, Error> {
+    let (span, total) = (range.span(), size(content, range)?.bytes);
+    let stride = (total / SAMPLES).max(1);
+    // Stored keys, each with the bytes from it up to the next sample of the same run.
+    let mut samples: Vec<(Vec<u8>, u64)> = Vec::new();
+    for run in memory_runs(content, range) {
+        let (mut cursor, first) = (run.cursor(span, Direction::Forward), samples.len());
+        while cursor.advance() {
+            let (key, value) = cursor.write;
+            let bytes = (key.len() + value.map_or(0, <[u8]>::len)) as u64;
+            match samples.split_at_mut(first).1.last_mut() {
+                Some((_, weight)) if *weight + bytes <= stride => *weight += bytes,
+                Some(_) | None => samples.push((key.to_vec(), bytes)),
+            }
+        }
+    }
+    for segment in segments(content, range) {
+        let (before, tally) = segment.measure(span)?;
+        let count = tally.bytes.div_ceil(stride);
+        for nth in 0..count {
+            let weight = tally.bytes / count;
+            samples.push((segment.file.key_at(before.bytes + nth * weight)?, weight));
+        }
+        // A large first value would otherwise hide the keys behind it.
+        if let Some(last_byte) = tally.bytes.checked_sub(1) {
+            samples.push((segment.file.key_at(before.bytes + last_byte)?, 0));
+        }
+    }
+    samples.retain(|(key, _)| span.contains(key));
+    samples.sort();
+    let (mut below, mut best) = (0_u64, None);
+    for pair in samples.windows(2) {
+        let [(previous, weight), (key, _)] = pair else { continue };
+        below = below.saturating_add(*weight);
+        let distance = below.abs_diff(total / 2);
+        if key != previous && best.is_none_or(|(least, _)| distance < least) {
+            best = Some((distance, key));
+        }
+    }
+    Ok(best.map(|(_, key)| key.clone()))
+}

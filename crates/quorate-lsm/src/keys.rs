@@ -1,0 +1,143 @@
+//! Keys and half-open ranges of keys.
+
+use std::cmp::Ordering;
+
+use quorate_engine::Table;
+
+/// The keys of one table from `start` up to, but without, `end`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TableRange {
+    /// The table.
+    pub table: Table,
+    /// The first key.
+    pub start: Vec<u8>,
+    /// The first key behind the range; `None` for the rest of the table.
+    pub end: Option<Vec<u8>>,
+}
+
+impl TableRange {
+    /// All keys of `table`.
+    pub fn all(table: Table) -> Self {
+        Self { table, start: Vec::new(), end: None }
+    }
+
+    pub(crate) fn span(&self) -> Span<'_> {
+        Span { start: &self.start, end: self.end.as_deref() }
+    }
+}
+
+/// A half-open range of keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Span<'a> {
+    pub(crate) start: &'a [u8],
+    pub(crate) end: Option<&'a [u8]>,
+}
+
+impl<'a> Span<'a> {
+    pub(crate) const ALL: Span<'static> = Span { start: &[], end: None };
+
+    pub(crate) fn new(start: &'a [u8], end: &'a [u8]) -> Self {
+        Self { start, end: Some(end) }
+    }
+
+    /// Whether `key` lies before the end.
+    #[inline]
+    pub(crate) fn ends_after(self, key: &[u8]) -> bool {
+        self.end.is_none_or(|end| compare(key, end).is_lt())
+    }
+
+    pub(crate) fn contains(self, key: &[u8]) -> bool {
+        compare(self.start, key).is_le() && self.ends_after(key)
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        !self.ends_after(self.start)
+    }
+
+    pub(crate) fn intersect(self, other: Self) -> Self {
+        let end = match (self.end, other.end) {
+            (Some(one), Some(other)) => Some(one.min(other)),
+            (one, other) => one.or(other),
+        };
+        Self { start: self.start.max(other.start), end }
+    }
+
+    pub(crate) fn to_buf(self) -> SpanBuf {
+        SpanBuf { start: self.start.to_vec(), end: self.end.map(<[u8]>::to_vec) }
+    }
+}
+
+/// A [`Span`] that owns its keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SpanBuf {
+    pub(crate) start: Vec<u8>,
+    pub(crate) end: Option<Vec<u8>>,
+}
+
+impl SpanBuf {
+    pub(crate) fn span(&self) -> Span<'_> {
+        Span { start: &self.start, end: self.end.as_deref() }
+    }
+}
+
+/// The same keys as ascending spans that are not empty and do not touch.
+pub(crate) fn union<'a>(spans: impl Iterator<Item = Span<'a>>) -> Vec<SpanBuf> {
+    let mut spans: Vec<_> = spans.filter(|span| !span.is_empty()).collect();
+    spans.sort_by_key(|span| span.start);
+    let mut joined: Vec<Span<'_>> = Vec::new();
+    for span in spans {
+        match joined.last_mut() {
+            Some(last) if last.end.is_none_or(|end| span.start <= end) => {
+                last.end = last.end.zip(span.end).map(|(one, other)| one.max(other));
+            }
+            Some(_) | None => joined.push(span),
+        }
+    }
+    joined.into_iter().map(Span::to_buf).collect()
+}
+
+/// The smallest key above `key`.
+pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+/// The order of byte strings. Most keys differ early, where words beat a call of `memcmp`.
+#[inline]
+pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {
+    let shared = shared_prefix(one, other);
+    one.get(shared).cmp(&other.get(shared))
+}
+
+/// How many leading bytes are equal.
+#[inline]
+pub(crate) fn shared_prefix(one: &[u8], other: &[u8]) -> usize {
+    let mut shared = 0;
+    for (one, other) in one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0) {
+        let difference = u64::from_le_bytes(*one) ^ u64::from_le_bytes(*other);
+        if difference != 0 {
+            return shared + difference.trailing_zeros() as usize / 8;
+        }
+        shared += 8;
+    }
+    while one.get(shared).is_some_and(|byte| other.get(shared) == Some(byte)) {
+        shared += 1;
+    }
+    shared
+}
+
+/// The hash behind the filters. It is part of the file format.
+#[inline]
+pub(crate) fn hash(key: &[u8]) -> u64 {
+    let (words, rest) = key.as_chunks::<8>();
+    let tail = rest.iter().rev().fold(0, |tail, &byte| tail << 8 | u64::from(byte));
+    let state = mix(key.len() as u64 + 1);
+    mix(words.iter().fold(state, |state, word| mix(state ^ u64::from_le_bytes(*word))) ^ tail)
+}
+
+/// Folds the two halves of a 128-bit product.
+#[inline]
+#[expect(clippy::cast_possible_truncation, reason = "both halves are used")]
+pub(crate) fn mix(word: u64) -> u64 {
+    let product = u128::from(word ^ 0x2d35_8dcc_aa6c_78a5) * 0x9e37_79b9_7f4a_7c15;
+    (product >> 64) as u64 ^ product as u64
+}

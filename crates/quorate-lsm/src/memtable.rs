@@ -1,0 +1,363 @@
+//! Commits that are not in files yet.
+//!
+//! Each table is a stack of immutable sorted runs, and runs of like size are merged as they come
+//! (the logarithmic method of Bentley and Saxe). A copy costs one pointer for each table and needs
+//! no lock. Merges of larger runs move only slots, which carry enough of the key to be ordered
+//! without a look at the data.
+
+use std::{
+    cmp::Ordering,
+    iter, slice,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use quorate_engine::{Batch, Direction, Table, Write};
+
+use crate::{
+    codec::narrow,
+    keys::{Span, compare, hash, shared_prefix},
+    table::{Tally, file::Lookup, filter::place},
+};
+
+/// A merge copies the data too while it is smaller than this, so that chunks are not tiny.
+const REPACK_BYTES: usize = 16 << 10;
+/// A large batch is split into chunks of about this size.
+const CHUNK_BYTES: usize = 1 << 20;
+/// The filter has one word of 64 bits for so many bytes of the memtable.
+const BYTES_PER_FILTER_WORD: usize = 512;
+
+#[derive(Clone)]
+pub(crate) struct Memtable {
+    /// The newest run of each table, ordered by table.
+    tables: Vec<(Table, Arc<MemoryRun>)>,
+    shared: Arc<Shared>,
+    held_bytes: usize,
+}
+
+/// What all copies of a memtable have in common.
+pub(crate) struct Shared {
+    /// A Bloom filter of all keys so far. Older copies see later keys as false positives. There is
+    /// one writer, and a copy reaches another thread only through synchronisation.
+    filter: Box<[AtomicU64]>,
+    /// The memory of the newest copy.
+    pub(crate) held_bytes: AtomicUsize,
+}
+
+/// Writes to one table; the keys of `slots` ascend strictly, and there is at least one.
+#[derive(Default)]
+pub(crate) struct MemoryRun {
+    slots: Vec<Slot>,
+    chunks: Vec<Arc<Vec<u8>>>,
+    chunk_bytes: usize,
+    /// What all keys begin with.
+    prefix: Vec<u8>,
+    older: Option<Arc<Self>>,
+}
+
+#[derive(Clone, Copy)]
+struct Slot {
+    /// The first eight bytes of the key behind the run's prefix, padded with zeroes.
+    head: u64,
+    chunk: u32,
+    /// Where the key begins in its chunk. The value follows it.
+    offset: u32,
+    key_bytes: u32,
+    /// [`DELETION`] if there is no value.
+    value_bytes: u32,
+}
+
+const DELETION: u32 = u32::MAX;
+
+#[inline]
+fn head(bytes: &[u8]) -> u64 {
+    bytes.first_chunk().map_or_else(
+        || bytes.iter().zip((0..8).rev()).map(|(&byte, at)| u64::from(byte) << (8 * at)).sum(),
+        |word| u64::from_be_bytes(*word),
+    )
+}
+
+impl Shared {
+    /// The word of the filter for a key, and its bits in that word.
+    #[inline]
+    fn probe(&self, hash: u64) -> (&AtomicU64, u64) {
+        let word = self.filter.get(place(hash, self.filter.len())).expect("a filter has a word");
+        (word, 1 << (hash & 63) | 1 << (hash >> 6 & 63) | 1 << (hash >> 12 & 63))
+    }
+}
+
+impl Memtable {
+    /// An empty one whose filter suits about `bytes` of writes.
+    pub(crate) fn new(bytes: usize) -> Self {
+        let words = (bytes / BYTES_PER_FILTER_WORD).clamp(1, 1 << 20);
+        let filter = iter::repeat_with(AtomicU64::default).take(words).collect();
+        let shared = Arc::new(Shared { filter, held_bytes: AtomicUsize::new(0) });
+        Self { tables: Vec::new(), shared, held_bytes: 0 }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tables.is_empty()
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// Lives for as long as any copy does.
+    pub(crate) fn watch(&self) -> Weak<Shared> {
+        Arc::downgrade(&self.shared)
+    }
+
+    pub(crate) fn tables(&self) -> impl Iterator<Item = Table> {
+        self.tables.iter().map(|(table, _)| *table)
+    }
+
+    /// The runs of `table`, newest first.
+    pub(crate) fn runs(&self, table: Table) -> impl Iterator<Item = &MemoryRun> {
+        let newest = self.tables.iter().find(|(other, _)| *other == table);
+        iter::successors(newest.map(|(_, run)| &**run), |run| run.older.as_deref())
+    }
+
+    /// Bytes of keys and values, with some that were written over.
+    pub(crate) fn data_bytes(&self) -> usize {
+        self.tables().flat_map(|table| self.runs(table)).map(|run| run.chunk_bytes).sum()
+    }
+
+    pub(crate) fn apply(&mut self, batch: &Batch) {
+        for table in batch.tables() {
+            let writes: Vec<_> = batch.writes(table).collect();
+            if writes.is_empty() {
+                continue;
+            }
+            for (key, _) in &writes {
+                let (word, bits) = self.shared.probe(hash(key));
+                word.store(word.load(Relaxed) | bits, Relaxed);
+            }
+            let position = self.tables.binary_search_by_key(&table, |(table, _)| *table);
+            let (Ok(at) | Err(at)) = position;
+            let mut older = position.is_ok().then(|| self.tables.remove(at).1);
+            let mut run = MemoryRun::pack(&writes);
+            // Sizes fall by at least a third from run to run, which bounds their number.
+            while let Some(next) = older.take_if(|next| 2 * next.slots.len() <= 3 * run.slots.len())
+            {
+                self.held_bytes -= next.held_bytes();
+                run = run.merge(&next);
+                older.clone_from(&next.older);
+            }
+            self.held_bytes += run.held_bytes();
+            run.older = older;
+            self.tables.insert(at, (table, Arc::new(run)));
+        }
+        self.shared.held_bytes.store(self.held_bytes, Relaxed);
+    }
+
+    pub(crate) fn get(&self, table: Table, key: &[u8], hash: u64) -> Lookup {
+        let (word, bits) = self.shared.probe(hash);
+        if word.load(Relaxed) & bits != bits {
+            return Lookup::Absent;
+        }
+        let found = self.runs(table).find_map(|run| {
+            let (found, value) = run.write(run.slots.get(run.count_below(key))?);
+            (found == key).then_some(value)
+        });
+        match found {
+            None => Lookup::Absent,
+            Some(None) => Lookup::Deleted,
+            Some(Some(value)) => Lookup::Found(Bytes::copy_from_slice(value)),
+        }
+    }
+}
+
+impl MemoryRun {
+    /// A run with a copy of `writes`, which ascend.
+    fn pack(writes: &[Write<'_>]) -> Self {
+        let size = |(key, value): &Write<'_>| key.len() + value.map_or(0, <[u8]>::len);
+        let (Some((first, _)), Some((last, _))) = (writes.first(), writes.last()) else {
+            return Self::default();
+        };
+        let mut run = Self {
+            slots: Vec::with_capacity(writes.len()),
+            prefix: first.split_at(shared_prefix(first, last)).0.to_vec(),
+            ..Self::default()
+        };
+        let mut rest = writes;
+        while !rest.is_empty() {
+            let (mut count, mut bytes) = (0, 0);
+            while let Some(write) = rest.get(count).filter(|_| bytes < CHUNK_BYTES) {
+                (count, bytes) = (count + 1, bytes + size(write));
+            }
+            let (now, later) = rest.split_at(count);
+            let mut chunk = Vec::with_capacity(bytes);
+            for (key, value) in now {
+                run.slots.push(Slot {
+                    head: head(key.split_at(run.prefix.len()).1),
+                    chunk: narrow(run.chunks.len()),
+                    offset: narrow(chunk.len()),
+                    key_bytes: narrow(key.len()),
+                    value_bytes: value.map_or(DELETION, |value| narrow(value.len())),
+                });
+                chunk.extend_from_slice(key);
+                chunk.extend_from_slice(value.unwrap_or_default());
+            }
+            run.chunks.push(Arc::new(chunk));
+            run.chunk_bytes += bytes;
+            rest = later;
+        }
+        run
+    }
+
+    /// One run for this one and the next older one.
+    fn merge(mut self, older: &Self) -> Self {
+        let prefix = shared_prefix(&self.prefix, &older.prefix);
+        let (rebase_new, rebase_old) =
+            (self.rebase(prefix, 0), older.rebase(prefix, self.chunks.len()));
+        let mut slots = Vec::with_capacity(self.slots.len() + older.slots.len());
+        let (mut at_new, mut at_old) = (0, 0);
+        while let (Some(new), Some(old)) = (self.slots.get(at_new), older.slots.get(at_old)) {
+            let (moved_new, moved_old) = (rebase_new(new), rebase_old(old));
+            let mut takes_new = moved_new.head < moved_old.head;
+            if moved_new.head == moved_old.head {
+                let order = compare(self.key(new), older.key(old));
+                takes_new = order.is_le();
+                at_old += usize::from(order.is_eq());
+            }
+            slots.push(std::hint::select_unpredictable(takes_new, moved_new, moved_old));
+            at_new += usize::from(takes_new);
+            at_old += usize::from(!takes_new);
+        }
+        slots.extend(self.slots.split_at(at_new).1.iter().map(rebase_new));
+        slots.extend(older.slots.split_at(at_old).1.iter().map(rebase_old));
+        self.slots = slots;
+        self.prefix.truncate(prefix);
+        self.chunks.extend_from_slice(&older.chunks);
+        self.chunk_bytes += older.chunk_bytes;
+        if self.chunk_bytes <= REPACK_BYTES {
+            return Self::pack(&self.slots.iter().map(|slot| self.write(slot)).collect::<Vec<_>>());
+        }
+        if self.chunks.len() > 2 * self.slots.len() {
+            self.drop_unused_chunks();
+        }
+        self
+    }
+
+    /// Adapts slots to a run with only `prefix` bytes of prefix, and `chunks` chunks before these.
+    fn rebase(&self, prefix: usize, chunks: usize) -> impl Fn(&Slot) -> Slot + use<> {
+        let lost = self.prefix.split_at(prefix).1;
+        let (front, chunks) = (head(lost), narrow(chunks));
+        let (shift, mask) = if lost.len() < 8 { (8 * lost.len(), u64::MAX) } else { (0, 0) };
+        move |slot| Slot {
+            head: front | (slot.head >> shift & mask),
+            chunk: slot.chunk + chunks,
+            ..*slot
+        }
+    }
+
+    /// Keeps the list of chunks short when a few keys are written again and again.
+    fn drop_unused_chunks(&mut self) {
+        let all = std::mem::take(&mut self.chunks);
+        let mut all: Vec<_> = all.into_iter().map(|chunk| (chunk, None)).collect();
+        for slot in &mut self.slots {
+            let (chunk, number) = all.get_mut(slot.chunk as usize).expect("a slot has a chunk");
+            slot.chunk = *number.get_or_insert_with(|| {
+                self.chunks.push(Arc::clone(chunk));
+                narrow(self.chunks.len() - 1)
+            });
+        }
+        self.chunk_bytes = self.chunks.iter().map(|chunk| chunk.len()).sum();
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.chunk_bytes + self.slots.len() * size_of::<Slot>()
+    }
+
+    #[inline]
+    fn key(&self, slot: &Slot) -> &[u8] {
+        self.write(slot).0
+    }
+
+    #[inline]
+    fn write(&self, slot: &Slot) -> Write<'_> {
+        let chunk = self.chunks.get(slot.chunk as usize).expect("a slot has a chunk");
+        let (key, rest) = chunk.split_at(slot.offset as usize).1.split_at(slot.key_bytes as usize);
+        (key, (slot.value_bytes != DELETION).then(|| rest.split_at(slot.value_bytes as usize).0))
+    }
+
+    fn count_below(&self, key: &[u8]) -> usize {
+        let Some(rest) = key.strip_prefix(self.prefix.as_slice()) else {
+            return if key < self.prefix.as_slice() { 0 } else { self.slots.len() };
+        };
+        let head = head(rest);
+        self.slots.partition_point(|slot| match slot.head.cmp(&head) {
+            Ordering::Equal => compare(self.key(slot), key).is_lt(),
+            order @ (Ordering::Less | Ordering::Greater) => order.is_lt(),
+        })
+    }
+
+    fn within(&self, span: Span<'_>) -> &[Slot] {
+        let end = span.end.map_or(self.slots.len(), |end| self.count_below(end));
+        self.slots.get(self.count_below(span.start)..end).unwrap_or_default()
+    }
+
+    /// Before the first write in `span`.
+    pub(crate) fn cursor(&self, span: Span<'_>, direction: Direction) -> MemoryCursor<'_> {
+        MemoryCursor { run: self, rest: self.within(span).iter(), direction, write: (&[], None) }
+    }
+
+    /// The writes in `span`, from their slots alone.
+    pub(crate) fn tally(&self, span: Span<'_>) -> Tally {
+        let tally = |slot: &Slot| {
+            let is_deletion = slot.value_bytes == DELETION;
+            let value_bytes = if is_deletion { 0 } else { slot.value_bytes };
+            let bytes = u64::from(slot.key_bytes) + u64::from(value_bytes);
+            Tally { bytes, entries: 1, deletions: is_deletion.into() }
+        };
+        self.within(span).iter().map(tally).sum()
+    }
+}
+
+pub(crate) struct MemoryCursor<'a> {
+    run: &'a MemoryRun,
+    rest: slice::Iter<'a, Slot>,
+    direction: Direction,
+    pub(crate) write: Write<'a>,
+}
+
+impl MemoryCursor<'_> {
+    /// Moves to the next write; false at the end.
+    #[inline]
+    pub(crate) fn advance(&mut self) -> bool {
+        self.direction.next(&mut self.rest).map(|slot| self.write = self.run.write(slot)).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const T: Table = Table("t");
+
+    #[test]
+    fn a_hot_key_beside_a_large_value_takes_no_more_memory() {
+        let mut memtable = Memtable::new(1 << 20);
+        let mut put = |key: &str, value: &[u8]| {
+            let mut batch = Batch::new();
+            batch.put(T, key, value);
+            memtable.apply(&batch);
+        };
+        put("large", &vec![1; 50_000]);
+        for number in 0..5_000_u32 {
+            put("hot", &number.to_be_bytes());
+            put("warm", &number.to_be_bytes());
+        }
+        assert!(memtable.held_bytes() < 51_000, "{}", memtable.held_bytes());
+        let found = |key: &[u8]| match memtable.get(T, key, hash(key)) {
+            Lookup::Found(value) => value,
+            Lookup::Absent | Lookup::Deleted => Bytes::new(),
+        };
+        assert_eq!(found(b"large"), vec![1; 50_000]);
+        assert_eq!(found(b"hot"), 4_999_u32.to_be_bytes()[..]);
+    }
+}

@@ -1,0 +1,106 @@
+//! Merges sorted runs into the newest entry for each key.
+
+use std::cmp::Ordering;
+
+use quorate_engine::{Direction, Error};
+
+use crate::{keys::compare, memtable::MemoryCursor, table::cursor::RunCursor};
+
+#[expect(clippy::large_enum_variant, reason = "a box would cost every seek an allocation per run")]
+pub(crate) enum Source<'a> {
+    Memory(MemoryCursor<'a>),
+    Files(RunCursor<'a>),
+}
+
+impl Source<'_> {
+    #[inline]
+    fn advance(&mut self) -> Result<bool, Error> {
+        match self {
+            Self::Memory(cursor) => Ok(cursor.advance()),
+            Self::Files(cursor) => cursor.advance(),
+        }
+    }
+
+    #[inline]
+    fn key(&self) -> &[u8] {
+        match self {
+            Self::Memory(cursor) => cursor.write.0,
+            Self::Files(cursor) => cursor.key(),
+        }
+    }
+
+    #[inline]
+    fn value(&self) -> Option<&[u8]> {
+        match self {
+            Self::Memory(cursor) => cursor.write.1,
+            Self::Files(cursor) => cursor.value(),
+        }
+    }
+}
+
+/// The newest entry for a key.
+pub(crate) struct Merged<'a> {
+    pub(crate) key: &'a [u8],
+    /// `None` for a deletion.
+    pub(crate) value: Option<&'a [u8]>,
+    /// The position of its source.
+    pub(crate) source: usize,
+}
+
+pub(crate) struct Merge<'a> {
+    /// Newest first.
+    sources: Vec<Source<'a>>,
+    /// The sources that are at an entry, the next one last. Their keys are distinct.
+    order: Vec<usize>,
+    /// The source of the entry that was given out last.
+    given: Option<usize>,
+    direction: Direction,
+}
+
+impl<'a> Merge<'a> {
+    /// Over `sources`, newest first.
+    pub(crate) fn new(sources: Vec<Source<'a>>, direction: Direction) -> Result<Self, Error> {
+        let count = sources.len();
+        let mut merge = Self { sources, order: Vec::with_capacity(count), given: None, direction };
+        (0..count).try_for_each(|source| merge.advance(source))?;
+        Ok(merge)
+    }
+
+    #[inline]
+    pub(crate) fn next_entry(&mut self) -> Result<Option<Merged<'_>>, Error> {
+        if let Some(given) = self.given {
+            self.advance(given)?;
+        }
+        self.given = self.order.pop();
+        Ok(self.given.and_then(|nth| {
+            let source = self.sources.get(nth)?;
+            Some(Merged { key: source.key(), value: source.value(), source: nth })
+        }))
+    }
+
+    /// Moves a source that is not in the order on, and into the order. Of two sources at the same
+    /// key the older one moves further.
+    #[inline]
+    fn advance(&mut self, mut moving: usize) -> Result<(), Error> {
+        'moved: loop {
+            if !self.sources.get_mut(moving).map_or(Ok(false), Source::advance)? {
+                return Ok(());
+            }
+            let key_of = |nth: usize| self.sources.get(nth).map_or(&[][..], Source::key);
+            let (key, mut at) = (key_of(moving), self.order.len());
+            for other in self.order.iter_mut().rev() {
+                match (compare(key, key_of(*other)), self.direction) {
+                    (Ordering::Equal, _) => {
+                        (*other, moving) = (moving.min(*other), moving.max(*other));
+                        continue 'moved;
+                    }
+                    (Ordering::Less, Direction::Forward)
+                    | (Ordering::Greater, Direction::Reverse) => break,
+                    (Ordering::Less | Ordering::Greater, _) => at -= 1,
+                }
+            }
+            self.order.insert(at, moving);
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Blocks of sorted, prefix-compressed entries.
+//!
+//! A *restart* is an entry that stores its whole key. The block ends with the offsets of its
+//! restarts, for binary search. In an index block every entry is a restart.
+//!
+//! Readers answer `None` for a malformed block.
+
+use bytes::Bytes;
+
+use crate::{
+    codec::{Decoder, narrow, put_varint},
+    keys::compare,
+};
+
+/// Entries from one restart to the next in a data block.
+pub(crate) const RESTART_INTERVAL: usize = 16;
+
+#[derive(Default)]
+pub(crate) struct BlockBuilder {
+    bytes: Vec<u8>,
+    restarts: Vec<u32>,
+    /// Entries that may follow before the next restart.
+    until_restart: usize,
+}
+
+impl BlockBuilder {
+    /// Appends an entry whose key has `shared` leading bytes in common with the one before.
+    #[inline]
+    pub(crate) fn add(&mut self, key: &[u8], mut shared: usize, value: Option<&[u8]>) {
+        if self.until_restart == 0 {
+            self.restarts.push(narrow(self.bytes.len()));
+            (self.until_restart, shared) = (RESTART_INTERVAL, 0);
+        }
+        self.until_restart -= 1;
+        let suffix = key.split_at(shared).1;
+        put_varint(&mut self.bytes, shared as u64);
+        put_varint(&mut self.bytes, suffix.len() as u64);
+        put_varint(&mut self.bytes, value.map_or(0, |value| value.len() as u64 + 1));
+        self.bytes.extend_from_slice(suffix);
+        self.bytes.extend_from_slice(value.unwrap_or_default());
+    }
+
+    pub(crate) fn add_restart(&mut self, key: &[u8], value: &[u8]) {
+        self.until_restart = 0;
+        self.add(key, 0, Some(value));
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.bytes.len() + 4 * self.restarts.len()
+    }
+
+    /// Appends the block to `out`, and begins the next one.
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) {
+        out.append(&mut self.bytes);
+        let count = narrow(self.restarts.len());
+        for word in self.restarts.drain(..).chain([count]) {
+            out.extend_from_slice(&word.to_le_bytes());
+        }
+        self.until_restart = 0;
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Block {
+    bytes: Bytes,
+    /// Where the entries end and the offsets of the restarts begin.
+    entries_end: usize,
+    restarts: usize,
+}
+
+/// The lengths in front of an entry, and the input behind them.
+#[inline]
+fn entry_head(entry: &[u8]) -> Option<([usize; 3], &[u8])> {
+    if let Some((&[shared, suffix, value], rest)) = entry.split_first_chunk()
+        && (shared | suffix | value) < 0x80
+    {
+        return Some(([shared.into(), suffix.into(), value.into()], rest));
+    }
+    let mut input = Decoder(entry);
+    Some(([input.length()?, input.length()?, input.length()?], input.0))
+}
+
+impl Block {
+    pub(crate) fn parse(bytes: Bytes) -> Option<Self> {
+        let (rest, count) = bytes.split_last_chunk()?;
+        let restarts = u32::from_le_bytes(*count) as usize;
+        let entries_end = rest.len().checked_sub(restarts.checked_mul(4)?)?;
+        (restarts > 0).then_some(Self { bytes, entries_end, restarts })
+    }
+
+    pub(crate) fn restarts(&self) -> usize {
+        self.restarts
+    }
+
+    #[inline]
+    fn restart_offset(&self, nth: usize) -> Option<usize> {
+        Some(Decoder(self.bytes.get(self.entries_end + 4 * nth..)?).u32()? as usize)
+    }
+
+    /// The key and value of a restart.
+    #[inline]
+    pub(crate) fn restart(&self, nth: usize) -> Option<(&[u8], &[u8])> {
+        let entry = self.bytes.get(self.restart_offset(nth)?..self.entries_end)?;
+        let ([_, key_bytes, value_tag], rest) = entry_head(entry)?;
+        let (key, rest) = rest.split_at_checked(key_bytes)?;
+        Some((key, rest.get(..value_tag.saturating_sub(1))?))
+    }
+
+    /// The first restart for which `is_before` is false, or their number.
+    #[inline]
+    pub(crate) fn search(&self, is_before: impl Fn(usize) -> Option<bool>) -> Option<usize> {
+        let (mut low, mut high) = (0, self.restarts);
+        while low < high {
+            let middle = low.midpoint(high);
+            if is_before(middle)? {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Some(low)
+    }
+
+    /// The first restart whose key is above `key`, or their number.
+    #[inline]
+    pub(crate) fn first_above(&self, key: &[u8]) -> Option<usize> {
+        self.search(|nth| Some(compare(self.restart(nth)?.0, key).is_le()))
+    }
+}
+
+/// A position in a data block. The moves answer whether there is an entry.
+#[derive(Default)]
+pub(crate) struct BlockCursor {
+    block: Block,
+    key: Vec<u8>,
+    /// Where the entry begins, where its value begins, and where both end.
+    offset: usize,
+    value_offset: usize,
+    next_offset: usize,
+    is_put: bool,
+}
+
+impl BlockCursor {
+    /// Goes before the first entry of `block`.
+    pub(crate) fn reset(&mut self, block: Block) {
+        self.block = block;
+        self.key.clear();
+        (self.offset, self.next_offset) = (0, 0);
+    }
+
+    #[inline]
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    #[inline]
+    pub(crate) fn value(&self) -> Option<&[u8]> {
+        self.block.bytes.get(self.value_offset..self.next_offset).filter(|_| self.is_put)
+    }
+
+    /// The value, copied unless it is most of the block: a small one must not pin the block.
+    pub(crate) fn owned_value(&self) -> Option<Bytes> {
+        let value = self.value()?;
+        let is_most = value.len() > self.block.bytes.len() / 2;
+        Some(if is_most {
+            self.block.bytes.slice_ref(value)
+        } else {
+            Bytes::copy_from_slice(value)
+        })
+    }
+
+    #[inline]
+    pub(crate) fn step(&mut self) -> Option<bool> {
+        self.offset = self.next_offset;
+        let entry = self.block.bytes.get(self.offset..self.block.entries_end)?;
+        if entry.is_empty() {
+            return Some(false);
+        }
+        let ([shared, suffix_bytes, value_tag], rest) = entry_head(entry)?;
+        let (suffix, rest) = rest.split_at_checked(suffix_bytes)?;
+        let value_bytes = value_tag.saturating_sub(1);
+        if shared > self.key.len() || value_bytes > rest.len() {
+            return None;
+        }
+        self.key.truncate(shared);
+        self.key.extend_from_slice(suffix);
+        self.value_offset = self.block.entries_end - rest.len();
+        self.next_offset = self.value_offset + value_bytes;
+        self.is_put = value_tag > 0;
+        Some(true)
+    }
+
+    pub(crate) fn step_back(&mut self) -> Option<bool> {
+        let target = self.offset;
+        let behind = self.block.search(|nth| Some(self.block.restart_offset(nth)? < target))?;
+        let Some(restart) = behind.checked_sub(1) else { return Some(false) };
+        self.go_to_restart(restart)?;
+        while self.next_offset < target && self.step()? {}
+        (self.next_offset == target).then_some(true)
+    }
+
+    /// Goes to the first entry at or above `key`, or behind the last one.
+    pub(crate) fn seek(&mut self, key: &[u8]) -> Option<bool> {
+        self.go_to_restart(self.block.first_above(key)?.saturating_sub(1))?;
+        while self.step()? {
+            if compare(&self.key, key).is_ge() {
+                return Some(true);
+            }
+        }
+        Some(false)
+    }
+
+    pub(crate) fn seek_last(&mut self) -> Option<bool> {
+        self.offset = self.block.entries_end;
+        self.step_back()
+    }
+
+    fn go_to_restart(&mut self, nth: usize) -> Option<()> {
+        self.key.clear();
+        self.next_offset = self.block.restart_offset(nth)?;
+        Some(())
+    }
+}

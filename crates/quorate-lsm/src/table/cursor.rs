@@ -1,0 +1,167 @@
+//! Walks the segments of one sorted run, in either direction.
+
+use std::{slice, sync::Arc};
+
+use bytes::Bytes;
+use quorate_engine::{Direction, Error};
+
+use super::{
+    BlockPointer,
+    block::{Block, BlockCursor},
+    file::{Fault, IndexCursor, TableFile, verify},
+};
+use crate::{
+    cache::BlockKind,
+    keys::{Span, compare},
+    segment::{Segment, overlapping},
+};
+
+/// A scan puts this many blocks of a run into the cache. Beyond that it is taken for a long one,
+/// which reads ahead and leaves the cache alone.
+const CACHED_BLOCKS: usize = 32;
+const READ_AHEAD_BYTES: u64 = 64 << 10;
+
+pub(crate) struct RunCursor<'a> {
+    segments: slice::Iter<'a, Arc<Segment>>,
+    span: Span<'a>,
+    direction: Direction,
+    /// In the current segment, and the keys that are wanted of it.
+    position: Option<(IndexCursor<'a>, Span<'a>)>,
+    entries: BlockCursor,
+    /// Whether the wanted keys end within the current block.
+    is_last_block: bool,
+    reader: BlockReader,
+}
+
+struct BlockReader {
+    /// How many more blocks go through the cache.
+    cached_blocks: usize,
+    /// What was read ahead: the file's number, the offset and the bytes.
+    window: (u64, u64, Bytes),
+}
+
+impl<'a> RunCursor<'a> {
+    /// Before the first entry of `run` in `span`.
+    pub(crate) fn new(run: &'a [Arc<Segment>], span: Span<'a>, direction: Direction) -> Self {
+        Self {
+            segments: overlapping(run, span).iter(),
+            span,
+            direction,
+            position: None,
+            entries: BlockCursor::default(),
+            is_last_block: false,
+            reader: BlockReader { cached_blocks: CACHED_BLOCKS, window: (0, 0, Bytes::new()) },
+        }
+    }
+
+    /// The same, for one pass over files that will be removed.
+    pub(crate) fn streaming(run: &'a [Arc<Segment>], span: Span<'a>) -> Self {
+        let mut cursor = Self::new(run, span, Direction::Forward);
+        cursor.reader.cached_blocks = 0;
+        cursor
+    }
+
+    #[inline]
+    pub(crate) fn key(&self) -> &[u8] {
+        self.entries.key()
+    }
+
+    #[inline]
+    pub(crate) fn value(&self) -> Option<&[u8]> {
+        self.entries.value()
+    }
+
+    /// Moves to the next entry; false at the end.
+    #[inline]
+    pub(crate) fn advance(&mut self) -> Result<bool, Error> {
+        let moved = match (&self.position, self.direction) {
+            (None, _) => Some(false),
+            (Some(_), Direction::Forward) => self.entries.step(),
+            (Some(_), Direction::Reverse) => self.entries.step_back(),
+        };
+        if moved == Some(true) && !self.is_last_block { Ok(true) } else { self.settle(moved) }
+    }
+
+    /// Goes on from a move within a block until an entry is wanted, or none is left.
+    fn settle(&mut self, mut moved: Option<bool>) -> Result<bool, Error> {
+        loop {
+            if let Some((index, wanted)) = &mut self.position {
+                let has_entry = moved.ok_or_else(|| index.report(Fault::malformed(index.data)))?;
+                if has_entry && (!self.is_last_block || wanted.contains(self.entries.key())) {
+                    return Ok(true);
+                }
+                if !self.is_last_block && index.advance(self.direction)? {
+                    moved = self.enter_block(false)?;
+                    continue;
+                }
+            }
+            self.position = None;
+            let Some(segment) = self.direction.next(&mut self.segments) else { return Ok(false) };
+            let wanted = self.span.intersect(segment.span());
+            let index = match (self.direction, wanted.end) {
+                (Direction::Reverse, Some(end)) => IndexCursor::before(&segment.file, end)?,
+                (Direction::Forward | Direction::Reverse, _) => {
+                    IndexCursor::at_or_after(&segment.file, wanted.start)?
+                }
+            };
+            self.position = index.map(|index| (index, wanted));
+            moved = self.enter_block(true)?;
+        }
+    }
+
+    /// Loads the block at the position and moves to its first wanted entry.
+    fn enter_block(&mut self, is_first: bool) -> Result<Option<bool>, Error> {
+        let Some((index, wanted)) = &self.position else { return Ok(Some(false)) };
+        let block = self.reader.block(index.file, index.data, self.direction);
+        self.entries.reset(block.map_err(|fault| index.report(fault))?);
+        let tile = index.keys();
+        self.is_last_block = match self.direction {
+            Direction::Forward => tile.end.is_none_or(|end| !wanted.ends_after(end)),
+            Direction::Reverse => compare(tile.start, wanted.start).is_le(),
+        };
+        let entries = &mut self.entries;
+        Ok(match (self.direction, wanted.end) {
+            (Direction::Forward, _) if is_first => entries.seek(wanted.start),
+            (Direction::Forward, _) => entries.step(),
+            (Direction::Reverse, Some(end)) if is_first => {
+                entries.seek(end).and_then(|_| entries.step_back())
+            }
+            (Direction::Reverse, _) => entries.seek_last(),
+        })
+    }
+}
+
+impl BlockReader {
+    fn block(
+        &mut self,
+        file: &TableFile,
+        pointer: BlockPointer,
+        direction: Direction,
+    ) -> Result<Block, Fault> {
+        if self.cached_blocks > 0 || direction == Direction::Reverse {
+            self.cached_blocks = self.cached_blocks.saturating_sub(1);
+            return file.block(pointer, BlockKind::Data);
+        }
+        let bytes = if let Some(bytes) = self.in_window(file, pointer) {
+            bytes
+        } else {
+            let ahead = file.size_bytes.saturating_sub(pointer.offset).min(READ_AHEAD_BYTES);
+            let bytes = usize::try_from(ahead).unwrap_or(0).max(pointer.bytes);
+            // A failure further on, as in a truncated file, is not this block's.
+            let window = file.read(pointer.offset, bytes).or_else(|fault| match fault {
+                Fault::Damaged(..) => file.read(pointer.offset, pointer.bytes),
+                Fault::Io(_) => Err(fault),
+            })?;
+            self.window = (file.number, pointer.offset, window);
+            self.window.2.slice(..pointer.bytes)
+        };
+        Block::parse(verify(bytes, pointer)?).ok_or(Fault::malformed(pointer))
+    }
+
+    fn in_window(&self, file: &TableFile, pointer: BlockPointer) -> Option<Bytes> {
+        let (number, offset, window) = &self.window;
+        let start = usize::try_from(pointer.offset.checked_sub(*offset)?).ok()?;
+        let end = start.checked_add(pointer.bytes)?;
+        (*number == file.number && end <= window.len()).then(|| window.slice(start..end))
+    }
+}
