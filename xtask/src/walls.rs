@@ -22,6 +22,7 @@ const WITHIN_LAYER: [(&str, &str, &str); 14] = [
     ("quorate-kv", "quorate-proto", "the key space takes and gives etcd's own messages"),
     ("quorate-lsm", "quorate-storage", "the engine's files are on the storage crate's file system"),
     ("quorate-net", "quorate-tls", "members speak under TLS"),
+    ("quorate-raft", "quorate-random", "election timeouts are drawn from a seed"),
     ("quorate-server", "quorate-backup", "a snapshot for a client is a backup"),
     ("quorate-server", "quorate-etcd", "the server is the backend of etcd's services"),
     ("quorate-server", "quorate-host", "the key space is one of the host's state machines"),

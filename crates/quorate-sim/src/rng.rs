@@ -3,18 +3,12 @@
 //!
 //! Whoever draws from a stream of its own (`fork`) does not disturb what others draw.
 
+pub use quorate_random::mix;
+
 /// A stream of numbers that one seed decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rng {
     state: [u64; 4],
-}
-
-/// One step of `SplitMix64`: a bijection that looks like chance. Also the hash of small numbers in this crate.
-pub fn mix(value: u64) -> u64 {
-    let mut mixed = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }
 
 impl Rng {

@@ -1,24 +1,22 @@
 //! The only source of chance.
 
+use quorate_random::{SplitMix64, mix};
+
 /// A stream of numbers that one seed decides. A clone gives the same numbers once more.
 ///
 /// Source: Steele, Lea and Flood: "Fast splittable pseudorandom number generators" (`SplitMix64`), 2014.
 #[derive(Clone, Debug)]
-pub struct Random(u64);
+pub struct Random(SplitMix64);
 
 impl Random {
     /// The stream of `seed` that is called `label`: drawing from one changes no other.
     pub(crate) fn fork(seed: u64, label: u64) -> Self {
-        Self(Self(seed).draw() ^ Self(!label).draw())
+        Self(SplitMix64::new(mix(seed) ^ mix(!label)))
     }
 
     /// The next number.
     pub fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.draw()
     }
 
     /// A number from 0 on and less than `bound`; 0 if there is none.

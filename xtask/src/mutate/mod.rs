@@ -15,6 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use quorate_random::mix;
 
 use self::{
     faults::{Fault, in_source},
@@ -123,12 +124,4 @@ fn report(verdicts: &[(Fault, Verdict)]) {
 fn shuffled(mut faults: Vec<Fault>, seed: u64) -> Vec<Fault> {
     faults.sort_by_cached_key(|fault| mix(seed ^ mix(fault.fingerprint())));
     faults
-}
-
-/// One step of `SplitMix64`.
-fn mix(value: u64) -> u64 {
-    let mut mixed = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }

@@ -17,12 +17,12 @@ use crate::{EntryId, Index, IoToken, ReadContext, Term};
 impl Random {
     /// Writes out where the stream is.
     pub(crate) fn image(&self, out: &mut impl Sink) {
-        out.put(self.state);
+        out.put(self.0.state());
     }
 
     /// The stream, from there on.
     pub(crate) fn from_image(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
-        reader.word().map(|state| Self { state })
+        reader.word().map(Self::new)
     }
 }
 

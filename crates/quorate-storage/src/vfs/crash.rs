@@ -1,5 +1,7 @@
 //! What a crash leaves of what was not synced.
 
+use quorate_random::SplitMix64;
+
 /// What a crash leaves of unsynced writes and names. Synced ones always survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashStyle {
@@ -37,30 +39,22 @@ impl Pending {
     }
 }
 
-/// Deterministic choices (the generator is splitmix64).
+/// Deterministic choices.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Choices(u64);
+pub(super) struct Choices(SplitMix64);
 
 impl Choices {
     pub(super) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        Self(SplitMix64::new(seed))
     }
 
     /// A number from 0 to `max`, both included.
     pub(super) fn up_to(&mut self, max: u64) -> u64 {
-        self.next() % max.saturating_add(1)
+        self.0.draw() % max.saturating_add(1)
     }
 
     pub(super) fn coin(&mut self) -> bool {
-        self.next() & 1 == 1
+        self.0.draw() & 1 == 1
     }
 }
 

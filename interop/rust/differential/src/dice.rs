@@ -1,36 +1,30 @@
 //! Random numbers from a seed (SplitMix64), the same on every machine.
 
+use quorate_random::SplitMix64;
+
 /// A seeded source of random choices.
 #[derive(Debug)]
-pub struct Dice(u64);
+pub struct Dice(SplitMix64);
 
 impl Dice {
     /// A source that always rolls the same for the same seed.
     pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        Self(SplitMix64::new(seed))
     }
 
     /// A number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound as u64) as usize
+        (self.0.draw() % bound as u64) as usize
     }
 
     /// A number from `low` to `high`, both included.
     pub fn between(&mut self, low: i64, high: i64) -> i64 {
-        low + (self.next() % (high - low + 1) as u64) as i64
+        low + (self.0.draw() % (high - low + 1) as u64) as i64
     }
 
     /// Whether something of this likelihood happens.
     pub fn percent(&mut self, likelihood: u64) -> bool {
-        self.next() % 100 < likelihood
+        self.0.draw() % 100 < likelihood
     }
 
     /// One of these.
