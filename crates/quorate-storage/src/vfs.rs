@@ -12,6 +12,7 @@
 
 mod crash;
 mod faults;
+mod forward;
 mod memory;
 mod overlay;
 mod real;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_storage::vfs::{Open, Vfs, VfsFile, VfsLock};
+use quorate_storage::vfs::{Open, Vfs, VfsFile};
 
 use super::{Counts, ProgressReporter, ProgressUnit};
 
@@ -66,65 +66,24 @@ fn count(traffic: Traffic, bytes: usize) {
 pub struct Metered<T>(pub T);
 
 impl<V: Vfs> Vfs for Metered<V> {
+    quorate_storage::forward_vfs!(
+        self => self.0;
+        create_dir_all, list, rename, remove, sync_dir, random, free_bytes, lock
+    );
+
     fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn VfsFile>> {
         Ok(Box::new(Metered(self.0.open(path, open)?)))
-    }
-
-    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.0.create_dir_all(dir)
-    }
-
-    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.0.list(dir)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.sync_dir(dir)
-    }
-
-    fn random(&self) -> io::Result<u64> {
-        self.0.random()
-    }
-
-    fn free_bytes(&self, dir: &Path) -> Option<u64> {
-        self.0.free_bytes(dir)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn VfsLock>> {
-        self.0.lock(path)
     }
 }
 
 impl VfsFile for Metered<Box<dyn VfsFile>> {
+    quorate_storage::forward_vfs!(self => self.0; size_bytes, set_len, allocate, sync_data);
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.0.read_at(buffer, offset).inspect(|bytes| count(Traffic::Reads, *bytes))
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, offset).inspect(|()| count(Traffic::Writes, bytes.len()))
-    }
-
-    fn size_bytes(&self) -> io::Result<u64> {
-        self.0.size_bytes()
-    }
-
-    fn set_len(&self, size_bytes: u64) -> io::Result<()> {
-        self.0.set_len(size_bytes)
-    }
-
-    fn allocate(&self, size_bytes: u64) -> io::Result<()> {
-        self.0.allocate(size_bytes)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
     }
 }

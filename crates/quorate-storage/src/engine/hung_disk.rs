@@ -11,7 +11,7 @@ use std::{
 use quorate_engine::{Batch, Durability, Engine, Table, View};
 
 use super::{EngineConfig, RedbEngine};
-use crate::vfs::{MemoryVfs, Open, Vfs, VfsFile, VfsLock};
+use crate::vfs::{MemoryVfs, Open, Vfs, VfsFile};
 
 const T: Table = Table("t");
 const KEYS: u32 = 2000;
@@ -48,60 +48,27 @@ struct AskingVfs(MemoryVfs, Arc<Asked>);
 struct AskingFile(Box<dyn VfsFile>, Arc<Asked>);
 
 impl Vfs for AskingVfs {
+    crate::forward_vfs!(
+        self => self.0;
+        create_dir_all, list, rename, remove, sync_dir, random, lock
+    );
+
     fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn VfsFile>> {
         Ok(Box::new(AskingFile(self.0.open(path, open)?, Arc::clone(&self.1))))
-    }
-
-    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.0.create_dir_all(dir)
-    }
-
-    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.0.list(dir)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.sync_dir(dir)
-    }
-
-    fn random(&self) -> io::Result<u64> {
-        self.0.random()
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn VfsLock>> {
-        self.0.lock(path)
     }
 }
 
 impl VfsFile for AskingFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(buffer, offset)
-    }
+    crate::forward_vfs!(self => self.0; read_at, size_bytes, allocate);
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.1.ask("write");
         self.0.write_all_at(bytes, offset)
     }
 
-    fn size_bytes(&self) -> io::Result<u64> {
-        self.0.size_bytes()
-    }
-
     fn set_len(&self, size_bytes: u64) -> io::Result<()> {
         self.1.ask("resize");
         self.0.set_len(size_bytes)
-    }
-
-    fn allocate(&self, size_bytes: u64) -> io::Result<()> {
-        self.0.allocate(size_bytes)
     }
 
     fn sync_data(&self) -> io::Result<()> {

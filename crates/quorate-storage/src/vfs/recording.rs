@@ -13,7 +13,7 @@ use std::{
 };
 
 use super::{
-    CrashStyle, MemoryVfs, Open, RealVfs, Vfs, VfsFile, VfsLock,
+    CrashStyle, MemoryVfs, Open, RealVfs, Vfs, VfsFile,
     crash::{self, Choices, Pending},
     real::{self, DirCalls},
 };
@@ -87,6 +87,8 @@ impl DirCalls for RecordingVfs {
 }
 
 impl Vfs for RecordingVfs {
+    crate::forward_vfs!(self => RealVfs; list, random, lock);
+
     fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn VfsFile>> {
         let file = RealVfs.open(path, open)?;
         let handle = self.count() as u64;
@@ -96,10 +98,6 @@ impl Vfs for RecordingVfs {
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         real::create_dir_all(self, dir)
-    }
-
-    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        RealVfs.list(dir)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -117,14 +115,6 @@ impl Vfs for RecordingVfs {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         DirCalls::sync(self, dir)
     }
-
-    fn random(&self) -> io::Result<u64> {
-        RealVfs.random()
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn VfsLock>> {
-        RealVfs.lock(path)
-    }
 }
 
 #[derive(Debug)]
@@ -135,18 +125,12 @@ struct RecordingFile {
 }
 
 impl VfsFile for RecordingFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, offset)
-    }
+    crate::forward_vfs!(self => self.file; read_at, size_bytes);
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.file.write_all_at(bytes, offset)?;
         self.vfs.note(Recorded::Write(self.handle, offset, bytes.to_owned()));
         Ok(())
-    }
-
-    fn size_bytes(&self) -> io::Result<u64> {
-        self.file.size_bytes()
     }
 
     fn set_len(&self, size_bytes: u64) -> io::Result<()> {

@@ -16,7 +16,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_storage::vfs::{Open, RealVfs, Vfs, VfsFile, VfsLock};
+use quorate_storage::vfs::{Open, RealVfs, Vfs, VfsFile};
 
 const PAGE_BYTES: usize = 4096;
 
@@ -60,6 +60,8 @@ fn sync_late(nodes: &Weak<Mutex<Nodes>>) {
 }
 
 impl Vfs for PowerCutVfs {
+    quorate_storage::forward_vfs!(self => RealVfs; list, sync_dir, free_bytes, random, lock);
+
     fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn VfsFile>> {
         let file = RealVfs.open(path, open)?;
         let mut nodes = self.nodes.lock();
@@ -75,10 +77,6 @@ impl Vfs for PowerCutVfs {
         fs::create_dir_all(dir)
     }
 
-    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        RealVfs.list(dir)
-    }
-
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         RealVfs.rename(from, to)?;
         let mut nodes = self.nodes.lock();
@@ -91,22 +89,6 @@ impl Vfs for PowerCutVfs {
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.nodes.lock().remove(path);
         RealVfs.remove(path)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        RealVfs.sync_dir(dir)
-    }
-
-    fn free_bytes(&self, dir: &Path) -> Option<u64> {
-        RealVfs.free_bytes(dir)
-    }
-
-    fn random(&self) -> io::Result<u64> {
-        RealVfs.random()
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn VfsLock>> {
-        RealVfs.lock(path)
     }
 }
 
