@@ -2,7 +2,7 @@
 //!
 //! Nothing is believed before the handshake: until then a stranger costs one thread, a kilobyte and
 //! [`handshake_wait`](crate::Limits::handshake_wait) in all, and there are at most
-//! [`strangers_max`](crate::Limits::strangers_max) of them. Of a peer that is known there is one connection for each lane.
+//! [`unauthenticated_max`](crate::Limits::unauthenticated_max) of them. Of a peer that is known there is one connection for each lane.
 
 use std::{
     io::{self, Write},
@@ -53,16 +53,16 @@ pub(crate) fn listen(shared: &Arc<Shared>, listener: &PeerListener) {
 
 fn take(shared: &Arc<Shared>, stream: Socket, security: Security) {
     let Ok(kept) = stream.try_clone() else { return };
-    let number = shared.strangers.admit(kept, shared.config.limits.strangers_max);
+    let number = shared.unauthenticated.admit(kept, shared.config.limits.unauthenticated_max);
     let reader = Arc::clone(shared);
     let spawned = thread::Builder::new().name("peer-reader".to_owned()).spawn(move || {
         serve(&reader, &stream, number, security);
-        reader.strangers.dismiss(number);
+        reader.unauthenticated.dismiss(number);
     });
     match spawned {
         Ok(handle) => shared.adopt(handle),
         Err(error) => {
-            shared.strangers.dismiss(number);
+            shared.unauthenticated.dismiss(number);
             warn!(%error, "could not start a thread for a peer connection");
         }
     }
@@ -81,7 +81,7 @@ fn serve(shared: &Shared, socket: &Socket, number: u64, security: Security) {
     match introduced {
         Ok(Some((stream, hello, peer))) => {
             // Otherwise it had to make room for others in this very moment.
-            if let Some(kept) = shared.strangers.dismiss(number) {
+            if let Some(kept) = shared.unauthenticated.dismiss(number) {
                 peer.take_in(hello.lane, number, kept);
                 if hello.lane == Lane::Urgent {
                     peer.counters.arrivals.lock().resume(shared.now_ns());
@@ -97,7 +97,7 @@ fn serve(shared: &Shared, socket: &Socket, number: u64, security: Security) {
         }
         Ok(None) => {}
         Err(error) => {
-            if let Some(more) = shared.may_log_stranger() {
+            if let Some(more) = shared.may_log_unauthenticated() {
                 warn!(remote = address.map(tracing::field::display), %error, more, "rejected connection on peer endpoint");
             }
         }
@@ -171,7 +171,7 @@ fn introduce(
     let standing = match &peer {
         Some(_) => CallerStanding::Member,
         None if shared.removed.read().contains(&hello.from) => CallerStanding::Removed,
-        None => CallerStanding::Stranger,
+        None => CallerStanding::Unknown,
     };
     let admits = |node, card| shared.admits(node, card);
     let verdict = judge(&hello, me, cluster_id, standing, admits);
@@ -188,7 +188,7 @@ fn introduce(
     let Some(peer) = peer.filter(|_| verdict == HandshakeResult::Accepted) else {
         // Whoever has been away still looks for the one that was here.
         let is_late = shared.removed.read().contains(&hello.to);
-        if let Some(more) = shared.may_log_stranger().filter(|_| !is_late) {
+        if let Some(more) = shared.may_log_unauthenticated().filter(|_| !is_late) {
             refused(&hello, (me, cluster_id), verdict, address, more);
         }
         return Ok(None);

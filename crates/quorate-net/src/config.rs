@@ -44,11 +44,11 @@ pub struct Limits {
     pub queue_bytes_max: usize,
     /// Connections from outside that have not said who they are, at most: the oldest makes room for another one. Of each known
     /// peer there is one for each lane: the newest.
-    pub strangers_max: usize,
+    pub unauthenticated_max: usize,
     /// How long the other side may take to say who it is, in all.
     pub handshake_wait: Duration,
     /// What strangers do is worth a line of the log this often; the others are counted in it.
-    pub strangers_logged_every: Duration,
+    pub unauthenticated_logged_every: Duration,
     /// A connection that brings nothing for this long is closed; pings make sure that a good one does not.
     pub idle_wait_max: Duration,
     /// A write that makes no progress for this long ends the connection.
@@ -70,9 +70,9 @@ impl Default for Limits {
             speaks_http: false,
             queue_messages_max: 4096,
             queue_bytes_max: 64 << 20,
-            strangers_max: 64,
+            unauthenticated_max: 64,
             handshake_wait: Duration::from_secs(1),
-            strangers_logged_every: Duration::from_secs(1),
+            unauthenticated_logged_every: Duration::from_secs(1),
             idle_wait_max: Duration::from_secs(5),
             write_wait_max: Duration::from_secs(5),
             ping_interval: Duration::from_secs(1),

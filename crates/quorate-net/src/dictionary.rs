@@ -38,7 +38,7 @@ pub(crate) const BODY_BYTES_MAX: usize = 64 << 10;
 /// Zstandard's fastest ordinary level.
 const LEVEL: i32 = 1;
 /// A dictionary is made from so much, in bytes.
-const LESSON_BYTES: usize = 1 << 20;
+const TRAINING_BYTES: usize = 1 << 20;
 /// What is taken of one body at most, in bytes.
 const SAMPLE_BYTES_MAX: usize = 4 << 10;
 /// What is each receiver's own stands before this.
@@ -59,7 +59,7 @@ pub(crate) struct Learner {
     newest: RwLock<Option<Arc<Dictionary>>>,
     /// The newest one's, or zero.
     number: AtomicU64,
-    lesson: Mutex<Lesson>,
+    training: Mutex<TrainingSamples>,
     /// Enough was taken: nothing more is for a while.
     is_resting: AtomicBool,
     /// How much was offered since.
@@ -68,14 +68,14 @@ pub(crate) struct Learner {
 
 /// Bodies to learn from.
 #[derive(Debug, Default)]
-struct Lesson {
+struct TrainingSamples {
     samples: Vec<u8>,
     sizes: Vec<usize>,
     /// Each body goes to several members.
     known: BTreeSet<u32>,
 }
 
-impl Lesson {
+impl TrainingSamples {
     fn take(&mut self, body: &[u8]) {
         let content = body.get(OWN_BYTES..).unwrap_or(body);
         if self.known.insert(crc32c::crc32c(content)) {
@@ -106,20 +106,20 @@ impl Learner {
             }
             return;
         }
-        let Some(mut lesson) = self.lesson.try_lock() else { return };
-        lesson.take(body);
-        if lesson.samples.len() >= LESSON_BYTES {
+        let Some(mut training) = self.training.try_lock() else { return };
+        training.take(body);
+        if training.samples.len() >= TRAINING_BYTES {
             self.is_resting.store(true, Relaxed);
-            let (lesson, learner) = (mem::take(&mut *lesson), Arc::clone(self));
-            let learn = move || learner.learn(&lesson);
-            // It ends by itself, soon. If the system gives no thread, there will be another lesson.
+            let (training, learner) = (mem::take(&mut *training), Arc::clone(self));
+            let learn = move || learner.learn(&training);
+            // It ends by itself, soon. If the system gives no thread, a later round of samples tries again.
             let _ = thread::Builder::new().name("peer-dictionary".to_owned()).spawn(learn);
         }
     }
 
     /// Makes a dictionary, and keeps it if it saves an eighth of what is sent now.
-    fn learn(&self, lesson: &Lesson) {
-        let Some((bytes, others)) = lesson.learnt() else { return };
+    fn learn(&self, training: &TrainingSamples) {
+        let Some((bytes, others)) = training.learnt() else { return };
         let size_with = |dictionary: &[u8]| {
             let mut packer = Compressor::with_dictionary(LEVEL, dictionary).ok()?;
             others.iter().map(|body| Some(packer.compress(body).ok()?.len())).sum::<Option<usize>>()
@@ -268,9 +268,9 @@ mod tests {
 
     fn taught() -> Arc<Learner> {
         let learner = Arc::new(Learner::default());
-        let mut lesson = Lesson::default();
-        (0..4000).for_each(|number| lesson.take(&body(number)));
-        learner.learn(&lesson);
+        let mut training = TrainingSamples::default();
+        (0..4000).for_each(|number| training.take(&body(number)));
+        learner.learn(&training);
         learner
     }
 
@@ -318,9 +318,9 @@ mod tests {
     #[test]
     fn a_dictionary_that_helps_little_is_not_taken() {
         let learner = taught();
-        let mut lesson = Lesson::default();
-        (4000..8000).for_each(|number| lesson.take(&body(number)));
-        learner.learn(&lesson);
+        let mut training = TrainingSamples::default();
+        (4000..8000).for_each(|number| training.take(&body(number)));
+        learner.learn(&training);
         assert_eq!(learner.number.load(Relaxed), 1);
     }
 }

@@ -284,7 +284,7 @@ pub enum CallerStanding {
     /// It was one.
     Removed,
     /// Nobody who is known.
-    Stranger,
+    Unknown,
 }
 
 /// What a member that is `me` in `cluster_id`, knows the caller's `standing` and admits whom `admits` says answers to
@@ -302,7 +302,7 @@ pub fn judge(
         HandshakeResult::WrongTarget
     } else {
         match standing {
-            CallerStanding::Stranger => HandshakeResult::UnknownSender,
+            CallerStanding::Unknown => HandshakeResult::UnknownSender,
             CallerStanding::Removed => HandshakeResult::Removed,
             CallerStanding::Member => match admits(hello.from, hello.card) {
                 Admission::Admitted => HandshakeResult::Accepted,
@@ -464,7 +464,7 @@ mod tests {
             let standing = match hello.from {
                 NodeId(1) => CallerStanding::Member,
                 NodeId(8) => CallerStanding::Removed,
-                NodeId(_) => CallerStanding::Stranger,
+                NodeId(_) => CallerStanding::Unknown,
             };
             judge(&hello, NodeId(2), 0xfeed, standing, admits)
         };

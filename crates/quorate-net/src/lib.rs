@@ -49,8 +49,8 @@ mod scheme;
 mod shared;
 mod slow_link;
 mod stats;
-mod strangers;
 mod stream;
+mod unauthenticated;
 pub mod wire;
 
 use std::{
@@ -161,7 +161,7 @@ impl Transport {
 
     /// Has `roster` say who the members are, to whoever [asks](inquire) from outside: at most [`ROSTER_BYTES_MAX`]. It is told of a member
     /// of this cluster that says to be damaged and has no connection here. The first one stays.
-    pub fn tell_strangers(
+    pub fn serve_member_list(
         &self,
         roster: impl Fn(Option<Damaged>) -> Vec<u8> + Send + Sync + 'static,
     ) {
@@ -246,8 +246,8 @@ impl Transport {
     }
 
     /// How many connections from outside have not said who they are.
-    pub fn strangers(&self) -> usize {
-        self.shared.strangers.count()
+    pub fn unauthenticated(&self) -> usize {
+        self.shared.unauthenticated.count()
     }
 
     /// The bound TCP addresses, with the ports that the system chose for port 0.

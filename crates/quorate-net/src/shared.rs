@@ -19,7 +19,7 @@ use socket2::Socket;
 
 use crate::{
     Config, Damaged, Lane, Limits, PeerEvent, address::Security, dictionary::Learner,
-    peer_connection::PeerConnection, stats::Counters, strangers::Strangers,
+    peer_connection::PeerConnection, stats::Counters, unauthenticated::UnauthenticatedConnections,
 };
 
 /// A pause when the system refuses new connections for want of something, such as file descriptors.
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     pub(crate) stopping: AtomicBool,
     /// Connections from outside that have not said who they are.
-    pub(crate) strangers: Strangers,
+    pub(crate) unauthenticated: UnauthenticatedConnections,
     /// Makes dictionaries from what is sent to members with data.
     learner: Arc<Learner>,
     door: Door,
@@ -201,7 +201,7 @@ impl Shared {
             removed: RwLock::default(),
             peers: RwLock::default(),
             stopping: AtomicBool::new(false),
-            strangers: Strangers::default(),
+            unauthenticated: UnauthenticatedConnections::default(),
             learner: Arc::default(),
             door,
             inbox,
@@ -271,9 +271,9 @@ impl Shared {
     }
 
     /// Whether a line of the log may tell of a stranger; if so, how many were left out before it.
-    pub(crate) fn may_log_stranger(&self) -> Option<u64> {
-        let interval_ns = self.config.limits.strangers_logged_every.as_nanos();
-        self.strangers.may_log(self.now_ns(), u64::try_from(interval_ns).unwrap_or(u64::MAX))
+    pub(crate) fn may_log_unauthenticated(&self) -> Option<u64> {
+        let interval_ns = self.config.limits.unauthenticated_logged_every.as_nanos();
+        self.unauthenticated.may_log(self.now_ns(), u64::try_from(interval_ns).unwrap_or(u64::MAX))
     }
 
     pub(crate) fn pause(&self) {

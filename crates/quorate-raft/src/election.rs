@@ -10,7 +10,7 @@
 //! entry goes into the same atomic write.
 //!
 //! Faulted members neither vote nor campaign, witnesses vote only, and learners don't campaign; they vote when they are asked, by whoever knows more than they. When who asks: [`timing`](crate::timing) and
-//! [`patience`](crate::patience).
+//! [`adaptive_timeout`](crate::adaptive_timeout).
 
 use crate::config::{TERM_JUMP_MAX, TERM_MAX};
 use crate::lease::Lease;
@@ -219,7 +219,7 @@ impl Core {
     /// Asks whether an election would be won (thesis 9.6).
     pub(crate) fn pre_campaign(&mut self, ctx: &mut StepContext<'_>) {
         self.leave_leader(State::PreCandidate(Ballot::default()), ctx);
-        self.patience.asked = self.patience.asked.saturating_add(1);
+        self.adaptive.asked = self.adaptive.asked.saturating_add(1);
         self.ask_for_votes(self.term.next(), true, false, ctx);
     }
 
@@ -306,7 +306,7 @@ impl Core {
         let last = self.log.last().index;
         let others = self.configurations.newest().members().into_iter().filter(|node| *node != id);
         let before = |(node, term): (NodeId, Term)| (term.next() == self.term).then_some(node);
-        let gone = self.patience.gone.and_then(before);
+        let gone = self.adaptive.gone.and_then(before);
         let peer = |node| {
             let mut peer = Progress::new(node, last.next());
             if gone == Some(node) {

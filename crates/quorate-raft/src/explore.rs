@@ -81,8 +81,8 @@ impl Core {
                 self.durability.set_since(past);
             }
             (Timer::Reads, _) => {
-                let patience_ns = give_up_ns(self.config.election_timeout_ns);
-                self.reads.set_since(Mono(NOW.0 - patience_ns));
+                let timeout_ns = give_up_ns(self.config.election_timeout_ns);
+                self.reads.set_since(Mono(NOW.0 - timeout_ns));
             }
             (Timer::Heartbeat | Timer::Quorum, _) => {}
         }

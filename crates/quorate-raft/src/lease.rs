@@ -6,7 +6,7 @@
 //! it answers reads at once, by its own commit index.
 //!
 //! - It takes no message. It takes time where a leader dies: whoever is elected sooner than a lease lasts waits for what is left of it, as it is
-//!   where timeouts [follow the network](crate::patience), and after a start; also a leader that dies and is back at once, which can't know that
+//!   where timeouts [follow the network](crate::adaptive_timeout), and after a start; also a leader that dies and is back at once, which can't know that
 //!   the lease was its own.
 //! - Of clocks only the speed matters: a leader counts on seven eighths of a lease, so one clock may run an eighth faster than another. None may
 //!   stand still or jump.

@@ -46,7 +46,7 @@
 //! | Topic | File | Source |
 //! |---|---|---|
 //! | which messages are taken in at all | `validate` | figure 2, figure 3 |
-//! | who leads | `election`, `timing`, `patience` | paper 5.2, 5.4.1; thesis 4.2.3, 6.2, 9.6 |
+//! | who leads | `election`, `timing`, `adaptive_timeout` | paper 5.2, 5.4.1; thesis 4.2.3, 6.2, 9.6 |
 //! | the log, at a leader and at a follower | `replication`, `progress`, `flow`; `append`, `log` | paper 5.3; thesis 10.2.1 |
 //! | when a group falls silent, and what wakes it | `quiesce` | |
 //! | what is committed | `commit`, `quorum` | paper 5.4.2, 6 |
@@ -66,6 +66,7 @@
 //!
 //! What entries say, and all that takes a clock, a disk or a network.
 
+mod adaptive_timeout;
 mod append;
 mod commit;
 mod config;
@@ -86,7 +87,6 @@ mod machine;
 mod membership;
 mod message;
 mod mutant;
-mod patience;
 mod progress;
 mod quiesce;
 mod quorum;

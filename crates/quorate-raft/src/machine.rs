@@ -14,11 +14,11 @@
 //!
 //! Left out: the content of entries but for memberships.
 
+use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::configurations::Configurations;
 use crate::durability::Durability;
 use crate::election::{Leadership, State};
 use crate::log::Log;
-use crate::patience::Patience;
 use crate::quorum::Quorum;
 use crate::random::Random;
 use crate::read::Reads;
@@ -49,7 +49,7 @@ pub struct Core {
     /// The election is due `wait_ns` after this, unless something puts it off.
     pub(crate) armed: Mono,
     pub(crate) wait_ns: u64,
-    pub(crate) patience: Patience,
+    pub(crate) adaptive: AdaptiveTimeout,
     pub(crate) fault: Option<Fault>,
     /// Nothing happens in its group: it has no deadline.
     pub(crate) is_quiet: bool,

@@ -4,13 +4,13 @@
 //! its leader or what its peers hold: every one of those is learnt again. Whether the *content* of entries is sound is the
 //! driver's to check before it calls here.
 
+use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::config::{INDEX_MAX, LEASE_MS_MAX, TERM_MAX, VOTERS_MAX};
 use crate::configurations::Configurations;
 use crate::durability::Durability;
 use crate::election::State;
 use crate::log::Log;
 use crate::machine::{Core, Staged};
-use crate::patience::Patience;
 use crate::quorum::Quorum;
 use crate::random::Random;
 use crate::read::Reads;
@@ -169,7 +169,7 @@ impl Core {
             leader_seen: now,
             armed: now,
             wait_ns,
-            patience: Patience::default(),
+            adaptive: AdaptiveTimeout::default(),
             state: State::Follower,
             durability: Durability::new(log.last().index),
             staged: Staged::default(),

@@ -102,7 +102,7 @@ fn peers_reach_each_other_at_every_step_from_http_to_https() {
         one.transport.send(TWO, bulk(1, 100)).unwrap();
         assert_eq!(two.message(), bulk(1, 100));
         assert_eq!(one.transport.stats()[0].key_exchange.is_some(), real == TLS);
-        two.transport.tell_strangers(|_| b"roster".to_vec());
+        two.transport.serve_member_list(|_| b"roster".to_vec());
         let told = inquire(&format!("{listed}{second}"), None, Some(&tls), PATIENCE);
         assert_eq!(told.unwrap(), b"roster");
     }
@@ -112,7 +112,7 @@ fn peers_reach_each_other_at_every_step_from_http_to_https() {
 fn peer_listed_under_https_is_never_dialled_in_the_clear() {
     let (_home, tls) = self_signed();
     let (plain, address) = listening(TWO, "", &tls);
-    plain.transport.tell_strangers(|_| b"roster".to_vec());
+    plain.transport.serve_member_list(|_| b"roster".to_vec());
     inquire(&format!("https://{address}"), None, Some(&tls), PATIENCE).unwrap_err();
     let ((one, _), (mute, address)) = (listening(ONE, "", &tls), listener());
     one.transport.meet(&[(TWO, format!("https://{address}"))].into()).unwrap();

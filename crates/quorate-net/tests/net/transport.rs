@@ -267,11 +267,12 @@ fn members_come_and_go_while_it_runs() {
 }
 
 #[test]
-fn a_stranger_may_ask_who_the_members_are() {
+fn non_member_may_ask_for_the_member_list() {
     let (one, two) = pair();
     let at_one = one.transport.addresses()[0].to_string();
     assert!(inquire(&at_one, None, None, PATIENCE).is_err(), "nobody was told what to say");
-    one.transport.tell_strangers(|damaged| format!("{:?}", damaged.map(|it| it.member.0)).into());
+    one.transport
+        .serve_member_list(|damaged| format!("{:?}", damaged.map(|it| it.member.0)).into());
     let ask =
         |damaged| String::from_utf8(inquire(&at_one, damaged, None, PATIENCE).unwrap()).unwrap();
     assert_eq!(ask(None), "None");
@@ -456,7 +457,7 @@ fn whoever_is_no_member_is_told_so_and_heard_of() {
 
 /// The limit is for the whole handshake: whoever drips bytes is closed when it is over, and holds no slot.
 #[test]
-fn a_stranger_that_drips_bytes_has_no_more_time_than_one_that_is_silent() {
+fn trickled_handshake_gets_no_extra_time() {
     let (first, at_first) = listener();
     let limits = Limits { handshake_wait: Duration::from_millis(300), ..limits() };
     let one = start(ONE, first, (TWO, at_first), limits);
@@ -473,22 +474,22 @@ fn a_stranger_that_drips_bytes_has_no_more_time_than_one_that_is_silent() {
         sent += 1;
     }
     assert!(sent < 40, "{sent} bytes were dripped");
-    while one.transport.strangers() > 0 {
+    while one.transport.unauthenticated() > 0 {
         std::thread::yield_now();
     }
 }
 
 #[test]
-fn more_strangers_than_there_is_room_for_keep_no_member_out() {
+fn unauthenticated_flood_keeps_no_member_out() {
     let ((first, at_first), (second, at_second)) = (listener(), listener());
-    let limits = Limits { handshake_wait: PATIENCE, strangers_max: 8, ..limits() };
+    let limits = Limits { handshake_wait: PATIENCE, unauthenticated_max: 8, ..limits() };
     let one = start(ONE, first, (TWO, at_second), limits.clone());
     let silent: Vec<TcpStream> = (0..100).map(|_| TcpStream::connect(at_first).unwrap()).collect();
     let two = start(TWO, second, (ONE, at_first), limits);
     two.connected();
     two.transport.send(ONE, urgent(1)).unwrap();
     assert_eq!(one.message(), urgent(1));
-    assert!(one.transport.strangers() <= 8);
+    assert!(one.transport.unauthenticated() <= 8);
     drop(silent);
 }
 

@@ -4,6 +4,7 @@
 //! (the counted form of the membership), and so is what no step reads.
 
 use super::{IMAGE_ENTRIES_MAX, Reader, RecordError, Sink, put_fault};
+use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::config::{INDEX_MAX, TERM_MAX};
 use crate::configurations::Configurations;
 use crate::durability::Durability;
@@ -12,7 +13,6 @@ use crate::flow::Inflights;
 use crate::lease::Lease;
 use crate::log::Log;
 use crate::machine::{Core, Staged};
-use crate::patience::Patience;
 use crate::progress::{BEATS, Progress, ProgressState};
 use crate::quorum::Quorum;
 use crate::random::Random;
@@ -49,7 +49,7 @@ impl Core {
         if let Some(fault) = self.fault {
             put_fault(fault, out);
         }
-        self.patience.image(out);
+        self.adaptive.image(out);
         self.random.image(out);
         self.log.image(out);
         self.durability.image(out);
@@ -109,7 +109,7 @@ fn read_core(
         held_until: reader.moment()?,
         is_quiet: reader.flag()?,
         fault: if reader.flag()? { Some(reader.fault()?) } else { None },
-        patience: Patience::from_image(reader)?,
+        adaptive: AdaptiveTimeout::from_image(reader)?,
         random: Random::from_image(reader)?,
         log: Log::from_image(reader)?,
         durability: Durability::from_image(reader)?,

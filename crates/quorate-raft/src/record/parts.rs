@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 
 use super::{IMAGE_ENTRIES_MAX, Reader, RecordError, Sink, put_id, put_membership, put_runs};
+use crate::adaptive_timeout::{AdaptiveTimeout, FORGOTTEN};
 use crate::configurations::Configurations;
 use crate::durability::{Durability, Pending};
 use crate::election::Ballot;
 use crate::flow::{InFlight, Inflights, Window};
 use crate::log::{Log, TermRun};
-use crate::patience::{FORGOTTEN, Patience};
 use crate::random::Random;
 use crate::read::{Read, Reads};
 use crate::recover::membership_problem;
@@ -167,7 +167,7 @@ impl Inflights {
     }
 }
 
-impl Patience {
+impl AdaptiveTimeout {
     /// Writes out what decides how long a leader is waited for.
     pub(crate) fn image(&self, out: &mut impl Sink) {
         let Self { silence_ns, newest_ns, epoch_end, epochs, turn, asked, slept, .. } = *self;

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// How often a client that takes its time looks at its member.
-const DAWDLER_LOOKS_NS: u64 = 500 * MS;
+const SLOW_READER_POLL_NS: u64 = 500 * MS;
 
 impl World {
     /// Polls whoever was woken at a member.
@@ -36,9 +36,9 @@ impl World {
                 watcher.forgive(polled, excused, &mut self.history.watches)?;
             }
         }
-        for dawdler in &mut self.dawdlers {
-            if dawdler.member == member && dawdler.asks() && dawdler.alarm.take() {
-                dawdler.poll(self.now, excused)?;
+        for slow_reader in &mut self.slow_readers {
+            if slow_reader.member == member && slow_reader.asks() && slow_reader.alarm.take() {
+                slow_reader.poll(self.now, excused)?;
             }
         }
         Ok(())
@@ -122,22 +122,24 @@ impl World {
         watcher.forgive(polled, excused, &mut self.history.watches)
     }
 
-    /// A dawdler's turn: to ask for the state, or for more of it.
-    pub(super) fn turn_of_dawdler(&mut self, number: usize) -> Result<(), Violation> {
+    /// A slow reader's turn: to ask for the state, or for more of it.
+    pub(super) fn turn_of_slow_reader(&mut self, number: usize) -> Result<(), Violation> {
         let now = self.now;
-        let Some(dawdler) = self.dawdlers.get_mut(number) else { return Ok(()) };
-        let member = dawdler.member;
+        let Some(slow_reader) = self.slow_readers.get_mut(number) else { return Ok(()) };
+        let member = slow_reader.member;
         let Some(one) = self.members.get(member) else { return Ok(()) };
-        dawdler.look(now, one);
-        if dawdler.next_at <= now && one.paused_until <= now {
+        slow_reader.look(now, one);
+        if slow_reader.next_at <= now && one.paused_until <= now {
             match one.served().filter(|_| !self.doors.is_wiped(member)) {
-                Some(running) if !dawdler.asks() => dawdler.begin(&running.front, &running.handle),
+                Some(running) if !slow_reader.asks() => {
+                    slow_reader.begin(&running.front, &running.handle)
+                }
                 Some(_) => {}
-                None => dawdler.disconnect(now),
+                None => slow_reader.disconnect(now),
             }
-            dawdler.poll(now, self.excused.contains(&member))?;
+            slow_reader.poll(now, self.excused.contains(&member))?;
         }
-        self.put(now + DAWDLER_LOOKS_NS, Event::Dawdler(number));
+        self.put(now + SLOW_READER_POLL_NS, Event::SlowReader(number));
         self.settle(member)
     }
 

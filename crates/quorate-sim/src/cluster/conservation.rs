@@ -43,7 +43,7 @@ impl World {
         }
         self.sessions.clear();
         self.watchers.clear();
-        self.dawdlers.clear();
+        self.slow_readers.clear();
     }
 
     /// What somebody still holds.

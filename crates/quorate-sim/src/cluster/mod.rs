@@ -17,7 +17,7 @@
 //! | `member`, `ports`, `processes` | one server, its ports, its beginning and end |
 //! | `network`, `frames` | what lies between members |
 //! | `faults` | what goes wrong |
-//! | `clients`, `session`, `workloads`, `watcher`, `dawdler`, `call` | clients |
+//! | `clients`, `session`, `workloads`, `watcher`, `slow_reader`, `call` | clients |
 //! | `shrink`, `cuts` | cutting a failing run down, and what is left of it as a text |
 //! | `doors` | who admits whom; members whose disk is lost |
 //! | `operator` | members that come and go |
@@ -34,7 +34,6 @@ mod chronicle;
 mod clients;
 mod conservation;
 mod cuts;
-mod dawdler;
 mod doors;
 mod faults;
 mod focus;
@@ -51,6 +50,7 @@ mod ports;
 mod processes;
 mod session;
 mod shrink;
+mod slow_reader;
 mod tally;
 #[cfg(test)]
 mod tests;

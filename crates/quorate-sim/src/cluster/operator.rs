@@ -240,7 +240,7 @@ impl World {
             match running.outbox.standing(other.id) {
                 CallerStanding::Member => {}
                 CallerStanding::Removed => dials.handle.is_removed(one.id),
-                CallerStanding::Stranger => {
+                CallerStanding::Unknown => {
                     running.handle.found_at(other.id, format!("m{}:2380", other.number));
                 }
             }

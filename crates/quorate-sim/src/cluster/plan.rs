@@ -129,7 +129,7 @@ pub(super) struct Load {
     /// How many watch.
     pub(super) watchers: usize,
     /// How many take the whole state as a stream, in their own time.
-    pub(super) dawdlers: usize,
+    pub(super) slow_readers: usize,
     /// How many hold leases.
     pub(super) lessees: usize,
     /// How often one lease is renewed, at most.
@@ -254,7 +254,7 @@ impl Plan {
         let members = options.voters.unwrap_or_else(|| if rng.chance(150_000) { 5 } else { 3 });
         let faults = InjectedFault::ALL.into_iter().filter(|_| rng.chance(500_000)).collect();
         let load = Load {
-            dawdlers: Rng::fork(seed, 0xda_3d1e).position(3),
+            slow_readers: Rng::fork(seed, 0xda_3d1e).position(3),
             defragments: options.mutant == 0 && Rng::fork(seed, 0xde_f4a9).chance(250_000),
             has_warden: Rng::fork(seed, 0xa0_7b).chance(200_000),
             askers_of_much: usize::from(Rng::fork(seed, 0x1a_49e).chance(200_000)),
@@ -378,13 +378,13 @@ impl Plan {
             self.limits = Limits { write_reads_bytes_max: u64::MAX, ..usual_limits() };
         }
         // A client in no hurry shows nothing else.
-        let dawdlers = match self.mutant {
+        let slow_readers = match self.mutant {
             bugs::OF_VIEWS | bugs::OF_REPLACED_STATES => 3,
             _ => 0,
         };
         let pause_ns = self.load.pause_ns / 2;
         let load = Load { lessees: 3, renewals_max: RENEWALS_MAX, compacts: true, ..self.load };
-        self.load = Load { dawdlers, pause_ns, ..load };
+        self.load = Load { slow_readers, pause_ns, ..load };
     }
 
     /// For a planted bug of installs: leaders are cut off with a tail, and are soon so far behind that they need a snapshot which
@@ -502,7 +502,7 @@ impl Plan {
         Load {
             clients: usize::try_from(clients).unwrap_or(2),
             watchers: rng.position(3),
-            dawdlers: 0,
+            slow_readers: 0,
             askers_of_much: 0,
             has_warden: false,
             defragments: false,

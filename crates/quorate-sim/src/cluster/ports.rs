@@ -35,7 +35,7 @@ impl Outbox {
                 if removed.contains(&node) {
                     CallerStanding::Removed
                 } else {
-                    CallerStanding::Stranger
+                    CallerStanding::Unknown
                 }
             }
             Some(_) | None => CallerStanding::Member,

@@ -21,8 +21,10 @@ impl World {
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.member == member) {
             watcher.disconnect(now, &mut self.history.watches);
         }
-        for dawdler in self.dawdlers.iter_mut().filter(|dawdler| dawdler.member == member) {
-            dawdler.disconnect(now);
+        for slow_reader in
+            self.slow_readers.iter_mut().filter(|slow_reader| slow_reader.member == member)
+        {
+            slow_reader.disconnect(now);
         }
         if let Some(one) = self.members.get_mut(member) {
             if let Some(running) = one.running.take() {

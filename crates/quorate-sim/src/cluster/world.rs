@@ -19,7 +19,6 @@ use super::{
     boundaries::{Boundaries, FaultStep},
     chronicle::Chronicle,
     clients::{sessions, watchers},
-    dawdler::Dawdler,
     doors::Doors,
     focus::Focus,
     groups::{Further, Groups},
@@ -30,6 +29,7 @@ use super::{
     operator::Operator,
     plan::{MS, Plan, SECOND},
     session::Session,
+    slow_reader::SlowReader,
     watcher::Watcher,
 };
 use crate::{
@@ -92,7 +92,7 @@ pub(super) enum Event {
     },
     Session(usize),
     Watcher(usize),
-    Dawdler(usize),
+    SlowReader(usize),
     /// Something happens to the further groups.
     Groups,
     /// The members may be changed.
@@ -118,7 +118,7 @@ pub(super) struct World {
     pub(super) members: Vec<Member>,
     pub(super) sessions: Vec<Session>,
     pub(super) watchers: Vec<Watcher>,
-    pub(super) dawdlers: Vec<Dawdler>,
+    pub(super) slow_readers: Vec<SlowReader>,
     pub(super) access: Access,
     pub(super) boundaries: Boundaries,
     pub(super) history: History,
@@ -160,7 +160,7 @@ impl World {
             members,
             sessions: sessions(&plan),
             watchers: watchers(&plan),
-            dawdlers: Dawdler::all(&plan),
+            slow_readers: SlowReader::all(&plan),
             access: Access::new(plan.seed),
             boundaries: Boundaries::new(plan.seed),
             history: History::default(),
@@ -199,8 +199,8 @@ impl World {
         for watcher in 0..self.watchers.len() {
             self.put(SECOND, Event::Watcher(watcher));
         }
-        for dawdler in 0..self.dawdlers.len() {
-            self.put(SECOND, Event::Dawdler(dawdler));
+        for slow_reader in 0..self.slow_readers.len() {
+            self.put(SECOND, Event::SlowReader(slow_reader));
         }
         self.plan_groups();
         if self.plan.focus == Some(Focus::Access) {
@@ -238,7 +238,7 @@ impl World {
             Event::Connection { at, peer, up } => self.connection(at, peer, up),
             Event::Session(session) => self.turn(session),
             Event::Watcher(watcher) => self.turn_of_watcher(watcher),
-            Event::Dawdler(dawdler) => self.turn_of_dawdler(dawdler),
+            Event::SlowReader(slow_reader) => self.turn_of_slow_reader(slow_reader),
             Event::Groups => self.turn_of_groups(),
             Event::Operator => self.turn_of_operator(),
             Event::Callers => self.turn_of_callers(),

@@ -67,7 +67,7 @@ impl PeerSockets {
         let take = move |from, event| take_in(&server, from, event);
         let transport = Transport::start(config, admits, take)?;
         let server = handle.clone();
-        transport.tell_strangers(move |damaged| {
+        transport.serve_member_list(move |damaged| {
             if let Some(Damaged { member, directory, .. }) = damaged {
                 server.replace(member, directory);
             }

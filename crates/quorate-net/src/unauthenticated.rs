@@ -12,14 +12,14 @@ use socket2::Socket;
 
 /// The strangers of one transport.
 #[derive(Debug, Default)]
-pub(crate) struct Strangers {
+pub(crate) struct UnauthenticatedConnections {
     /// Oldest first.
     waiting: Mutex<VecDeque<(u64, Socket)>>,
     numbers: AtomicU64,
     lines: Mutex<Throttle>,
 }
 
-impl Strangers {
+impl UnauthenticatedConnections {
     /// Takes one in, and gives its number. If there are `count_max` already, the oldest is closed: an honest peer says who it is
     /// at once, so a slot that was long waited on is the one to give up.
     pub(crate) fn admit(&self, stream: Socket, count_max: usize) -> u64 {
@@ -58,10 +58,12 @@ mod tests {
     use crate::Limits;
 
     #[test]
-    fn a_thousand_strangers_a_second_leave_one_line() {
-        let strangers = Strangers::default();
-        let interval_ns = Limits::default().strangers_logged_every.as_nanos().try_into().unwrap();
-        let lines = (0..3_000).filter_map(|ms| strangers.may_log(ms * 1_000_000, interval_ns));
+    fn unauthenticated_connections_log_one_line_a_second() {
+        let unauthenticated = UnauthenticatedConnections::default();
+        let interval_ns =
+            Limits::default().unauthenticated_logged_every.as_nanos().try_into().unwrap();
+        let lines =
+            (0..3_000).filter_map(|ms| unauthenticated.may_log(ms * 1_000_000, interval_ns));
         assert_eq!(lines.collect::<Vec<_>>(), [0, 999, 999]);
     }
 }

@@ -37,14 +37,14 @@ const FILE_QUOTAS_MAX: u64 = 2;
 /// How soon after the file has grown past that: a few looks at the clock.
 const TAKEN_BACK_NS: u64 = 2 * SECOND;
 /// How long a client leaves a piece where it is, at most.
-const DAWDLES_NS: u64 = 20 * SECOND;
+const READ_DELAY_NS_MAX: u64 = 20 * SECOND;
 
 type Pieces = Pin<Box<dyn Stream<Item = Result<(), ServerError>> + Send>>;
 type Opening = Pin<Box<dyn Future<Output = Result<Pieces, ServerError>> + Send>>;
 
 /// One client.
 #[derive(Debug)]
-pub(super) struct Dawdler {
+pub(super) struct SlowReader {
     rng: Rng,
     members: usize,
     pub(super) member: usize,
@@ -81,7 +81,7 @@ impl std::fmt::Debug for Open {
     }
 }
 
-impl Dawdler {
+impl SlowReader {
     /// All of them.
     pub(super) fn all(plan: &Plan) -> Vec<Self> {
         let one = |number: usize| Self {
@@ -93,7 +93,7 @@ impl Dawdler {
             next_at: 0,
             quota_bytes: plan.quota_bytes,
         };
-        (0..plan.load.dawdlers).map(one).collect()
+        (0..plan.load.slow_readers).map(one).collect()
     }
 
     /// Whether it waits for a stream, or for more of one.
@@ -180,7 +180,7 @@ impl Dawdler {
         }
         let late = open.outgrown_since.filter(|since| since + TAKEN_BACK_NS < now);
         let late = late.filter(|_| open.keeps_state);
-        self.next_at = now + self.rng.below(DAWDLES_NS);
+        self.next_at = now + self.rng.below(READ_DELAY_NS_MAX);
         late.map_or(Ok(()), |since| {
             let (kept_ms, member) = ((now - since) / MS, self.member);
             let detail = format!("member {member} kept an old state for {kept_ms} ms too long");

@@ -30,7 +30,7 @@ const EPOCH_TIMEOUTS: u64 = 10;
 /// The part of it that is forgotten with each such time, once this member has seen so many of them; before, more.
 pub(crate) const FORGOTTEN: u64 = 16;
 /// How long a silence it is, in election timeouts, to have given up a leader that others give up as well, and that lives.
-const LESSON_TIMEOUTS: u64 = 4;
+const FALSE_ALARM_TIMEOUTS: u64 = 4;
 /// How long nobody is believed to be gone after one was who was not, in election timeouts.
 const DOUBT_TIMEOUTS: u64 = 600;
 /// The first to ask waits for this part of a heartbeat interval after the leader has gone: the others are to know it as well.
@@ -38,7 +38,7 @@ const HEAD_START: u64 = 16;
 
 /// What a member has seen of silent leaders.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Patience {
+pub(crate) struct AdaptiveTimeout {
     /// The longest silence of a leader that was alive, as far as it is remembered, in nanoseconds. Zero: none was seen yet.
     pub(crate) silence_ns: u64,
     /// The longest since the present epoch began.
@@ -60,7 +60,7 @@ pub(crate) struct Patience {
     pub(crate) doubts_until: Mono,
 }
 
-impl Patience {
+impl AdaptiveTimeout {
     /// How long a leader may be silent, in nanoseconds.
     fn timeout_ns(&self, config: &Config) -> u64 {
         let most_ns = config.election_timeout_ns;
@@ -96,7 +96,7 @@ impl Core {
     pub(crate) fn timeout_ns(&self) -> u64 {
         let config = &self.config;
         if config.adaptive_timeout {
-            self.patience.timeout_ns(config)
+            self.adaptive.timeout_ns(config)
         } else {
             config.election_timeout_ns
         }
@@ -124,7 +124,7 @@ impl Core {
             // Others may not have missed the leader yet, or answers take longer than that.
             State::PreCandidate(_) => {
                 let least_ns =
-                    heartbeat_interval_ns.saturating_mul(1 << self.patience.asked.min(16));
+                    heartbeat_interval_ns.saturating_mul(1 << self.adaptive.asked.min(16));
                 self.random.timeout(least_ns.min(election_timeout_ns))
             }
             State::Candidate(_) | State::Leader(_) => self.random.timeout(election_timeout_ns),
@@ -133,7 +133,7 @@ impl Core {
 
     /// How much later than the first this member asks, in nanoseconds.
     fn turn_ns(&self) -> u64 {
-        self.config.heartbeat_interval_ns.saturating_mul(u64::from(self.patience.turn))
+        self.config.heartbeat_interval_ns.saturating_mul(u64::from(self.adaptive.turn))
     }
 
     /// A leader is heard, for the first time since `leader_seen`. Whether this member waits anew, and not as long as before.
@@ -141,19 +141,19 @@ impl Core {
         if !self.config.adaptive_timeout {
             return false;
         }
-        let was_given_up = self.patience.given_up.take() == Some(leader);
-        let is_news = self.patience.asked > 0 || self.leader != Some(leader);
+        let was_given_up = self.adaptive.given_up.take() == Some(leader);
+        let is_news = self.adaptive.asked > 0 || self.leader != Some(leader);
         self.doubt_if_back(leader, self.term, now);
-        (self.patience.asked, self.patience.slept) = (0, false);
+        (self.adaptive.asked, self.adaptive.slept) = (0, false);
         let silence_ns = now.since(self.leader_seen);
         let counts = was_given_up || !is_news;
-        let is_changed = counts && self.patience.learn(silence_ns, &self.config, now);
+        let is_changed = counts && self.adaptive.learn(silence_ns, &self.config, now);
         is_changed || is_news
     }
 
     /// The leader says whose turn it is.
     pub(crate) fn note_turn(&mut self, turn: u8, now: Mono) {
-        if std::mem::replace(&mut self.patience.turn, turn) != turn {
+        if std::mem::replace(&mut self.adaptive.turn, turn) != turn {
             self.arm(now);
         }
     }
@@ -168,9 +168,9 @@ impl Core {
 
     /// Whoever was believed to be gone still leads the same term: others may be cut off from it, or it from them, but its process lives.
     fn doubt_if_back(&mut self, leader: NodeId, term: Term, now: Mono) {
-        if self.patience.gone.take_if(|gone| *gone == (leader, term)).is_some() {
+        if self.adaptive.gone.take_if(|gone| *gone == (leader, term)).is_some() {
             let doubt_ns = self.config.election_timeout_ns.saturating_mul(DOUBT_TIMEOUTS);
-            self.patience.doubts_until = now.after(doubt_ns);
+            self.adaptive.doubts_until = now.after(doubt_ns);
         }
     }
 
@@ -180,8 +180,8 @@ impl Core {
             return;
         }
         self.doubt_if_back(from, term, now);
-        if self.patience.given_up.take_if(|node| *node == from).is_some() {
-            self.learn_lesson(now);
+        if self.adaptive.given_up.take_if(|node| *node == from).is_some() {
+            self.note_false_alarm(now);
         }
     }
 
@@ -191,18 +191,18 @@ impl Core {
             return;
         }
         match &self.state {
-            State::Leader(lead) if lead.transfer.is_none() => self.learn_lesson(now),
+            State::Leader(lead) if lead.transfer.is_none() => self.note_false_alarm(now),
             State::Leader(_) => {}
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
-                self.patience.given_up = self.leader.or(self.patience.given_up);
+                self.adaptive.given_up = self.leader.or(self.adaptive.given_up);
             }
         }
     }
 
-    fn learn_lesson(&mut self, now: Mono) {
-        let lesson_ns = self.config.election_timeout_ns.saturating_mul(LESSON_TIMEOUTS);
-        self.patience.learn(lesson_ns, &self.config, now);
-        self.patience.epochs = FORGOTTEN;
+    fn note_false_alarm(&mut self, now: Mono) {
+        let silence_ns = self.config.election_timeout_ns.saturating_mul(FALSE_ALARM_TIMEOUTS);
+        self.adaptive.learn(silence_ns, &self.config, now);
+        self.adaptive.epochs = FORGOTTEN;
     }
 
     /// Its leader was silent for long enough. Whether this member has stood still itself meanwhile, and waits on for once.
@@ -212,8 +212,8 @@ impl Core {
         }
         let interval_ns = self.config.heartbeat_interval_ns;
         let overslept = now.since(self.election_due()) > interval_ns / 2;
-        if !overslept || std::mem::replace(&mut self.patience.slept, true) {
-            self.patience.given_up = self.leader;
+        if !overslept || std::mem::replace(&mut self.adaptive.slept, true) {
+            self.adaptive.given_up = self.leader;
             return false;
         }
         (self.armed, self.wait_ns) = (now, interval_ns);
@@ -247,10 +247,10 @@ impl Core {
         self.rouse_without(node, ctx.now);
         self.miss(node, ctx);
         let follows = self.state.role() == Role::Follower && self.leader == Some(node);
-        if !follows || !self.config.adaptive_timeout || ctx.now < self.patience.doubts_until {
+        if !follows || !self.config.adaptive_timeout || ctx.now < self.adaptive.doubts_until {
             return Verdict::Stale;
         }
-        self.patience.gone = Some((node, self.term));
+        self.adaptive.gone = Some((node, self.term));
         self.become_follower(self.term, None, ctx);
         if self.config.has(Mutant::GoneLeaderFreesVote) {
             self.vote = None;

@@ -63,7 +63,7 @@ fn a_leader_whose_process_has_ended_is_not_waited_for() {
 }
 
 #[test]
-fn whoever_was_wrongly_believed_to_be_gone_is_not_believed_to_be_soon_again() {
+fn false_report_of_a_gone_leader_disables_further_reports() {
     let mut solo = Solo::adaptive();
     solo.heartbeat(100, 0);
     assert_eq!(solo.give(Event::Gone { node: LEADER }), Verdict::Ok);
@@ -76,7 +76,7 @@ fn whoever_was_wrongly_believed_to_be_gone_is_not_believed_to_be_soon_again() {
 
 /// Its own process stood still: what it has not read yet may be from the leader.
 #[test]
-fn whoever_overslept_waits_for_another_heartbeat_and_once() {
+fn paused_follower_waits_one_more_heartbeat_once() {
     let mut solo = Solo::adaptive();
     solo.heartbeat(100, 0);
     solo.sync();
