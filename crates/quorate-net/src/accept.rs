@@ -1,6 +1,6 @@
 //! Connections inward: one thread for each listener takes them, one thread for each connection reads it.
 //!
-//! Nothing is believed before the handshake: until then a stranger costs one thread, a kilobyte and
+//! Nothing is believed before the handshake: until then a connection costs one thread, a kilobyte and
 //! [`handshake_wait`](crate::Limits::handshake_wait) in all, and there are at most
 //! [`unauthenticated_max`](crate::Limits::unauthenticated_max) of them. Of a peer that is known there is one connection for each lane.
 
@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_node::{DirectoryId, MemberCard};
+use quorate_node::{DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
 use socket2::Socket;
 use tracing::{debug, warn};
@@ -201,7 +201,7 @@ fn introduce(
 }
 
 /// What is told of this member: to whoever is refused, nothing, as it would serve to pose as this member elsewhere.
-fn card_for(verdict: HandshakeResult, card: MemberCard) -> MemberCard {
+fn card_for(verdict: HandshakeResult, card: PeerInfo) -> PeerInfo {
     match verdict {
         HandshakeResult::Accepted => card,
         HandshakeResult::WrongCluster
@@ -211,7 +211,7 @@ fn card_for(verdict: HandshakeResult, card: MemberCard) -> MemberCard {
         | HandshakeResult::OtherDirectory
         | HandshakeResult::Unavailable
         | HandshakeResult::Removed
-        | HandshakeResult::Told => MemberCard { directory: DirectoryId(0), command_version: 0 },
+        | HandshakeResult::Told => PeerInfo { directory: DirectoryId(0), command_version: 0 },
     }
 }
 

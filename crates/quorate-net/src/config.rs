@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate_node::MemberCard;
+use quorate_node::PeerInfo;
 use quorate_raft::NodeId;
 use quorate_tls::Tls;
 
@@ -14,7 +14,7 @@ pub struct Config {
     /// The cluster: peers of any other are refused.
     pub cluster_id: u64,
     /// What this member says of itself.
-    pub card: MemberCard,
+    pub card: PeerInfo,
     /// Where the others find this member at first, `host:port`, until [`Transport::meet`](crate::Transport::meet) tells; empty: they know.
     pub address: String,
     /// Addresses to listen on: `host:port` or, here and wherever one is named, `https://host:port`, `unix://PATH` or `unixs://PATH`.
@@ -47,7 +47,7 @@ pub struct Limits {
     pub unauthenticated_max: usize,
     /// How long the other side may take to say who it is, in all.
     pub handshake_wait: Duration,
-    /// What strangers do is worth a line of the log this often; the others are counted in it.
+    /// The least time between log lines about unauthenticated connections; the rest are counted.
     pub unauthenticated_logged_every: Duration,
     /// A connection that brings nothing for this long is closed; pings make sure that a good one does not.
     pub idle_wait_max: Duration,

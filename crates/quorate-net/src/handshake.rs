@@ -16,7 +16,7 @@
 
 use std::fmt;
 
-use quorate_node::{Admission, DirectoryId, MemberCard};
+use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -61,7 +61,7 @@ pub struct Hello {
     /// The sender's id.
     pub from: NodeId,
     /// What it says of itself.
-    pub card: MemberCard,
+    pub card: PeerInfo,
     /// Whom it means to reach.
     pub to: NodeId,
     /// What the connection is for.
@@ -80,7 +80,7 @@ pub struct Welcome {
     /// The sender's id.
     pub from: NodeId,
     /// What it says of itself.
-    pub card: MemberCard,
+    pub card: PeerInfo,
     /// Whether it takes the connection.
     pub verdict: HandshakeResult,
 }
@@ -173,7 +173,7 @@ impl Hello {
             version: PROTOCOL_VERSION,
             cluster_id,
             from,
-            card: MemberCard { directory, command_version: 0 },
+            card: PeerInfo { directory, command_version: 0 },
             to: NodeId(0),
             lane: Lane::Urgent,
             address: String::new(),
@@ -283,7 +283,7 @@ pub enum CallerStanding {
     Member,
     /// It was one.
     Removed,
-    /// Nobody who is known.
+    /// Not a known member.
     Unknown,
 }
 
@@ -294,7 +294,7 @@ pub fn judge(
     me: NodeId,
     cluster_id: u64,
     standing: CallerStanding,
-    admits: impl FnOnce(NodeId, MemberCard) -> Admission,
+    admits: impl FnOnce(NodeId, PeerInfo) -> Admission,
 ) -> HandshakeResult {
     if hello.cluster_id != cluster_id {
         HandshakeResult::WrongCluster
@@ -329,7 +329,7 @@ fn of_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, HandshakeError> {
     serde_json::from_slice(json).map_err(|_| HandshakeError::Json)
 }
 
-fn opening(version: u16, cluster_id: u64, from: NodeId, card: MemberCard) -> Vec<u8> {
+fn opening(version: u16, cluster_id: u64, from: NodeId, card: PeerInfo) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&version.to_le_bytes());
     bytes.extend_from_slice(&cluster_id.to_le_bytes());
@@ -363,10 +363,10 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn card(&mut self) -> Result<MemberCard, HandshakeError> {
+    fn card(&mut self) -> Result<PeerInfo, HandshakeError> {
         let directory = DirectoryId(u64::from_le_bytes(self.take()?));
         let [command_version] = self.take()?;
-        Ok(MemberCard { directory, command_version })
+        Ok(PeerInfo { directory, command_version })
     }
 
     fn take<const N: usize>(&mut self) -> Result<[u8; N], HandshakeError> {
@@ -394,7 +394,7 @@ impl<'a> Fields<'a> {
 mod tests {
     use super::*;
 
-    const CARD: MemberCard = MemberCard { directory: DirectoryId(0xd1), command_version: 3 };
+    const CARD: PeerInfo = PeerInfo { directory: DirectoryId(0xd1), command_version: 3 };
 
     fn hello() -> Hello {
         Hello {
@@ -455,7 +455,7 @@ mod tests {
 
     #[test]
     fn each_thing_that_does_not_fit_has_its_verdict() {
-        let admits = |_, card: MemberCard| match card.directory {
+        let admits = |_, card: PeerInfo| match card.directory {
             DirectoryId(0xd1) => Admission::Admitted,
             DirectoryId(0) => Admission::Unavailable,
             DirectoryId(_) => Admission::OtherDirectory,
@@ -473,9 +473,9 @@ mod tests {
         assert_eq!(judge(Hello { to: NodeId(3), ..hello() }), HandshakeResult::WrongTarget);
         assert_eq!(judge(Hello { from: NodeId(7), ..hello() }), HandshakeResult::UnknownSender);
         assert_eq!(judge(Hello { from: NodeId(8), ..hello() }), HandshakeResult::Removed);
-        let card = MemberCard { directory: DirectoryId(0xd2), ..CARD };
+        let card = PeerInfo { directory: DirectoryId(0xd2), ..CARD };
         assert_eq!(judge(Hello { card, ..hello() }), HandshakeResult::OtherDirectory);
-        let card = MemberCard { directory: DirectoryId(0), ..CARD };
+        let card = PeerInfo { directory: DirectoryId(0), ..CARD };
         assert_eq!(judge(Hello { card, ..hello() }), HandshakeResult::Unavailable);
     }
 

@@ -20,14 +20,14 @@
 //!   message is refused and the caller is told.
 //! - The two lanes share neither queue nor socket, so a vote never stands behind a snapshot.
 //! - Messages of one lane arrive in the order they were sent for as long as one connection lives; none arrives changed.
-//! - Whatever a stranger sends costs a kilobyte and a second, and ends in a closed connection. Strangers hold no slot that a
+//! - Whatever an unauthenticated client sends costs a kilobyte and a second, and ends in a closed connection. Such clients hold no slot that a
 //!   member needs, and cause one line of the log in a while.
 //! - What a frame announces reserves nothing: memory follows what has come, and is given back.
 //! - A member that is back is dialled at once: its own dial wakes ours. One whose process has ended is known to have gone within milliseconds.
 //!
 //! With [`Limits::speaks_http`] the same goes as HTTP requests with JSON bodies, which `curl` and people can read.
 //!
-//! With [`Config::tls`] all of it goes under TLS at addresses with `https://` or `unixs://`, and strangers need a certificate there before anything else.
+//! With [`Config::tls`] all of it goes under TLS at addresses with `https://` or `unixs://`, and every caller needs a certificate there before anything else.
 //!
 //! Left out for now: more than one version of the protocol at a time, and the shrinking of payloads: an entry kept in memory keeps the 64 KiB buffer it came in with its neighbours.
 
@@ -65,7 +65,7 @@ pub use config::{Config, Limits};
 pub use handshake::Lane;
 pub use inquiry::{Damaged, InquiryError, ROSTER_BYTES_MAX, inquire};
 pub use queue::SendError;
-use quorate_node::{Admission, MemberCard, PeerMessage};
+use quorate_node::{Admission, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
 pub use stats::PeerStats;
 
@@ -129,7 +129,7 @@ impl Transport {
     /// [`Error`]: nothing runs then.
     pub fn start(
         config: Config,
-        door: impl Fn(NodeId, MemberCard) -> Admission + Send + Sync + 'static,
+        door: impl Fn(NodeId, PeerInfo) -> Admission + Send + Sync + 'static,
         inbox: impl Fn(NodeId, PeerEvent) + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let listeners = config.listen.iter().map(|address| PeerListener::bind(address));
@@ -144,7 +144,7 @@ impl Transport {
     pub fn start_on(
         listeners: Vec<impl Into<PeerListener>>,
         config: Config,
-        door: impl Fn(NodeId, MemberCard) -> Admission + Send + Sync + 'static,
+        door: impl Fn(NodeId, PeerInfo) -> Admission + Send + Sync + 'static,
         inbox: impl Fn(NodeId, PeerEvent) + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let listeners: Vec<Arc<PeerListener>> =

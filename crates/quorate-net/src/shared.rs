@@ -13,7 +13,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use quorate_node::{Admission, MemberCard};
+use quorate_node::{Admission, PeerInfo};
 use quorate_raft::NodeId;
 use socket2::Socket;
 
@@ -29,7 +29,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) type Inbox = Box<dyn Fn(NodeId, PeerEvent) + Send + Sync>;
 
 /// Says whether a member with this card may be talked to.
-pub(crate) type Door = Box<dyn Fn(NodeId, MemberCard) -> Admission + Send + Sync>;
+pub(crate) type Door = Box<dyn Fn(NodeId, PeerInfo) -> Admission + Send + Sync>;
 
 /// Says who the members are, to somebody who is none yet, or was one whose files are damaged.
 pub(crate) type Roster = Box<dyn Fn(Option<Damaged>) -> Vec<u8> + Send + Sync>;
@@ -55,7 +55,7 @@ pub(crate) struct Shared {
     learner: Arc<Learner>,
     door: Door,
     inbox: Inbox,
-    /// Tells a stranger who the members are.
+    /// Gives the member list to a caller that is not a member.
     pub(crate) roster: OnceLock<Roster>,
     pub(crate) delivery: OnceLock<Delivery>,
     began: Instant,
@@ -256,7 +256,7 @@ impl Shared {
     }
 
     /// Whether a member with this card may be talked to.
-    pub(crate) fn admits(&self, node: NodeId, card: MemberCard) -> Admission {
+    pub(crate) fn admits(&self, node: NodeId, card: PeerInfo) -> Admission {
         (self.door)(node, card)
     }
 
@@ -270,7 +270,7 @@ impl Shared {
         u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Whether a line of the log may tell of a stranger; if so, how many were left out before it.
+    /// Whether an unauthenticated connection may be logged; if so, how many lines were suppressed.
     pub(crate) fn may_log_unauthenticated(&self) -> Option<u64> {
         let interval_ns = self.config.limits.unauthenticated_logged_every.as_nanos();
         self.unauthenticated.may_log(self.now_ns(), u64::try_from(interval_ns).unwrap_or(u64::MAX))

@@ -38,11 +38,15 @@ pub use command::CommandPort;
 pub use command::Unreadable;
 pub use command::{ENVELOPE_BYTES, ENVELOPE_VERSION, Envelope, EnvelopeError};
 pub use config::{GroupConfig, NodeConfig};
-pub use group::{GroupStart, StateApart};
+pub use group::{GroupStart, StateLogMismatch};
 pub use log::{Entry, LogError, LogRecord, LogStore};
 pub use log::{GroupLog, MemoryLogStore};
 pub use node::{AddGroupError, Node};
-pub use peers::Pace;
-pub use peers::{Acquaintance, Admission, DirectoryId, MemberCard, Roster};
+pub use peers::SendWindow;
+pub use peers::{Admission, DirectoryId, DirectoryMatch, PeerInfo, PeerRegistry};
 pub use peers::{PeerMessage, SnapshotProgress};
 pub use throttle::Throttle;
+
+/// The former name of [`PeerInfo`].
+#[deprecated = "renamed to `PeerInfo`"]
+pub type MemberCard = PeerInfo;

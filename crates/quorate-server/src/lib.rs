@@ -48,7 +48,7 @@ pub use config::{
 };
 pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
 pub use leader_tasks::LeaderTasks;
-pub use members::{MemberFate, Removed, fate, fate_by, identity, join, join_by, same_urls};
+pub use members::{Removed, ReplacementStatus, fate, fate_by, identity, join, join_by, same_urls};
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
 pub use shared::{Respond, Respondent};
 pub use start::{Started, start, start_with};

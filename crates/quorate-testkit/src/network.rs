@@ -1,6 +1,6 @@
 //! The way between members: who hears whom, and when.
 
-use quorate_node::{Admission, MemberCard, PeerMessage};
+use quorate_node::{Admission, PeerInfo, PeerMessage};
 
 use crate::{
     Test,
@@ -49,7 +49,7 @@ impl<T: Test> World<'_, T> {
         }
     }
 
-    pub(crate) fn connect(&mut self, number: usize, peer: usize, card: MemberCard) {
+    pub(crate) fn connect(&mut self, number: usize, peer: usize, card: PeerInfo) {
         let Some(id) = self.members.get(peer).map(|member| member.id) else { return };
         let member = self.members.get_mut(number);
         let Some(running) = member.and_then(|member| member.running.as_mut()) else { return };

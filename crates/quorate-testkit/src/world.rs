@@ -6,7 +6,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use quorate_node::{MemberCard, PeerMessage};
+use quorate_node::{PeerInfo, PeerMessage};
 
 use crate::{
     Random, Test,
@@ -51,7 +51,7 @@ pub(crate) enum Happening {
     Round(Side),
     Tick,
     Message(usize, PeerMessage),
-    Connected(usize, MemberCard),
+    Connected(usize, PeerInfo),
     Disconnected(usize),
 }
 

@@ -20,7 +20,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_node::{DirectoryId, MemberCard, Roster};
+use quorate_node::{DirectoryId, PeerInfo, PeerRegistry};
 use quorate_raft::NodeId;
 use quorate_storage::vfs::{Open, Vfs};
 
@@ -41,7 +41,7 @@ pub(crate) fn open(
     me: NodeId,
     is_fresh: bool,
     draw: impl FnOnce() -> u64,
-) -> Result<Roster, DataDirError> {
+) -> Result<PeerRegistry, DataDirError> {
     let path = dir.join(FILE);
     remove_draft(vfs, &path).map_err(DataDirError::io("tidy up beside", &path))?;
     // A process that was killed may have renamed and not synced: whom it met is met only if no power cut takes it back.
@@ -53,7 +53,7 @@ pub(crate) fn open(
                 return Err(DataDirError::MembersMissing(path));
             }
             let own = DirectoryId::drawn(draw());
-            let roster = Roster::new((me, own), []);
+            let roster = PeerRegistry::new((me, own), []);
             write(vfs, dir, &roster)?;
             Ok(roster)
         }
@@ -97,11 +97,11 @@ fn remove_draft(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
 }
 
 /// Durable when it returns, and before that the old file or the new one.
-pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, roster: &Roster) -> Result<(), DataDirError> {
+pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, roster: &PeerRegistry) -> Result<(), DataDirError> {
     replace(vfs, dir, roster).map_err(DataDirError::io("write", &dir.join(FILE)))
 }
 
-fn replace(vfs: &dyn Vfs, dir: &Path, roster: &Roster) -> io::Result<()> {
+fn replace(vfs: &dyn Vfs, dir: &Path, roster: &PeerRegistry) -> io::Result<()> {
     let path = dir.join(FILE);
     let draft: PathBuf = path.with_extension("new");
     let file = vfs.open(&draft, Open::Create)?;
@@ -112,7 +112,7 @@ fn replace(vfs: &dyn Vfs, dir: &Path, roster: &Roster) -> io::Result<()> {
     vfs.sync_dir(dir)
 }
 
-fn text(roster: &Roster) -> String {
+fn text(roster: &PeerRegistry) -> String {
     let mut text = format!("{VERSION}\nme {:016x} {:016x}\n", roster.me().0, roster.own().0);
     text.extend(roster.met().map(|(member, card)| {
         let (directory, version) = (card.directory.0, card.command_version);
@@ -122,7 +122,7 @@ fn text(roster: &Roster) -> String {
     text + &format!("crc32c {sum:08x}\n")
 }
 
-fn decode(path: &Path, bytes: &[u8], me: NodeId) -> Result<Roster, DataDirError> {
+fn decode(path: &Path, bytes: &[u8], me: NodeId) -> Result<PeerRegistry, DataDirError> {
     format_version::check(path, bytes, VERSION)?;
     parse(bytes, me).map_err(|reason| DataDirError::MembersCorrupt {
         path: path.to_owned(),
@@ -130,7 +130,7 @@ fn decode(path: &Path, bytes: &[u8], me: NodeId) -> Result<Roster, DataDirError>
     })
 }
 
-fn parse(bytes: &[u8], me: NodeId) -> Result<Roster, String> {
+fn parse(bytes: &[u8], me: NodeId) -> Result<PeerRegistry, String> {
     let text = std::str::from_utf8(bytes).map_err(|error| format!("it is no text: {error}"))?;
     let (content, sum) = text.rsplit_once("crc32c ").ok_or("it has no checksum")?;
     let right = format!("{:08x}\n", crc32c::crc32c(content.as_bytes()));
@@ -146,7 +146,7 @@ fn parse(bytes: &[u8], me: NodeId) -> Result<Roster, String> {
         return Err(format!("it is member {:x}'s, and this is {:x}", own.0.0, me.0));
     }
     let met: Option<Vec<_>> = lines.map(parse_met).collect();
-    Ok(Roster::new(own, met.ok_or("a line names no member")?))
+    Ok(PeerRegistry::new(own, met.ok_or("a line names no member")?))
 }
 
 fn parse_own(line: &str) -> Option<(NodeId, DirectoryId)> {
@@ -154,12 +154,12 @@ fn parse_own(line: &str) -> Option<(NodeId, DirectoryId)> {
     Some((NodeId(hexadecimal(member)?), DirectoryId(hexadecimal(directory)?)))
 }
 
-fn parse_met(line: &str) -> Option<(NodeId, MemberCard)> {
+fn parse_met(line: &str) -> Option<(NodeId, PeerInfo)> {
     let (member, rest) = line.strip_prefix("met ")?.split_once(' ')?;
     let (directory, version) = rest.split_once(' ')?;
     let directory = DirectoryId(hexadecimal(directory)?);
     let command_version = u8::try_from(hexadecimal(version)?).ok()?;
-    Some((NodeId(hexadecimal(member)?), MemberCard { directory, command_version }))
+    Some((NodeId(hexadecimal(member)?), PeerInfo { directory, command_version }))
 }
 
 fn hexadecimal(digits: &str) -> Option<u64> {
@@ -168,22 +168,22 @@ fn hexadecimal(digits: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::Acquaintance;
+    use quorate_node::DirectoryMatch;
     use quorate_storage::vfs::{CrashStyle, Faults, MemoryVfs};
 
     use super::*;
     use crate::testing::{ME, TWO};
 
-    fn open(vfs: &MemoryVfs, is_fresh: bool) -> anyhow::Result<Roster> {
+    fn open(vfs: &MemoryVfs, is_fresh: bool) -> anyhow::Result<PeerRegistry> {
         vfs.create_dir_all(Path::new("data"))?;
         Ok(super::open(vfs, Path::new("data"), ME, is_fresh, || 77)?)
     }
 
-    fn card(directory: u64) -> MemberCard {
-        MemberCard { directory: DirectoryId(directory), command_version: 2 }
+    fn card(directory: u64) -> PeerInfo {
+        PeerInfo { directory: DirectoryId(directory), command_version: 2 }
     }
 
-    fn meet(vfs: &MemoryVfs, roster: &mut Roster, card: MemberCard) -> io::Result<()> {
+    fn meet(vfs: &MemoryVfs, roster: &mut PeerRegistry, card: PeerInfo) -> io::Result<()> {
         roster.meet(TWO, card);
         replace(vfs, Path::new("data"), roster)
     }
@@ -196,8 +196,8 @@ mod tests {
         vfs.crash(CrashStyle::LoseAll, 0);
         let again = super::open(&vfs, Path::new("data"), ME, false, || 78).unwrap();
         assert_eq!(again.own(), DirectoryId(77));
-        assert_eq!(again.judge(TWO, card(6)), Acquaintance::Other);
-        assert_eq!(again.judge(TWO, card(5)), Acquaintance::Known);
+        assert_eq!(again.judge(TWO, card(6)), DirectoryMatch::Other);
+        assert_eq!(again.judge(TWO, card(5)), DirectoryMatch::Known);
     }
 
     #[test]
@@ -212,7 +212,7 @@ mod tests {
                 let again = open(&vfs, false).unwrap();
                 assert!(vfs.files().iter().all(|(path, _)| path.ends_with(FILE)), "{style:?}");
                 let judged = again.judge(TWO, card(6));
-                assert!(met.is_err() || judged == Acquaintance::Other, "{call} {style:?}");
+                assert!(met.is_err() || judged == DirectoryMatch::Other, "{call} {style:?}");
             }
         }
     }

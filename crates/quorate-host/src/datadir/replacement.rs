@@ -144,7 +144,7 @@ pub fn log_unopened(error: LogError, data_dir: &Path) -> DataDirError {
 mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
-    use quorate_node::MemberCard;
+    use quorate_node::PeerInfo;
     use quorate_raft::Term;
     use quorate_storage::vfs::{CrashStyle, Faults, MemoryVfs};
 
@@ -161,7 +161,7 @@ mod tests {
         let vfs = MemoryVfs::new();
         drop(SteppedProcess::start(&vfs));
         let process = SteppedProcess::start_with(&vfs, true);
-        let card = MemberCard { directory: DirectoryId(5), command_version: 2 };
+        let card = PeerInfo { directory: DirectoryId(5), command_version: 2 };
         process.host.admits(TWO, card);
         drop(process);
         let disk = Arc::new(vfs.clone());

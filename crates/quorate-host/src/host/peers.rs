@@ -1,6 +1,6 @@
 //! The host's interface to the transport: sending, routing incoming messages, and admission.
 
-use quorate_node::{Admission, DirectoryId, MemberCard, NodeEvent, PeerMessage};
+use quorate_node::{Admission, DirectoryId, NodeEvent, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
 
 use super::{Host, RaftInput};
@@ -104,13 +104,13 @@ impl Host {
     }
 
     /// What this member says of itself before anything else.
-    pub fn card(&self) -> MemberCard {
+    pub fn card(&self) -> PeerInfo {
         self.admission.card(self.config.command_versions.1)
     }
 
     /// Whether a member with this card may be talked to: to be asked before anything is exchanged with it, in both directions.
     /// Waits for the disk when it is met for the first time.
-    pub fn admits(&self, peer: NodeId, card: MemberCard) -> Admission {
+    pub fn admits(&self, peer: NodeId, card: PeerInfo) -> Admission {
         // No member says so: taken in, it would keep all others from proposing anything.
         if card.command_version < self.config.command_versions.0 {
             return Admission::Unavailable;

@@ -14,7 +14,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_node::{Acquaintance, DirectoryId, MemberCard, Roster};
+use quorate_node::{DirectoryId, DirectoryMatch, PeerInfo, PeerRegistry};
 use quorate_raft::NodeId;
 use quorate_storage::vfs::Vfs;
 
@@ -51,7 +51,7 @@ pub(crate) struct PeerAdmission {
     admits_any_directory: bool,
     directory: DirectoryId,
     /// Held for a look or a change, never for the disk.
-    roster: Mutex<Roster>,
+    roster: Mutex<PeerRegistry>,
     /// Who the members are now, unless it is those of the beginning.
     members: Mutex<Option<BTreeSet<NodeId>>>,
     /// Who was one: nobody needs to know its directory.
@@ -69,7 +69,7 @@ impl PeerAdmission {
     pub(crate) fn new(
         vfs: Arc<dyn Vfs>,
         dir: PathBuf,
-        roster: Roster,
+        roster: PeerRegistry,
         admits_any_directory: bool,
     ) -> Self {
         Self {
@@ -87,8 +87,8 @@ impl PeerAdmission {
     }
 
     /// What this member says of itself, which can apply commands up to this version.
-    pub(crate) fn card(&self, command_version: u8) -> MemberCard {
-        MemberCard { directory: self.directory, command_version }
+    pub(crate) fn card(&self, command_version: u8) -> PeerInfo {
+        PeerInfo { directory: self.directory, command_version }
     }
 
     /// Whether this directory has ever met another member.
@@ -100,7 +100,7 @@ impl PeerAdmission {
     pub(crate) fn admits(
         &self,
         peer: NodeId,
-        card: MemberCard,
+        card: PeerInfo,
         on_first_contact: impl FnOnce(),
     ) -> Result<bool, DataDirError> {
         let judged = self.roster.lock().judge(peer, card);
@@ -112,7 +112,7 @@ impl PeerAdmission {
     fn remember(
         &self,
         peer: NodeId,
-        card: MemberCard,
+        card: PeerInfo,
         on_first_contact: impl FnOnce(),
     ) -> Result<bool, DataDirError> {
         let writing = self.writing.lock();
@@ -192,11 +192,11 @@ impl PeerAdmission {
     }
 
     /// Whether a peer is admitted; `None` if it must be recorded first.
-    fn verdict(&self, judged: Acquaintance) -> Option<bool> {
+    fn verdict(&self, judged: DirectoryMatch) -> Option<bool> {
         match judged {
-            Acquaintance::Known => Some(true),
-            Acquaintance::Other => Some(self.admits_any_directory),
-            Acquaintance::New => None,
+            DirectoryMatch::Known => Some(true),
+            DirectoryMatch::Other => Some(self.admits_any_directory),
+            DirectoryMatch::New => None,
         }
     }
 }
@@ -214,8 +214,8 @@ mod tests {
         testing::{Process, TWO},
     };
 
-    fn card(directory: u64) -> MemberCard {
-        MemberCard { directory: DirectoryId(directory), command_version: 2 }
+    fn card(directory: u64) -> PeerInfo {
+        PeerInfo { directory: DirectoryId(directory), command_version: 2 }
     }
 
     /// Taken in, it once kept every other member from proposing anything.
@@ -223,9 +223,9 @@ mod tests {
     fn nobody_is_met_who_can_apply_nothing() {
         let process = Process::new();
         let host = &process.replica.host;
-        let card = MemberCard { command_version: 0, ..card(5) };
+        let card = PeerInfo { command_version: 0, ..card(5) };
         assert_eq!(host.admits(TWO, card), Admission::Unavailable);
-        assert_eq!(host.admission.roster.lock().judge(TWO, card), Acquaintance::New);
+        assert_eq!(host.admission.roster.lock().judge(TWO, card), DirectoryMatch::New);
     }
 
     /// A disk that asks at each call, once there is somebody to ask, whether the roster is free.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_node::{AddGroupError, StateApart};
+use quorate_node::{AddGroupError, StateLogMismatch};
 use quorate_raft::{GroupId, Index};
 
 use crate::datadir::DataDirError;
@@ -42,7 +42,7 @@ pub enum StartError {
         /// The data directory.
         data_dir: PathBuf,
         /// How they differ.
-        source: StateApart,
+        source: StateLogMismatch,
     },
     /// A membership entry cannot be read from the log, or cannot be decoded.
     #[error("read who is a member")]

@@ -15,7 +15,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use anyhow::Context;
-use quorate_node::{Pace, PeerMessage, SnapshotOrder, SnapshotProgress};
+use quorate_node::{PeerMessage, SendWindow, SnapshotOrder, SnapshotProgress};
 use quorate_raft::{Mono, SnapshotMeta};
 use quorate_storage::snapshot::{Chunk, Known, SnapshotError, SnapshotWriter, piece_bytes};
 
@@ -59,7 +59,7 @@ pub(crate) struct Sender {
     next: u64,
     /// Everything before was sent, at least once.
     furthest: u64,
-    pace: Pace,
+    pace: SendWindow,
     /// No chunk is read before: the process's [rate](crate::send_rate) is used up.
     read_at: Mono,
     /// When it was last heard of, or the first of what is under way was sent.
@@ -112,7 +112,7 @@ impl Sender {
             piece_bytes: piece_bytes(chunk_bytes, held_bytes),
             next: 0,
             furthest: 0,
-            pace: Pace::new(WINDOW, WINDOW_BOUNDS, nanoseconds(RESEND_AFTER)),
+            pace: SendWindow::new(WINDOW, WINDOW_BOUNDS, nanoseconds(RESEND_AFTER)),
             read_at: now,
             heard_at: now,
             progressed_at: now,

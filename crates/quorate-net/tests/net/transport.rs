@@ -15,12 +15,12 @@ use quorate_net::{
     handshake::{HandshakeResult, Hello, PROTOCOL_VERSION, Welcome},
     inquire,
 };
-use quorate_node::{Admission, DirectoryId, MemberCard, PeerMessage};
+use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
 
 pub(super) const CLUSTER: u64 = 0xc1a5;
-pub(super) const CARD: MemberCard = MemberCard { directory: DirectoryId(7), command_version: 1 };
-const OTHER: MemberCard = MemberCard { directory: DirectoryId(8), command_version: 1 };
+pub(super) const CARD: PeerInfo = PeerInfo { directory: DirectoryId(7), command_version: 1 };
+const OTHER: PeerInfo = PeerInfo { directory: DirectoryId(8), command_version: 1 };
 pub(super) const ONE: NodeId = NodeId(1);
 pub(super) const TWO: NodeId = NodeId(2);
 /// No test waits longer for anything that must happen.
@@ -382,7 +382,7 @@ fn a_peer_that_reads_nothing_costs_a_bounded_amount() {
 }
 
 /// Takes one connection and accepts whoever it is.
-fn welcome(listener: &TcpListener, card: MemberCard) -> TcpStream {
+fn welcome(listener: &TcpListener, card: PeerInfo) -> TcpStream {
     let (mut stream, _) = listener.accept().unwrap();
     stream.read_exact(&mut [0; HEADER_BYTES + 46]).unwrap();
     let (version, verdict) = (PROTOCOL_VERSION, HandshakeResult::Accepted);

@@ -27,7 +27,7 @@ mod unwritten;
 mod write_path;
 
 pub(crate) use hibernation::{GroupSlot, HibernatedGroup};
-pub use recovery::{GroupStart, StateApart};
+pub use recovery::{GroupStart, StateLogMismatch};
 
 use std::collections::VecDeque;
 

@@ -37,7 +37,7 @@ pub struct GroupStart {
         |term| format!("its entry there has term {term}")
     )
 )]
-pub struct StateApart {
+pub struct StateLogMismatch {
     /// The last entry applied.
     pub applied: EntryId,
     /// The end of the log.
@@ -60,8 +60,8 @@ impl GroupStart {
     /// snapshot. What is returned must be durable in the log, as [`LogRecord::Install`](crate::LogRecord), before the node starts.
     ///
     /// # Errors
-    /// [`StateApart`] when state and log differ and this is not that crash: one of them was lost, or is another member's.
-    pub fn catch_up(&mut self) -> Result<Option<(HardState, SnapshotMeta)>, StateApart> {
+    /// [`StateLogMismatch`] when state and log differ and this is not that crash: one of them was lost, or is another member's.
+    pub fn catch_up(&mut self) -> Result<Option<(HardState, SnapshotMeta)>, StateLogMismatch> {
         let found = self.log.term_at(self.applied.index);
         // A state behind the log's start is refused when the core recovers.
         if found == Some(self.applied.term) || self.applied.index < self.log.base().index {
@@ -71,7 +71,7 @@ impl GroupStart {
         let installed = self.installed.clone().filter(|snapshot| snapshot.last == self.applied);
         let Some(snapshot) = installed.filter(|_| saved.commit < self.applied.index) else {
             let (applied, last, commit) = (self.applied, self.log.last_index(), saved.commit);
-            return Err(StateApart { applied, last, commit, found });
+            return Err(StateLogMismatch { applied, last, commit, found });
         };
         let hard_state = HardState {
             term: saved.term.max(self.applied.term),

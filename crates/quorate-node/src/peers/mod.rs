@@ -11,5 +11,5 @@ mod send_window;
 
 pub(crate) use liveness::Liveness;
 pub use message::{PeerMessage, SnapshotProgress};
-pub use registry::{Acquaintance, Admission, DirectoryId, MemberCard, Roster};
-pub use send_window::Pace;
+pub use registry::{Admission, DirectoryId, DirectoryMatch, PeerInfo, PeerRegistry};
+pub use send_window::SendWindow;

@@ -3,11 +3,11 @@
 //! A vote and an acknowledgement are promises, kept in the data directory (Raft paper, figure 2: persistent state). A member
 //! that starts again with an empty directory has forgotten them: it may vote twice in one term, and count for entries that it
 //! has lost. So every directory draws a number at its first start, its [`DirectoryId`], and says it before anything else. A
-//! [`Roster`] remembers the first one that it met for each member; any other speaks for a member that it is not, and counts
+//! [`PeerRegistry`] remembers the first one that it met for each member; any other speaks for a member that it is not, and counts
 //! nowhere.
 //!
 //! Whoever keeps a roster makes it durable before it exchanges the first message with a member that it met
-//! ([`Acquaintance::New`]). What the group agreed on in its log is added with [`Roster::learn`], so that a member knows
+//! ([`DirectoryMatch::New`]). What the group agreed on in its log is added with [`PeerRegistry::learn`], so that a member knows
 //! directories that it has never met itself.
 //!
 //! What it can't see: a directory that was put back to an older state keeps its number; and who has neither met a member nor
@@ -34,7 +34,7 @@ impl DirectoryId {
 /// What a member says of itself when it is met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct MemberCard {
+pub struct PeerInfo {
     /// The directory that it speaks from.
     pub directory: DirectoryId,
     /// The newest version of commands that it can apply.
@@ -43,10 +43,10 @@ pub struct MemberCard {
 
 /// The members as one of them knows them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Roster {
+pub struct PeerRegistry {
     me: (NodeId, DirectoryId),
     /// What this member met itself.
-    met: BTreeMap<NodeId, MemberCard>,
+    met: BTreeMap<NodeId, PeerInfo>,
     /// What the group agreed on, as far as this member applied it.
     agreed: BTreeMap<NodeId, DirectoryId>,
 }
@@ -64,7 +64,7 @@ pub enum Admission {
 
 /// What a roster makes of a member that says who it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Acquaintance {
+pub enum DirectoryMatch {
     /// The one that is known, and nothing is new about it.
     Known,
     /// The first one, or the known one of another version: it must be remembered, durably, before anything is exchanged with
@@ -74,11 +74,11 @@ pub enum Acquaintance {
     Other,
 }
 
-impl Roster {
+impl PeerRegistry {
     /// Of a member that is `me` and met `met` before.
     pub fn new(
         me: (NodeId, DirectoryId),
-        met: impl IntoIterator<Item = (NodeId, MemberCard)>,
+        met: impl IntoIterator<Item = (NodeId, PeerInfo)>,
     ) -> Self {
         Self { me, met: met.into_iter().collect(), agreed: BTreeMap::new() }
     }
@@ -94,17 +94,17 @@ impl Roster {
     }
 
     /// What a `member` with this card is to this one. Changes nothing.
-    pub fn judge(&self, member: NodeId, card: MemberCard) -> Acquaintance {
+    pub fn judge(&self, member: NodeId, card: PeerInfo) -> DirectoryMatch {
         let own = Some(self.me).filter(|(me, _)| *me == member).map(|(_, own)| own);
         let met = self.met.get(&member);
         let agreed = self.agreed.get(&member).copied();
         let known = met.map(|met| met.directory).into_iter().chain(agreed).chain(own);
         if known.into_iter().any(|known| known != card.directory) {
-            Acquaintance::Other
+            DirectoryMatch::Other
         } else if met == Some(&card) {
-            Acquaintance::Known
+            DirectoryMatch::Known
         } else {
-            Acquaintance::New
+            DirectoryMatch::New
         }
     }
 
@@ -131,7 +131,7 @@ impl Roster {
     }
 
     /// Notes that this one was met. A directory that was known of the member stays; its version may change.
-    pub fn meet(&mut self, member: NodeId, card: MemberCard) {
+    pub fn meet(&mut self, member: NodeId, card: PeerInfo) {
         if member != self.me.0 {
             let known = self.met.entry(member).or_insert(card);
             known.command_version = card.command_version;
@@ -162,7 +162,7 @@ impl Roster {
     }
 
     /// What this member met itself, in order of ids: what has to be durable.
-    pub fn met(&self) -> impl Iterator<Item = (NodeId, MemberCard)> {
+    pub fn met(&self) -> impl Iterator<Item = (NodeId, PeerInfo)> {
         self.met.iter().map(|(member, card)| (*member, *card))
     }
 
@@ -182,54 +182,54 @@ mod tests {
     const TWO: NodeId = NodeId(2);
     const THREE: NodeId = NodeId(3);
 
-    fn card(directory: u64) -> MemberCard {
-        MemberCard { directory: DirectoryId(directory), command_version: 2 }
+    fn card(directory: u64) -> PeerInfo {
+        PeerInfo { directory: DirectoryId(directory), command_version: 2 }
     }
 
     #[test]
     fn the_first_directory_of_a_member_is_the_only_one() {
-        let mut roster = Roster::new(ME, []);
-        assert_eq!(roster.judge(TWO, card(7)), Acquaintance::New);
+        let mut roster = PeerRegistry::new(ME, []);
+        assert_eq!(roster.judge(TWO, card(7)), DirectoryMatch::New);
         roster.meet(TWO, card(7));
         roster.meet(TWO, card(8));
-        assert_eq!(roster.judge(TWO, card(7)), Acquaintance::Known);
-        assert_eq!(roster.judge(TWO, card(8)), Acquaintance::Other);
+        assert_eq!(roster.judge(TWO, card(7)), DirectoryMatch::Known);
+        assert_eq!(roster.judge(TWO, card(8)), DirectoryMatch::Other);
         assert!(roster.knows(TWO, DirectoryId(7)) && !roster.knows(TWO, DirectoryId(8)));
         assert!(!roster.knows(THREE, DirectoryId(7)));
-        let again = Roster::new(ME, roster.met());
+        let again = PeerRegistry::new(ME, roster.met());
         assert_eq!(again, roster);
-        assert_eq!(again.judge(ME.0, card(101)), Acquaintance::Other);
+        assert_eq!(again.judge(ME.0, card(101)), DirectoryMatch::Other);
     }
 
     #[test]
     fn what_the_group_agreed_on_is_known_without_a_meeting() {
-        let mut roster = Roster::new(ME, []);
+        let mut roster = PeerRegistry::new(ME, []);
         assert!(!roster.learn([(THREE, DirectoryId(9)), ME]));
-        assert_eq!(roster.judge(THREE, card(8)), Acquaintance::Other);
+        assert_eq!(roster.judge(THREE, card(8)), DirectoryMatch::Other);
         // It is not remembered apart from the group's state before it is met.
-        assert_eq!(roster.judge(THREE, card(9)), Acquaintance::New);
+        assert_eq!(roster.judge(THREE, card(9)), DirectoryMatch::New);
         assert!(!roster.learn([ME]));
     }
 
     #[test]
     fn a_directory_that_the_group_does_not_know_is_told() {
-        let mut roster = Roster::new(ME, []);
+        let mut roster = PeerRegistry::new(ME, []);
         assert!(roster.learn([(ME.0, DirectoryId(5))]));
         assert!(roster.learn([]), "also when it is asked again");
     }
 
     #[test]
     fn what_contradicts_the_group_or_a_meeting_counts_nowhere() {
-        let mut roster = Roster::new(ME, [(TWO, card(7))]);
+        let mut roster = PeerRegistry::new(ME, [(TWO, card(7))]);
         roster.learn([(TWO, DirectoryId(8))]);
         for directory in [7, 8, 9].map(card) {
-            assert_eq!(roster.judge(TWO, directory), Acquaintance::Other);
+            assert_eq!(roster.judge(TWO, directory), DirectoryMatch::Other);
         }
     }
 
     #[test]
     fn what_is_known_and_not_agreed_on_is_named() {
-        let mut roster = Roster::new(ME, [(TWO, card(7))]);
+        let mut roster = PeerRegistry::new(ME, [(TWO, card(7))]);
         assert_eq!(roster.unagreed(), [(TWO, DirectoryId(7)), ME]);
         roster.learn([ME]);
         assert_eq!(roster.unagreed(), [(TWO, DirectoryId(7))]);
@@ -237,13 +237,13 @@ mod tests {
 
     #[test]
     fn the_version_that_all_understand_is_the_least_and_unknown_before_all_were_met() {
-        let mut roster = Roster::new(ME, [(TWO, card(7))]);
+        let mut roster = PeerRegistry::new(ME, [(TWO, card(7))]);
         let all = [ME.0, TWO, THREE];
         assert_eq!(roster.command_version(&all, 5), None);
-        roster.meet(THREE, MemberCard { command_version: 9, ..card(8) });
+        roster.meet(THREE, PeerInfo { command_version: 9, ..card(8) });
         assert_eq!(roster.command_version(&all, 5), Some(2));
-        let newer = MemberCard { command_version: 6, ..card(7) };
-        assert_eq!(roster.judge(TWO, newer), Acquaintance::New);
+        let newer = PeerInfo { command_version: 6, ..card(7) };
+        assert_eq!(roster.judge(TWO, newer), DirectoryMatch::New);
         roster.meet(TWO, newer);
         assert_eq!(roster.command_version(&all, 5), Some(5));
     }

@@ -14,7 +14,7 @@ const WAIT_MAX_NS: u64 = 10_000_000_000;
 
 /// The pace of one sender. Units are the sender's: bytes, or pieces.
 #[derive(Clone, Debug)]
-pub struct Pace {
+pub struct SendWindow {
     window: u64,
     /// The least and the most that the window becomes.
     bounds: (u64, u64),
@@ -26,7 +26,7 @@ pub struct Pace {
     timed: Option<(u64, Mono)>,
 }
 
-impl Pace {
+impl SendWindow {
     /// Begins with a window of `first`, which stays within `bounds`, and waits at least `wait_min_ns`.
     pub fn new(first: u64, bounds: (u64, u64), wait_min_ns: u64) -> Self {
         let wait_ns = wait_min_ns;
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn waits_for_round_trips_that_were_seen_and_longer_after_each_time_in_vain() {
-        let mut pace = Pace::new(4, (1, 16), 200 * MS);
+        let mut pace = SendWindow::new(4, (1, 16), 200 * MS);
         assert_eq!(pace.wait_ns(), 200 * MS);
         pace.sent(Mono(0), 1);
         pace.sent(Mono(5), 2);
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn the_window_grows_with_acknowledgements_and_shrinks_with_losses_within_its_bounds() {
-        let mut pace = Pace::new(4, (1, 16), 1);
+        let mut pace = SendWindow::new(4, (1, 16), 1);
         for next in 1..40 {
             pace.acked(Mono(next), next);
         }

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use quorate_raft::{Mono, Term};
 
 use crate::api::{Proposal, ProposeError, Scope};
-use crate::peers::Pace;
+use crate::peers::SendWindow;
 
 #[derive(Clone, Debug)]
 struct Waiting {
@@ -56,7 +56,7 @@ pub(crate) struct Proposals {
     bytes: u64,
     resend_at: Option<Mono>,
     /// How much is on its way at a time; `None` until something was.
-    pace: Option<Pace>,
+    pace: Option<SendWindow>,
 }
 
 /// The content that is forwarded at a time, at first and at least, in bytes. Beyond it, acknowledgements let it grow.
@@ -133,7 +133,7 @@ impl Proposals {
         bytes_max: u64,
     ) -> Option<(u64, Vec<Bytes>)> {
         let number = self.transmitted.max(self.base);
-        let window = self.pace.as_ref().map_or(u64::MAX, Pace::window);
+        let window = self.pace.as_ref().map_or(u64::MAX, SendWindow::window);
         if self.bytes_on_the_way(number) >= window {
             return None;
         }
@@ -170,7 +170,7 @@ impl Proposals {
     pub(crate) fn expect_ack(&mut self, now: Mono, least_ns: u64, window_bytes_max: u64) {
         let bounds = (WINDOW_BYTES.1.min(window_bytes_max), window_bytes_max);
         let first = WINDOW_BYTES.0.min(window_bytes_max);
-        let pace = self.pace.get_or_insert_with(|| Pace::new(first, bounds, least_ns));
+        let pace = self.pace.get_or_insert_with(|| SendWindow::new(first, bounds, least_ns));
         self.resend_at = Some(now.after(pace.wait_ns()));
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_host::ServiceMessage;
-use quorate_node::{Admission, DirectoryId, MemberCard, PeerMessage};
+use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::NodeId;
 
 use super::Handle;
@@ -47,13 +47,13 @@ impl Handle {
     }
 
     /// What this member says of itself before anything else.
-    pub fn card(&self) -> MemberCard {
+    pub fn card(&self) -> PeerInfo {
         self.0.host.card()
     }
 
     /// Whether a member with this card may be talked to: to be asked before anything is exchanged with it, in both directions.
     /// Waits for the disk when it is met for the first time.
-    pub fn admits(&self, peer: NodeId, card: MemberCard) -> Admission {
+    pub fn admits(&self, peer: NodeId, card: PeerInfo) -> Admission {
         self.0.host.admits(peer, card)
     }
 

@@ -2,8 +2,8 @@
 //!
 //! `quorate ctl` fills a [`Survey`] through the client ports; [`Handle::survey`] fills one over the peer connections.
 
-mod judge;
-mod picture;
+mod checker;
+mod report;
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use quorate_host::nanoseconds;
 use quorate_raft::NodeId;
 
 pub use self::{
-    judge::{Ruling, StateHash, Survey, Surveyed, judge},
-    picture::RaftPicture,
+    checker::{Ruling, StateHash, Survey, Surveyed, judge},
+    report::RaftReport,
 };
 use crate::handle::Handle;
 use crate::members;
@@ -69,10 +69,10 @@ impl Handle {
         }
     }
 
-    async fn picture(&self, member: u64) -> Option<RaftPicture> {
+    async fn picture(&self, member: u64) -> Option<RaftReport> {
         inspection::ask(&self.0, NodeId(member), REPORT_TIMEOUT)
             .await
             .as_ref()
-            .map(RaftPicture::from)
+            .map(RaftReport::from)
     }
 }

@@ -1,6 +1,6 @@
 //! Pictures that must be let go, and pictures broken by hand that must be convicted.
 
-use super::super::picture::{Entry, Log};
+use super::super::report::{Entry, Log};
 use super::*;
 
 type Change = fn(&mut Survey);
@@ -21,7 +21,7 @@ fn whole() -> Log {
 
 /// Three members at rest; the first leads term 5.
 fn honest() -> Survey {
-    let picture = |id| RaftPicture {
+    let picture = |id| RaftReport {
         incarnation: id,
         leads: id == 1,
         term: 5,
@@ -56,16 +56,16 @@ fn honest() -> Survey {
     }
 }
 
-fn first(cluster: &mut Survey, id: usize) -> &mut RaftPicture {
+fn first(cluster: &mut Survey, id: usize) -> &mut RaftReport {
     &mut cluster.members[id - 1].first
 }
 
-fn second(cluster: &mut Survey, id: usize) -> &mut RaftPicture {
+fn second(cluster: &mut Survey, id: usize) -> &mut RaftReport {
     cluster.members[id - 1].second.as_mut().unwrap()
 }
 
 /// Changes both pictures of a member.
-fn both(cluster: &mut Survey, id: usize, change: impl Fn(&mut RaftPicture)) {
+fn both(cluster: &mut Survey, id: usize, change: impl Fn(&mut RaftReport)) {
     change(first(cluster, id));
     change(second(cluster, id));
 }

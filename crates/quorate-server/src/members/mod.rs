@@ -30,7 +30,7 @@ pub(crate) use join::MemberListing;
 pub(crate) use join::roster;
 pub use join::{join, join_by, same_urls};
 pub(crate) use monitor::{MembersMonitor, found_at};
-pub use replacement::{MemberFate, fate, fate_by};
+pub use replacement::{ReplacementStatus, fate, fate_by};
 
 use std::collections::{BTreeMap, BTreeSet};
 

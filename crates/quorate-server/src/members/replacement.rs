@@ -26,7 +26,7 @@ use crate::shared::Shared;
 
 /// What is to become of a member whose files are damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MemberFate {
+pub enum ReplacementStatus {
     /// It was replaced: its process goes on as this one.
     Replaced(Identity),
     /// The others are enough to replace it.
@@ -44,7 +44,7 @@ pub fn fate(
     remains: &Remains,
     peer_urls: &[String],
     told: &[Vec<u8>],
-) -> anyhow::Result<(MemberFate, BTreeSet<String>)> {
+) -> anyhow::Result<(ReplacementStatus, BTreeSet<String>)> {
     fate_by(remains, peer_urls, told, |one, other| one == other)
 }
 
@@ -57,14 +57,17 @@ pub fn fate_by(
     peer_urls: &[String],
     told: &[Vec<u8>],
     same: impl Fn(&str, &str) -> bool,
-) -> anyhow::Result<(MemberFate, BTreeSet<String>)> {
+) -> anyhow::Result<(ReplacementStatus, BTreeSet<String>)> {
     let Remains { identity, directory } = remains;
     let mut rosters = MemberListing::read(told)?;
     // Another cluster may have come to an address that was this one's.
     rosters.retain(|roster| roster.cluster_id == identity.cluster_id);
     let answers: BTreeSet<u64> = rosters.iter().map(|roster| roster.told_by).collect();
     if answers.is_empty() {
-        return Ok((MemberFate::Stuck("no other member answers".to_owned()), BTreeSet::new()));
+        return Ok((
+            ReplacementStatus::Stuck("no other member answers".to_owned()),
+            BTreeSet::new(),
+        ));
     }
     let roster = MemberListing::newest(rosters)?;
     let found = addresses(&roster.members).into_values().collect();
@@ -75,16 +78,16 @@ pub fn fate_by(
         let has_started = !new.name.is_empty();
         let elsewhere = "it was replaced, and the new member has started already, from another directory or by another process";
         let fate = if has_started {
-            MemberFate::Stuck(elsewhere.to_owned())
+            ReplacementStatus::Stuck(elsewhere.to_owned())
         } else {
-            MemberFate::Replaced(roster.identity_of(NodeId(new.id)))
+            ReplacementStatus::Replaced(roster.identity_of(NodeId(new.id)))
         };
         return Ok((fate, found));
     }
     let Some(listed) = by_id.get(&me.0) else {
         // Or whoever answers lags. If it was, it will hear so when it runs.
         let why = "it is not among the members that the others know: it may have been removed";
-        return Ok((MemberFate::Stuck(why.to_owned()), found));
+        return Ok((ReplacementStatus::Stuck(why.to_owned()), found));
     };
     let voters: Vec<_> = roster.members.iter().filter(|one| !one.is_learner).collect();
     let there = voters.iter().filter(|one| one.id != me.0 && answers.contains(&one.id)).count();
@@ -99,7 +102,7 @@ pub fn fate_by(
     } else {
         None
     };
-    Ok((stuck.map_or(MemberFate::Replaceable, MemberFate::Stuck), found))
+    Ok((stuck.map_or(ReplacementStatus::Replaceable, ReplacementStatus::Stuck), found))
 }
 
 /// Somebody says to be a member whose files are damaged, and asks to be replaced. Only the leader does something; what became of it is in the
@@ -161,11 +164,13 @@ mod tests {
         let own = ["http://m1:2380".to_owned()];
         let judge = |urls: &[String], told: &[Vec<u8>]| fate(&remains, urls, told).unwrap().0;
         let stuck = |urls: &[String], told: &[Vec<u8>]| {
-            let MemberFate::Stuck(why) = judge(urls, told) else { panic!("it can be replaced") };
+            let ReplacementStatus::Stuck(why) = judge(urls, told) else {
+                panic!("it can be replaced")
+            };
             why
         };
         let (here, there) = (roster(9, &[1, 2, 3], 72), roster(9, &[1, 2, 3], 73));
-        assert_eq!(judge(&own, &[here.clone(), there]), MemberFate::Replaceable);
+        assert_eq!(judge(&own, &[here.clone(), there]), ReplacementStatus::Replaceable);
         assert!(stuck(&own, std::slice::from_ref(&here)).starts_with("1 of 3 voters answer"));
         let elsewhere = ["http://copy:2380".to_owned()];
         assert!(stuck(&elsewhere, &[here.clone(), here.clone()]).ends_with("a copy?"));
@@ -174,7 +179,8 @@ mod tests {
         let told = [here, roster(9, &[2, 3], 82), foreign];
         assert!(stuck(&own, &told).starts_with("it is not among the members"));
         let new = replacement_id(me, directory);
-        let MemberFate::Replaced(identity) = judge(&own, &[roster(9, &[2, 3, new.0], 8)]) else {
+        let ReplacementStatus::Replaced(identity) = judge(&own, &[roster(9, &[2, 3, new.0], 8)])
+        else {
             panic!("it is replaced")
         };
         assert_eq!((identity.me, identity.members.len()), (new, 2));

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_raft::{Membership, NodeId};
 
 use crate::config::ServerConfig;
-use crate::members::{MemberFate, fate};
+use crate::members::{ReplacementStatus, fate};
 use crate::testing::Cluster;
 
 mod quorum;
@@ -107,10 +107,12 @@ fn a_damaged_member_is_replaced_and_its_process_goes_on() {
         let others = (0..3).filter(|number| *number != victim);
         let told: Vec<_> = others.map(|number| cluster.members[number].handle.roster()).collect();
         match fate(&remains, &own, &told).unwrap().0 {
-            MemberFate::Replaced(new) => break new,
+            ReplacementStatus::Replaced(new) => break new,
             // Also when it is asked for again and again.
-            MemberFate::Replaceable => cluster.members[leader].handle.replace(old, directory),
-            MemberFate::Stuck(why) => panic!("{why}"),
+            ReplacementStatus::Replaceable => {
+                cluster.members[leader].handle.replace(old, directory)
+            }
+            ReplacementStatus::Stuck(why) => panic!("{why}"),
         }
         cluster.pass_ms(300);
         assert!(cluster.now_ms() < 30_000, "it is not replaced");

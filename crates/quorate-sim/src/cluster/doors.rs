@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use quorate_net::handshake::CallerStanding;
-use quorate_node::{Admission, MemberCard, PeerMessage};
+use quorate_node::{Admission, PeerInfo, PeerMessage};
 use quorate_storage::vfs::CrashStyle;
 
 use super::{
@@ -62,12 +62,12 @@ impl World {
     }
 
     /// The card of a member that runs.
-    pub(super) fn card(&self, member: usize) -> Option<MemberCard> {
+    pub(super) fn card(&self, member: usize) -> Option<PeerInfo> {
         Some(self.members.get(member)?.running.as_ref()?.handle.card())
     }
 
     /// Whether `member` talks to `peer`, which says `card` of itself.
-    pub(super) fn admits(&mut self, member: usize, peer: usize, card: MemberCard) -> Admission {
+    pub(super) fn admits(&mut self, member: usize, peer: usize, card: PeerInfo) -> Admission {
         let unavailable = Admission::Unavailable;
         let Some(id) = self.members.get(peer).map(|one| one.id) else { return unavailable };
         let Some(one) = self.members.get(member) else { return unavailable };
@@ -94,7 +94,7 @@ impl World {
     pub(super) fn arrive(
         &mut self,
         (from, to): (usize, usize),
-        card: MemberCard,
+        card: PeerInfo,
         message: PeerMessage,
     ) -> Result<(), Violation> {
         let Some(one) = self.members.get(to) else { return Ok(()) };
@@ -147,7 +147,7 @@ impl World {
     pub(super) fn refused(
         &mut self,
         member: usize,
-        card: MemberCard,
+        card: PeerInfo,
         by: usize,
     ) -> Result<(), Violation> {
         let Some(id) = self.members.get(by).map(|one| one.id) else { return Ok(()) };

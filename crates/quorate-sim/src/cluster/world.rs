@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate_host::Host;
-use quorate_node::{MemberCard, PeerMessage, SnapshotProgress};
+use quorate_node::{PeerInfo, PeerMessage, SnapshotProgress};
 use quorate_raft::NodeId;
 use quorate_server::SYSTEM_GROUP;
 
@@ -75,13 +75,13 @@ pub(super) enum Event {
         from: usize,
         to: usize,
         /// What the sender said of itself when the connection began.
-        card: MemberCard,
+        card: PeerInfo,
         message: Box<PeerMessage>,
     },
     /// A member hears that another one knows it from another directory.
     Refused {
         member: usize,
-        card: MemberCard,
+        card: PeerInfo,
         by: usize,
     },
     /// A member hears that a connection is up or down.

@@ -20,7 +20,7 @@ use quorate_cli_common::flags::peer_urls::are_equivalent;
 use quorate_host::{Identity, Remains, address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
-use quorate_server::{MemberFate, ServerConfig, fate_by};
+use quorate_server::{ReplacementStatus, ServerConfig, fate_by};
 use quorate_storage::vfs::{RealVfs, Vfs};
 use quorate_tls::Tls;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -155,7 +155,8 @@ fn check_disk(data_dir: &Path) -> anyhow::Result<()> {
 /// Those of the disk.
 pub(crate) fn was_replaced(config: &ServerConfig) -> anyhow::Result<bool> {
     let Some(remains) = Remains::find(&disk(), &config.data_dir) else { return Ok(false) };
-    let Ok((MemberFate::Replaced(successor), _)) = Others::new(config, &remains).ask(None) else {
+    let Ok((ReplacementStatus::Replaced(successor), _)) = Others::new(config, &remains).ask(None)
+    else {
         return Ok(false);
     };
     remains.leave_to(successor, &disk(), &config.data_dir)?;
@@ -184,7 +185,10 @@ impl<'a> Others<'a> {
     }
 
     /// Asks all of them once; what is to become of the member, and why some do not answer.
-    fn ask(&mut self, damaged: Option<Damaged>) -> anyhow::Result<(MemberFate, Vec<String>)> {
+    fn ask(
+        &mut self,
+        damaged: Option<Damaged>,
+    ) -> anyhow::Result<(ReplacementStatus, Vec<String>)> {
         self.addresses.retain(|other| !self.own.iter().any(|url| address(url) == address(other)));
         let (mut told, mut silent) = (Vec::new(), Vec::new());
         for address in &self.addresses {
@@ -214,15 +218,15 @@ fn ask(
     let mut asks = None;
     loop {
         match others.ask(asks)? {
-            (MemberFate::Replaced(successor), _) => return Ok(successor),
-            (MemberFate::Replaceable, _) => {
+            (ReplacementStatus::Replaced(successor), _) => return Ok(successor),
+            (ReplacementStatus::Replaceable, _) => {
                 (asks, stuck) = (Some(damaged), None);
                 ensure!(
                     began.elapsed() < WAIT_MAX,
                     "the others do not replace it; the log of whoever leads may say why"
                 );
             }
-            (MemberFate::Stuck(why), silent) => {
+            (ReplacementStatus::Stuck(why), silent) => {
                 ensure!(!others.addresses.is_empty(), "there are no others");
                 if stuck.get_or_insert_with(Instant::now).elapsed() > STUCK_MAX {
                     bail!("{}", [vec![why], silent].concat().join("; "));

@@ -10,7 +10,7 @@ use quorate_proto::{
 };
 use quorate_raft::NodeId;
 use quorate_server::invariants::{
-    ASK_AGAIN_AFTER, RaftPicture, Ruling, StateHash, Survey, Surveyed, judge,
+    ASK_AGAIN_AFTER, RaftReport, Ruling, StateHash, Survey, Surveyed, judge,
 };
 use serde::Serialize;
 use tonic::{Code, Status};
@@ -99,7 +99,7 @@ async fn begin(session: &Session, endpoints: Vec<String>, cluster: &mut Survey) 
             }
         };
         if members.iter().all(|known| known.id != member.id) {
-            let first = RaftPicture::from(&answer);
+            let first = RaftReport::from(&answer);
             cluster.members.push(Surveyed { id: member.id, endpoint, first, second: None });
             members.push(member);
         }
@@ -114,7 +114,7 @@ async fn meet_witnesses(session: &Session, members: &mut Vec<Member>, cluster: &
         let endpoint = format!("witness {id:x}");
         for through in &direct {
             let Ok(answer) = ask(session, &endpoint, &through.channel, id).await else { continue };
-            let first = RaftPicture::from(&answer);
+            let first = RaftReport::from(&answer);
             members.push(Member { endpoint: endpoint.clone(), id, witness: id, ..through.clone() });
             cluster.members.push(Surveyed { id, endpoint, first, second: None });
             continue 'witnesses;
@@ -170,7 +170,7 @@ async fn go_on(session: &Session, members: &mut [Member], cluster: &mut Survey) 
         match ask(session, &member.endpoint, &member.channel, member.witness).await {
             Ok(answer) => {
                 member.revision = answer.header.unwrap_or_default().revision;
-                seen.second = Some(RaftPicture::from(&answer));
+                seen.second = Some(RaftReport::from(&answer));
             }
             Err(error) => cluster.lost.push(error.text),
         }

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::picture::RaftPicture;
+use super::report::RaftReport;
 
 /// What is known of a cluster.
 #[derive(Clone, Debug, Default)]
@@ -35,9 +35,9 @@ pub struct Surveyed {
     /// What it is called in a ruling.
     pub endpoint: String,
     /// Its first answer.
-    pub first: RaftPicture,
+    pub first: RaftReport,
     /// Nothing, if it was gone by then.
-    pub second: Option<RaftPicture>,
+    pub second: Option<RaftReport>,
 }
 
 /// What a member's state hashes to.
@@ -120,7 +120,7 @@ fn broken_by(mut found: impl Iterator<Item = String>) -> Ruling {
 #[derive(Clone, Copy)]
 struct Taken<'a> {
     seen: &'a Surveyed,
-    picture: &'a RaftPicture,
+    picture: &'a RaftReport,
     is_second: bool,
 }
 
@@ -131,7 +131,7 @@ impl<'a> Taken<'a> {
 }
 
 impl Surveyed {
-    fn both(&self) -> Option<(&RaftPicture, &RaftPicture)> {
+    fn both(&self) -> Option<(&RaftReport, &RaftReport)> {
         Some((&self.first, self.second.as_ref()?))
     }
 
@@ -154,7 +154,7 @@ impl Survey {
     }
 
     /// Each member's two pictures.
-    fn spans(&self) -> impl Iterator<Item = (&str, &RaftPicture, &RaftPicture)> {
+    fn spans(&self) -> impl Iterator<Item = (&str, &RaftReport, &RaftReport)> {
         self.members.iter().filter_map(|seen| {
             let (first, second) = seen.both()?;
             Some((seen.endpoint.as_str(), first, second))
@@ -212,7 +212,7 @@ fn election_safety(cluster: &Survey) -> Ruling {
 
 /// What a member took for a leader when it was first asked, and that too few had voted for when they were asked again.
 fn lacks_votes(cluster: &Survey, seen: &Surveyed) -> Option<String> {
-    let RaftPicture { term, leader, voters, voters_since, log, .. } = &seen.first;
+    let RaftReport { term, leader, voters, voters_since, log, .. } = &seen.first;
     let leader = (*leader)?;
     let began = log.runs.iter().find(|run| run.term == *term);
     if *voters_since > 0 && began.is_none_or(|run| run.index <= *voters_since) {
@@ -245,7 +245,7 @@ fn quorum(voters: &BTreeSet<u64>) -> usize {
 
 /// A leader adds to its log, and takes nothing from it.
 fn leader_append_only(cluster: &Survey) -> Ruling {
-    let lead = |(_, first, second): &(&str, &RaftPicture, &RaftPicture)| {
+    let lead = |(_, first, second): &(&str, &RaftReport, &RaftReport)| {
         first.leads && second.leads && first.term == second.term
     };
     broken_by(cluster.spans().filter(lead).filter_map(|(at, first, second)| {
@@ -306,7 +306,7 @@ fn leader_completeness(cluster: &Survey) -> Ruling {
 /// What is committed is the same everywhere, and only that is applied.
 fn state_machine_safety(cluster: &Survey) -> Ruling {
     let early = cluster.pictures().filter_map(|taken| {
-        let RaftPicture { applied, commit, log, .. } = taken.picture;
+        let RaftReport { applied, commit, log, .. } = taken.picture;
         let (at, end) = (taken.at(), log.last.index);
         let early = applied > commit || *commit > end;
         early.then(|| format!("{at} applied up to {applied}, committed up to {commit}, of {end}"))
@@ -359,14 +359,14 @@ fn applied_never_goes_back(cluster: &Survey) -> Ruling {
     }))
 }
 
-fn is_same_run(first: &RaftPicture, second: &RaftPicture) -> bool {
+fn is_same_run(first: &RaftReport, second: &RaftReport) -> bool {
     first.incarnation == second.incarnation
 }
 
 /// What somebody knew to be committed lies in the durable logs of a quorum, now and for ever.
 fn committed_is_durable(cluster: &Survey) -> Ruling {
     broken_by(cluster.members.iter().filter_map(|seen| {
-        let RaftPicture { commit, voters, voters_since, log, .. } = &seen.first;
+        let RaftReport { commit, voters, voters_since, log, .. } = &seen.first;
         if commit < voters_since {
             // Other voters committed it.
             return None;

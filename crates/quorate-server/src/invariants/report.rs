@@ -76,7 +76,7 @@ impl Log {
 
 /// What one member told at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RaftPicture {
+pub struct RaftReport {
     /// Another number in each run of its process.
     pub(super) incarnation: u64,
     pub(super) leads: bool,
@@ -94,7 +94,7 @@ pub struct RaftPicture {
     pub(super) broken: Option<String>,
 }
 
-impl RaftPicture {
+impl RaftReport {
     /// Whether the member can't lose this entry. `term`: the entry's, when that is known.
     pub(super) fn holds(&self, index: u64, term: Option<u64>) -> bool {
         let is_durable = self.durable.min(self.log.last.index).max(self.log.base.index) >= index;
@@ -106,7 +106,7 @@ impl RaftPicture {
     }
 }
 
-impl From<&RaftResponse> for RaftPicture {
+impl From<&RaftResponse> for RaftReport {
     fn from(answer: &RaftResponse) -> Self {
         let member = |id: u64| Some(id).filter(|id| *id != 0);
         let runs = answer.runs.iter().map(|run| Entry::from(Some(*run))).collect();
