@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::cargo;
 
 /// Arrows inside a layer, and why. One that no crate uses is refused.
-const WITHIN_LAYER: [(&str, &str, &str); 14] = [
+const WITHIN_LAYER: [(&str, &str, &str); 15] = [
     ("quorate-backup", "quorate-host", "a backup is restored into the host's data directory"),
     ("quorate-console", "quorate-etcd", "the console is served behind the same front door"),
     ("quorate-console", "quorate-server", "the console shows a member, and asks others through it"),
@@ -23,6 +23,7 @@ const WITHIN_LAYER: [(&str, &str, &str); 14] = [
     ("quorate-lsm", "quorate-storage", "the engine's files are on the storage crate's file system"),
     ("quorate-net", "quorate-tls", "members speak under TLS"),
     ("quorate-raft", "quorate-random", "election timeouts are drawn from a seed"),
+    ("quorate-rpc", "quorate-tls", "clients connect under TLS"),
     ("quorate-server", "quorate-backup", "a snapshot for a client is a backup"),
     ("quorate-server", "quorate-etcd", "the server is the backend of etcd's services"),
     ("quorate-server", "quorate-host", "the key space is one of the host's state machines"),

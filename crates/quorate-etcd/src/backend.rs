@@ -15,8 +15,9 @@ use quorate_proto::{
     etcdserverpb::Member,
     inspect::{MemberBuild, RaftResponse},
 };
+use quorate_rpc::admission::Permit;
 
-use crate::{fair::Permit, open_views::OpenViews, trace::SpanParent, watches::Watches};
+use crate::{admission::open_views::OpenViews, trace::SpanParent, watches::Watches};
 
 /// A running member of a cluster, as its clients' requests see it. Cloning is cheap: clones share one server.
 ///

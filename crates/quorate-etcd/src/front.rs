@@ -1,7 +1,7 @@
 //! What every request handler needs: the server behind, the settings, the counters.
 
 use std::{
-    net::IpAddr,
+    collections::VecDeque,
     sync::{
         Arc,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
@@ -9,18 +9,25 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use parking_lot::Mutex;
 use quorate_kv::{Command, Cost, Reply, auth::Caller};
 use quorate_proto::etcdserverpb::ResponseHeader;
+use quorate_rpc::{
+    CallReporting, ClientConnection, ClientInfo, ClientTransport, ServiceLimits,
+    admission::{ClientId, Load, Permit},
+    trace::OpenSpan,
+};
 
 use crate::{
-    accounts::Account,
+    admission::{
+        limits::{Admission, Limits, PROPOSAL_BYTES},
+        long_work::{LARGE_BYTES, Roomy},
+    },
     auth::{AuthSettings, Authenticator, audit::Subject},
     backend::{Admitted, Backend, ServerError},
-    fair::{ClientId, Load, Permit},
-    freshness::Freshness,
+    errors::EtcdError,
+    handle::freshness::Freshness,
     http::{HttpAccess, Site},
-    limits::{Admission, Limits, PROPOSAL_BYTES},
-    long_work::{LARGE_BYTES, Roomy},
     metrics::{Metrics, Reporting},
     trace::{SpanParent, Tracer},
 };
@@ -93,6 +100,12 @@ impl Settings {
         self.version.rsplit_once('.').map_or(self.version.as_str(), |(minor, _)| minor)
     }
 
+    /// The limits of etcd's gRPC calls.
+    pub(crate) fn service_limits(&self) -> ServiceLimits {
+        let overloaded = || EtcdError::TooManyRequests.into();
+        ServiceLimits { message_bytes_max: self.message_bytes_max(), overloaded }
+    }
+
     /// The largest gRPC message.
     pub(crate) fn message_bytes_max(&self) -> usize {
         self.max_request_bytes.saturating_add(MESSAGE_OVERHEAD_BYTES)
@@ -101,16 +114,15 @@ impl Settings {
 
 /// One client's way to the server behind: it shares the server, the settings and the counters with all others, and has a
 /// number of its own, by which turns are given to clients.
-#[derive(Debug)]
 pub struct Front<B> {
     pub(crate) backend: B,
     pub(crate) settings: Arc<Settings>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) client: ClientId,
-    /// Where the client is, over TCP.
-    pub(crate) address: Option<IpAddr>,
-    pub(crate) account: Arc<Account>,
+    pub(crate) connection: Arc<ClientConnection>,
+    /// The leases that were granted over the connection, and are not known to have ended.
+    pub(crate) leases: Arc<Mutex<VecDeque<i64>>>,
     pub(crate) authenticator: Arc<Authenticator>,
     /// Who calls, if this is the front of one call and it has said so.
     pub(crate) caller: Option<Caller>,
@@ -128,6 +140,12 @@ pub struct Front<B> {
     pub(crate) is_for_probe: bool,
 }
 
+impl<B> std::fmt::Debug for Front<B> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Front").field("client", &self.client).finish_non_exhaustive()
+    }
+}
+
 /// What a command costs, and what was taken for it.
 #[derive(Debug, Default)]
 struct Weighed {
@@ -143,31 +161,37 @@ struct Weighed {
 struct Numbers {
     lease_ids: AtomicU64,
     streams: AtomicU32,
-    clients: AtomicU64,
 }
 
 impl<B: Backend> Front<B> {
     /// Puts a front door before `backend`.
     pub fn new(backend: B, settings: Settings, metrics: Arc<Metrics>) -> Self {
         let lease_ids = AtomicU64::new(first_lease_id(backend.identity().member_id));
-        let (streams, clients) = (AtomicU32::new(0), AtomicU64::new(1));
+        let reporting = CallReporting {
+            times_calls: settings.reporting.is_extensive,
+            slow_call: settings.reporting.slow_request,
+            tracer: settings.tracer.clone(),
+        };
+        let transport =
+            ClientTransport::new(settings.limits.transport(), reporting, metrics.transport());
+        let connection = Arc::new(transport).connect(ClientInfo::default());
         let age_max = settings.serializable_age_max;
         let admission = Arc::new(Admission::new(&settings.limits));
         Self {
             backend,
-            account: admission.ledger.open(0),
             admission,
             settings: Arc::new(settings),
             metrics,
-            client: 0,
-            address: None,
+            client: connection.id,
+            connection,
+            leases: Arc::default(),
             authenticator: Arc::default(),
             caller: None,
             token: None,
             reuses_token: false,
             subject: Subject::new(),
             trace: None,
-            numbers: Arc::new(Numbers { lease_ids, streams, clients }),
+            numbers: Arc::new(Numbers { lease_ids, streams: AtomicU32::new(0) }),
             is_for_probe: false,
             freshness: (!age_max.is_zero()).then(|| Arc::new(Freshness::new(age_max))),
         }
@@ -176,8 +200,17 @@ impl<B: Backend> Front<B> {
     /// The same for another client: one connection.
     #[must_use]
     pub fn for_client(&self) -> Self {
-        let client = self.numbers.clients.fetch_add(1, Relaxed);
-        Self { client, account: self.admission.ledger.open(client), ..self.for_caller(None) }
+        self.on_connection(self.connection.transport.connect(ClientInfo::default()))
+    }
+
+    /// The same for the client of `connection`.
+    pub(crate) fn on_connection(&self, connection: Arc<ClientConnection>) -> Self {
+        Self { client: connection.id, connection, leases: Arc::default(), ..self.for_caller(None) }
+    }
+
+    /// Begins a step of this call, if the call is sampled.
+    pub(crate) fn span(&self, name: &'static str) -> Option<Box<OpenSpan>> {
+        self.trace.as_ref().map(|parent| parent.begin_step(name))
     }
 
     /// The same for a call of this client, of which it is known who makes it.
@@ -189,8 +222,8 @@ impl<B: Backend> Front<B> {
             metrics: Arc::clone(&self.metrics),
             admission: Arc::clone(&self.admission),
             client: self.client,
-            address: self.address,
-            account: Arc::clone(&self.account),
+            connection: Arc::clone(&self.connection),
+            leases: Arc::clone(&self.leases),
             authenticator: Arc::clone(&self.authenticator),
             caller,
             token: None,
@@ -216,7 +249,7 @@ impl<B: Backend> Front<B> {
         let held = Load { used: watches.held_bytes(), waiting: 0 };
         let streams = Load { used: streams as u64, waiting: 0 };
         let watched = [("watch_bytes", held), ("watch_streams", streams)];
-        self.admission.loads().into_iter().chain(watched).collect()
+        self.admission.loads(&self.connection.transport).into_iter().chain(watched).collect()
     }
 
     /// Resolves once requests of clients are answered: the first thing that each does.
@@ -388,7 +421,7 @@ fn first_lease_id(member_id: u64) -> u64 {
 /// the caller with the error else.
 macro_rules! proposed_with_room {
     ($front:expr, $kind:ident, $request:expr) => {{
-        let $crate::long_work::Roomy { answer, room } =
+        let $crate::admission::long_work::Roomy { answer, room } =
             $front.propose(quorate_kv::Command::$kind($request)).await?;
         let quorate_kv::Reply::$kind(mut response) = answer else {
             return Err($crate::backend::ServerError::Internal(
@@ -396,7 +429,7 @@ macro_rules! proposed_with_room {
             ));
         };
         $front.complete(&mut response.header);
-        $crate::long_work::Roomy { answer: response, room }
+        $crate::admission::long_work::Roomy { answer: response, room }
     }};
 }
 pub(crate) use proposed_with_room;

@@ -14,9 +14,9 @@
 //! A write goes client → raft → (log and peers at once) → apply → client: three hand-overs, each of which takes along all
 //! that gathered. A linearizable read goes client → raft → client. A serializable one stays where it is.
 //!
-//! Clients are served by [`Handle`], which is the backend of `quorate-etcd`.
+//! Clients are served by [`Handle`], which is the backend of `quorate-etcd`; [`serve_clients`] opens their port.
 //!
-//! Left out: sockets of clients (`quorate-etcd`) and of peers (`quorate-net`), signals and flags (the program).
+//! Left out: sockets of clients (`quorate-rpc`) and of peers (`quorate-net`), signals and flags (the program).
 
 mod apply;
 mod config;
@@ -31,6 +31,7 @@ mod messages;
 mod metrics;
 mod peer_calls;
 mod readiness;
+mod serve;
 mod shared;
 mod start;
 #[cfg(test)]
@@ -50,5 +51,6 @@ pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
 pub use leader_tasks::LeaderTasks;
 pub use members::{Removed, ReplacementStatus, fate, fate_by, identity, join, join_by, same_urls};
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
+pub use serve::serve_clients;
 pub use shared::{Respond, Respondent};
 pub use start::{Started, start, start_with};

@@ -41,7 +41,7 @@ use quorate_console::{Console, SettingInForce};
 use quorate_etcd::{
     Settings,
     metrics::Metrics,
-    serve::{self, Running, ServeConfig, serve},
+    serve::{self, Running, ServeConfig},
 };
 use quorate_host::{Clock, Env, JobThreads, RaftThreads, Remains, Unbroken, is_damage};
 use quorate_net::PeerListener;
@@ -354,7 +354,8 @@ fn open_front(
         metrics,
         ..ServeConfig::default()
     };
-    let running = serve(handle.clone(), &serve_config).context("listen for clients")?;
+    let running = quorate_server::serve_clients(handle.clone(), &serve_config)
+        .context("listen for clients")?;
     demo::tell_parent();
     for address in &config.listen_client {
         tracing::info!(%address, "serving client traffic");

@@ -53,7 +53,8 @@ impl Traces {
         if !settings.is_enabled {
             return Ok(None);
         }
-        let tracer = Arc::new(Tracer::new(settings.sampling_rate, Arc::clone(metrics)));
+        let dropped = Arc::clone(&metrics.spans_dropped);
+        let tracer = Arc::new(Tracer::new(settings.sampling_rate, dropped));
         let instance =
             if settings.instance_id.is_empty() { &config.name } else { &settings.instance_id };
         let mut exporter = Exporter {
@@ -159,7 +160,7 @@ mod tests {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let metrics = Arc::<Metrics>::default();
         let mut exporter = Exporter {
-            tracer: Arc::new(Tracer::new(0, Arc::clone(&metrics))),
+            tracer: Arc::new(Tracer::new(0, Arc::clone(&metrics.spans_dropped))),
             metrics,
             resource: otlp::Resource::new("etcd", "n1"),
             collector: format!("http://{}", silent.local_addr().unwrap()).parse().unwrap(),

@@ -3,11 +3,12 @@
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use quorate_rpc::server::LogThrottle;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::policy::MethodPolicy;
-use crate::{front::Front, grpc::method::Method, serve::Failures};
+use crate::{front::Front, grpc::method::Method};
 
 /// How much of a subject or a name is told.
 const TOLD_CHARS_MAX: usize = 512;
@@ -15,7 +16,7 @@ const TOLD_CHARS_MAX: usize = 512;
 /// Strangers can be refused as often as they like: not each time is told.
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
-    refusals: Mutex<Failures>,
+    refusals: Mutex<LogThrottle>,
 }
 
 /// What a call is about, once its handler knows.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::Request;
+use http::HeaderMap;
 use quorate_kv::{
     ReadError, Reader,
     auth::{Access, Caller},
@@ -15,24 +15,20 @@ use crate::{
     grpc::method::Method,
 };
 
-/// The common name in the verified certificate of a gRPC client: an extension of its requests. Those of the gateway never have one,
-/// since a browser shows its certificate for whichever page asks.
-#[derive(Clone, Debug)]
-pub(crate) struct CommonName(pub(crate) Arc<str>);
-
 /// What a request shows of its sender.
 pub(crate) enum Credentials {
     Token(String),
-    Certificate(CommonName),
+    /// The common name in the verified certificate of a gRPC client. Requests of the gateway and
+    /// the console never have one, since a browser shows its certificate for whichever page asks.
+    Certificate(Arc<str>),
 }
 
 impl Credentials {
     /// A token goes before a certificate.
-    pub(crate) fn of<T>(request: &Request<T>) -> Option<Self> {
-        let headers = request.headers();
+    pub(crate) fn of(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Option<Self> {
         let Some(token) = headers.get("token").or_else(|| headers.get(http::header::AUTHORIZATION))
         else {
-            return request.extensions().get().cloned().map(Self::Certificate);
+            return common_name.map(Self::Certificate);
         };
         let token = token.to_str().unwrap_or_default();
         Some(Self::Token(token.strip_prefix("Bearer ").unwrap_or(token).to_owned()))
@@ -45,7 +41,7 @@ impl<B: Backend> Front<B> {
         let mut front = self.for_caller(None);
         match credentials.filter(|_| method.policy() != MethodPolicy::Anybody) {
             None => {}
-            Some(Credentials::Certificate(name)) => front.caller = Some(Caller::certified(&name.0)),
+            Some(Credentials::Certificate(name)) => front.caller = Some(Caller::certified(&name)),
             Some(Credentials::Token(token)) => {
                 if self.authenticator.tokens.is_ahead(
                     &self.settings.auth,

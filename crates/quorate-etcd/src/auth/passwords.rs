@@ -88,7 +88,8 @@ pub(crate) async fn fits<B: Backend>(
 ) -> Result<bool, ServerError> {
     let (shared, cost) = (Arc::clone(&front.authenticator), front.settings.auth.bcrypt_cost);
     let digest = shared.passwords.digest(hash.as_deref().unwrap_or_default(), &password)?;
-    let guesser = Guesser::new(front.address, user, front.settings.limits.failed_logins_max);
+    let address = front.connection.info.remote.map(|remote| remote.ip().to_canonical());
+    let guesser = Guesser::new(address, user, front.settings.limits.failed_logins_max);
     // All of it in turn: an answer before that would let whoever fills the line try passwords for nothing.
     let verdict = aside(front, move || {
         let fits = || {

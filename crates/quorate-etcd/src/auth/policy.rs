@@ -18,7 +18,7 @@ pub enum MethodPolicy {
 /// The gRPC path of every method, with its policy.
 pub fn policies() -> impl Iterator<Item = (String, MethodPolicy)> {
     Method::ALL.iter().map(|method| {
-        let (service, name, _) = method.names();
+        let (service, name) = method.names();
         (format!("/{service}/{name}"), method.policy())
     })
 }

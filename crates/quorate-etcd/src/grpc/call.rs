@@ -1,35 +1,32 @@
 //! One gRPC call: find its method, read its message, let the handler answer, count.
 
-use std::{fmt::Display, future::poll_fn, pin::pin, sync::Arc};
+use std::{future::poll_fn, pin::pin, sync::Arc};
 
-use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::BodyExt;
-use hyper::body::Body;
 use prost::Message;
 use quorate_kv::auth::AuthChange;
 use quorate_proto::etcdserverpb as pb;
-use tokio_stream::Stream;
+use quorate_rpc::{
+    CallFuture, ReplyBody, RequestBody,
+    admission::Permit,
+    grpc::{self, CallReply, CallScope, GrpcCall, RequestStream, Segments},
+};
 use tonic::{Code, Status};
 
 use super::{
-    body::ReplyBody,
-    deadline::Deadline,
-    deframe::{Counted, Messages},
-    encoding::Encoding,
     huge_range,
     leader::{self, LeaderGuard},
-    method::{self, Method},
-    reply::{self, Streamed},
-    segments::Segments,
+    method::Method,
+    reply::{self, stream},
+    segments::PushEtcd,
+    txn_size,
 };
 use crate::{
     HandlerBug,
-    accounts::Charge,
+    admission::long_work::Roomy,
     auth::{audit::Audited, gate::Credentials},
     backend::{Backend, ServerError},
     errors::EtcdError,
-    fair::Permit,
     front::Front,
     handle::{
         auth, cluster, election, health, inspect, kv,
@@ -39,56 +36,59 @@ use crate::{
         snapshot, upgrade,
         watch::WatchSession,
     },
-    long_work::{Paced, Roomy},
 };
 
-/// Answers a gRPC call.
-pub(crate) async fn serve<B, T>(front: Arc<Front<B>>, request: Request<T>) -> Response<ReplyBody>
-where
-    B: Backend,
-    T: Body<Data = Bytes> + Send + Unpin + 'static,
-    T::Error: Display,
-{
-    let Some(method) = Method::from_path(request.uri().path()) else {
-        let text = method::unknown(request.uri().path());
-        return reply::refusal(&Status::new(Code::Unimplemented, text));
+/// Answers a call that came by no socket: one of the gateway or of the simulator.
+pub(crate) async fn serve<B: Backend>(
+    front: Arc<Front<B>>,
+    request: Request<RequestBody>,
+    common_name: Option<Arc<str>>,
+) -> Response<ReplyBody> {
+    let path = request.uri().path();
+    let Some(method) = Method::from_path(path).and_then(|it| front.metrics.method(it)) else {
+        let is_service = |name: &str| Method::ALL.iter().any(|it| it.names().0 == name);
+        return grpc::refusal(&grpc::unknown_method(path, is_service));
     };
-    let deadline = match Deadline::of(request.headers()) {
-        Ok(deadline) => deadline,
-        Err(malformed) => return reply::refusal(&malformed),
+    let limits = front.settings.service_limits();
+    let (mut scope, call) = match CallScope::begin(method, limits, &front.connection, request) {
+        Ok(begun) => begun,
+        Err(status) => return grpc::refusal(&status),
     };
-    let begun = front.metrics.begin_call(method, request.headers());
-    let (front, span) = front.trace_call(method, request.headers());
-    let answered = deadline.limit(pin!(answer(Arc::clone(&front), method, request))).await;
-    let answered = answered.and_then(|answered| answered);
-    front.time_call(method, begun);
-    if let Some(span) = span {
-        span.end_call(answered.as_ref().err());
-    }
-    match answered {
-        Ok(body) => deadline.response(body),
-        Err(status) => {
-            tracing::debug!(?method, error = status.message(), "refused a call");
-            front.metrics.grpc.handled(method, status.code());
-            reply::refusal(&status)
-        }
-    }
+    let account = Arc::clone(&front.connection.account);
+    let mut handler = start(front, call, common_name);
+    let _charge = account.charge(size_of_val(&*handler));
+    scope.run(handler.as_mut()).await
 }
 
-/// Reads a call's metadata and runs it.
-async fn answer<B, T>(
+/// Reads a call's metadata and makes its handler. `common_name` is the user of a call that has no
+/// token.
+pub(crate) fn start<B: Backend>(
+    mut front: Arc<Front<B>>,
+    mut call: GrpcCall,
+    common_name: Option<Arc<str>>,
+) -> CallFuture {
+    let Some(&method) = Method::ALL.get(call.method_index()) else {
+        return Box::pin(async { Err(Status::internal("the method is not one of etcd's")) });
+    };
+    let metadata = std::mem::take(&mut call.metadata);
+    front.metrics.count_client_request(method, &metadata);
+    if let Some(trace) = call.trace.take() {
+        let mut traced = front.for_caller(front.caller.clone());
+        traced.trace = Some(trace);
+        front = Arc::new(traced);
+    }
+    let needs_leader = leader::is_required(&metadata);
+    Box::pin(answer(front, method, needs_leader, Credentials::of(&metadata, common_name), call))
+}
+
+/// Waits until the member serves, finds the caller, and runs the method.
+async fn answer<B: Backend>(
     front: Arc<Front<B>>,
     method: Method,
-    request: Request<T>,
-) -> Result<ReplyBody, Status>
-where
-    B: Backend,
-    T: Body<Data = Bytes> + Send + Unpin + 'static,
-    T::Error: Display,
-{
-    let encoding = Encoding::of(request.headers())?;
-    let needs_leader = leader::is_required(request.headers());
-    let (credentials, body) = (Credentials::of(&request), request.into_body());
+    needs_leader: bool,
+    credentials: Option<Credentials>,
+    mut call: GrpcCall,
+) -> Result<CallReply, Status> {
     if !method.is_probe()
         && let Err(error) = front.ready().await
     {
@@ -101,44 +101,26 @@ where
         front
     };
     let audited = method.is_audited().then(|| Audited::begin(&front, method));
-    let mut charge = None;
-    let answer =
-        Call { front, method, needs_leader, encoding, body, charge: &mut charge }.run().await;
+    let answer = EtcdCall { front, method, needs_leader, call: &mut call }.run().await;
     if let Some(audited) = audited {
         audited.end(answer.as_ref().err());
     }
     // A stream may keep its request for as long as it lasts.
-    Ok(match (answer?, charge) {
-        (ReplyBody::Stream(body), Some(charge)) => {
-            ReplyBody::Stream(Box::pin(body.map_frame(move |frame| {
-                let _kept = &charge;
-                frame
-            })))
-        }
-        (body, _) => body,
-    })
+    Ok(answer?.keeping_request(&mut call))
 }
 
 /// A call whose message is not read yet.
-struct Call<'c, B, T> {
+struct EtcdCall<'c, B> {
     front: Arc<Front<B>>,
     method: Method,
     needs_leader: bool,
-    encoding: Encoding,
-    body: T,
-    /// For its message, until it is answered.
-    charge: &'c mut Option<Charge>,
+    call: &'c mut GrpcCall,
 }
 
-impl<B, T> Call<'_, B, T>
-where
-    B: Backend,
-    T: Body<Data = Bytes> + Send + Unpin + 'static,
-    T::Error: Display,
-{
+impl<B: Backend> EtcdCall<'_, B> {
     /// The hot methods first; the others share one boxed future, so that they do not make every call's larger.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
-    async fn run(self) -> Result<ReplyBody, Status> {
+    async fn run(self) -> Result<CallReply, Status> {
         if self.front.backend.is_witness() && self.method.needs_data() {
             return Err(ServerError::Witness.into());
         }
@@ -154,20 +136,20 @@ where
                 let kept_bytes_max = front.settings.limits.range_kept_bytes_max;
                 let Roomy { answer, room } =
                     kv::range_into(&front, request, kept_bytes_max).await?;
-                let body = match answer.rest {
+                Ok(match answer.rest {
                     None => roomy(&front, Segments::into_range(answer.pairs, &answer.end), room),
-                    Some(rest) => huge_range::body(&front, answer.pairs, *rest, &answer.end, room)?,
-                };
-                front.metrics.grpc.handled(method, Code::Ok);
-                Ok(body)
+                    Some(rest) => {
+                        huge_range::reply(&front, answer.pairs, *rest, &answer.end, room)?
+                    }
+                })
             }
             Method::Put => {
                 let request = self.message().await?;
-                Ok(done(&front, method, &kv::put(&front, request).await?))
+                Ok(done(&kv::put(&front, request).await?))
             }
             Method::Txn => {
                 let request = self.message().await?;
-                Ok(done_roomy(&front, method, kv::txn_with_room(&front, request).await?))
+                Ok(done_roomy(&front, kv::txn_with_room(&front, request).await?))
             }
             Method::Watch => {
                 let guard = self.guard();
@@ -181,86 +163,64 @@ where
             }
             _ => {
                 let rare = Box::pin(self.run_rare());
-                let _charge = front.account.charge(size_of_val(&*rare));
+                let _charge = front.connection.account.charge(size_of_val(&*rare));
                 rare.await
             }
         }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
-    async fn run_rare(self) -> Result<ReplyBody, Status> {
+    async fn run_rare(self) -> Result<CallReply, Status> {
         let front = Arc::clone(&self.front);
         let front = &front;
         let method = self.method;
         Ok(match method {
             Method::DeleteRange => {
                 let request = self.message().await?;
-                done_roomy(front, method, kv::delete_range_with_room(front, request).await?)
+                done_roomy(front, kv::delete_range_with_room(front, request).await?)
             }
-            Method::Compact => {
-                done(front, method, &kv::compact(front, self.message().await?).await?)
-            }
-            Method::LeaseGrant => {
-                done(front, method, &lease::grant(front, self.message().await?).await?)
-            }
-            Method::LeaseRevoke => {
-                done(front, method, &lease::revoke(front, self.message().await?).await?)
-            }
+            Method::Compact => done(&kv::compact(front, self.message().await?).await?),
+            Method::LeaseGrant => done(&lease::grant(front, self.message().await?).await?),
+            Method::LeaseRevoke => done(&lease::revoke(front, self.message().await?).await?),
             Method::LeaseTimeToLive => {
                 let request = self.message().await?;
-                done_roomy(front, method, lease::time_to_live_with_room(front, request).await?)
+                done_roomy(front, lease::time_to_live_with_room(front, request).await?)
             }
             Method::LeaseLeases => {
-                done_roomy(front, method, lease::leases(front, self.message().await?).await?)
+                done_roomy(front, lease::leases(front, self.message().await?).await?)
             }
-            Method::Status => {
-                done(front, method, &maintenance::status(front, self.message().await?)?)
-            }
-            Method::Alarm => {
-                done(front, method, &maintenance::alarm(front, self.message().await?).await?)
-            }
+            Method::Status => done(&maintenance::status(front, self.message().await?)?),
+            Method::Alarm => done(&maintenance::alarm(front, self.message().await?).await?),
             Method::Defragment => {
-                done(front, method, &maintenance::defragment(front, self.message().await?).await?)
+                done(&maintenance::defragment(front, self.message().await?).await?)
             }
-            Method::UpgradeStatus => {
-                done(front, method, &upgrade::status(front, self.message().await?).await?)
-            }
+            Method::UpgradeStatus => done(&upgrade::status(front, self.message().await?).await?),
             Method::UpgradeFinalize => {
-                done(front, method, &upgrade::finalize(front, self.message().await?).await?)
+                done(&upgrade::finalize(front, self.message().await?).await?)
             }
-            Method::Downgrade => {
-                done(front, method, &maintenance::downgrade(front, &self.message().await?)?)
-            }
+            Method::Downgrade => done(&maintenance::downgrade(front, &self.message().await?)?),
             Method::MoveLeader => {
-                done(front, method, &maintenance::move_leader(front, self.message().await?).await?)
+                done(&maintenance::move_leader(front, self.message().await?).await?)
             }
-            Method::Hash => {
-                done(front, method, &maintenance::hash(front, self.message().await?).await?)
-            }
-            Method::HashKv => {
-                done(front, method, &maintenance::hash_kv(front, self.message().await?).await?)
-            }
-            Method::MemberList => {
-                done(front, method, &cluster::member_list(front, self.message().await?).await?)
-            }
-            Method::MemberAdd => {
-                done(front, method, &cluster::member_add(front, self.message().await?).await?)
-            }
+            Method::Hash => done(&maintenance::hash(front, self.message().await?).await?),
+            Method::HashKv => done(&maintenance::hash_kv(front, self.message().await?).await?),
+            Method::MemberList => done(&cluster::member_list(front, self.message().await?).await?),
+            Method::MemberAdd => done(&cluster::member_add(front, self.message().await?).await?),
             Method::MemberRemove => {
-                done(front, method, &cluster::member_remove(front, self.message().await?).await?)
+                done(&cluster::member_remove(front, self.message().await?).await?)
             }
             Method::MemberUpdate => {
-                done(front, method, &cluster::member_update(front, self.message().await?).await?)
+                done(&cluster::member_update(front, self.message().await?).await?)
             }
             Method::MemberPromote => {
-                done(front, method, &cluster::member_promote(front, self.message().await?).await?)
+                done(&cluster::member_promote(front, self.message().await?).await?)
             }
             _ => return self.run_rarest().await,
         })
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
-    async fn run_rarest(self) -> Result<ReplyBody, Status> {
+    async fn run_rarest(self) -> Result<CallReply, Status> {
         let front = Arc::clone(&self.front);
         let front = &front;
         let method = self.method;
@@ -275,32 +235,22 @@ where
                 let pieces = snapshot::snapshot(front, self.message().await?).await?;
                 stream(front, method, pieces, guard)
             }
-            Method::Lock => done(front, method, &lock::lock(front, self.message().await?).await?),
-            Method::Unlock => {
-                done(front, method, &lock::unlock(front, self.message().await?).await?)
-            }
-            Method::Campaign => {
-                done(front, method, &election::campaign(front, self.message().await?).await?)
-            }
-            Method::Proclaim => {
-                done(front, method, &election::proclaim(front, self.message().await?).await?)
-            }
-            Method::Leader => {
-                done(front, method, &election::leader(front, self.message().await?).await?)
-            }
+            Method::Lock => done(&lock::lock(front, self.message().await?).await?),
+            Method::Unlock => done(&lock::unlock(front, self.message().await?).await?),
+            Method::Campaign => done(&election::campaign(front, self.message().await?).await?),
+            Method::Proclaim => done(&election::proclaim(front, self.message().await?).await?),
+            Method::Leader => done(&election::leader(front, self.message().await?).await?),
             Method::Observe => {
                 let leaders = election::observe(front, &self.message().await?);
                 stream(front, method, leaders, guard)
             }
-            Method::Resign => {
-                done(front, method, &election::resign(front, self.message().await?).await?)
-            }
+            Method::Resign => done(&election::resign(front, self.message().await?).await?),
             Method::HealthCheck => {
                 let known = health::check(front, &self.message().await?);
                 let unknown = || Status::new(Code::NotFound, "unknown service");
-                done(front, method, &known.ok_or_else(unknown)?)
+                done(&known.ok_or_else(unknown)?)
             }
-            Method::HealthList => done(front, method, &health::list(front, &self.message().await?)),
+            Method::HealthList => done(&health::list(front, &self.message().await?)),
             Method::HealthWatch => {
                 let changes = health::watch(front, &self.message().await?);
                 stream(front, method, changes, guard)
@@ -308,31 +258,15 @@ where
             Method::Reflection | Method::ReflectionAlpha => {
                 stream(front, method, Reflection(self.messages()), guard)
             }
-            Method::InspectRaft => {
-                done(front, method, &inspect::raft(front, self.message().await?).await?)
-            }
-            Method::InspectNetwork => {
-                done(front, method, &inspect::network(front, self.message().await?))
-            }
-            Method::Authenticate => {
-                done(front, method, &auth::authenticate(front, self.message().await?).await?)
-            }
-            Method::AuthStatus => {
-                done(front, method, &auth::status(front, self.message().await?).await?)
-            }
-            Method::UserGet => {
-                done(front, method, &auth::user(front, self.message().await?).await?)
-            }
-            Method::UserList => {
-                done(front, method, &auth::users(front, self.message().await?).await?)
-            }
-            Method::RoleGet => {
-                done(front, method, &auth::role(front, self.message().await?).await?)
-            }
-            Method::RoleList => {
-                done(front, method, &auth::roles(front, self.message().await?).await?)
-            }
-            _ => done(front, method, &auth::change(front, self.auth_change().await?).await?),
+            Method::InspectRaft => done(&inspect::raft(front, self.message().await?).await?),
+            Method::InspectNetwork => done(&inspect::network(front, self.message().await?)),
+            Method::Authenticate => done(&auth::authenticate(front, self.message().await?).await?),
+            Method::AuthStatus => done(&auth::status(front, self.message().await?).await?),
+            Method::UserGet => done(&auth::user(front, self.message().await?).await?),
+            Method::UserList => done(&auth::users(front, self.message().await?).await?),
+            Method::RoleGet => done(&auth::role(front, self.message().await?).await?),
+            Method::RoleList => done(&auth::roles(front, self.message().await?).await?),
+            _ => done(&auth::change(front, self.auth_change().await?).await?),
         })
     }
 
@@ -369,10 +303,12 @@ where
     /// The call's only message. A client can hold it back for as long as it likes, so its caller is
     /// checked again if it was not there at once.
     async fn message<M: Message + Default>(self) -> Result<M, Status> {
-        let (front, mut has_waited) = (Arc::clone(&self.front), false);
-        let (message, charge) = {
-            let mut read =
-                pin!(Messages::new(self.body, self.front, self.encoding).single(self.method));
+        let (Self { front, method, call, .. }, mut has_waited) = (self, false);
+        let message = {
+            let is_txn = method == Method::Txn;
+            let mut read = pin!(call.checked_message(|encoded| {
+                if is_txn { txn_size::decoded_bytes(&front, encoded) } else { Ok(0) }
+            }));
             let noting_waits = poll_fn(|cx| {
                 let polled = read.as_mut().poll(cx);
                 has_waited |= polled.is_pending();
@@ -380,17 +316,16 @@ where
             });
             noting_waits.await?
         };
-        *self.charge = charge;
         has_waited &= !front.backend.makes(HandlerBug::CheckedAtHeadersOnly);
         if has_waited && front.backend.reader().auth().is_enabled() {
-            Box::pin(front.enter_again(self.method)).await?;
+            Box::pin(front.enter_again(method)).await?;
         }
         Ok(message)
     }
 
     /// The call's messages, as they come.
-    fn messages<M>(self) -> Counted<B, T, M> {
-        Counted::new(Messages::new(self.body, self.front, self.encoding), self.method)
+    fn messages<M>(self) -> RequestStream<M> {
+        self.call.messages()
     }
 
     /// A guard over the leader, if the call asked for one.
@@ -399,48 +334,29 @@ where
     }
 }
 
-/// Counts and encodes the answer to a unary call.
-fn done<B: Backend, M: Message + 'static>(
-    front: &Front<B>,
-    method: Method,
-    answer: &M,
-) -> ReplyBody {
-    front.metrics.grpc.handled(method, Code::Ok);
-    reply::message(answer)
+/// Encodes the answer to a unary call.
+fn done<M: Message + 'static>(answer: &M) -> CallReply {
+    CallReply::framed(framed(answer))
 }
 
 /// The same, of one that may be large.
 fn done_roomy<B: Backend, M: Message + 'static>(
     front: &Front<B>,
-    method: Method,
     Roomy { answer, room }: Roomy<M>,
-) -> ReplyBody {
-    front.metrics.grpc.handled(method, Code::Ok);
-    let mut message = Segments::default();
-    message.push_framed(&answer);
-    roomy(front, message, room)
+) -> CallReply {
+    roomy(front, framed(&answer), room)
 }
 
-/// The answer to a unary call, which may be large.
-fn roomy<B: Backend>(front: &Front<B>, message: Segments, room: Option<Permit>) -> ReplyBody {
+fn framed<M: Message + 'static>(message: &M) -> Segments {
+    let mut framed = Segments::default();
+    framed.push_framed(message);
+    framed
+}
+
+/// The encoded answer to a unary call, which may be large.
+fn roomy<B: Backend>(front: &Front<B>, message: Segments, room: Option<Permit>) -> CallReply {
     match room {
-        Some(room) => reply::large(message, room, front.patience()),
-        None => ReplyBody::Message(message),
+        Some(room) => reply::large(message, room, front.stall_policy()),
+        None => CallReply::framed(message),
     }
-}
-
-/// Streams the answer to a call.
-fn stream<B, S, M, E>(
-    front: &Arc<Front<B>>,
-    method: Method,
-    messages: S,
-    guard: Option<LeaderGuard<B>>,
-) -> ReplyBody
-where
-    B: Backend,
-    S: Stream<Item = Result<M, E>> + Paced + Send + Unpin + 'static,
-    M: Message + 'static,
-    E: Into<Status> + 'static,
-{
-    ReplyBody::Stream(Box::pin(Streamed::new(front, method, messages, guard)))
 }

@@ -13,29 +13,32 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_kv::LongRange;
 use quorate_proto::etcdserverpb::RangeResponse;
+use quorate_rpc::{
+    admission::Permit,
+    grpc::{CallReply, Segments},
+};
 use tokio_stream::Stream;
 use tonic::Status;
 
-use super::{body::ReplyBody, reply, segments::Segments};
+use super::segments::PushEtcd;
 use crate::{
+    admission::long_work::{Rest, Turns},
     backend::{Backend, ServerError},
-    fair::Permit,
     front::Front,
     handle::stall::StallGuard,
-    long_work::{Rest, Turns},
 };
 
 /// The largest message that protobuf's libraries read, and that etcd sends.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The answer that begins with the pairs in `made`.
-pub(super) fn body<B: Backend>(
+pub(super) fn reply<B: Backend>(
     front: &Arc<Front<B>>,
     mut made: Segments,
     rest: Rest,
     end: &RangeResponse,
     room: Option<Permit>,
-) -> Result<ReplyBody, Status> {
+) -> Result<CallReply, Status> {
     let bytes = made.len() + rest.bytes + end.encoded_len();
     if bytes > MESSAGE_BYTES_MAX {
         let text = format!(
@@ -52,7 +55,7 @@ pub(super) fn body<B: Backend>(
         _room: room,
     };
     let view = (front.backend.views(), front.backend.status().file_bytes);
-    Ok(reply::in_pieces(StallGuard::with_view(pieces, front.patience(), view)))
+    Ok(CallReply::pieces(StallGuard::with_view(pieces, front.stall_policy(), view)))
 }
 
 struct Pieces<B> {

@@ -1,5 +1,7 @@
 //! Every gRPC method of etcd's API, and our own: its path and its kind.
 
+use quorate_rpc::grpc::MethodSpec;
+
 use crate::auth::MethodPolicy;
 
 macro_rules! methods {
@@ -29,16 +31,20 @@ macro_rules! methods {
                 }
             }
 
-            /// Service, method and kind, as its metrics are labelled.
-            pub(crate) fn names(self) -> (&'static str, &'static str, &'static str) {
+            /// Its service and its name.
+            pub(crate) fn names(self) -> (&'static str, &'static str) {
                 match self {
-                    $($(Self::$variant => ($service, $name, stringify!($kind)),)*)*
+                    $($(Self::$variant => ($service, $name),)*)*
                 }
             }
 
-            /// Whether `service` has any method.
-            fn is_service(service: &str) -> bool {
-                matches!(service, $($service)|*)
+            /// Its description for the server.
+            fn spec(self) -> MethodSpec {
+                let (spec, log_name) = match self {
+                    $($(Self::$variant => (MethodSpec::$kind(self.path()), stringify!($variant)),)*)*
+                };
+                let is_blocking = matches!(self, Self::Lock | Self::Campaign);
+                MethodSpec { is_blocking, log_name: Some(log_name), ..spec }
             }
         }
     };
@@ -154,32 +160,19 @@ methods! {
 }
 
 impl Method {
-    /// The labels of its metrics.
-    pub(crate) fn labels(self) -> String {
-        let (service, name, kind) = self.names();
-        format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
+    /// The descriptions of all methods, in the order of their numbers.
+    pub(crate) fn specs() -> Vec<MethodSpec> {
+        Self::ALL.iter().map(|method| method.spec()).collect()
     }
 
     /// Whether its client sends more than one message.
     pub(crate) fn is_request_stream(self) -> bool {
-        self.names().2 == "bidi_stream"
+        self.spec().is_request_stream()
     }
 
     /// Whether its server sends more than one message.
     pub(crate) fn is_response_stream(self) -> bool {
-        self.names().2 != "unary"
-    }
-}
-
-/// What a client is told of a path that names no method, in the words of Go's server.
-pub(crate) fn unknown(path: &str) -> String {
-    let path = path.strip_prefix('/').unwrap_or(path);
-    match path.rsplit_once('/') {
-        None => format!("malformed method name: {path:?}"),
-        Some((service, method)) if Method::is_service(service) => {
-            format!("unknown method {method} for service {service}")
-        }
-        Some((service, _)) => format!("unknown service {service}"),
+        self.spec().is_response_stream()
     }
 }
 
@@ -190,20 +183,10 @@ mod tests {
     #[test]
     fn a_path_names_its_method_and_a_method_its_number() {
         for (at, method) in Method::ALL.iter().enumerate() {
-            let (service, name, _) = method.names();
+            let (service, name) = method.names();
             assert_eq!(Method::from_path(&format!("/{service}/{name}")), Some(*method));
             assert_eq!(*method as usize, at);
         }
         assert_eq!(Method::from_path("/etcdserverpb.KV/range"), None);
-    }
-
-    #[test]
-    fn unknown_paths_are_told_as_go_tells_them() {
-        assert_eq!(
-            unknown("/etcdserverpb.KV/Get"),
-            "unknown method Get for service etcdserverpb.KV"
-        );
-        assert_eq!(unknown("/v3lockpb.Key/Lock"), "unknown service v3lockpb.Key");
-        assert_eq!(unknown("/x"), "malformed method name: \"x\"");
     }
 }

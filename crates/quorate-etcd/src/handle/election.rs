@@ -22,9 +22,9 @@ use super::{
     line::{self, Line, created_at, operation},
 };
 use crate::{
+    admission::long_work::Paced,
     backend::{Backend, ServerError},
     front::Front,
-    long_work::Paced,
 };
 
 /// Waits to lead, and leads until it resigns or its lease ends. Whoever stops waiting gives its place up.

@@ -19,9 +19,9 @@ use tokio::time::{Instant, Sleep, sleep};
 use tokio_stream::Stream;
 
 use crate::{
+    admission::long_work::Paced,
     backend::{Backend, ServerError},
     front::Front,
-    long_work::Paced,
 };
 
 /// How often a health watch looks whether the member has caught up.

@@ -9,9 +9,9 @@ use quorate_proto::etcdserverpb::{
 };
 
 use crate::{
+    admission::long_work::{Pairs, RangeInto, RangeParts, Roomy},
     backend::{Backend, ServerError},
     front::{Front, proposed, proposed_with_room},
-    long_work::{Pairs, RangeInto, RangeParts, Roomy},
     metrics::success,
 };
 

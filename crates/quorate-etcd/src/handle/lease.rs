@@ -19,13 +19,13 @@ use quorate_proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use quorate_rpc::admission::Charge;
 use tokio_stream::Stream;
 
 use crate::{
-    accounts::Charge,
+    admission::long_work::{Listing, Paced, Roomy},
     backend::{Backend, ServerError},
     front::{Front, proposed},
-    long_work::{Listing, Paced, Roomy},
 };
 
 /// The time to live told for a lease that is not there.
@@ -51,14 +51,14 @@ pub async fn grant<B: Backend>(
     }
     check_lease_count(front)?;
     let granted = proposed!(front, LeaseGrant, request);
-    front.account.leases.lock().push_back(granted.id);
+    front.leases.lock().push_back(granted.id);
     Ok(granted)
 }
 
 /// Refuses one more lease where the cluster, or this connection, has all that it may. Grants that are on their way do not count yet.
 fn check_lease_count<B: Backend>(front: &Front<B>) -> Result<(), ServerError> {
     let limits = &front.settings.limits;
-    let mut own = front.account.leases.lock();
+    let mut own = front.leases.lock();
     let looks = match own.len() {
         count if count >= limits.leases_of_client_max => count.min(LEASES_UNCHECKED_MAX),
         // More than the one that is added, so that the list stays near what lives.
@@ -221,7 +221,7 @@ impl<B: Backend, R, E> KeepAlives<B, R, E> {
             renewals: None,
             deferred: Vec::new(),
             answers,
-            charge: front.account.charge(0),
+            charge: front.connection.account.charge(0),
             end: None,
         }
     }

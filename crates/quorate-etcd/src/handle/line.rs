@@ -74,7 +74,7 @@ impl Line {
     ) -> Result<Place, ServerError> {
         let (line, writer) = (self.clone(), Arc::clone(front));
         let write = Box::pin(async move { line.write_key(&writer, lease, value).await });
-        let _charge = front.account.charge(size_of_val(&*write));
+        let _charge = front.connection.account.charge(size_of_val(&*write));
         let mut joining = Joining { front, line: self, write: None };
         let place = joining.write.insert(write).await;
         joining.write = None;

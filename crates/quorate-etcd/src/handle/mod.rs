@@ -6,6 +6,7 @@
 pub mod auth;
 pub mod cluster;
 pub mod election;
+pub(crate) mod freshness;
 pub mod health;
 pub mod inspect;
 pub mod kv;

@@ -9,15 +9,14 @@ use std::{
 use bytes::Bytes;
 use quorate_kv::{RangeStream, RequestError, StreamStep, auth::Right, check};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
+use quorate_rpc::admission::{Charge, Permit};
 use tokio_stream::Stream;
 
 use super::stall::StallGuard;
 use crate::{
-    accounts::Charge,
+    admission::long_work::{Paced, Turns},
     backend::{Backend, ServerError},
-    fair::Permit,
     front::Front,
-    long_work::{Paced, Turns},
 };
 
 /// What a piece grows towards. Large enough that its framing costs nothing, small enough for many streams at once.
@@ -44,10 +43,10 @@ pub async fn range_stream<B: Backend>(
         pieces,
         keys: (request.key, request.range_end),
         turns: Turns::default(),
-        charge: front.account.charge(0),
+        charge: front.connection.account.charge(0),
         _open: open,
     };
-    Ok(StallGuard::with_view(chunks, front.patience(), (front.backend.views(), file_bytes)))
+    Ok(StallGuard::with_view(chunks, front.stall_policy(), (front.backend.views(), file_bytes)))
 }
 
 /// etcd tells sorting and filtering apart in its refusal.

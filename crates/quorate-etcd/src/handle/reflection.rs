@@ -20,7 +20,7 @@ use quorate_proto::{
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
-use crate::long_work::Paced;
+use crate::admission::long_work::Paced;
 
 /// One answer for each request of a stream.
 #[derive(Debug)]

@@ -16,16 +16,16 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use quorate_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use quorate_rpc::admission::Permit;
 use sha2::{Digest, Sha256};
 use tokio_stream::Stream;
 
 use super::stall::StallGuard;
 use crate::{
     HandlerBug,
+    admission::long_work::{Paced, Turns},
     backend::{Backend, ServerError, SnapshotStream},
-    fair::Permit,
     front::Front,
-    long_work::{Paced, Turns},
 };
 
 /// Bytes in each piece but the last. Source: etcd's `snapshotSendBufferSize`.
@@ -63,7 +63,7 @@ pub async fn snapshot<B: Backend>(
     };
     let pieces =
         SnapshotPieces { front: Arc::clone(front), cutter, turns: Turns::default(), _open: open };
-    Ok(StallGuard::with_view(pieces, front.patience(), (front.backend.views(), file_bytes)))
+    Ok(StallGuard::with_view(pieces, front.stall_policy(), (front.backend.views(), file_bytes)))
 }
 
 /// The pieces of a snapshot, read as the client takes them.

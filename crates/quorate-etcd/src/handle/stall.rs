@@ -21,11 +21,11 @@ use tokio::task::AbortHandle;
 use tokio_stream::Stream;
 
 use crate::{
+    admission::long_work::Paced,
+    admission::open_views::{HoldsView, NotedView, OpenViews},
     backend::ServerError,
     front::Front,
-    long_work::Paced,
     metrics::Metrics,
-    open_views::{HoldsView, NotedView, OpenViews},
 };
 
 /// What a client is told that was too slow.
@@ -38,18 +38,18 @@ const TAKEN_PERIOD_MILLIS: u128 = 30_000;
 
 /// How often a guard looks, and where it counts what it has taken away.
 #[derive(Default)]
-pub(crate) struct Patience {
+pub(crate) struct StallPolicy {
     stall_max: Duration,
     metrics: Arc<Metrics>,
     taken_bytes: Arc<AtomicU64>,
 }
 
 impl<B> Front<B> {
-    pub(crate) fn patience(&self) -> Patience {
-        Patience {
+    pub(crate) fn stall_policy(&self) -> StallPolicy {
+        StallPolicy {
             stall_max: self.settings.limits.stall_max,
             metrics: Arc::clone(&self.metrics),
-            taken_bytes: Arc::clone(&self.account.taken_bytes),
+            taken_bytes: Arc::clone(&self.connection.account.taken_bytes),
         }
     }
 }
@@ -85,8 +85,8 @@ struct State<S> {
 
 impl<S: Send + 'static> StallGuard<S> {
     /// Guards `source`, when there is a runtime to do it.
-    pub(crate) fn new(source: S, patience: Patience) -> Self {
-        let Patience { stall_max, metrics, taken_bytes } = patience;
+    pub(crate) fn new(source: S, patience: StallPolicy) -> Self {
+        let StallPolicy { stall_max, metrics, taken_bytes } = patience;
         let scaled = TAKEN_BYTES_MIN as u128 * stall_max.as_millis() / TAKEN_PERIOD_MILLIS;
         let end = Some(ServerError::Internal(STALLED.into()));
         let state = State {
@@ -121,7 +121,7 @@ impl<S: Send + 'static> StallGuard<S> {
     /// The same for a source with a state that was taken when the file of the state had this size.
     pub(crate) fn with_view(
         source: S,
-        patience: Patience,
+        patience: StallPolicy,
         (views, file_bytes): (&Arc<OpenViews>, u64),
     ) -> Self {
         let mut guard = Self::new(source, patience);
@@ -249,7 +249,7 @@ mod tests {
     fn whose_state_is_taken_back_hears_of_it_at_once() {
         let (held, views) = (Arc::new(()), Arc::default());
         let source = Numbers { _held: Arc::clone(&held), gives: false };
-        let mut stream = StallGuard::with_view(source, Patience::default(), (&views, 100));
+        let mut stream = StallGuard::with_view(source, StallPolicy::default(), (&views, 100));
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(Arc::clone(&woken));
         assert!(Pin::new(&mut stream).poll_next(&mut Context::from_waker(&waker)).is_pending());
@@ -285,7 +285,7 @@ mod tests {
         // Without a runtime nobody looks but this test.
         let mut stream = StallGuard::new(
             Numbers { _held: Arc::clone(&held), gives: false },
-            Patience::default(),
+            StallPolicy::default(),
         );
         let mut seen = u64::MAX;
         let look = |stream: &StallGuard<Numbers>, seen: &mut u64| {
@@ -311,7 +311,7 @@ mod tests {
     fn to_be_asked_before_the_client_took_anything_counts_for_nothing() {
         let held = Arc::new(());
         let source = Numbers { _held: Arc::clone(&held), gives: false };
-        let mut stream = StallGuard::new(source, Patience::default());
+        let mut stream = StallGuard::new(source, StallPolicy::default());
         assert!(poll(&mut stream).is_pending());
         stream.sending();
         let mut seen = u64::MAX;
@@ -332,7 +332,7 @@ mod tests {
         ] {
             let taken_bytes = Arc::<AtomicU64>::default();
             let metrics = Arc::<Metrics>::default();
-            let patience = Patience {
+            let patience = StallPolicy {
                 stall_max: Duration::from_secs(seconds),
                 metrics: Arc::clone(&metrics),
                 taken_bytes: Arc::clone(&taken_bytes),

@@ -25,18 +25,18 @@ use quorate_proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
 use quorate_proto::mvccpb::Event;
+use quorate_rpc::admission::{Charge, MemoryAccount, SHARED_BYTES_MIN, yield_to_io};
 use tokio::time::Sleep;
 use tokio_stream::Stream;
 
 use crate::{
     HandlerBug,
-    accounts::{Account, Charge, SHARED_BYTES_MIN},
+    admission::long_work::{Paced, Turns},
     backend::{Backend, ServerError},
     errors::status_of,
     front::Front,
-    long_work::{Paced, Turns, give_way},
-    watch_shares::Share,
     watches::WakeSlot,
+    watches::shares::Share,
 };
 
 /// About how many bytes of events are made ready at a time.
@@ -114,7 +114,7 @@ impl<B: Backend, R> WatchSession<B, R> {
             progress: None,
             permitted_at: 0,
             watched: WatchedBytes::default(),
-            charge: front.account.charge(STREAM_BYTES),
+            charge: front.connection.account.charge(STREAM_BYTES),
             pair_charges: Vec::new(),
         }
     }
@@ -152,7 +152,7 @@ fn events_in(messages: &VecDeque<WatchMessage>) -> usize {
 
 /// Charges the keys and values in `responses`, each once however many events point to it.
 fn charge_pairs<'r>(
-    account: &Arc<Account>,
+    account: &Arc<MemoryAccount>,
     responses: impl Iterator<Item = &'r WatchMessage> + Clone,
 ) -> Vec<Charge> {
     let encoded = responses.clone().flat_map(WatchMessage::encoded);
@@ -293,7 +293,7 @@ where
         self.front.metrics.watchers_behind.shift(behind, self.behind);
         self.front.metrics.watch_events_pending.shift(0, events_in(&self.ready));
         let ready_bytes: usize = self.ready.iter().map(Message::encoded_len).sum();
-        let (account, kept_bytes) = (&self.front.account, stream.unfinished_bytes());
+        let (account, kept_bytes) = (&self.front.connection.account, stream.unfinished_bytes());
         self.pair_charges = Vec::new();
         if ready_bytes + kept_bytes > 2 * BATCH_BYTES {
             // The first one is charged as it is encoded, which comes next.
@@ -412,7 +412,7 @@ where
         // Nothing to say yet. What came meanwhile must wake this stream again: the slot may have been emptied above.
         self.woken = self.slot.take(cx);
         if self.woken || self.has_more() {
-            give_way(cx);
+            yield_to_io(cx);
         }
         Poll::Pending
     }

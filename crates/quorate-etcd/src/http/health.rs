@@ -2,13 +2,13 @@
 
 use http::{Response, StatusCode};
 use quorate_proto::etcdserverpb::{AlarmType, RangeRequest};
+use quorate_rpc::ReplyBody;
 
 use super::{NOSNIFF, TEXT, answer, query::Query};
 use crate::{
     backend::{Backend, ServerError},
     errors::status_of,
     front::Front,
-    grpc::body::ReplyBody,
     handle::kv,
 };
 

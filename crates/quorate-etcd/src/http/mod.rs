@@ -14,7 +14,7 @@ mod probe;
 mod query;
 mod site;
 
-use std::{fmt::Display, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{
@@ -22,20 +22,13 @@ use http::{
     header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, LOCATION},
     request::Parts,
 };
-use hyper::body::Body;
+use quorate_rpc::{ListenerRole, ReplyBody, RequestBody};
 use tonic::Status;
 
 pub use self::access::HttpAccess;
-pub(crate) use self::gateway::WebSocket;
 use self::query::Query;
 pub use self::site::{Site, SiteAnswer, SiteVisitor};
-use crate::{
-    backend::Backend,
-    front::Front,
-    grpc::body::ReplyBody,
-    metrics,
-    serve::link::{Link, Purpose},
-};
+use crate::{backend::Backend, front::Front, metrics};
 
 /// The content type of everything that is words.
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -52,24 +45,18 @@ const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=unders
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
 
 /// Answers a request that is not gRPC.
-pub(crate) async fn serve<B, T>(
+pub(crate) async fn serve<B: Backend>(
     front: Arc<Front<B>>,
-    link: Link,
-    request: Request<T>,
-) -> Response<ReplyBody>
-where
-    B: Backend,
-    T: Body<Data = Bytes> + Send + 'static,
-    T::Error: Display,
-{
+    request: Request<RequestBody>,
+) -> Response<ReplyBody> {
     let (request, body) = request.into_parts();
     let access = &front.settings.http;
     let path = request.uri.path();
-    let has_gateway = access.has_gateway && link.purpose != Purpose::Metrics;
+    let has_gateway = access.has_gateway && front.connection.info.role != ListenerRole::Metrics;
     let call = gateway::route_of(path).filter(|_| has_gateway && path::cleaned(path).is_none());
     let console = front.settings.console.as_ref().filter(|_| has_gateway && site::owns(path));
     let is_for_gateway = call.is_some() || console.is_some();
-    let mut response = if let Some(refusal) = refusal(&front, &link, &request, is_for_gateway) {
+    let mut response = if let Some(refusal) = refusal(&front, &request, is_for_gateway) {
         refusal
     } else if let Some(console) = console {
         Box::pin(site::serve(&front, console, &request, body)).await
@@ -78,7 +65,7 @@ where
     } else if let Some(call) = call {
         gateway::serve(&front, call, &request, body).await
     } else {
-        route(&front, &link, &request).await
+        route(&front, &request).await
     };
     if console.is_none() {
         access.add_cors_headers(&request, response.headers_mut());
@@ -93,42 +80,57 @@ where
     response
 }
 
+/// Applies `--host-whitelist` and `--cors` to a request for another service on the port.
+pub(crate) fn refuse_foreign<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
+    foreign_host(front, request).or_else(|| foreign_origin(front, request))
+}
+
 /// The answer to a request that may not be made in this way.
 fn refusal<B: Backend>(
     front: &Front<B>,
-    link: &Link,
     request: &Parts,
     is_for_gateway: bool,
 ) -> Option<Response<ReplyBody>> {
-    let access = &front.settings.http;
-    if link.purpose == Purpose::Grpc {
+    if front.connection.info.role == ListenerRole::Grpc {
         let text = "this address serves gRPC only; HTTP is at --listen-client-http-urls\n";
         return Some(answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, TEXT, text));
     }
+    if let Some(refusal) = foreign_host(front, request) {
+        return Some(refusal);
+    }
+    if !is_for_gateway {
+        return None;
+    }
+    let names_user =
+        front.connection.info.common_name.is_some() && front.settings.auth.client_cert_auth;
+    if names_user && front.backend.reader().auth().is_enabled() {
+        return Some(answer(StatusCode::BAD_REQUEST, TEXT, COMMON_NAME_IGNORED));
+    }
+    foreign_origin(front, request)
+}
+
+fn foreign_host<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
     // Under TLS a browser checks the name against the certificate.
-    if !link.is_secure
-        && link.purpose != Purpose::Metrics
-        && let Some(host) = access.foreign_host(request)
+    if !front.connection.info.is_secure
+        && front.connection.info.role != ListenerRole::Metrics
+        && let Some(host) = front.settings.http.foreign_host(request)
     {
         let text =
             format!("the Host header was unrecognized: {host:?} is not in --host-whitelist\n");
         return Some(answer(StatusCode::MISDIRECTED_REQUEST, TEXT, text));
     }
-    if !is_for_gateway {
-        return None;
-    }
-    let names_user = link.common_name.is_some() && front.settings.auth.client_cert_auth;
-    if names_user && front.backend.reader().auth().is_enabled() {
-        return Some(answer(StatusCode::BAD_REQUEST, TEXT, COMMON_NAME_IGNORED));
-    }
+    None
+}
+
+fn foreign_origin<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
     // Browsers post forms and open websockets without asking first: hiding the response would not undo the write.
-    let origin = access.foreign_origin(request)?;
+    let origin = front.settings.http.foreign_origin(request)?;
     Some(gateway::refusal(&Status::permission_denied(format!(
         "origin {origin:?} is not in --cors"
     ))))
 }
 
-async fn route<B: Backend>(front: &Front<B>, link: &Link, request: &Parts) -> Response<ReplyBody> {
+async fn route<B: Backend>(front: &Front<B>, request: &Parts) -> Response<ReplyBody> {
     let path = request.uri.path();
     if path == "*" {
         return answer(StatusCode::BAD_REQUEST, TEXT, "");
@@ -140,7 +142,7 @@ async fn route<B: Backend>(front: &Front<B>, link: &Link, request: &Parts) -> Re
     }
     let probe = probe::find(path);
     let is_told = matches!(path, "/metrics" | "/health") || probe.is_some();
-    if link.purpose == Purpose::Metrics && !is_told {
+    if front.connection.info.role == ListenerRole::Metrics && !is_told {
         return answer(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
     }
     // Prometheus' handler answers whatever the method.

@@ -4,13 +4,13 @@ use std::fmt::Write;
 
 use http::{Response, StatusCode};
 use quorate_proto::etcdserverpb::AlarmType;
+use quorate_rpc::ReplyBody;
 
 use super::{TEXT, answer, health, query::Query};
 use crate::{
     backend::{Backend, ServerError},
     errors::status_of,
     front::Front,
-    grpc::body::ReplyBody,
     metrics::Counter,
 };
 

@@ -11,20 +11,20 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response, StatusCode, header::CACHE_CONTROL, request::Parts};
+use http::{HeaderValue, Response, StatusCode, header::CACHE_CONTROL, request::Parts};
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use quorate_kv::auth::{AuthError, Caller};
+use quorate_rpc::{ReplyBody, admission::Charge};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::{JSON, NOSNIFF, answer, gateway, redirect};
 use crate::{
-    accounts::Charge,
     auth::gate::Credentials,
     backend::{Backend, ServerError},
     front::Front,
-    grpc::{body::ReplyBody, method::Method},
+    grpc::method::Method,
 };
 
 /// The header that every call has.
@@ -96,7 +96,7 @@ async fn call<B: Backend>(
     // Before the body, so that a stranger's is not read; after it and after the answer, since both
     // may take long.
     admit(front, head).await?;
-    let mut charge = front.account.charge(0);
+    let mut charge = front.connection.account.charge(0);
     let body = read(body, front.settings.message_bytes_max(), &mut charge).await?;
     let visitor = admit(front, head).await?;
     let was_root = visitor.is_root;
@@ -116,9 +116,7 @@ async fn admit<B: Backend>(front: &Front<B>, head: &Parts) -> Result<SiteVisitor
     if front.backend.is_witness() {
         return Err(ServerError::Witness);
     }
-    let mut without_certificate = Request::new(());
-    without_certificate.headers_mut().clone_from(&head.headers);
-    let front = front.for_call(Method::Status, Credentials::of(&without_certificate)).await;
+    let front = front.for_call(Method::Status, Credentials::of(&head.headers, None)).await;
     front.enter(Method::Status).await?;
     let is_root = front.permitted(|access| access.root()).is_ok();
     let caller = front.caller.as_ref().filter(|_| front.backend.reader().auth().is_enabled());
@@ -150,14 +148,14 @@ async fn read(
 mod tests {
     use http_body_util::{Full, StreamBody};
     use hyper::body::Frame;
+    use quorate_rpc::admission::MemoryBudget;
     use tonic::Code;
 
     use super::*;
-    use crate::accounts::Ledger;
 
     #[tokio::test(start_paused = true)]
     async fn a_body_for_the_console_is_neither_large_nor_late() {
-        let charge = &mut Ledger::new(1 << 20).open(1).charge(0);
+        let charge = &mut MemoryBudget::new(1 << 20).open(1).charge(0);
         assert_eq!(read(Full::from("abc"), 3, charge).await.unwrap(), b"abc");
         assert_eq!(
             read(Full::from("abcd"), 3, charge).await.unwrap_err().code(),

@@ -3,8 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
+use quorate_rpc::metrics::{GrpcMetrics, MethodMetrics};
 
-use super::{Counter, Gauge, GrpcMetrics, Histogram, Labelled, PeerMetrics, text::Page};
+use super::{Counter, Gauge, Histogram, Labelled, MetricsPage, PeerMetrics};
+use crate::grpc::method::Method;
 
 macro_rules! families {
     (@new $kind:ty) => { <$kind>::default() };
@@ -16,23 +18,28 @@ macro_rules! families {
             $(#[doc = $help] pub $field: $kind,)*
             pub(super) peers: Mutex<BTreeMap<u64, Arc<PeerMetrics>>>,
             pub(super) tls_ports: super::tls::Ports,
-            pub(crate) grpc: GrpcMetrics,
+            /// The calls of all services.
+            pub(super) grpc: Arc<GrpcMetrics>,
+            /// Those of etcd's methods, by their numbers.
+            pub(super) methods: Vec<Arc<MethodMetrics>>,
         }
 
         impl Default for Metrics {
             fn default() -> Self {
+                let grpc = Arc::<GrpcMetrics>::default();
                 Self {
                     $($field: families!(@new $kind $(, $new)?),)*
                     peers: Mutex::default(),
                     tls_ports: Mutex::default(),
-                    grpc: GrpcMetrics::default(),
+                    methods: grpc.register(&Method::specs()),
+                    grpc,
                 }
             }
         }
 
         impl Metrics {
             /// Writes the families of the table.
-            pub(super) fn write(&self, page: &mut Page) {
+            pub(super) fn write(&self, page: &mut MetricsPage) {
                 $(page.metric($name, $help.trim_start(), &self.$field);)*
             }
         }
@@ -53,7 +60,7 @@ families! {
     /// Spans that the collector has taken.
     "quorate_trace_spans_exported_total" spans_exported: Counter;
     /// Spans that found their queue full, or that the collector did not take.
-    "quorate_trace_spans_dropped_total" spans_dropped: Counter;
+    "quorate_trace_spans_dropped_total" spans_dropped: Arc<Counter>;
     /// Changes of leadership seen since the start, the first election included.
     "etcd_server_leader_changes_seen_total" leader_changes_seen: Counter;
     /// Times that this member, as the leader, was more than a heartbeat interval behind its timer.
@@ -172,21 +179,21 @@ families! {
     /// Leases renewed while this member led.
     "etcd_debugging_lease_renewed_total" leases_renewed: Counter;
     /// Bytes received from clients.
-    "etcd_network_client_grpc_received_bytes_total" client_received_bytes: Counter;
+    "etcd_network_client_grpc_received_bytes_total" client_received_bytes: Arc<Counter>;
     /// Bytes sent to clients.
-    "etcd_network_client_grpc_sent_bytes_total" client_sent_bytes: Counter;
+    "etcd_network_client_grpc_sent_bytes_total" client_sent_bytes: Arc<Counter>;
     /// Open connections of clients.
-    "quorate_client_connections" connections: Gauge;
+    "quorate_client_connections" connections: Arc<Gauge>;
     /// Connections that were closed because their address had too many.
-    "quorate_client_connections_refused_total" connections_refused: Counter;
+    "quorate_client_connections_refused_total" connections_refused: Arc<Counter>;
     /// Connections that were closed or slowed down, and calls that were refused, at a limit that has no line to wait in.
-    "quorate_limit_hits_total" limit_hits: Labelled<Counter, 1> =
-        Labelled::new(["limit"], Counter::default);
+    "quorate_limit_hits_total" limit_hits: Arc<Labelled<Counter, 1>> =
+        Arc::new(Labelled::new(["limit"], Counter::default));
     /// Leases that exist.
     "quorate_leases" leases: Gauge;
     /// TLS handshakes of clients, by the group of their key exchange.
-    "quorate_client_tls_handshakes_total" handshakes: Labelled<Counter, 1> =
-        Labelled::new(["group"], Counter::default);
+    "quorate_client_tls_handshakes_total" handshakes: Arc<Labelled<Counter, 1>> =
+        Arc::new(Labelled::new(["group"], Counter::default));
     /// Streams of watches and lease renewals that this member ended with an error.
     "etcd_network_server_stream_failures_total" stream_failures: Labelled<Counter, 2> =
         Labelled::new(["Type", "API"], Counter::default);

@@ -14,25 +14,19 @@
 
 mod calls;
 mod families;
-mod grpc;
-mod labelled;
 mod process;
 mod report;
-mod text;
 mod tls;
-mod value;
 
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+pub use quorate_rpc::metrics::{Counter, Gauge, Histogram, Labelled, success};
+use quorate_rpc::metrics::{MethodMetrics, MetricsPage, TransportMetrics};
 
-pub use self::{
-    families::Metrics,
-    labelled::{Labelled, success},
-    value::{Counter, Gauge, Histogram},
-};
-pub(crate) use self::{grpc::GrpcMetrics, report::render};
-use crate::trace::TraceSettings;
+pub use self::families::Metrics;
+pub(crate) use self::report::render;
+use crate::{grpc::method::Method, trace::TraceSettings};
 
 /// How much a member tells of itself, in metrics and in its log.
 #[derive(Clone, Debug)]
@@ -102,6 +96,24 @@ pub struct PeerMetrics {
 }
 
 impl Metrics {
+    /// The parts that `quorate-rpc` feeds.
+    pub(crate) fn transport(&self) -> TransportMetrics {
+        TransportMetrics {
+            received_bytes: Arc::clone(&self.client_received_bytes),
+            sent_bytes: Arc::clone(&self.client_sent_bytes),
+            connections: Arc::clone(&self.connections),
+            connections_refused: Arc::clone(&self.connections_refused),
+            limit_hits: Arc::clone(&self.limit_hits),
+            handshakes: Arc::clone(&self.handshakes),
+            grpc: Arc::clone(&self.grpc),
+        }
+    }
+
+    /// The counts of one of etcd's methods.
+    pub(crate) fn method(&self, method: Method) -> Option<&Arc<MethodMetrics>> {
+        self.methods.get(method as usize)
+    }
+
     /// Counts that a client has met a limit.
     pub(crate) fn hit(&self, limit: &str) {
         self.limit_hits.feed([limit], Counter::increment);

@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use super::text::Page;
+use super::MetricsPage;
 
 /// Ticks of a second in `/proc/self/stat`; fixed in Linux' interface.
 const CLOCK_TICKS: f64 = 100.0;
 
 /// Writes the `process_*` families that could be read.
-pub(super) fn write(page: &mut Page) {
+pub(super) fn write(page: &mut MetricsPage) {
     if let Some(bytes) = memory_bytes("VmRSS:") {
         page.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", bytes);
     }

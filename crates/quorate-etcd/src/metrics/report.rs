@@ -1,6 +1,6 @@
 //! The page behind `/metrics`.
 
-use super::{Counter, Feature, Gauge, Metrics, PeerMetrics, process, text::Page};
+use super::{Counter, Feature, Gauge, Metrics, MetricsPage, PeerMetrics, process};
 use crate::{
     backend::{Backend, Status},
     front::Front,
@@ -9,7 +9,7 @@ use crate::{
 
 /// Writes all metrics of the member.
 pub(crate) fn render<B: Backend>(front: &Front<B>) -> String {
-    let mut page = Page::default();
+    let mut page = MetricsPage::default();
     front.metrics.scrapes_open.add(1);
     front.metrics.scrapes.feed(["200"], Counter::increment);
     let me = front.backend.identity().member_id;
@@ -32,7 +32,7 @@ pub(crate) fn render<B: Backend>(front: &Front<B>) -> String {
     page.into_text()
 }
 
-fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
+fn server<B: Backend>(page: &mut MetricsPage, front: &Front<B>, status: &Status) {
     let identity = front.backend.identity();
     let leads = status.leader == Some(identity.member_id);
     let flag = u8::from;
@@ -94,7 +94,7 @@ fn server<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
     );
 }
 
-fn cluster<B: Backend>(page: &mut Page, front: &Front<B>, me: u64) {
+fn cluster<B: Backend>(page: &mut MetricsPage, front: &Front<B>, me: u64) {
     let name = "etcd_network_known_peers";
     page.family(name, "1 for each member that this one knows, itself included.", "gauge");
     for member in front.backend.members() {
@@ -108,7 +108,7 @@ fn cluster<B: Backend>(page: &mut Page, front: &Front<B>, me: u64) {
     }
 }
 
-fn features(page: &mut Page, features: &[Feature]) {
+fn features(page: &mut MetricsPage, features: &[Feature]) {
     let family = "etcd_server_feature_enabled";
     page.family(family, "Whether the member does what a feature gate stands for: 1 or 0.", "gauge");
     for Feature { name, stage, is_enabled } in features {
@@ -116,10 +116,11 @@ fn features(page: &mut Page, features: &[Feature]) {
     }
 }
 
-fn key_space<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
+fn key_space<B: Backend>(page: &mut MetricsPage, front: &Front<B>, status: &Status) {
     let metrics = &front.metrics;
     let reader = front.backend.reader();
-    let ranges = metrics.grpc.started(Method::Range) + metrics.grpc.started(Method::RangeStream);
+    let started = |method| metrics.method(method).map_or(0, |counts| counts.started());
+    let ranges = started(Method::Range) + started(Method::RangeStream);
     page.gauge(
         "etcd_mvcc_db_total_size_in_bytes",
         "Total size of the keys and values that are stored, their history included, in bytes; what the quota counts.",
@@ -165,7 +166,7 @@ fn key_space<B: Backend>(page: &mut Page, front: &Front<B>, status: &Status) {
     );
 }
 
-fn watches<B: Backend>(page: &mut Page, front: &Front<B>) {
+fn watches<B: Backend>(page: &mut MetricsPage, front: &Front<B>) {
     let stats = front.backend.watches().stats();
     page.gauge(
         "etcd_debugging_mvcc_watch_stream_total",
@@ -175,7 +176,7 @@ fn watches<B: Backend>(page: &mut Page, front: &Front<B>) {
     page.gauge("etcd_debugging_mvcc_watcher_total", "Total number of watchers.", stats.watchers);
 }
 
-fn network(page: &mut Page, metrics: &Metrics, me: u64) {
+fn network(page: &mut MetricsPage, metrics: &Metrics, me: u64) {
     let peers = metrics.peers();
     if peers.is_empty() {
         return;
@@ -257,7 +258,7 @@ fn network(page: &mut Page, metrics: &Metrics, me: u64) {
 }
 
 /// What clients take of each limit, and who waits for it.
-fn admission<B: Backend>(page: &mut Page, front: &Front<B>) {
+fn admission<B: Backend>(page: &mut MetricsPage, front: &Front<B>) {
     let loads = front.loads();
     let name = "quorate_admitted";
     page.family(name, "What clients take of each limit now.", "gauge");
@@ -283,6 +284,6 @@ type PeerGauge = fn(&PeerMetrics) -> &Gauge;
 type PeerCount = fn(&PeerMetrics) -> &Counter;
 
 /// A gauge of 1 that says something in its label.
-fn label(page: &mut Page, name: &str, help: &str, label: &str, value: &str) {
+fn label(page: &mut MetricsPage, name: &str, help: &str, label: &str, value: &str) {
     page.family(name, help, "gauge").sample(name, &format!("{label}=\"{value}\""), 1);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_tls::Tls;
 
-use super::{Metrics, text::Page};
+use super::{Metrics, MetricsPage};
 
 /// The TLS of each kind of port, by its label.
 pub(super) type Ports = Mutex<Vec<(&'static str, Arc<Tls>)>>;
@@ -18,12 +18,12 @@ impl Metrics {
     }
 }
 
-pub(super) fn write(page: &mut Page, metrics: &Metrics) {
+pub(super) fn write(page: &mut MetricsPage, metrics: &Metrics) {
     write_files(page, metrics);
     write_key_exchanges(page, metrics);
 }
 
-fn write_files(page: &mut Page, metrics: &Metrics) {
+fn write_files(page: &mut MetricsPage, metrics: &Metrics) {
     let ports = metrics.tls_ports.lock().clone();
     let ports = ports.iter().map(|(port, tls)| (format!("port=\"{port}\""), tls.health()));
     let ports: Vec<_> = ports.collect();
@@ -42,7 +42,7 @@ fn write_files(page: &mut Page, metrics: &Metrics) {
     }
 }
 
-fn write_key_exchanges(page: &mut Page, metrics: &Metrics) {
+fn write_key_exchanges(page: &mut MetricsPage, metrics: &Metrics) {
     let name = "quorate_peer_tls_key_exchange";
     page.family(
         name,

@@ -8,15 +8,14 @@ use futures_util::{Stream, stream};
 use http::{HeaderMap, Response};
 use http_body_util::BodyExt;
 use quorate_proto::schema::MessageType;
+use quorate_rpc::{
+    ReplyBody,
+    admission::{Charge, Permit},
+};
 use serde_json::json;
 use tonic::{Code, Status};
 
-use crate::{
-    accounts::Charge,
-    fair::Permit,
-    grpc::body::ReplyBody,
-    json::{Names, Printer},
-};
+use crate::json::{Names, Printer};
 
 /// A unary answer that is longer goes out in pieces.
 const PIECE_BYTES: usize = 64 << 10;

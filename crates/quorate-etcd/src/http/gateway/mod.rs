@@ -13,7 +13,7 @@ mod requests;
 mod routes;
 mod websocket;
 
-use std::{convert::Infallible, fmt::Display, sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -22,13 +22,13 @@ use http::{
     request::Parts,
 };
 use http_body_util::{BodyDataStream, StreamBody};
-use hyper::body::{Body, Frame};
+use hyper::body::Frame;
 use quorate_proto::schema::{self, Rpc};
+use quorate_rpc::{ReplyBody, RequestBody, grpc::deadline};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 pub(super) use self::routes::route_of;
-pub(crate) use self::websocket::WebSocket;
 use self::{
     answers::{Answers, error_json, error_line},
     requests::{Pieces, Requests},
@@ -37,7 +37,7 @@ use super::{JSON, answer};
 use crate::{
     backend::{Backend, ServerError},
     front::Front,
-    grpc::{body::ReplyBody, call, deadline, method::Method},
+    grpc::{call, method::Method},
 };
 
 /// The headers that are passed on, and their names as metadata.
@@ -51,22 +51,17 @@ const METADATA: [(&str, &str); 6] = [
 ];
 
 /// Answers a request for `route`.
-pub(super) async fn serve<B, T>(
+pub(super) async fn serve<B: Backend>(
     front: &Arc<Front<B>>,
     route: &str,
     head: &Parts,
-    body: T,
-) -> Response<ReplyBody>
-where
-    B: Backend,
-    T: Body<Data = Bytes> + Send + 'static,
-    T::Error: Display,
-{
+    body: RequestBody,
+) -> Response<ReplyBody> {
     let Some(call) = JsonCall::find(route, &head.headers) else {
         return refusal(&Status::not_found("Not Found"));
     };
     if websocket::is_asked_for(&head.headers) {
-        return websocket::accept(call, head);
+        return websocket::accept(front, call, head);
     }
     if head.method != http::Method::POST {
         return refusal(&Status::unimplemented("Method Not Allowed"));
@@ -128,20 +123,20 @@ impl JsonCall {
         } else {
             requests.single().await?
         };
-        let mut request = Request::new(requests::CallBody(messages));
+        let mut request = Request::new(RequestBody::new(requests::CallBody(messages)));
         *request.uri_mut() = Uri::from_static(self.rpc.path);
         let left = timeout.map(|timeout| deadline::format(timeout.saturating_sub(begun.elapsed())));
         if let Some(left) = left.and_then(|left| left.try_into().ok()) {
             self.metadata.insert(deadline::TIMEOUT, left);
         }
         *request.headers_mut() = self.metadata;
-        let response = call::serve(Arc::clone(front), request).await;
+        let response = call::serve(Arc::clone(front), request, None).await;
         Ok(Answers::new(
             self.rpc.response,
             self.method.is_response_stream(),
             response,
             place,
-            front.account.charge(0),
+            front.connection.account.charge(0),
         ))
     }
 }

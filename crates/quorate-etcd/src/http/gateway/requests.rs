@@ -12,13 +12,12 @@ use bytes::{Buf, Bytes};
 use futures_util::{Stream, StreamExt, stream};
 use hyper::body::{Body, Frame};
 use quorate_proto::schema::MessageType;
+use quorate_rpc::admission::{Charge, ClientId, FairSemaphore, Permit};
 use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{
-    accounts::Charge,
     backend::Backend,
-    fair::{ClientId, FairSemaphore, Permit},
     front::{Front, Settings},
     json,
 };
@@ -70,10 +69,10 @@ impl Requests {
             message,
             body: body.fuse(),
             unread: Bytes::new(),
-            charge: front.account.charge(0),
+            charge: front.connection.account.charge(0),
             bytes_max: document_bytes_max(&front.settings),
             patience: front.settings.limits.stall_max,
-            rooms: front.admission.partial_bytes.clone(),
+            rooms: front.connection.transport.partial_bytes().clone(),
             client: front.client,
         }
     }

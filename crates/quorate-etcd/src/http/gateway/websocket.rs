@@ -27,6 +27,7 @@ use http::{
 };
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
+use quorate_rpc::{ReplyBody, UpgradeTask, admission::Charge};
 use sha1::{Digest, Sha1};
 use tokio::{
     io::{AsyncRead, Join, ReadBuf, ReadHalf, WriteHalf, join, split},
@@ -43,7 +44,7 @@ use super::{
     refusal,
     requests::{Pieces, document_bytes_max},
 };
-use crate::{accounts::Charge, backend::Backend, front::Front, grpc::body::ReplyBody};
+use crate::{backend::Backend, front::Front};
 
 /// What a client's key is hashed with. Source: RFC 6455, 1.3.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -86,8 +87,12 @@ pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
     headers.get(UPGRADE).is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
-/// Answers the opening handshake. If it is good, the response has a [`WebSocket`] among its extensions.
-pub(super) fn accept(mut call: JsonCall, head: &Parts) -> Response<ReplyBody> {
+/// Answers the opening handshake. If it is good, the response has an [`UpgradeTask`] among its extensions.
+pub(super) fn accept<B: Backend>(
+    front: &Arc<Front<B>>,
+    mut call: JsonCall,
+    head: &Parts,
+) -> Response<ReplyBody> {
     if !call.method.is_response_stream() {
         return refusal(&Status::invalid_argument("websockets are for streams; use POST"));
     }
@@ -110,7 +115,12 @@ pub(super) fn accept(mut call: JsonCall, head: &Parts) -> Response<ReplyBody> {
         let token = bearer.and_then(|token| HeaderValue::from_bytes(token.trim_ascii()).ok());
         call.metadata.append(AUTHORIZATION, token.unwrap_or_else(|| protocols.clone()));
     }
-    response.extensions_mut().insert(WebSocket { upgrade: upgrade.clone(), call });
+    let (front, socket) = (Arc::clone(front), WebSocket { upgrade: upgrade.clone(), call });
+    response.extensions_mut().insert(UpgradeTask::new(async move {
+        if let Err(error) = socket.serve(&front).await {
+            tracing::debug!(%error, "a connection ended badly");
+        }
+    }));
     response
 }
 
@@ -124,19 +134,18 @@ fn proof(head: &Parts) -> Option<HeaderValue> {
 }
 
 /// A websocket that was agreed on. Its connection's task serves it, so that it goes on counting as a connection.
-#[derive(Clone)]
-pub(crate) struct WebSocket {
+struct WebSocket {
     upgrade: OnUpgrade,
     call: JsonCall,
 }
 
 impl WebSocket {
     /// Serves the call until it ends or the client leaves.
-    pub(crate) async fn serve<B: Backend>(self, front: &Arc<Front<B>>) -> Result<(), SocketError> {
+    async fn serve<B: Backend>(self, front: &Arc<Front<B>>) -> Result<(), SocketError> {
         let upgraded = self.upgrade.await.map_err(io::Error::other)?;
         let limits = Limits::default().max_payload_len(Some(document_bytes_max(&front.settings)));
         let (reader, writer) = split(TokioIo::new(upgraded));
-        let reader = Charged { reader, charge: front.account.charge(0) };
+        let reader = Charged { reader, charge: front.connection.account.charge(0) };
         let mut socket = ServerBuilder::new().limits(limits).serve(join(reader, writer));
         let (requests, received) = mpsc::channel(1);
         let (lines, answers) = mpsc::channel(1);

@@ -1,0 +1,134 @@
+//! etcd's API as a [`Service`] of `quorate-rpc`, and the server that offers it.
+//!
+//! [`serve`] instantiates every handler for its backend, so a program should call it in one place.
+
+use std::{sync::Arc, time::Duration};
+
+use http::{Request, Response, request::Parts};
+pub use quorate_rpc::server::{
+    HTTP2_DEBUG, ListenAddress, ParseAddressError, Running, ServeError, try_addresses,
+};
+use quorate_rpc::{
+    CallFuture, ClientConnection, HttpFuture, ReplyBody, RequestBody, Service, ServiceSpec,
+    grpc::GrpcCall,
+    server::{self, ClientSocket, ListenConfig},
+};
+use quorate_tls::Tls;
+
+use crate::{
+    backend::Backend,
+    front::{Front, Settings},
+    grpc::{call, method::Method},
+    http as endpoints,
+    metrics::Metrics,
+};
+
+/// How to serve.
+#[derive(Clone, Debug)]
+pub struct ServeConfig {
+    /// Where to listen; port 0 picks a free one.
+    pub listen: Vec<ListenAddress>,
+    /// Where everything but gRPC is served. With any of these, `listen` serves gRPC only.
+    pub listen_http: Vec<ListenAddress>,
+    /// Where only metrics and health are served.
+    pub listen_metrics: Vec<ListenAddress>,
+    /// Number of serving threads; 0 means one for each core.
+    pub threads: usize,
+    /// See [`ListenConfig::drain`].
+    pub drain: Duration,
+    /// For `https://` addresses; `None`: their connections are closed.
+    pub tls: Option<Arc<Tls>>,
+    /// How requests are answered.
+    pub settings: Settings,
+    /// What is counted; shared with the backend.
+    pub metrics: Arc<Metrics>,
+    /// Further APIs on the same addresses. They share the memory budget, the limits of connections,
+    /// the list of allowed hosts and the `grpc_server_*` metrics, but not etcd's authentication.
+    pub services: Vec<Arc<dyn Service>>,
+}
+
+impl Default for ServeConfig {
+    fn default() -> Self {
+        let ListenConfig { listen, listen_http, listen_metrics, threads, drain, tls } =
+            ListenConfig::default();
+        let (settings, metrics, services) = Default::default();
+        Self {
+            listen,
+            listen_http,
+            listen_metrics,
+            threads,
+            drain,
+            tls,
+            settings,
+            metrics,
+            services,
+        }
+    }
+}
+
+/// Serves etcd's API of `backend`, and [`ServeConfig::services`]. Returns once every address is
+/// listened on.
+///
+/// # Errors
+/// [`ServeError::Listen`] names the address that failed; nothing is left open then.
+pub fn serve<B: Backend>(backend: B, config: &ServeConfig) -> Result<Running, ServeError> {
+    let ServeConfig {
+        listen,
+        listen_http,
+        listen_metrics,
+        threads,
+        drain,
+        tls,
+        settings,
+        metrics,
+        mut services,
+    } = config.clone();
+    let front = Front::new(backend, settings, metrics);
+    let transport = Arc::clone(&front.connection.transport);
+    services.insert(0, Arc::new(front));
+    let config = ListenConfig { listen, listen_http, listen_metrics, threads, drain, tls };
+    server::serve(&transport, services, &config)
+}
+
+/// Serves one connection that came by no listener, on the caller's task, until its client leaves.
+pub async fn converse<B: Backend>(front: Arc<Front<B>>, stream: impl ClientSocket + 'static) {
+    let transport = Arc::clone(&front.connection.transport);
+    match server::serve_connection(&transport, vec![front], Box::new(stream)) {
+        Ok(served) => served.await,
+        Err(error) => tracing::error!(%error, "a connection cannot be served"),
+    }
+}
+
+impl<B: Backend> Service for Front<B> {
+    fn spec(&self) -> ServiceSpec {
+        let limits = self.settings.service_limits();
+        ServiceSpec { methods: Method::specs(), http_prefixes: vec![""], limits }
+    }
+
+    fn for_connection(&self, connection: &Arc<ClientConnection>) -> Option<Arc<dyn Service>> {
+        Some(Arc::new(self.on_connection(Arc::clone(connection))))
+    }
+
+    fn call(self: Arc<Self>, call: GrpcCall) -> CallFuture {
+        let names_user = self.settings.auth.client_cert_auth;
+        let common_name = self.connection.info.common_name.as_ref().filter(|_| names_user).cloned();
+        call::start(self, call, common_name)
+    }
+
+    fn http(
+        self: Arc<Self>,
+        _: Arc<ClientConnection>,
+        request: Request<RequestBody>,
+    ) -> HttpFuture {
+        Box::pin(endpoints::serve(self, request))
+    }
+
+    /// The gateway's locks, and its streams, whose responses begin only with the first message.
+    fn is_blocking_http(&self, path: &str) -> bool {
+        ["/lock", "/campaign", "/observe", "/watch"].iter().any(|name| path.ends_with(name))
+    }
+
+    fn refuse_http(&self, request: &Parts) -> Option<Response<ReplyBody>> {
+        endpoints::refuse_foreign(self, request)
+    }
+}

@@ -1,0 +1,321 @@
+//! One budget of memory for all connections.
+//!
+//! Memory that the server holds for a client is [charged](Charge) to its connection's
+//! [`MemoryAccount`]: open calls, requests, unsent responses. A charge never waits and never fails.
+//! When the sum exceeds the budget, the largest connections are evicted until nine tenths are left,
+//! so a connection with less than an equal share is never evicted.
+//!
+//! Each account moves the sum in steps of [`STEP_BYTES`], so a small call touches no shared state.
+//!
+//! See `docs/decisions/0030-one-budget-for-all-connections.md`.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{ClientId, Load};
+
+/// A request or an answer of up to this size is paid for by the charge of its call.
+pub(crate) const SMALL_BYTES: usize = 1 << 10;
+/// What an account may hold more than the sum knows.
+const STEP_BYTES: usize = 16 << 10;
+/// From this size on a value is not copied into each answer, and counts once in the sum.
+pub const SHARED_BYTES_MIN: usize = 4 << 10;
+
+/// The accounts of all connections.
+#[derive(Debug, Default)]
+pub struct MemoryBudget {
+    bytes_max: usize,
+    /// Below zero for a moment, when one thread takes off what another has not added yet.
+    bytes: AtomicIsize,
+    accounts: Mutex<BTreeMap<ClientId, Weak<MemoryAccount>>>,
+    /// By how much the sum may grow, while evicted accounts keep it over the budget, before the others can have passed that.
+    slack_bytes: AtomicIsize,
+    evictor: Mutex<()>,
+    /// How many accounts hold each shared piece.
+    shared: Mutex<Holders>,
+}
+
+/// A count for each piece, by its address and length.
+#[derive(Debug, Default)]
+struct Holders(BTreeMap<(usize, usize), usize>);
+
+/// What one connection holds.
+#[derive(Debug)]
+pub struct MemoryAccount {
+    budget: Arc<MemoryBudget>,
+    client: ClientId,
+    own_bytes: AtomicUsize,
+    shared_bytes: AtomicUsize,
+    /// How many charges hold each shared piece.
+    shared: Mutex<Holders>,
+    is_evicted: AtomicBool,
+    /// What it held then.
+    evicted_bytes: AtomicUsize,
+    eviction: Notify,
+    /// What it has taken of all its large answers, which share its link.
+    pub taken_bytes: Arc<AtomicU64>,
+}
+
+/// Bytes on an account, until it is dropped.
+#[derive(Debug)]
+pub struct Charge {
+    account: Arc<MemoryAccount>,
+    bytes: usize,
+    /// Kept, so that no other piece gets its address.
+    shared: Option<Box<Bytes>>,
+}
+
+impl MemoryBudget {
+    /// A budget of `bytes_max` without accounts.
+    pub fn new(bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self { bytes_max, ..Self::default() })
+    }
+
+    /// An empty account.
+    pub fn open(self: &Arc<Self>, client: ClientId) -> Arc<MemoryAccount> {
+        let account = Arc::new(MemoryAccount {
+            budget: Arc::clone(self),
+            client,
+            own_bytes: 0.into(),
+            shared_bytes: 0.into(),
+            shared: Mutex::default(),
+            taken_bytes: Arc::default(),
+            is_evicted: false.into(),
+            evicted_bytes: 0.into(),
+            eviction: Notify::new(),
+        });
+        self.accounts.lock().insert(client, Arc::downgrade(&account));
+        account
+    }
+
+    /// What all hold.
+    pub fn load(&self) -> Load {
+        Load { used: self.held_bytes() as u64, waiting: 0 }
+    }
+
+    fn held_bytes(&self) -> usize {
+        usize::try_from(self.bytes.load(Relaxed)).unwrap_or(0)
+    }
+
+    /// One part of the sum has another size.
+    fn shift(&self, from: usize, to: usize) {
+        if from == to {
+            return;
+        }
+        let growth = to.wrapping_sub(from).cast_signed();
+        self.bytes.fetch_add(growth, Relaxed);
+        if self.held_bytes() <= self.bytes_max {
+            self.slack_bytes.store(0, Relaxed);
+        } else if growth > 0 && self.slack_bytes.fetch_sub(growth, Relaxed) < growth {
+            self.evict();
+        }
+    }
+
+    /// Evicts the largest until a tenth of the budget is free, counting those that are on their way out as gone.
+    fn evict(&self) {
+        let Some(_alone) = self.evictor.try_lock() else { return };
+        let accounts: Vec<_> = self.accounts.lock().values().filter_map(Weak::upgrade).collect();
+        let (leaving, mut staying): (Vec<_>, Vec<_>) =
+            accounts.iter().partition(|it| it.is_evicted());
+        staying.sort_by_cached_key(|it| it.held_bytes());
+        let leaving_bytes: usize = leaving.iter().map(|it| it.held_bytes()).sum();
+        let mut left_bytes = self.held_bytes().saturating_sub(leaving_bytes);
+        while left_bytes > self.bytes_max - self.bytes_max / 10
+            && let Some(largest) = staying.pop()
+        {
+            let held_bytes = largest.held_bytes();
+            left_bytes = left_bytes.saturating_sub(held_bytes);
+            largest.evicted_bytes.store(held_bytes, Relaxed);
+            largest.is_evicted.store(true, Relaxed);
+            largest.eviction.notify_one();
+        }
+        self.slack_bytes.store(self.bytes_max.saturating_sub(left_bytes).cast_signed(), Relaxed);
+    }
+}
+
+impl Holders {
+    /// Whether it is the first.
+    fn add(&mut self, piece: &Bytes) -> bool {
+        *self.0.entry(identity(piece)).and_modify(|it| *it += 1).or_insert(1) == 1
+    }
+
+    /// Whether it was the last.
+    fn remove(&mut self, piece: &Bytes) -> bool {
+        let Entry::Occupied(mut count) = self.0.entry(identity(piece)) else { return false };
+        *count.get_mut() -= 1;
+        let was_last = *count.get() == 0;
+        if was_last {
+            count.remove();
+        }
+        was_last
+    }
+}
+
+fn identity(piece: &Bytes) -> (usize, usize) {
+    (piece.as_ptr().addr(), piece.len())
+}
+
+impl MemoryAccount {
+    /// Charges bytes that only this connection holds.
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        let mut charge = Charge { account: Arc::clone(self), bytes: 0, shared: None };
+        charge.set(bytes);
+        charge
+    }
+
+    /// Charges a piece of an answer, which other answers may have too.
+    pub fn charge_piece(self: &Arc<Self>, piece: &Bytes) -> Charge {
+        if piece.len() < SHARED_BYTES_MIN {
+            return self.charge(piece.len());
+        }
+        if self.shared.lock().add(piece) {
+            self.shared_bytes.fetch_add(piece.len(), Relaxed);
+            if self.budget.shared.lock().add(piece) {
+                self.budget.shift(0, piece.len());
+            }
+        }
+        Charge { account: Arc::clone(self), bytes: 0, shared: Some(Box::new(piece.clone())) }
+    }
+
+    /// Whether its connection is to be closed. Nothing more is to be made for it.
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.is_evicted.load(Relaxed)
+    }
+
+    /// Resolves when it is, for the one task that serves the connection: with the bytes that it held.
+    pub(crate) async fn evicted(&self) -> usize {
+        self.eviction.notified().await;
+        self.evicted_bytes.load(Relaxed)
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.own_bytes.load(Relaxed) + self.shared_bytes.load(Relaxed)
+    }
+}
+
+impl Drop for MemoryAccount {
+    fn drop(&mut self) {
+        self.budget.accounts.lock().remove(&self.client);
+        if self.is_evicted() {
+            // It may have freed less than was counted on: others may still hold what it shared.
+            self.budget.slack_bytes.store(0, Relaxed);
+        }
+    }
+}
+
+impl Charge {
+    /// The account that is charged.
+    pub fn account(&self) -> &Arc<MemoryAccount> {
+        &self.account
+    }
+
+    /// The bytes charged, without a shared piece.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Charges `bytes` more.
+    pub fn add(&mut self, bytes: usize) {
+        self.set(self.bytes + bytes);
+    }
+
+    /// Changes the charge to `bytes`.
+    pub fn set(&mut self, bytes: usize) {
+        let difference = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
+        if difference != 0 {
+            let before = self.account.own_bytes.fetch_add(difference, Relaxed);
+            let in_steps = |bytes: usize| bytes - bytes % STEP_BYTES;
+            self.account.budget.shift(in_steps(before), in_steps(before.wrapping_add(difference)));
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+        let account = &self.account;
+        if let Some(piece) = &self.shared
+            && account.shared.lock().remove(piece)
+        {
+            if account.budget.shared.lock().remove(piece) {
+                account.budget.shift(piece.len(), 0);
+            }
+            account.shared_bytes.fetch_sub(piece.len(), Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_is_evicted_whoever_passes_the_budget() {
+        let budget = MemoryBudget::new(10 * STEP_BYTES);
+        let accounts = [1, 2, 3].map(|client| budget.open(client));
+        let evicted = || accounts.each_ref().map(|account| account.is_evicted());
+        let mut charges =
+            [(0, 1), (1, 6), (2, 3)].map(|(at, steps)| accounts[at].charge(steps * STEP_BYTES));
+        assert_eq!(evicted(), [false; 3]);
+        for _ in 0..6 {
+            charges[0].add(STEP_BYTES);
+            assert_eq!(evicted(), [false, true, false]);
+        }
+        charges[2].add(STEP_BYTES);
+        assert_eq!(evicted(), [true, true, false]);
+        drop((charges, accounts));
+        assert_eq!((budget.bytes.load(Relaxed), budget.accounts.lock().len()), (0, 0));
+    }
+
+    #[test]
+    fn a_shared_value_counts_once_until_its_last_holder_goes() {
+        let (budget, value) = (MemoryBudget::new(100_000), Bytes::from(vec![0; 100_000]));
+        let mut charges: Vec<_> =
+            (0..9).map(|client| budget.open(client).charge_piece(&value)).collect();
+        while !charges.is_empty() {
+            assert_eq!(budget.held_bytes(), 100_000);
+            assert!(!charges.remove(0).account.is_evicted());
+        }
+        assert_eq!(budget.held_bytes(), 0);
+    }
+
+    #[test]
+    fn a_value_on_many_streams_weighs_once_on_their_connection() {
+        let (budget, value) = (MemoryBudget::new(1_000_000), Bytes::from(vec![0; 100_000]));
+        let [honest, greedy] = [1, 2].map(|client| budget.open(client));
+        let _streams = [(); 30].map(|()| honest.charge_piece(&value));
+        let _held = greedy.charge(950_000);
+        assert!(greedy.is_evicted() && !honest.is_evicted());
+    }
+
+    #[test]
+    fn one_eviction_frees_a_tenth() {
+        let budget = MemoryBudget::new(100 * STEP_BYTES);
+        let charges: Vec<_> =
+            (0..105).map(|client| budget.open(client).charge(STEP_BYTES)).collect();
+        assert_eq!(charges.iter().filter(|it| it.account.is_evicted()).count(), 11);
+    }
+
+    #[tokio::test]
+    async fn an_eviction_that_freed_less_than_it_held_is_followed_by_another() {
+        let (budget, value) =
+            (MemoryBudget::new(10 * STEP_BYTES), Bytes::from(vec![0; 8 * STEP_BYTES]));
+        let [mut first, second] = [1, 2].map(|client| budget.open(client).charge_piece(&value));
+        first.add(STEP_BYTES);
+        let mut modest = budget.open(3).charge(3 * STEP_BYTES);
+        assert_eq!(first.account.evicted().await, 9 * STEP_BYTES);
+        drop(first);
+        assert!(!second.account.is_evicted());
+        modest.add(STEP_BYTES);
+        assert!(second.account.is_evicted() && !modest.account.is_evicted());
+    }
+}

@@ -1,0 +1,18 @@
+//! Admission control: how much memory clients may hold, and in which order they are served.
+
+mod fair;
+mod memory;
+
+use std::task::Context;
+
+pub(crate) use self::memory::SMALL_BYTES;
+pub use self::{
+    fair::{Acquire, ClientId, FairSemaphore, Load, Permit, QueueFull},
+    memory::{Charge, MemoryAccount, MemoryBudget, SHARED_BYTES_MIN},
+};
+
+/// Asks for another poll, after this thread has polled its sockets.
+pub fn yield_to_io(cx: &mut Context<'_>) {
+    // The first poll hands the waker to the runtime, which wakes it after its I/O driver has run.
+    let _ = std::pin::pin!(tokio::task::yield_now()).poll(cx);
+}

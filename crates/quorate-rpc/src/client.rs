@@ -1,0 +1,59 @@
+//! What a service knows of a client's connection.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use tokio_rustls::rustls::pki_types::CertificateDer;
+
+use crate::{
+    ClientTransport,
+    admission::{ClientId, MemoryAccount},
+};
+
+/// What a listening address serves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ListenerRole {
+    /// gRPC and HTTP.
+    #[default]
+    Clients,
+    /// gRPC only: HTTP has addresses of its own.
+    Grpc,
+    /// Everything but gRPC.
+    Http,
+    /// Metrics and health, and no stored data.
+    Metrics,
+}
+
+/// How a client is connected. The default describes an in-process client.
+#[derive(Clone, Debug, Default)]
+pub struct ClientInfo {
+    /// The role of the address that the client dialed.
+    pub role: ListenerRole,
+    /// The client's address, over TCP.
+    pub remote: Option<SocketAddr>,
+    /// Whether the connection uses TLS.
+    pub is_secure: bool,
+    /// The client's own certificate, if it sent one. The handshake has verified it.
+    pub certificate: Option<CertificateDer<'static>>,
+    /// The common name in that certificate, unless it is empty.
+    pub common_name: Option<Arc<str>>,
+}
+
+impl ClientInfo {
+    /// A connection without TLS.
+    pub(crate) fn plain(role: ListenerRole, remote: Option<SocketAddr>) -> Self {
+        Self { role, remote, ..Self::default() }
+    }
+}
+
+/// One connection, shared by all its calls in all services.
+#[derive(Debug)]
+pub struct ClientConnection {
+    /// Identifies the client at a [`FairSemaphore`](crate::admission::FairSemaphore).
+    pub id: ClientId,
+    /// Its address and certificate.
+    pub info: ClientInfo,
+    /// Services charge the memory that they hold for this client here.
+    pub account: Arc<MemoryAccount>,
+    /// The limits, budgets and metrics of all connections.
+    pub transport: Arc<ClientTransport>,
+}

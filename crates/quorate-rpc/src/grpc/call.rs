@@ -1,0 +1,174 @@
+//! One gRPC call: what its handler gets, and what the server does around the handler.
+
+use std::{pin::Pin, sync::Arc, time::Instant};
+
+use http::{HeaderMap, Request, Response};
+use prost::Message;
+use tonic::{Code, Status};
+
+use super::{
+    CallReply, MethodSpec, RequestStream, deadline::Deadline, deframe::MessageReader,
+    encoding::Encoding, refusal,
+};
+use crate::{
+    ClientConnection, ReplyBody, RequestBody, ServiceLimits,
+    admission::Charge,
+    metrics::MethodMetrics,
+    trace::{OpenSpan, SpanParent},
+};
+
+/// A call whose headers have arrived. Keep it until the reply is made: it holds the charge for its
+/// request's memory.
+#[derive(Debug)]
+pub struct GrpcCall {
+    /// The request's headers.
+    pub metadata: HeaderMap,
+    /// The parent for spans of the call's steps, if the call is sampled.
+    pub trace: Option<Arc<SpanParent>>,
+    reader: MessageReader,
+    pub(super) charge: Option<Charge>,
+}
+
+impl GrpcCall {
+    /// The method that is called.
+    pub fn method(&self) -> &MethodSpec {
+        &self.reader.method.spec
+    }
+
+    /// Its position in [`ServiceSpec::methods`](crate::ServiceSpec::methods).
+    pub fn method_index(&self) -> usize {
+        self.reader.method.index
+    }
+
+    /// The connection on which the call came.
+    pub fn connection(&self) -> &Arc<ClientConnection> {
+        &self.reader.connection
+    }
+
+    /// Reads the call's only message. Whatever follows it is discarded.
+    ///
+    /// # Errors
+    /// The message is missing, too large or malformed.
+    pub fn message<M: Message + Default>(&mut self) -> impl Future<Output = Result<M, Status>> {
+        self.checked_message(|_| Ok(0))
+    }
+
+    /// The same for a message that can grow much when it is decoded. `check` gets the encoded
+    /// message, and refuses it or returns the additional bytes to charge.
+    ///
+    /// # Errors
+    /// Those of [`message`](Self::message) and of `check`.
+    pub async fn checked_message<M: Message + Default>(
+        &mut self,
+        check: impl FnOnce(&[u8]) -> Result<usize, Status>,
+    ) -> Result<M, Status> {
+        let (message, charge) = self.reader.single(check).await?;
+        self.charge = charge;
+        Ok(message)
+    }
+
+    /// Takes the messages of a client that streams. A handler that queues them charges them itself.
+    pub fn messages<M>(&mut self) -> RequestStream<M> {
+        RequestStream::new(self.reader.take())
+    }
+}
+
+/// The deadline, span and counts of a call. The server makes one for each call from a socket; a
+/// gateway or a simulator makes its own.
+#[derive(Debug)]
+pub struct CallScope {
+    method: Arc<MethodMetrics>,
+    connection: Arc<ClientConnection>,
+    deadline: Deadline,
+    begun: Instant,
+    span: Option<Box<OpenSpan>>,
+    /// Set if the call's compression is not supported: its handler is not polled.
+    unsupported: Option<Status>,
+}
+
+impl CallScope {
+    /// Counts a call as started.
+    ///
+    /// # Errors
+    /// Its `grpc-timeout` is malformed.
+    pub fn begin(
+        method: &Arc<MethodMetrics>,
+        limits: ServiceLimits,
+        connection: &Arc<ClientConnection>,
+        request: Request<RequestBody>,
+    ) -> Result<(Self, GrpcCall), Status> {
+        let (head, body) = request.into_parts();
+        let metadata = head.headers;
+        let deadline = Deadline::of(&metadata)?;
+        method.started.increment();
+        let begun = Instant::now();
+        let tracer = connection.transport.reporting.tracer.as_ref();
+        let tracer = tracer.filter(|_| !method.spec.is_response_stream());
+        let (span, trace) =
+            tracer.and_then(|it| it.begin_call(method.spec.path, &metadata)).unzip();
+        let (encoding, unsupported) = match Encoding::of(&metadata) {
+            Ok(encoding) => (encoding, None),
+            Err(status) => (Encoding::Identity, Some(status)),
+        };
+        let (method, connection) = (Arc::clone(method), Arc::clone(connection));
+        let reader = MessageReader::new(
+            body,
+            Arc::clone(&method),
+            Arc::clone(&connection),
+            limits,
+            encoding,
+        );
+        let scope = Self { method, connection, deadline, begun, span, unsupported };
+        Ok((scope, GrpcCall { metadata, trace, reader, charge: None }))
+    }
+
+    /// Polls `handler` until it replies or the deadline passes, and makes the response.
+    pub async fn run<F>(&mut self, handler: Pin<&mut F>) -> Response<ReplyBody>
+    where
+        F: Future<Output = Result<CallReply, Status>> + ?Sized,
+    {
+        let reply = match self.unsupported.take() {
+            Some(status) => Err(status),
+            None => self.deadline.limit(handler).await.and_then(|reply| reply),
+        };
+        self.finish(reply)
+    }
+
+    fn finish(&mut self, reply: Result<CallReply, Status>) -> Response<ReplyBody> {
+        self.time();
+        if let Some(span) = self.span.take() {
+            span.end_call(reply.as_ref().err());
+        }
+        match reply {
+            Ok(reply) => {
+                if !reply.is_stream() {
+                    self.method.count_handled(Code::Ok);
+                }
+                self.deadline.response(reply.into_body(&self.method, &self.connection))
+            }
+            Err(status) => {
+                let method = self.method.spec;
+                tracing::debug!(method = %method.log_name(), error = status.message(), "refused a call");
+                self.method.count_handled(status.code());
+                refusal(&status)
+            }
+        }
+    }
+
+    /// A streamed response is timed when it ends.
+    fn time(&self) {
+        let method = &self.method.spec;
+        if method.is_response_stream() {
+            tracing::debug!(method = %method.log_name(), "a stream began");
+            return;
+        }
+        let (reporting, took) = (&self.connection.transport.reporting, self.begun.elapsed());
+        tracing::debug!(method = %method.log_name(), ?took, "answered a call");
+        if reporting.times_calls {
+            self.method.observe(took);
+        }
+        if took > reporting.slow_call && !method.is_blocking {
+            tracing::warn!(method = %method.log_name(), ?took, expected_duration = ?reporting.slow_call, "request stats");
+        }
+    }
+}

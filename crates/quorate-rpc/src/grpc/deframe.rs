@@ -1,0 +1,343 @@
+//! From the bytes of a request's body to its messages.
+//!
+//! A message is a flag byte, four bytes of length, and protobuf. The length is checked before a byte of the message is
+//! kept, and nothing is reserved that has not come. A message that came in one piece is decoded where it lies; only one
+//! that spans pieces is copied together.
+
+use std::{
+    marker::PhantomData,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Buf, Bytes, BytesMut};
+use hyper::body::Body;
+use prost::Message;
+use tokio_stream::Stream;
+use tonic::{Code, Status};
+
+use super::encoding::Encoding;
+use crate::{
+    ClientConnection, RequestBody, ServiceLimits,
+    admission::{Charge, MemoryAccount, Permit, SMALL_BYTES},
+    metrics::MethodMetrics,
+};
+
+/// Flag and length before each message.
+pub const PREFIX_BYTES: usize = 5;
+
+/// Cuts bytes into messages.
+///
+/// Invariant: of `whole` and `partial` at most one holds something.
+#[derive(Debug)]
+struct Deframer {
+    message_bytes_max: usize,
+    encoding: Encoding,
+    whole: Bytes,
+    partial: BytesMut,
+}
+
+impl Deframer {
+    fn new(message_bytes_max: usize, encoding: Encoding) -> Self {
+        Self { message_bytes_max, encoding, whole: Bytes::new(), partial: BytesMut::new() }
+    }
+
+    fn push(&mut self, piece: Bytes) {
+        if self.partial.is_empty() && self.whole.is_empty() {
+            self.whole = piece;
+            return;
+        }
+        if !self.whole.is_empty() {
+            self.partial.extend_from_slice(&std::mem::take(&mut self.whole));
+        }
+        self.partial.extend_from_slice(&piece);
+    }
+
+    /// The next complete message.
+    fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let held: &[u8] = if self.partial.is_empty() { &self.whole } else { &self.partial };
+        let Some(prefix) = held.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
+        let (compressed, len) = read_prefix(*prefix, self.message_bytes_max)?;
+        let end = PREFIX_BYTES + len;
+        if held.len() < end {
+            return Ok(None);
+        }
+        let mut message = if self.partial.is_empty() {
+            self.whole.split_to(end)
+        } else {
+            self.partial.split_to(end).freeze()
+        };
+        if self.partial.len() < end {
+            // Or a few bytes would keep the buffer of a large message.
+            self.partial = BytesMut::from(&*self.partial);
+        }
+        message.advance(PREFIX_BYTES);
+        if compressed {
+            message = self.encoding.decompress(&message, self.message_bytes_max)?;
+        }
+        Ok(Some(message))
+    }
+
+    fn len(&self) -> usize {
+        self.whole.len() + self.partial.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+/// Reads a prefix: whether the message is compressed, and its length. The texts are those of Go's server.
+fn read_prefix(prefix: [u8; PREFIX_BYTES], max: usize) -> Result<(bool, usize), Status> {
+    let [flag, length @ ..] = prefix;
+    if flag > 1 {
+        let text = format!("grpc: received unexpected payload format {flag}");
+        return Err(Status::new(Code::Internal, text));
+    }
+    let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
+    if length > max {
+        let text = format!("grpc: received message larger than max ({length} vs. {max})");
+        return Err(Status::new(Code::ResourceExhausted, text));
+    }
+    Ok((flag == 1, length))
+}
+
+/// The messages of a request's body, as they come.
+#[derive(Debug)]
+pub(super) struct MessageReader {
+    pub(super) method: Arc<MethodMetrics>,
+    pub(super) connection: Arc<ClientConnection>,
+    limits: ServiceLimits,
+    body: RequestBody,
+    deframer: Deframer,
+    ended: bool,
+    /// For a message that has arrived in part.
+    partial: Option<Permit>,
+    /// For what the deframer holds.
+    charge: Option<Charge>,
+}
+
+impl MessageReader {
+    pub(super) fn new(
+        body: RequestBody,
+        method: Arc<MethodMetrics>,
+        connection: Arc<ClientConnection>,
+        limits: ServiceLimits,
+        encoding: Encoding,
+    ) -> Self {
+        let deframer = Deframer::new(limits.message_bytes_max, encoding);
+        Self {
+            method,
+            connection,
+            limits,
+            body,
+            deframer,
+            ended: false,
+            partial: None,
+            charge: None,
+        }
+    }
+
+    /// Moves the unread messages into a new reader.
+    pub(super) fn take(&mut self) -> Self {
+        let (method, connection) = (Arc::clone(&self.method), Arc::clone(&self.connection));
+        let empty =
+            Self::new(RequestBody::default(), method, connection, self.limits, Encoding::Identity);
+        std::mem::replace(self, empty)
+    }
+
+    /// Whether the budget allows keeping an incomplete message. Calls do not wait for the budget:
+    /// they could all wait, each holding a part of it.
+    fn keeps_part(&mut self) -> bool {
+        self.partial = None;
+        let bytes = self.deframer.len();
+        if bytes == 0 {
+            (self.deframer.whole, self.charge) = (Bytes::new(), None);
+        } else {
+            let budget = self.connection.transport.partial_bytes();
+            self.partial = budget.try_acquire_in_share(self.connection.id, bytes as u64);
+        }
+        bytes == 0 || self.partial.is_some()
+    }
+
+    /// The only message of a unary call, with a charge if it is large. The rest is discarded.
+    pub(super) async fn single<M: Message + Default>(
+        &mut self,
+        check: impl FnOnce(&[u8]) -> Result<usize, Status>,
+    ) -> Result<(M, Option<Charge>), Status> {
+        let first = std::future::poll_fn(|cx| self.poll_next(cx)).await;
+        let buffer_bytes = self.close();
+        let first = first.unwrap_or_else(|| Err(Status::internal("grpc: the call has no message")));
+        let decoded = first.and_then(|encoded| {
+            // Its `bytes` fields keep the buffer that they came in.
+            let bytes = check(&encoded)? + encoded.len().max(buffer_bytes);
+            Ok((decode(encoded)?, charge_large(&self.connection.account, bytes)))
+        });
+        if decoded.is_err() {
+            self.method.unread.increment();
+        }
+        decoded
+    }
+
+    /// Releases the body and all buffers. Returns the bytes that were charged for them.
+    fn close(&mut self) -> usize {
+        (self.body, self.partial, self.ended) = (RequestBody::default(), None, true);
+        self.deframer = Deframer::new(0, Encoding::Identity);
+        self.charge.take().map_or(0, |charge| charge.bytes())
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        loop {
+            match self.deframer.next() {
+                Ok(Some(message)) => return Poll::Ready(Some(Ok(message))),
+                Ok(None) if self.ended => return Poll::Ready(None),
+                Ok(None) if self.keeps_part() => {}
+                Ok(None) => {
+                    self.ended = true;
+                    return Poll::Ready(Some(Err((self.limits.overloaded)())));
+                }
+                Err(status) => {
+                    self.ended = true;
+                    return Poll::Ready(Some(Err(status)));
+                }
+            }
+            match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+                Some(Ok(frame)) => {
+                    if let Ok(piece) = frame.into_data() {
+                        self.deframer.push(piece);
+                        self.charge = None;
+                        self.charge = charge_large(&self.connection.account, self.deframer.len());
+                    }
+                }
+                Some(Err(error)) => {
+                    self.ended = true;
+                    let text = format!("the client's stream broke off: {error}");
+                    return Poll::Ready(Some(Err(Status::new(Code::Cancelled, text))));
+                }
+                None => {
+                    self.ended = true;
+                    if !self.deframer.is_empty() {
+                        self.deframer = Deframer::new(0, Encoding::Identity);
+                        let text = "grpc: the call ends in the middle of a message";
+                        return Poll::Ready(Some(Err(Status::new(Code::Internal, text))));
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn charge_large(account: &Arc<MemoryAccount>, bytes: usize) -> Option<Charge> {
+    (bytes > SMALL_BYTES).then(|| account.charge(bytes))
+}
+
+fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
+    M::decode(bytes).map_err(|error| {
+        Status::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
+    })
+}
+
+/// The decoded messages of a client that streams.
+#[derive(Debug)]
+pub struct RequestStream<M> {
+    reader: MessageReader,
+    kind: PhantomData<fn() -> M>,
+}
+
+impl<M> RequestStream<M> {
+    pub(super) fn new(reader: MessageReader) -> Self {
+        Self { reader, kind: PhantomData }
+    }
+}
+
+impl<M: Message + Default> Stream for RequestStream<M> {
+    type Item = Result<M, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let item = ready!(self.reader.poll_next(cx)).map(|message| message.and_then(decode));
+        if matches!(item, Some(Ok(_))) {
+            self.reader.method.received.increment();
+        }
+        Poll::Ready(item)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_behind_a_large_message_does_not_keep_its_buffer() {
+        let mut deframer = Deframer::new(1 << 20, Encoding::Identity);
+        deframer.push(Bytes::from_static(&[0, 0, 1, 0, 0]));
+        deframer.push(vec![0; (1 << 16) + 1].into());
+        assert!(deframer.next().unwrap().unwrap().is_unique());
+    }
+
+    fn framed(payloads: &[&[u8]]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for payload in payloads {
+            bytes.push(0);
+            bytes.extend(u32::try_from(payload.len()).unwrap().to_be_bytes());
+            bytes.extend(*payload);
+        }
+        bytes
+    }
+
+    /// All messages of `bytes`, pushed in pieces of `piece` bytes.
+    fn messages(bytes: &[u8], piece: usize) -> Vec<Bytes> {
+        let mut deframer = Deframer::new(100, Encoding::Identity);
+        let mut found = Vec::new();
+        for piece in bytes.chunks(piece) {
+            deframer.push(Bytes::copy_from_slice(piece));
+            while let Some(message) = deframer.next().unwrap() {
+                found.push(message);
+            }
+        }
+        assert!(deframer.is_empty());
+        found
+    }
+
+    #[test]
+    fn pieces_of_any_size_give_the_same_messages() {
+        let payloads: [&[u8]; 4] = [b"first", b"", b"the third one", b"4"];
+        let bytes = framed(&payloads);
+        for piece in 1..=bytes.len() {
+            assert_eq!(messages(&bytes, piece), payloads, "in pieces of {piece}");
+        }
+    }
+
+    #[test]
+    fn a_message_in_one_piece_is_not_copied() {
+        let piece = Bytes::from(framed(&[b"payload"]));
+        let mut deframer = Deframer::new(100, Encoding::Identity);
+        deframer.push(piece.clone());
+        let message = deframer.next().unwrap().unwrap();
+        assert_eq!(message.as_ptr(), piece.slice(PREFIX_BYTES..).as_ptr());
+    }
+
+    #[test]
+    fn an_announced_length_reserves_nothing() {
+        let mut deframer = Deframer::new(64 << 20, Encoding::Identity);
+        deframer.push(Bytes::from_static(&[0, 3, 0, 0, 0]));
+        assert!(deframer.next().unwrap().is_none());
+        deframer.push(Bytes::from_static(&[7; 100]));
+        assert!(deframer.next().unwrap().is_none());
+        assert!(deframer.partial.capacity() < 1024, "{}", deframer.partial.capacity());
+    }
+
+    #[test]
+    fn bad_prefixes_are_refused_before_anything_is_kept() {
+        let refused = |prefix: [u8; 5]| {
+            let mut deframer = Deframer::new(100, Encoding::Identity);
+            deframer.push(Bytes::copy_from_slice(&prefix));
+            let status = deframer.next().unwrap_err();
+            (status.code(), status.message().to_owned())
+        };
+        let large = "grpc: received message larger than max (101 vs. 100)";
+        assert_eq!(refused([0, 0, 0, 0, 101]), (Code::ResourceExhausted, large.into()));
+        assert_eq!(refused([1, 0, 0, 0, 0]).0, Code::Internal);
+        assert_eq!(refused([9, 0, 0, 0, 0]).0, Code::Internal);
+    }
+}

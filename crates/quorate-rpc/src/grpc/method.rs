@@ -1,0 +1,126 @@
+//! The description of a gRPC method.
+
+use tonic::Status;
+
+/// Which sides of a call send more than one message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MethodKind {
+    /// Neither.
+    Unary,
+    /// The client.
+    ClientStream,
+    /// The server.
+    ServerStream,
+    /// Both.
+    BidiStream,
+}
+
+/// A gRPC method.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MethodSpec {
+    /// `/package.Service/Method`.
+    pub path: &'static str,
+    /// Which sides stream.
+    pub kind: MethodKind,
+    /// See [`blocking`](Self::blocking).
+    pub is_blocking: bool,
+    /// The method's name in the log; `None`: the last part of its path.
+    pub log_name: Option<&'static str>,
+}
+
+impl MethodSpec {
+    const fn new(path: &'static str, kind: MethodKind) -> Self {
+        Self { path, kind, is_blocking: false, log_name: None }
+    }
+
+    /// One request, one response.
+    pub const fn unary(path: &'static str) -> Self {
+        Self::new(path, MethodKind::Unary)
+    }
+
+    /// Many requests, one response.
+    pub const fn client_stream(path: &'static str) -> Self {
+        Self::new(path, MethodKind::ClientStream)
+    }
+
+    /// One request, many responses.
+    pub const fn server_stream(path: &'static str) -> Self {
+        Self::new(path, MethodKind::ServerStream)
+    }
+
+    /// Many requests, many responses.
+    pub const fn bidi_stream(path: &'static str) -> Self {
+        Self::new(path, MethodKind::BidiStream)
+    }
+
+    /// Marks a method that waits for other clients, as a lock does. Its calls are not logged as
+    /// slow, and a shutdown does not wait for them.
+    #[must_use]
+    pub const fn blocking(self) -> Self {
+        Self { is_blocking: true, ..self }
+    }
+
+    /// `package.Service`.
+    pub fn service(&self) -> &'static str {
+        split(self.path).unwrap_or_default().0
+    }
+
+    /// The last part of the path.
+    pub fn name(&self) -> &'static str {
+        split(self.path).unwrap_or_default().1
+    }
+
+    /// Whether the client sends more than one message.
+    pub fn is_request_stream(&self) -> bool {
+        matches!(self.kind, MethodKind::ClientStream | MethodKind::BidiStream)
+    }
+
+    /// Whether the server sends more than one message.
+    pub fn is_response_stream(&self) -> bool {
+        matches!(self.kind, MethodKind::ServerStream | MethodKind::BidiStream)
+    }
+
+    pub(crate) fn log_name(&self) -> &'static str {
+        self.log_name.unwrap_or_else(|| self.name())
+    }
+
+    /// The labels of its metrics.
+    pub(crate) fn labels(&self) -> String {
+        let (service, name) = (self.service(), self.name());
+        let kind = match self.kind {
+            MethodKind::Unary => "unary",
+            MethodKind::ClientStream => "client_stream",
+            MethodKind::ServerStream => "server_stream",
+            MethodKind::BidiStream => "bidi_stream",
+        };
+        format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
+    }
+}
+
+fn split(path: &str) -> Option<(&str, &str)> {
+    path.strip_prefix('/').unwrap_or(path).rsplit_once('/')
+}
+
+/// The status for a path that names no method, with the text of Go's server.
+pub fn unknown_method(path: &str, is_service: impl FnOnce(&str) -> bool) -> Status {
+    Status::unimplemented(match split(path) {
+        None => format!("malformed method name: {:?}", path.strip_prefix('/').unwrap_or(path)),
+        Some((service, method)) if is_service(service) => {
+            format!("unknown method {method} for service {service}")
+        }
+        Some((service, _)) => format!("unknown service {service}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_paths_get_the_texts_of_go() {
+        let text = |path| unknown_method(path, |service| service == "a.B").message().to_owned();
+        assert_eq!(text("/a.B/Get"), "unknown method Get for service a.B");
+        assert_eq!(text("/a.C/Get"), "unknown service a.C");
+        assert_eq!(text("/x"), "malformed method name: \"x\"");
+    }
+}

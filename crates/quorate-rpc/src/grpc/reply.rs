@@ -1,0 +1,304 @@
+//! From a handler's reply to the bytes of a response.
+
+use std::{
+    convert::Infallible,
+    fmt,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Response, header::CONTENT_TYPE};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame};
+use prost::Message;
+use tokio_stream::Stream;
+use tonic::{Code, Status};
+
+use super::{GrpcCall, Segments};
+use crate::{
+    ClientConnection, ReplyBody, StreamBody, admission::Charge, body::success,
+    metrics::MethodMetrics,
+};
+
+/// Messages that are ready are put into one frame until it has this size.
+const FRAME_BYTES: usize = 32 * 1024;
+
+/// The successful result of a handler.
+pub struct CallReply {
+    content: Content,
+    /// For the request, while a stream keeps it.
+    charge: Option<Charge>,
+}
+
+enum Content {
+    Message(Segments),
+    Pieces(StreamBody),
+    Stream(Box<dyn ReplySource>),
+}
+
+impl CallReply {
+    /// One message.
+    pub fn message(message: &impl Message) -> Self {
+        let mut framed = Segments::default();
+        framed.push_message(message);
+        Self::framed(framed)
+    }
+
+    /// One message that is already encoded, with its prefix.
+    pub fn framed(message: Segments) -> Self {
+        Self { content: Content::Message(message), charge: None }
+    }
+
+    /// One message, with its prefix, whose pieces are made as the client takes them.
+    pub fn pieces<S, E>(pieces: S) -> Self
+    where
+        S: Stream<Item = Result<Bytes, E>> + Send + Unpin + 'static,
+        E: Into<Status>,
+    {
+        Self { content: Content::Pieces(Box::pin(PiecesBody(Some(pieces)))), charge: None }
+    }
+
+    /// A stream of messages, polled only while the client has room for more. An error ends it.
+    pub fn stream<S, M>(messages: S) -> Self
+    where
+        S: Stream<Item = Result<M, Status>> + Send + 'static,
+        M: Message,
+    {
+        Self::source(PlainSource(Box::pin(messages)))
+    }
+
+    /// A stream that encodes its own messages, or needs the hooks of [`ReplySource`].
+    pub fn source(source: impl ReplySource) -> Self {
+        Self { content: Content::Stream(Box::new(source)), charge: None }
+    }
+
+    /// Keeps the request of `call` charged to its connection until a streamed reply has ended.
+    #[must_use]
+    pub fn keeping_request(self, call: &mut GrpcCall) -> Self {
+        Self { charge: call.charge.take(), ..self }
+    }
+
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.content, Content::Stream(_))
+    }
+
+    pub(super) fn into_body(
+        self,
+        method: &Arc<MethodMetrics>,
+        connection: &Arc<ClientConnection>,
+    ) -> ReplyBody {
+        let body = match self.content {
+            Content::Message(message) => return ReplyBody::Message(message),
+            Content::Pieces(body) => body,
+            Content::Stream(source) => Box::pin(Streamed::new(source, method, connection)),
+        };
+        let Some(charge) = self.charge else { return ReplyBody::Stream(body) };
+        ReplyBody::Stream(Box::pin(body.map_frame(move |frame| {
+            let _kept = &charge;
+            frame
+        })))
+    }
+}
+
+impl fmt::Debug for CallReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallReply").field("is_stream", &self.is_stream()).finish_non_exhaustive()
+    }
+}
+
+/// The messages of a streamed reply.
+pub trait ReplySource: Send + 'static {
+    /// Appends the next message, with its prefix, to `out`. `None` or an error ends the stream.
+    fn poll_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        out: &mut Segments,
+    ) -> Poll<Option<Result<(), Status>>>;
+
+    /// Polled before each frame. Ends the stream after the messages that are already encoded.
+    fn poll_abort(&mut self, _cx: &mut Context<'_>) -> Poll<Status> {
+        Poll::Pending
+    }
+
+    /// A frame is being sent. The source is not polled until the client has taken it, so it must
+    /// release whatever other clients wait for.
+    fn sending(&mut self) {}
+
+    /// The stream has ended, or its client has left (`Cancelled`). Called once.
+    fn ended(&mut self, _code: Code, _took: Duration) {}
+}
+
+struct PlainSource<S>(Pin<Box<S>>);
+
+impl<S, M> ReplySource for PlainSource<S>
+where
+    S: Stream<Item = Result<M, Status>> + Send + 'static,
+    M: Message,
+{
+    fn poll_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        out: &mut Segments,
+    ) -> Poll<Option<Result<(), Status>>> {
+        self.0.as_mut().poll_next(cx).map_ok(|message| out.push_message(&message))
+    }
+}
+
+/// The pieces of one message, then its trailers.
+struct PiecesBody<S>(Option<S>);
+
+impl<S: Stream<Item = Result<Bytes, E>> + Unpin, E: Into<Status>> Body for PiecesBody<S> {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let Some(pieces) = &mut self.0 else { return Poll::Ready(None) };
+        let trailers = match ready!(Pin::new(pieces).poll_next(cx)) {
+            Some(Ok(piece)) => return Poll::Ready(Some(Ok(Frame::data(piece)))),
+            Some(Err(error)) => failure(&error.into()),
+            None => success(),
+        };
+        self.0 = None;
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+    }
+}
+
+/// A successful response's head around `body`.
+pub(super) fn response(body: ReplyBody) -> Response<ReplyBody> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
+}
+
+/// A response that is nothing but a status.
+pub fn refusal(status: &Status) -> Response<ReplyBody> {
+    let mut response = response(ReplyBody::Empty);
+    write_status(status, response.headers_mut());
+    response
+}
+
+/// The trailers of a call that failed.
+pub(super) fn failure(status: &Status) -> HeaderMap {
+    let mut trailers = HeaderMap::with_capacity(2);
+    write_status(status, &mut trailers);
+    trailers
+}
+
+/// A status that cannot be encoded loses its text, not its code.
+fn write_status(status: &Status, headers: &mut HeaderMap) {
+    if status.add_header(headers).is_err() {
+        headers.insert(Status::GRPC_STATUS, HeaderValue::from(status.code() as i32));
+    }
+}
+
+/// The body of a streamed response: its messages, then the trailers with the status.
+struct Streamed {
+    source: Box<dyn ReplySource>,
+    method: Arc<MethodMetrics>,
+    connection: Arc<ClientConnection>,
+    /// Encoded, and not yet sent.
+    unsent: Segments,
+    /// For what is left of that after its first piece.
+    charges: Vec<Charge>,
+    /// The result for the trailers, once the source has ended.
+    ended: Option<Result<(), Status>>,
+    /// The trailers are out.
+    finished: bool,
+    begun: Instant,
+}
+
+impl Streamed {
+    fn new(
+        source: Box<dyn ReplySource>,
+        method: &Arc<MethodMetrics>,
+        connection: &Arc<ClientConnection>,
+    ) -> Self {
+        Self {
+            source,
+            method: Arc::clone(method),
+            connection: Arc::clone(connection),
+            unsent: Segments::default(),
+            charges: Vec::new(),
+            ended: None,
+            finished: false,
+            begun: Instant::now(),
+        }
+    }
+
+    /// Counts the end of the call, once.
+    fn finish(&mut self, code: Code) {
+        if std::mem::replace(&mut self.finished, true) {
+            return;
+        }
+        let took = self.begun.elapsed();
+        tracing::debug!(method = %self.method.spec.log_name(), ?code, ?took, "a stream ended");
+        self.method.count_handled(code);
+        if self.connection.transport.reporting.times_calls {
+            self.method.observe(took);
+        }
+        self.source.ended(code, took);
+    }
+
+    /// Encodes the messages that are ready, up to a frame's worth.
+    fn gather(&mut self, cx: &mut Context<'_>) {
+        let mut count = 0;
+        while self.unsent.len() < FRAME_BYTES && self.ended.is_none() {
+            match self.source.poll_message(cx, &mut self.unsent) {
+                Poll::Pending => break,
+                Poll::Ready(None) => self.ended = Some(Ok(())),
+                Poll::Ready(Some(Err(status))) => self.ended = Some(Err(status)),
+                Poll::Ready(Some(Ok(()))) => count += 1,
+            }
+        }
+        self.method.sent.add(count);
+    }
+}
+
+impl Body for Streamed {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let this = &mut *self;
+        if this.finished {
+            return Poll::Ready(None);
+        }
+        if let Poll::Ready(status) = this.source.poll_abort(cx) {
+            this.ended = Some(Err(status));
+        }
+        if this.unsent.is_empty() {
+            this.gather(cx);
+        }
+        if let Some(piece) = this.unsent.pop() {
+            if this.unsent.is_empty() {
+                // An idle stream keeps no buffer.
+                (this.unsent, this.charges) = Default::default();
+            } else if this.charges.is_empty() {
+                this.charges = this.unsent.charge(&this.connection.account);
+            }
+            // Coalescing may have ended by asking for one message too many.
+            this.source.sending();
+            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        }
+        let Some(end) = this.ended.take() else { return Poll::Pending };
+        this.finish(end.as_ref().err().map_or(Code::Ok, Status::code));
+        let trailers = end.as_ref().err().map_or_else(success, failure);
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+    }
+}
+
+/// A client that left canceled its call.
+impl Drop for Streamed {
+    fn drop(&mut self) {
+        self.finish(Code::Cancelled);
+    }
+}

@@ -1,0 +1,135 @@
+//! Encoded messages as a list of pieces, so that large values need not be copied.
+//!
+//! A value of a megabyte that a thousand streams send is one allocation. Small parts are copied
+//! together, since a piece of their own costs more than the copy.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use bytes::{BufMut, Bytes};
+use prost::{
+    Message,
+    encoding::{WireType, encode_key, encode_varint},
+};
+
+use super::PREFIX_BYTES;
+use crate::admission::{Charge, MemoryAccount, SHARED_BYTES_MIN};
+
+/// Copied bytes are gathered up to this size.
+const COPIED_BYTES_MAX: usize = 64 * 1024;
+
+/// Bytes that are being encoded, or wait to be sent.
+#[derive(Debug, Default)]
+pub struct Segments {
+    done: VecDeque<Bytes>,
+    tail: Vec<u8>,
+    bytes: usize,
+}
+
+impl Segments {
+    /// The number of bytes.
+    pub fn len(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    /// Charges every piece.
+    pub(super) fn charge(&mut self, account: &Arc<MemoryAccount>) -> Vec<Charge> {
+        self.cut();
+        self.done.iter().map(|piece| account.charge_piece(piece)).collect()
+    }
+
+    /// Takes the first piece.
+    pub fn pop(&mut self) -> Option<Bytes> {
+        let piece = match self.done.pop_front() {
+            Some(piece) => piece,
+            None if self.tail.is_empty() => return None,
+            None => std::mem::take(&mut self.tail).into(),
+        };
+        self.bytes -= piece.len();
+        Some(piece)
+    }
+
+    /// Makes room to copy `bytes` more.
+    #[inline]
+    pub fn reserve(&mut self, bytes: usize) {
+        self.tail.reserve(bytes);
+    }
+
+    /// Appends a copy of a message, with its prefix.
+    pub fn push_message(&mut self, message: &impl Message) {
+        let length = message.encoded_len();
+        if length >= SHARED_BYTES_MIN {
+            // An exact allocation, which the messages before it do not have to be moved into.
+            self.cut();
+        }
+        self.reserve(PREFIX_BYTES + length);
+        self.push_prefix(length);
+        self.push_copied(message);
+    }
+
+    /// Appends a copy of a message's fields.
+    pub fn push_copied(&mut self, message: &impl Message) {
+        self.copy(|tail| {
+            // A growing buffer has room for everything.
+            let _ = message.encode(tail);
+        });
+    }
+
+    /// Appends the key and length of a length-delimited field.
+    #[inline]
+    pub fn push_nested(&mut self, tag: u32, length: usize) {
+        self.copy(|tail| {
+            encode_key(tag, WireType::LengthDelimited, tail);
+            encode_varint(length as u64, tail);
+        });
+    }
+
+    /// Appends the prefix of a message of `length` bytes.
+    #[inline]
+    pub fn push_prefix(&mut self, length: usize) {
+        self.copy(|tail| put_prefix(tail, length));
+    }
+
+    /// Appends bytes without copying them. That pays from [`SHARED_BYTES_MIN`] on.
+    pub fn push_shared(&mut self, value: &Bytes) {
+        self.cut();
+        self.bytes += value.len();
+        self.done.push_back(value.clone());
+    }
+
+    /// Puts `head` before everything else.
+    pub fn prepend(&mut self, head: Vec<u8>) {
+        self.bytes += head.len();
+        if self.done.is_empty() {
+            self.tail.splice(..0, head);
+        } else {
+            self.done.push_front(head.into());
+        }
+    }
+
+    fn copy(&mut self, put: impl FnOnce(&mut Vec<u8>)) {
+        let before = self.tail.len();
+        put(&mut self.tail);
+        self.bytes += self.tail.len() - before;
+        if self.tail.len() >= COPIED_BYTES_MAX {
+            self.cut();
+        }
+    }
+
+    fn cut(&mut self) {
+        if !self.tail.is_empty() {
+            self.done.push_back(std::mem::take(&mut self.tail).into());
+        }
+    }
+}
+
+/// Writes the prefix of an uncompressed message of `length` bytes.
+#[inline]
+pub fn put_prefix(out: &mut Vec<u8>, length: usize) {
+    out.put_u8(0);
+    out.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+}

@@ -1,0 +1,175 @@
+//! Counts of gRPC calls by method and outcome: `grpc_server_*`.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tonic::Code;
+
+use super::{Counter, Histogram, text::MetricsPage};
+use crate::grpc::MethodSpec;
+
+/// gRPC's codes, by number, in the words of the Go metrics.
+const CODES: [&str; 17] = [
+    "OK",
+    "Canceled",
+    "Unknown",
+    "InvalidArgument",
+    "DeadlineExceeded",
+    "NotFound",
+    "AlreadyExists",
+    "PermissionDenied",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "Aborted",
+    "OutOfRange",
+    "Unimplemented",
+    "Internal",
+    "Unavailable",
+    "DataLoss",
+    "Unauthenticated",
+];
+
+/// Prometheus' default buckets, in seconds.
+const HANDLING_BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+
+/// The counts of all methods of all services.
+#[derive(Debug, Default)]
+pub struct GrpcMetrics(Mutex<Vec<Arc<MethodMetrics>>>);
+
+/// One method and its counts.
+///
+/// A unary call updates two counters, started and handled; its messages are derived from them.
+#[derive(Debug)]
+pub struct MethodMetrics {
+    pub(crate) spec: MethodSpec,
+    /// Its position among the methods of its service.
+    pub(crate) index: usize,
+    pub(crate) started: Counter,
+    /// Calls ended, by code.
+    handled: [Counter; CODES.len()],
+    /// Unary calls whose message could not be read.
+    pub(crate) unread: Counter,
+    /// Messages received on a stream.
+    pub(crate) received: Counter,
+    /// Messages sent on a stream.
+    pub(crate) sent: Counter,
+    /// Durations of calls, from the first one that is timed.
+    handling: OnceLock<Histogram>,
+}
+
+impl MethodMetrics {
+    fn new(spec: MethodSpec, index: usize) -> Self {
+        Self {
+            spec,
+            index,
+            started: Counter::default(),
+            handled: Default::default(),
+            unread: Counter::default(),
+            received: Counter::default(),
+            sent: Counter::default(),
+            handling: OnceLock::new(),
+        }
+    }
+
+    /// The number of calls that have begun.
+    pub fn started(&self) -> u64 {
+        self.started.get()
+    }
+
+    pub(crate) fn count_handled(&self, code: Code) {
+        let code = usize::try_from(code as i32).unwrap_or_default();
+        if let Some(count) = self.handled.get(code) {
+            count.increment();
+        }
+    }
+
+    pub(crate) fn observe(&self, took: Duration) {
+        self.handling.get_or_init(|| Histogram::with_bounds(HANDLING_BOUNDS)).observe(took);
+    }
+
+    fn received(&self) -> u64 {
+        if self.spec.is_request_stream() {
+            self.received.get()
+        } else {
+            self.started.get().saturating_sub(self.unread.get())
+        }
+    }
+
+    fn sent(&self) -> u64 {
+        if self.spec.is_response_stream() {
+            self.sent.get()
+        } else {
+            self.handled.first().map_or(0, Counter::get)
+        }
+    }
+}
+
+/// Picks one of a method's counts.
+type Read = fn(&MethodMetrics) -> u64;
+
+impl GrpcMetrics {
+    /// The counts of a service's methods, in their order. Registering a service again returns the
+    /// same counts.
+    pub fn register(&self, methods: &[MethodSpec]) -> Vec<Arc<MethodMetrics>> {
+        let mut all = self.0.lock();
+        let find_or_add = |(index, spec): (usize, &MethodSpec)| {
+            let known = all.iter().find(|it| it.index == index && it.spec == *spec).cloned();
+            known.unwrap_or_else(|| {
+                let new = Arc::new(MethodMetrics::new(*spec, index));
+                all.push(Arc::clone(&new));
+                new
+            })
+        };
+        methods.iter().enumerate().map(find_or_add).collect()
+    }
+
+    /// Writes the durations of calls.
+    pub fn write_times(&self, page: &mut MetricsPage) {
+        let name = "grpc_server_handling_seconds";
+        page.family(
+            name,
+            "Time from a call to its end; only with --metrics=extensive.",
+            "histogram",
+        );
+        for method in self.0.lock().iter() {
+            if let Some(handling) = method.handling.get() {
+                page.histogram(name, &method.spec.labels(), handling);
+            }
+        }
+    }
+
+    /// Writes all counts. Methods that were never called have zeros; a code appears once it occurred.
+    pub fn write(&self, page: &mut MetricsPage) {
+        let methods = self.0.lock().clone();
+        let plain: [(&str, &str, Read); 3] = [
+            ("started", "RPCs started on the server.", MethodMetrics::started),
+            (
+                "msg_received",
+                "RPC stream messages received on the server.",
+                MethodMetrics::received,
+            ),
+            ("msg_sent", "gRPC stream messages sent by the server.", MethodMetrics::sent),
+        ];
+        for (what, help, read) in plain {
+            let name = format!("grpc_server_{what}_total");
+            page.family(&name, &format!("Total number of {help}"), "counter");
+            for method in &methods {
+                page.sample(&name, &method.spec.labels(), read(method));
+            }
+        }
+        let name = "grpc_server_handled_total";
+        let help =
+            "Total number of RPCs completed on the server, regardless of success or failure.";
+        page.family(name, help, "counter");
+        for method in &methods {
+            let ended = method.handled.iter().zip(CODES).filter(|(count, _)| count.get() > 0);
+            for (count, code) in ended {
+                let labels = format!("grpc_code=\"{code}\",{}", method.spec.labels());
+                page.sample(name, &labels, count.get());
+            }
+        }
+    }
+}

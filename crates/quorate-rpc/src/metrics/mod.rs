@@ -1,0 +1,55 @@
+//! Counters, gauges and histograms, Prometheus' text format, and what the server itself counts.
+
+mod grpc;
+mod labelled;
+mod text;
+mod value;
+
+use std::sync::Arc;
+
+pub use self::{
+    grpc::{GrpcMetrics, MethodMetrics},
+    labelled::{Labelled, success},
+    text::{Metric, MetricsPage},
+    value::{Counter, Gauge, Histogram},
+};
+
+/// What the server counts. The owner of `/metrics` keeps a clone of each part and names it.
+#[derive(Clone, Debug)]
+pub struct TransportMetrics {
+    /// Bytes received from clients.
+    pub received_bytes: Arc<Counter>,
+    /// Bytes sent to clients.
+    pub sent_bytes: Arc<Counter>,
+    /// Open connections.
+    pub connections: Arc<Gauge>,
+    /// Connections that were closed because their address had too many.
+    pub connections_refused: Arc<Counter>,
+    /// Connections that were closed or slowed down, by the name of the limit.
+    pub limit_hits: Arc<Labelled<Counter, 1>>,
+    /// TLS handshakes, by the group of their key exchange.
+    pub handshakes: Arc<Labelled<Counter, 1>>,
+    /// Calls of all services.
+    pub grpc: Arc<GrpcMetrics>,
+}
+
+impl TransportMetrics {
+    /// Counts that a client has reached a limit.
+    pub(crate) fn hit(&self, limit: &str) {
+        self.limit_hits.feed([limit], Counter::increment);
+    }
+}
+
+impl Default for TransportMetrics {
+    fn default() -> Self {
+        Self {
+            received_bytes: Arc::default(),
+            sent_bytes: Arc::default(),
+            connections: Arc::default(),
+            connections_refused: Arc::default(),
+            limit_hits: Arc::new(Labelled::new(["limit"], Counter::default)),
+            handshakes: Arc::new(Labelled::new(["group"], Counter::default)),
+            grpc: Arc::default(),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! One connection: find its protocol, then serve its requests until it ends.
+//!
+//! KeepAlive are answered however often they come, unless they come in heaps: gRPC clients ping as often as they are told to, and a server
+//! that answers `too_many_pings` would lose them.
+
+use std::{convert::Infallible, fmt::Display, pin::pin, sync::Arc};
+
+use http::Request;
+use hyper::{
+    body::Incoming,
+    server::conn::http1::{self, UpgradeableConnection},
+    service::service_fn,
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::{Notify, watch},
+    time::timeout,
+};
+
+use super::{
+    drain::Unanswered,
+    hangup, http2,
+    io::CountedIo,
+    protocol_detect::{self, Protocol},
+    router::{Dispatcher, Router},
+    stopped,
+    tls::ClientSocket,
+};
+use crate::{ClientInfo, ClientTransport, RequestBody, UpgradeTask};
+
+/// What an HTTP/1.1 client may send before it is read: all of a request's head.
+const HTTP1_BUFFER_BYTES: usize = 256 * 1024;
+/// Headers in it.
+const HTTP1_HEADERS_MAX: usize = 1000;
+
+/// What all connections of a thread share.
+pub(super) struct Server {
+    pub(super) transport: Arc<ClientTransport>,
+    router: Arc<Router>,
+    http1: http1::Builder,
+    http2: h2::server::Builder,
+    pub(super) unanswered: Unanswered,
+}
+
+impl Server {
+    pub(super) fn new(transport: &Arc<ClientTransport>, router: &Arc<Router>) -> Self {
+        let mut http1 = http1::Builder::new();
+        http1
+            .timer(TokioTimer::new())
+            .header_read_timeout(transport.limits.idle_wait)
+            .max_headers(HTTP1_HEADERS_MAX)
+            .max_buf_size(HTTP1_BUFFER_BYTES);
+        let http2 = http2::settings(&transport.limits);
+        let (transport, router) = (Arc::clone(transport), Arc::clone(router));
+        Self { transport, router, http1, http2, unanswered: Unanswered::default() }
+    }
+
+    /// Serves a connection until the client leaves or `stop`; then open calls are finished first.
+    pub(super) async fn serve<T>(
+        &self,
+        mut stream: T,
+        info: ClientInfo,
+        stop: watch::Receiver<bool>,
+    ) where
+        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let metrics = &self.transport.metrics;
+        metrics.connections.add(1);
+        let header_wait = self.transport.limits.header_wait;
+        // Also after `stop`: its first request may be on its way.
+        match timeout(header_wait, protocol_detect::read(&mut stream)).await {
+            Ok(Ok((Protocol::Unknown, _))) => tracing::debug!("a connection does not speak HTTP"),
+            Ok(Ok((protocol, first))) => {
+                let io = CountedIo::new(stream, first, metrics);
+                let connection = self.transport.connect(info);
+                let dispatcher = self.router.connect(&connection, &self.unanswered);
+                tokio::select! {
+                    // The client must see a lost connection, not ended calls: only then it resumes its streams.
+                    biased;
+                    held_bytes = connection.account.evicted() => {
+                        metrics.hit("client_bytes");
+                        let info = &connection.info;
+                        let (remote, common_name) = (info.remote.map(tracing::field::display), info.common_name.as_deref());
+                        tracing::warn!(remote, common_name, held_bytes, "clients hold more than --max-client-bytes: closed the connection that held most");
+                    }
+                    () = self.serve_http(&dispatcher, protocol, io, stop) => {}
+                }
+            }
+            Ok(Err(error)) => tracing::debug!(%error, "a connection broke before it spoke HTTP"),
+            Err(_) => metrics.hit("header_timeout"),
+        }
+        metrics.connections.add(-1);
+    }
+
+    async fn serve_http<T>(
+        &self,
+        dispatcher: &Dispatcher<'_>,
+        protocol: Protocol,
+        io: CountedIo<T>,
+        stop: watch::Receiver<bool>,
+    ) where
+        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        match protocol {
+            Protocol::Unknown => {}
+            Protocol::Http1 => {
+                let (io, left) = hangup::watched(io, self.transport.limits.idle_wait);
+                tokio::select! {
+                    () = self.serve_http1(dispatcher, io, stop) => {}
+                    left = left => log_end(left),
+                }
+            }
+            Protocol::Http2 => {
+                let ended = http2::serve(io, &self.http2, dispatcher, stop).await;
+                if let Some(limit) = ended.as_ref().err().and_then(http2::limit_of) {
+                    self.transport.metrics.hit(limit);
+                }
+                log_end(ended);
+            }
+        }
+    }
+
+    async fn serve_http1(
+        &self,
+        dispatcher: &Dispatcher<'_>,
+        io: Box<dyn ClientSocket>,
+        mut stop: watch::Receiver<bool>,
+    ) {
+        let (asked, upgrade) = (Notify::new(), &Mutex::new(None));
+        let service = service_fn(|request: Request<Incoming>| {
+            asked.notify_one();
+            let dispatched = dispatcher.dispatch(request.map(RequestBody::new));
+            async move {
+                let mut response = dispatched.response().await;
+                *upgrade.lock() = response.extensions_mut().remove::<UpgradeTask>();
+                Ok::<_, Infallible>(response)
+            }
+        });
+        let mut connection =
+            pin!(self.http1.serve_connection(TokioIo::new(io), service).with_upgrades());
+        let ended = tokio::select! {
+            // A request that has come is read before the connection counts as idle.
+            biased;
+            ended = connection.as_mut() => Some(ended),
+            Err(_) = timeout(self.transport.limits.header_wait, asked.notified()) => {
+                return self.transport.metrics.hit("header_timeout");
+            }
+            () = stopped(&mut stop) => None,
+        };
+        let Some(ended) = ended else {
+            UpgradeableConnection::graceful_shutdown(connection.as_mut());
+            return log_end(connection.await);
+        };
+        if ended.as_ref().is_err_and(hyper::Error::is_timeout) {
+            self.transport.metrics.hit("idle_timeout");
+        }
+        log_end(ended);
+        let Some(task) = upgrade.lock().take().and_then(|task| task.take()) else { return };
+        tokio::select! {
+            () = task => {}
+            () = stopped(&mut stop) => {}
+        }
+    }
+}
+
+/// Clients cause these errors, so they are logged at debug level only.
+fn log_end<E: Display>(ended: Result<(), E>) {
+    if let Err(error) = ended {
+        tracing::debug!(%error, "a connection ended badly");
+    }
+}

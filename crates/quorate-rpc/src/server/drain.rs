@@ -1,0 +1,51 @@
+//! How long a thread that is to stop goes on serving.
+//!
+//! Streams never end by themselves, and their clients resume them at another member, so they are cut soon. The client of a write that
+//! is cut can't know what became of it, so calls that await their answer are waited for.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use tokio::time::timeout;
+
+/// How many periods unanswered calls are waited for. By default that is 7 s, after which a request has timed out.
+const DRAIN_PERIODS_MAX: u32 = 14;
+
+/// Counts the calls of one thread whose answer has not begun: each holds a clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Unanswered(Arc<()>);
+
+impl Unanswered {
+    /// Waits until connections have `ended`, or a period has begun and ended without unanswered calls. Whether they have ended.
+    pub(super) async fn drain(&self, period: Duration, ended: impl Future<Output = ()>) -> bool {
+        let mut ended = pin!(ended);
+        let is_idle = || Arc::strong_count(&self.0) == 1;
+        for _ in 0..DRAIN_PERIODS_MAX {
+            // The last answer needs its time to be sent.
+            let was_idle = is_idle();
+            if timeout(period, &mut ended).await.is_ok() {
+                return true;
+            }
+            if was_idle && is_idle() {
+                break;
+            }
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn shutdown_waits_longer_for_an_unanswered_call() {
+        let (unanswered, period) = (Unanswered::default(), Duration::from_secs(1));
+        for (is_counted, periods) in [(true, DRAIN_PERIODS_MAX), (false, 1)] {
+            let (_call, began) = (is_counted.then(|| unanswered.clone()), Instant::now());
+            assert!(!unanswered.drain(period, std::future::pending()).await);
+            assert_eq!(began.elapsed(), period * periods);
+        }
+    }
+}

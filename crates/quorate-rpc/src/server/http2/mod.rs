@@ -1,0 +1,193 @@
+//! HTTP/2, over the library `h2` itself: connections, and the calls on them.
+//!
+//! hyper's wrapper around the same library hides the settings that honest clients need, so it serves HTTP/1.1 only. See
+//! `docs/decisions/0012-http2-without-a-wrapper.md`.
+//!
+//! A connection is driven by one task and each call by another, on the same thread. The connection reads a bounded amount,
+//! then the calls have their turn: what they do not read is bounded by the windows, and charged to the connection's account.
+
+mod body;
+mod coalesce;
+mod frames;
+mod header_block;
+mod keepalive;
+mod response;
+mod rewriter;
+
+use std::{
+    io::ErrorKind,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use h2::{
+    Error as H2Error, RecvStream,
+    server::{Builder, Connection as H2Connection, SendResponse},
+};
+use http::{Request, request::Parts};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::watch,
+};
+
+pub(crate) use self::body::Http2Body;
+use self::{
+    coalesce::{Coalesced, Coalescing},
+    frames::{Frames, ReadQuota},
+    keepalive::KeepAlive,
+    response::{OpenCall, Piece},
+};
+use super::{router::Dispatcher, stopped};
+use crate::{
+    ClientConnection, RequestBody, TransportLimits,
+    admission::{Charge, yield_to_io},
+};
+
+/// What a client may send on one call before it is read.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// The same for all calls of a connection.
+const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// What is kept to be sent on one call.
+const SEND_BUFFER_BYTES: usize = 256 * 1024;
+/// How many calls a client may take back before they were looked at: more than fit into one turn.
+const RESET_PENDING_MAX: usize = 8192;
+/// What an open call is charged beside its headers: its task, its state in the library, a small request and a small answer.
+const CALL_BYTES: usize = 8 << 10;
+/// What a header takes beside its name and value.
+const HEADER_BYTES: usize = 128;
+/// The charges of the calls that may begin while the socket takes nothing; then the client is not read until it reads. Answers that are
+/// only headers need no window, and would pile up in the library. Each byte written takes one off: a busy socket may never take all.
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
+/// Frames of less than 256 bytes that lie unread on a connection take from this what they lack: about 32,000 of them may.
+/// What one turn reads is a fifth of that, and calls leave nothing lying.
+const SMALL_FRAMES_BUDGET_BYTES: usize = 8 << 20;
+/// The most headers of a call.
+const HEADER_LIST_BYTES: u32 = 64 * 1024;
+
+/// The settings of connections within `limits`.
+pub(super) fn settings(limits: &TransportLimits) -> Builder {
+    let mut settings = Builder::new();
+    settings
+        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_concurrent_streams(limits.concurrent_streams_max)
+        .max_send_buffer_size(SEND_BUFFER_BYTES)
+        .max_header_list_size(HEADER_LIST_BYTES)
+        .max_pending_accept_reset_streams(RESET_PENDING_MAX)
+        .max_local_error_reset_streams(Some(limits.resets_max))
+        .data_frame_budget(SMALL_FRAMES_BUDGET_BYTES);
+    settings
+}
+
+/// The name of the limit at which a connection was closed, if it was.
+pub(super) fn limit_of(error: &H2Error) -> Option<&'static str> {
+    let kind = error.get_io().map(std::io::Error::kind);
+    let is_flood = kind == Some(ErrorKind::QuotaExceeded)
+        || (error.is_library() && error.reason() == Some(h2::Reason::ENHANCE_YOUR_CALM));
+    if is_flood {
+        Some("frames")
+    } else {
+        (kind == Some(ErrorKind::TimedOut)).then_some("header_timeout")
+    }
+}
+
+/// Serves a connection until the client leaves or `stop`; then open calls are finished first.
+///
+/// # Errors
+/// What the library or the socket has against the client.
+pub(super) async fn serve<T>(
+    stream: T,
+    settings: &Builder,
+    dispatcher: &Dispatcher<'_>,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), H2Error>
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    let ClientConnection { transport, account, .. } = &**dispatcher.connection;
+    let limits = &transport.limits;
+    let frames = Frames::new(stream, HEADER_LIST_BYTES as usize, limits.header_wait)
+        .resetting(limits.pending_resets_max, transport.metrics.clone());
+    let turn = frames.turn();
+    turn.begin();
+    let (frames, coalescing) = Coalesced::new(frames);
+    let mut connection = settings.handshake(frames).await?;
+    let pings = KeepAlive::new(connection.ping_pong(), Arc::clone(&turn));
+    let mut driver =
+        Driver { connection, turn, coalescing, pings, dispatcher, backlog: account.charge(0) };
+    let ended = tokio::select! {
+        ended = std::future::poll_fn(|cx| driver.poll(cx)) => Some(ended),
+        () = stopped(&mut stop) => None,
+    };
+    if let Some(ended) = ended {
+        return ended;
+    }
+    driver.connection.graceful_shutdown();
+    std::future::poll_fn(|cx| driver.poll(cx)).await
+}
+
+/// A connection after its preface.
+struct Driver<'a, T> {
+    connection: H2Connection<Coalesced<Frames<T>>, Piece>,
+    /// See [`BACKLOG_BYTES_MAX`].
+    backlog: Charge,
+    turn: Arc<ReadQuota>,
+    coalescing: Arc<Coalescing>,
+    pings: KeepAlive,
+    dispatcher: &'a Dispatcher<'a>,
+}
+
+impl<T> Driver<'_, T>
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    /// Reads and writes until there is nothing to do; starts a task for each call.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), H2Error>> {
+        if self.may_read() {
+            self.turn.begin();
+        }
+        if self.pings.poll_lost(cx).is_ready() {
+            self.connection.abrupt_shutdown(h2::Reason::NO_ERROR);
+        }
+        self.coalescing.hold();
+        loop {
+            match self.connection.poll_accept(cx) {
+                Poll::Ready(Some(accepted)) => {
+                    let (request, reply) = accepted?;
+                    self.begin(request, reply);
+                }
+                Poll::Ready(None) => return Poll::Ready(Ok(())),
+                Poll::Pending if self.coalescing.release() => {}
+                Poll::Pending => break,
+            }
+        }
+        let left = self.backlog.bytes().saturating_sub(self.turn.take_written_bytes());
+        self.backlog.set(if self.turn.is_write_blocked() { left } else { 0 });
+        if self.turn.is_used_up() && self.may_read() {
+            yield_to_io(cx);
+        }
+        Poll::Pending
+    }
+
+    fn may_read(&self) -> bool {
+        self.backlog.bytes() < BACKLOG_BYTES_MAX
+    }
+
+    fn begin(&mut self, request: Request<RecvStream>, reply: SendResponse<Piece>) {
+        let (head, stream) = request.into_parts();
+        let mut charge = self.backlog.account().charge(CALL_BYTES + head_bytes(&head));
+        if self.turn.is_write_blocked() {
+            self.backlog.add(charge.bytes());
+        }
+        let body = Http2Body::new(stream, &mut charge);
+        let call = OpenCall { charge, inbox: body.inbox() };
+        let request = self.dispatcher.dispatch(Request::from_parts(head, RequestBody::http2(body)));
+        tokio::spawn(call.carry(request, reply));
+    }
+}
+
+fn head_bytes(head: &Parts) -> usize {
+    let headers =
+        head.headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
+    headers.sum::<usize>() + head.uri.path_and_query().map_or(0, |path| path.as_str().len())
+}

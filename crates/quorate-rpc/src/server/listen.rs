@@ -1,0 +1,386 @@
+//! Listening addresses, and the loop that accepts.
+
+use std::{
+    fmt, fs,
+    io::Result as IoResult,
+    net::{SocketAddr, TcpListener as StdTcpListener},
+    os::unix::{
+        fs::FileTypeExt,
+        net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream},
+    },
+    path::{Path, PathBuf},
+    str::FromStr,
+    sync::Arc,
+    time::Duration,
+};
+
+use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
+use tokio::{
+    net::{TcpListener, UnixListener},
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::Instant,
+};
+
+use super::{
+    ServeError,
+    slots::{ConnectionSlot, ConnectionSlots},
+    stopped,
+};
+use crate::ListenerRole;
+
+/// Connections that the system keeps until they are accepted.
+const BACKLOG: i32 = 4096;
+
+/// How long to wait when the system has no room for another connection.
+const NO_ROOM_PAUSE: Duration = Duration::from_millis(50);
+
+/// Time between two lines of the log about connections that could not be accepted.
+const QUIET_FOR: Duration = Duration::from_secs(10);
+
+/// After how much silence the system asks whether a client still lives.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
+
+/// Where clients are served.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ListenAddress {
+    /// An address of the network.
+    Tcp(SocketAddr),
+    /// The same, under TLS.
+    Tls(SocketAddr),
+    /// A socket in the file system.
+    Unix(PathBuf),
+    /// The same, under TLS.
+    UnixTls(PathBuf),
+}
+
+/// A text is no address to listen on.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not http://IP:PORT, https://IP:PORT, IP:PORT, unix://PATH or unixs://PATH")]
+pub struct ParseAddressError(String);
+
+impl FromStr for ListenAddress {
+    type Err = ParseAddressError;
+
+    /// Reads `http://IP:PORT`, `https://IP:PORT`, `IP:PORT`, `unix://PATH` and `unixs://PATH`.
+    fn from_str(text: &str) -> Result<Self, ParseAddressError> {
+        let bad = || ParseAddressError(text.to_owned());
+        if let Some((scheme @ ("unix" | "unixs"), path)) = text.split_once("://") {
+            let kind = if scheme == "unix" { Self::Unix } else { Self::UnixTls };
+            return if path.is_empty() { Err(bad()) } else { Ok(kind(path.into())) };
+        }
+        let address = |text: &str| text.trim_end_matches('/').parse().map_err(|_| bad());
+        match text.strip_prefix("https://") {
+            Some(text) => address(text).map(Self::Tls),
+            None => address(text.strip_prefix("http://").unwrap_or(text)).map(Self::Tcp),
+        }
+    }
+}
+
+impl fmt::Display for ListenAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp(address) => write!(f, "http://{address}"),
+            Self::Tls(address) => write!(f, "https://{address}"),
+            Self::Unix(path) => write!(f, "unix://{}", path.display()),
+            Self::UnixTls(path) => write!(f, "unixs://{}", path.display()),
+        }
+    }
+}
+
+impl ListenAddress {
+    /// Whether this is the plain form of `other`. Port 0 is another port each time.
+    fn is_plain_of(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::Tcp(plain), Self::Tls(secure)) if plain == secure && plain.port() != 0)
+    }
+
+    /// Takes a socket out of the file system again.
+    pub(super) fn remove_file(&self) {
+        if let Self::Unix(path) | Self::UnixTls(path) = self
+            && let Err(error) = fs::remove_file(path)
+        {
+            tracing::debug!(%error, path = %path.display(), "the socket could not be removed");
+        }
+    }
+}
+
+/// A bound address.
+#[derive(Debug)]
+pub(super) struct Listener {
+    socket: Bound,
+    address: ListenAddress,
+    security: Security,
+}
+
+#[derive(Debug)]
+enum Bound {
+    Tcp(StdTcpListener),
+    Unix(StdUnixListener),
+}
+
+/// Whether clients of an address speak TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Security {
+    Plain,
+    Tls,
+    /// Each as it likes.
+    Either,
+}
+
+/// A connection on its way to its thread, with its slot among the limited number.
+#[derive(Debug)]
+pub(super) struct Accepted {
+    pub(super) role: ListenerRole,
+    pub(super) security: Security,
+    pub(super) stream: AcceptedStream,
+    pub(super) slot: ConnectionSlot,
+}
+
+/// The connection itself, in the form that can change runtimes.
+#[derive(Debug)]
+pub(super) enum AcceptedStream {
+    /// With its client's address.
+    Tcp(std::net::TcpStream, SocketAddr),
+    Unix(StdUnixStream),
+}
+
+impl Listener {
+    /// Listens on all `addresses`; once on what is named twice, or both with TLS and without.
+    pub(super) fn bind_all(addresses: &[ListenAddress]) -> Result<Vec<Self>, ServeError> {
+        let mut listeners: Vec<Self> = Vec::new();
+        for address in addresses {
+            let is_bound = listeners.iter().any(|known| known.address == *address);
+            if is_bound || addresses.iter().any(|other| address.is_plain_of(other)) {
+                continue;
+            }
+            let security = match address {
+                ListenAddress::Tcp(_) | ListenAddress::Unix(_) => Security::Plain,
+                _ if addresses.iter().any(|other| other.is_plain_of(address)) => Security::Either,
+                ListenAddress::Tls(_) | ListenAddress::UnixTls(_) => Security::Tls,
+            };
+            let refused = |source| ServeError::Listen { address: address.clone(), source };
+            listeners.push(Self::bind(address, security).map_err(refused)?);
+        }
+        Ok(listeners)
+    }
+
+    fn bind(address: &ListenAddress, security: Security) -> IoResult<Self> {
+        let (socket, address) = match address {
+            ListenAddress::Tcp(address) => bind_tcp(*address, ListenAddress::Tcp)?,
+            ListenAddress::Tls(address) => bind_tcp(*address, ListenAddress::Tls)?,
+            ListenAddress::Unix(path) | ListenAddress::UnixTls(path) => {
+                (bind_unix(path)?, address.clone())
+            }
+        };
+        Ok(Self { socket, address, security })
+    }
+
+    /// Where it listens, with the port that was picked.
+    pub(super) fn address(&self) -> ListenAddress {
+        self.address.clone()
+    }
+
+    /// Accepts connections for ever, at most as many at a time as there are slots.
+    async fn accept(
+        self,
+        role: ListenerRole,
+        slots: Arc<ConnectionSlots>,
+        workers: WorkerQueues,
+    ) -> IoResult<()> {
+        let Self { socket, security, .. } = self;
+        let listener = match socket {
+            Bound::Tcp(listener) => Accepting::Tcp(TcpListener::from_std(listener)?),
+            Bound::Unix(listener) => Accepting::Unix(UnixListener::from_std(listener)?),
+        };
+        let (mut failures, mut refusals) = (LogThrottle::default(), LogThrottle::default());
+        while let Some(mut slot) = slots.take().await {
+            match listener.next().await {
+                Ok(AcceptedStream::Tcp(_, remote)) if !slot.assign(remote.ip().to_canonical()) => {
+                    if let Some(count) = refusals.due_count(Instant::now()) {
+                        tracing::warn!(%remote, count, "connections beyond --max-connections-per-address were closed");
+                    }
+                }
+                Ok(stream) => {
+                    if let AcceptedStream::Tcp(_, remote) = &stream {
+                        tracing::debug!(%remote, "a client connected");
+                    }
+                    workers.give(Accepted { role, security, stream, slot }).await;
+                }
+                Err(error) => {
+                    if let Some(count) = failures.due_count(Instant::now()) {
+                        tracing::warn!(%error, count, "connections could not be accepted");
+                    }
+                    tokio::time::sleep(NO_ROOM_PAUSE).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Limits the log lines about an event that unauthenticated clients can cause at will.
+#[derive(Debug, Default)]
+pub struct LogThrottle {
+    untold: u64,
+    told_at: Option<Instant>,
+}
+
+impl LogThrottle {
+    /// Counts an event. Returns the count since the last line, if another line is due.
+    pub fn due_count(&mut self, now: Instant) -> Option<u64> {
+        self.untold += 1;
+        if self.told_at.is_some_and(|told| now < told + QUIET_FOR) {
+            return None;
+        }
+        self.told_at = Some(now);
+        Some(std::mem::take(&mut self.untold))
+    }
+}
+
+fn bind_tcp(
+    address: SocketAddr,
+    kind: fn(SocketAddr) -> ListenAddress,
+) -> IoResult<(Bound, ListenAddress)> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    let listener: StdTcpListener = socket.into();
+    let bound = listener.local_addr()?;
+    Ok((Bound::Tcp(listener), kind(bound)))
+}
+
+/// A socket that a process left behind is replaced; one that is being served is not.
+fn bind_unix(path: &Path) -> IoResult<Bound> {
+    let left_behind = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket())
+        && StdUnixStream::connect(path).is_err();
+    if left_behind {
+        fs::remove_file(path)?;
+    }
+    let listener = StdUnixListener::bind(path)?;
+    listener.set_nonblocking(true)?;
+    Ok(Bound::Unix(listener))
+}
+
+/// A listener on this thread's runtime.
+#[derive(Debug)]
+enum Accepting {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Accepting {
+    async fn next(&self) -> IoResult<AcceptedStream> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, remote) = listener.accept().await?;
+                stream.set_nodelay(true)?;
+                let stream = stream.into_std()?;
+                let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
+                socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+                Ok(AcceptedStream::Tcp(stream, remote))
+            }
+            Self::Unix(listener) => {
+                Ok(AcceptedStream::Unix(listener.accept().await?.0.into_std()?))
+            }
+        }
+    }
+}
+
+/// The serving threads, in turn.
+#[derive(Clone, Debug)]
+struct WorkerQueues {
+    threads: Arc<[mpsc::Sender<Accepted>]>,
+    next: Arc<std::sync::atomic::AtomicUsize>,
+}
+
+impl WorkerQueues {
+    /// Gives a connection to the thread whose turn it is. A thread that has ended drops it.
+    async fn give(&self, arrival: Accepted) {
+        let turn = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        if let Some(thread) = self.threads.iter().cycle().nth(turn % self.threads.len().max(1)) {
+            let _ = thread.send(arrival).await;
+        }
+    }
+}
+
+/// Accepts on all listeners until it is time to stop.
+pub(super) async fn accept_all(
+    listeners: Vec<(Listener, ListenerRole)>,
+    threads: Vec<mpsc::Sender<Accepted>>,
+    slots: Arc<ConnectionSlots>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let workers = WorkerQueues { threads: threads.into(), next: Arc::default() };
+    let mut accepting = JoinSet::new();
+    for (listener, role) in listeners {
+        let (slots, workers) = (Arc::clone(&slots), workers.clone());
+        accepting.spawn(async move {
+            if let Err(error) = listener.accept(role, slots, workers).await {
+                tracing::error!(%error, "accepting has ended");
+            }
+        });
+    }
+    stopped(&mut stop).await;
+    // What the system has accepted already would be reset with the port.
+    tokio::task::yield_now().await;
+    accepting.shutdown().await;
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn failures_are_told_once_in_a_while_and_counted() {
+        let mut failures = LogThrottle::default();
+        let begin = Instant::now();
+        let told = [0, 1, 9, 10, 11, 30]
+            .map(|second| failures.due_count(begin + Duration::from_secs(second)));
+        assert_eq!(told, [Some(1), None, None, Some(3), None, Some(2)]);
+    }
+
+    #[test]
+    fn addresses_are_parsed_with_and_without_a_scheme() {
+        let read = |text: &str| text.parse::<ListenAddress>();
+        let local = ListenAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], 2379)));
+        assert_eq!(read("http://127.0.0.1:2379"), Ok(local.clone()));
+        assert_eq!(read("127.0.0.1:2379"), Ok(local.clone()));
+        assert_eq!(local.to_string(), "http://127.0.0.1:2379");
+        assert_eq!(read("unix:///tmp/a.sock"), Ok(ListenAddress::Unix("/tmp/a.sock".into())));
+        let secure = "https://127.0.0.1:1";
+        assert_eq!(read(secure).unwrap().to_string(), secure);
+        for bad in ["ftp://127.0.0.1:1", "unix://", "localhost", ""] {
+            assert_eq!(read(bad), Err(ParseAddressError(bad.into())));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_waits_until_its_thread_has_room() {
+        let (thread, mut arrivals) = mpsc::channel(2);
+        let workers = WorkerQueues { threads: [thread].into(), next: Arc::default() };
+        let slots = ConnectionSlots::new(9, 0, Arc::default());
+        let give = async || {
+            let stream = AcceptedStream::Unix(StdUnixStream::pair().unwrap().0);
+            let slot = slots.take().await.unwrap();
+            workers
+                .give(Accepted {
+                    role: ListenerRole::Clients,
+                    security: Security::Plain,
+                    stream,
+                    slot,
+                })
+                .await;
+        };
+        give().await;
+        give().await;
+        let mut third = Box::pin(give());
+        assert!(third.as_mut().now_or_never().is_none());
+        arrivals.recv().await.unwrap();
+        third.await;
+        assert_eq!(arrivals.len(), 2);
+    }
+}

@@ -1,0 +1,238 @@
+//! Sockets and threads: from a listening address to requests.
+//!
+//! Each serving thread has a runtime of its own and its own connections: nothing moves between threads but the results of
+//! the services. That costs about a third less per request than a work-stealing runtime on two cores. Connections
+//! are handed out in turn.
+//!
+//! One port carries HTTP/2 (gRPC) and HTTP/1.1; the first bytes tell which. What is neither is closed, and what says
+//! nothing is closed after ten seconds.
+//!
+//! At `https://` and `unixs://` addresses all of that goes under TLS. A port that is named both with and without serves both.
+
+mod connection;
+mod drain;
+mod hangup;
+mod http2;
+mod io;
+mod listen;
+mod protocol_detect;
+mod router;
+mod slots;
+mod tls;
+mod worker;
+
+use std::{
+    io::Error as IoError,
+    pin::Pin,
+    sync::Arc,
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use quorate_tls::Tls;
+use tokio::sync::{mpsc, watch};
+
+pub(crate) use self::http2::Http2Body;
+use self::{
+    connection::Server, listen::Listener, router::Router, slots::ConnectionSlots, worker::Worker,
+};
+pub use self::{
+    listen::{ListenAddress, LogThrottle, ParseAddressError},
+    tls::ClientSocket,
+};
+use crate::{ClientInfo, ClientTransport, ListenerRole, Service};
+
+/// The target of the log lines that say which `:authority` clients name, in the words of Go's `GODEBUG=http2debug=2`.
+pub const HTTP2_DEBUG: &str = "http2debug";
+
+/// Connections that wait for a serving thread, for each thread.
+const HANDOVER_MAX: usize = 256;
+
+/// Where and on how many threads to serve.
+#[derive(Clone, Debug)]
+pub struct ListenConfig {
+    /// Where to listen; port 0 picks a free one.
+    pub listen: Vec<ListenAddress>,
+    /// Where everything but gRPC is served. With any of these, `listen` serves gRPC only.
+    pub listen_http: Vec<ListenAddress>,
+    /// Where only metrics and health are served.
+    pub listen_metrics: Vec<ListenAddress>,
+    /// Number of serving threads; 0 means one for each core.
+    pub threads: usize,
+    /// How long streams may go on after [`Running::stop`]. Calls that await their answer get up to fourteen times as long.
+    pub drain: Duration,
+    /// For `https://` addresses; `None`: their connections are closed.
+    pub tls: Option<Arc<Tls>>,
+}
+
+impl Default for ListenConfig {
+    fn default() -> Self {
+        Self {
+            listen: Vec::new(),
+            listen_http: Vec::new(),
+            listen_metrics: Vec::new(),
+            threads: 0,
+            drain: Duration::from_millis(500),
+            tls: None,
+        }
+    }
+}
+
+/// Why serving did not start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServeError {
+    /// An address can't be listened on.
+    #[error("cannot listen on {address}")]
+    Listen {
+        /// The address as given.
+        address: ListenAddress,
+        /// Why the system refused.
+        #[source]
+        source: IoError,
+    },
+    /// A thread or its runtime can't be made.
+    #[error("cannot start a serving thread")]
+    Thread(#[source] IoError),
+    /// Two services claim this gRPC method or HTTP prefix.
+    #[error("two services claim the path {0:?}")]
+    PathClaimedTwice(&'static str),
+}
+
+/// A running server. Dropping it stops it without waiting for calls.
+#[derive(Debug)]
+pub struct Running {
+    addresses: Vec<ListenAddress>,
+    /// Ends the accepting.
+    closing: watch::Sender<bool>,
+    acceptor: Option<JoinHandle<()>>,
+    stopping: watch::Sender<bool>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Running {
+    /// Where clients can come, with the ports that were picked.
+    pub fn addresses(&self) -> &[ListenAddress] {
+        &self.addresses
+    }
+
+    /// Takes no more connections or calls, gives open calls [`ListenConfig::drain`] to end, then closes everything and
+    /// returns.
+    pub fn stop(mut self) {
+        let join = |thread: JoinHandle<()>| {
+            if thread.join().is_err() {
+                tracing::error!("a serving thread panicked");
+            }
+        };
+        // Ports first: a client that is sent away dials again at once, and only a refusal tells it that nothing was received.
+        self.closing.send_replace(true);
+        self.acceptor.take().into_iter().for_each(join);
+        self.stopping.send_replace(true);
+        self.threads.drain(..).for_each(join);
+        for address in &self.addresses {
+            address.remove_file();
+        }
+    }
+}
+
+/// Serves `services` on the same addresses. Returns once every address is listened on.
+///
+/// # Errors
+/// [`ServeError::Listen`] names the address that failed; nothing is left open then.
+pub fn serve(
+    transport: &Arc<ClientTransport>,
+    services: Vec<Arc<dyn Service>>,
+    config: &ListenConfig,
+) -> Result<Running, ServeError> {
+    let router = Router::new(transport, services)?;
+    let clients =
+        if config.listen_http.is_empty() { ListenerRole::Clients } else { ListenerRole::Grpc };
+    let mut listeners = Vec::new();
+    for (addresses, role) in [
+        (&config.listen, clients),
+        (&config.listen_http, ListenerRole::Http),
+        (&config.listen_metrics, ListenerRole::Metrics),
+    ] {
+        listeners.extend(Listener::bind_all(addresses)?.into_iter().map(|it| (it, role)));
+    }
+    let addresses = listeners.iter().map(|(listener, _)| listener.address()).collect();
+    let (stopping, stop) = watch::channel(false);
+    let (closing, close) = watch::channel(false);
+    let mut running = Running { addresses, closing, acceptor: None, stopping, threads: Vec::new() };
+    let mut workers = Vec::new();
+    for number in 0..thread_count(config.threads) {
+        let (handover, arrivals) = mpsc::channel(HANDOVER_MAX);
+        workers.push(handover);
+        let worker = Worker::new(Server::new(transport, &router), config, arrivals, stop.clone());
+        running.threads.push(start(format!("client-{number}"), worker.run())?);
+    }
+    let limits = &transport.limits;
+    let slots = ConnectionSlots::new(
+        limits.connections_max,
+        limits.connections_of_address_max,
+        Arc::clone(&transport.metrics.connections_refused),
+    );
+    let accepting = listen::accept_all(listeners, workers, slots, close);
+    running.acceptor = Some(start("client-accept".into(), accepting)?);
+    Ok(running)
+}
+
+/// Tries whether all addresses of these lists can be listened on; nothing is left open.
+///
+/// # Errors
+/// [`ServeError::Listen`] names the first that can't.
+pub fn try_addresses(lists: &[&[ListenAddress]]) -> Result<(), ServeError> {
+    let listeners = lists.iter().copied().map(Listener::bind_all).collect::<Result<Vec<_>, _>>()?;
+    for listener in listeners.iter().flatten() {
+        listener.address().remove_file();
+    }
+    Ok(())
+}
+
+/// Serves one connection that came by no listener. The future ends when its client leaves.
+///
+/// # Errors
+/// [`ServeError::PathClaimedTwice`].
+pub fn serve_connection(
+    transport: &Arc<ClientTransport>,
+    services: Vec<Arc<dyn Service>>,
+    stream: Box<dyn ClientSocket>,
+) -> Result<Pin<Box<dyn Future<Output = ()> + Send>>, ServeError> {
+    let server = Server::new(transport, &Router::new(transport, services)?);
+    // Boxed, so that the caller's crate does not compile the server again.
+    Ok(Box::pin(async move {
+        let (_open, stop) = watch::channel(false);
+        server.serve(stream, ClientInfo::default(), stop).await;
+    }))
+}
+
+/// Runs `work` on a thread with a runtime of its own.
+fn start(
+    name: String,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> Result<JoinHandle<()>, ServeError> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .thread_name(format!("{name}-read"))
+        .build()
+        .map_err(ServeError::Thread)?;
+    let serve = move || {
+        runtime.block_on(work);
+        // Reads on helper threads are not waited for.
+        runtime.shutdown_background();
+    };
+    thread::Builder::new().name(name).spawn(serve).map_err(ServeError::Thread)
+}
+
+/// Resolves when the server was stopped or dropped.
+async fn stopped(stop: &mut watch::Receiver<bool>) {
+    // An error says that the sender is gone: the server was dropped.
+    let _ = stop.wait_for(|stopping| *stopping).await;
+}
+
+fn thread_count(configured: usize) -> usize {
+    if configured > 0 {
+        return configured;
+    }
+    thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}

@@ -1,0 +1,181 @@
+//! Finds the service for a request: gRPC by its exact path, plain HTTP by the longest prefix.
+
+use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+
+use http::{Request, Response, Version, header::CONTENT_TYPE};
+
+use super::{ServeError, drain::Unanswered};
+use crate::{
+    CallFuture, ClientConnection, ClientTransport, HttpFuture, ListenerRole, ReplyBody,
+    RequestBody, Service, ServiceLimits,
+    grpc::{self, CallScope},
+    metrics::MethodMetrics,
+    service::not_found,
+};
+
+/// The services of a server, by the paths that they claim.
+pub(super) struct Router {
+    services: Vec<Arc<dyn Service>>,
+    methods: HashMap<&'static str, Route>,
+    /// With positions in `services`; the longest first.
+    prefixes: Vec<(&'static str, usize)>,
+}
+
+struct Route {
+    /// A position in `Router::services`.
+    service: usize,
+    method: Arc<MethodMetrics>,
+    limits: ServiceLimits,
+}
+
+impl Router {
+    pub(super) fn new(
+        transport: &ClientTransport,
+        services: Vec<Arc<dyn Service>>,
+    ) -> Result<Arc<Self>, ServeError> {
+        let (mut methods, mut prefixes) = (HashMap::new(), Vec::new());
+        for (service, spec) in services.iter().map(|it| it.spec()).enumerate() {
+            for method in transport.metrics.grpc.register(&spec.methods) {
+                let path = method.spec.path;
+                if methods.insert(path, Route { service, method, limits: spec.limits }).is_some() {
+                    return Err(ServeError::PathClaimedTwice(path));
+                }
+            }
+            for prefix in spec.http_prefixes {
+                if prefixes.iter().any(|(known, _)| *known == prefix) {
+                    return Err(ServeError::PathClaimedTwice(prefix));
+                }
+                prefixes.push((prefix, service));
+            }
+        }
+        prefixes.sort_by_key(|(prefix, _)| Reverse(prefix.len()));
+        Ok(Arc::new(Self { services, methods, prefixes }))
+    }
+
+    /// The services as they serve `connection`.
+    pub(super) fn connect<'a>(
+        &'a self,
+        connection: &'a Arc<ClientConnection>,
+        unanswered: &'a Unanswered,
+    ) -> Dispatcher<'a> {
+        let instance =
+            |it: &Arc<dyn Service>| it.for_connection(connection).unwrap_or_else(|| Arc::clone(it));
+        let services = self.services.iter().map(instance).collect();
+        Dispatcher { router: self, services, connection, unanswered }
+    }
+}
+
+/// Starts the handlers of one connection.
+pub(super) struct Dispatcher<'a> {
+    router: &'a Router,
+    /// In the order of `Router::services`.
+    services: Vec<Arc<dyn Service>>,
+    pub(super) connection: &'a Arc<ClientConnection>,
+    unanswered: &'a Unanswered,
+}
+
+/// A request that has its handler. It is small, since it is moved into a task.
+pub(super) struct Dispatched {
+    handler: Handler,
+    _unanswered: Option<Unanswered>,
+}
+
+enum Handler {
+    Call(CallScope, CallFuture),
+    Http(HttpFuture),
+}
+
+impl Dispatcher<'_> {
+    pub(super) fn dispatch(&self, request: Request<RequestBody>) -> Dispatched {
+        let content_type = request.headers().get(CONTENT_TYPE).map(http::HeaderValue::as_bytes);
+        let is_call = request.version() == Version::HTTP_2 && content_type.is_some_and(is_grpc);
+        let role = self.connection.info.role;
+        if is_call && matches!(role, ListenerRole::Clients | ListenerRole::Grpc) {
+            self.call(request).unwrap_or_else(|status| self.ready(grpc::refusal(&status)))
+        } else {
+            self.http(request)
+        }
+    }
+
+    fn call(&self, request: Request<RequestBody>) -> Result<Dispatched, tonic::Status> {
+        let (path, methods) = (request.uri().path(), &self.router.methods);
+        let found = methods.get(path).and_then(|it| Some((it, self.services.get(it.service)?)));
+        let Some((route, service)) = found else {
+            let is_service =
+                |name: &str| methods.values().any(|it| it.method.spec.service() == name);
+            return Err(grpc::unknown_method(path, is_service));
+        };
+        let (scope, call) =
+            CallScope::begin(&route.method, route.limits, self.connection, request)?;
+        let handler = Handler::Call(scope, Arc::clone(service).call(call));
+        Ok(self.counted(handler, route.method.spec.is_blocking))
+    }
+
+    fn http(&self, request: Request<RequestBody>) -> Dispatched {
+        let (head, body) = request.into_parts();
+        let role = self.connection.info.role;
+        let serves_http = matches!(role, ListenerRole::Clients | ListenerRole::Http);
+        let owner = |path: &str| {
+            let mut prefixes = self.router.prefixes.iter();
+            let (prefix, at) = prefixes.find(|(prefix, _)| path.starts_with(prefix))?;
+            Some((*prefix, self.services.get(*at)?))
+        };
+        let Some((prefix, service)) = owner(if serves_http { head.uri.path() } else { "" }) else {
+            return self.ready(not_found());
+        };
+        if !prefix.is_empty()
+            && let Some(refusal) = owner("").and_then(|(_, fallback)| fallback.refuse_http(&head))
+        {
+            return self.ready(refusal);
+        }
+        let is_blocking = service.is_blocking_http(head.uri.path());
+        let request = Request::from_parts(head, body);
+        let response = Arc::clone(service).http(Arc::clone(self.connection), request);
+        let charge = self.connection.account.charge(size_of_val(&*response));
+        let charged = async move {
+            let _charge = charge;
+            response.await
+        };
+        self.counted(Handler::Http(Box::pin(charged)), is_blocking)
+    }
+
+    fn ready(&self, response: Response<ReplyBody>) -> Dispatched {
+        self.counted(Handler::Http(Box::pin(std::future::ready(response))), false)
+    }
+
+    /// A shutdown waits for the request, unless it may block without end.
+    fn counted(&self, handler: Handler, is_blocking: bool) -> Dispatched {
+        Dispatched { handler, _unanswered: (!is_blocking).then(|| self.unanswered.clone()) }
+    }
+}
+
+impl Dispatched {
+    /// Runs the handler until it has the head of the response.
+    pub(super) async fn response(mut self) -> Response<ReplyBody> {
+        match &mut self.handler {
+            Handler::Call(scope, handler) => scope.run(handler.as_mut()).await,
+            Handler::Http(handler) => handler.await,
+        }
+    }
+}
+
+/// Whether a content type is gRPC's own; gRPC-Web is another protocol.
+fn is_grpc(content_type: &[u8]) -> bool {
+    let rest = content_type.strip_prefix(b"application/grpc");
+    rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grpc_is_known_by_its_content_type() {
+        for kind in ["application/grpc", "application/grpc+proto", "application/grpc;charset=x"] {
+            assert!(is_grpc(kind.as_bytes()), "{kind}");
+        }
+        for kind in ["application/grpc-web", "application/json", ""] {
+            assert!(!is_grpc(kind.as_bytes()), "{kind}");
+        }
+    }
+}

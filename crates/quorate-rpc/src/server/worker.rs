@@ -1,0 +1,110 @@
+//! A serving thread: its connections, and how they end.
+
+use std::{io, sync::Arc, time::Duration};
+
+use tokio::{
+    net::{TcpStream, UnixStream},
+    sync::{mpsc, watch},
+    task::JoinSet,
+};
+
+use super::{
+    ListenConfig,
+    connection::Server,
+    listen::{Accepted, AcceptedStream, Security},
+    tls::{ClientSocket, Handshaker},
+};
+use crate::{ClientInfo, ClientTransport};
+
+/// The connections of one thread.
+pub(super) struct Worker {
+    server: Arc<Server>,
+    handshaker: Arc<Handshaker>,
+    arrivals: mpsc::Receiver<Accepted>,
+    stop: watch::Receiver<bool>,
+    drain: Duration,
+    connections: JoinSet<()>,
+}
+
+impl Worker {
+    /// A worker that serves what arrives until `stop`.
+    pub(super) fn new(
+        server: Server,
+        config: &ListenConfig,
+        arrivals: mpsc::Receiver<Accepted>,
+        stop: watch::Receiver<bool>,
+    ) -> Self {
+        let ClientTransport { limits, metrics, .. } = &*server.transport;
+        let handshaker =
+            Arc::new(Handshaker::new(config.tls.clone(), metrics.clone(), limits.handshake_wait));
+        let server = Arc::new(server);
+        Self {
+            server,
+            handshaker,
+            arrivals,
+            stop,
+            drain: config.drain,
+            connections: JoinSet::new(),
+        }
+    }
+
+    /// Serves until no more connections arrive, then lets open calls end for a while.
+    pub(super) async fn run(mut self) {
+        loop {
+            tokio::select! {
+                arrival = self.arrivals.recv() => match arrival {
+                    Some(arrival) => self.take(arrival),
+                    None => break,
+                },
+                Some(ended) = self.connections.join_next() => if ended.is_err() {
+                    tracing::error!("serving a connection panicked");
+                },
+            }
+        }
+        let ended = async { while self.connections.join_next().await.is_some() {} };
+        if !self.server.unanswered.drain(self.drain, ended).await {
+            tracing::debug!(
+                connections = self.connections.len(),
+                "closing connections with open calls"
+            );
+        }
+    }
+
+    fn take(&mut self, arrival: Accepted) {
+        let (server, stop) = (Arc::clone(&self.server), self.stop.clone());
+        let handshaker = Arc::clone(&self.handshaker);
+        self.connections.spawn(async move {
+            if let Err(error) = serve(&server, &handshaker, arrival, stop).await {
+                tracing::debug!(%error, "a connection ended before it was served");
+            }
+        });
+    }
+}
+
+/// Serves a connection, under TLS if its address says so.
+async fn serve(
+    server: &Server,
+    handshaker: &Handshaker,
+    arrival: Accepted,
+    stop: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let Accepted { role, security, stream, slot: _slot } = arrival;
+    let (socket, remote): (Box<dyn ClientSocket>, _) = match stream {
+        AcceptedStream::Tcp(stream, remote) => {
+            let stream = TcpStream::from_std(stream)?;
+            if !handshaker.speaks_tls(&stream, security).await? {
+                server.serve(stream, ClientInfo::plain(role, Some(remote)), stop).await;
+                return Ok(());
+            }
+            (Box::new(stream), Some(remote))
+        }
+        AcceptedStream::Unix(stream) => (Box::new(UnixStream::from_std(stream)?), None),
+    };
+    let (socket, info) = if security == Security::Plain {
+        (socket, ClientInfo::plain(role, remote))
+    } else {
+        handshaker.accept(socket, remote, role).await?
+    };
+    server.serve(socket, info, stop).await;
+    Ok(())
+}

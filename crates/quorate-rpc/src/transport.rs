@@ -1,0 +1,128 @@
+//! The state that all connections share: limits, budgets and metrics.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use crate::{
+    ClientConnection, ClientInfo,
+    admission::{FairSemaphore, Load, MemoryBudget},
+    metrics::TransportMetrics,
+    trace::Tracer,
+};
+
+/// Limits that hold for all services together. Each is listed in `docs/limits.tsv`.
+#[derive(Clone, Copy, Debug)]
+pub struct TransportLimits {
+    /// Bytes that all connections hold together. Beyond it the one that holds most is closed.
+    pub client_bytes_max: usize,
+    /// Bytes of requests that have arrived in part; one connection may have half of them.
+    pub partial_bytes_max: u64,
+    /// Open connections; more wait in the system's queue.
+    pub connections_max: usize,
+    /// Connections of one IP address; more are closed. 0: any number.
+    pub connections_of_address_max: usize,
+    /// Open calls of one HTTP/2 connection; more wait.
+    pub concurrent_streams_max: u32,
+    /// Calls that a connection may reset before other connections are read.
+    pub pending_resets_max: usize,
+    /// Calls of a connection that the server resets for protocol errors before it closes it.
+    pub resets_max: usize,
+    /// Time for a TLS handshake.
+    pub handshake_wait: Duration,
+    /// Time for the first bytes of a connection, and for the head of a request once it has begun.
+    pub header_wait: Duration,
+    /// Time from an HTTP/1.1 response to the end of the next request's head.
+    pub idle_wait: Duration,
+}
+
+impl Default for TransportLimits {
+    fn default() -> Self {
+        Self {
+            client_bytes_max: 2 << 30,
+            partial_bytes_max: 1 << 30,
+            connections_max: 100_000,
+            connections_of_address_max: 16_384,
+            concurrent_streams_max: 1 << 20,
+            pending_resets_max: 4,
+            resets_max: 1 << 20,
+            handshake_wait: Duration::from_secs(5),
+            header_wait: Duration::from_secs(10),
+            idle_wait: Duration::from_mins(5),
+        }
+    }
+}
+
+/// What is recorded of calls beside their counts.
+#[derive(Clone, Debug)]
+pub struct CallReporting {
+    /// Whether each method has a histogram of its calls' durations.
+    pub times_calls: bool,
+    /// A unary call that takes longer is logged.
+    pub slow_call: Duration,
+    /// `None`: no call is traced.
+    pub tracer: Option<Arc<Tracer>>,
+}
+
+impl Default for CallReporting {
+    fn default() -> Self {
+        Self { times_calls: false, slow_call: Duration::from_millis(300), tracer: None }
+    }
+}
+
+/// See the [module](self). It needs no runtime, so a simulator can make calls without sockets.
+#[derive(Debug)]
+pub struct ClientTransport {
+    pub(crate) limits: TransportLimits,
+    pub(crate) reporting: CallReporting,
+    pub(crate) metrics: TransportMetrics,
+    memory: Arc<MemoryBudget>,
+    partial_bytes: FairSemaphore,
+    next_client: AtomicU64,
+}
+
+impl ClientTransport {
+    /// A transport without connections.
+    pub fn new(
+        limits: TransportLimits,
+        reporting: CallReporting,
+        metrics: TransportMetrics,
+    ) -> Self {
+        let partial_max = limits.partial_bytes_max;
+        Self {
+            limits,
+            reporting,
+            metrics,
+            memory: MemoryBudget::new(limits.client_bytes_max),
+            partial_bytes: FairSemaphore::shared(partial_max, partial_max / 2, 0),
+            next_client: AtomicU64::new(0),
+        }
+    }
+
+    /// Gives a new client its id and an empty memory account.
+    pub fn connect(self: &Arc<Self>, info: ClientInfo) -> Arc<ClientConnection> {
+        let id = self.next_client.fetch_add(1, Relaxed);
+        let (account, transport) = (self.memory.open(id), Arc::clone(self));
+        Arc::new(ClientConnection { id, info, account, transport })
+    }
+
+    /// The bytes that all connections hold.
+    pub fn memory_load(&self) -> Load {
+        self.memory.load()
+    }
+
+    /// The budget for requests that have arrived in part, in bytes.
+    pub fn partial_bytes(&self) -> &FairSemaphore {
+        &self.partial_bytes
+    }
+}
+
+impl Default for ClientTransport {
+    fn default() -> Self {
+        Self::new(TransportLimits::default(), CallReporting::default(), TransportMetrics::default())
+    }
+}
