@@ -1,8 +1,10 @@
-//! Connections inward: one thread for each listener takes them, one thread for each connection reads it.
+//! Connections inward: one thread for each listener takes them, one thread for each connection
+//! reads it.
 //!
-//! Nothing is believed before the handshake: until then a connection costs one thread, a kilobyte and
-//! [`handshake_wait`](crate::Limits::handshake_wait) in all, and there are at most
-//! [`unauthenticated_max`](crate::Limits::unauthenticated_max) of them. Of a peer that is known there is one connection for each lane.
+//! Nothing is believed before the handshake: until then a connection costs one thread, a kilobyte
+//! and [`handshake_wait`](crate::Limits::handshake_wait) in all, and there are at most
+//! [`unauthenticated_max`](crate::Limits::unauthenticated_max) of them. Of a peer that is known
+//! there is one connection for each lane.
 
 use std::{
     io::{self, Write},
@@ -180,7 +182,8 @@ fn introduce(
         [HandshakeResult::UnknownSender, HandshakeResult::Accepted].contains(&verdict);
     let is_known = peer.as_ref().is_some_and(|peer| place(&peer.address()) == hello.address);
     if is_possible && !is_known && !hello.address.is_empty() {
-        // A handshake names no scheme. A peer that called under TLS is not called back in the clear.
+        // A handshake names no scheme. A peer that called under TLS is not called back in the
+        // clear.
         let needs_scheme = stream.key_exchange().is_some() && socket_path(&hello.address).is_none();
         let scheme = if needs_scheme { "https://" } else { "" };
         shared.tell(hello.from, PeerEvent::FoundAt(format!("{scheme}{}", hello.address)));
@@ -200,7 +203,8 @@ fn introduce(
     Ok(Some((hello, peer)))
 }
 
-/// What is told of this member: to whoever is refused, nothing, as it would serve to pose as this member elsewhere.
+/// What is told of this member: to whoever is refused, nothing, as it would serve to pose as this
+/// member elsewhere.
 fn card_for(verdict: HandshakeResult, card: PeerInfo) -> PeerInfo {
     match verdict {
         HandshakeResult::Accepted => card,

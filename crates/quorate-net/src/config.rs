@@ -15,11 +15,14 @@ pub struct Config {
     pub cluster_id: u64,
     /// What this member says of itself.
     pub card: PeerInfo,
-    /// Where the others find this member at first, `host:port`, until [`Transport::meet`](crate::Transport::meet) tells; empty: they know.
+    /// Where the others find this member at first, `host:port`, until
+    /// [`Transport::meet`](crate::Transport::meet) tells; empty: they know.
     pub address: String,
-    /// Addresses to listen on: `host:port` or, here and wherever one is named, `https://host:port`, `unix://PATH` or `unixs://PATH`.
+    /// Addresses to listen on: `host:port` or, here and wherever one is named, `https://host:port`,
+    /// `unix://PATH` or `unixs://PATH`.
     pub listen: Vec<String>,
-    /// The other members and where they listen, `host:port`. Names are looked up again at every attempt.
+    /// The other members and where they listen, `host:port`. Names are looked up again at every
+    /// attempt.
     pub peers: BTreeMap<NodeId, String>,
     /// For addresses with `https://` or `unixs://`; without it all connections are plain.
     pub tls: Option<Arc<Tls>>,
@@ -34,7 +37,8 @@ pub struct Limits {
     pub frame_bytes_max: usize,
     /// Larger bodies are compressed where that saves something, in bytes; `usize::MAX`: none is.
     pub compressed_bytes_min: usize,
-    /// They are only compressed on a connection whose pings have lately taken so long; zero: on all.
+    /// They are only compressed on a connection whose pings have lately taken so long; zero: on
+    /// all.
     pub compressed_round_trip_min: Duration,
     /// Messages go out as HTTP requests with JSON bodies. Whatever the others do is understood.
     pub speaks_http: bool,
@@ -42,14 +46,15 @@ pub struct Limits {
     pub queue_messages_max: usize,
     /// Bytes that wait for one connection, at most.
     pub queue_bytes_max: usize,
-    /// Connections from outside that have not said who they are, at most: the oldest makes room for another one. Of each known
-    /// peer there is one for each lane: the newest.
+    /// Connections from outside that have not said who they are, at most: the oldest makes room for
+    /// another one. Of each known peer there is one for each lane: the newest.
     pub unauthenticated_max: usize,
     /// How long the other side may take to say who it is, in all.
     pub handshake_wait: Duration,
     /// The least time between log lines about unauthenticated connections; the rest are counted.
     pub unauthenticated_logged_every: Duration,
-    /// A connection that brings nothing for this long is closed; pings make sure that a good one does not.
+    /// A connection that brings nothing for this long is closed; pings make sure that a good one
+    /// does not.
     pub idle_wait_max: Duration,
     /// A write that makes no progress for this long ends the connection.
     pub write_wait_max: Duration,

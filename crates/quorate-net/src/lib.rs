@@ -80,14 +80,16 @@ pub enum PeerEvent {
     Connected(Lane),
     /// Our connection to it is gone; messages of this lane that were sent just before may be lost.
     Disconnected(Lane),
-    /// Its process has ended, it seems: no connection stands, in neither direction, and nobody listens where it did.
+    /// Its process has ended, it seems: no connection stands, in neither direction, and nobody
+    /// listens where it did.
     Gone,
     /// It knows this member from another data directory than the one this process speaks from.
     KnowsOtherDirectory,
     /// It says that this member was removed from the cluster.
     Removed,
-    /// Somebody who says to be a member of this cluster is found at this address (`host:port`), and that is not known here. It is turned
-    /// away, unless only its address is new, until [`Transport::meet`] has it.
+    /// Somebody who says to be a member of this cluster is found at this address (`host:port`), and
+    /// that is not known here. It is turned away, unless only its address is new, until
+    /// [`Transport::meet`] has it.
     FoundAt(String),
 }
 
@@ -119,11 +121,12 @@ pub struct Transport {
 impl Transport {
     /// Listens, and begins to dial every peer.
     ///
-    /// `door` says whether a member with this card may be talked to. It is asked in both directions before any message is
-    /// exchanged, and may wait for the disk.
+    /// `door` says whether a member with this card may be talked to. It is asked in both directions
+    /// before any message is exchanged, and may wait for the disk.
     ///
-    /// `inbox` is called from the transport's threads, several at a time. It may wait: that holds back one connection of
-    /// one peer, and in the end that peer's queue. It must not drop the transport.
+    /// `inbox` is called from the transport's threads, several at a time. It may wait: that holds
+    /// back one connection of one peer, and in the end that peer's queue. It must not drop the
+    /// transport.
     ///
     /// # Errors
     /// [`Error`]: nothing runs then.
@@ -159,8 +162,9 @@ impl Transport {
         Ok(transport)
     }
 
-    /// Has `roster` say who the members are, to whoever [asks](inquire) from outside: at most [`ROSTER_BYTES_MAX`]. It is told of a member
-    /// of this cluster that says to be damaged and has no connection here. The first one stays.
+    /// Has `roster` say who the members are, to whoever [asks](inquire) from outside: at most
+    /// [`ROSTER_BYTES_MAX`]. It is told of a member of this cluster that says to be damaged and has
+    /// no connection here. The first one stays.
     pub fn serve_member_list(
         &self,
         roster: impl Fn(Option<Damaged>) -> Vec<u8> + Send + Sync + 'static,
@@ -169,8 +173,8 @@ impl Transport {
         let _ = self.shared.roster.set(Box::new(roster));
     }
 
-    /// Has the messages that came with one read handed over inside `delivery`, which must call what it is given: so the receiver knows
-    /// when no more is at hand. The first one stays.
+    /// Has the messages that came with one read handed over inside `delivery`, which must call what
+    /// it is given: so the receiver knows when no more is at hand. The first one stays.
     pub fn deliver_within(&self, delivery: impl Fn(&mut dyn FnMut()) + Send + Sync + 'static) {
         self.shared.delivery.get_or_init(|| Box::new(delivery));
     }
@@ -194,8 +198,8 @@ impl Transport {
         outcome
     }
 
-    /// Sends each of `messages`, and takes them out: those to one peer in one piece, where they are small, but in their order on each lane.
-    /// Answers whose could not be sent, and to whom.
+    /// Sends each of `messages`, and takes them out: those to one peer in one piece, where they are
+    /// small, but in their order on each lane. Answers whose could not be sent, and to whom.
     pub fn send_all(&self, messages: &mut Vec<(NodeId, PeerMessage)>) -> Vec<(GroupId, NodeId)> {
         let mut lost = Vec::new();
         while let Some((to, first)) = messages.first() {
@@ -260,8 +264,9 @@ impl Transport {
         self.shared.removed.write().clone_from(removed);
     }
 
-    /// These are the other members from now on, `host:port` each: who is new is dialled, whoever is none any more is let go of, and one that
-    /// is found elsewhere is dialled there once its connection breaks. This member itself may be among them.
+    /// These are the other members from now on, `host:port` each: who is new is dialled, whoever is
+    /// none any more is let go of, and one that is found elsewhere is dialled there once its
+    /// connection breaks. This member itself may be among them.
     ///
     /// # Errors
     /// [`Error::Thread`]: some are not dialled.

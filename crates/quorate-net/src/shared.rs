@@ -73,7 +73,8 @@ impl fmt::Debug for Shared {
 /// One peer at one address: its lanes and counters.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    /// Where it is dialled next. A connection that stands is kept: whoever is to move may not have moved yet.
+    /// Where it is dialled next. A connection that stands is kept: whoever is to move may not have
+    /// moved yet.
     address: RwLock<String>,
     pub(crate) counters: Arc<Counters>,
     /// It is no member any more.
@@ -134,8 +135,9 @@ impl Peer {
         }
     }
 
-    /// A connection of its own stands from now on; an older one of that lane is closed: whoever dials again has given it up. The older one may
-    /// come here later: connections have threads of their own.
+    /// A connection of its own stands from now on; an older one of that lane is closed: whoever
+    /// dials again has given it up. The older one may come here later: connections have threads of
+    /// their own.
     pub(crate) fn take_in(&self, lane: Lane, number: u64, stream: Socket) {
         let mut inward = self.inward.lock();
         let is_outdated = inward.get(&lane).is_some_and(|(newest, _)| *newest > number);
@@ -178,8 +180,8 @@ impl Peer {
         self.is_gone_told.store(false, SeqCst);
     }
 
-    /// Whether its process has ended, and that is news. Looked at when either sign of it appears: the last connection of its own is gone, and
-    /// nobody listens.
+    /// Whether its process has ended, and that is news. Looked at when either sign of it appears:
+    /// the last connection of its own is gone, and nobody listens.
     pub(crate) fn has_just_gone(&self) -> bool {
         let is_gone = self.refuses.load(SeqCst) && !self.is_connected() && !self.is_retired();
         is_gone && !self.is_gone_told.swap(true, SeqCst)
@@ -282,7 +284,8 @@ impl Shared {
         }
     }
 
-    /// Makes sure that stopping the transport ends whatever reads or writes `stream`. `None`: it is stopping already.
+    /// Makes sure that stopping the transport ends whatever reads or writes `stream`. `None`: it is
+    /// stopping already.
     pub(crate) fn register(&self, stream: &Socket) -> Option<Registration<'_>> {
         let number = self.sockets_made.fetch_add(1, SeqCst);
         let stream = stream.try_clone().ok()?;

@@ -1,4 +1,4 @@
-//! Connections that have not said who they are: few at a time, and few lines of the log.
+//! Bounds the connections that have not completed the handshake, and the log lines about them.
 
 use std::{
     collections::VecDeque,
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use quorate_node::Throttle;
 use socket2::Socket;
 
-/// The strangers of one transport.
+/// The connections of one transport that have not completed the handshake.
 #[derive(Debug, Default)]
 pub(crate) struct UnauthenticatedConnections {
     /// Oldest first.
@@ -20,8 +20,8 @@ pub(crate) struct UnauthenticatedConnections {
 }
 
 impl UnauthenticatedConnections {
-    /// Takes one in, and gives its number. If there are `count_max` already, the oldest is closed: an honest peer says who it is
-    /// at once, so a slot that was long waited on is the one to give up.
+    /// Adds a connection and returns its number. At `count_max` the oldest is closed: a real peer
+    /// identifies itself at once, so the oldest is the least likely to be one.
     pub(crate) fn admit(&self, stream: Socket, count_max: usize) -> u64 {
         let number = self.numbers.fetch_add(1, SeqCst);
         let mut waiting = self.waiting.lock();
@@ -34,19 +34,19 @@ impl UnauthenticatedConnections {
         number
     }
 
-    /// One is a stranger no more, or gone. Whether it was there still.
+    /// Removes a connection that has authenticated or closed. `None`: it was already evicted.
     pub(crate) fn dismiss(&self, number: u64) -> Option<Socket> {
         let mut waiting = self.waiting.lock();
         let place = waiting.iter().position(|(known, _)| *known == number)?;
         waiting.remove(place).map(|(_, stream)| stream)
     }
 
-    /// Whether a line of the log may tell of one; if so, how many were left out before it.
+    /// Whether such a connection may be logged now; if so, how many lines were suppressed.
     pub(crate) fn may_log(&self, now_ns: u64, interval_ns: u64) -> Option<u64> {
         self.lines.lock().pass(now_ns, interval_ns)
     }
 
-    /// How many there are.
+    /// The number of these connections.
     pub(crate) fn count(&self) -> usize {
         self.waiting.lock().len()
     }

@@ -1,4 +1,4 @@
-//! The settings and limits of a node and of its groups, all named.
+//! The settings and limits of a node and of its groups.
 
 use crate::command::CommandPort;
 
@@ -7,16 +7,17 @@ use crate::command::CommandPort;
 pub struct NodeConfig {
     /// The Raft core's settings, with this node's id.
     pub raft: quorate_raft::Config,
-    /// Which run of this node's process it is. Drawn at random at each start; forwarded proposals are numbered within it.
+    /// Identifies this run of the process. Drawn at random at each start; forwarded proposals are
+    /// numbered within it.
     pub incarnation: u64,
     /// How long a proposal or a read may wait before it is answered with an error, in nanoseconds.
     pub request_timeout_ns: u64,
-    /// How many proposals may wait or be under way.
+    /// The most proposals that are queued or in flight.
     pub proposals_max: usize,
-    /// How much content they may have, in bytes.
+    /// The most payload of those proposals, in bytes.
     pub proposal_bytes_max: u64,
-    /// How many committed entries may wait for the state machine before new proposals are refused (etcd:
-    /// `maxGapBetweenApplyAndCommitIndex`).
+    /// How many committed entries may wait for the state machine before new proposals are refused
+    /// (etcd: `maxGapBetweenApplyAndCommitIndex`).
     pub apply_lag_max: u64,
     /// How many reads may wait.
     pub reads_max: usize,
@@ -26,31 +27,37 @@ pub struct NodeConfig {
     pub batch_bytes_max: u64,
     /// How many forwarded proposals a leader holds for the next rounds before it takes no more.
     pub inbox_max: usize,
-    /// The same: the most content, in bytes; one of any size is taken when there is no other.
+    /// The most payload of those forwarded proposals, in bytes. An empty queue accepts one of any
+    /// size.
     pub inbox_bytes_max: u64,
-    /// How long to wait for an answer to forwarded proposals or to a read's question before it is sent again.
+    /// How long to wait for an answer to forwarded proposals or to a `ReadIndex` request before
+    /// resending, in nanoseconds.
     pub resend_ns: u64,
-    /// How much content of recent entries stays in memory when the log and the state machine have it, in bytes.
+    /// The most bytes of durable, applied entries that stay cached in memory.
     pub cache_bytes_max: u64,
-    /// How much committed content may be at the state machine and not yet applied, in bytes. More waits in the log.
+    /// The most committed payload that the state machine holds unapplied, in bytes. The rest waits
+    /// in the log.
     pub apply_bytes_max: u64,
-    /// How much content may wait to be durable, in bytes, and one entry of any size. More proposals wait, and what leaders send is
-    /// not taken.
+    /// The most payload that waits to be durable, in bytes, plus one entry of any size. Beyond it
+    /// proposals wait, and a leader's entries are dropped.
     pub unwritten_bytes_max: u64,
-    /// How much of the log stays for members that are being sent a snapshot, in bytes of content and 64 for each entry.
+    /// The most log retained for members that are receiving a snapshot: bytes of payload, plus 64
+    /// for each entry.
     pub log_hold_bytes_max: u64,
 }
 
-/// The settings of one group: what follows from its state machine, and may differ from group to group.
+/// The settings of one group, which depend on its state machine.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupConfig {
-    /// What tells commands from garbage.
+    /// Validates the group's commands.
     pub commands: CommandPort,
-    /// How many entries pile up behind the log's start before the log is cut.
+    /// How many entries accumulate before the log is compacted.
     pub snapshot_count: u64,
-    /// How many entries stay before the state machine's durable index, for followers that lag a little.
+    /// How many entries stay before the state machine's durable index, for followers that lag a
+    /// little.
     pub snapshot_catchup_entries: u64,
-    /// How much memory the flight recorder takes, in bytes; 0: there is none, and nobody checks the core's invariants.
+    /// The flight recorder's memory, in bytes. 0 disables the recorder and its checks of the core's
+    /// invariants.
     pub flight_bytes_max: usize,
 }
 
@@ -67,7 +74,8 @@ impl Default for GroupConfig {
 }
 
 impl NodeConfig {
-    /// The usual limits for these Raft settings; the request timeout is etcd's five seconds and two elections.
+    /// The default limits for these Raft settings. The request timeout is etcd's: five seconds plus
+    /// two election timeouts.
     pub fn new(raft: quorate_raft::Config, incarnation: u64) -> Self {
         Self {
             request_timeout_ns: 5_000_000_000 + 2 * raft.election_timeout_ns,
@@ -89,7 +97,7 @@ impl NodeConfig {
         }
     }
 
-    /// How long reads wait after the core refused their question.
+    /// How long reads back off after the core dropped their `ReadIndex` request.
     pub(crate) fn refused_read_pause_ns(&self) -> u64 {
         (self.raft.heartbeat_interval_ns / 8).max(1)
     }

@@ -1,18 +1,33 @@
 //! Drives Raft groups deterministically: proposals, log, apply, reads.
 //!
-//! The Raft core decides about positions and terms and never sees an entry's content. This crate owns the content: it joins
-//! the core's effects with the bytes, keeps recent entries in memory, builds the log's records, holds messages back until
-//! the disk has what they promise, hands committed entries to the state machine, forwards proposals to the leader, and lets
-//! many reads share one question. [`Node`] is a function of its events; its log is the port [`LogStore`], its network the
-//! type [`PeerMessage`].
+//! The Raft core decides about indexes and terms and never sees an entry's payload. This crate owns
+//! the payloads: it joins the core's effects with the bytes, caches recent entries, builds the
+//! log's records, holds messages back until their writes are durable, dispatches committed entries
+//! to the state machine, forwards proposals to the leader, and lets many reads share one
+//! `ReadIndex` request. [`Node`] is a function of its events; its log is the port [`LogStore`], its
+//! network the type [`PeerMessage`].
 //!
-//! What a proposal can count on:
-//! - it is in the log at most once, whatever is lost, repeated or resent: forwarded ones are numbered, and are proposed again
-//!   only when an entry of a later term proves them dead;
-//! - it is answered: by the state machine of its own node when it is applied there, or by an [`Answer`].
+//! Guarantees for a proposal:
+//! - It is in the log at most once, despite lost or repeated messages. Forwarded proposals are
+//!   numbered, and are proposed again only when an entry of a later term proves them lost.
+//! - It is answered, by the state machine of its own node when applied there, or by an [`Answer`].
 //!
-//! What this crate does not know: what commands mean, clocks, files, sockets, threads, and whether a change of the members is
-//! wise.
+//! Each module imports only those listed after it:
+//!
+//! | Module | Topic |
+//! |---|---|
+//! | `node` | [`Node`]: routes events to groups and collects their effects |
+//! | `group` | one group: write and read paths, effects, log compaction, hibernation |
+//! | `requests` | the queues of proposals and reads |
+//! | `sharing` | the scheduler, and the memory budget of all groups |
+//! | `api` | events and effects |
+//! | `config` | settings and limits |
+//! | `peers` | messages between nodes, peer identity, liveness, the send window |
+//! | `command` | the envelope and validation of commands |
+//! | `log` | the log port, a log in memory, the entry cache |
+//!
+//! This crate does not know what commands mean, or whether a membership change is wise. It has no
+//! clock, file, socket or thread.
 
 mod api;
 mod command;

@@ -1,4 +1,4 @@
-//! The node: groups come and go, events are routed to them, and what they want done is gathered.
+//! The node: adds and removes groups, routes events to them, and collects their effects.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,10 +15,11 @@ use crate::log::LogStore;
 use crate::peers::{Liveness, PeerMessage};
 use crate::sharing::{Amounts, Budget, Scheduler};
 
-/// Drives the groups of one node. Neither clock nor disk nor network: time, log and messages are arguments.
+/// Drives the groups of one node. Time, log and messages are arguments; it has no clock, disk or
+/// network.
 ///
-/// A round is any number of [`Node::step`]s and one [`Node::finish`]; then the runtime carries out the effects. Everything
-/// that was queued while the disk was busy becomes one batch that way.
+/// A round is any number of [`Node::step`]s and one [`Node::finish`], after which the runtime
+/// executes the effects. So everything that was queued while the disk was busy becomes one batch.
 #[derive(Debug)]
 pub struct Node {
     groups: BTreeMap<GroupId, GroupSlot>,
@@ -26,12 +27,12 @@ pub struct Node {
     leaving: BTreeSet<GroupId>,
     scheduler: Scheduler,
     liveness: Liveness,
-    /// Groups whose core somebody looked at since the last round.
+    /// Hibernated groups whose core was unpacked for inspection since the last round.
     unpacked: RefCell<Vec<GroupId>>,
     shared: NodeShared,
 }
 
-/// What all groups have in shared.
+/// The state that all groups share.
 #[derive(Debug)]
 struct NodeShared {
     config: NodeConfig,
@@ -41,7 +42,7 @@ struct NodeShared {
     effects: quorate_raft::Effects,
 }
 
-/// What comes with every call from outside.
+/// The arguments of every call from the driver.
 struct Call<'a> {
     now: Mono,
     log: &'a mut dyn LogStore,
@@ -49,7 +50,7 @@ struct Call<'a> {
 }
 
 impl NodeShared {
-    /// Lets a group do something, within its part of the limits.
+    /// Runs `act` on a group, within its share of the limits.
     fn visit(
         &mut self,
         group: &mut Group,
@@ -73,34 +74,36 @@ impl NodeShared {
     }
 }
 
-/// Why a group can't be on this node.
+/// Why a group cannot be added to this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AddGroupError {
-    /// There is one with this id.
+    /// A group with this id exists.
     #[error("group {0} is on this node already")]
     Exists(GroupId),
-    /// There was one with this id, whose removal is not durable yet: what the disk reports may be about that one.
+    /// The removal of a group with this id is not durable yet, so the disk's reports could be about
+    /// the old group.
     #[error("group {0} is still being removed from this node")]
     Leaving(GroupId),
-    /// An invariant does not hold in what its disk gave back.
+    /// The group's stored state violates an invariant.
     #[error("recover group {group}")]
     Recover {
-        /// Which group.
+        /// The group.
         group: GroupId,
-        /// Which invariant.
+        /// The violated invariant.
         #[source]
         source: RecoverError,
     },
 }
 
 impl Node {
-    /// A node with the groups that its disk gave back; there may be none. [`Node::add_group`] makes more.
+    /// A node with the groups recovered from its disk, which may be none. [`Node::add_group`] adds
+    /// more.
     ///
     /// `seed` drives all random choices; it should differ between nodes and between starts.
     ///
     /// # Errors
-    /// Which group can't start, and why.
+    /// A group cannot be recovered.
     pub fn recover(
         config: NodeConfig,
         groups: impl IntoIterator<Item = GroupStart>,
@@ -127,12 +130,12 @@ impl Node {
         Ok(node)
     }
 
-    /// Puts a group on this node: a fresh one, or what the disk gave back of it. Between rounds only.
+    /// Adds a new or a recovered group. Between rounds only.
     ///
     /// `seed` drives its random choices, mixed with its id: one seed may serve many groups.
     ///
     /// # Errors
-    /// Why not; the node is as it was.
+    /// See [`AddGroupError`]. The node is unchanged.
     pub fn add_group(
         &mut self,
         start: GroupStart,
@@ -156,12 +159,13 @@ impl Node {
         Ok(())
     }
 
-    /// Takes a group from this node, and says whether it was there. Its proposals and reads are answered in `out`, but for
-    /// proposals that were handed to the state machine: those are its to answer. Messages for it go nowhere from now on, and the
-    /// log forgets it with [`NodeIo::Removed`]. What its state machine has on disk may go when that is durable.
+    /// Removes a group and returns whether it existed. Its proposals and reads are answered in
+    /// `out`, except proposals already dispatched to the state machine, which answers those. Its
+    /// messages are dropped from now on, and the log drops it with [`NodeIo::Removed`]. Its state
+    /// machine's files may be deleted once that is durable.
     ///
-    /// Other members don't hear of it: to them this one is silent. An id should name one group for ever, since messages to the
-    /// old one may still be on their way.
+    /// Other members are not told; they see this one as silent. An id should never be reused, since
+    /// messages to the old group may still be in flight.
     pub fn remove_group(&mut self, group: GroupId, out: &mut NodeEffects) -> bool {
         let Some(removed) = self.groups.remove(&group) else { return false };
         self.shared.budget.share_among(self.groups.len());
@@ -186,7 +190,8 @@ impl Node {
         self.groups.keys().copied()
     }
 
-    /// Takes in one event. `log` is read when a peer or the state machine needs entries that are no longer in memory.
+    /// Takes one event. `log` is read when a peer or the state machine needs entries that are no
+    /// longer in memory.
     pub fn step(
         &mut self,
         now: Mono,
@@ -207,8 +212,8 @@ impl Node {
         }
     }
 
-    /// Ends a round: what was queued becomes batches. Call it before carrying out the effects. Its work is in proportion to the
-    /// groups that were told something.
+    /// Ends a round and batches what was queued. Call it before executing the effects. Its cost is
+    /// proportional to the groups that had events.
     pub fn finish(&mut self, now: Mono, log: &mut dyn LogStore, out: &mut NodeEffects) {
         for id in self.unpacked.take() {
             self.groups.get_mut(&id).into_iter().for_each(GroupSlot::drop_unpacked_core);
@@ -227,7 +232,7 @@ impl Node {
         }
     }
 
-    /// Counts a group that fell silent, or woke, and puts it away if it waits for nothing.
+    /// Tracks whether the group is quiet, and hibernates it if it is also idle.
     fn update_hibernation(&mut self, id: GroupId, now: Mono) {
         let Some(slot) = self.groups.get_mut(&id) else { return };
         let GroupSlot::Active(group) = slot else { return };
@@ -249,7 +254,7 @@ impl Node {
         }
     }
 
-    /// Quiet groups rely on the nodes that their members are on.
+    /// Tracks the liveness of nodes, on which quiet groups rely instead of heartbeats.
     fn watch_nodes(&mut self, event: &NodeEvent, call: &mut Call<'_>) {
         let raft = &self.shared.config.raft;
         if let NodeEvent::Peer { from, .. } = event {
@@ -266,7 +271,7 @@ impl Node {
         }
     }
 
-    /// A node is silent, or is heard again.
+    /// Tells the groups concerned that a node fell silent or is back.
     fn notify_peer_liveness(&mut self, node: NodeId, is_back: bool, call: &mut Call<'_>) {
         let concerned = self.groups.iter().filter(|(_, slot)| slot.is_concerned(node, is_back));
         let concerned: Vec<GroupId> = concerned.map(|(id, _)| *id).collect();
@@ -275,7 +280,8 @@ impl Node {
         }
     }
 
-    /// When [`NodeEvent::Wake`] is due at the latest, as of the end of the last round; a moment in the past means at once.
+    /// When [`NodeEvent::Wake`] is due at the latest, as of the end of the last round; a moment in
+    /// the past means at once.
     pub fn next_deadline(&self) -> Option<Mono> {
         let nodes = self.liveness.next_deadline(&self.shared.config.raft);
         [self.scheduler.next_deadline(), nodes].into_iter().flatten().min()
@@ -291,7 +297,7 @@ impl Node {
         self.visit(id, call, |group, round| group.step(event, round));
     }
 
-    /// Lets a group do something; the end of the round visits it again.
+    /// Runs `act` on a group and schedules the group for the end of the round.
     fn visit(
         &mut self,
         id: GroupId,
@@ -307,7 +313,7 @@ impl Node {
         self.scheduler.mark_ready(id, &mut group.schedule);
     }
 
-    /// The groups that an event is for that names none.
+    /// The groups that receive an event which names no group.
     fn concerned(&self, event: &NodeEvent, now: Mono) -> Vec<GroupId> {
         if let NodeEvent::PeerUp { node }
         | NodeEvent::PeerDown { node }
@@ -323,17 +329,17 @@ impl Node {
         }
     }
 
-    /// What the core of `group` shows of itself.
+    /// A view of the core of `group`.
     pub fn view(&self, group: GroupId) -> Option<View<'_>> {
         self.core(group).map(Core::view)
     }
 
-    /// The part that this node plays in `group`. Cheaper to ask for than [`Node::view`], where groups are quiet.
+    /// This node's role in `group`. Cheaper than [`Node::view`] for a hibernated group.
     pub fn role(&self, group: GroupId) -> Option<Role> {
         self.groups.get(&group).map(GroupSlot::role)
     }
 
-    /// What tells this run of the process from others.
+    /// The number that identifies this run of the process.
     pub fn incarnation(&self) -> u64 {
         self.shared.config.incarnation
     }
@@ -351,11 +357,11 @@ impl Node {
         slot.core(&self.shared.config.raft)
     }
 
-    /// Checks the invariants of the core of `group` as it is now, and with a flight recorder those since its last check as well. Takes
-    /// time in proportion to the log. Between rounds only.
+    /// Checks the invariants of the core of `group` as it is now, and with a flight recorder those
+    /// since its last check as well. Takes time in proportion to the log. Between rounds only.
     ///
     /// # Errors
-    /// Which one does not hold: a defect of the core. The node must stop.
+    /// The violated invariant, which is a defect of the core. The node must stop.
     pub fn check(&mut self, group: GroupId) -> Result<(), Broken> {
         if let Some(GroupSlot::Active(group)) = self.groups.get_mut(&group)
             && let Some(recorder) = &mut group.recorder
@@ -365,20 +371,21 @@ impl Node {
         self.core(group).map_or(Ok(()), Core::check)
     }
 
-    /// The flight recording of `group`: what its core was told of late, as a file for `quorate-sim replay`. `None` if there is no
-    /// such group, or no recorder. May be called at any time, also from a panic in the middle of a step.
+    /// The flight recording of `group`: its core's recent events, as a file for `quorate-sim
+    /// replay`. `None` if there is no such group, or no recorder. May be called at any time, also
+    /// from a panic in the middle of a step.
     pub fn recording(&self, group: GroupId) -> Option<Vec<u8>> {
         let GroupSlot::Active(found) = self.groups.get(&group)? else { return None };
         Some(found.recorder.as_ref()?.recording(group))
     }
 
-    /// How far the log of `group` is committed, as far as this node gave it out, and applied.
+    /// The commit and apply positions of `group`, and its pending requests.
     pub fn progress(&self, group: GroupId) -> Option<Progress> {
         self.groups.get(&group).map(GroupSlot::progress)
     }
 }
 
-/// Answers who asks for a group that is not here.
+/// Fails a request for a group that is not on this node.
 fn refuse(event: &NodeEvent, out: &mut NodeEffects) {
     let error = ProposeError::NoGroup;
     if let NodeEvent::Propose { group, proposal } = event {
@@ -422,7 +429,7 @@ mod tests {
         }
     }
 
-    /// A node, what it wanted in its last round, and a log that is as fast as memory.
+    /// A node, the effects of its last round, and a log in memory.
     struct Lone {
         node: Node,
         log: MemoryLogStore,
@@ -494,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_a_group_that_leaves_is_answered() {
+    fn removing_a_group_answers_its_requests() {
         let mut lone = Lone::new();
         lone.node.add_group(fresh(ONE), Mono(0), 1).unwrap();
         lone.lead(ONE);

@@ -1,62 +1,69 @@
-//! How long a silent leader is waited for, where that may follow what is seen ([`Config::adaptive_timeout`]).
+//! An election timeout that adapts to the leader's observed silences
+//! ([`Config::adaptive_timeout`]).
 //!
-//! An election timeout is set for a bad day: a process that stands still, a network that holds things up. On every other day everybody waits
-//! longer for a new leader than they have to. So a member remembers the longest silence of a leader that was alive after all, and waits for a few
-//! times that: never less than a few heartbeats, never longer than the election timeout. A longer silence teaches at once, and is forgotten over
-//! minutes.
+//! A fixed timeout is sized for the worst case, a paused process or a congested network, so
+//! failover is usually slower than necessary. Here a member remembers the longest silence of a
+//! leader that turned out to be alive, and waits a few times that long: at least a few heartbeats,
+//! at most the election timeout. A longer silence takes effect at once and decays over minutes.
 //!
-//! Members ask for votes in turn: whose turn it is, the leader says with its heartbeats, by how much they have of the log, and then by how soon they
-//! answer. So two of them seldom ask at once, and nobody has to wait for a random time. A member whose own process stood still asks later: what it has
-//! not read yet may be from a leader.
+//! Members campaign in turn. The leader assigns the turns in its heartbeats, by log length and then
+//! by response time, so two members seldom campaign at once and none needs a long random wait. A
+//! member whose own process was paused campaigns later, since a leader's message may still be
+//! unread.
 //!
-//! If the driver sees that the leader's process has ended ([`Event::Gone`](crate::Event::Gone)), there is nothing to wait for.
+//! If the driver sees that the leader's process has ended ([`Event::Gone`](crate::Event::Gone)),
+//! the wait is skipped.
 //!
-//! All of this decides when somebody asks, and for how long a member that has heard its leader refuses. Who may win does not depend on it:
-//! terms, votes and logs are compared as always. Whoever is wrong alone disturbs nobody; where most are, a living leader is replaced, and that is
-//! a lesson to all of them. Leases count the age of entries, not these times.
+//! This decides only when a member campaigns, and how long one that has heard its leader refuses
+//! votes. The winner does not depend on it: terms, votes and logs are compared as always. One
+//! mistaken member disrupts nothing; if a majority is mistaken, a live leader is replaced and all
+//! of them lengthen their timeouts. Leases count the age of entries, not these times.
 //!
-//! Sources: "Dynatune" (IPDPS Workshops 2025) for timeouts that follow the network; Dadgar and others, "Lifeguard", 2018, for doubting oneself first; "ESCAPE" (ICDCS
-//! 2022) for turns.
+//! Sources: "Dynatune" (IPDPS Workshops 2025) for timeouts that follow the network; Dadgar and
+//! others, "Lifeguard", 2018, for suspecting oneself first; "ESCAPE" (ICDCS 2022) for turns.
 
 use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::progress::Progress;
 use crate::{Config, Mono, Mutant, NodeId, Role, Term, Verdict};
 
-/// How many times the longest silence is waited for.
+/// The timeout, as a multiple of the longest silence.
 const SILENCES: u64 = 4;
-/// How long a silence counts in full, in election timeouts.
+/// The length of an epoch, for which a silence counts in full, in election timeouts.
 const EPOCH_TIMEOUTS: u64 = 10;
-/// The part of it that is forgotten with each such time, once this member has seen so many of them; before, more.
+/// The remembered silence decays by about one part in this many per epoch, and faster during the
+/// first this many epochs.
 pub(crate) const FORGOTTEN: u64 = 16;
-/// How long a silence it is, in election timeouts, to have given up a leader that others give up as well, and that lives.
+/// The silence recorded after a live leader was deposed, in election timeouts.
 const FALSE_ALARM_TIMEOUTS: u64 = 4;
-/// How long nobody is believed to be gone after one was who was not, in election timeouts.
+/// How long `Event::Gone` is ignored after a false one, in election timeouts.
 const DOUBT_TIMEOUTS: u64 = 600;
-/// The first to ask waits for this part of a heartbeat interval after the leader has gone: the others are to know it as well.
+/// After the leader has gone, the first candidate waits the heartbeat interval divided by this, so
+/// that the others notice too.
 const HEAD_START: u64 = 16;
 
 /// What a member has seen of silent leaders.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AdaptiveTimeout {
-    /// The longest silence of a leader that was alive, as far as it is remembered, in nanoseconds. Zero: none was seen yet.
+    /// The longest silence of a leader that was alive, as far as it is remembered, in nanoseconds.
+    /// Zero: none was seen yet.
     pub(crate) silence_ns: u64,
     /// The longest since the present epoch began.
     pub(crate) newest_ns: u64,
     pub(crate) epoch_end: Mono,
     /// How many epochs have ended, up to [`FORGOTTEN`].
     pub(crate) epochs: u64,
-    /// How many others ask before this member.
+    /// How many other members campaign before this one.
     pub(crate) turn: u8,
-    /// How many times it has asked in vain since it heard a leader.
+    /// How many campaigns have failed since it last heard a leader.
     pub(crate) asked: u32,
-    /// It stood still itself since then, and has waited longer for that.
+    /// This process was paused since then, and has already extended its wait for that.
     pub(crate) slept: bool,
-    /// The leader that it has waited for in vain.
+    /// The leader that it timed out on.
     pub(crate) given_up: Option<NodeId>,
-    /// The leader whose process has ended, it seemed, and its term.
+    /// The leader whose process appeared to have ended, and its term.
     pub(crate) gone: Option<(NodeId, Term)>,
-    /// Until then nobody is believed to be gone.
+    /// `Event::Gone` is ignored until then.
     pub(crate) doubts_until: Mono,
 }
 
@@ -71,11 +78,11 @@ impl AdaptiveTimeout {
         self.silence_ns.saturating_mul(SILENCES).clamp(least_ns, most_ns)
     }
 
-    /// A leader was heard after a silence. Whether that changes how long one is waited for.
+    /// Records the silence before a leader's message. Returns whether the timeout changed.
     fn learn(&mut self, silence_ns: u64, config: &Config, now: Mono) -> bool {
         let before_ns = self.timeout_ns(config);
         if self.silence_ns == 0 {
-            // Nothing is known yet: as patient as can be.
+            // Without a sample, start at the full election timeout.
             self.silence_ns = config.election_timeout_ns / SILENCES;
             self.epoch_end = now.after(config.election_timeout_ns.saturating_mul(EPOCH_TIMEOUTS));
         }
@@ -92,7 +99,7 @@ impl AdaptiveTimeout {
 }
 
 impl Core {
-    /// How long a leader may be silent before somebody asks for votes, in nanoseconds.
+    /// How long a leader may be silent before a follower campaigns, in nanoseconds.
     pub(crate) fn timeout_ns(&self) -> u64 {
         let config = &self.config;
         if config.adaptive_timeout {
@@ -102,10 +109,11 @@ impl Core {
         }
     }
 
-    /// How long a leader is taken for alive, in nanoseconds: whoever asks for votes meanwhile is refused.
+    /// How long a leader counts as alive, in nanoseconds. Vote requests are refused meanwhile.
     pub(crate) fn trust_ns(&self) -> u64 {
         let Config { adaptive_timeout, heartbeat_interval_ns, .. } = self.config;
-        // Whoever is the first to ask must not be too early for the others, who may have heard one heartbeat more.
+        // The first candidate must not be too early for the others, which may have heard one more
+        // heartbeat.
         self.timeout_ns() - if adaptive_timeout { heartbeat_interval_ns } else { 0 }
     }
 
@@ -136,7 +144,8 @@ impl Core {
         self.config.heartbeat_interval_ns.saturating_mul(u64::from(self.adaptive.turn))
     }
 
-    /// A leader is heard, for the first time since `leader_seen`. Whether this member waits anew, and not as long as before.
+    /// Records the first message of a leader since `leader_seen`. Returns whether the wait must be
+    /// drawn again.
     pub(crate) fn note_heard(&mut self, leader: NodeId, now: Mono) -> bool {
         if !self.config.adaptive_timeout {
             return false;
@@ -151,14 +160,15 @@ impl Core {
         is_changed || is_news
     }
 
-    /// The leader says whose turn it is.
+    /// Takes the turn that the leader assigned.
     pub(crate) fn note_turn(&mut self, turn: u8, now: Mono) {
         if std::mem::replace(&mut self.adaptive.turn, turn) != turn {
             self.arm(now);
         }
     }
 
-    /// This member has given its vote: the winner has to make it durable that it leads, and its followers that they follow.
+    /// This member has given its vote: the winner has to make it durable that it leads, and its
+    /// followers that they follow.
     pub(crate) fn wait_for_winner(&mut self, now: Mono) {
         self.wait_on(now);
         if self.config.adaptive_timeout {
@@ -166,7 +176,8 @@ impl Core {
         }
     }
 
-    /// Whoever was believed to be gone still leads the same term: others may be cut off from it, or it from them, but its process lives.
+    /// Distrusts `Event::Gone` if the leader reported as gone still leads the same term: it may be
+    /// partitioned, but its process lives.
     fn doubt_if_back(&mut self, leader: NodeId, term: Term, now: Mono) {
         if self.adaptive.gone.take_if(|gone| *gone == (leader, term)).is_some() {
             let doubt_ns = self.config.election_timeout_ns.saturating_mul(DOUBT_TIMEOUTS);
@@ -174,7 +185,8 @@ impl Core {
         }
     }
 
-    /// A leader of an earlier term is heard. If it was given up, it is alive after all: nobody is to be so quick again soon.
+    /// Handles a message from a leader of an earlier term. If this member timed out on it, that was
+    /// a false alarm and the timeout grows.
     pub(crate) fn note_outlived(&mut self, from: NodeId, term: Term, now: Mono) {
         if !self.config.adaptive_timeout {
             return;
@@ -185,7 +197,8 @@ impl Core {
         }
     }
 
-    /// Others have elected a new leader, or are about to, though the old one may live: this member, or the one that it follows.
+    /// Others have elected a new leader, or are about to, though the old one may live: this member,
+    /// or the one that it follows.
     pub(crate) fn note_deposed(&mut self, now: Mono) {
         if !self.config.adaptive_timeout {
             return;
@@ -205,7 +218,8 @@ impl Core {
         self.adaptive.epochs = FORGOTTEN;
     }
 
-    /// Its leader was silent for long enough. Whether this member has stood still itself meanwhile, and waits on for once.
+    /// Called when the leader timed out. Returns whether this process was paused meanwhile, and so
+    /// waits once more.
     pub(crate) fn doubts_itself(&mut self, now: Mono) -> bool {
         if !self.config.adaptive_timeout || self.leader.is_none() {
             return false;
@@ -220,7 +234,8 @@ impl Core {
         true
     }
 
-    /// Says to every peer whose turn it is: those who have more of what is committed come first, then those who answer sooner.
+    /// Assigns the peers' turns: those with all committed entries first, then those that respond
+    /// sooner.
     pub(crate) fn give_turns(&mut self) {
         let (commit, quorum) = (self.commit, &self.quorum);
         let State::Leader(lead) = &mut self.state else { return };
@@ -228,7 +243,7 @@ impl Core {
             return;
         }
         let rank = |peer: &Progress| {
-            // What differs by less is no difference.
+            // Response times are compared by powers of two, to ignore jitter.
             let answer_ns = peer.inflights.window.answer_ns().unwrap_or(u64::MAX);
             (peer.match_index < commit, answer_ns.max(1).ilog2(), peer.node)
         };
@@ -242,7 +257,8 @@ impl Core {
         }
     }
 
-    /// The leader's process has ended, as the driver sees it: its successor is wanted now.
+    /// Handles the driver's report that the leader's process has ended, by campaigning without the
+    /// usual wait.
     pub(crate) fn on_gone(&mut self, node: NodeId, ctx: &mut StepContext<'_>) -> Verdict {
         self.rouse_without(node, ctx.now);
         self.miss(node, ctx);

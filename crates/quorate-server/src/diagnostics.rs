@@ -1,9 +1,10 @@
-//! What keeps a member from serving though its process is well, told where an operator looks: in the log, in `Status.errors` (the
-//! column ERRORS of `ctl endpoint status`) and as the reason in `/health`.
+//! Reports why a running member cannot serve: in the log, in `Status.errors` (the column ERRORS of
+//! `ctl endpoint status`) and as the reason in `/health`.
 //!
-//! Three kinds. Peers send what this member can't take in: above all a leader whose log differs from what is committed here, which
-//! it will send again for ever. There is no leader. And the disk hangs, whatever this member is to the others. Each may last for
-//! days, so a line comes at first and then now and then, with how often it happened meanwhile, never with each message.
+//! There are three causes. Peers send messages that this member rejects, above all a leader whose
+//! log conflicts with what is committed here, and that resends for ever. There is no leader. Or the
+//! disk hangs, whatever the member's role. Each may last for days, so it is logged at first and
+//! then at intervals with a count, never for each message.
 
 use std::{fmt, time::Duration};
 
@@ -15,19 +16,19 @@ use crate::config::ServerConfig;
 use crate::members;
 use crate::shared::Shared;
 
-/// This many election timeouts without a leader are worth a line; a usual election takes two at most.
+/// The election timeouts without a leader before a warning. A normal election takes at most two.
 const ELECTIONS_MAX: u32 = 3;
 
-/// Watches whether the disk answers.
+/// Logs when the disk hangs and when it recovers.
 #[derive(Debug, Default)]
 pub(crate) struct DiskMonitor {
     pace: LinePace,
-    /// There was a line, and nothing has said since that it is over.
+    /// A warning was logged, and the recovery not yet.
     told: bool,
 }
 
 impl DiskMonitor {
-    /// Looks once, and logs what is to be told. What the log side does now has taken `busy_for`.
+    /// Checks the disk. The log side's current operation has taken `busy_for`.
     pub(crate) fn tick(&mut self, shared: &Shared, busy_for: Option<Duration>) {
         match stall(&shared.config, busy_for) {
             Some(lasted) if self.pace.is_due(shared.host.clock.now()) => {
@@ -36,25 +37,26 @@ impl DiskMonitor {
                 tracing::warn!(seconds, %data_dir, "the disk hangs: a write or a read of the log has not ended");
             }
             Some(_) => {}
-            // The pace stays: a disk may hang again and again.
+            // Keep the rate limit: a disk may hang repeatedly.
             None if std::mem::take(&mut self.told) => tracing::info!("the disk answers again"),
             None => {}
         }
     }
 }
 
-/// How long the disk has hung in what the log side does, if it hangs: for an election's time, after which a leader gives up.
+/// How long the log side's operation has hung, once that exceeds an election timeout, after which a
+/// leader steps down.
 fn stall(config: &ServerConfig, busy_for: Option<Duration>) -> Option<Duration> {
     busy_for.filter(|busy| *busy >= config.election_timeout)
 }
 
-/// The same as an error of this member, for people.
+/// The status error for a hanging disk.
 pub(crate) fn disk_error(shared: &Shared) -> Option<String> {
     let seconds = stall(&shared.config, shared.host.log_busy_for())?.as_secs();
     Some(format!("the disk hangs: a write or a read of the log has not ended for {seconds} s"))
 }
 
-/// A file that is known to be damaged, as an error of this member, for people.
+/// The status error for a file that is known to be damaged.
 pub(crate) fn damage_error(shared: &Shared) -> Option<String> {
     let damage = shared.config.known_damage.as_ref()?;
     Some(format!(
@@ -62,25 +64,25 @@ pub(crate) fn damage_error(shared: &Shared) -> Option<String> {
     ))
 }
 
-/// Watches whether there is a leader.
+/// Logs when there is no leader and when there is one again.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderMonitor {
     pace: LinePace,
-    /// There was a line, and nothing has said since that it is over.
+    /// A warning was logged, and the recovery not yet.
     told: bool,
 }
 
-/// What is worth a line.
+/// An event to log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum News {
-    /// No leader, for so many nanoseconds by now.
+    /// There has been no leader for this many nanoseconds.
     Leaderless(u64),
-    /// A leader again, after that was told.
+    /// There is a leader again, after a warning.
     Over,
 }
 
 impl LeaderMonitor {
-    /// Looks once, and logs what is to be told.
+    /// Checks for a leader.
     pub(crate) fn tick(&mut self, shared: &Shared) {
         let since = shared.replica.status.leaderless_since();
         match self.news(shared.host.clock.now(), since, shared.config.election_timeout) {
@@ -176,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_conflicts_below_its_commit_is_told_in_the_status() {
+    fn conflict_below_the_commit_index_shows_in_the_status() {
         let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(0)));
         let url = |port| vec![format!("http://localhost:{port}")];
         let initial_cluster =
@@ -200,9 +202,9 @@ mod tests {
         assert!(errors.len() == 1 && errors[0].contains(expected), "{errors:?}");
     }
 
-    /// A follower on a disk that hung was silent, and so was everybody else.
+    /// A follower must report its hanging disk itself, since no other member notices it.
     #[test]
-    fn a_disk_that_hangs_is_told_until_it_answers() {
+    fn hanging_disk_is_reported_until_it_recovers() {
         let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
         let server = testing::started(&vfs, &now, ServerConfig::default());
         let shared = &server.handle.0;
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_leader_is_told_now_and_then_and_its_return_once() {
+    fn missing_leader_is_logged_at_intervals_and_its_return_once() {
         let mut watch = LeaderMonitor::default();
         let told: Vec<u64> = (0..=30)
             .filter(|&second| watch.news(at(second), Some(at(1)), Duration::from_secs(1)).is_some())

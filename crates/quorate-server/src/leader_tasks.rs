@@ -1,8 +1,8 @@
-//! What is done by the clock: a leader ends leases, notes how much of their time is left, drops old revisions; everybody sends
-//! again what got lost of a snapshot, and a member that has just started looks whether it may serve clients.
+//! The periodic tasks. A leader expires and checkpoints leases and compacts old revisions. Every
+//! member resends lost snapshot chunks, and a starting member checks whether it may serve clients.
 //!
-//! Everything it decides becomes real only through the log. Proposals are bound to the leadership in which they were made, so
-//! that what a deposed leader believed of a lease never reaches the log.
+//! Decisions take effect only through the log. Proposals are bound to the leadership that made
+//! them, so a deposed leader's view of a lease never reaches the log.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -22,19 +22,21 @@ use crate::members::{MembersMonitor, Removed, changes, health_check};
 use crate::shared::Shared;
 use crate::{leases, members, readiness};
 
-/// How many quotas the file of the state may take before clients lose the old states that keep space in it. What is live, and
-/// what the engine puts around it, has room in it when no key or value is very small.
+/// The size of the state's file, in quotas, above which clients lose the old views that pin space
+/// in it. Live data and the engine's overhead fit unless keys and values are very small.
 const STATE_FILE_QUOTAS_MAX: u64 = 2;
-/// Old states may keep so many times `--memtable-bytes` in memory.
+/// Old views may pin this many times `--memtable-bytes` in memory.
 const OLD_MEMTABLES_MAX: u64 = 32;
-/// So many streams keep their state all the same: a backup should not end because of one huge deletion that somebody else holds.
+/// This many streams keep their views regardless, so that a backup does not fail because another
+/// client pins one huge deletion.
 const STREAMS_SPARED: usize = 8;
-/// How long a member with known damage leads, once it has to again, before it hands over for the second time; then longer and longer.
+/// How long a member with known damage leads, if reelected, before its second leadership transfer.
+/// The pause then grows.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
-/// The longest of these times.
+/// The longest such pause.
 const HAND_OVER_PAUSE_MAX: Duration = Duration::from_hours(1);
 
-/// The side that looks at the clock.
+/// The side that runs the periodic tasks.
 #[derive(Debug)]
 pub struct LeaderTasks {
     shared: Arc<Shared>,
@@ -44,9 +46,9 @@ pub struct LeaderTasks {
     members_monitor: MembersMonitor,
     space_monitor: SpaceMonitor,
     corruption_monitor: CorruptionMonitor,
-    /// How often it looked as a leader.
+    /// The number of ticks as leader.
     ticks: usize,
-    /// With known damage: when it hands leadership over again, and how long it waits then.
+    /// With known damage: the time of the next leadership transfer, and the pause after it.
     hands_over_at: Mono,
     hand_over_pause: Duration,
 }
@@ -70,7 +72,7 @@ impl LeaderTasks {
         }
     }
 
-    /// Looks once. Call it every [`TICK`](crate::TICK).
+    /// Runs the tasks once. Call it every [`TICK`](crate::TICK).
     pub fn tick(&mut self) {
         self.disk_monitor.tick(&self.shared, self.shared.host.log_busy_for());
         self.leader_monitor.tick(&self.shared);
@@ -105,14 +107,15 @@ impl LeaderTasks {
         }
     }
 
-    /// Whether this member was removed from its cluster. It is to stop: the sooner, the sooner its clients go to others.
+    /// Whether this member was removed from its cluster. It should then stop soon, so that its
+    /// clients move to other members.
     pub fn removed(&self) -> Option<Removed> {
         let member = self.shared.host.identity.me.0;
         self.members_monitor.is_removed.then_some(Removed { member })
     }
 
-    /// A file of the state that has grown past its bound takes back the states that clients held before it did: what was
-    /// deleted since is free again with the next checkpoint.
+    /// If the state's file has outgrown its bound, revokes the views that clients opened before.
+    /// The space deleted since is freed by the next checkpoint.
     fn bound_state_file(&self) {
         let Shared { config, state, views, metrics, .. } = &*self.shared;
         let file_bytes = state.sizes.total.load(Relaxed);
@@ -127,10 +130,11 @@ impl LeaderTasks {
         }
     }
 
-    /// Old states keep the memtables of their time. When that is too much, the older half of the clients' are taken back.
+    /// Old views pin their memtables. If those take too much memory, revokes the older half of the
+    /// clients' views.
     fn bound_old_memtables(&self) {
         let Shared { config, state, views, metrics, .. } = &*self.shared;
-        // Taken, so that nobody more loses a state before it was measured anew.
+        // Reset, so that no further view is revoked before the next measurement.
         let pinned_bytes = state.sizes.pinned.swap(0, Relaxed);
         let bound_bytes = (config.memtable_bytes as u64).saturating_mul(OLD_MEMTABLES_MAX);
         if pinned_bytes <= bound_bytes {
@@ -143,8 +147,8 @@ impl LeaderTasks {
         }
     }
 
-    /// A read that met damage only has an error for its client. The next start can do something about it, and so can a snapshot that
-    /// is on its way.
+    /// Stops the member if a read found damage, which that read only reported to its client. The
+    /// next start can handle it, as can a snapshot that is being received.
     fn end_if_damaged(&self) {
         if self.shared.replica.receives_snapshot() {
             return;
@@ -154,8 +158,8 @@ impl LeaderTasks {
         }
     }
 
-    /// Has another member lead, if a file of this one is known to be damaged: at once, and then more and more seldom, since the others' may be
-    /// as well.
+    /// Transfers leadership away if this member has a damaged file: at once, then with growing
+    /// pauses, since the others may be damaged too.
     fn hand_over_if_damaged(&mut self) {
         let now = self.shared.host.clock.now();
         if self.shared.config.known_damage.is_none() || now < self.hands_over_at {
@@ -172,8 +176,8 @@ impl LeaderTasks {
         self.shared.replica.inspect(Waiter::Call(Box::new(seen)));
     }
 
-    /// What this member knows of directories, the group must know: who was away learns it from the log before it can meet
-    /// anybody who comes from another one.
+    /// Proposes the directories that only this member knows. A member that was down then learns
+    /// them from the log before it can meet a peer with a replaced directory.
     fn tell_directories(&self) {
         let shared = &self.shared;
         if shared.replica.status.leader().is_none() || shared.makes(Bug::DirectoriesUntold) {

@@ -1,7 +1,7 @@
 //! The leader's work on leases: renewal, remaining time, expiry and checkpoints.
 //!
-//! Only the leader's lessor keeps time, and only for the term in which it was promoted. The keys of a
-//! lease are not the leader's concern: the member that is asked for them reads its own state.
+//! Only the leader's lessor keeps time, and only for the term in which it was promoted. The keys of
+//! a lease are not the leader's concern: the member that is asked for them reads its own state.
 
 use std::sync::Arc;
 
@@ -18,21 +18,23 @@ use crate::config::Bug;
 use crate::messages::{Answer, TimeLeft};
 use crate::shared::Shared;
 
-/// What became of a renewal, as [`renew_all`] tells it.
+/// The result of [`renew_all`].
 pub(crate) type Renewed = Option<(Vec<Option<i64>>, Vec<LeaseCheckpoint>)>;
 
-/// Renews unless somebody has the lessor: `None`.
+/// Renews the leases; `None` if the lessor is locked.
 pub(crate) fn with_free_lessor(shared: &Shared, term: Term, ids: &[i64]) -> Option<Renewed> {
     let mut lessor = shared.lessor.try_lock()?;
     Some(for_term(shared, term, &mut lessor, |lessor| renew_all(shared, lessor, ids)).flatten())
 }
 
-/// How often checkpoints are taken back for one call. The next ones are named an interval later at the earliest.
+/// The most checkpoint resets for one call. New checkpoints are due an interval later at the
+/// earliest.
 const RESETS_MAX: u32 = 4;
 
-/// Leadership of `term` is confirmed, and the leases were renewed, but for those that were checkpointed: they are first given
-/// back their whole time, through the log, and then all are renewed once more, by the apply side. That an entry of this term
-/// was committed confirms the leadership anew, unless it was lost since, of which the lessor may not have heard yet.
+/// Completes a renewal after leadership of `term` was confirmed. Checkpointed leases first get
+/// their full TTL back through the log; then the apply side renews all leases again. The commit of
+/// an entry of this term confirms the leadership again, unless it was lost since, which the lessor
+/// may not know yet.
 pub(crate) fn renew(
     shared: &Arc<Shared>,
     (term, resets): (Term, u32),
@@ -61,7 +63,7 @@ pub(crate) fn renew(
 }
 
 pub(crate) fn time_to_live(shared: &Shared, term: Term, id: i64) -> Answer {
-    // A state that can't be read is no lease that isn't there.
+    // An unreadable state must not be reported as a missing lease.
     let granted_ttl = match shared.state.reader.load().lease(id) {
         Ok(Some(record)) => record.ttl,
         Ok(None) => return Answer::TimeToLive(None),
@@ -75,8 +77,8 @@ pub(crate) fn time_to_live(shared: &Shared, term: Term, id: i64) -> Answer {
     Answer::TimeToLive(Some(TimeLeft { remaining_ttl, granted_ttl }))
 }
 
-/// Does something with the lessor if it keeps time for the leadership of `term`. Another one's clock knows nothing of what
-/// was renewed elsewhere in between.
+/// Runs `act` if the lessor keeps time for the leadership of `term`. The clock of another
+/// leadership has missed the renewals in between.
 fn for_term<T>(
     shared: &Shared,
     term: Term,
@@ -87,8 +89,8 @@ fn for_term<T>(
     (is_current || shared.makes(Bug::LessorOfAnyTerm)).then(|| act(lessor))
 }
 
-/// Renews what can be renewed: the times to live, and the checkpoints that must be taken back before. `None` if this node
-/// keeps no time.
+/// Renews the leases. Returns their TTLs and the checkpoints that must be reset first, or `None` if
+/// this node keeps no time.
 fn renew_all(shared: &Shared, lessor: &mut Lessor, ids: &[i64]) -> Renewed {
     let mut ttls = Vec::with_capacity(ids.len());
     let mut checkpointed = Vec::new();
@@ -114,17 +116,18 @@ fn renew_all(shared: &Shared, lessor: &mut Lessor, ids: &[i64]) -> Renewed {
     Some((ttls, checkpointed))
 }
 
-/// What would be told of a lease if it had been renewed.
+/// The reply for a lease as if it had been renewed, for an injected bug.
 fn unrenewed(shared: &Shared, id: i64) -> Renewal {
     let granted = shared.state.reader.load().lease(id).ok().flatten();
     granted.map_or(Renewal::Unknown, |lease| Renewal::Renewed { ttl: lease.ttl })
 }
 
-/// Ends leases and notes what is left of others, for the leadership of `term`. The lessor may still be of another one:
-/// the apply side has not come so far then, and its clock means nothing.
+/// Expires leases and checkpoints the others, for the leadership of `term`. Does nothing while the
+/// lessor still belongs to another leadership, which means that the apply side lags.
 pub(crate) fn expire_and_checkpoint(shared: &Shared, term: Term) {
     let now = shared.host.clock.now().0;
-    // Held until everything is on its way: a renewal must not come before a checkpoint of the time before it.
+    // Held until everything is proposed: a renewal must not overtake a checkpoint of the time
+    // before it.
     let mut lessor = shared.lessor.lock();
     let is_current = lessor.primary_term() == Some(term.0);
     if !is_current && !shared.makes(Bug::LessorOfAnyTerm) {

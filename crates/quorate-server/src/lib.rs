@@ -1,22 +1,40 @@
-//! One member of an etcd-compatible cluster behind its sockets: everything a server does, but for threads, sockets and the
-//! system's clock.
+//! One member of an etcd-compatible cluster: everything that a server does, except threads, sockets
+//! and the system clock.
 //!
-//! It is a user of `quorate-host`: the key space of `quorate-kv` is the state machine of its first group, and around it stands what
-//! etcd's clients expect of a server. Its sides, each to be driven by somebody:
+//! It builds on `quorate-host`. The key space of `quorate-kv` is the state machine of the host's
+//! first group, and this crate adds what etcd's clients expect of a server. The program or a
+//! simulator drives its four sides:
 //!
 //! | Side | Owns | Turns |
 //! |---|---|---|
-//! | [`RaftLoop`] | the node | what peers, clients, the disk and time bring into messages, records and answers |
-//! | [`LogLoop`] | the log, while it writes | records into durable ones |
-//! | [`ApplyLoop`] | the key space | committed entries into state, watch events and answers |
-//! | [`LeaderTasks`] | the clock's work of a leader | time into ends of leases and compactions |
+//! | [`RaftLoop`] | the node | events into messages, log records and answers |
+//! | [`LogLoop`] | the log, while it writes | records into durable records |
+//! | [`ApplyLoop`] | the key space | committed entries into state, watch events and replies |
+//! | [`LeaderTasks`] | the periodic tasks | time into lease expiries and compactions |
 //!
-//! A write goes client → raft → (log and peers at once) → apply → client: three hand-overs, each of which takes along all
-//! that gathered. A linearizable read goes client → raft → client. A serializable one stays where it is.
+//! A write goes client → Raft → (log and peers at once) → apply → client, and each of the three
+//! handoffs batches all that is waiting. A linearizable read goes client → Raft → client. A
+//! serializable read stays on the client's thread.
 //!
-//! Clients are served by [`Handle`], which is the backend of `quorate-etcd`; [`serve_clients`] opens their port.
+//! Each module imports only those listed after it:
 //!
-//! Left out: sockets of clients (`quorate-rpc`) and of peers (`quorate-net`), signals and flags (the program).
+//! | Module | Topic |
+//! |---|---|
+//! | `serve` | [`serve_clients`] opens the client port |
+//! | `start` | opens the data directory and assembles the sides |
+//! | [`invariants`] | the live check of a cluster's invariants |
+//! | `handle` | [`Handle`]: the backend of `quorate-etcd`, and the entry points for peers |
+//! | `leader_tasks` | the periodic tasks |
+//! | `apply` | the state machine, and the order in which its results become visible |
+//! | `upgrade` | the feature level |
+//! | `peer_calls` | serves calls between members |
+//! | `readiness`, `diagnostics` | when a member serves clients, and reports of why it cannot |
+//! | `leases`, `members`, `maintenance` | the leader's work on leases, membership, upkeep |
+//! | `shared` | the state that the sides share |
+//! | `messages`, `metrics`, `config` | plain values |
+//!
+//! Left out: sockets of clients (`quorate-rpc`) and of peers (`quorate-net`), signals and flags
+//! (the program).
 
 mod apply;
 mod config;

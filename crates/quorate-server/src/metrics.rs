@@ -1,4 +1,4 @@
-//! Counts for `/metrics` that no other file takes by the way.
+//! Updates the metrics that belong to no other module.
 
 use std::{
     sync::Arc,
@@ -11,12 +11,12 @@ use quorate_kv::{ApplyOutput, LeaseChange, Reply};
 use quorate_proto::mvccpb::event::EventType;
 use quorate_raft::NodeId;
 
-/// Tells how many leases there are.
+/// Sets the gauge of leases.
 pub(crate) fn count_leases(metrics: &Metrics, count: usize) {
     metrics.leases.set(i64::try_from(count).unwrap_or(i64::MAX));
 }
 
-/// Counts how long one run of the state machine took, and logs a slow one.
+/// Records how long one run of the state machine took, and logs a slow one.
 pub(crate) fn time_applied(
     metrics: &Metrics,
     expected_duration: Duration,
@@ -37,15 +37,15 @@ pub(crate) fn time_applied(
     }
 }
 
-/// All that a compaction left is removed.
+/// Records that a compaction is completely purged.
 pub(crate) fn count_purged(metrics: &Metrics, compact_revision: i64, took: Duration) {
     metrics.purge_ms.observe(took);
-    // Only told: nothing is decided by the system's clock.
+    // Only reported: no decision depends on the system clock.
     metrics.purged_at.set(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed());
     tracing::info!(compact_revision, ?took, "finished scheduled compaction");
 }
 
-/// Counts what one run of the state machine changed. Answers how many keys more there are.
+/// Counts the changes of one run of the state machine. Returns the change in the number of keys.
 pub(crate) fn count_applied(metrics: &Metrics, output: &ApplyOutput) -> i64 {
     let is_txn = |reply: &&Result<Reply, _>| matches!(reply, Ok(Reply::Txn(_)));
     metrics.txns.add(output.replies.iter().filter(is_txn).count() as u64);
@@ -77,7 +77,7 @@ pub(crate) fn count_applied(metrics: &Metrics, output: &ApplyOutput) -> i64 {
     created - deletes.cast_signed()
 }
 
-/// Counts what the host observes.
+/// Turns the host's observations into metrics.
 #[derive(Debug)]
 pub(crate) struct MetricsObserver {
     pub(crate) metrics: Arc<Metrics>,
@@ -140,12 +140,12 @@ fn count_ended(metrics: &Metrics, activity: Activity, took: Option<Duration>) {
             metrics.snapshots_unreceived.feed([&label(from)], Counter::increment);
         }
         (Activity::Installing, Some(took)) => metrics.snapshot_install_seconds.observe(took),
-        // The process ends for it.
+        // A failed install stops the process.
         (Activity::Installing, None) => {}
     }
 }
 
-/// A member, as metrics name it.
+/// A member's label in metrics.
 pub(crate) fn label(member: NodeId) -> String {
     format!("{:x}", member.0)
 }

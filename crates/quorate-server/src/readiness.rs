@@ -1,8 +1,8 @@
 //! When a member that has just started serves clients.
 //!
 //! At its start a member's state is its last checkpoint, or empty if it has just joined. Such a
-//! state may lack acknowledged writes and may say that authentication is off, so no client is served
-//! from it, however long catching up takes. The member serves once
+//! state may lack acknowledged writes and may say that authentication is off, so no client is
+//! served from it, however long catching up takes. The member serves once
 //!
 //! 1. a linearizable read of its own has completed, so it has applied all that was committed when
 //!    it started, and

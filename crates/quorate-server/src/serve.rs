@@ -2,7 +2,7 @@
 
 use quorate_etcd::serve::{Running, ServeConfig, ServeError, serve};
 
-use crate::Handle;
+use crate::handle::Handle;
 
 /// Serves etcd's API of the member behind `handle`, and [`ServeConfig::services`] on the same
 /// addresses. The function is not generic, so etcd's handlers are compiled here and not in callers.

@@ -1,4 +1,5 @@
-//! What happens before the sides begin: the disk is opened and checked, and becomes a member with its key space.
+//! Starts a member: opens and checks the data directory, and assembles the sides around the key
+//! space.
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -31,7 +32,7 @@ use crate::shared::{
 /// A server whose sides wait to be driven.
 #[derive(Debug)]
 pub struct Started {
-    /// What clients and peers talk to.
+    /// The entry point for clients and peers.
     pub handle: Handle,
     /// The Raft side.
     pub raft: RaftLoop,
@@ -39,15 +40,15 @@ pub struct Started {
     pub log: LogLoop,
     /// The apply side.
     pub apply: ApplyLoop,
-    /// The side that looks at the clock.
+    /// The periodic tasks.
     pub tasks: LeaderTasks,
 }
 
-/// Opens the data directory of `config` and recovers what it holds. A directory that was used before is whose it says, whatever
-/// `identity` is; another one becomes `identity`'s.
+/// Opens the data directory of `config` and recovers its contents. A used directory keeps its
+/// stored identity; a new one gets `identity`.
 ///
 /// # Errors
-/// The directory is in use, damaged, or part of it is missing: which file, where.
+/// The directory is in use, damaged or incomplete. The error names the file and position.
 pub fn start(
     config: ServerConfig,
     identity: Identity,
@@ -57,7 +58,8 @@ pub fn start(
     start_with(config, identity, env, metrics, |_| Ok(())).map(|(started, ())| started)
 }
 
-/// The same for a process that has further groups: `open` opens those that the log knows, and adds them.
+/// The same for a process that has further groups: `open` opens those that the log knows, and adds
+/// them.
 ///
 /// # Errors
 /// As [`start`], and those of `open`.
@@ -160,7 +162,7 @@ fn group_config(config: &ServerConfig) -> GroupConfig {
     }
 }
 
-/// What the state machine can apply.
+/// The functions that validate this state machine's commands.
 fn commands(config: &ServerConfig) -> CommandPort {
     if config.makes(Bug::CommandsUnexamined) {
         return CommandPort::default();

@@ -1,4 +1,5 @@
-//! Servers for tests, on disks in memory and driven by hand: one member alone, or a few with a wire between them.
+//! Servers for tests, on disks in memory and driven by hand: one member alone, or a few with a wire
+//! between them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -54,7 +55,7 @@ impl Jobs for Alone {
     }
 }
 
-/// Jobs that wait until they are told to begin.
+/// Jobs that run only on request.
 #[derive(Default)]
 pub(crate) struct Later(Mutex<Vec<Job>>);
 
@@ -72,7 +73,7 @@ impl Jobs for Later {
 }
 
 impl Later {
-    /// Does all that wait; says how many.
+    /// Runs all queued jobs and returns their number.
     pub(crate) fn begin(&self) -> usize {
         let jobs = std::mem::take(&mut *self.0.lock());
         let count = jobs.len();
@@ -84,20 +85,20 @@ impl Later {
 }
 
 impl Started {
-    /// What the log side has to write is written, and the Raft side takes its turn.
+    /// Writes the pending records and runs one round of the Raft side.
     pub(crate) fn turn(&mut self) -> anyhow::Result<bool> {
         self.log.round();
         self.raft.round()
     }
 }
 
-/// Starts it with these settings, but for small segments of the log.
+/// Starts a member with these settings, but with small log segments.
 pub(crate) fn started(vfs: &Arc<MemoryVfs>, now: &Arc<AtomicU64>, config: ServerConfig) -> Started {
     let config = ServerConfig { wal_segment_bytes: Some(1 << 20), ..config };
     try_start(Arc::clone(vfs) as _, now, config).unwrap()
 }
 
-/// The same, but that jobs wait.
+/// The same, with jobs that run only on request.
 pub(crate) fn started_with_jobs(
     vfs: &Arc<MemoryVfs>,
     now: &Arc<AtomicU64>,
@@ -109,7 +110,7 @@ pub(crate) fn started_with_jobs(
     start_among(Arc::clone(vfs) as _, now, (config, identity), around).unwrap()
 }
 
-/// Starts it with these settings, if its disk lets it.
+/// Starts a member with these settings, and returns the error of a bad disk.
 pub(crate) fn try_start(
     vfs: Arc<dyn Vfs>,
     now: &Arc<AtomicU64>,
@@ -119,7 +120,7 @@ pub(crate) fn try_start(
     start_among(vfs, now, (config, identity), (Arc::new(Alone), Arc::new(Alone)))
 }
 
-/// The same, with others around it.
+/// The same, with peers.
 fn start_among(
     vfs: Arc<dyn Vfs>,
     now: &Arc<AtomicU64>,
@@ -141,10 +142,10 @@ fn start_among(
     start(config, identity, env, Arc::default())
 }
 
-/// Drives both sides, a millisecond after the other, until it is so.
+/// Drives both sides, a millisecond at a time, until the condition holds.
 ///
 /// # Panics
-/// It is not so after ten seconds.
+/// It does not hold after ten seconds.
 pub(crate) fn run_until(
     server: &mut Started,
     now: &Arc<AtomicU64>,
@@ -161,10 +162,10 @@ pub(crate) fn run_until(
     panic!("not so after ten seconds");
 }
 
-/// Whom each member was told to talk to, and where.
+/// For each member, the peers and addresses passed to its transport.
 type Met = Mutex<BTreeMap<NodeId, BTreeMap<NodeId, String>>>;
 
-/// What lies on a cluster's wire: from, to, what.
+/// The messages in flight: sender, receiver, message.
 type Wire = Mutex<Vec<(NodeId, NodeId, PeerMessage)>>;
 
 /// One member's end of the wire.
@@ -199,11 +200,11 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Started>,
     jobs: Vec<Arc<Later>>,
     numbers: BTreeMap<NodeId, usize>,
-    /// Nothing passes from or to these.
+    /// The members that are partitioned from all others.
     pub(crate) cut: BTreeSet<usize>,
-    /// The apply sides of these stand still.
+    /// The members whose apply side is stalled.
     pub(crate) hung: BTreeSet<usize>,
-    /// Apply sides find something to do whenever they look.
+    /// Keeps the apply sides busy in every round.
     pub(crate) busy: bool,
     /// The largest answer of a leader to another member, in bytes.
     pub(crate) leader_answer_bytes_max: usize,
@@ -253,7 +254,7 @@ impl Cluster {
         self.members.push(started);
     }
 
-    /// Starts one that was added as `mN`, N being its number, by what the member `asked` tells of the others: its number.
+    /// Starts the member that was added as `mN` with the member list of `asked`, and returns N.
     pub(crate) fn join(&mut self, asked: usize) -> usize {
         self.join_as(asked, &format!("m{}", self.members.len()))
     }
@@ -281,7 +282,7 @@ impl Cluster {
         number
     }
 
-    /// Where a member was told to find the others, and itself.
+    /// The addresses passed to a member's transport, including its own.
     pub(crate) fn met(&self, number: usize) -> BTreeMap<NodeId, String> {
         self.met.lock().get(&self.identities[number].me).cloned().unwrap_or_default()
     }
@@ -302,7 +303,7 @@ impl Cluster {
         self.members[number] = self.start(number);
     }
 
-    /// One process dies, and its directory is given to the member that has replaced it, as which it starts again.
+    /// Kills a process and restarts it on its directory as the member that replaced it.
     pub(crate) fn go_on_as(&mut self, number: usize, successor: Identity) {
         self.disks[number].crash(CrashStyle::KeepAll, 0);
         let disk = Arc::clone(&self.disks[number]) as Arc<dyn Vfs>;
@@ -348,7 +349,8 @@ impl Cluster {
         start_among(disk, &self.now, (config, identity), (Arc::new(end), jobs)).unwrap()
     }
 
-    /// Everybody does what there is to do, and a millisecond passes. A Raft side must not use the disk.
+    /// Runs all sides of all members and advances time by a millisecond. A Raft side must not use
+    /// the disk.
     pub(crate) fn step(&mut self) {
         for (number, member) in self.members.iter_mut().enumerate() {
             let disk = &self.disks[number];
@@ -364,7 +366,7 @@ impl Cluster {
                     break;
                 }
                 if self.busy {
-                    // Nobody waits for what was compacted before the first revision: it changes nothing.
+                    // A wait for the purge before the first revision changes nothing.
                     let nobody = Waiter::Call(Box::new(|_| ()));
                     member.handle.0.tell_machine(MachineInput::Purged(0, nobody));
                 }
@@ -399,7 +401,7 @@ impl Cluster {
         (0..ms).for_each(|_| self.step());
     }
 
-    /// Lets time pass until somebody that is not cut off leads: who. Within 20 s.
+    /// Advances time until a connected member leads, for at most 20 s, and returns its number.
     pub(crate) fn leader(&mut self) -> usize {
         for _ in 0..20_000 {
             let leads =
@@ -436,7 +438,7 @@ impl Cluster {
         panic!("there is no answer");
     }
 
-    /// Lets time pass until it is so, for 20 s at most.
+    /// Advances time until the condition holds, for at most 20 s.
     pub(crate) fn run_until(&mut self, is_so: impl Fn(&Self) -> bool) {
         for _ in 0..20_000 {
             if is_so(self) {
@@ -459,7 +461,7 @@ impl Cluster {
         reply(self.wait(Wait(slot)))
     }
 
-    /// What clients of a member talk to.
+    /// A member's handle.
     pub(crate) fn handle(&self, number: usize) -> Handle {
         self.members[number].handle.clone()
     }

@@ -1,4 +1,5 @@
-//! What the members run, and raising the feature level. Reasons: `docs/decisions/0031-the-operator-raises-the-feature-level.md`.
+//! Lists the members' builds, and raises the feature level. Reasons:
+//! `docs/decisions/0031-the-operator-raises-the-feature-level.md`.
 
 use std::sync::Arc;
 
@@ -35,8 +36,9 @@ async fn build_of(shared: &Arc<Shared>, member: NodeId) -> Option<(String, u32)>
     Some((told.build, told.feature_level_max.max(FEATURE_LEVEL_FIRST.into())))
 }
 
-/// Raises the level if every member says now that it supports it: one that is down may be on its way back to an earlier build.
-/// `authorize` runs after the members have answered, since the log entry names no caller.
+/// Raises the level if every member confirms now that it supports it: a member that is down may be
+/// returning to an earlier build. `authorize` runs after the members have answered, since the log
+/// entry names no caller.
 pub(crate) async fn raise_level(
     shared: &Arc<Shared>,
     wanted: u32,

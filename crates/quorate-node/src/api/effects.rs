@@ -1,4 +1,4 @@
-//! What a node wants done.
+//! The outputs of a node: the work that its driver must do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,45 +15,51 @@ use crate::peers::PeerMessage;
 /// Effects of one or more steps, in buffers that the caller owns and reuses.
 ///
 /// The runtime's duties, in this order:
-/// 1. send everything in `send`; nothing in it waits for the disk (the node holds back what does);
+/// 1. send everything in `send`; nothing in it waits for the disk (the node holds back messages
+///    that do);
 /// 2. hand `apply` to the state machine, in order; it is all durable in this node's log;
-/// 3. append all of `io` to the log in one call, sync once, and give [`NodeEvent::IoDone`](crate::NodeEvent::IoDone) for
-///    [`NodeEffects::tokens`]. It may be gathered over several rounds, or cut between two records, if its order is kept. Before an
-///    [`NodeIo::Install`] is appended, the state machine is the snapshot, durably;
-/// 4. give the answers;
+/// 3. append all of `io` to the log in one call, sync once, and give
+///    [`NodeEvent::IoDone`](crate::NodeEvent::IoDone) for [`NodeEffects::tokens`]. Records may be
+///    batched over several rounds, or split, if their order is kept. Before an [`NodeIo::Install`]
+///    is appended, the state machine must have installed the snapshot durably;
+/// 4. deliver the answers;
 /// 5. if `fault` is set, stop: the log is not readable.
 ///
-/// But if `broken` is set, none of this: keep what [`Node::recording`](crate::Node::recording) gives, and stop.
+/// If `broken` is set, do none of this: save the result of
+/// [`Node::recording`](crate::Node::recording) and stop.
 #[derive(Debug, Default)]
 pub struct NodeEffects {
-    /// What must become durable, in this order.
+    /// Records to make durable, in this order.
     pub io: Vec<NodeIo>,
-    /// What must be sent, in this order for each receiver.
+    /// Messages to send, in this order for each receiver.
     pub send: Vec<(NodeId, PeerMessage)>,
     /// Committed entries for the state machines; without gaps for each group.
     pub apply: Vec<Apply>,
-    /// Proposals that get no answer from the state machine.
+    /// Proposals that failed; the state machine will not answer them.
     pub answers: Vec<Answer>,
-    /// Reads that are over.
+    /// Reads that completed or failed.
     pub reads: Vec<ReadAnswer>,
-    /// Changes of members that are over, or are not made.
+    /// Membership changes that completed or failed.
     pub changes: Vec<ChangeAnswer>,
-    /// Groups whose append did not leave, since the log could not be read while it is written, and for whom it was: they are owed a
-    /// [`NodeEvent::Unsent`](crate::NodeEvent::Unsent), as for any message that could not be sent.
+    /// The group and receiver of each append that was dropped because the log was busy. The driver
+    /// must report each as [`NodeEvent::Unsent`](crate::NodeEvent::Unsent), like any unsent
+    /// message.
     pub unsent: BTreeSet<(GroupId, NodeId)>,
     /// Peers that need a snapshot.
     pub snapshots: Vec<SnapshotOrder>,
     /// Changes of role, in order.
     pub roles: Vec<RoleChange>,
-    /// Everything else worth a line in the log.
+    /// The core's other notices, for logging.
     pub notices: Vec<(GroupId, Notice)>,
-    /// Raft messages that were not taken in, at most one of each sender: a correct peer sends none.
+    /// Rejected Raft messages, at most one per sender. A correct peer sends none.
     pub refused: Vec<Refused>,
-    /// Members that sent what can't be applied here, and how many entries or proposals of it: nothing of that was taken in.
+    /// Peers that sent entries or proposals which this node cannot apply. None of those was
+    /// accepted.
     pub unreadable: Vec<(NodeId, Unreadable)>,
-    /// The log could not give back what it took.
+    /// Reading the log failed.
     pub fault: Option<LogError>,
-    /// The core of a group is broken. It may have been for some steps: nothing of this round may be carried out.
+    /// A core violated an invariant, possibly several steps ago. No effect of this round may be
+    /// executed.
     pub broken: Option<(GroupId, Broken)>,
 }
 
@@ -82,23 +88,23 @@ impl NodeEffects {
     }
 }
 
-/// A peer's message that was not taken in.
+/// A peer's message that the core rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// Whose it was to be.
+    /// The group that it was addressed to.
     pub group: GroupId,
-    /// Who sent it.
+    /// The sender.
     pub from: NodeId,
-    /// Why not.
+    /// The reason.
     pub why: Reject,
 }
 
-/// One thing to make durable.
+/// One record to make durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeIo {
     /// Hard state and entries, as one record.
     Save {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// Reported by `IoDone`.
         token: IoToken,
@@ -111,30 +117,32 @@ pub enum NodeIo {
     },
     /// The received snapshot becomes the state.
     Install {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// Reported by `IoDone`.
         token: IoToken,
         /// The hard state that goes with it.
         hard_state: HardState,
-        /// Which snapshot.
+        /// The snapshot's metadata.
         snapshot: SnapshotMeta,
     },
-    /// The log starts behind `base` now. Nobody waits for it.
+    /// The log now starts after `base`. No `IoDone` is expected.
     Compacted {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The new start.
         base: SnapshotMeta,
     },
-    /// The group left this node: the log forgets it. Reported by `IoDone` with the last of all tokens.
+    /// The group left this node and the log drops it. `IoDone` reports it with the token
+    /// [`REMOVED`].
     Removed {
-        /// Whose.
+        /// The group.
         group: GroupId,
     },
 }
 
-/// What `IoDone` reports when a group's removal is durable: behind all that its core ever gave out.
+/// The token that `IoDone` reports when a group's removal is durable. It is greater than every
+/// token of a core.
 pub const REMOVED: IoToken = IoToken(u64::MAX);
 
 impl NodeIo {
@@ -164,7 +172,7 @@ impl NodeIo {
         entries.iter().map(|entry| entry.payload.len() as u64).sum()
     }
 
-    /// The group and token that `IoDone` reports, if somebody waits.
+    /// The group and token for `IoDone`, if this record has one.
     pub fn token(&self) -> Option<(GroupId, IoToken)> {
         match self {
             Self::Save { group, token, .. } | Self::Install { group, token, .. } => {
@@ -179,30 +187,30 @@ impl NodeIo {
 /// Committed entries to apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Apply {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
-    /// Position of the first.
+    /// The index of the first entry.
     pub first: Index,
     /// The entries; never empty.
     pub entries: Vec<Entry>,
 }
 
 impl Apply {
-    /// Which positions it covers.
+    /// The indexes that it covers.
     pub fn range(&self) -> EntryRange {
         let last = Index(self.first.0 + (self.entries.len() as u64).saturating_sub(1));
         EntryRange { first: self.first, last }
     }
 }
 
-/// A proposal that gets no answer from the state machine of this node.
+/// A failed proposal, which the state machine of this node will not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
     /// The proposal's number.
     pub sequence: u64,
-    /// Why.
+    /// The reason.
     pub error: ProposeError,
 }
 
@@ -213,22 +221,22 @@ pub enum ProposeError {
     /// The queues are full, or the state machine is too far behind.
     #[error("too many requests")]
     Overloaded,
-    /// Its time is up, and there is no leader; it was never proposed.
+    /// It timed out without a leader and was never proposed.
     #[error("no leader")]
     NoLeader,
-    /// Its time is up. It went to a leader that is gone, and there is no other.
+    /// It timed out after it was sent to a leader that is gone, and there is no new leader.
     #[error("the leader was lost with the proposal")]
     LeaderLost,
-    /// It was bound to a leadership that is over, and has no effect.
+    /// It was bound to a leadership that has ended, and has no effect.
     #[error("not the leader")]
     NotLeader,
-    /// Its time is up.
+    /// It timed out.
     #[error("timed out")]
     Timeout,
-    /// A snapshot took the place of the entries that may hold it.
+    /// A snapshot replaced the entries that may contain it.
     #[error("outcome unknown: a snapshot was installed")]
     Superseded,
-    /// Not every member could apply it: it can't be read, or a member is of a version that does not know it.
+    /// Not every member could apply it: it is malformed, or too new for a member's version.
     #[error("the command can't be read by all members: their versions differ")]
     Refused,
     /// The member's disk is faulted.
@@ -237,7 +245,7 @@ pub enum ProposeError {
     /// The group is not on this node, or was removed before this was proposed.
     #[error("the group is not on this member")]
     NoGroup,
-    /// The group was removed from this node while this was in flight.
+    /// The group was removed from this node while the proposal was in flight.
     #[error("outcome unknown: the group was removed from this member")]
     GroupRemoved,
 }
@@ -257,32 +265,32 @@ impl ProposeError {
     }
 }
 
-/// A read that is over.
+/// The outcome of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadAnswer {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
     /// The read's number.
     pub id: u64,
-    /// `Ok`: the state machine, as it is now, is fresh enough.
+    /// `Ok`: the state machine is now recent enough for a linearizable read.
     pub result: Result<(), ProposeError>,
 }
 
 /// A peer needs a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotOrder {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
-    /// Who.
+    /// The receiver.
     pub to: NodeId,
     /// The leader's term; goes with every chunk.
     pub term: Term,
 }
 
-/// This node plays another part now, or knows of another leader.
+/// This node's role or its known leader changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoleChange {
-    /// Whose.
+    /// The group.
     pub group: GroupId,
     /// The role now.
     pub role: Role,

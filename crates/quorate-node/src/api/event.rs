@@ -1,4 +1,4 @@
-//! What a node is told.
+//! The inputs of a node.
 
 use bytes::Bytes;
 use quorate_raft::{Fault, GroupId, Index, IoToken, NodeId, SnapshotMeta, Term};
@@ -6,135 +6,140 @@ use quorate_raft::{Fault, GroupId, Index, IoToken, NodeId, SnapshotMeta, Term};
 use super::membership::MembershipChange;
 use crate::peers::PeerMessage;
 
-/// One thing that happened to a node.
+/// One input to a node.
 #[derive(Clone, Debug)]
 pub enum NodeEvent {
     /// Time has passed; given no later than [`Node::next_deadline`](crate::Node::next_deadline).
     Wake,
     /// A peer's message.
     Peer {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// What it says. `Service*` and `Snapshot*` messages are the runtime's and have no effect here.
+        /// The message. `Service*` and `Snapshot*` messages belong to the runtime and are ignored
+        /// here.
         message: PeerMessage,
     },
-    /// A peer can be reached again: what may have been lost is sent again.
+    /// A peer is reachable again. Messages that may have been lost are resent.
     PeerUp {
-        /// Which one.
+        /// The peer.
         node: NodeId,
     },
-    /// The connection to this peer is lost, and what was on its way with it, of all groups.
+    /// The connection to this peer is lost, and with it the messages in flight of all groups.
     PeerDown {
-        /// Which one.
+        /// The peer.
         node: NodeId,
     },
-    /// The process of this peer has ended, it seems: its connections are closed, and nobody listens where it did.
+    /// The peer's process appears to have ended: its connections are closed and its port refuses
+    /// new ones.
     PeerGone {
-        /// Which one.
+        /// The peer.
         node: NodeId,
     },
-    /// A message could not be sent: of this group, whatever becomes of others'.
+    /// A message of this group could not be sent. Other groups are unaffected.
     Unsent {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// To whom.
+        /// The new leader.
         to: NodeId,
     },
-    /// The newest version of commands that every member can apply, as far as this one knows: 0 until it is told. A leader
-    /// appends nothing newer.
+    /// The newest command version that every member is known to apply; 0 until this event arrives.
+    /// A leader appends nothing newer.
     CommandVersion {
         /// The version.
         version: u8,
     },
-    /// A client's command. Answered by the state machine once it is applied, or by an [`Answer`](crate::Answer).
+    /// A client's command. Answered by the state machine once it is applied, or by an
+    /// [`Answer`](crate::Answer).
     Propose {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// What.
+        /// The proposal.
         proposal: Proposal,
     },
     /// A linearizable read. Always answered by a [`ReadAnswer`](crate::ReadAnswer).
     Read {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The runtime's number for it.
         id: u64,
     },
     /// The state machine has applied everything up to here.
     Applied {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The last index applied.
         index: Index,
     },
-    /// The state machine is durable up to here: the log may be cut behind it.
+    /// The state machine is durable up to here, so the log may be compacted that far.
     Checkpointed {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The last index that is durable in it.
         index: Index,
-        /// How much of the log before that is worth keeping for members that lag, in bytes of content, however few entries it has.
+        /// The most payload bytes to keep before `index` for lagging members, however few entries
+        /// that is.
         log_bytes_max: u64,
     },
-    /// What [`NodeEffects::io`](crate::NodeEffects) held for this group up to `token` is durable.
+    /// This group's records in [`NodeEffects::io`](crate::NodeEffects) are durable up to `token`.
     IoDone {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The newest durable token.
         token: IoToken,
     },
     /// The disk failed.
     Fault {
-        /// Whose log.
+        /// The group.
         group: GroupId,
-        /// How.
+        /// The kind of failure.
         fault: Fault,
     },
     /// The disk that failed works again, and lost nothing.
     Repaired {
-        /// Whose log.
+        /// The group.
         group: GroupId,
     },
-    /// A snapshot that was ordered has been sent whole, or has not.
+    /// Sending a requested snapshot succeeded or failed.
     SnapshotSent {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// To whom.
+        /// The new leader.
         to: NodeId,
-        /// What was sent; `None` when it failed.
+        /// The snapshot that was sent; `None` on failure.
         snapshot: Option<SnapshotMeta>,
     },
-    /// A leader's snapshot is here, checked and durable, but not installed.
+    /// A leader's snapshot was received, verified and made durable, but is not installed.
     SnapshotReceived {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
         /// The sender's term.
         term: Term,
-        /// What it holds.
+        /// The snapshot's metadata.
         snapshot: SnapshotMeta,
     },
-    /// Change who the members are, where this node leads. Always answered by a [`ChangeAnswer`](crate::ChangeAnswer).
+    /// Changes the membership if this node leads. Always answered by a
+    /// [`ChangeAnswer`](crate::ChangeAnswer).
     ChangeMembership {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The runtime's number for it.
         id: u64,
-        /// From whom to whom.
+        /// The current and the wanted membership.
         change: Box<MembershipChange>,
     },
-    /// Hand leadership over.
+    /// Transfers leadership.
     TransferLeader {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// To whom.
+        /// The new leader.
         to: NodeId,
     },
 }
 
 impl NodeEvent {
-    /// The group it is for; `None`: all of them.
+    /// The group that the event is for; `None` if it concerns the whole node.
     pub fn group(&self) -> Option<GroupId> {
         match self {
             Self::Wake
@@ -173,8 +178,10 @@ pub struct Proposal {
 /// Where a proposal may be proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// By whoever leads, now or later: it is forwarded, and proposed again when it is provably lost.
+    /// At the current or any later leader: it is forwarded, and proposed again when it is provably
+    /// lost.
     Anywhere,
-    /// Only here and only in this term; never forwarded, never proposed again. Such as the end of a lease that this leader saw.
+    /// Only on this node and in this term; never forwarded or retried. An example is the expiry of
+    /// a lease that this leader observed.
     LeaderOf(Term),
 }

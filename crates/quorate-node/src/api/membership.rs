@@ -5,28 +5,29 @@ use quorate_raft::{GroupId, Membership};
 /// The answer to a [`NodeEvent::ChangeMembership`](crate::NodeEvent::ChangeMembership).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeAnswer {
-    /// Whose members.
+    /// The group.
     pub group: GroupId,
     /// The runtime's number for it.
     pub id: u64,
-    /// Whether the members are those that were asked for, and that is committed.
+    /// `Ok`: the requested membership is committed.
     pub result: Result<(), ChangeError>,
 }
 
-/// A change of the members, as a whole: whoever asks for it knows them as they are.
+/// A membership change, as a compare-and-swap of the whole membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipChange {
-    /// Who they are. If they are others by now, nothing changes.
+    /// The membership that the caller expects. If the current one differs, nothing changes.
     pub from: Membership,
-    /// Who they are to be: all voters and learners.
+    /// The new membership: all voters and learners.
     pub to: Membership,
 }
 
-/// Why the members are not those that were asked for, or not for certain.
+/// Why a membership change failed, or its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// Another change is under way, or was made since, or leadership is being handed over: ask again. Nothing changes.
+    /// Another change is in progress or was made since, or leadership is being transferred. Nothing
+    /// changes; retry.
     #[error("another change of the members is under way, or was made since")]
     Busy,
     /// Only the leader changes the members. Nothing changes.
@@ -41,16 +42,16 @@ pub enum ChangeError {
     /// The group is not on this node, or was removed from it.
     #[error("the group is not on this member")]
     NoGroup,
-    /// This node leads no longer. The next leader may end the change, or know nothing of it.
+    /// This node lost leadership. The next leader may complete the change or never see it.
     #[error("outcome unknown: the leader was lost with the change")]
     LeaderLost,
-    /// Its time is up. It goes on.
+    /// The request timed out. The change continues.
     #[error("the change takes longer than a request may, and goes on")]
     Timeout,
 }
 
 impl ChangeError {
-    /// Whether the members surely stay as they are.
+    /// Whether the membership is certain to stay unchanged.
     pub fn has_no_effect(self) -> bool {
         match self {
             Self::Busy | Self::NotLeader | Self::Impossible(_) | Self::Faulted => true,

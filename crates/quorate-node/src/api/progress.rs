@@ -2,12 +2,12 @@
 
 use quorate_raft::Index;
 
-/// How far a group is on this node.
+/// The positions and pending requests of a group on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The last entry that is committed and durable here.
     pub committed: Index,
-    /// The last entry that the state machine was given; it gets more as it applies.
+    /// The last entry given to the state machine, which gets more as it applies.
     pub handed: Index,
     /// The last entry that the state machine has applied.
     pub applied: Index,

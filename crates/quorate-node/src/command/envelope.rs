@@ -1,4 +1,4 @@
-//! The envelope of a command in the log: who proposed it, and under which number.
+//! The envelope of a command in the log: its origin and sequence number.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -7,15 +7,15 @@
 //! | 8 | sequence: the origin's number for it, little endian |
 //! | rest | the command |
 //!
-//! The origin answers its client when it applies the entry. Sequences start at a random number in each run of a process,
-//! so that an entry of an earlier run is not taken for one of this run.
+//! The origin answers its client when it applies the entry. Sequences start at a random number in
+//! each run of a process, so that an entry of an earlier run is not taken for one of this run.
 
 use bytes::{BufMut, BytesMut};
 use quorate_raft::NodeId;
 
 /// The version written now.
 pub const ENVELOPE_VERSION: u8 = 1;
-/// Size of what stands before the command, in bytes.
+/// The size of the header before the command, in bytes.
 pub const ENVELOPE_BYTES: usize = 17;
 
 /// A command with its envelope opened.
@@ -58,7 +58,7 @@ impl<'a> Envelope<'a> {
     /// Opens a sealed proposal.
     ///
     /// # Errors
-    /// [`EnvelopeError`] says what it is instead.
+    /// [`EnvelopeError`] if the payload is too short or of an unknown version.
     pub fn open(payload: &'a [u8]) -> Result<Self, EnvelopeError> {
         let too_short = EnvelopeError::TooShort { bytes: payload.len() };
         let (&version, rest) = payload.split_first().ok_or(too_short)?;

@@ -1,7 +1,7 @@
 //! Commands as they stand in log entries.
 //!
-//! `envelope` prefixes a command with its origin and sequence number. `validation` keeps commands out
-//! of the log that some member could not apply.
+//! `envelope` prefixes a command with its origin and sequence number. `validation` keeps commands
+//! out of the log that some member could not apply.
 
 mod envelope;
 mod validation;

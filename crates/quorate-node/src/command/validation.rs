@@ -1,9 +1,10 @@
-//! What may stand in the log: only what every member can apply.
+//! Keeps commands out of the log unless every member can apply them.
 //!
-//! An entry that can't be applied stops every member that meets it, at each of its starts again. So a leader looks at what it
-//! is about to append, its own and what others forward, and a follower at what a leader sends: an envelope that it knows
-//! around a command that can be read. What a command is, the [`CommandPort`] says; this crate knows only its version. A leader
-//! appends nothing newer than what all members can apply ([`NodeEvent::CommandVersion`](crate::NodeEvent)).
+//! An entry that cannot be applied stops every member that reaches it, again at each restart. So a
+//! leader validates its own and forwarded proposals before it appends them, and a follower
+//! validates a leader's entries: each must be a known envelope around a readable command. The
+//! [`CommandPort`] parses commands; this crate knows only their versions. A leader appends nothing
+//! newer than all members can apply ([`NodeEvent::CommandVersion`](crate::NodeEvent)).
 
 use bytes::Bytes;
 
@@ -11,15 +12,15 @@ use super::envelope::{ENVELOPE_BYTES, Envelope};
 use crate::log::Entry;
 use quorate_raft::{EntryKind, EntryMeta};
 
-/// How the state machine tells what it can apply.
+/// The state machine's functions for classifying commands.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandPort {
     /// The newest version that this member's state machine can apply.
     pub newest: u8,
-    /// The version that a state machine must know to apply the command; `None`: it is no command of any known version. Of a
-    /// later version only the version itself is read.
+    /// The version that a state machine needs to apply the command; `None` if the bytes are no
+    /// command of any known version. For a later version, only the version itself is read.
     pub version_of: fn(&Bytes) -> Option<u8>,
-    /// Whether witnesses get this command as well: what they need to be members, and no data.
+    /// Whether witnesses receive this command too. They get what membership needs, and no data.
     pub is_for_witnesses: fn(&Bytes) -> bool,
 }
 
@@ -31,13 +32,14 @@ impl Default for CommandPort {
 }
 
 impl CommandPort {
-    /// The version that a member must know to apply this sealed command; `None`: nobody can.
+    /// The version that a member needs to apply this sealed command; `None` if it is malformed.
     fn version_of_sealed(&self, payload: &Bytes) -> Option<u8> {
         Envelope::open(payload).ok()?;
         (self.version_of)(&payload.slice(ENVELOPE_BYTES..))
     }
 
-    /// Whether every member can apply this sealed command, when all know commands up to `version_max`; if not, what it is.
+    /// Checks that the sealed command needs at most `version_max`. The error is the version that it
+    /// needs, if readable.
     pub(crate) fn admit(&self, payload: &Bytes, version_max: u8) -> Result<(), Option<u8>> {
         match self.version_of_sealed(payload) {
             Some(version) if version <= version_max => Ok(()),
@@ -45,7 +47,8 @@ impl CommandPort {
         }
     }
 
-    /// What a witness gets of entries: where they are, and the content of few.
+    /// Strips entries for a witness: all keep their position, and only commands for witnesses keep
+    /// their payload.
     pub(crate) fn without_content(&self, entries: &mut [Entry]) {
         for entry in entries.iter_mut().filter(|entry| entry.meta.kind == EntryKind::Normal) {
             let command = entry.payload.slice(ENVELOPE_BYTES.min(entry.payload.len())..);
@@ -56,7 +59,7 @@ impl CommandPort {
         }
     }
 
-    /// What of a leader's entries can't be applied here.
+    /// Counts the entries of a leader that this member cannot apply.
     pub(crate) fn unreadable(&self, entries: &[Entry]) -> Option<Unreadable> {
         let normal = entries.iter().filter(|entry| entry.meta.kind == EntryKind::Normal);
         let found = normal.filter_map(|entry| self.admit(&entry.payload, self.newest).err());
@@ -64,17 +67,17 @@ impl CommandPort {
     }
 }
 
-/// What was refused of a member's message, since it can't be applied.
+/// The entries or proposals of one message that were rejected because they cannot be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreadable {
     /// How many entries or proposals.
     pub count: u64,
-    /// The newest version among those that could be read: above what this member, or another, can apply. `None`: they are no
-    /// commands.
+    /// The newest readable version among them, which is too new for some member. `None`: all are
+    /// malformed.
     pub version: Option<u8>,
 }
 
-/// Counts what was refused; `None`: nothing was.
+/// Sums up the rejected commands; `None` if there are none.
 pub(crate) fn tally(found: impl Iterator<Item = Option<u8>>) -> Option<Unreadable> {
     let add = |sum: Option<Unreadable>, version: Option<u8>| {
         let before = sum.unwrap_or(Unreadable { count: 0, version: None });
@@ -101,7 +104,7 @@ mod tests {
     const GROUP: GroupId = GroupId(0);
     const TWO: NodeId = NodeId(2);
 
-    /// One of three members, and what it wanted last.
+    /// One of three members, and its latest effects.
     struct Member {
         node: Node,
         log: MemoryLogStore,
@@ -162,7 +165,7 @@ mod tests {
             view.term
         }
 
-        /// The content of what it wants to make durable.
+        /// The payloads that it asks to make durable.
         fn written(&self) -> Vec<Bytes> {
             let entries = self.out.io.iter().flat_map(|io| match io {
                 NodeIo::Save { entries, .. } => entries.clone(),
@@ -181,7 +184,7 @@ mod tests {
         out.freeze()
     }
 
-    /// One malformed proposal once ended the cluster: every member met it at each of its starts.
+    /// One malformed entry would stop every member, at each restart.
     #[test]
     fn a_leader_appends_only_what_all_can_apply_and_says_what_it_refused() {
         let mut leader = Member::new();
@@ -212,7 +215,7 @@ mod tests {
         let refusal = |version| vec![(TWO, Unreadable { count: 1, version })];
         assert_eq!(append(Bytes::new()), (vec![], refusal(None)));
         assert_eq!(append(sealed(4)), (vec![], refusal(Some(4))));
-        // Of its own version, though not all members know it: that is for the leader to see to.
+        // A follower accepts its own version even if other members lack it: the leader checks that.
         assert_eq!(append(sealed(3)), (vec![sealed(3)], vec![]));
     }
 }

@@ -1,8 +1,8 @@
-//! Carries out what a group's core wants: joins entries with their content, holds back what must wait for the disk, hands
-//! committed entries to the state machine.
+//! Executes the effects of a group's core: joins entries with their payloads, holds messages back
+//! until their writes are durable, and dispatches committed entries to the state machine.
 //!
-//! Messages are given their content in the very step that asks for them: a later step of the same round may replace those
-//! entries by another leader's.
+//! A message gets its payloads in the step that requests it, because a later step of the same round
+//! may replace those entries with another leader's.
 
 use bytes::Bytes;
 use quorate_raft::{
@@ -19,12 +19,12 @@ use crate::peers::PeerMessage;
 /// The most content of one [`Apply`], in bytes; a single larger entry goes alone.
 const APPLY_BYTES_MAX: u64 = 4 << 20;
 
-/// The most messages that wait for the disk. A good one keeps a handful waiting.
+/// The most messages that wait for the disk. A healthy disk keeps only a few waiting.
 const HELD_MAX: usize = 4_096;
-/// The most appends that wait for the log; the core has fewer under way to each peer.
+/// The most appends that wait for a read of the log. The core has fewer in flight to each peer.
 const STARVED_MAX: usize = 4_096;
 
-/// The content that an event brings along.
+/// The payloads that accompany an event.
 #[derive(Clone, Copy)]
 pub(crate) enum Content<'a> {
     /// None.
@@ -36,7 +36,7 @@ pub(crate) enum Content<'a> {
 }
 
 impl Group {
-    /// Steps the core and carries out what it wants.
+    /// Steps the core and executes its effects.
     pub(crate) fn step_core(
         &mut self,
         event: Event<'_>,
@@ -59,7 +59,7 @@ impl Group {
         verdict
     }
 
-    /// A Raft message: the core sees what its entries are, the content waits beside it.
+    /// Takes a Raft message. The core sees only the entries' metadata; the payloads stay here.
     pub(crate) fn receive_raft(
         &mut self,
         from: NodeId,
@@ -75,8 +75,8 @@ impl Group {
             round.out.unreadable.push((from, refusal));
             return;
         }
-        // What there is no room for is lost, as on the way. A message of which nothing is left has no answer: the next would follow
-        // at once, and be lost as well.
+        // Entries beyond the limit are dropped as if lost in transit. If none fits, the message
+        // gets no reply, since the leader would resend at once and that would be dropped too.
         let count = self.unwritten.count_fitting(&entries, round);
         if count == 0 && !entries.is_empty() {
             return;
@@ -96,14 +96,14 @@ impl Group {
         }
     }
 
-    /// Once a round for each sender: it may send many.
+    /// Reports a rejected message, once per round and sender, since a sender may send many.
     fn refused(&self, from: NodeId, why: Reject, round: &mut Round<'_>) {
         if round.out.refused.iter().all(|known| known.from != from) {
             round.out.refused.push(Refused { group: self.id, from, why });
         }
     }
 
-    /// Gives the state machine committed entries, as far as it may hold more.
+    /// Gives committed entries to the state machine, up to its allowance.
     pub(crate) fn dispatch_committed(&mut self, round: &mut Round<'_>) {
         while self.handed < self.committed && self.bytes_at_machine < round.allowance.apply_bytes {
             let range = EntryRange { first: self.handed.next(), last: self.committed };
@@ -196,14 +196,16 @@ impl Group {
         round.out.io.push(io);
     }
 
-    /// Every write says how far the log is committed: whoever starts again, and meets nobody, shows that much. The core asks for a hard state
-    /// only where term or vote change.
+    /// Every write records the commit index, so a member that restarts without reaching a peer
+    /// still applies that much. The core itself asks for a hard state only when term or vote
+    /// change.
     fn hard_state(&self) -> HardState {
         let View { term, vote, commit, .. } = self.core.view();
         HardState { term, vote, commit }
     }
 
-    /// Everything up to the snapshot counts as handed over; `Applied` tells when the state machine is there.
+    /// Everything up to the snapshot counts as dispatched. `Applied` reports when the state machine
+    /// has installed it.
     fn install(&mut self, snapshot: &SnapshotMeta, round: &mut Round<'_>) {
         let last = snapshot.last;
         self.cache.replace_from(last.index.next(), &[]);
@@ -212,8 +214,9 @@ impl Group {
         self.proposals.supersede(last.term, &mut round.answer(self.id));
     }
 
-    /// What had to wait for the log goes on, if the log is there now. Were these appends lost instead, a follower that needs
-    /// more than the cache has would get nothing from a leader that always writes.
+    /// Retries the work that waited for a read of the log. If such appends were dropped instead, a
+    /// follower that needs entries beyond the cache would get nothing from a leader that is always
+    /// writing.
     pub(crate) fn read_again(&mut self, round: &mut Round<'_>) {
         self.dispatch_committed(round);
         for send in std::mem::take(&mut self.starved) {
@@ -230,7 +233,8 @@ impl Group {
         }
     }
 
-    /// Sends an append, in its turn: one that overtakes others is refused, and asks for them again.
+    /// Sends an append in order. The follower would reject one that overtakes others, and ask for
+    /// those again.
     fn append(
         &mut self,
         send: quorate_raft::Send,
@@ -247,11 +251,12 @@ impl Group {
             }
             self.post_with(send, entries, round);
         } else if is_wanted && round.out.fault.is_none() && self.starved.len() < STARVED_MAX {
-            // The core begins anew there: what waits from there on, it has given up.
+            // The core restarts replication at this index and has abandoned the queued appends from
+            // there on.
             self.starved.retain(|other| other.to != send.to || begins_before(other, range.first));
             self.starved.push_back(send);
         } else {
-            // Lost, as any message may be; an error of the log stops the node.
+            // Dropped, which Raft tolerates for any message. An error of the log stops the node.
             round.out.unsent.insert((self.id, send.to));
         }
     }
@@ -266,7 +271,8 @@ impl Group {
         }
     }
 
-    /// Keeps a message until its write is durable. Where a disk keeps very many waiting, the oldest is lost, as any may be.
+    /// Holds a message until its write is durable. At [`HELD_MAX`] the oldest is dropped, which
+    /// Raft tolerates.
     fn hold(&mut self, token: IoToken, to: NodeId, message: PeerMessage) {
         if self.held.len() >= HELD_MAX {
             self.held.remove(0);
@@ -313,7 +319,8 @@ impl Group {
         Some(all)
     }
 
-    /// The first entries of `range`, at least one: from memory, else from the log. `None`: the log failed, or has yet to read them.
+    /// The first entries of `range`, at least one, from the cache or else the log. `None`: the log
+    /// failed or is still reading them.
     fn read_some(
         &self,
         range: EntryRange,
@@ -386,7 +393,7 @@ mod tests {
     use crate::log::{GroupLog, LogRecord, LogStore};
     use crate::node::Node;
 
-    /// A log of empty entries, which has none at hand while it is busy.
+    /// A log of empty entries that returns none while it is busy.
     struct SlowLog {
         is_busy: bool,
     }
@@ -411,7 +418,8 @@ mod tests {
         }
     }
 
-    /// One of two members, with twice as many entries as may wait. It sends each in an append of its own.
+    /// One of two members, with twice as many entries as may wait. It sends each in an append of
+    /// its own.
     fn node() -> Node {
         let hard_state = HardState { term: Term(1), ..HardState::default() };
         let start = GroupStart {

@@ -1,7 +1,7 @@
-//! Where a group is on its node: at hand, or put away while it is quiet.
+//! Hibernation: the compact form of an idle group.
 //!
-//! Of a group that is put away only that is left which decides what it does next, in a few hundred bytes. It is what it was as soon as
-//! it is told something, but for recent entries, which are in the log.
+//! A hibernated group keeps only the state that determines its next step, in a few hundred bytes.
+//! The next event restores it completely, except for the entry cache, whose entries are in the log.
 
 use std::cell::OnceCell;
 
@@ -13,36 +13,36 @@ use crate::api::Progress;
 use crate::config::GroupConfig;
 use crate::requests::ForwardedQueue;
 
-/// A group on its node.
+/// A group on its node, active or hibernated.
 #[derive(Debug)]
 pub(crate) enum GroupSlot {
-    /// Boxed: a map has room for twice as many as it holds.
+    /// Boxed, because a map reserves room for up to twice its entries.
     Active(Box<Group>),
     Hibernated(Box<HibernatedGroup>),
 }
 
-/// What is left of a quiet group.
+/// The state that a hibernated group keeps.
 #[derive(Debug)]
 pub(crate) struct HibernatedGroup {
     core: Packed,
-    /// The core, if somebody looked at it since the last round.
+    /// The unpacked core, if a caller has inspected it since the last round.
     unpacked: OnceCell<Option<Box<Core>>>,
     pub(crate) config: GroupConfig,
     pub(crate) applied: Index,
     pub(crate) checkpoint: Index,
     pub(crate) next_compaction: Index,
     pub(crate) done: Option<IoToken>,
-    /// In which term this node forwarded proposals last, and how many.
+    /// The last term in which this node forwarded proposals, and how many.
     pub(crate) forwarded: (Term, u64),
-    /// Whose proposals it took as a leader.
+    /// The senders whose forwarded proposals it accepted as leader.
     pub(crate) forwarded_queue: Option<Box<ForwardedQueue>>,
     leads: bool,
-    /// Its leader; of a leader, all others.
+    /// A follower's leader, or all of a leader's peers.
     others: Box<[NodeId]>,
 }
 
 impl HibernatedGroup {
-    /// What stays of a group that waits for nothing. `None`: it has to stay as it is.
+    /// Packs an idle group. `None`: its core cannot be packed, so the group stays active.
     pub(crate) fn of(group: &mut Group) -> Option<Self> {
         let core = Packed::of(&group.core)?;
         let view = group.core.view();
@@ -65,14 +65,14 @@ impl HibernatedGroup {
         })
     }
 
-    /// The core again. `None`: it was broken, which is a defect.
+    /// Unpacks the core. `None`: it is broken, which is a defect.
     pub(crate) fn unpack(&self, config: &Config) -> Option<Core> {
         self.core.unpack(config).ok()
     }
 }
 
 impl GroupSlot {
-    /// The group, for which something is to be done. `None`: its core was broken.
+    /// Returns the group, resuming it if it is hibernated. `None`: its core is broken.
     pub(crate) fn activate(&mut self, id: GroupId, config: &Config) -> Option<&mut Box<Group>> {
         if let Self::Hibernated(hibernated) = self {
             *self = Self::Active(Box::new(Group::resume(id, hibernated, config)?));
@@ -83,14 +83,14 @@ impl GroupSlot {
         }
     }
 
-    /// Nobody looks at it any more.
+    /// Frees the core that was unpacked for inspection.
     pub(crate) fn drop_unpacked_core(&mut self) {
         if let Self::Hibernated(hibernated) = self {
             hibernated.unpacked = OnceCell::new();
         }
     }
 
-    /// Its core, as it is now.
+    /// The group's core, unpacked if necessary.
     pub(crate) fn core(&self, config: &Config) -> Option<&Core> {
         match self {
             Self::Active(group) => Some(&group.core),
@@ -102,7 +102,7 @@ impl GroupSlot {
         }
     }
 
-    /// The part that this member plays.
+    /// This member's role.
     pub(crate) fn role(&self) -> Role {
         match self {
             Self::Active(group) => group.core.view().role,
@@ -111,7 +111,7 @@ impl GroupSlot {
         }
     }
 
-    /// Whether it may matter to it that `node` is there again, or is not.
+    /// Whether the group must learn that `node` is back, or is down.
     pub(crate) fn is_concerned(&self, node: NodeId, is_back: bool) -> bool {
         match self {
             Self::Active(group) => group.core.view().membership.contains(node),
@@ -121,7 +121,7 @@ impl GroupSlot {
         }
     }
 
-    /// How far it is.
+    /// The group's positions and pending requests.
     pub(crate) fn progress(&self) -> Progress {
         match self {
             Self::Active(group) => Progress {

@@ -1,4 +1,5 @@
-//! Dropping the head of a group's log, which its state machine holds durably: not behind what members need that are being sent a snapshot.
+//! Log compaction: drops entries that the state machine holds durably, except those that the
+//! receiver of a snapshot will need.
 
 use quorate_raft::Index;
 
@@ -6,11 +7,12 @@ use super::snapshot_holds::ENTRY_BYTES;
 use super::{Group, Round};
 use crate::config::{GroupConfig, NodeConfig};
 
-/// While a log is held back, it is looked at this often for as many entries as pile up between two cuts.
+/// While snapshots hold compaction back, it is retried this many times per `snapshot_count`
+/// entries.
 const HELD_COMPACTION_CHECKS: u64 = 16;
 
 impl Group {
-    /// Drops the log's head, once enough piled up that the state machine holds durably.
+    /// Compacts the log once enough entries are durable in the state machine.
     pub(crate) fn compact_log(&mut self, round: &mut Round<'_>) {
         let base = self.core.view().compacted.index;
         let GroupConfig { snapshot_count, snapshot_catchup_entries, .. } = self.config;
@@ -21,7 +23,7 @@ impl Group {
             return;
         }
         if upto >= self.next_compaction || self.holds.is_empty() {
-            // Held back, it is looked at again when there is some more to drop.
+            // If held back, retry when more entries can be dropped.
             self.next_compaction = Index(upto.0 + (snapshot_count / HELD_COMPACTION_CHECKS).max(1));
             let upto = self.compaction_limit(upto, round.config);
             if upto > base {
@@ -30,7 +32,8 @@ impl Group {
         }
     }
 
-    /// Drops what the state machine holds durably down to `bytes_max`, where few entries are much.
+    /// Compacts the checkpointed part of the log down to `bytes_max`, for logs of few but large
+    /// entries.
     pub(crate) fn compact_large_log(&mut self, bytes_max: u64, round: &mut Round<'_>) {
         let (base, durable) = (self.core.view().compacted.index, self.checkpoint.min(self.applied));
         let mut upto = base;
@@ -45,7 +48,7 @@ impl Group {
         }
     }
 
-    /// How far of `upto` the log may be cut while snapshots are on their way.
+    /// Lowers `upto` to what the snapshots in flight allow.
     fn compaction_limit(&mut self, upto: Index, config: &NodeConfig) -> Index {
         let view = self.core.view();
         let last = view.last.index;

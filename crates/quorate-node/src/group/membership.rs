@@ -1,8 +1,9 @@
-//! Changes of the members, and who waits for one.
+//! Membership changes and their answers.
 //!
-//! A leader makes one change at a time. Whoever asked hears when the members are those that were asked for and that is committed. Or
-//! why nothing changes. Or that this node leads no longer, or that the time of a request is over: then the change may still come
-//! about, since whoever leads next ends what is half done. The members themselves tell.
+//! A leader makes one change at a time. The caller gets an answer when the requested membership is
+//! committed, when the change is rejected, when this node loses leadership, or when the request
+//! times out. In the last two cases the change may still happen, since the next leader completes a
+//! half-done one; the caller must then read the membership.
 
 use quorate_raft::{Event, GroupId, Membership, Mono, Reject, Role, Term, Verdict};
 
@@ -10,7 +11,7 @@ use super::effects::Content;
 use super::{Group, Round};
 use crate::api::{ChangeAnswer, ChangeError, MembershipChange};
 
-/// One that this node makes.
+/// The change that this node is making.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
     id: u64,
@@ -20,7 +21,7 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// When whoever asked hears at the latest.
+    /// When the caller gets an answer at the latest.
     pub(crate) fn deadline(&self, timeout_ns: u64) -> Mono {
         self.since.after(timeout_ns)
     }
@@ -32,14 +33,14 @@ impl Change {
 }
 
 impl Group {
-    /// Begins to change the members, where this node leads.
+    /// Starts a membership change if this node leads.
     pub(crate) fn change_membership(
         &mut self,
         id: u64,
         change: MembershipChange,
         round: &mut Round<'_>,
     ) {
-        // One may be over since the last round.
+        // The previous change may have ended since the last round.
         self.end_change(round);
         let MembershipChange { from, to: target } = change;
         let is_late = self.leads().is_some() && *self.core.view().membership != from;
@@ -54,14 +55,14 @@ impl Group {
                 self.change = Some(Change { id, target, term, since: round.now });
                 return;
             }
-            // They are these already.
+            // The group already has this membership.
             Verdict::Ok | Verdict::Stale => Ok(()),
             Verdict::Rejected(why) => Err(refusal(why)),
         };
         round.out.changes.push(ChangeAnswer { group: self.id, id, result });
     }
 
-    /// Answers whoever waits for a change that is over, or has no leader here, or takes too long.
+    /// Answers the pending change if it is committed, has lost its leader, or has timed out.
     pub(crate) fn end_change(&mut self, round: &mut Round<'_>) {
         let view = self.core.view();
         let timeout_ns = round.config.request_timeout_ns;
@@ -87,7 +88,7 @@ fn refusal(why: Reject) -> ChangeError {
         Reject::NotLeader { .. } => ChangeError::NotLeader,
         Reject::Malformed(problem) => ChangeError::Impossible(problem),
         Reject::Faulted => ChangeError::Faulted,
-        // `Reject` may grow, by what passes.
+        // `Reject` is non-exhaustive; a new reason counts as transient.
         Reject::Changing | Reject::Transferring | _ => ChangeError::Busy,
     }
 }
@@ -105,7 +106,7 @@ mod tests {
 
     const GROUP: GroupId = GroupId(3);
 
-    /// A node that leads a group of its own, on a disk that is quick.
+    /// A node that leads a group of its own, on an instant disk.
     struct Lone {
         node: Node,
         log: MemoryLogStore,
@@ -134,7 +135,7 @@ mod tests {
             lone
         }
 
-        /// Until something is due.
+        /// Advances time to the next deadline.
         fn wait(&mut self) {
             self.now = self.node.next_deadline().unwrap().max(self.now);
             self.tell(NodeEvent::Wake);
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asked_hears_when_the_members_are_those() {
+    fn change_is_answered_when_committed() {
         let mut lone = Lone::new();
         lone.change(7, of(&[1], &[2]));
         assert_eq!(lone.results(), [(7, Ok(()))]);
@@ -184,7 +185,7 @@ mod tests {
         assert!(matches!(lone.results()[..], [(9, Err(ChangeError::Impossible(_)))]));
     }
 
-    /// Whoever had asked by an older list once brought back a member that had been removed since.
+    /// A change based on an older list would bring back a member that was removed since.
     #[test]
     fn a_change_of_other_members_than_there_are_changes_nothing() {
         let mut lone = Lone::new();
@@ -196,7 +197,7 @@ mod tests {
 
     /// The second voter is never there: the change can't be committed.
     #[test]
-    fn who_asked_hears_of_the_end_of_their_time() {
+    fn uncommitted_change_is_answered_in_time() {
         let mut lone = Lone::new();
         lone.change(1, of(&[1, 2], &[]));
         lone.change(2, of(&[1], &[]));
@@ -204,7 +205,7 @@ mod tests {
         while lone.answers.is_empty() {
             lone.wait();
         }
-        // A leader that hears nobody steps down before.
+        // A leader without a quorum steps down before the timeout.
         assert_eq!(lone.results(), [(1, Err(ChangeError::LeaderLost))]);
         lone.change(3, of(&[1], &[]));
         assert_eq!(lone.results(), [(3, Err(ChangeError::NotLeader))]);

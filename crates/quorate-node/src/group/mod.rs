@@ -55,71 +55,72 @@ pub(crate) struct Group {
     pub(crate) core: Core,
     pub(crate) recorder: Option<Recorder>,
     pub(crate) cache: EntryCache,
-    /// Messages that wait for a token.
+    /// Messages that wait until the write with their token is durable.
     pub(crate) held: Vec<(IoToken, NodeId, PeerMessage)>,
-    /// The newest token that is done.
+    /// The newest durable token.
     pub(crate) done: Option<IoToken>,
     pub(crate) unwritten: Unwritten,
-    /// Proposals wait until less of this process waits to be durable: there was no room for one.
+    /// Proposals wait because this process has too many bytes that are not yet durable.
     pub(crate) lacks_room: bool,
-    /// Appends whose entries are in the log only, which has yet to read them.
+    /// Appends that wait for their entries to be read from the log.
     pub(crate) starved: VecDeque<quorate_raft::Send>,
-    /// Committed entries are in the log only, which has yet to read them.
+    /// Committed entries wait to be read from the log.
     pub(crate) is_unread: bool,
     pub(crate) committed: Index,
     pub(crate) handed: Index,
     pub(crate) applied: Index,
-    /// What was handed and is not applied: each range's end and bytes of content.
+    /// The ranges dispatched to the state machine and not yet applied: last index and payload
+    /// bytes.
     pub(crate) at_machine: VecDeque<(Index, u64)>,
     pub(crate) bytes_at_machine: u64,
     pub(crate) checkpoint: Index,
     pub(crate) proposals: Proposals,
     pub(crate) forwarded_queue: ForwardedQueue,
     pub(crate) reads: Reads,
-    /// The change of the members that this node makes, and somebody waits for.
+    /// The membership change that this node is making for a caller.
     pub(crate) change: Option<Change>,
     pub(crate) holds: SnapshotHolds,
-    /// The log is not looked at again before this much may be cut.
+    /// Compaction is not retried until the log can be compacted up to this index.
     pub(crate) next_compaction: Index,
     pub(crate) config: GroupConfig,
-    /// What the node's scheduler knows of it.
+    /// The group's entry in the node's scheduler.
     pub(crate) schedule: ScheduleEntry,
-    /// What the node's budget knows of it.
+    /// The amounts that the node's budget has counted for the group.
     pub(crate) counted: Amounts,
-    /// A full round was taken, and there is more.
+    /// The last batch was full, and more proposals wait.
     more: bool,
     /// The node counts it among its quiet groups.
     pub(crate) is_quiet: bool,
 }
 
-/// What goes with every call: time, settings, log, and where effects go.
+/// The context of a call into a group: time, settings, log and output buffers.
 pub(crate) struct Round<'a> {
     pub(crate) now: Mono,
     pub(crate) config: &'a NodeConfig,
     /// The newest version of commands that every member can apply.
     pub(crate) command_version: u8,
-    /// How much the group may hold.
+    /// The amounts that the group may hold.
     pub(crate) allowance: Amounts,
-    /// What all groups hold together.
+    /// The amounts that all groups hold together.
     pub(crate) held: Amounts,
-    /// Where the core's effects go: one buffer for all groups.
+    /// The buffer for the core's effects, shared by all groups.
     pub(crate) effects: &'a mut quorate_raft::Effects,
     pub(crate) log: &'a mut dyn LogStore,
     pub(crate) out: &'a mut NodeEffects,
 }
 
 impl Round<'_> {
-    /// Where the answers to this group's proposals go.
+    /// A callback that records failed proposals of this group.
     pub(crate) fn answer(&mut self, group: GroupId) -> impl FnMut(u64, ProposeError) {
         move |sequence, error| self.out.answers.push(Answer { group, sequence, error })
     }
 }
 
 impl Group {
-    /// A group whose core is as `start` says.
+    /// Recovers a group from `start`.
     ///
     /// # Errors
-    /// Which invariant does not hold.
+    /// The stored state violates an invariant.
     pub(crate) fn recover(
         raft: &quorate_raft::Config,
         start: GroupStart,
@@ -138,7 +139,7 @@ impl Group {
         Ok(Self::new(id, core, applied.index, config))
     }
 
-    /// A group that was put away. `None`: its core was broken.
+    /// Resumes a hibernated group. `None`: its core is broken.
     pub(crate) fn resume(
         id: GroupId,
         hibernated: &mut HibernatedGroup,
@@ -193,7 +194,7 @@ impl Group {
         }
     }
 
-    /// Whether nothing here would be missed if the group were [put away](HibernatedGroup).
+    /// Whether the group has no pending work, so that it can [hibernate](HibernatedGroup).
     pub(crate) fn is_idle(&self) -> bool {
         let waits = self.waits_for_log() || self.more || self.change.is_some();
         let held =
@@ -206,7 +207,7 @@ impl Group {
             && self.recorder.is_none()
     }
 
-    /// Takes in one event.
+    /// Takes one event.
     pub(crate) fn step(&mut self, event: NodeEvent, round: &mut Round<'_>) {
         match event {
             NodeEvent::Wake => self.wake(round),
@@ -216,7 +217,7 @@ impl Group {
                 self.tell(Event::Unreachable { node }, round);
             }
             NodeEvent::PeerGone { node } => self.tell(Event::Gone { node }, round),
-            // The node's own.
+            // The node handles this event itself.
             NodeEvent::CommandVersion { .. } => {}
             NodeEvent::Propose { proposal, .. } => self.propose(proposal, round),
             NodeEvent::Read { id, .. } => self.read(id, round),
@@ -257,11 +258,11 @@ impl Group {
         let durable = self.core.view().durable;
         let Amounts { cache_bytes, apply_bytes, .. } = round.allowance;
         self.cache.evict(self.applied.min(durable), cache_bytes);
-        // A state machine that stands still must not keep all that is committed meanwhile in memory.
+        // A stalled state machine must not keep all newly committed entries in memory.
         self.cache.evict(durable, cache_bytes + apply_bytes);
     }
 
-    /// The group leaves this node: who waits for it hears so.
+    /// Fails all pending requests, because the group leaves this node.
     pub(crate) fn close(mut self, out: &mut NodeEffects) {
         let group = self.id;
         let answer = &mut |sequence, error| out.answers.push(Answer { group, sequence, error });
@@ -272,7 +273,7 @@ impl Group {
         out.changes.extend(self.change.map(|change| change.close(group)));
     }
 
-    /// What it holds of everything that has a limit for all groups together.
+    /// The group's use of the limits that all groups share.
     pub(crate) fn amounts(&self) -> Amounts {
         Amounts {
             proposals: self.proposals.len() as u64,
@@ -287,12 +288,12 @@ impl Group {
         }
     }
 
-    /// Whether something goes on as soon as the log can be read, or has written more.
+    /// Whether work is waiting for the log to finish a read or a write.
     pub(crate) fn waits_for_log(&self) -> bool {
         !self.starved.is_empty() || self.is_unread || self.lacks_room
     }
 
-    /// When to come back at the latest.
+    /// When the group must be woken at the latest.
     pub(crate) fn next_deadline(&self, config: &NodeConfig) -> Option<Mono> {
         if self.more {
             return Some(Mono(0));
@@ -332,7 +333,7 @@ impl Group {
         self.on_peer_liveness(node, true, round);
     }
 
-    /// A node is silent, or is heard again: a quiet group may have to know.
+    /// Tells a quiet group that a node fell silent or is back.
     pub(crate) fn on_peer_liveness(&mut self, node: NodeId, is_back: bool, round: &mut Round<'_>) {
         if !is_back {
             self.tell(Event::Silent { node }, round);
@@ -387,7 +388,7 @@ impl Group {
         round.out.send.extend(released.map(|(_, to, message)| (to, message)));
     }
 
-    /// Gives the core an event that brings no content along.
+    /// Steps the core with an event that has no payloads.
     pub(crate) fn tell(&mut self, event: Event<'_>, round: &mut Round<'_>) {
         self.step_core(event, Content::None, round);
     }
@@ -396,8 +397,8 @@ impl Group {
         [self.proposals.oldest(), self.reads.oldest()].into_iter().flatten().min()
     }
 
-    /// Answers what has waited for the time of a request. An election that goes on ends nothing before: what is in nobody's log
-    /// can wait for the next leader, and what may be in a log is perhaps about to be committed by it.
+    /// Fails the requests that have timed out. An election fails none early: a request that is in
+    /// no log can wait for the next leader, and that leader may commit one that is in a log.
     fn expire(&mut self, round: &mut Round<'_>) {
         let timeout_ns = round.config.request_timeout_ns;
         if self.oldest().is_none_or(|oldest| oldest.after(timeout_ns) > round.now) {

@@ -1,8 +1,9 @@
-//! What a group starts from: its log, its state machine, and how they are made to agree again.
+//! The state that a group starts from, and how its log and state machine are reconciled.
 //!
-//! A snapshot becomes the state first, and the log hears of it afterwards ([`NodeEffects`](crate::NodeEffects) says why). A crash
-//! between the two leaves the new state beside the old log, which may hold anything: less than the snapshot, or a tail that was never
-//! committed and goes on far beyond it. Indexes can't tell these cases apart; terms can (Raft paper 5.3, log matching).
+//! A snapshot is installed in the state machine first and recorded in the log afterwards
+//! ([`NodeEffects`](crate::NodeEffects) gives the order). A crash in between leaves the new state
+//! with the old log, which may end before the snapshot or have an uncommitted tail far beyond it.
+//! Indexes cannot distinguish these cases; terms can (Raft paper 5.3, log matching).
 
 use quorate_raft::{EntryId, EntryMeta, GroupId, HardState, Index, Membership, SnapshotMeta, Term};
 
@@ -12,19 +13,19 @@ use crate::log::GroupLog;
 /// What a group starts from.
 #[derive(Clone, Debug)]
 pub struct GroupStart {
-    /// Which group.
+    /// The group.
     pub group: GroupId,
-    /// What the log holds of it, without content, which is read when it is needed; the default for a fresh one.
+    /// The group's log without payloads, which are read on demand. The default for a new group.
     pub log: GroupLog<EntryMeta>,
-    /// What the log's entries of kind `Membership` hold, in their order.
+    /// The contents of the log's `Membership` entries, in order.
     pub memberships: Vec<Membership>,
     /// The last entry that its state machine has applied, durably.
     pub applied: EntryId,
-    /// What the snapshot was of that its state machine began with, if it began with one.
+    /// The snapshot that the state machine was built from, if any.
     pub installed: Option<SnapshotMeta>,
     /// The members of a fresh group.
     pub first_membership: Membership,
-    /// What follows from its state machine.
+    /// The settings that depend on its state machine.
     pub config: GroupConfig,
 }
 
@@ -49,18 +50,20 @@ pub struct StateLogMismatch {
 }
 
 impl GroupStart {
-    /// Who the members are, as the newest entry says that changed them.
+    /// The latest membership in the log.
     pub fn newest_membership(&self) -> &Membership {
         let base = self.log.base.as_ref().map(|base| &base.membership);
         self.memberships.last().or(base).unwrap_or(&self.first_membership)
     }
 
-    /// Makes up for a crash between the state machine's taking a snapshot and the log's hearing of it. Where the log does not
-    /// hold the snapshot's last entry, with its term, nothing of the log stays (figure 13, rule 7): it becomes empty behind the
-    /// snapshot. What is returned must be durable in the log, as [`LogRecord::Install`](crate::LogRecord), before the node starts.
+    /// Repairs a crash between installing a snapshot and recording it in the log. If the log lacks
+    /// the snapshot's last entry with its term, the whole log is discarded (Raft paper, figure 13,
+    /// rule 7) and restarts after the snapshot. The caller must make the result durable as
+    /// [`LogRecord::Install`](crate::LogRecord) before the node starts.
     ///
     /// # Errors
-    /// [`StateLogMismatch`] when state and log differ and this is not that crash: one of them was lost, or is another member's.
+    /// [`StateLogMismatch`] if state and log differ for another reason: one of them was lost, or
+    /// belongs to another member.
     pub fn catch_up(&mut self) -> Result<Option<(HardState, SnapshotMeta)>, StateLogMismatch> {
         let found = self.log.term_at(self.applied.index);
         // A state behind the log's start is refused when the core recovers.
@@ -93,7 +96,8 @@ mod tests {
         EntryId { term: Term(term), index: Index(index) }
     }
 
-    /// A log of these terms, from the first entry on, and a state machine that has applied `applied`.
+    /// A log of these terms, from the first entry on, and a state machine that has applied
+    /// `applied`.
     fn start(
         terms: &[u64],
         commit: u64,
@@ -144,7 +148,8 @@ mod tests {
         assert_eq!((start.log.base(), start.log.entries.len()), (id(3, 9), 0));
     }
 
-    /// The tail of a former leader goes on beyond the snapshot; by its index alone it looks like what follows.
+    /// A former leader's tail extends beyond the snapshot. By its indexes alone it looks like the
+    /// snapshot's continuation.
     #[test]
     fn a_tail_of_an_older_term_beyond_the_snapshot_is_dropped() {
         let mut start = start(&[1, 1, 1, 1, 1], 1, id(2, 3), Some(id(2, 3)));

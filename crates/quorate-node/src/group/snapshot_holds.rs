@@ -1,28 +1,29 @@
-//! What of the log must stay for members that are being sent a snapshot.
+//! The part of the log that is retained for members that are receiving a snapshot.
 //!
-//! A snapshot is of use only if the log goes on where it ends: when it arrives, over a slow link, the entries behind it must still
-//! be there, or another snapshot is due, and another one. So from the order of a snapshot on until its receiver lags no more
-//! than anybody may, the log is not cut behind what it will need, as long as that is no more than a bound of bytes.
+//! A snapshot is useful only if the log still continues from its end when it arrives. Otherwise a
+//! slow link causes one snapshot after another. So from the request for a snapshot until its
+//! receiver has caught up to the normal lag, compaction keeps the entries that the receiver will
+//! need, up to a limit in bytes.
 
 use std::collections::BTreeMap;
 
 use quorate_raft::{Index, NodeId};
 
-/// What an entry costs beside its content, in bytes: so that very many small ones count too.
+/// The overhead counted for each entry, in bytes, so that many small entries count too.
 pub(crate) const ENTRY_BYTES: u64 = 64;
 
-/// By receiver: the last position that it will not need.
+/// For each receiver, the last index that it will not need.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SnapshotHolds(BTreeMap<NodeId, Index>);
 
 impl SnapshotHolds {
-    /// A snapshot is about to be made, of the state at `state` or later: of what the state machine has made durable, since that may
-    /// be the newest that it can give away.
+    /// Starts a hold for a snapshot at index `state` or later. `state` is the state machine's
+    /// durable index, since it may be unable to send a newer state.
     pub(crate) fn begin(&mut self, to: NodeId, state: Index) {
         self.0.insert(to, state);
     }
 
-    /// It was sent whole and ends at `last`; `None`: it was not sent.
+    /// Records that the snapshot was sent and ends at `last`. `None`: sending failed.
     pub(crate) fn sent(&mut self, to: NodeId, last: Option<Index>) {
         match (last, self.0.get_mut(&to)) {
             (Some(last), Some(held)) => *held = last.max(*held),
@@ -31,7 +32,7 @@ impl SnapshotHolds {
         }
     }
 
-    /// How far a receiver's log is known to be; from `enough` on it needs nothing special.
+    /// Advances a hold to the receiver's match index, and releases it from `enough` on.
     pub(crate) fn matched(&mut self, node: NodeId, index: Index, enough: Index) {
         let Some(held) = self.0.get_mut(&node) else { return };
         *held = index.max(*held);
@@ -40,28 +41,28 @@ impl SnapshotHolds {
         }
     }
 
-    /// Whoever else there is, is no member any more.
+    /// Releases the holds of nodes that are no longer peers.
     pub(crate) fn only_for(&mut self, is_peer: impl Fn(NodeId) -> bool) {
         self.0.retain(|node, _| is_peer(*node));
     }
 
-    /// How far the log may be cut; `None`: as far as you like.
+    /// How far the log may be compacted; `None` without holds.
     pub(crate) fn limit(&self) -> Option<Index> {
         self.0.values().min().copied()
     }
 
-    /// Who holds the log back most is given up: it costs too much.
+    /// Releases the oldest holds, which retain too much.
     pub(crate) fn give_up_first(&mut self) {
         let limit = self.limit();
         self.0.retain(|_, held| Some(*held) != limit);
     }
 
-    /// This node leads no more.
+    /// Releases all holds, when this node's role changes.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// Whether nobody is held for.
+    /// Whether there is no hold.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn who_failed_or_costs_too_much_holds_nothing() {
+    fn failed_or_costly_holds_are_released() {
         let mut holds = SnapshotHolds::default();
         holds.begin(SLOW, Index(20));
         holds.begin(SLOWER, Index(10));

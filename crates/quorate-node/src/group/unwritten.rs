@@ -1,8 +1,8 @@
-//! How much of a group waits to be durable.
+//! Accounts for a group's entries that are not yet durable.
 //!
-//! While the disk stands still the groups go on, and all that they decide is in memory. So there is a limit for all of them
-//! together: beyond it leaders append no proposals, and followers take no entries. What brings no content, such as heartbeats and
-//! votes, is never held up.
+//! While the disk stalls, the groups continue and their writes pile up in memory. So all groups
+//! share a limit, beyond which leaders append no proposals and followers accept no entries.
+//! Messages without payload, such as heartbeats and votes, are never held up.
 
 use std::collections::VecDeque;
 
@@ -16,10 +16,11 @@ use crate::sharing::Amounts;
 /// The records of one group that hold entries and are not durable.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unwritten {
-    /// Each one's token and bytes of content.
+    /// Each record's token and payload bytes.
     records: VecDeque<(IoToken, u64)>,
     bytes: u64,
-    /// The newest snapshot that is to be installed. What follows it waits for the state machine, and not for the disk.
+    /// The newest pending install of a snapshot. Later records wait for the state machine, not for
+    /// the disk.
     install: Option<IoToken>,
 }
 
@@ -29,17 +30,17 @@ impl Unwritten {
         self.records.is_empty() && self.install.is_none()
     }
 
-    /// The content that waits, in bytes.
+    /// The payload that is not yet durable, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// How much of it waits for a snapshot to be installed, in bytes: the disk may well be idle.
+    /// The part of it that waits for a snapshot install, in bytes. The disk may be idle meanwhile.
     pub(crate) fn behind_install_bytes(&self) -> u64 {
         self.install.map_or(0, |_| self.bytes)
     }
 
-    /// One more is to be written.
+    /// Counts a new record.
     pub(crate) fn push(&mut self, io: &NodeIo) {
         if let NodeIo::Install { token, .. } = io {
             self.install = Some(*token);
@@ -59,22 +60,25 @@ impl Unwritten {
         }
     }
 
-    /// How much more the group may want written, in bytes.
+    /// How many more bytes the group may queue for writing.
     pub(crate) fn room_bytes(&self, round: &Round<'_>) -> u64 {
         round.allowance.unwritten_bytes.saturating_sub(self.bytes)
     }
 
-    /// Whether one entry may be written whatever its size: nothing of the group waits, and what all groups together have for the
-    /// disk is within the limit; behind a snapshot to be installed, all that waits.
-    /// One that is larger than the group's part would wait for ever while others take what the disk frees. Others do not bring all
-    /// beyond the limit for long, and the next one finds all beyond it until the disk has caught up.
+    /// Whether the group may write one entry of any size: it has nothing unwritten, and all groups
+    /// together are within the limit. Bytes that wait for a snapshot install count only if this
+    /// group waits for one too.
+    ///
+    /// Without this, an entry larger than the group's share would starve while other groups take
+    /// the room that the disk frees. The excess is bounded, since the next such entry waits until
+    /// the disk has caught up.
     pub(crate) fn may_exceed(&self, round: &Round<'_>) -> bool {
         let Amounts { unwritten_bytes, behind_install_bytes, .. } = round.held;
         let elsewhere_bytes = self.install.map_or(behind_install_bytes, |_| 0);
         self.bytes == 0 && unwritten_bytes - elsewhere_bytes <= round.config.unwritten_bytes_max
     }
 
-    /// How many of a leader's entries there is room for, from the first on.
+    /// How many of a leader's entries fit, counted from the first.
     pub(crate) fn count_fitting(&self, entries: &[Entry], round: &Round<'_>) -> usize {
         let (room_bytes, mut bytes) = (self.room_bytes(round), 0);
         let fits = |entry: &&Entry| {
@@ -107,11 +111,11 @@ mod tests {
     const GROUPS: u64 = 50;
     const LIMIT_BYTES: u64 = 10_000;
     const ENTRY_BYTES: usize = 1_000;
-    /// What waits at most while no group uses its equal part: the limit, and one entry.
+    /// The most unwritten bytes while no group uses its equal share: the limit plus one entry.
     const MOST_BYTES: u64 = LIMIT_BYTES + ENTRY_BYTES as u64;
     const TWO: NodeId = NodeId(2);
 
-    /// A node with many groups, whose disk does nothing until it is told to.
+    /// A node with many groups, whose disk writes only on request.
     struct Stalled {
         node: Node,
         log: MemoryLogStore,
@@ -158,7 +162,7 @@ mod tests {
             self.staged.iter().map(NodeIo::bytes).sum()
         }
 
-        /// The disk writes all that waits; answers its content in bytes.
+        /// Writes all queued records and returns their payload bytes.
         fn write(&mut self) -> u64 {
             let (bytes, staged) = (self.staged_bytes(), std::mem::take(&mut self.staged));
             let done = NodeIo::newest_tokens(&staged).into_iter();
@@ -166,7 +170,7 @@ mod tests {
             bytes
         }
 
-        /// The disk writes one record: whose, and its content in bytes.
+        /// Writes one record and returns its group and payload bytes.
         fn write_one(&mut self) -> Option<(GroupId, u64)> {
             let io = (!self.staged.is_empty()).then(|| self.staged.remove(0))?;
             let (group, token) = io.token()?;
@@ -174,7 +178,7 @@ mod tests {
             Some((group, io.bytes()))
         }
 
-        /// Has all groups lead.
+        /// Makes this node the leader of all groups.
         fn lead(&mut self) {
             let leads =
                 |node: &Node, group| node.view(GroupId(group)).unwrap().role == Role::Leader;
@@ -213,7 +217,8 @@ mod tests {
         }
     }
 
-    /// What the disk frees, others take at once: an entry that was larger than that, and than its group's part, waited for ever.
+    /// Other groups take freed room at once, so an entry larger than that room and than its group's
+    /// share could starve.
     #[test]
     fn every_group_gets_its_turn_however_large_its_entries_are_and_however_busy_the_others() {
         const LARGE: (u64, usize) = (40, 3 * ENTRY_BYTES);
@@ -262,8 +267,8 @@ mod tests {
         hear(group, Message::AppendEntries { term, prev, entries, commit, round: 0 })
     }
 
-    /// What follows a snapshot waits for the state machine, which can take minutes: an entry larger than its group's part was not
-    /// taken meanwhile, however idle the disk was.
+    /// Records after a snapshot wait for the state machine, possibly for minutes. They must not
+    /// block another group's large entry while the disk is idle.
     #[test]
     fn other_groups_are_served_while_many_load_snapshots() {
         let mut follower = Stalled::new(3);

@@ -19,7 +19,7 @@ impl Group {
             None => self.proposals.push(proposal, round.now),
         }
         if self.core.view().is_quiet && self.leads().is_none() {
-            // Whether its leader is still one shows when it is asked for something.
+            // Wake the core, so that it notices if its leader no longer leads.
             self.tell(Event::Wake, round);
         }
     }
@@ -48,8 +48,8 @@ impl Group {
         proposals: Vec<Bytes>,
         round: &mut Round<'_>,
     ) {
-        // Refused without a word in any other term: the sender learns of the new term from Raft itself. Whoever left is served for as long
-        // as its clients wait.
+        // A forward for another term is ignored: the sender learns the new term through Raft. A
+        // removed member is served for as long as its clients wait.
         let is_served = self.core.view().peers().any(|peer| peer.node == from);
         if self.leads() != Some(term) || !is_served {
             return;
@@ -64,7 +64,7 @@ impl Group {
         round.out.send.push((from, ack));
     }
 
-    /// Forwarded proposals without those that not every member can apply; their sender hears of these.
+    /// Filters out forwarded proposals that some member cannot apply, and tells their sender.
     fn examine(
         &self,
         from: NodeId,
@@ -108,7 +108,7 @@ impl Group {
         }
     }
 
-    /// One `Propose` of everything that waits here and in the forwarded_queue, up to a round's limits.
+    /// Appends the forwarded and the local proposals in one `Propose`, up to a round's limits.
     fn append_proposals(&mut self, term: Term, round: &mut Round<'_>) {
         let own = self.proposals.may_send_in(term);
         let room_bytes = self.unwritten.room_bytes(round);
@@ -120,7 +120,8 @@ impl Group {
             return;
         }
         let event = Event::Propose { sizes: &batch.sizes };
-        // Counted before the step: in a group of one, the step's own effects commit nothing yet, since nothing is durable.
+        // Counted before the step: in a group of one, the step's own effects commit nothing yet,
+        // since nothing is durable.
         match self.step_core(event, Content::Proposed(&batch.payloads), round) {
             Verdict::Proposed { term, .. } => {
                 self.forwarded_queue.appended(forwarded);
@@ -128,7 +129,8 @@ impl Group {
                 self.more = batch.is_full;
             }
             Verdict::Rejected(Reject::Faulted) => self.refuse_queued(round),
-            // The window is full or leadership is being handed over: they wait for the next event.
+            // The window is full or leadership is being transferred: the proposals wait for the
+            // next event.
             Verdict::Ok | Verdict::Stale | Verdict::Rejected(_) => {}
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! - the entries are consecutive and end where the log ends.
-//! - everything that is not in the log store yet is here: the caller evicts only what is durable.
+//! - every entry that is not yet in the log store is here: the caller evicts only durable ones.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use quorate_raft::{EntryRange, Index};
 
 use super::store::Entry;
 
-/// What an entry costs beside its content, in bytes.
+/// The overhead counted for each entry, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
 /// The tail of a log.
@@ -22,22 +22,23 @@ pub(crate) struct EntryCache {
 }
 
 impl EntryCache {
-    /// Nothing; the log goes on at `next`.
+    /// An empty cache for a log that continues at `next`.
     pub(crate) fn new(next: Index) -> Self {
         Self { first: next, entries: VecDeque::new(), bytes: 0 }
     }
 
-    /// Position of the first entry here, or of the next one.
+    /// The index of the first cached entry, or of the next one if the cache is empty.
     pub(crate) fn first(&self) -> Index {
         self.first
     }
 
-    /// What the entries here cost, in bytes.
+    /// The size of the cached entries with overhead, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Replaces everything from `first` on. Where that would leave a hole, only the new entries stay.
+    /// Replaces everything from `first` on. Where that would leave a hole, only the new entries
+    /// stay.
     pub(crate) fn replace_from(&mut self, first: Index, entries: &[Entry]) {
         if first < self.first || first > self.next() {
             *self = Self::new(first);
@@ -49,8 +50,8 @@ impl EntryCache {
         self.entries.extend(entries.iter().cloned());
     }
 
-    /// The entries of `range` from its first on, as many as have `bytes_max` bytes of content but at least one. `None` if the
-    /// first is not here.
+    /// The entries of `range` from its first on, as many as have `bytes_max` bytes of content but
+    /// at least one. `None` if the first is not here.
     pub(crate) fn get(&self, range: EntryRange, bytes_max: u64) -> Option<Vec<Entry>> {
         let skip = usize::try_from(range.first.0.checked_sub(self.first.0)?).ok()?;
         if range.first >= self.next() || range.is_empty() {
@@ -66,7 +67,7 @@ impl EntryCache {
         Some(fitting.map(|(_, entry)| entry.clone()).collect())
     }
 
-    /// Drops the oldest entries while there are more than `bytes_max` bytes, but none behind `upto`.
+    /// Drops the oldest entries while there are more than `bytes_max` bytes, but none after `upto`.
     pub(crate) fn evict(&mut self, upto: Index, bytes_max: u64) {
         while self.bytes > bytes_max && self.first <= upto {
             let Some(entry) = self.entries.pop_front() else { return };

@@ -1,7 +1,7 @@
 //! A log in memory with a crash model, for tests and simulation.
 //!
-//! What was appended is readable at once and durable after a sync. A crash keeps a prefix of the records that were not
-//! synced, as a torn write would.
+//! What was appended is readable at once and durable after a sync. A crash keeps a prefix of the
+//! records that were not synced, as a torn write would.
 
 use std::collections::BTreeMap;
 
@@ -23,14 +23,14 @@ pub struct MemoryLogStore {
 
 type Logs = BTreeMap<GroupId, GroupLog>;
 
-/// What a log holds of one group. A restart recovers from one without content: `GroupLog<EntryMeta>`.
+/// One group's part of a log. Recovery uses the form without payloads, `GroupLog<EntryMeta>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupLog<E = Entry> {
     /// The latest hard state.
     pub hard_state: HardState,
     /// Where the log starts; `None` when nothing was ever installed or compacted.
     pub base: Option<SnapshotMeta>,
-    /// The entries behind the base.
+    /// The entries after the base.
     pub entries: Vec<E>,
 }
 
@@ -78,7 +78,7 @@ impl GroupLog<EntryMeta> {
 }
 
 impl GroupLog {
-    /// What a restart needs of it.
+    /// The log without payloads, as recovery needs it.
     pub fn without_content(&self) -> GroupLog<EntryMeta> {
         let entries = self.entries.iter().map(|entry| entry.meta).collect();
         GroupLog { hard_state: self.hard_state, base: self.base.clone(), entries }
@@ -101,7 +101,7 @@ impl GroupLog {
             self.entries.drain(..dropped);
             self.base = Some(base.clone());
         } else {
-            // A group that begins says who its members are.
+            // A new group records its first membership.
             self.base.get_or_insert_with(|| base.clone());
         }
     }
@@ -126,7 +126,7 @@ impl GroupLog {
     }
 }
 
-/// Does what `record` says.
+/// Applies `record` to `logs`.
 fn take(logs: &mut Logs, group: GroupId, record: &OwnedRecord) -> Result<(), Index> {
     logs.entry(group).or_default().take(record)?;
     if let OwnedRecord::Removed = record {
@@ -164,11 +164,11 @@ impl MemoryLogStore {
         Self::default()
     }
 
-    /// The process died: of the records not synced, the first `kept` survive.
+    /// Simulates a crash in which the first `kept` unsynced records survive.
     pub fn crash(&mut self, kept: usize) {
         let survivors: Vec<_> = self.unsynced.drain(..).take(kept).collect();
         for (group, record) in &survivors {
-            // Taken once already by `append`, on top of the same records.
+            // Cannot fail: `append` already applied it on top of the same records.
             let _ = take(&mut self.durable, *group, record);
         }
         self.current = self.durable.clone();

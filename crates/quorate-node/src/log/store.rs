@@ -1,7 +1,7 @@
-//! The log port: what a node asks of the write-ahead log under all of its groups.
+//! The log port: the interface to the write-ahead log that all groups of a node share.
 //!
-//! The order of durability is the driver's and is written down in [`LogStore`]. This module does not know files,
-//! segments or checksums; the log on disk is `quorate-storage`'s, the one in memory is
+//! [`LogStore`] states the order of durability that the driver must keep. This module knows no
+//! files, segments or checksums: the log on disk is in `quorate-storage`, and the one in memory is
 //! [`MemoryLogStore`](crate::MemoryLogStore).
 
 use std::io;
@@ -13,50 +13,50 @@ use quorate_raft::{EntryMeta, EntryRange, GroupId, HardState, Index, SnapshotMet
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Entry {
-    /// What the Raft core knows of it.
+    /// The metadata that the Raft core sees.
     pub meta: EntryMeta,
     /// Its content, encoded once and shared by log, wire and state machine.
     #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64"))]
     pub payload: Bytes,
 }
 
-/// One record of one group. Records of a call are kept or lost in their order: after a crash, a prefix of them is there.
+/// One record of one group. After a crash, a prefix of the records of a call survives.
 #[derive(Clone, Copy, Debug)]
 pub enum LogRecord<'a> {
     /// Hard state and entries, together or not at all.
     Save {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The hard state, when it changed.
         hard_state: Option<HardState>,
-        /// Position of the first of `entries`; they replace everything from here on. Names the position after the last
-        /// entry when `entries` is empty: nothing is replaced then.
+        /// Position of the first of `entries`; they replace everything from here on. Names the
+        /// position after the last entry when `entries` is empty: nothing is replaced then.
         first: Index,
         /// The entries.
         entries: &'a [Entry],
     },
-    /// A snapshot is the state now: the log holds nothing and starts behind `snapshot.last`. The state machine's own copy
-    /// of the snapshot is durable before this is appended.
+    /// A snapshot replaces the log, which is now empty and starts after `snapshot.last`. The state
+    /// machine's copy of the snapshot must be durable before this is appended.
     Install {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The hard state that goes with it.
         hard_state: HardState,
-        /// Which snapshot.
+        /// The snapshot's metadata.
         snapshot: &'a SnapshotMeta,
     },
-    /// Entries up to `base.last` may be dropped: they are applied and durable in the state machine. With an empty `base.last` a
-    /// group begins, and says who its members are.
+    /// Entries up to `base.last` may be dropped: they are applied and durable in the state machine.
+    /// An empty `base.last` starts a group and records its first membership.
     Compacted {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The new start of the log, and the membership there.
         base: &'a SnapshotMeta,
     },
-    /// The group is gone: the log forgets all of it. What is written of it later is another group's beginning. Its state
-    /// machine's files go when this is durable, not before.
+    /// The group is removed and the log drops all of it. Later records with its id start a new
+    /// group. Its state machine's files may be deleted only once this is durable.
     Removed {
-        /// Whose.
+        /// The group.
         group: GroupId,
     },
 }
@@ -73,7 +73,7 @@ impl LogRecord<'_> {
     }
 }
 
-/// What a log could not do.
+/// An error of a log.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogError {
@@ -84,7 +84,7 @@ pub enum LogError {
         location: String,
         /// Byte offset in it.
         offset: u64,
-        /// Which check failed.
+        /// The check that failed.
         what: String,
     },
     /// The environment failed.
@@ -92,9 +92,9 @@ pub enum LogError {
     Io {
         /// The file.
         location: String,
-        /// What was being done.
+        /// The operation.
         what: String,
-        /// The system's word.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
@@ -103,29 +103,30 @@ pub enum LogError {
     Full {
         /// The file or directory.
         location: String,
-        /// How much was asked for.
+        /// The requested size, in bytes.
         needed_bytes: u64,
     },
-    /// Nobody waits here for a disk: what was asked for is being read, or will be once what is under way is done. Ask again then;
-    /// a round follows.
+    /// The entries are being read, or will be after the current operation; a read never blocks on
+    /// the disk. A round follows when they are ready: retry then.
     #[error("the log is busy")]
     Busy,
     /// The log holds no such entry: it was dropped or never appended.
     #[error("group {group}: entry {index} is not in the log")]
     Unavailable {
-        /// Whose log.
+        /// The group.
         group: GroupId,
-        /// Which position.
+        /// The index.
         index: Index,
     },
 }
 
 /// A durable log shared by all groups of a node.
 ///
-/// The driver appends all records of a round in one call, syncs once, and only then reports them durable to the core and
-/// sends the messages that wait for them.
+/// The driver appends all records of a round in one call, syncs once, and only then reports them
+/// durable to the core and sends the messages that wait for them.
 pub trait LogStore: Send {
-    /// Writes `records` in their order with one write. They are durable after the next good [`LogStore::sync`].
+    /// Writes `records` in their order with one write. They are durable after the next good
+    /// [`LogStore::sync`].
     ///
     /// # Errors
     /// Any error is final for the process: how much was written is not known.
@@ -137,11 +138,12 @@ pub trait LogStore: Send {
     /// Any error is final: what was appended since the last good sync may be lost.
     fn sync(&mut self) -> Result<(), LogError>;
 
-    /// Entries of `range` from its first on, as many as fit into `bytes_max` bytes of content but at least one.
+    /// Entries of `range` from its first on, as many as fit into `bytes_max` bytes of content but
+    /// at least one.
     ///
     /// # Errors
-    /// [`LogError::Unavailable`] when the first is not there; [`LogError::Corrupt`] rather than a wrong entry;
-    /// [`LogError::Busy`] while it is not there yet.
+    /// [`LogError::Unavailable`] if the first entry is missing; [`LogError::Corrupt`] rather than a
+    /// wrong entry; [`LogError::Busy`] while it is still being read.
     fn read(
         &mut self,
         group: GroupId,

@@ -1,21 +1,22 @@
-//! Which nodes are there, as far as quiet groups have to know.
+//! Failure detection between nodes, on behalf of quiet groups.
 //!
-//! The members of a quiet group say nothing to each other. So nodes that have such groups say for all of them together that they are there,
-//! once in a heartbeat interval. Who has not heard another one for an election timeout tells the groups that rely on it, and who
-//! hears it again wakes those that it leads itself: somebody may have missed something.
+//! The members of a quiet group exchange no heartbeats. Instead, nodes with such groups send each
+//! other one `Alive` per heartbeat interval for all of them. A node that has not heard a peer for
+//! an election timeout tells the groups that rely on that peer. When it hears the peer again, it
+//! wakes the groups that it leads, since the peer may have missed entries.
 
 use std::collections::BTreeMap;
 
 use quorate_raft::{Config, Mono, NodeId};
 
-/// What a node knows of those that it has quiet groups with.
+/// The liveness of the nodes that share quiet groups with this one.
 #[derive(Debug, Default)]
 pub(crate) struct Liveness {
     /// How many groups are quiet here.
     quiet: usize,
-    /// Whoever has a member of one of them, or had of late.
+    /// The nodes that have, or recently had, a member of a quiet group.
     partners: BTreeMap<NodeId, Partner>,
-    /// When to say the next time that this node is there.
+    /// When to send the next `Alive`.
     say_at: Mono,
 }
 
@@ -27,7 +28,7 @@ struct Partner {
 }
 
 impl Liveness {
-    /// One more group is quiet, and has these other members.
+    /// Counts a newly quiet group, whose other members are `others`.
     pub(crate) fn fell_silent(&mut self, others: impl Iterator<Item = NodeId>, now: Mono) {
         if self.quiet == 0 {
             self.say_at = now;
@@ -38,30 +39,30 @@ impl Liveness {
         }
     }
 
-    /// A group is quiet no more.
+    /// Counts a group that is no longer quiet.
     pub(crate) fn woke(&mut self) {
         self.quiet = self.quiet.saturating_sub(1);
         if self.quiet == 0 {
-            // Who is silent is not to be noticed again and again.
+            // Keep silent nodes, so that they are not reported repeatedly.
             self.partners.retain(|_, partner| partner.is_silent);
         }
     }
 
-    /// Something came from a node. Whether it had been silent.
+    /// Records a message from a node. Returns whether the node had been silent.
     pub(crate) fn heard(&mut self, node: NodeId, now: Mono) -> bool {
         let Some(partner) = self.partners.get_mut(&node) else { return false };
         partner.heard = now;
         std::mem::take(&mut partner.is_silent)
     }
 
-    /// When to look again.
+    /// When the next `Alive` or timeout is due.
     pub(crate) fn next_deadline(&self, config: &Config) -> Option<Mono> {
         let there = self.partners.values().filter(|partner| !partner.is_silent);
         let silent_at = there.map(|one| one.heard.after(config.election_timeout_ns)).min();
         (self.quiet > 0).then(|| silent_at.map_or(self.say_at, |at| at.min(self.say_at)))
     }
 
-    /// To whom this node says now that it is there.
+    /// The nodes to which an `Alive` is due now.
     pub(crate) fn due_to_tell(&mut self, now: Mono, config: &Config) -> Vec<NodeId> {
         if self.quiet == 0 || self.say_at > now {
             return Vec::new();
@@ -70,7 +71,7 @@ impl Liveness {
         self.partners.keys().copied().collect()
     }
 
-    /// Who has been silent for an election timeout by now, and was not before.
+    /// The nodes that have just reached an election timeout of silence.
     pub(crate) fn newly_silent(&mut self, now: Mono, config: &Config) -> Vec<NodeId> {
         let is_due = |partner: &Partner| {
             !partner.is_silent && partner.heard.after(config.election_timeout_ns) <= now
@@ -91,7 +92,7 @@ mod tests {
     const TWO: NodeId = NodeId(2);
 
     #[test]
-    fn who_is_silent_is_named_once_and_who_is_back_as_well() {
+    fn silence_and_return_are_each_reported_once() {
         let config =
             Config { heartbeat_interval_ns: 10, election_timeout_ns: 100, ..Config::default() };
         let mut liveness = Liveness::default();

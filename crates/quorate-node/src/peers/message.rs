@@ -1,4 +1,4 @@
-//! What crosses the wire between nodes.
+//! The messages between nodes.
 
 use bytes::Bytes;
 use quorate_raft::{GroupId, Message, SnapshotMeta, Term};
@@ -7,28 +7,28 @@ use crate::log::Entry;
 
 /// One message from a node to another.
 ///
-/// The transport may lose, delay and repeat messages; everything here bears that. `Snapshot*` and `Service*` are the
-/// runtime's, the others are [`Node`](crate::Node)'s.
+/// The transport may lose, delay and repeat messages; every message here tolerates that.
+/// `Snapshot*` and `Service*` belong to the runtime, the others to [`Node`](crate::Node).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum PeerMessage {
-    /// The sender's node is there: for groups that are quiet, which say nothing themselves.
+    /// The sender's node is alive. Replaces the heartbeats of quiet groups.
     Alive,
-    /// The Raft protocol's own. Entries share their content with log and state machine.
+    /// A Raft message. Its entries share their payloads with the log and the state machine.
     Raft {
-        /// Whose.
+        /// The group.
         group: GroupId,
-        /// What.
+        /// The message.
         message: Message<Vec<Entry>>,
     },
-    /// Proposals for the leader, numbered without gaps from 0 in each (sender, incarnation, term), so that a resend is never
-    /// appended twice.
+    /// Proposals for the leader, numbered without gaps from 0 in each (sender, incarnation, term),
+    /// so that a resend is never appended twice.
     Forward {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The only term in which they may be appended.
         term: Term,
-        /// Which run of the sender's process; unique to it.
+        /// Identifies the run of the sender's process.
         incarnation: u64,
         /// Number of the first proposal.
         number: u64,
@@ -36,9 +36,9 @@ pub enum PeerMessage {
         #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64::list"))]
         proposals: Vec<Bytes>,
     },
-    /// The answer to `Forward`: everything before `next` was taken in, or is appended already.
+    /// The answer to `Forward`: all proposals before `next` are queued or appended.
     ForwardAck {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The term of the `Forward`.
         term: Term,
@@ -46,12 +46,14 @@ pub enum PeerMessage {
         incarnation: u64,
         /// The number expected next.
         next: u64,
-        /// Whether the `Forward` began behind `next`: what lies between was lost and must be sent again.
+        /// Whether the `Forward` began after `next`: the proposals in between were lost and must be
+        /// resent.
         gap: bool,
     },
-    /// The other answer to `Forward`: these are not appended in this term, since not every member could apply them.
+    /// The other answer to `Forward`: these are not appended in this term, since not every member
+    /// could apply them.
     ForwardRefused {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The term of the `Forward`.
         term: Term,
@@ -60,11 +62,11 @@ pub enum PeerMessage {
         /// Their numbers.
         numbers: Vec<u64>,
     },
-    /// A call of something only the leader does, such as renewing a lease.
+    /// A call to a service of another member, such as renewing a lease at the leader.
     ServiceRequest {
         /// The caller's number for it.
         id: u64,
-        /// What is called.
+        /// The encoded call.
         #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64"))]
         body: Bytes,
     },
@@ -76,42 +78,43 @@ pub enum PeerMessage {
         #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64"))]
         body: Bytes,
     },
-    /// A piece of a snapshot file. The sender sends the next one when the receiver acknowledged enough.
+    /// A chunk of a snapshot file. The sender continues as the receiver acknowledges.
     SnapshotChunk {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The leader's term.
         term: Term,
         /// The leader's number for this transfer; a new one for each attempt.
         transfer: u64,
-        /// What the whole is.
+        /// The snapshot's metadata.
         snapshot: SnapshotMeta,
-        /// Which piece, from 0.
+        /// The chunk's number, from 0.
         number: u64,
         /// Whether it is the last one.
         last: bool,
-        /// The piece.
+        /// The chunk.
         #[cfg_attr(feature = "serde", serde(with = "crate::serde_base64"))]
         data: Bytes,
     },
-    /// The first piece of a snapshot is there, and more are to come: which pieces of the state does the receiver have?
+    /// Asks which pieces of the state the receiver already has. Sent once the first chunk has
+    /// arrived, if more follow.
     SnapshotAsk {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The transfer's number.
         transfer: u64,
-        /// Which part of the answer is wanted, from 0; a part that comes makes the one before it unnecessary.
+        /// The wanted part of the answer, from 0. Asking for a part releases the previous one.
         part: u64,
         /// How large pieces are on average, in bytes.
         piece_bytes: u32,
     },
     /// The answer to `SnapshotAsk`.
     SnapshotHas {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The transfer's number.
         transfer: u64,
-        /// Which part it is.
+        /// The part's number.
         part: u64,
         /// Whether it is the last one.
         last: bool,
@@ -121,29 +124,29 @@ pub enum PeerMessage {
     },
     /// The answer to `SnapshotChunk`.
     SnapshotAck {
-        /// Whose.
+        /// The group.
         group: GroupId,
         /// The transfer's number.
         transfer: u64,
-        /// How far the receiver is.
+        /// The receiver's progress.
         progress: SnapshotProgress,
     },
 }
 
-/// How far a snapshot transfer is at its receiver.
+/// The progress of a snapshot transfer at its receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum SnapshotProgress {
-    /// All pieces before this one are there; this one is expected next.
+    /// All earlier chunks have arrived, and this one is expected next.
     Expect(u64),
-    /// Everything is there, checked and durable.
+    /// The snapshot is complete, verified and durable.
     Done,
-    /// The transfer is off: another one runs, a piece was bad, or the disk failed.
+    /// The transfer is aborted: another one is running, a chunk was invalid, or the disk failed.
     Refused,
 }
 
 impl PeerMessage {
-    /// The group that it is about; `None`: it is a service's, or of the whole node.
+    /// The message's group; `None` for messages of a service or of the whole node.
     pub fn group(&self) -> Option<GroupId> {
         match self {
             Self::Raft { group, .. }
@@ -158,7 +161,8 @@ impl PeerMessage {
         }
     }
 
-    /// Whether it must not queue behind bulk: elections, signs of life, reads, acknowledgements and leader-only calls.
+    /// Whether it must not queue behind bulk data: elections, heartbeats, reads, acknowledgements
+    /// and leader-only calls.
     pub fn is_urgent(&self) -> bool {
         match self {
             Self::Raft { message, .. } => match message {
@@ -185,7 +189,7 @@ impl PeerMessage {
         }
     }
 
-    /// How much content it carries, in bytes: what is worth counting of its size.
+    /// Its payload in bytes, which approximates its size.
     pub fn content_bytes(&self) -> u64 {
         let sum = |sizes: &mut dyn Iterator<Item = usize>| sizes.sum::<usize>() as u64;
         match self {

@@ -1,17 +1,18 @@
-//! Which data directory each member speaks from.
+//! Pins each member to its data directory.
 //!
-//! A vote and an acknowledgement are promises, kept in the data directory (Raft paper, figure 2: persistent state). A member
-//! that starts again with an empty directory has forgotten them: it may vote twice in one term, and count for entries that it
-//! has lost. So every directory draws a number at its first start, its [`DirectoryId`], and says it before anything else. A
-//! [`PeerRegistry`] remembers the first one that it met for each member; any other speaks for a member that it is not, and counts
-//! nowhere.
+//! Votes and acknowledgements are promises kept in the data directory (Raft paper, figure 2:
+//! persistent state). A member that restarts with an empty directory has forgotten them: it could
+//! vote twice in a term, or count towards a quorum for entries that it has lost. So every directory
+//! draws a [`DirectoryId`] at its first start, and the member sends it in the handshake. A
+//! [`PeerRegistry`] records the first id seen for each member, and a peer with any other id is
+//! rejected.
 //!
-//! Whoever keeps a roster makes it durable before it exchanges the first message with a member that it met
-//! ([`DirectoryMatch::New`]). What the group agreed on in its log is added with [`PeerRegistry::learn`], so that a member knows
-//! directories that it has never met itself.
+//! The registry's owner must make it durable before exchanging the first message with a new peer
+//! ([`DirectoryMatch::New`]). [`PeerRegistry::learn`] adds the ids that the group has committed, so
+//! a member also knows the directories of peers that it has never contacted.
 //!
-//! What it can't see: a directory that was put back to an older state keeps its number; and who has neither met a member nor
-//! applied what the group knows of it takes any directory for the first.
+//! Not detected: a directory restored to an older state keeps its id. And a member that has neither
+//! contacted a peer nor applied the group's record of it accepts any directory as the first.
 //!
 //! Source: Kafka's KIP-853, whose replicas are named by their id and a `directory.id`.
 
@@ -25,57 +26,57 @@ use quorate_raft::NodeId;
 pub struct DirectoryId(pub u64);
 
 impl DirectoryId {
-    /// The number for a drawn one.
+    /// The id for a random number; 0 becomes 1.
     pub fn drawn(number: u64) -> Self {
         Self(number.max(1))
     }
 }
 
-/// What a member says of itself when it is met.
+/// What a member states about itself in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PeerInfo {
-    /// The directory that it speaks from.
+    /// The id of its data directory.
     pub directory: DirectoryId,
     /// The newest version of commands that it can apply.
     pub command_version: u8,
 }
 
-/// The members as one of them knows them.
+/// One member's record of its peers' directories and versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerRegistry {
     me: (NodeId, DirectoryId),
-    /// What this member met itself.
+    /// The peers that this member has contacted itself.
     met: BTreeMap<NodeId, PeerInfo>,
-    /// What the group agreed on, as far as this member applied it.
+    /// The directories that the group has committed, as far as this member has applied them.
     agreed: BTreeMap<NodeId, DirectoryId>,
 }
 
-/// Whether a member may be talked to.
+/// Whether a peer may exchange messages with this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// It may.
+    /// The peer is admitted.
     Admitted,
-    /// It speaks from another directory than is known.
+    /// Its data directory differs from the recorded one.
     OtherDirectory,
-    /// It can't be remembered now, which is no fault of its own.
+    /// This member cannot record the peer durably now. The peer is not at fault.
     Unavailable,
 }
 
-/// What a roster makes of a member that says who it is.
+/// How a peer's [`PeerInfo`] compares with the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryMatch {
-    /// The one that is known, and nothing is new about it.
+    /// It equals the recorded one.
     Known,
-    /// The first one, or the known one of another version: it must be remembered, durably, before anything is exchanged with
-    /// it.
+    /// The first directory of this member, or the known one with another version. It must be
+    /// recorded durably before any message is exchanged.
     New,
-    /// Another one than is known: nothing may be exchanged with it.
+    /// The directory differs from the recorded one. No message may be exchanged.
     Other,
 }
 
 impl PeerRegistry {
-    /// Of a member that is `me` and met `met` before.
+    /// The registry of the member `me`, with the peers that it has contacted before.
     pub fn new(
         me: (NodeId, DirectoryId),
         met: impl IntoIterator<Item = (NodeId, PeerInfo)>,
@@ -83,17 +84,17 @@ impl PeerRegistry {
         Self { me, met: met.into_iter().collect(), agreed: BTreeMap::new() }
     }
 
-    /// Whose roster it is.
+    /// The id of the registry's owner.
     pub fn me(&self) -> NodeId {
         self.me.0
     }
 
-    /// The directory that its owner speaks from.
+    /// The owner's directory.
     pub fn own(&self) -> DirectoryId {
         self.me.1
     }
 
-    /// What a `member` with this card is to this one. Changes nothing.
+    /// Compares a peer's statement with the registry, without changing it.
     pub fn judge(&self, member: NodeId, card: PeerInfo) -> DirectoryMatch {
         let own = Some(self.me).filter(|(me, _)| *me == member).map(|(_, own)| own);
         let met = self.met.get(&member);
@@ -108,29 +109,29 @@ impl PeerRegistry {
         }
     }
 
-    /// Whether this is the directory that a member is known by, as far as that is known.
+    /// Whether a directory is recorded for `member`, and every record equals `directory`.
     pub fn knows(&self, member: NodeId, directory: DirectoryId) -> bool {
         let met = self.met.get(&member).map(|card| card.directory);
         let known = [met, self.agreed.get(&member).copied()];
         known != [None; 2] && known.into_iter().flatten().all(|known| known == directory)
     }
 
-    /// Whether any directory is known for a member, from a meeting or from the group.
+    /// Whether any directory is recorded for `member`, from a handshake or from the group.
     pub fn knows_any(&self, member: NodeId) -> bool {
         member == self.me.0 || self.has_met(member) || self.agreed.contains_key(&member)
     }
 
-    /// Whether it was ever met.
+    /// Whether this member has ever completed a handshake with `member`.
     pub fn has_met(&self, member: NodeId) -> bool {
         self.met.contains_key(&member)
     }
 
-    /// These are no members any more: whom the owner met of them is forgotten.
+    /// Drops the handshake records of removed members.
     pub fn forget(&mut self, removed: &BTreeSet<NodeId>) {
         self.met.retain(|member, _| !removed.contains(member));
     }
 
-    /// Notes that this one was met. A directory that was known of the member stays; its version may change.
+    /// Records a handshake. A recorded directory stays; the version may change.
     pub fn meet(&mut self, member: NodeId, card: PeerInfo) {
         if member != self.me.0 {
             let known = self.met.entry(member).or_insert(card);
@@ -138,8 +139,8 @@ impl PeerRegistry {
         }
     }
 
-    /// The newest version of commands that all of `members` can apply, if this one can apply `own`. `None`: one of them was
-    /// never met.
+    /// The newest command version that all of `members` can apply, given that this one can apply
+    /// `own`. `None`: one of them was never contacted.
     pub fn command_version<'a>(
         &self,
         members: impl IntoIterator<Item = &'a NodeId>,
@@ -152,8 +153,8 @@ impl PeerRegistry {
         members.into_iter().map(version).try_fold(own, |least, version| Some(least.min(version?)))
     }
 
-    /// Takes in what the group agreed on. Whether this very directory is another one than the group knows for its member:
-    /// then it must end.
+    /// Adds the directories that the group has committed. Returns whether the group records another
+    /// directory for this member, which must then stop.
     pub fn learn(&mut self, agreed: impl IntoIterator<Item = (NodeId, DirectoryId)>) -> bool {
         for (member, directory) in agreed {
             self.agreed.entry(member).or_insert(directory);
@@ -161,12 +162,12 @@ impl PeerRegistry {
         self.agreed.get(&self.me.0).is_some_and(|known| *known != self.me.1)
     }
 
-    /// What this member met itself, in order of ids: what has to be durable.
+    /// The handshake records, in order of ids. These must be kept durable.
     pub fn met(&self) -> impl Iterator<Item = (NodeId, PeerInfo)> {
         self.met.iter().map(|(member, card)| (*member, *card))
     }
 
-    /// What this member knows, itself included, and the group has not agreed on.
+    /// The known directories, including the owner's, that the group has not committed yet.
     pub fn unagreed(&self) -> Vec<(NodeId, DirectoryId)> {
         let met = self.met().map(|(member, card)| (member, card.directory));
         let known = met.chain([self.me]);
@@ -206,13 +207,13 @@ mod tests {
         let mut roster = PeerRegistry::new(ME, []);
         assert!(!roster.learn([(THREE, DirectoryId(9)), ME]));
         assert_eq!(roster.judge(THREE, card(8)), DirectoryMatch::Other);
-        // It is not remembered apart from the group's state before it is met.
+        // A committed directory is recorded locally only after a handshake.
         assert_eq!(roster.judge(THREE, card(9)), DirectoryMatch::New);
         assert!(!roster.learn([ME]));
     }
 
     #[test]
-    fn a_directory_that_the_group_does_not_know_is_told() {
+    fn uncommitted_directories_are_listed() {
         let mut roster = PeerRegistry::new(ME, []);
         assert!(roster.learn([(ME.0, DirectoryId(5))]));
         assert!(roster.learn([]), "also when it is asked again");
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_that_all_understand_is_the_least_and_unknown_before_all_were_met() {
+    fn common_version_is_the_minimum_of_all_handshakes() {
         let mut roster = PeerRegistry::new(ME, [(TWO, card(7))]);
         let all = [ME.0, TWO, THREE];
         assert_eq!(roster.command_version(&all, 5), None);

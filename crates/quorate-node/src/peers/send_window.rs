@@ -1,33 +1,35 @@
-//! How much may be unacknowledged on a link of unknown speed, and after which silence it is taken for lost.
+//! Congestion control for a link of unknown speed: a send window and a retransmission timeout.
 //!
-//! What is sent again although it is only slow makes a slow link slower, until it carries nothing else. So a sender waits for
-//! several of the round trips that it has seen before it sends again, twice as long after each time in vain; what it sends at a
-//! time shrinks then, and grows while acknowledgements come (Jacobson, "Congestion Avoidance and Control", SIGCOMM 1988; Karn and
-//! Partridge, SIGCOMM 1987, for which round trips count).
+//! Resending data that is only delayed makes a slow link slower, until it carries nothing else. So
+//! the sender waits several measured round trips before it resends, and doubles that wait after
+//! each timeout. The window shrinks on a timeout and grows with acknowledgements (Jacobson,
+//! "Congestion Avoidance and Control", SIGCOMM 1988; Karn and Partridge, SIGCOMM 1987, for which
+//! round trips count).
 
 use quorate_raft::Mono;
 
-/// How many round trips of silence mean that something was lost.
+/// The retransmission timeout, in round trips.
 const ROUND_TRIPS: u64 = 3;
-/// The longest silence that is waited for, in nanoseconds.
+/// The longest retransmission timeout, in nanoseconds.
 const WAIT_MAX_NS: u64 = 10_000_000_000;
 
-/// The pace of one sender. Units are the sender's: bytes, or pieces.
+/// The window and timeout of one sender, in the sender's units: bytes or chunks.
 #[derive(Clone, Debug)]
 pub struct SendWindow {
     window: u64,
-    /// The least and the most that the window becomes.
+    /// The smallest and the largest window.
     bounds: (u64, u64),
-    /// The shortest silence that is waited for, in nanoseconds.
+    /// The shortest retransmission timeout, in nanoseconds.
     wait_min_ns: u64,
     wait_ns: u64,
     smoothed_ns: Option<u64>,
-    /// What is timed: it is acknowledged when everything before this number is.
+    /// The round trip being measured: it ends when everything before this number is acknowledged.
     timed: Option<(u64, Mono)>,
 }
 
 impl SendWindow {
-    /// Begins with a window of `first`, which stays within `bounds`, and waits at least `wait_min_ns`.
+    /// Begins with a window of `first`, which stays within `bounds`, and waits at least
+    /// `wait_min_ns`.
     pub fn new(first: u64, bounds: (u64, u64), wait_min_ns: u64) -> Self {
         let wait_ns = wait_min_ns;
         Self { window: first, bounds, wait_min_ns, wait_ns, smoothed_ns: None, timed: None }
@@ -38,17 +40,17 @@ impl SendWindow {
         self.window
     }
 
-    /// How long a silence means that something was lost, in nanoseconds.
+    /// The retransmission timeout, in nanoseconds.
     pub fn wait_ns(&self) -> u64 {
         self.wait_ns
     }
 
-    /// Something new was sent, up to number `end`; not something that was sent before.
+    /// Records a first transmission, up to number `end`. Not for retransmissions.
     pub fn sent(&mut self, now: Mono, end: u64) {
         self.timed.get_or_insert((end, now));
     }
 
-    /// Everything before `next` is acknowledged, which is news.
+    /// Records a new acknowledgement of everything before `next`.
     pub fn acked(&mut self, now: Mono, next: u64) {
         if let Some((_, at)) = self.timed.take_if(|(end, _)| next >= *end) {
             let sample = now.since(at);
@@ -60,7 +62,7 @@ impl SendWindow {
         self.window = (self.window + self.window / 4 + 1).min(self.bounds.1);
     }
 
-    /// The silence lasted: what is unacknowledged is sent again.
+    /// Records a timeout, after which the sender resends what is unacknowledged.
     pub fn lost(&mut self) {
         self.timed = None;
         self.window = (self.window / 2).max(self.bounds.0);

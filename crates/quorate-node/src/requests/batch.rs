@@ -1,10 +1,10 @@
-//! What a leader appends in one go.
+//! The proposals that a leader appends at once.
 
 use bytes::Bytes;
 
 use crate::config::NodeConfig;
 
-/// Proposals on their way into one `Propose`.
+/// The proposals collected for one `Propose`.
 pub(crate) struct Batch {
     pub(crate) payloads: Vec<Bytes>,
     pub(crate) sizes: Vec<u32>,
@@ -26,7 +26,7 @@ impl Batch {
         }
     }
 
-    /// Takes as many as fit, but at least one into an empty batch, and says how many.
+    /// Takes as many as fit, but at least one into an empty batch, and returns the count.
     pub(crate) fn take<'a>(&mut self, waiting: impl Iterator<Item = &'a Bytes>) -> usize {
         let before = self.payloads.len();
         for payload in waiting {

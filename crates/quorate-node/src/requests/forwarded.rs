@@ -1,35 +1,37 @@
 //! Proposals that other nodes forwarded to this leader.
 //!
-//! Each sender numbers its proposals within one (incarnation, term) from 0 without gaps. The leader takes number `next` and
-//! nothing else: a repeated one is skipped, one from behind a gap is left for the resend (go-back-N). Everything is
-//! forgotten with the term, since a proposal may be appended in the term it was sent for and in no other.
+//! Each sender numbers its proposals within one (incarnation, term) from 0 without gaps. The leader
+//! accepts only the number that it expects next: it skips duplicates, and drops proposals after a
+//! gap until they are resent (go-back-N). The queue is cleared when the term changes, since a
+//! proposal may be appended only in the term that it was sent for.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_raft::{NodeId, Term};
 
-/// How many runs of other processes a leader remembers in one term. Beyond it, proposals of new runs are not taken.
+/// The most sender incarnations that a leader tracks in one term. Proposals of further ones are
+/// dropped.
 const SENDERS_MAX: usize = 4_096;
 
-/// What a leader took in and has not appended.
+/// The forwarded proposals that a leader has accepted and not yet appended.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ForwardedQueue {
     term: Term,
     expected: BTreeMap<(NodeId, u64), u64>,
     queue: VecDeque<Bytes>,
-    /// The content of the queue.
+    /// The payload bytes in the queue.
     bytes: u64,
 }
 
-/// How much a leader holds before it takes no more; one proposal of any size is taken when there is no other.
+/// The queue's limits. An empty queue accepts one proposal of any size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
     pub(crate) proposals: u64,
     pub(crate) bytes: u64,
 }
 
-/// What to tell the sender.
+/// The acknowledgement for the sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Taken {
     pub(crate) next: u64,
@@ -37,20 +39,20 @@ pub(crate) struct Taken {
 }
 
 impl ForwardedQueue {
-    /// This node leads `term`, and no other: what came for another one is gone.
+    /// Enters `term`, dropping the state of any other term.
     pub(crate) fn enter(&mut self, term: Term) {
         if self.term != term {
             *self = Self { term, ..Self::default() };
         }
     }
 
-    /// What it knows of senders, where there were any; the rest is gone.
+    /// Takes the senders' sequence numbers for hibernation; `None` if there are no senders.
     pub(crate) fn take_senders(&mut self) -> Option<Box<Self>> {
         (!self.expected.is_empty()).then(|| Box::new(std::mem::take(self)))
     }
 
-    /// Takes what is new, as far as there is room. `None` stands for one that is refused: it is
-    /// counted and goes nowhere.
+    /// Accepts the new proposals that fit. `None` stands for a rejected proposal, which uses up its
+    /// number and is not queued.
     pub(crate) fn take(
         &mut self,
         sender: (NodeId, u64),
@@ -81,27 +83,27 @@ impl ForwardedQueue {
         Taken { next: *next, gap: false }
     }
 
-    /// How many wait.
+    /// The number of queued proposals.
     pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// How much content they have, in bytes.
+    /// Their payload, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// What waits, oldest first.
+    /// The queued proposals, oldest first.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &Bytes> {
         self.queue.iter()
     }
 
-    /// How many wait, and their content in bytes.
+    /// The number of queued proposals and their payload bytes.
     pub(crate) fn held(&self) -> (usize, u64) {
         (self.queue.len(), self.bytes)
     }
 
-    /// The first `count` are appended.
+    /// Removes the first `count` proposals, which were appended.
     pub(crate) fn appended(&mut self, count: usize) {
         let gone = self.queue.drain(..count.min(self.queue.len()));
         self.bytes -= gone.map(|one| one.len() as u64).sum::<u64>();
@@ -115,7 +117,7 @@ mod tests {
     const SENDER: (NodeId, u64) = (NodeId(2), 77);
     const ROOM: Capacity = Capacity { proposals: 100, bytes: 1 << 20 };
 
-    /// A dot is one that is refused.
+    /// A dot stands for a rejected proposal.
     fn proposals(names: &str) -> Vec<Option<Bytes>> {
         let proposal = |name| (name != b'.').then(|| Bytes::copy_from_slice(&[name]));
         names.bytes().map(proposal).collect()
@@ -166,7 +168,8 @@ mod tests {
         }
     }
 
-    /// A peer once filled a leader's memory with 16,384 proposals of the largest size.
+    /// With a limit by count alone, a peer could fill a leader's memory with 16,384 proposals of
+    /// the largest size.
     #[test]
     fn one_larger_than_all_room_is_taken_alone() {
         let mut inbox = ForwardedQueue::default();

@@ -1,7 +1,7 @@
 //! The queues in which a group's client requests wait.
 //!
-//! `proposals` tracks this node's proposals until they commit or fail, `forwarded` holds those that a
-//! leader received from other nodes, and `batch` joins both into one append. `reads` tracks
+//! `proposals` tracks this node's proposals until they commit or fail, `forwarded` holds those that
+//! a leader received from other nodes, and `batch` joins both into one append. `reads` tracks
 //! linearizable reads. The queues know nothing of the Raft core; `group` drives them.
 
 mod batch;

@@ -1,18 +1,21 @@
-//! This node's own proposals, from their arrival until they are committed, answered, or provably dead.
+//! This node's own proposals, from their arrival until they are committed, answered, or provably
+//! dead.
 //!
-//! A proposal is *queued* until it is *sent*: appended here when this node leads, or forwarded to the leader. All sent ones are
-//! meant for one term. One term's log holds them in the order in which they were sent, so the oldest is committed first.
-//! They are dead when an entry of a later term is committed and they were not: logs never go back to an earlier term. Dead
-//! ones go to the front of the queue and are sent again; until then nothing new is sent, which keeps the order of arrival
-//! everywhere.
+//! A proposal is *queued* until it is *sent*: appended here when this node leads, or forwarded to
+//! the leader. All sent ones are meant for one term. One term's log holds them in the order in
+//! which they were sent, so the oldest is committed first. They are dead when an entry of a later
+//! term is committed and they were not: logs never go back to an earlier term. Dead ones go to the
+//! front of the queue and are sent again; until then nothing new is sent, which keeps the order of
+//! arrival everywhere.
 //!
 //! Invariants
 //! - `sent` and then `queue`, in this order, are sorted by arrival.
-//! - `base <= acked <= transmitted <= base + sent.len()`, but for `acked` and `transmitted` below `base`, which mean `base`.
-//! - the first `answered` of `sent` have their answer already and stay only because the leader may not have them: the
-//!   numbering knows no holes.
+//! - `base <= acked <= transmitted <= base + sent.len()`, but for `acked` and `transmitted` below
+//!   `base`, which mean `base`.
+//! - the first `answered` of `sent` have their answer already and stay only because the leader may
+//!   not have them: the numbering has no gaps.
 //!
-//! What is left out: anything that survives the process. Who was not answered must ask again.
+//! Nothing here survives the process: a client without an answer must retry.
 
 use std::collections::VecDeque;
 
@@ -26,7 +29,8 @@ use crate::peers::SendWindow;
 struct Waiting {
     proposal: Proposal,
     arrived: Mono,
-    /// The leader does not append it. Answered; it keeps its place, since the numbering knows no holes.
+    /// The leader rejected it. It is answered, but keeps its place because the numbering has no
+    /// gaps.
     refused: bool,
 }
 
@@ -46,27 +50,27 @@ pub(crate) struct Proposals {
     base: u64,
     /// The leader has everything before this number.
     acked: u64,
-    /// Everything before this number is on its way.
+    /// Everything before this number is in flight or acknowledged.
     transmitted: u64,
-    /// Everything before this number has been, at least once.
+    /// Everything before this number was transmitted at least once.
     furthest: u64,
-    /// The gap that was last filled, so that many complaints about one gap cause one resend.
+    /// The last gap that was resent, so that repeated reports of one gap cause one resend.
     filled_gap: Option<u64>,
     answered: usize,
     bytes: u64,
     resend_at: Option<Mono>,
-    /// How much is on its way at a time; `None` until something was.
+    /// Limits the bytes in flight; `None` before the first forward.
     pace: Option<SendWindow>,
 }
 
-/// The content that is forwarded at a time, at first and at least, in bytes. Beyond it, acknowledgements let it grow.
+/// The initial and the smallest window for forwarded payload, in bytes. Acknowledgements grow it.
 const WINDOW_BYTES: (u64, u64) = (1 << 20, 64 << 10);
 
-/// What did not get through, with the reason.
+/// Receives the sequence number and error of each failed proposal.
 pub(crate) type OnAnswer<'a> = &'a mut dyn FnMut(u64, ProposeError);
 
 impl Proposals {
-    /// None are here, but so many were forwarded in this term.
+    /// An empty set that continues the numbering of `sent_term` at `sent`, after hibernation.
     pub(crate) fn resume((sent_term, sent): (Term, u64)) -> Self {
         let (base, acked, transmitted, furthest) = (sent, sent, sent, sent);
         Self { sent_term, base, acked, transmitted, furthest, ..Self::default() }
@@ -77,17 +81,17 @@ impl Proposals {
         (self.sent_term, self.end())
     }
 
-    /// How many are here.
+    /// The number of tracked proposals.
     pub(crate) fn len(&self) -> usize {
         self.queue.len() + self.sent.len()
     }
 
-    /// How much content they have, in bytes.
+    /// Their payload, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// One more.
+    /// Queues a proposal.
     pub(crate) fn push(&mut self, proposal: Proposal, now: Mono) {
         let waiting = Waiting { proposal, arrived: now, refused: false };
         self.bytes += waiting.bytes();
@@ -99,19 +103,20 @@ impl Proposals {
         self.sent.is_empty() || self.sent_term == term
     }
 
-    /// What is queued, oldest first.
+    /// The queued payloads, oldest first.
     pub(crate) fn queued(&self) -> impl Iterator<Item = &Bytes> {
         self.queue.iter().map(|waiting| &waiting.proposal.payload)
     }
 
-    /// The first `count` queued ones are in this node's own log, in `term`.
+    /// Marks the first `count` queued proposals as appended to this node's log in `term`.
     pub(crate) fn appended(&mut self, count: usize, term: Term) {
         self.move_to_sent(count, term);
         self.acked = self.end();
         self.transmitted = self.acked;
     }
 
-    /// Moves queued ones to those to be forwarded in `term`, as long as fewer than `entries_max` and `bytes_max` are sent.
+    /// Marks queued proposals for forwarding in `term`, while fewer than `entries_max` and
+    /// `bytes_max` are sent.
     pub(crate) fn admit(&mut self, term: Term, entries_max: usize, bytes_max: u64) {
         let mut bytes: u64 = self.sent.iter().map(Waiting::bytes).sum();
         let room = entries_max.saturating_sub(self.sent.len());
@@ -124,8 +129,8 @@ impl Proposals {
         self.move_to_sent(count, term);
     }
 
-    /// The next message of those to be forwarded: the first one's number, and as many as have `bytes_max` bytes. `None` while as
-    /// much is on its way as the link is known to carry.
+    /// The next `Forward`: the number of its first proposal, and up to `bytes_max` bytes of
+    /// proposals. `None` while the send window is full.
     pub(crate) fn transmit(
         &mut self,
         now: Mono,
@@ -156,17 +161,17 @@ impl Proposals {
         (!proposals.is_empty()).then_some((number, proposals))
     }
 
-    /// Whether the leader may lack some that were forwarded.
+    /// Whether the leader may lack a forwarded proposal.
     pub(crate) fn is_unacked(&self) -> bool {
         self.acked.max(self.base) < self.end()
     }
 
-    /// When to forward again what is not acknowledged.
+    /// When to resend the unacknowledged proposals.
     pub(crate) fn resend_at(&self) -> Option<Mono> {
         self.resend_at.filter(|_| self.is_unacked())
     }
 
-    /// From now on an acknowledgement is expected, for as long as the link is known to take, but at least `least_ns`.
+    /// Starts the retransmission timer, for at least `least_ns`.
     pub(crate) fn expect_ack(&mut self, now: Mono, least_ns: u64, window_bytes_max: u64) {
         let bounds = (WINDOW_BYTES.1.min(window_bytes_max), window_bytes_max);
         let first = WINDOW_BYTES.0.min(window_bytes_max);
@@ -174,7 +179,8 @@ impl Proposals {
         self.resend_at = Some(now.after(pace.wait_ns()));
     }
 
-    /// There was no acknowledgement: what is not acknowledged is sent again, less at a time.
+    /// Handles a retransmission timeout: shrinks the window and resends the unacknowledged
+    /// proposals.
     pub(crate) fn take_for_lost(&mut self, now: Mono) {
         self.rewind();
         if let Some(pace) = &mut self.pace {
@@ -183,20 +189,21 @@ impl Proposals {
         }
     }
 
-    /// How much content before `end` is on its way and not acknowledged, in bytes.
+    /// The unacknowledged payload in flight before `end`, in bytes.
     fn bytes_on_the_way(&self, end: u64) -> u64 {
         let place = |number: u64| usize::try_from(number.saturating_sub(self.base)).unwrap_or(0);
         let (from, to) = (place(self.acked), place(end).min(self.sent.len()));
         self.sent.range(from.min(to)..to).map(Waiting::bytes).sum()
     }
 
-    /// What is not acknowledged is on its way no more.
+    /// Marks the unacknowledged proposals for retransmission.
     pub(crate) fn rewind(&mut self) {
         self.transmitted = self.acked;
         self.filled_gap = None;
     }
 
-    /// The leader of `term` has everything before `next`. Says whether something must be forwarded again.
+    /// Records that the leader of `term` has everything before `next`. Returns whether a resend is
+    /// needed.
     pub(crate) fn ack(&mut self, now: Mono, term: Term, next: u64, gap: bool) -> bool {
         if term != self.sent_term || next > self.end() {
             return false;
@@ -217,7 +224,7 @@ impl Proposals {
         fill
     }
 
-    /// The leader of `term` does not append the one with this number, now or later in its term.
+    /// Fails the proposal with this number, which the leader of `term` will never append.
     pub(crate) fn refused(&mut self, term: Term, number: u64, answer: OnAnswer<'_>) {
         let place = number.checked_sub(self.base).filter(|_| term == self.sent_term);
         let place = place.and_then(|place| usize::try_from(place).ok());
@@ -230,8 +237,9 @@ impl Proposals {
         self.trim();
     }
 
-    /// An entry of this node's, of `term`, is committed: it will be answered by the state machine. Those sent before it were
-    /// committed before it; they are still here only if a snapshot held them.
+    /// Records that an entry of this node is committed in `term`; the state machine will answer it.
+    /// Proposals sent before it were committed before it, and are still here only if a snapshot
+    /// contained them.
     pub(crate) fn committed(&mut self, term: Term, sequence: u64) {
         let is_it = |waiting: &Waiting| waiting.proposal.sequence == sequence;
         if term == self.sent_term
@@ -244,7 +252,8 @@ impl Proposals {
         }
     }
 
-    /// An entry of `term` is committed: all sent in an earlier one are dead.
+    /// Records that an entry of `term` is committed, which proves all proposals sent in an earlier
+    /// term dead.
     pub(crate) fn bury(&mut self, term: Term, answer: OnAnswer<'_>) {
         if term <= self.sent_term || self.sent.is_empty() {
             return;
@@ -267,7 +276,8 @@ impl Proposals {
         }
     }
 
-    /// A snapshot up to an entry of `term` is the state now: whether those sent up to that term are in it is not known.
+    /// Fails the proposals sent up to `term`: an installed snapshot ends in that term, and may or
+    /// may not contain them.
     pub(crate) fn supersede(&mut self, term: Term, answer: OnAnswer<'_>) {
         if term >= self.sent_term {
             let open = self.sent.range(self.answered.min(self.sent.len())..);
@@ -279,7 +289,7 @@ impl Proposals {
         }
     }
 
-    /// This node leads `leads` now, or nothing: queued ones that are bound to another leadership end.
+    /// Fails the queued proposals that are bound to a leadership other than `leads`.
     pub(crate) fn unbind(&mut self, leads: Option<Term>, answer: OnAnswer<'_>) {
         let bytes = &mut self.bytes;
         self.queue.retain(|waiting| match waiting.proposal.scope {
@@ -292,7 +302,7 @@ impl Proposals {
         });
     }
 
-    /// Answers everything that is queued.
+    /// Fails all queued proposals with `error`.
     pub(crate) fn refuse(&mut self, error: ProposeError, answer: OnAnswer<'_>) {
         for waiting in self.queue.drain(..) {
             self.bytes -= waiting.bytes();
@@ -300,7 +310,7 @@ impl Proposals {
         }
     }
 
-    /// Answers what arrived at or before `limit`; `leaderless` tells why.
+    /// Fails the proposals that arrived at or before `limit`; `leaderless` selects the error.
     pub(crate) fn expire(&mut self, limit: Mono, leaderless: bool, answer: OnAnswer<'_>) {
         let errors = if leaderless {
             (ProposeError::NoLeader, ProposeError::LeaderLost)
@@ -310,13 +320,14 @@ impl Proposals {
         self.give_up(limit, errors, answer);
     }
 
-    /// The group leaves this node: answers everything.
+    /// Fails all proposals, because the group leaves this node.
     pub(crate) fn close(&mut self, answer: OnAnswer<'_>) {
         let errors = (ProposeError::NoGroup, ProposeError::GroupRemoved);
         self.give_up(Mono(u64::MAX), errors, answer);
     }
 
-    /// Answers what arrived at or before `limit`, with one error for what is queued and another for what may be in a log.
+    /// Fails the proposals that arrived at or before `limit`, with one error for queued ones and
+    /// another for those that may be in a log.
     fn give_up(
         &mut self,
         limit: Mono,
@@ -337,7 +348,7 @@ impl Proposals {
         }
     }
 
-    /// When the oldest that has no answer arrived.
+    /// When the oldest unanswered proposal arrived.
     pub(crate) fn oldest(&self) -> Option<Mono> {
         let oldest = self.sent.get(self.answered).or_else(|| self.queue.front());
         oldest.map(|waiting| waiting.arrived)
@@ -370,7 +381,7 @@ impl Proposals {
         }
     }
 
-    /// Drops what is answered and acknowledged.
+    /// Drops proposals that are both answered and acknowledged.
     fn trim(&mut self) {
         let is_over = |first: &Waiting, answered| answered > 0 || first.refused;
         while self.base < self.acked

@@ -1,11 +1,12 @@
-//! Linearizable reads on their way: waiting, asked about, granted.
+//! Linearizable reads in their three stages: waiting, requested, granted.
 //!
-//! All reads that wait when a question leaves share it. While an answer is awaited no other question leaves, so that the busier
-//! the node, the more reads share one round; but a question whose answer takes long is repeated under a new number, for its
-//! reads and for those that came since.
+//! All waiting reads share one `ReadIndex` request. No other request is sent while one is
+//! outstanding, so the busier the node, the more reads share a round. A slow request is repeated
+//! under a new number, for its reads and those that arrived since.
 //!
-//! An answer counts for every read that came before its question left. So a repetition takes nothing away from answers that are
-//! under way, however slow the link: a read ends with the first answer to any question that it was part of.
+//! An answer is valid for every read that arrived before its request was sent. So a repetition does
+//! not invalidate answers in flight, however slow the link: a read is granted by the first answer
+//! to any request that included it.
 
 use std::collections::VecDeque;
 
@@ -22,35 +23,35 @@ struct Read {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
     waiting: VecDeque<Read>,
-    /// Reads that were asked about, each with the first question that it was part of.
+    /// Requested reads, each with the first request that included it.
     asked: VecDeque<(ReadContext, Read)>,
-    /// When to ask again about them.
+    /// When to repeat the request.
     again_at: Mono,
     granted: VecDeque<(Index, Vec<Read>)>,
     contexts: u64,
-    /// After a refusal, no question leaves before.
+    /// After a rejection, no request is sent before this time.
     not_before: Mono,
     len: usize,
 }
 
 impl Reads {
-    /// How many are not answered.
+    /// The number of unanswered reads.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// One more.
+    /// Queues a read.
     pub(crate) fn push(&mut self, id: u64, now: Mono) {
         self.waiting.push_back(Read { id, arrived: now });
         self.len += 1;
     }
 
-    /// Whether a question should be asked now.
+    /// Whether a request is due.
     pub(crate) fn wants_to_ask(&self, now: Mono) -> bool {
         self.next_question().is_some_and(|at| at <= now)
     }
 
-    /// A question leaves for everything that waits and everything without an answer; repeated at `again_at`.
+    /// Starts a request for all waiting and ungranted reads, to be repeated at `again_at`.
     pub(crate) fn ask(&mut self, again_at: Mono) -> ReadContext {
         self.contexts += 1;
         let context = ReadContext(self.contexts);
@@ -59,7 +60,8 @@ impl Reads {
         context
     }
 
-    /// A question was refused. If it was the newest one, its reads ask again, but not before; else the newer one answers.
+    /// Handles a rejected request. If it was the newest, its reads retry at `not_before`; otherwise
+    /// the newer request covers them.
     pub(crate) fn refuse(&mut self, context: ReadContext, not_before: Mono) {
         if context.0 == self.contexts && !self.asked.is_empty() {
             self.again_at = not_before;
@@ -67,13 +69,13 @@ impl Reads {
         }
     }
 
-    /// Somebody else leads now, perhaps: ask at once.
+    /// Makes the next request due at once, because the leader may have changed.
     pub(crate) fn hurry(&mut self) {
         self.not_before = Mono(0);
         self.again_at = Mono(0);
     }
 
-    /// A question is answered: the reads that came before it may be served at `index`.
+    /// Grants the reads that arrived before this request: they may be served at `index`.
     pub(crate) fn grant(&mut self, context: ReadContext, index: Index) {
         let count = self.asked.partition_point(|(first, _)| first.0 <= context.0);
         if count > 0 {
@@ -82,7 +84,7 @@ impl Reads {
         }
     }
 
-    /// Takes what may be served by a state machine that has applied `applied`.
+    /// Removes the reads that a state machine at `applied` may serve.
     pub(crate) fn release(&mut self, applied: Index, mut served: impl FnMut(u64)) {
         while self.granted.front().is_some_and(|(index, _)| *index <= applied) {
             for read in self.granted.pop_front().into_iter().flat_map(|(_, reads)| reads) {
@@ -92,8 +94,8 @@ impl Reads {
         }
     }
 
-    /// Takes what has waited too long: arrived at or before `limit`. Granted ones too, so that a state machine that stands
-    /// still keeps nobody waiting.
+    /// Removes the reads that arrived at or before `limit`. That includes granted ones, so that a
+    /// stalled state machine blocks no client beyond the timeout.
     pub(crate) fn expire(&mut self, limit: Mono, mut expired: impl FnMut(u64)) {
         let mut drop = |read: &Read| {
             let late = read.arrived <= limit;
@@ -111,7 +113,7 @@ impl Reads {
         self.granted.retain(|(_, reads)| !reads.is_empty());
     }
 
-    /// When the oldest arrived.
+    /// When the oldest read arrived.
     pub(crate) fn oldest(&self) -> Option<Mono> {
         let granted = self.granted.front().and_then(|(_, reads)| reads.first());
         let asked = self.asked.front().map(|(_, read)| read);
@@ -119,7 +121,7 @@ impl Reads {
         all.into_iter().flatten().map(|read| read.arrived).min()
     }
 
-    /// When to come back to ask.
+    /// When the next request is due.
     pub(crate) fn next_question(&self) -> Option<Mono> {
         let pause = if self.asked.is_empty() { self.not_before } else { self.again_at };
         (!self.asked.is_empty() || !self.waiting.is_empty()).then_some(pause.max(self.not_before))

@@ -1,11 +1,12 @@
-//! What all groups of a node hold together, and how much of it one may.
+//! Divides the limits of a node among its groups.
 //!
-//! The limits of [`NodeConfig`] are the process's. A group may hold what the others leave of a limit, so that one busy group has
-//! all of it; but never less than an equal part, so that none is shut out by others. All together hold no more than twice the limit.
+//! The limits of [`NodeConfig`] apply to the process. A group may use whatever the others leave, so
+//! one busy group gets the whole limit. It is also guaranteed an equal share, so no group starves.
+//! All groups together hold at most twice the limit.
 
 use crate::config::NodeConfig;
 
-/// Amounts of everything that has a limit for all groups together.
+/// An amount for each limit that the groups share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Amounts {
     pub(crate) proposals: u64,
@@ -20,7 +21,7 @@ pub(crate) struct Amounts {
     pub(crate) apply_bytes: u64,
     /// Entries that wait to be durable.
     pub(crate) unwritten_bytes: u64,
-    /// Those of them that wait for a snapshot to be installed: no limit of their own.
+    /// The unwritten bytes that wait for a snapshot install. They have no limit of their own.
     pub(crate) behind_install_bytes: u64,
 }
 
@@ -44,13 +45,13 @@ impl Amounts {
 #[derive(Debug)]
 pub(crate) struct Budget {
     limits: Amounts,
-    /// An equal part of the limits.
+    /// One group's equal share of the limits.
     part: Amounts,
     held: Amounts,
 }
 
 impl Budget {
-    /// Nobody holds anything.
+    /// A budget of which nothing is used.
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let limits = Amounts {
             proposals: config.proposals_max as u64,
@@ -66,7 +67,7 @@ impl Budget {
         Self { limits, part: limits, held: Amounts::default() }
     }
 
-    /// So many groups share it from now on.
+    /// Sets the number of groups that share the limits.
     pub(crate) fn share_among(&mut self, groups: usize) {
         let groups = groups.max(1) as u64;
         self.part = self.limits.zip(self.limits, |limit, _| limit.div_ceil(groups));
@@ -77,13 +78,13 @@ impl Budget {
         &self.held
     }
 
-    /// How much a group may hold that holds `own` now.
+    /// How much a group that now holds `own` may hold.
     pub(crate) fn allowance(&self, own: &Amounts) -> Amounts {
         let others = self.held.zip(*own, u64::saturating_sub);
         self.limits.zip(others, u64::saturating_sub).zip(self.part, u64::max)
     }
 
-    /// A group that held `before` holds `now`.
+    /// Replaces a group's counted amounts `before` with `now`.
     pub(crate) fn count(&mut self, before: &Amounts, now: &Amounts) {
         self.held = self.held.zip(*before, u64::saturating_sub).zip(*now, u64::saturating_add);
     }

@@ -1,14 +1,15 @@
-//! Which groups have something to do: those that were told something in this round, and those whose time has come.
+//! Selects the groups that a round visits: those with an event in this round, and those whose
+//! deadline has passed.
 //!
-//! A round's work is in proportion to them, however many groups there are. They are visited in order of their ids, so that the
-//! same events have the same effects; but a round begins with whoever found no room for anything in the one before, so that
-//! nobody always has the first choice of what all share.
+//! A round's cost is proportional to these, not to all groups. They are visited in order of their
+//! ids, so the same events have the same effects. For fairness, a round starts at the first group
+//! that found no room in the previous one.
 
 use std::collections::BTreeSet;
 
 use quorate_raft::{GroupId, Mono};
 
-/// What the scheduler knows of one group; kept with it.
+/// A group's scheduling state, stored in the group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ScheduleEntry {
     is_ready: bool,
@@ -21,12 +22,12 @@ pub(crate) struct Scheduler {
     /// Groups that the end of this round visits, each once.
     ready: Vec<GroupId>,
     deadlines: BTreeSet<(Mono, GroupId)>,
-    /// The first in this round that found no room.
+    /// The first group that found no room in this round.
     first: Option<GroupId>,
 }
 
 impl Scheduler {
-    /// The end of this round has to visit the group.
+    /// Schedules the group for the end of this round.
     pub(crate) fn mark_ready(&mut self, group: GroupId, schedule: &mut ScheduleEntry) {
         if !schedule.is_ready {
             schedule.is_ready = true;
@@ -34,7 +35,7 @@ impl Scheduler {
         }
     }
 
-    /// Takes the groups that the end of this round visits, in order; each is told [`Scheduler::visited`] then.
+    /// Takes the groups to visit, in order. The caller must call [`Scheduler::visited`] for each.
     pub(crate) fn take_ready(&mut self) -> Vec<GroupId> {
         let mut ready = std::mem::take(&mut self.ready);
         ready.sort_unstable();
@@ -44,13 +45,13 @@ impl Scheduler {
         ready
     }
 
-    /// A group that this round visits found no room for anything: the first of them is the first in the next round.
+    /// Records a group that found no room. The next round starts at the first such group.
     pub(crate) fn found_no_room(&mut self, group: GroupId) {
         self.first.get_or_insert(group);
     }
 
-    /// The end of a round visited the group, which is to be woken at `deadline`. One that `waits_for_log` is visited at the end
-    /// of the next round as well.
+    /// Records a visit and the group's next deadline. A group that `waits_for_log` is visited in
+    /// the next round too.
     pub(crate) fn visited(
         &mut self,
         group: GroupId,
@@ -80,7 +81,7 @@ impl Scheduler {
         due.map(|(_, group)| *group).collect()
     }
 
-    /// The group is gone.
+    /// Drops a removed group.
     pub(crate) fn forget(&mut self, group: GroupId, schedule: &ScheduleEntry) {
         self.cancel(group, schedule);
         if schedule.is_ready {
@@ -103,7 +104,7 @@ mod tests {
     const TWO: GroupId = GroupId(2);
 
     #[test]
-    fn the_end_of_a_round_visits_each_group_that_was_told_something_once_and_in_order() {
+    fn round_visits_each_ready_group_once_in_order() {
         let (mut scheduler, mut one, mut two) =
             (Scheduler::default(), ScheduleEntry::default(), ScheduleEntry::default());
         scheduler.mark_ready(TWO, &mut two);
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_begins_with_whoever_found_no_room_in_the_one_before() {
+    fn round_starts_at_the_group_that_found_no_room() {
         let mut scheduler = Scheduler::default();
         let mut round = |without_room: &[u64]| {
             (1..=3).for_each(|id| scheduler.mark_ready(GroupId(id), &mut ScheduleEntry::default()));

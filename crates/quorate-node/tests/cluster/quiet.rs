@@ -52,7 +52,7 @@ fn quiet_groups_say_nothing_and_are_there_at_once() {
 }
 
 #[test]
-fn a_quiet_leader_that_is_cut_off_or_ends_is_replaced_although_nobody_asks() {
+fn failed_quiet_leader_is_replaced_without_requests() {
     for seed in 0..10 {
         let mut world = World::new(3, seed, sleepy);
         world.run(5 * ELECTION_NS);

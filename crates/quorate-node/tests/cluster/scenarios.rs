@@ -305,7 +305,7 @@ fn snapshots_for_a_slow_one(hold_bytes_max: u64, sends_checkpoints: bool) -> usi
 }
 
 #[test]
-fn the_log_stays_for_who_is_being_sent_a_snapshot_within_a_bound_of_bytes() {
+fn log_is_retained_for_a_snapshot_receiver_up_to_a_limit() {
     assert_eq!(snapshots_for_a_slow_one(1 << 20, false), 1);
     assert!(snapshots_for_a_slow_one(2_000, false) > 2, "too much is not kept");
 }

@@ -1,8 +1,9 @@
 //! etcd's key space as a replicated state machine.
 //!
-//! A run of committed entries is one engine commit with the applied index inside. Then others see what it did, one thing after
-//! another; [`publication`](super::publication) says in which order, and where a round may end. Beside that it removes what
-//! compaction left, a little at a time: in idle moments, and for a share of its time when there are none.
+//! A run of committed entries is one engine commit that includes the applied index. Its results
+//! then become visible step by step; [`publication`](super::publication) gives the order, and where
+//! a round may end. The machine also purges compacted revisions in small steps: when idle, and for
+//! a share of its time when busy.
 
 use std::{fmt, sync::Arc};
 
@@ -20,42 +21,43 @@ use crate::maintenance::Defragmenter;
 use crate::metrics;
 use crate::shared::{MachineInput, Shared, hashes, key_count};
 
-/// How many changes one step of purging looks at when nothing waits: some milliseconds.
+/// The changes that one step of purging examines when idle, which takes some milliseconds.
 const PURGE_KEYS_MAX: usize = 500;
-/// How many changes are looked at for each change, or entry without one, that is applied when something always waits: more
-/// than one, so that what compaction left becomes less.
+/// The changes that purging examines under load, for each applied change or empty entry. More than
+/// one, so that the backlog shrinks.
 const PURGE_SHARE: usize = 2;
-/// The most changes that one step of purging looks at between two runs.
+/// The most changes that one step of purging examines between two runs.
 const PURGE_BUSY_KEYS_MAX: usize = 4_000;
 
-/// What to do about an entry that this version can't apply.
+/// The advice for an entry that this version cannot apply.
 const LATER_VERSION: &str =
     "the log was written by a later version of this program: start this member with that version";
 
-/// The key space, with what waits to be seen of it.
+/// The key space, and its results that are not yet visible.
 pub struct KvMachine {
     shared: Arc<Shared>,
     store: Store,
-    /// What is applied and not visible yet.
+    /// Results that are applied and not yet visible.
     publications: Publications,
-    /// This node leads in this term, of which nothing is applied yet.
+    /// The term in which this node leads, until its first entry is applied.
     elected: Option<Term>,
     /// There may be something to purge.
     purging: bool,
-    /// How many changes it may look at before the next run.
+    /// How many changes purging may examine before the next run.
     purge_share: usize,
     purge_waiters: Vec<(i64, Waiter<()>)>,
-    /// The most that a run has written, and read for replies, in bytes.
+    /// The most bytes that one run has written, and read for replies.
     made_bytes_most: usize,
     /// A compaction is being hashed.
     hashing: bool,
-    /// What is being hashed is of a state that a snapshot has replaced since: its end means nothing.
+    /// A snapshot has replaced the state that is being hashed, so the result is ignored.
     hash_is_stale: bool,
     /// Since when there is something to purge.
     purging_since: Option<Mono>,
     /// Since when a checkpoint is under way, and how many versions were purged before it.
     checkpointing: Option<(Mono, u64)>,
-    /// How many were purged before the last one that has ended: only those have left the file, and its size.
+    /// The versions purged before the last completed checkpoint. Only those have left the file and
+    /// its size.
     purged_durably: u64,
     defragmenter: Defragmenter,
     /// A run was applied since the last step of a rewrite.
@@ -76,7 +78,8 @@ impl StateMachine for KvMachine {
         EntryId { term: Term(applied.term), index: Index(applied.index) }
     }
 
-    /// The first entry of the term in which this node was elected ends its run: the lessor is promoted right behind it.
+    /// The first entry of the term in which this node was elected ends its run: the lessor is
+    /// promoted right behind it.
     fn ends_run(&self, entry: &Entry) -> bool {
         self.elected.is_some_and(|elected| entry.meta.term >= elected)
     }
@@ -162,7 +165,7 @@ impl StateMachine for KvMachine {
         Ok(true)
     }
 
-    /// Whoever reads the old state goes on with it.
+    /// Readers of the old state keep their views.
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
         self.store.restore(install)?;
         (self.checkpointing, self.purged_durably) = (None, 0);
@@ -182,11 +185,11 @@ impl StateMachine for KvMachine {
         Ok(())
     }
 
-    /// A leader counts the time of leases, once everything of earlier terms is applied: what those terms acknowledged of a
-    /// lease is in the lessor only then. Everybody else doesn't count.
+    /// Only a leader times leases, and only once all entries of earlier terms are applied: before
+    /// that, the lessor may lack what those terms acknowledged.
     ///
-    /// Source: etcd promotes its lessor at the applied empty entry of its term (`server/etcdserver/server.go`,
-    /// `applyEntryNormal`).
+    /// Source: etcd promotes its lessor at the applied empty entry of its term
+    /// (`server/etcdserver/server.go`, `applyEntryNormal`).
     fn change_role(&mut self, change: &RoleChange) {
         let leads = change.role == Role::Leader;
         self.elected = leads.then_some(change.term);
@@ -252,7 +255,7 @@ impl StateMachine for KvMachine {
         self.replaced.take()
     }
 
-    /// Tells those who wait that there is nothing left to purge.
+    /// Answers the clients that wait for a purge, once it is complete.
     fn end_round(&mut self) {
         if !self.is_purged() || self.hashing || self.purge_waiters.is_empty() {
             return;
@@ -286,12 +289,12 @@ impl KvMachine {
         }
     }
 
-    /// The most that a run has written, and read for replies, in bytes.
+    /// The most bytes that one run has written, and read for replies.
     pub(crate) fn made_bytes_most(&self) -> usize {
         self.made_bytes_most
     }
 
-    /// How much may be read for the reply to a proposal of this process.
+    /// The most bytes that may be read for the reply to a proposal of this process.
     fn reply_bytes_max(&self, sequence: Option<u64>) -> usize {
         if self.shared.makes(Bug::RunsUnbounded) {
             return usize::MAX;
@@ -300,12 +303,12 @@ impl KvMachine {
         self.shared.pending.held(sequence, Admitted::reply_bytes_max).unwrap_or(0)
     }
 
-    /// How many wait until what was compacted is gone.
+    /// The number of clients that wait for a purge.
     pub(crate) fn purges_waiting(&self) -> usize {
         self.purge_waiters.len()
     }
 
-    /// The group knows more of its members' directories.
+    /// Passes the members' committed directories to the host.
     fn learn_directories(&self) -> anyhow::Result<()> {
         let agreed = self.store.reader().member_directories().context("read the members")?;
         if let Err(known) = self.shared.host.learn_directories(agreed.iter().map(directory)) {
@@ -314,8 +317,8 @@ impl KvMachine {
         Ok(())
     }
 
-    /// One at a time: a compaction that comes while another is being hashed has no hash kept, nor has one for which there is no
-    /// thread.
+    /// Hashes one compaction at a time. A compaction gets no stored hash if another is being
+    /// hashed, or if no thread is available.
     fn hash_compaction(&mut self, reader: &Reader) {
         if self.hashing {
             return;
@@ -327,7 +330,7 @@ impl KvMachine {
         }
     }
 
-    /// The state that was just committed is what reads are to see.
+    /// Queues the state that was just committed, to become visible to reads.
     fn publish_state(&mut self) -> anyhow::Result<()> {
         let size = self.store.size().context("the state's size is not known")?;
         self.shared.metrics.views_held.set((self.store.views_held() as u64).cast_signed());
@@ -335,17 +338,18 @@ impl KvMachine {
         Ok(())
     }
 
-    /// Whether all that compactions left is out of the file.
+    /// Whether all compacted revisions have left the file.
     fn is_purged(&self) -> bool {
         !self.purging && self.purged_durably == self.store.purged_versions()
     }
 
-    /// During a checkpoint the second half of the memtable is the writers'.
+    /// Whether to purge when idle. During a checkpoint, the second half of the memtable is reserved
+    /// for writes.
     fn purges_at_rest(&self) -> bool {
         self.purging && !(self.checkpointing.is_some() && self.store.wants_checkpoint())
     }
 
-    /// One step of removing what compaction left. Whether there was something to look at.
+    /// Runs one step of purging. Returns whether there was work.
     fn purge(&mut self, keys_max: usize) -> anyhow::Result<bool> {
         if !self.purging {
             return Ok(false);
@@ -367,12 +371,14 @@ impl KvMachine {
         Ok(true)
     }
 
-    /// A rewrite waits for a purge, which leaves less to copy, and for a hash, which reads the old file.
+    /// A rewrite waits for a purge, which leaves less to copy, and for a hash, which reads the old
+    /// file.
     fn must_rewrite(&self) -> bool {
         self.defragmenter.is_due(&self.shared, self.is_purged() && !self.hashing)
     }
 
-    /// One step of rewriting the file of the state, if one is due. Whether the state is in another file now.
+    /// Runs one step of rewriting the state's file, if due. Returns whether the state is now in the
+    /// new file.
     fn rewrite(&mut self) -> anyhow::Result<bool> {
         if !self.must_rewrite() {
             return Ok(false);
@@ -386,7 +392,7 @@ impl KvMachine {
     }
 }
 
-/// What the group agreed on, as the host takes it.
+/// Converts a committed directory record to the host's form.
 pub(crate) fn directory(known: &quorate_kv::MemberDirectory) -> (NodeId, DirectoryId) {
     (NodeId(known.member), DirectoryId(known.directory))
 }

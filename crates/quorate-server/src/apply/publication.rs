@@ -1,12 +1,14 @@
-//! What an applied run is to show, one thing after another.
+//! Makes the results of an applied run visible, in a fixed order.
 //!
-//! The state machine commits a run at once. Others see it in an order that is a promise: first the new state, then the
-//! events for watches, then the leases, then the answers of this node's clients, and last the Raft side hears how far
-//! the state is, which lets linearizable reads go. So whoever has an answer, or a read let go, reads its effect; and a
-//! watch never tells of a revision that its client can't read yet.
+//! The state machine commits a run at once. Then come the new state, the events for watches, the
+//! leases, the replies to this node's clients, and last the applied index for the Raft side, which
+//! releases linearizable reads. So a client that has its reply can read its own write, a released
+//! read sees everything before it, and a watch never reports a revision that its client cannot read
+//! yet.
 //!
-//! A busy member's other threads look between any two of these. A world without threads does it through
-//! [`Turns`](crate::Turns): the apply side's round may end after each publication, and the next round goes on there.
+//! Other threads may run between any two of these steps. A simulator reproduces that through
+//! [`Turns`](quorate_host::Turns): the apply side's round may end after each publication, and the
+//! next round continues there.
 
 use std::{
     collections::VecDeque,
@@ -22,28 +24,29 @@ use crate::config::Bug;
 use crate::metrics::count_leases;
 use crate::shared::{Answered, Shared};
 
-/// One thing that becomes visible at once.
+/// One result that becomes visible atomically.
 #[derive(Debug)]
 pub(crate) enum Publication {
-    /// Reads see this state, which is this large.
+    /// The state that reads see, and its size.
     State(Box<Reader>, SizeBytes),
-    /// Watches hear of these revisions.
+    /// Revisions for watches.
     Events(Vec<Arc<RevisionEvents>>),
-    /// Watches go on in a state that came as a snapshot and stands at this revision.
+    /// Watches continue in a state that was installed from a snapshot at this revision.
     Restored(i64),
-    /// Leases began, were checkpointed, ended.
+    /// Leases that were granted, checkpointed or revoked.
     Leases(Vec<LeaseChange>),
-    /// These are all leases: the state came as a snapshot.
+    /// All leases, after a snapshot was installed.
     AllLeases(Vec<(i64, LeaseRecord)>),
-    /// This node leads, and everything of earlier terms is in the lessor: from now on it keeps time, in this term.
+    /// This node leads this term and has applied all earlier ones, so its lessor starts to keep
+    /// time.
     Promotion(Term),
-    /// Clients of this node get their answers.
+    /// Replies to this node's clients.
     Answers(Vec<(u64, Answered)>),
-    /// The Raft side hears that this index is applied.
+    /// The applied index, for the Raft side.
     Applied(u64),
 }
 
-/// What is applied and not visible yet, in its order.
+/// The results that are applied and not yet visible, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Publications(VecDeque<Publication>);
 
@@ -53,13 +56,13 @@ impl Publications {
         self.0.is_empty()
     }
 
-    /// One more, behind the others.
+    /// Queues a result after the others.
     pub(crate) fn push(&mut self, publication: Publication) {
         self.0.push_back(publication);
     }
 
-    /// What a run did, but for the state that it left. `mine` has, for each reply, the sequence under which somebody of
-    /// this process waits for it; `index` is that of its last entry.
+    /// Queues the results of a run, except its new state. `mine` has, for each reply, the sequence
+    /// number of the local proposal that waits for it. `index` is the run's last entry.
     pub(crate) fn push_run(
         &mut self,
         output: ApplyOutput,
@@ -85,7 +88,8 @@ impl Publications {
         self.push(Publication::Applied(index));
     }
 
-    /// Makes everything visible, or as much as the world's turns allow. Whether everything is.
+    /// Publishes the queue, or as much as a simulator's turn allows. Returns whether the queue is
+    /// empty.
     pub(crate) fn publish(&mut self, shared: &Shared) -> bool {
         while let Some(publication) = self.0.pop_front() {
             publication.publish(shared);
@@ -131,7 +135,7 @@ impl Publication {
     }
 }
 
-/// The revisions that watches are told of: all of them.
+/// The revisions that watches receive: all of them, unless a bug is injected.
 fn told<'a>(shared: &Shared, revisions: &'a [Arc<RevisionEvents>]) -> &'a [Arc<RevisionEvents>] {
     match revisions.split_last() {
         Some((_, told)) if shared.makes(Bug::EventsForgotten) => told,

@@ -1,31 +1,33 @@
-//! Promises broken on purpose, so that a judge of real servers can be judged: only with the feature `mutants`, never in a server
-//! that anybody uses.
+//! Guarantees broken on purpose, to test the checkers of real servers. Only with the feature
+//! `mutants`, never in a shipped build.
 //!
-//! A disk that forgets is not here: that is the binary's, as all of the disk is.
+//! The disk that loses writes is implemented by the program, which owns the file system.
 
 use super::bugs::Bug;
 
-/// Which promises are broken.
+/// The guarantees to break.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Breaks {
-    /// A member that believes to lead answers linearizable reads without asking anybody.
+    /// A member that considers itself leader answers linearizable reads without confirming its
+    /// leadership.
     ///
     /// Source: Jepsen on etcd and Consul, 2014.
     pub stale_reads: bool,
-    /// The log keeps no vote, and no term that no entry has: a member that starts again can vote twice in one term.
+    /// The log keeps no vote, and no term that no entry has: a member that starts again can vote
+    /// twice in one term.
     ///
     /// Source: Raft paper, figure 2: `currentTerm` and `votedFor` are persistent.
     pub vote_not_persisted: bool,
-    /// What was not synced is lost with the process, as if the power had gone.
+    /// Unsynced writes are lost with the process, as in a power cut.
     pub power_cut: bool,
-    /// A sync returns at once; what it should have made durable becomes so a second later.
+    /// A sync returns at once, and its data becomes durable a second later.
     pub no_fsync: bool,
-    /// A mistake further in, for simulated servers.
+    /// An injected bug, for simulated servers.
     pub bug: Option<Bug>,
 }
 
 impl Breaks {
-    /// Those that the host breaks.
+    /// The part that the host implements.
     pub(crate) fn of_host(self) -> quorate_host::Breaks {
         let bug = match self.bug {
             Some(Bug::Host(bug)) => Some(bug),

@@ -1,53 +1,55 @@
-//! Mistakes that were made, here or elsewhere, each behind a switch of one line: so that the judges of simulated servers can be
-//! judged. Without the feature `mutants` no switch can be on.
+//! Injected bugs, each behind a one-line switch, to test the checkers of simulated servers. Without
+//! the feature `mutants` no switch can be on.
 
 use super::settings::ServerConfig;
 
-/// A mistake in what happens between the core and the clients.
+/// An injected bug between the Raft core and the clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// One of the host's.
+    /// A bug in the host.
     Host(quorate_host::Bug),
-    /// One of the request handlers'.
+    /// A bug in the request handlers.
     Handler(quorate_etcd::HandlerBug),
-    /// A compaction's hash that fails since a snapshot replaced the state ends the member. Ours.
+    /// The member stops when a compaction's hash fails because a snapshot replaced the state.
     StaleHashEnds,
-    /// A run's last revision is not told to watches.
+    /// Watches miss a run's last revision.
     EventsForgotten,
-    /// What a deposed leader believes of a lease's end reaches the log.
-    /// etcd-semantics#lease-one-leadership.
+    /// A deposed leader's expiry of a lease reaches the log. etcd-semantics#lease-one-leadership.
     RevocationUnbound,
     /// Leases are not read again from a snapshot that was installed.
     LeasesNotReloaded,
-    /// A request is refused at once while there is no leader. Ours, after two election timeouts.
+    /// A request is refused at once while there is no leader.
     RefusedWithoutLeader,
-    /// A member that believes to lead answers linearizable reads without asking anybody.
+    /// A member that considers itself leader answers linearizable reads without confirming its
+    /// leadership.
     ReadUnconfirmed,
-    /// Of leases that are renewed together only the first is, and all are told so.
+    /// Only the first lease of a batch is renewed, but all are acknowledged.
     RenewalsShort,
-    /// A proposal whose answer is still open takes up no room: a client that takes its requests back has any number in flight.
+    /// A pending proposal holds no memory budget, so a client that cancels its requests has any
+    /// number in flight.
     RoomGivenBackEarly,
-    /// The room that a proposal takes up is never given back.
+    /// A proposal's memory budget is never released.
     RoomKept,
-    /// A call of the leader whose client went away is kept for ever. Ours.
+    /// A call to the leader leaks when its client disconnects.
     CallsKept,
-    /// A renewal is acknowledged while the log still says how little time the lease had before.
+    /// A renewal is acknowledged while the log still holds the lease's shorter checkpoint.
     CheckpointNotTakenBack,
-    /// Clients are served from the start on, whatever state there is.
+    /// Clients are served from the start, before the member has caught up.
     ServesAtOnce,
-    /// A leader ends leases by the clock of a leadership that it had before.
+    /// A leader expires leases by the clock of its earlier leadership.
     LessorOfAnyTerm,
-    /// Nobody tells the group which directories the members speak from.
+    /// The members' directories are never proposed to the group.
     DirectoriesUntold,
-    /// A message raises the core's term however far: its own switch 60.
+    /// A message may raise the core's term by any amount (the core's switch 60).
     TermUnbounded,
-    /// What is appended is not looked at.
+    /// Commands are appended without validation.
     CommandsUnexamined,
-    /// Forwarded proposals are bounded by their number only. Ours.
+    /// Forwarded proposals are bounded by count only.
     ForwardsByNumber,
-    /// Every member reads what a write tells, whether anybody waits there or not, and however much it is in one run. Ours.
+    /// Every member builds each write's reply, even without a waiting client, and a run has no
+    /// limit in bytes.
     RunsUnbounded,
-    /// A client keeps an old state, whatever space it takes. Ours, and etcd's.
+    /// A client keeps an old view, however much space it pins, as in etcd.
     ViewsKept,
     /// A read lease counts from the acknowledgement of an entry: the core's own switch 63.
     LeaseFromAcknowledgement,
@@ -58,14 +60,14 @@ pub enum Bug {
 }
 
 impl ServerConfig {
-    /// Whether this mistake is made: never, but in a build that judges the judges.
+    /// Whether this bug is injected: never without the feature `mutants`.
     #[cfg(not(feature = "mutants"))]
     #[allow(clippy::unused_self, reason = "the same call as in a build that makes mistakes")]
     pub(crate) const fn makes(&self, _: Bug) -> bool {
         false
     }
 
-    /// Whether this mistake is made.
+    /// Whether this bug is injected.
     #[cfg(feature = "mutants")]
     pub(crate) fn makes(&self, bug: Bug) -> bool {
         self.breaks.bug == Some(bug)

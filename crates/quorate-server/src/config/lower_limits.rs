@@ -1,20 +1,21 @@
-//! Limits without a flag, lowered to where they are hit: the usual ones take hours, or gigabytes. For simulated worlds.
+//! Lowers limits that have no flag, for simulations. Reaching the defaults would take hours or
+//! gigabytes.
 
 use quorate_kv::watch::WatchLimits;
 use quorate_node::NodeConfig;
 
-/// Lower limits than the usual ones.
+/// Limits below their defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LowerLimits {
     /// The most entries in one append.
     pub append_entries_max: u64,
     /// The most content of one append, in bytes.
     pub append_bytes_max: u64,
-    /// The most appends under way to one follower.
+    /// The most appends in flight to one follower.
     pub inflight_appends_max: usize,
-    /// The most entries that a leader holds and nobody has committed.
+    /// The most uncommitted entries that a leader holds.
     pub uncommitted_entries_max: u64,
-    /// The most proposals that wait or are under way.
+    /// The most proposals that are queued or in flight.
     pub proposals_max: usize,
     /// The most reads that wait.
     pub reads_max: usize,
@@ -22,13 +23,16 @@ pub struct LowerLimits {
     pub batch_entries_max: usize,
     /// The most forwarded proposals that wait for a round.
     pub inbox_max: usize,
-    /// The most content of forwarded proposals that wait for a round, in bytes; one is taken when there is no other.
+    /// The most content of forwarded proposals that wait for a round, in bytes; one is taken when
+    /// there is no other.
     pub inbox_bytes_max: u64,
-    /// The most content that waits to be durable, in bytes; one message or proposal is taken when there is nothing else.
+    /// The most content that waits to be durable, in bytes; one message or proposal is taken when
+    /// there is nothing else.
     pub unwritten_bytes_max: u64,
     /// The most content of entries in memory that are applied, in bytes.
     pub cache_bytes_max: u64,
-    /// The most revisions that watches find in memory, and the most events that a poll makes of one.
+    /// The most revisions that watches find in memory, and the most events that a poll makes of
+    /// one.
     pub watch_revisions_max: usize,
     /// The most that a watch takes in one go, in bytes.
     pub watch_pull_bytes_max: usize,
@@ -37,7 +41,7 @@ pub struct LowerLimits {
 }
 
 impl LowerLimits {
-    /// Lowers those of the node and of its core.
+    /// Applies the limits of the node and its core.
     pub(crate) fn lower_node(&self, config: &mut NodeConfig) {
         config.raft.append_entries_max = self.append_entries_max;
         config.raft.append_bytes_max = self.append_bytes_max;
@@ -53,7 +57,7 @@ impl LowerLimits {
         config.cache_bytes_max = self.cache_bytes_max;
     }
 
-    /// Lowers those of watches.
+    /// Applies the limits of watches.
     pub(crate) fn lower_watches(&self, limits: &mut WatchLimits) {
         limits.ring_revisions_max = self.watch_revisions_max;
         limits.revision_events_max = self.watch_revisions_max;

@@ -1,7 +1,7 @@
 //! A member's configuration.
 //!
-//! `settings` holds what flags and files set. `lower_limits` lets simulations reach limits that have
-//! no flag. `bugs` and `breaks` inject bugs, only in builds with the feature `mutants`.
+//! `settings` holds what flags and files set. `lower_limits` lets simulations reach limits that
+//! have no flag. `bugs` and `breaks` inject bugs, only in builds with the feature `mutants`.
 
 #[cfg(feature = "mutants")]
 mod breaks;

@@ -1,6 +1,7 @@
-//! What a server is told at its start, already parsed: the command line, environment and config file are read elsewhere.
+//! A server's settings, already parsed. The command line, environment and configuration file are
+//! read elsewhere.
 //!
-//! Names and defaults are etcd's (`etcd --help`), so that an operator finds his own settings again.
+//! Names and defaults are etcd's (`etcd --help`), so that operators recognize their settings.
 
 use std::{
     collections::BTreeMap, net::SocketAddr, num::NonZeroUsize, path::PathBuf, sync::Arc,
@@ -18,7 +19,7 @@ use quorate_tls::Tls;
 pub struct ServerConfig {
     /// This member's name: a key of `initial_cluster`.
     pub name: String,
-    /// Where everything durable lives; made if it is missing.
+    /// The directory of all durable data; created if it is missing.
     pub data_dir: PathBuf,
     /// Where clients are served.
     pub listen_client: Vec<ListenAddress>,
@@ -26,72 +27,77 @@ pub struct ServerConfig {
     pub listen_client_http: Vec<ListenAddress>,
     /// What is served over plain HTTP, and to whom.
     pub http: HttpAccess,
-    /// Where only metrics and health are told.
+    /// Where only metrics and health are served.
     pub listen_metrics: Vec<ListenAddress>,
-    /// Where clients are told to come, as URLs.
+    /// The URLs advertised to clients.
     pub advertise_client_urls: Vec<String>,
     /// Where peers are served: `IP:port` or `unix://PATH`.
     pub listen_peer: Vec<String>,
-    /// Every member of the cluster: its name and its peer URLs (`http://host:port`). This member's own are the advertised
-    /// ones; they decide its id.
+    /// Every member of the cluster: its name and its peer URLs (`http://host:port`). This member's
+    /// own are the advertised ones; they decide its id.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
     /// Keeps clusters with the same addresses apart.
     pub initial_cluster_token: String,
-    /// The cluster runs, and this member was added to it: who it is the others say.
+    /// This member was added to a running cluster, and learns its id from the other members.
     pub joins: bool,
-    /// A majority is lost for good: make a new cluster of this member alone of what the directory holds (etcd: `--force-new-cluster`).
+    /// After the permanent loss of a majority: makes a new one-member cluster from this directory
+    /// (etcd: `--force-new-cluster`).
     pub forces_new_cluster: bool,
-    /// A member whose files are damaged asks the others to replace it, and goes on as the new one. For whoever starts the server.
+    /// A member with damaged files asks the others to replace it, and continues as the new member.
+    /// Read by the program.
     pub replaces_damaged: bool,
-    /// A file of the member is known to be damaged, and it goes on all the same, since the others can't replace it: which, and how. It leads
-    /// nobody if it can help it, for a leader reads all of its state for others.
+    /// Describes a damaged file with which the member runs anyway, because the others cannot
+    /// replace it. The member avoids leading, since a leader reads all of its state for snapshots.
     pub known_damage: Option<String>,
-    /// What is spoken to clients at `https://` addresses. For whoever opens the sockets.
+    /// TLS for clients at `https://` addresses. Read by the program.
     pub client_tls: Option<Arc<Tls>>,
-    /// Members speak under TLS. For whoever opens the sockets.
+    /// TLS between members. Read by the program.
     pub peer_tls: Option<Arc<Tls>>,
-    /// What is sent to other members is compressed where that saves something. For whoever opens the sockets.
+    /// Compresses peer traffic where that saves bytes. Read by the program.
     pub compresses_for_peers: bool,
-    /// But only on connections whose round trips have lately taken so long.
+    /// Only connections whose recent round trips take at least this long are compressed.
     pub compressed_round_trip_min: Duration,
-    /// What is sent to other members are HTTP requests with JSON bodies. For whoever opens the sockets.
+    /// Sends peer messages as HTTP requests with JSON bodies. Read by the program.
     pub speaks_http_to_peers: bool,
-    /// Backups that the member takes by itself. For whoever gives it threads.
+    /// The member's scheduled backups. Read by the program.
     pub backups: BackupSchedule,
-    /// How many members there may be that were added as learners (etcd: `--max-learners`).
+    /// The most members that were added as learners (etcd: `--max-learners`).
     pub learners_max: usize,
-    /// Members are added and removed only while a majority has been connected for some seconds, as by etcd's
-    /// `--strict-reconfig-check`. A change that would cost the majority is refused in any case.
+    /// Members are added and removed only while a majority has been connected for some seconds, as
+    /// by etcd's `--strict-reconfig-check`. A change that would cost the majority is refused in any
+    /// case.
     pub changes_need_connections: bool,
     /// When members compare their hashes.
     pub corruption_checks: CorruptionChecks,
-    /// The file of the state is rewritten after the start if so many bytes of it are free; 0: it is not.
+    /// The state's file is defragmented at the start if this many bytes of it are free; 0: never.
     pub start_defragment_bytes: u64,
-    /// For tests: what one step of a rewrite copies, in bytes, and a file with nothing to give back is rewritten too.
+    /// For tests: what one step of a rewrite copies, in bytes, and a file with nothing to give back
+    /// is rewritten too.
     pub defragment_step_bytes: Option<usize>,
     /// Whether a file that a compaction has left mostly free is rewritten.
     pub defragments_unasked: bool,
-    /// Where the etcd whose data directory this may be had its log, if not in there.
+    /// The log directory of the etcd whose data directory is taken over, if it was separate.
     pub etcd_wal_dir: Option<PathBuf>,
-    /// How much is told in metrics and in the log.
+    /// The detail of metrics and log lines.
     pub reporting: Reporting,
-    /// A leader answers linearizable reads alone for most of an election timeout after a write ([`Membership::lease_ms`]).
+    /// A leader answers linearizable reads alone for most of an election timeout after a write
+    /// ([`Membership::lease_ms`]).
     ///
     /// [`Membership::lease_ms`]: quorate_raft::Membership::lease_ms
     pub read_leases: bool,
     /// How fast snapshots are sent to other members, all together; zero: no limit.
     pub snapshot_bytes_per_second: u64,
-    /// How often a leader gives a sign of life.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_interval: Duration,
-    /// How long a follower waits for one, at least.
+    /// How long a follower waits for a heartbeat, at least.
     pub election_timeout: Duration,
-    /// It waits for less while leaders are seldom silent.
+    /// Shortens that wait while leaders are seldom silent.
     pub adaptive_timeout: bool,
-    /// Groups in which nothing happens fall silent. Of use where there are many.
+    /// Idle groups stop sending heartbeats. Useful with many groups.
     pub quiesces: bool,
-    /// How many applied entries pile up in the log before it is cut.
+    /// How many applied entries accumulate before the log is compacted.
     pub snapshot_count: u64,
-    /// How many entries are kept behind the cut, for followers that lag a little.
+    /// How many entries compaction keeps for followers that lag a little.
     pub snapshot_catchup_entries: u64,
     /// State larger than this raises the NOSPACE alarm; 0 means [`QUOTA_BYTES_DEFAULT`].
     pub quota_backend_bytes: u64,
@@ -101,41 +107,42 @@ pub struct ServerConfig {
     pub max_txn_ops: usize,
     /// How many threads serve clients; 0: one for each core.
     pub client_threads: usize,
-    /// How much clients may take.
+    /// The limits on clients.
     pub limits: Limits,
-    /// When old revisions are dropped without being asked.
+    /// Automatic compaction of old revisions.
     pub auto_compaction: AutoCompaction,
     /// How long a request waits at a member that is catching up, before it is refused
     /// (`--wait-cluster-ready-timeout`).
     pub cluster_ready_wait: Duration,
-    /// How often a leader notes in the log how much time is left of a lease that has longer, in whole seconds.
+    /// How often a leader checkpoints the remaining time of longer leases in the log, in whole
+    /// seconds.
     pub lease_checkpoint_interval: Duration,
-    /// How often an idle watch that asked for it is told how far it is.
+    /// The interval of progress notifications for idle watches that ask for them.
     pub watch_progress_notify_interval: Duration,
     /// How old a state serializable reads may see; zero: any.
     pub serializable_age_max: Duration,
-    /// How clients prove who they are.
+    /// How clients authenticate.
     pub auth: AuthSettings,
-    /// The version told to clients; they parse it to learn what a server can do.
+    /// The version reported to clients, which parse it to detect features.
     pub reported_version: String,
-    /// What tells this build from others, for operators.
+    /// Identifies this build, for operators.
     pub build: String,
-    /// The size of a segment of the log; `None`: the usual one.
+    /// The size of a log segment; `None`: the default.
     pub wal_segment_bytes: Option<u64>,
-    /// How much committed content may wait for the state machine, in bytes; `None`: as much as usual.
+    /// The most committed payload that waits for the state machine, in bytes; `None`: the default.
     pub apply_bytes_max: Option<u64>,
     /// Limits of the key space that have no flag.
     pub store_limits: quorate_kv::StoreLimits,
-    /// So many bytes of applied writes wait in memory before a checkpoint begins. A start replays four times as many at most,
-    /// and a few runs of entries.
+    /// The bytes of applied writes in memory that trigger a checkpoint. A start replays at most
+    /// four times as many, plus a few runs of entries.
     pub memtable_bytes: usize,
-    /// Limits without a flag that are lower than the usual ones; `None`: none is.
+    /// Lower values for limits without a flag; `None`: the defaults.
     pub lower_limits: Option<super::LowerLimits>,
     /// How much memory the flight recorder takes, in bytes; 0: there is none.
     pub flight_recorder_bytes: usize,
     /// Never wait for the disk. Loses acknowledged writes in a power cut; for tests only.
     pub unsafe_no_fsync: bool,
-    /// Promises broken on purpose. Only in builds that judge the judges.
+    /// Guarantees broken on purpose, to test the checkers.
     #[cfg(feature = "mutants")]
     pub breaks: super::Breaks,
 }
@@ -173,12 +180,12 @@ impl Default for BackupSchedule {
     }
 }
 
-/// When old revisions are dropped without being asked.
+/// When old revisions are compacted automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
     /// Never.
     Off,
-    /// What is older than this.
+    /// Revisions older than this.
     Periodic(Duration),
     /// All but this many latest revisions.
     Revision(i64),
@@ -263,9 +270,10 @@ pub struct CorruptionChecks {
     pub at_start: bool,
     /// How often a leader compares the whole history; zero: never (etcd: `--corrupt-check-time`).
     pub history_interval: Duration,
-    /// How often it compares what the last compaction hashed; zero: never (etcd: `--compact-hash-check-time`).
+    /// How often it compares what the last compaction hashed; zero: never (etcd:
+    /// `--compact-hash-check-time`).
     pub compaction_interval: Duration,
 }
 
-/// How often it looks.
+/// The interval of [`LeaderTasks::tick`](crate::LeaderTasks::tick).
 pub const TICK: Duration = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! The server as its front door sees it.
+//! The backend of etcd's services.
 
 use std::{
     future::poll_fn,
@@ -45,11 +45,11 @@ use crate::{diagnostics, members, readiness, upgrade};
 /// A leader check that takes longer is counted as slow (etcd: `readIndexRetryTime`).
 const SLOW_READ: Duration = Duration::from_millis(500);
 
-/// Within so many heartbeats a leader hears everybody who is there.
+/// A leader hears from every live member within this many heartbeats.
 const HEARD_WITHIN: u32 = 3;
 
-/// How many election timeouts a handover of leadership may take. The core gives it up after one; then the old leader may be
-/// missing, and an election takes two.
+/// The election timeouts that a leadership transfer may take. The core aborts it after one; the old
+/// leader may then be gone, and an election takes two.
 const TRANSFER_ELECTIONS_MAX: u32 = 3;
 
 impl Backend for Handle {
@@ -97,7 +97,7 @@ impl Backend for Handle {
         let _counted = GaugeGuard::new(&self.0.metrics.proposals_pending);
         let deadline = self.0.host.clock.now().after(nanoseconds(self.0.request_timeout()));
         let mut admit = pin!(admit);
-        // The usual case takes no timer: what was proposed has its end without one.
+        // The common case needs no timer: the node times out the proposals that it has.
         let at_once = poll_fn(|cx| Poll::Ready(admit.as_mut().poll(cx))).await;
         if let Poll::Ready(admitted) = at_once {
             return self.propose_admitted(command, admitted?).await;
@@ -133,7 +133,7 @@ impl Backend for Handle {
         let standing = &self.0.replica.status;
         let known = standing.leadership();
         let (members, me) = (self.0.replica.members(), self.0.host.identity.me);
-        // A member that joins is a learner, also before it has the entry that says so.
+        // A joining member is a learner, even before it has the entry that says so.
         let is_joining = !members.contains(me) && !self.serves();
         let mut errors = self.0.replica.errors();
         errors.extend(diagnostics::disk_error(&self.0));
@@ -356,7 +356,7 @@ impl Backend for Handle {
     }
 }
 
-/// One more in a gauge until it is dropped, also when the client goes away.
+/// Adds one to a gauge until dropped, which includes a client's disconnect.
 struct GaugeGuard<'a>(&'a Gauge);
 
 impl<'a> GaugeGuard<'a> {
@@ -400,15 +400,16 @@ fn puts(txn: &TxnRequest) -> bool {
 }
 
 impl Handle {
-    /// Refuses what makes the state grow beyond its quota, and raises the alarm that makes everybody refuse it. `kept_bytes` are
-    /// those of old values that it writes again.
+    /// Refuses a command that would grow the state beyond its quota, and raises the alarm that
+    /// makes all members refuse such commands. `kept_bytes` are the bytes of old values that the
+    /// command rewrites.
     ///
     /// Source: etcd `server/etcdserver/api/v3rpc/quota.go`.
     fn check_room(&self, command: &Command, kept_bytes: u64) -> Result<(), ServerError> {
         let shared = &self.0;
         let live_bytes = shared.state.sizes.live.load(Relaxed);
         let quota_bytes = shared.config.quota_bytes();
-        // Requests are measured only near the quota: it costs a walk through each.
+        // Requests are measured only near the quota, since that traverses each one.
         let kept = live_bytes + kept_bytes;
         if kept + u64::from(shared.config.max_request_bytes) <= quota_bytes
             || !grows(command)

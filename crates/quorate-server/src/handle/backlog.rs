@@ -1,16 +1,16 @@
-//! What a server holds at a moment for clients and peers. When nobody wants anything and everything is well, all of it is nothing;
-//! what stays was forgotten.
+//! Counts what a server currently holds for clients and peers. On an idle, healthy server every
+//! count is zero, so anything left is a leak.
 
 use quorate_host::RaftLoop;
 
 use super::Handle;
 use crate::apply::ApplyLoop;
 
-/// A kind of thing and how many of them are held.
+/// The name of a queue or resource, and its count.
 pub type Held = (&'static str, usize);
 
 impl Handle {
-    /// What the sides share.
+    /// The counts of the shared state.
     pub fn held(&self) -> Vec<Held> {
         let shared = &self.0;
         let watches = shared.watches.stats();
@@ -29,7 +29,7 @@ impl Handle {
     }
 }
 
-/// What the Raft side has taken in and not answered.
+/// The requests that the Raft side has not answered.
 pub fn held_by_raft(raft: &RaftLoop) -> Vec<Held> {
     vec![
         ("waiting reads", raft.reads_waiting()),
@@ -37,12 +37,12 @@ pub fn held_by_raft(raft: &RaftLoop) -> Vec<Held> {
     ]
 }
 
-/// The most that one run of the state machine has written, and read for replies, in bytes.
+/// The most bytes that one run of the state machine has written, and read for replies.
 pub fn made_by_apply(apply: &ApplyLoop) -> usize {
     apply.machine().made_bytes_most()
 }
 
-/// What the apply side has taken in and not answered.
+/// The requests that the apply side has not answered.
 pub fn held_by_apply(apply: &ApplyLoop) -> Vec<Held> {
     vec![("waits for a purge", apply.machine().purges_waiting())]
 }

@@ -1,4 +1,5 @@
-//! What the console asks of members, over the peer connections. Questions and answers are bytes that mean nothing here.
+//! The console's questions to members, sent over the peer connections. Questions and answers are
+//! opaque bytes here.
 
 use std::{sync::Weak, time::Duration};
 
@@ -12,12 +13,13 @@ use crate::peer_calls::call_once;
 use crate::shared::Respondent;
 
 impl Handle {
-    /// Names who answers questions from now on. Only the first call counts.
+    /// Sets the handler of questions. Only the first call has an effect.
     pub fn set_respondent(&self, respondent: Weak<dyn Respondent>) {
         self.0.respondent.get_or_init(|| respondent);
     }
 
-    /// Asks the respondent of a member, which may be this one. `None`: it has none, or did not answer in time.
+    /// Asks the respondent of a member, which may be this one. `None`: it has none, or did not
+    /// answer in time.
     pub async fn question(
         &self,
         member: NodeId,
@@ -28,7 +30,8 @@ impl Handle {
         if let Answer::Inspected(answer) = answer { Some(answer) } else { None }
     }
 
-    /// Hands the flight recording to `done`, which must not wait. `None`: the recorder is off, or the Raft side takes no request.
+    /// Hands the flight recording to `done`, which must not block. `None`: the recorder is off, or
+    /// the Raft side takes no request.
     pub fn recording(&self, done: impl FnOnce(Option<Vec<u8>>) + Send + 'static) {
         let then = |taken: Result<Option<_>, _>| done(taken.ok().flatten());
         self.0.host.recording(SYSTEM_GROUP, Waiter::Call(Box::new(then)));

@@ -27,7 +27,7 @@ impl Handle {
         require_root(&self.reader(), caller)
     }
 
-    /// Asks the leader, this node or another, until it answers or the time of a request is over.
+    /// Asks the leader, which may be this member, until it answers or the request times out.
     pub(crate) async fn ask_leader(&self, call: &Call) -> Result<Answer, ServerError> {
         let clock = &self.0.host.clock;
         let deadline = clock.now().after(nanoseconds(self.0.request_timeout()));
@@ -83,8 +83,8 @@ impl Handle {
         self.ask_other(leader, &Call::Members(change), deadline).await
     }
 
-    /// Asks another member for as long as it leads: again after each election timeout, since a call may be lost. Whichever
-    /// call is answered first counts, so that a link may be slower than that.
+    /// Asks another member while it leads, and repeats the call after each election timeout in case
+    /// it was lost. The first answer to any attempt counts, so a slower link still works.
     async fn ask_other(&self, leader: NodeId, call: &Call, deadline: Mono) -> Answer {
         let shared = &self.0;
         let (slot, mut asked) = (Slot::here(), CallGuard::new(shared));

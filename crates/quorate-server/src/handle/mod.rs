@@ -29,7 +29,7 @@ use crate::shared::Shared;
 pub struct Handle(pub(crate) Arc<Shared>);
 
 impl Handle {
-    /// What a backup says of this cluster.
+    /// The cluster's description for a backup.
     pub fn provenance(&self) -> Provenance {
         Provenance { members: self.members(), version: self.0.config.reported_version.clone() }
     }
@@ -39,7 +39,7 @@ impl Handle {
         &self.0.host
     }
 
-    /// Who this member is, and who the others are.
+    /// The ids of this member, its cluster and the founding members.
     pub fn membership(&self) -> &ClusterIdentity {
         &self.0.host.identity
     }
@@ -54,27 +54,29 @@ impl Handle {
         self.0.readiness.serves()
     }
 
-    /// How many proposals of this member's clients wait for their answer, whether the clients do or not.
+    /// The number of unanswered proposals of this member's clients, including clients that have
+    /// left.
     pub fn proposals_waiting(&self) -> usize {
         self.0.pending.tasks()
     }
 
-    /// Asks the Raft side to keep a flight recording: `flight/NNNNNNNN-asked.flight` in the data directory, soon.
+    /// Asks the Raft side to keep a flight recording: `flight/NNNNNNNN-asked.flight` in the data
+    /// directory, soon.
     pub fn keep_recording(&self) {
         self.0.host.keep_recording();
     }
 
-    /// Asks the Raft side to end, after handing leadership over if that is quick.
+    /// Asks the Raft side to stop, after transferring leadership if that is quick.
     pub fn stop_raft(&self) {
         self.0.host.stop_raft();
     }
 
-    /// Asks the apply side to end, with a durable state.
+    /// Asks the apply side to stop, with a durable state.
     pub fn stop_apply(&self) {
         self.0.replica.stop_apply();
     }
 
-    /// Tells everybody who still waits for an answer that the server is gone. The last thing to do.
+    /// Fails all pending requests because the server has stopped. Call it last.
     pub fn answer_all(&self) {
         self.0.pending.stop(quorate_host::Error::Stopped);
         health_check::stop(&self.0);

@@ -1,4 +1,4 @@
-//! What comes from the other members.
+//! The entry points for the peer transport.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::peer_calls::dispatch;
 use crate::shared::connections;
 
 impl Handle {
-    /// A member said something. Blocks while a chunk of a snapshot is written, and for nothing else.
+    /// Takes a peer's message. Blocks only while a snapshot chunk is written.
     pub fn take_peer_message(&self, from: NodeId, message: PeerMessage) {
         let shared = &self.0;
         match shared.host.take_peer_message(from, message) {
@@ -29,35 +29,36 @@ impl Handle {
         }
     }
 
-    /// A member can be talked to (again).
+    /// Reports that a peer is connected.
     pub fn peer_connected(&self, peer: NodeId) {
         connections::made(&self.0, peer);
         self.0.host.peer_connected(peer);
     }
 
-    /// A connection to a member was lost.
+    /// Reports that the connection to a peer was lost.
     pub fn peer_disconnected(&self, peer: NodeId) {
         connections::lost(&self.0, peer);
         self.0.host.peer_disconnected(peer);
     }
 
-    /// A member's process has ended, it seems: if it led, its successor is looked for at once.
+    /// Reports that a peer's process appears to have ended. If it was the leader, an election
+    /// starts at once.
     pub fn peer_gone(&self, peer: NodeId) {
         self.0.host.peer_gone(peer);
     }
 
-    /// What this member says of itself before anything else.
+    /// What this member states about itself in the handshake.
     pub fn card(&self) -> PeerInfo {
         self.0.host.card()
     }
 
-    /// Whether a member with this card may be talked to: to be asked before anything is exchanged with it, in both directions.
-    /// Waits for the disk when it is met for the first time.
+    /// Whether a peer may exchange messages with this member. Call it before the first message in
+    /// either direction. Blocks on the disk at the first contact.
     pub fn admits(&self, peer: NodeId, card: PeerInfo) -> Admission {
         self.0.host.admits(peer, card)
     }
 
-    /// Where this member is found by the others, `host:port`, as far as it knows.
+    /// This member's peer address, `host:port`, as far as it knows it.
     pub fn own_address(&self) -> String {
         members::own_address(&self.0)
     }
@@ -77,29 +78,29 @@ impl Handle {
         Ok(listed)
     }
 
-    /// Who the members are, for somebody who is to become one and [joins](crate::members::join).
+    /// The encoded member list, for a new member that [joins](crate::join).
     pub fn roster(&self) -> Vec<u8> {
         roster(&self.0)
     }
 
-    /// Somebody says to be a member whose files are damaged, and to be known by the number of its data directory: it is to be replaced. What
-    /// became of it, the [roster](Self::roster) tells later.
+    /// Takes a request to replace a member whose files are damaged, which proves its identity with
+    /// its directory's id. The [member list](Self::roster) later shows the outcome.
     pub fn replace(&self, damaged: NodeId, directory: DirectoryId) {
         replacement::replace(&self.0, damaged, directory);
     }
 
-    /// A member says that this one was removed: it has to end.
+    /// Reports that a peer considers this member removed. This member must stop.
     pub fn is_removed(&self, by: NodeId) {
         self.0.host.is_removed(by);
     }
 
-    /// Somebody who says to be a member is found at this address (`host:port`), which is not known here. This member may have been away
-    /// when that changed.
+    /// Reports an unknown address (`host:port`) of a peer that claims to be a member. This member
+    /// may have been down when the membership changed.
     pub fn found_at(&self, peer: NodeId, address: String) {
         found_at(&self.0, peer, address);
     }
 
-    /// A member knows this one from another data directory: it has to end.
+    /// Reports that a peer knows this member with another data directory. This member must stop.
     pub fn is_known_from_elsewhere(&self, by: NodeId) {
         self.0.host.is_known_from_elsewhere(by);
     }

@@ -1,71 +1,71 @@
-//! The invariants of a cluster, judged from what its members told.
+//! Checks a cluster's invariants against its members' reports.
 //!
-//! Each member is asked twice; every first answer comes before every second one, and no two come from the same moment. So a rule
-//! may only convict what no order of events between the answers explains. Members that lag, elections under way, heads of logs that
-//! were dropped and processes that started again all do.
+//! Each member is asked twice. All first reports precede all second ones, and no two are
+//! simultaneous. So a rule may flag only what no order of events between the reports explains, such
+//! as lagging members, elections in progress, log compaction or restarts.
 //!
-//! What a member tells is durable there, but for `commit` and `applied`, which a restart may take back.
+//! Reported values are durable, except `commit` and `applied`, which a restart may lower.
 //!
-//! Source: Raft paper, figure 3; the names of the first five are its own.
+//! Source: Raft paper, figure 3, which names the first five invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::report::RaftReport;
 
-/// What is known of a cluster.
+/// The reports collected from a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
-    /// Those who answered.
+    /// The members that answered.
     pub members: Vec<Surveyed>,
-    /// Who was asked in vain, and why.
+    /// The members that did not answer, with reasons.
     pub missing: Vec<String>,
-    /// Who answered once and not again, and why.
+    /// The members that answered only the first time, with reasons.
     pub lost: Vec<String>,
     /// The hashes of their states.
     pub hashes: Vec<StateHash>,
-    /// Who gave no hash that can be compared, and why.
+    /// The members without a comparable hash, with reasons.
     pub hashes_missing: Vec<String>,
 }
 
-/// A member and its answers.
+/// A member and its reports.
 #[derive(Clone, Debug, Default)]
 pub struct Surveyed {
     /// Its member id.
     pub id: u64,
-    /// What it is called in a ruling.
+    /// Its name in a ruling.
     pub endpoint: String,
-    /// Its first answer.
+    /// Its first report.
     pub first: RaftReport,
-    /// Nothing, if it was gone by then.
+    /// Its second report; `None` if it did not answer again.
     pub second: Option<RaftReport>,
 }
 
-/// What a member's state hashes to.
+/// The hash of a member's state.
 #[derive(Clone, Debug, Default)]
 pub struct StateHash {
-    /// What the member is called in a ruling.
+    /// The member's name in a ruling.
     pub endpoint: String,
     /// The hash.
     pub value: u32,
     /// The newest revision in it.
     pub revision: i64,
-    /// Where its history begins.
+    /// The revision up to which its history is compacted.
     pub compact_revision: i64,
 }
 
-/// What is said of one invariant.
+/// The result for one invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ruling {
-    /// Nothing speaks against it.
+    /// No violation was found.
     Ok,
-    /// What breaks it.
+    /// The violation.
     Broken(String),
-    /// Why it can't be judged.
+    /// Why it cannot be checked.
     Unknown(String),
 }
 
 impl Ruling {
-    /// One word, and why.
+    /// The result as one word, and its reason.
     pub fn words(&self) -> (&'static str, Option<&str>) {
         match self {
             Self::Ok => ("ok", None),
@@ -75,7 +75,7 @@ impl Ruling {
     }
 }
 
-/// What an invariant speaks of.
+/// What an invariant applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scope {
     /// Each member by itself.
@@ -84,7 +84,7 @@ enum Scope {
     All,
 }
 
-/// An invariant: its name, its scope, and how it is judged.
+/// An invariant's name, scope and check.
 type Rule = (&'static str, Scope, fn(&Survey) -> Ruling);
 
 const RULES: [Rule; 12] = [
@@ -102,7 +102,7 @@ const RULES: [Rule; 12] = [
     ("the core's own checks", Scope::Each, core_checks),
 ];
 
-/// Judges all invariants, in their order.
+/// Checks all invariants, in order.
 pub fn judge(cluster: &Survey) -> Vec<(&'static str, Ruling)> {
     let of_rule = |(name, scope, rule): Rule| match (rule(cluster), cluster.gap(scope)) {
         (Ruling::Ok, Some(gap)) => (name, Ruling::Unknown(gap)),
@@ -111,16 +111,16 @@ pub fn judge(cluster: &Survey) -> Vec<(&'static str, Ruling)> {
     RULES.into_iter().map(of_rule).collect()
 }
 
-/// The first of these that convicts.
+/// The result for the first violation, if there is one.
 fn broken_by(mut found: impl Iterator<Item = String>) -> Ruling {
     found.next().map_or(Ruling::Ok, Ruling::Broken)
 }
 
-/// A picture, whose it is, and whether it is the second.
+/// A report, its member, and whether it is the second.
 #[derive(Clone, Copy)]
 struct Taken<'a> {
     seen: &'a Surveyed,
-    picture: &'a RaftReport,
+    report: &'a RaftReport,
     is_second: bool,
 }
 
@@ -136,24 +136,24 @@ impl Surveyed {
     }
 
     fn taken(&self) -> impl Iterator<Item = Taken<'_>> {
-        let first = Taken { seen: self, picture: &self.first, is_second: false };
+        let first = Taken { seen: self, report: &self.first, is_second: false };
         let second = self.second.as_ref();
-        let second = second.map(|picture| Taken { seen: self, picture, is_second: true });
+        let second = second.map(|report| Taken { seen: self, report, is_second: true });
         std::iter::once(first).chain(second)
     }
 }
 
 impl Survey {
-    fn pictures(&self) -> impl Iterator<Item = Taken<'_>> {
+    fn reports(&self) -> impl Iterator<Item = Taken<'_>> {
         self.members.iter().flat_map(Surveyed::taken)
     }
 
-    /// Every two pictures, in either order.
+    /// All ordered pairs of reports.
     fn pairs(&self) -> impl Iterator<Item = (Taken<'_>, Taken<'_>)> {
-        self.pictures().flat_map(|one| self.pictures().map(move |other| (one, other)))
+        self.reports().flat_map(|one| self.reports().map(move |other| (one, other)))
     }
 
-    /// Each member's two pictures.
+    /// Each member's two reports.
     fn spans(&self) -> impl Iterator<Item = (&str, &RaftReport, &RaftReport)> {
         self.members.iter().filter_map(|seen| {
             let (first, second) = seen.both()?;
@@ -163,17 +163,17 @@ impl Survey {
 
     /// The voters that the members know of.
     fn voters(&self) -> BTreeSet<u64> {
-        self.pictures().flat_map(|taken| &taken.picture.voters).copied().collect()
+        self.reports().flat_map(|taken| &taken.report.voters).copied().collect()
     }
 
-    /// The voters that told nothing.
+    /// The voters without a report.
     pub fn silent(&self) -> BTreeSet<u64> {
         let answered: BTreeSet<u64> = self.members.iter().map(|seen| seen.id).collect();
         self.voters().difference(&answered).copied().collect()
     }
 
-    /// Why not everything is known that an invariant speaks of. One about each member by itself is judged among those that
-    /// answered.
+    /// Why the reports do not cover an invariant's scope. An invariant of single members is checked
+    /// for those that answered.
     fn gap(&self, scope: Scope) -> Option<String> {
         let none = (self.missing.iter().chain(&self.lost)).map(String::as_str).collect::<Vec<_>>();
         match scope {
@@ -197,11 +197,11 @@ impl Survey {
 /// In one term there is one leader, and a quorum voted for it.
 fn election_safety(cluster: &Survey) -> Ruling {
     let mut leaders = BTreeMap::new();
-    for taken in cluster.pictures() {
-        let Some(leader) = taken.picture.leader else { continue };
-        let (known, by) = *leaders.entry(taken.picture.term).or_insert((leader, taken.at()));
+    for taken in cluster.reports() {
+        let Some(leader) = taken.report.leader else { continue };
+        let (known, by) = *leaders.entry(taken.report.term).or_insert((leader, taken.at()));
         if known != leader {
-            let (term, at) = (taken.picture.term, taken.at());
+            let (term, at) = (taken.report.term, taken.at());
             return Ruling::Broken(format!(
                 "term {term} has two leaders: {by} says {known:x}, {at} says {leader:x}"
             ));
@@ -210,13 +210,14 @@ fn election_safety(cluster: &Survey) -> Ruling {
     broken_by(cluster.members.iter().filter_map(|seen| lacks_votes(cluster, seen)))
 }
 
-/// What a member took for a leader when it was first asked, and that too few had voted for when they were asked again.
+/// Describes a leader that a member named in its first report, if the second reports show too few
+/// votes for it.
 fn lacks_votes(cluster: &Survey, seen: &Surveyed) -> Option<String> {
     let RaftReport { term, leader, voters, voters_since, log, .. } = &seen.first;
     let leader = (*leader)?;
     let began = log.runs.iter().find(|run| run.term == *term);
     if *voters_since > 0 && began.is_none_or(|run| run.index <= *voters_since) {
-        // Others may have voted than there are now.
+        // The voters may have changed since the election.
         return None;
     }
     let did_not_vote_for_it = |other: &&Surveyed| {
@@ -262,40 +263,41 @@ fn leader_append_only(cluster: &Survey) -> Ruling {
 
 /// Logs with the same entry are the same before it.
 fn log_matching(cluster: &Survey) -> Ruling {
-    let falls = cluster.pictures().filter(|taken| !taken.picture.log.rises());
+    let falls = cluster.reports().filter(|taken| !taken.report.log.rises());
     let falls = falls.map(|taken| format!("the terms in the log of {} fall", taken.at()));
     let meet = cluster.pairs().filter_map(|(one, other)| {
-        let (different, again) = one.picture.log.meets_again(&other.picture.log)?;
+        let (different, again) = one.report.log.meets_again(&other.report.log)?;
         let terms = terms_at(one, other, different);
         Some(format!("entry {again} is the same, but not entry {different} before it: {terms}"))
     });
     broken_by(falls.chain(meet))
 }
 
-/// Which term either has at `index`.
+/// Describes both logs' terms at `index`.
 fn terms_at(one: Taken<'_>, other: Taken<'_>, index: u64) -> String {
-    let term = |taken: Taken<'_>| taken.picture.log.term_at(index).unwrap_or_default();
+    let term = |taken: Taken<'_>| taken.report.log.term_at(index).unwrap_or_default();
     let (here, there) = (term(one), term(other));
     format!("of term {here} at {}, of term {there} at {}", one.at(), other.at())
 }
 
-/// A leader has everything that was committed before its term, and what of its own term was committed before it was asked.
+/// A leader has every entry committed before its term, and every entry of its own term committed
+/// before its report.
 fn leader_completeness(cluster: &Survey) -> Ruling {
-    let lead = |(leader, _): &(Taken<'_>, Taken<'_>)| leader.picture.leads;
+    let lead = |(leader, _): &(Taken<'_>, Taken<'_>)| leader.report.leads;
     broken_by(cluster.pairs().filter(lead).filter_map(|(leader, other)| {
-        let (term, of_other) = (leader.picture.term, other.picture.term);
+        let (term, of_other) = (leader.report.term, other.report.term);
         let is_later = leader.is_second && !other.is_second;
         if term < of_other || term == of_other && !is_later {
             return None;
         }
-        let (at, by, commit) = (leader.at(), other.at(), other.picture.commit);
-        let end = leader.picture.log.last.index;
+        let (at, by, commit) = (leader.at(), other.at(), other.report.commit);
+        let end = leader.report.log.last.index;
         if end < commit {
             return Some(format!(
                 "{by} committed up to {commit} in term {of_other}; {at} leads term {term}, and its log ends at {end}"
             ));
         }
-        let index = leader.picture.log.difference(&other.picture.log, commit)?;
+        let index = leader.report.log.difference(&other.report.log, commit)?;
         let terms = terms_at(leader, other, index);
         Some(format!(
             "{by} committed up to {commit} in term {of_other}; {at} leads term {term} with another entry {index}: {terms}"
@@ -303,17 +305,17 @@ fn leader_completeness(cluster: &Survey) -> Ruling {
     }))
 }
 
-/// What is committed is the same everywhere, and only that is applied.
+/// Committed entries are the same on all members, and only those are applied.
 fn state_machine_safety(cluster: &Survey) -> Ruling {
-    let early = cluster.pictures().filter_map(|taken| {
-        let RaftReport { applied, commit, log, .. } = taken.picture;
+    let early = cluster.reports().filter_map(|taken| {
+        let RaftReport { applied, commit, log, .. } = taken.report;
         let (at, end) = (taken.at(), log.last.index);
         let early = applied > commit || *commit > end;
         early.then(|| format!("{at} applied up to {applied}, committed up to {commit}, of {end}"))
     });
     let apart = cluster.pairs().filter_map(|(one, other)| {
-        let upto = one.picture.commit.min(other.picture.commit);
-        let index = one.picture.log.difference(&other.picture.log, upto)?;
+        let upto = one.report.commit.min(other.report.commit);
+        let index = one.report.log.difference(&other.report.log, upto)?;
         Some(format!("entry {index} is committed twice: {}", terms_at(one, other, index)))
     });
     broken_by(early.chain(apart))
@@ -335,7 +337,8 @@ fn vote_never_changes(cluster: &Survey) -> Ruling {
     }))
 }
 
-/// The commit index of a running member; of one that started again, what was both committed and durable.
+/// A running member's commit index never falls. After a restart, it keeps what was both committed
+/// and durable.
 fn commit_never_goes_back(cluster: &Survey) -> Ruling {
     broken_by(cluster.spans().filter_map(|(at, first, second)| {
         if is_same_run(first, second) && second.commit < first.commit {
@@ -363,7 +366,7 @@ fn is_same_run(first: &RaftReport, second: &RaftReport) -> bool {
     first.incarnation == second.incarnation
 }
 
-/// What somebody knew to be committed lies in the durable logs of a quorum, now and for ever.
+/// An entry that any member knew as committed stays in the durable logs of a quorum.
 fn committed_is_durable(cluster: &Survey) -> Ruling {
     broken_by(cluster.members.iter().filter_map(|seen| {
         let RaftReport { commit, voters, voters_since, log, .. } = &seen.first;
@@ -374,7 +377,7 @@ fn committed_is_durable(cluster: &Survey) -> Ruling {
         let term = log.term_at(*commit);
         let later = cluster.members.iter().filter(|other| voters.contains(&other.id));
         let lacks = |other: &&Surveyed| {
-            other.second.as_ref().is_some_and(|picture| !picture.holds(*commit, term))
+            other.second.as_ref().is_some_and(|report| !report.holds(*commit, term))
         };
         let lacking: Vec<&str> = later.filter(lacks).map(|other| other.endpoint.as_str()).collect();
         (voters.len() - lacking.len() < quorum(voters)).then(|| {
@@ -417,8 +420,8 @@ fn equal_state(cluster: &Survey) -> Ruling {
 }
 
 fn core_checks(cluster: &Survey) -> Ruling {
-    broken_by(cluster.pictures().filter_map(|taken| {
-        let broken = taken.picture.broken.as_ref()?;
+    broken_by(cluster.reports().filter_map(|taken| {
+        let broken = taken.report.broken.as_ref()?;
         Some(format!("{}: {broken}", taken.at()))
     }))
 }

@@ -1,6 +1,8 @@
-//! The live check: members are asked twice what their Raft side knows, and [`judge()`] says whether it fits together.
+//! The live check of invariants: members report their Raft state twice, and [`judge()`] checks that
+//! the reports are consistent.
 //!
-//! `quorate ctl` fills a [`Survey`] through the client ports; [`Handle::survey`] fills one over the peer connections.
+//! `quorate ctl` fills a [`Survey`] through the client ports; [`Handle::survey`] fills one over the
+//! peer connections. `report` holds one member's report, and `checker` the invariants.
 
 mod checker;
 mod report;
@@ -20,9 +22,9 @@ use crate::messages::{Answer, Call};
 use crate::metrics::label;
 use crate::peer_calls::{call_once, inspection};
 
-/// How much later members are asked again.
+/// The pause between the two rounds of reports.
 pub const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// How long a member may take to tell of its Raft side.
+/// How long a member may take to report its Raft state.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long it may take to hash its state.
 const HASH_TIMEOUT: Duration = Duration::from_mins(1);
@@ -34,7 +36,7 @@ impl Handle {
         for member in members::list(&self.0) {
             let id = member.id;
             let endpoint = if member.name.is_empty() { label(NodeId(id)) } else { member.name };
-            match self.picture(id).await {
+            match self.report(id).await {
                 Some(first) => survey.members.push(Surveyed { id, endpoint, first, second: None }),
                 None => survey.missing.push(format!("{endpoint} did not answer")),
             }
@@ -42,7 +44,7 @@ impl Handle {
         let clock = &self.0.host.clock;
         clock.sleep_until(clock.now().after(nanoseconds(ASK_AGAIN_AFTER))).await;
         for member in &mut survey.members {
-            member.second = self.picture(member.id).await;
+            member.second = self.report(member.id).await;
             if member.second.is_none() {
                 survey.lost.push(format!("{} did not answer again", member.endpoint));
             }
@@ -50,7 +52,8 @@ impl Handle {
         survey
     }
 
-    /// Adds the hashes of those who answered, at this member's revision. One after another reads its whole state for it.
+    /// Adds the hashes of the members that answered, at this member's revision. One member after
+    /// another reads its whole state for it.
     pub async fn add_hashes(&self, survey: &mut Survey) {
         let revision = self.0.state.reader.load().revision();
         for member in survey.members.iter().filter(|member| !NodeId(member.id).is_witness()) {
@@ -69,7 +72,7 @@ impl Handle {
         }
     }
 
-    async fn picture(&self, member: u64) -> Option<RaftReport> {
+    async fn report(&self, member: u64) -> Option<RaftReport> {
         inspection::ask(&self.0, NodeId(member), REPORT_TIMEOUT)
             .await
             .as_ref()

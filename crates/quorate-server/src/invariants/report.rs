@@ -1,13 +1,13 @@
-//! What one member told of its Raft side, as plain values, and what two logs say of each other.
+//! One member's report of its Raft state as plain values, and the comparison of two logs.
 //!
-//! A log is known by the terms of its entries: Raft's own argument is that entries with the same position and term are the same
-//! entry. Content is compared by the hashes of the states.
+//! A log is represented by the terms of its entries, since in Raft entries with the same index and
+//! term are the same entry. Contents are compared through the hashes of the states.
 
 use std::collections::BTreeSet;
 
 use quorate_proto::inspect::{EntryId, RaftResponse, Role};
 
-/// An entry's place in the log, and its term.
+/// An entry's index and term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) index: u64,
@@ -74,10 +74,10 @@ impl Log {
     }
 }
 
-/// What one member told at one moment.
+/// One member's Raft state at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftReport {
-    /// Another number in each run of its process.
+    /// Differs in each run of its process.
     pub(super) incarnation: u64,
     pub(super) leads: bool,
     pub(super) term: u64,
@@ -88,7 +88,7 @@ pub struct RaftReport {
     pub(super) applied: u64,
     pub(super) log: Log,
     pub(super) voters: BTreeSet<u64>,
-    /// Since which entry they are these.
+    /// The index of the entry that set these voters.
     pub(super) voters_since: u64,
     /// The invariant that its core found broken.
     pub(super) broken: Option<String>,

@@ -1,4 +1,4 @@
-//! Pictures that must be let go, and pictures broken by hand that must be convicted.
+//! Consistent reports that must pass, and altered ones that must be detected.
 
 use super::super::report::{Entry, Log};
 use super::*;
@@ -14,14 +14,14 @@ fn log(base: (u64, u64), runs: &[(u64, u64)], last: (u64, u64)) -> Log {
     Log { base: entry(base), runs: runs.iter().copied().map(entry).collect(), last: entry(last) }
 }
 
-/// The log of everybody: terms 1, 3 and 5.
+/// The log that all members share: terms 1, 3 and 5.
 fn whole() -> Log {
     log((0, 0), &[(1, 1), (4, 3), (7, 5)], (10, 5))
 }
 
 /// Three members at rest; the first leads term 5.
 fn honest() -> Survey {
-    let picture = |id| RaftReport {
+    let report = |id| RaftReport {
         incarnation: id,
         leads: id == 1,
         term: 5,
@@ -38,8 +38,8 @@ fn honest() -> Survey {
     let seen = |id| Surveyed {
         id,
         endpoint: format!("node{id}"),
-        first: picture(id),
-        second: Some(picture(id)),
+        first: report(id),
+        second: Some(report(id)),
     };
     let hash = |id| StateHash {
         endpoint: format!("node{id}"),
@@ -64,7 +64,7 @@ fn second(cluster: &mut Survey, id: usize) -> &mut RaftReport {
     cluster.members[id - 1].second.as_mut().unwrap()
 }
 
-/// Changes both pictures of a member.
+/// Changes both reports of a member.
 fn both(cluster: &mut Survey, id: usize, change: impl Fn(&mut RaftReport)) {
     change(first(cluster, id));
     change(second(cluster, id));
@@ -85,26 +85,26 @@ fn honest_clusters_are_let_go() {
     let honest_ones: [(&str, Change); 13] = [
         ("at rest", |_| {}),
         ("voters change while one lags", |cluster| {
-            both(cluster, 1, |picture| {
-                (picture.voters, picture.voters_since) = ([1, 3].into(), 10);
+            both(cluster, 1, |report| {
+                (report.voters, report.voters_since) = ([1, 3].into(), 10);
             });
-            both(cluster, 3, |picture| {
-                picture.log.last = entry((8, 5));
-                (picture.commit, picture.durable, picture.applied) = (7, 8, 7);
+            both(cluster, 3, |report| {
+                report.log.last = entry((8, 5));
+                (report.commit, report.durable, report.applied) = (7, 8, 7);
             });
         }),
         ("one lags", |cluster| {
-            both(cluster, 3, |picture| {
-                picture.vote = None;
-                picture.log = log((0, 0), &[(1, 1), (4, 3)], (5, 3));
-                (picture.commit, picture.durable, picture.applied) = (4, 5, 2);
+            both(cluster, 3, |report| {
+                report.vote = None;
+                report.log = log((0, 0), &[(1, 1), (4, 3)], (5, 3));
+                (report.commit, report.durable, report.applied) = (4, 5, 2);
             });
         }),
         ("writes go on", |cluster| {
             for id in 1..=3 {
-                let picture = second(cluster, id);
-                picture.log.last = entry((30, 5));
-                (picture.commit, picture.durable, picture.applied) = (28, 29, 25 + id as u64);
+                let report = second(cluster, id);
+                report.log.last = entry((30, 5));
+                (report.commit, report.durable, report.applied) = (28, 29, 25 + id as u64);
             }
         }),
         ("the first answers are of different moments", |cluster| {
@@ -114,21 +114,21 @@ fn honest_clusters_are_let_go() {
             (leader.commit, leader.durable, leader.applied) = (7, 8, 7);
         }),
         ("an election is under way", |cluster| {
-            both(cluster, 2, |picture| {
-                (picture.term, picture.vote, picture.leader) = (6, Some(2), None);
+            both(cluster, 2, |report| {
+                (report.term, report.vote, report.leader) = (6, Some(2), None);
             });
-            both(cluster, 3, |picture| {
-                (picture.term, picture.vote, picture.leader) = (6, Some(3), None);
+            both(cluster, 3, |report| {
+                (report.term, report.vote, report.leader) = (6, Some(3), None);
             });
         }),
         ("leadership moved between the answers", |cluster| {
             for id in 1..=3 {
-                let picture = second(cluster, id);
-                (picture.term, picture.vote, picture.leader) = (6, Some(2), Some(2));
-                picture.leads = id == 2;
-                picture.log.runs.push(entry((11, 6)));
-                picture.log.last = entry((11, 6));
-                picture.durable = 11;
+                let report = second(cluster, id);
+                (report.term, report.vote, report.leader) = (6, Some(2), Some(2));
+                report.leads = id == 2;
+                report.log.runs.push(entry((11, 6)));
+                report.log.last = entry((11, 6));
+                report.durable = 11;
             }
         }),
         ("a vote is cast between the answers", |cluster| {
@@ -137,11 +137,11 @@ fn honest_clusters_are_let_go() {
             }
         }),
         ("an old leader's entries were never committed", |cluster| {
-            both(cluster, 3, |picture| {
-                (picture.term, picture.vote, picture.leader) = (4, Some(3), Some(3));
-                picture.leads = true;
-                picture.log = log((0, 0), &[(1, 1), (4, 3), (7, 4)], (12, 4));
-                (picture.commit, picture.durable, picture.applied) = (6, 12, 6);
+            both(cluster, 3, |report| {
+                (report.term, report.vote, report.leader) = (4, Some(3), Some(3));
+                report.leads = true;
+                report.log = log((0, 0), &[(1, 1), (4, 3), (7, 4)], (12, 4));
+                (report.commit, report.durable, report.applied) = (6, 12, 6);
             });
         }),
         ("a follower's tail was replaced", |cluster| {
@@ -149,20 +149,20 @@ fn honest_clusters_are_let_go() {
             (first(cluster, 3).commit, first(cluster, 3).applied) = (6, 6);
         }),
         ("logs begin at different places", |cluster| {
-            both(cluster, 2, |picture| picture.log = log((8, 5), &[(9, 5)], (10, 5)));
+            both(cluster, 2, |report| report.log = log((8, 5), &[(9, 5)], (10, 5)));
             // Nothing but a snapshot, ahead of what the others gave out when they were asked.
-            both(cluster, 3, |picture| {
-                picture.log = log((9, 5), &[], (9, 5));
-                picture.durable = 9;
+            both(cluster, 3, |report| {
+                report.log = log((9, 5), &[], (9, 5));
+                report.durable = 9;
             });
         }),
         ("a log has more terms than are told", |cluster| {
-            both(cluster, 2, |picture| picture.log.runs = vec![entry((7, 5))]);
+            both(cluster, 2, |report| report.log.runs = vec![entry((7, 5))]);
         }),
         ("one started again", |cluster| {
-            let picture = second(cluster, 3);
-            picture.incarnation = 33;
-            (picture.commit, picture.applied, picture.leader) = (4, 0, None);
+            let report = second(cluster, 3);
+            report.incarnation = 33;
+            (report.commit, report.applied, report.leader) = (4, 0, None);
         }),
     ];
     for (what, change) in honest_ones {
@@ -176,7 +176,7 @@ fn honest_clusters_are_let_go() {
 }
 
 /// Asserts that exactly these invariants are broken, and that the first names this.
-fn assert_convicted(change: Change, broken: &[&str], named_value: &str) {
+fn assert_detected(change: Change, broken: &[&str], named_value: &str) {
     let mut cluster = honest();
     change(&mut cluster);
     let found = named(&cluster, "broken");
@@ -186,138 +186,138 @@ fn assert_convicted(change: Change, broken: &[&str], named_value: &str) {
 }
 
 #[test]
-fn two_leaders_of_a_term_are_convicted() {
-    let change: Change = |cluster| both(cluster, 3, |picture| picture.leader = Some(3));
+fn two_leaders_of_a_term_are_detected() {
+    let change: Change = |cluster| both(cluster, 3, |report| report.leader = Some(3));
     let why = "term 5 has two leaders: node1 says 1, node3 says 3";
-    assert_convicted(change, &["election safety"], why);
+    assert_detected(change, &["election safety"], why);
 }
 
 #[test]
-fn a_leader_without_the_votes_is_convicted() {
+fn leader_without_a_quorum_of_votes_is_detected() {
     let forgot: Change = |cluster| {
-        both(cluster, 2, |picture| picture.vote = None);
-        both(cluster, 3, |picture| picture.vote = Some(3));
+        both(cluster, 2, |report| report.vote = None);
+        both(cluster, 3, |report| report.vote = Some(3));
     };
-    assert_convicted(forgot, &["election safety"], "1 of 3 votes at most: node2, node3");
+    assert_detected(forgot, &["election safety"], "1 of 3 votes at most: node2, node3");
 }
 
 #[test]
-fn a_leader_that_takes_from_its_log_is_convicted() {
+fn leader_that_truncates_its_log_is_detected() {
     let shorter: Change = |cluster| second(cluster, 1).log.last = entry((9, 5));
-    assert_convicted(shorter, &["leader append-only"], "from 10 back to 9");
+    assert_detected(shorter, &["leader append-only"], "from 10 back to 9");
     let other: Change = |cluster| {
-        let picture = second(cluster, 1);
-        picture.log = log((0, 0), &[(1, 1), (4, 3), (7, 5), (10, 6)], (10, 6));
+        let report = second(cluster, 1);
+        report.log = log((0, 0), &[(1, 1), (4, 3), (7, 5), (10, 6)], (10, 6));
     };
-    assert_convicted(other, &["leader append-only"], "replaced entry 10");
+    assert_detected(other, &["leader append-only"], "replaced entry 10");
 }
 
 #[test]
-fn logs_that_differ_before_what_they_share_are_convicted() {
+fn log_matching_violation_is_detected() {
     // Beyond what is committed, so that nothing else is broken.
     let change: Change = |cluster| {
         for id in 1..=3 {
-            both(cluster, id, |picture| (picture.commit, picture.applied) = (3, 3));
+            both(cluster, id, |report| (report.commit, report.applied) = (3, 3));
         }
-        both(cluster, 3, |picture| {
-            picture.log = log((0, 0), &[(1, 1), (4, 2), (7, 5)], (10, 5));
+        both(cluster, 3, |report| {
+            report.log = log((0, 0), &[(1, 1), (4, 2), (7, 5)], (10, 5));
         });
     };
     let why = "entry 7 is the same, but not entry 4 before it";
-    assert_convicted(change, &["log matching"], why);
+    assert_detected(change, &["log matching"], why);
     let falling: Change = |cluster| {
-        both(cluster, 3, |picture| {
-            picture.log = log((0, 0), &[(1, 1), (4, 3), (7, 5), (10, 4)], (10, 4));
+        both(cluster, 3, |report| {
+            report.log = log((0, 0), &[(1, 1), (4, 3), (7, 5), (10, 4)], (10, 4));
         });
     };
-    assert_convicted(falling, &["log matching"], "the terms in the log of node3 fall");
+    assert_detected(falling, &["log matching"], "the terms in the log of node3 fall");
 }
 
 #[test]
-fn a_leader_without_what_was_committed_is_convicted() {
+fn leader_without_committed_entries_is_detected() {
     let lost: Change = |cluster| {
         // Node 2 leads on without what term 5 committed.
-        let picture = second(cluster, 2);
-        (picture.term, picture.vote, picture.leader, picture.leads) = (6, Some(2), Some(2), true);
-        picture.log = log((0, 0), &[(1, 1), (4, 3), (7, 5)], (8, 5));
-        (picture.commit, picture.durable, picture.applied) = (8, 8, 8);
-        picture.incarnation = 22;
+        let report = second(cluster, 2);
+        (report.term, report.vote, report.leader, report.leads) = (6, Some(2), Some(2), true);
+        report.log = log((0, 0), &[(1, 1), (4, 3), (7, 5)], (8, 5));
+        (report.commit, report.durable, report.applied) = (8, 8, 8);
+        report.incarnation = 22;
     };
     let also = ["leader completeness", "commit never goes back"];
-    assert_convicted(lost, &also, "committed up to 9 in term 5; node2 leads term 6");
+    assert_detected(lost, &also, "committed up to 9 in term 5; node2 leads term 6");
 }
 
 #[test]
-fn different_committed_entries_are_convicted() {
+fn different_committed_entries_are_detected() {
     let change: Change = |cluster| {
-        both(cluster, 3, |picture| {
-            picture.log = log((0, 0), &[(1, 1), (4, 3), (7, 4)], (10, 4));
+        both(cluster, 3, |report| {
+            report.log = log((0, 0), &[(1, 1), (4, 3), (7, 4)], (10, 4));
         });
     };
     let also = ["leader completeness", "state machine safety", "committed is durable on a quorum"];
-    assert_convicted(change, &also, "another entry 7");
-    let early: Change = |cluster| both(cluster, 2, |picture| picture.applied = 10);
+    assert_detected(change, &also, "another entry 7");
+    let early: Change = |cluster| both(cluster, 2, |report| report.applied = 10);
     let why = "node2 applied up to 10, committed up to 9";
-    assert_convicted(early, &["state machine safety"], why);
+    assert_detected(early, &["state machine safety"], why);
 }
 
 #[test]
-fn what_goes_back_is_convicted() {
+fn regressions_are_detected() {
     let term: Change = |cluster| {
-        let picture = second(cluster, 3);
-        (picture.term, picture.vote, picture.leader) = (4, None, None);
-        // A restart is no excuse: a term is durable before it is told.
-        picture.incarnation = 33;
+        let report = second(cluster, 3);
+        (report.term, report.vote, report.leader) = (4, None, None);
+        // A restart does not explain it: a term is durable before it is reported.
+        report.incarnation = 33;
     };
-    assert_convicted(term, &["term never goes back"], "node3 went from term 5 back to 4");
+    assert_detected(term, &["term never goes back"], "node3 went from term 5 back to 4");
     let vote: Change = |cluster| {
         second(cluster, 3).vote = Some(2);
         second(cluster, 3).incarnation = 33;
     };
     let why = "node3 voted in term 5 for 1, and now for 2";
-    assert_convicted(vote, &["vote never changes in its term"], why);
+    assert_detected(vote, &["vote never changes in its term"], why);
     let commit: Change = |cluster| {
         (second(cluster, 3).commit, second(cluster, 3).applied) = (8, 8);
         first(cluster, 3).applied = 8;
     };
-    assert_convicted(commit, &["commit never goes back"], "node3 went from commit 9 back to 8");
+    assert_detected(commit, &["commit never goes back"], "node3 went from commit 9 back to 8");
     let applied: Change = |cluster| second(cluster, 2).applied = 8;
-    assert_convicted(applied, &["applied never goes back"], "node2 went from applied 9 back to 8");
+    assert_detected(applied, &["applied never goes back"], "node2 went from applied 9 back to 8");
 }
 
 #[test]
-fn a_committed_entry_on_too_few_disks_is_convicted() {
+fn committed_entry_on_too_few_disks_is_detected() {
     let change: Change = |cluster| {
         for id in [2, 3] {
-            both(cluster, id, |picture| {
-                picture.log.last = entry((8, 5));
-                (picture.commit, picture.durable, picture.applied) = (7, 8, 7);
+            both(cluster, id, |report| {
+                report.log.last = entry((8, 5));
+                (report.commit, report.durable, report.applied) = (7, 8, 7);
             });
         }
     };
     let why = "node1 committed up to 9, which 2 of 3 voters do not hold: node2, node3";
-    assert_convicted(change, &["committed is durable on a quorum"], why);
+    assert_detected(change, &["committed is durable on a quorum"], why);
     let not_synced: Change = |cluster| {
         for id in [2, 3] {
-            both(cluster, id, |picture| picture.durable = 5);
+            both(cluster, id, |report| report.durable = 5);
         }
     };
-    assert_convicted(not_synced, &["committed is durable on a quorum"], "node2, node3");
+    assert_detected(not_synced, &["committed is durable on a quorum"], "node2, node3");
 }
 
 #[test]
-fn different_states_are_convicted() {
+fn different_states_are_detected() {
     let change: Change = |cluster| cluster.hashes[2].value = 8;
     let why = "at revision 20 the state of node1 hashes to 7, that of node3 to 8";
-    assert_convicted(change, &["equal applied, equal state"], why);
+    assert_detected(change, &["equal applied, equal state"], why);
 }
 
 #[test]
-fn what_a_core_says_of_itself_is_told() {
+fn broken_core_is_reported() {
     let change: Change = |cluster| {
         second(cluster, 2).broken = Some("the term never falls".to_owned());
     };
-    assert_convicted(change, &["the core's own checks"], "node2: the term never falls");
+    assert_detected(change, &["the core's own checks"], "node2: the term never falls");
 }
 
 #[test]

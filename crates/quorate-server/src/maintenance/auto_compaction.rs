@@ -13,17 +13,18 @@ const REVISION_INTERVAL: Duration = Duration::from_mins(5);
 /// The longest pause between compactions by age (etcd: `periodic.getCompactInterval`).
 const PERIOD_MAX: Duration = Duration::from_hours(1);
 
-/// How many times in a period the revision is noted.
+/// How many times per period the revision is sampled.
 const SAMPLES_PER_PERIOD: u32 = 10;
 
-/// Decides when old revisions go (etcd `server/etcdserver/api/v3compactor`).
+/// Decides when to compact old revisions (etcd `server/etcdserver/api/v3compactor`).
 #[derive(Debug)]
 pub(crate) struct Compactor {
     mode: AutoCompaction,
     /// Revisions that were newest at these moments, oldest first.
     samples: VecDeque<(Mono, i64)>,
     next_look: Mono,
-    /// What was last to be compacted, and since when. A proposal may be refused, or lost with its leader.
+    /// The last compaction target, and when it was set. Its proposal may be refused, or lost with
+    /// its leader.
     asked: i64,
     asked_at: Mono,
 }
@@ -33,8 +34,8 @@ impl Compactor {
         Self { mode, samples: VecDeque::new(), next_look: now, asked: 0, asked_at: now }
     }
 
-    /// The revision to compact now, if any, when the state is at `revision` and compacted up to another. Call it often; it looks
-    /// only when it is time to.
+    /// The revision to compact now, if any, given the current and the compacted revision. Call it
+    /// at each tick; it keeps its own interval.
     pub(crate) fn due(&mut self, now: Mono, (revision, compacted): (i64, i64)) -> Option<i64> {
         if now < self.next_look {
             return None;

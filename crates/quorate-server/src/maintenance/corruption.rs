@@ -1,9 +1,10 @@
 //! Members compare the hashes of their histories.
 //!
-//! Checksums find what a disk has changed; this finds members that have applied the same log differently. A leader raises the alarm
-//! CORRUPT for those that differ from a majority, or for member 0 when no majority agrees. A member that finds after its start that
-//! it differs from a majority ends. Hashes are compared only where they are of the same revision behind the same compaction, and a
-//! member that does not answer is left out.
+//! Checksums detect disk corruption; this detects members that have applied the same log
+//! differently. A leader raises the alarm CORRUPT for those that differ from a majority, or for
+//! member 0 when no majority agrees. A member that differs from a majority in the check after its
+//! start stops. Hashes are compared only if they cover the same revision and the same compaction,
+//! and a member that does not answer is left out.
 //!
 //! Source: etcd `server/etcdserver/corrupt.go`.
 
@@ -30,9 +31,9 @@ use crate::messages::{Answer, Call};
 use crate::metrics::label;
 use crate::shared::{CallGuard, Shared};
 
-/// How many hashes a member makes at once for comparisons.
+/// The most hashes that a member computes at once for comparisons.
 const COMPARED_MAX: u64 = 4;
-/// How long the hashes of one comparison are waited for.
+/// How long one comparison waits for the hashes.
 const HASH_TIMEOUT: Duration = Duration::from_mins(2);
 /// The same for a member whose connection was not open all the time since it was asked.
 const HASH_TIMEOUT_UNCONNECTED: Duration = Duration::from_secs(5);
@@ -98,7 +99,8 @@ impl CorruptionMonitor {
     }
 }
 
-/// Hands this member's hash up to `revision` to `done`: the one kept of a compaction, or what a job reads.
+/// Passes this member's hash up to `revision` to `done`: a stored compaction hash, or one that a
+/// job computes.
 pub(crate) fn hash(
     shared: &Arc<Shared>,
     revision: i64,
@@ -114,7 +116,8 @@ pub(crate) fn hash(
         return done(Answer::TryAgain);
     }
     if revision > reader.revision() {
-        // It has passed a read barrier, so it has lost a revision: an answer that fits nobody's.
+        // The member has passed a read barrier, so it has lost a revision. Answer with a hash that
+        // matches no other.
         return done(Answer::Hash(HashKv {
             hash: 0,
             compact_revision: reader.compact_revision(),
@@ -130,7 +133,7 @@ pub(crate) fn hash(
     }
 }
 
-/// One of the hashes that are being made.
+/// Counts a hash in progress until dropped.
 struct Hashing(Arc<Shared>);
 
 impl Drop for Hashing {
@@ -170,7 +173,7 @@ async fn compare(shared: Arc<Shared>, occasion: Occasion, revision: i64) {
     tracing::info!(revision, compared = hashes.len(), "finished {what} check");
 }
 
-/// The hashes of those members that tell one in time.
+/// The hashes of the members that answer in time.
 async fn gather(
     shared: &Arc<Shared>,
     members: &[NodeId],
@@ -204,7 +207,8 @@ async fn gather(
     hashes
 }
 
-/// Who differs from a majority of so many members; member 0 when some differ and no majority agrees.
+/// The members that differ from a majority of `members`; member 0 if some differ and no majority
+/// agrees.
 fn differing(hashes: &BTreeMap<NodeId, HashKv>, members: usize) -> Vec<NodeId> {
     let agreeing = |hash: &HashKv| hashes.values().filter(|other| *other == hash).count();
     let Some(most) = hashes.values().max_by_key(|hash| agreeing(hash)) else { return Vec::new() };
@@ -218,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_majority_can_say_who_is_wrong() {
+    fn only_a_majority_identifies_a_corrupt_member() {
         let of_three = |hashes: &[u32]| {
             let whole = |hash: &u32| HashKv { hash: *hash, compact_revision: -1, hash_revision: 9 };
             differing(&(1..).map(NodeId).zip(hashes.iter().map(whole)).collect(), 3)

@@ -1,7 +1,8 @@
-//! When the file of the state is rewritten, so that its free space goes back to the system.
+//! Defragmentation: rewrites the state's file to return its free space to the system.
 //!
-//! A client asks for it, or the member itself when a compaction has left most of the file free. The apply side does it in small
-//! steps between its runs ([`Store::rewrite`]): reads never wait for it, and a write for one step.
+//! A client requests it, or the member does when a compaction has left most of the file free. The
+//! apply side copies in small steps between its runs ([`Store::rewrite`]), so reads never wait and
+//! a write waits for at most one step.
 
 use std::{
     sync::atomic::Ordering::{Relaxed, SeqCst},
@@ -16,19 +17,23 @@ use quorate_raft::Mono;
 
 use crate::shared::Shared;
 
-/// How much one step copies.
+/// The bytes that one step copies.
 const STEP_BYTES: usize = 64 << 10;
-/// With less free than this, beside a quarter of what is live for the engine's own needs, there is nothing to give back.
+/// A rewrite is skipped with less free space than this, beyond a quarter of the live data for the
+/// engine's overhead.
 const FREE_BYTES_MIN: u64 = 2 << 20;
-/// What a copy leaves free on the disk, two segments of the log: a log without room ends the member.
+/// The disk space that a copy leaves free, two log segments. A member stops when its log has no
+/// room.
 const DISK_RESERVE_BYTES: u64 = 128 << 20;
-/// A member rewrites by itself a file that is so many times what is live, and so many bytes more.
+/// A file is sparse, and rewritten automatically, at this factor times its live data plus this many
+/// bytes.
 const SPARSE: (u64, u64) = (4, 32 << 20);
-/// The file must have been so for this long: what fills it again at once is not worth it.
+/// The file must stay sparse for this long, since a rewrite is wasted if the space is reused at
+/// once.
 const SPARSE_LASTED: Duration = Duration::from_secs(10);
-/// The shortest time between two rewrites that nobody asked for.
+/// The shortest time between two automatic rewrites.
 const UNASKED_PAUSE: Duration = Duration::from_mins(10);
-/// How often a client's call looks whether it is done.
+/// How often a client's call polls for completion.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 fn ask(shared: &Shared) -> u64 {
@@ -45,7 +50,7 @@ pub(crate) async fn wait_until_idle(shared: &Shared) {
     }
 }
 
-/// Asks for a rewrite and waits for it. It goes on when nobody waits any more.
+/// Requests a rewrite and waits for it. The rewrite continues if the caller leaves.
 pub(crate) async fn run(shared: &Shared) -> Result<(), ServerError> {
     let (number, clock) = (ask(shared), &shared.host.clock);
     loop {
@@ -57,14 +62,14 @@ pub(crate) async fn run(shared: &Shared) -> Result<(), ServerError> {
     }
 }
 
-/// The apply side's part.
+/// The apply side's state of defragmentation.
 #[derive(Debug, Default)]
 pub(crate) struct Defragmenter {
     /// The last request that was taken up.
     taken: u64,
     /// Since when a rewrite is under way.
     begun: Option<Mono>,
-    /// What the last one left.
+    /// The sizes after the last rewrite.
     left: Option<SizeBytes>,
 }
 
@@ -74,10 +79,10 @@ impl Defragmenter {
         self.begun.is_some() || (may_begin && shared.defragments.asked.load(SeqCst) > self.taken)
     }
 
-    /// Takes one step. After the last it gives the old engine.
+    /// Runs one step. The last step returns the old engine.
     ///
     /// # Errors
-    /// The new file could not take the place of the old one. Final.
+    /// The new file could not replace the old one, which is fatal.
     pub(crate) fn step(
         &mut self,
         shared: &Shared,
@@ -159,7 +164,7 @@ impl Defragmenter {
     }
 }
 
-/// Asks for the rewrites that no client asks for.
+/// Requests the automatic rewrites.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceMonitor {
     sparse_since: Option<Mono>,
@@ -169,7 +174,7 @@ pub(crate) struct SpaceMonitor {
 }
 
 impl SpaceMonitor {
-    /// Asks at once, if the settings want that of a start.
+    /// Requests a rewrite at once if `start_defragment_bytes` calls for one.
     pub(crate) fn start(shared: &Shared) -> Self {
         let (sizes, threshold_bytes) = (&shared.state.sizes, shared.config.start_defragment_bytes);
         let free_bytes = sizes.total.load(Relaxed).saturating_sub(sizes.live.load(Relaxed));

@@ -1,7 +1,8 @@
-//! The alarm NOSPACE: a member raises it when its state outgrows the quota, and takes it back when room was made.
+//! The alarm NOSPACE: a member raises it when its state outgrows the quota, and clears it when
+//! there is room again.
 //!
-//! It takes back only its own, and only one that it raised itself or found raised while it was nearly full, as after a restart. An
-//! alarm that somebody raises by hand, to stop writes, stays.
+//! It clears only its own alarm, and only if it raised that itself or found it raised while nearly
+//! full, as after a restart. An alarm that an operator raises to stop writes stays.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -17,12 +18,14 @@ use quorate_proto::etcdserverpb::{
 
 use crate::shared::{Shared, SpaceAlarm};
 
-/// There is room when the state is smaller than when the alarm was raised, and one part in so many of the quota is free.
+/// There is room when the state is smaller than when the alarm was raised, and one part in this
+/// many of the quota is free.
 const FREE_PART: u64 = 10;
-/// There must have been room for so long: a script that makes room and disarms the alarm itself still finds it.
+/// The room must last this long, so that a script that frees space and then disarms the alarm still
+/// finds it.
 const ROOM_LASTED: Duration = Duration::from_secs(5);
 
-/// A write was refused for the quota.
+/// Raises the alarm after a write was refused for the quota.
 pub(crate) fn raise(shared: &Arc<Shared>, live_bytes: u64) {
     let mut alarm = shared.space_alarm.lock();
     if alarm.is_proposed || shared.state.reader.load().is_out_of_space() {
@@ -41,7 +44,7 @@ pub(crate) fn raise(shared: &Arc<Shared>, live_bytes: u64) {
     propose(shared, AlarmAction::Activate);
 }
 
-/// Takes the alarm back when it is time to. To be called at each tick.
+/// Clears the alarm when it is due. To be called at each tick.
 pub(crate) fn tick(shared: &Arc<Shared>) {
     let mut alarm = shared.space_alarm.lock();
     if alarm.is_proposed {

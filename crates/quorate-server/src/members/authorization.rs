@@ -1,12 +1,12 @@
-//! A membership change on its way to the leader, and the leader's check of its caller.
+//! The leader's check of the caller of a membership change.
 //!
 //! Membership entries name no user, so the state machine cannot check them as it checks writes. The
 //! leader does: after confirming its leadership it requires the role `root` in its own state.
 //!
 //! Release 91dd2a3 neither sends a caller nor understands one. During a rolling upgrade:
 //!
-//! - a follower asks its leader whether it checks callers. If not, the
-//!   follower checks after a linearizable read and sends the older message;
+//! - a follower asks its leader whether it checks callers. If not, the follower checks after a
+//!   linearizable read and sends the older message;
 //! - a leader accepts the older message only from a member whose log holds the latest change of
 //!   users and roles, since that member's own check is the only one.
 

@@ -1,15 +1,16 @@
-//! Changes of the members, which the leader makes.
+//! Membership changes, which the leader makes.
 //!
-//! 1. It plans the change, and has a [health check](super::health_check) show that the voters of
-//!    afterwards have a quorum. Other changes may run during the check; then it plans again.
-//!    The requester may lose its right meanwhile, so it is checked again afterwards.
-//! 2. Where a new member is found goes into the log, so that everybody can reach it once it is one.
-//! 3. The membership changes (Raft paper 6). Whoever is to vote is a learner first, which costs nobody their majority, and gets its vote
-//!    from the leader when it has what the leader has.
+//! 1. The leader plans the change and runs a [health check](super::health_check) to show that the
+//!    new voters have a quorum. If another change runs during the check, it plans again. The
+//!    requester may lose its permission meanwhile, so that is checked again afterwards.
+//! 2. A new member's URLs go into the log first, so that all members can reach it once it joins.
+//! 3. The membership changes (Raft paper 6). A future voter starts as a learner, which does not
+//!    affect the quorum, and the leader promotes it when it has caught up.
 //!
-//! One at a time. A change that was asked for twice is one: its id is chosen by whoever asked first.
+//! One change runs at a time. A retried change is applied once, since the member that first
+//! received the request chose its id.
 //!
-//! Source: etcd `server/etcdserver/server.go`, `AddMember` and its kin.
+//! Source: etcd `server/etcdserver/server.go`, `AddMember` and related functions.
 
 use std::{
     collections::BTreeSet,
@@ -29,7 +30,7 @@ use crate::members;
 use crate::messages::{ChangeOutcome, Requester};
 use crate::shared::{Failure, Healthy, Requirement, Shared};
 
-/// How many members there may be that wait for their vote.
+/// The most learners that await automatic promotion.
 const WAITING_MAX: usize = 16;
 /// How many URLs a member may have, and how long each may be, in bytes.
 const PEER_URLS_MAX: (usize, usize) = (16, 300);
@@ -37,11 +38,11 @@ const PEER_URLS_MAX: (usize, usize) = (16, 300);
 /// A change as the leader makes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Plan {
-    /// What goes into the log before.
+    /// The member records to commit before the change.
     infos: Vec<MemberInfo>,
-    /// Who the members are then; `None`: those of before.
+    /// The new membership; `None`: unchanged.
     target: Option<Membership>,
-    /// Who has to be gone then, since it is replaced.
+    /// The replaced member, which must be down.
     gone: Option<NodeId>,
     /// The member that is removed or replaced.
     removed: Option<NodeId>,
@@ -67,7 +68,7 @@ pub(crate) fn make(
             return finish(&server, ChangeOutcome::TryAgain, done);
         };
         let plans = Arc::clone(&server);
-        // The state is read for it, which the Raft side, that calls this, never does.
+        // Planning reads the state, which the Raft thread that runs this callback must not do.
         server.host.beside(Box::new(move |has_room| {
             if !has_room {
                 return finish(&plans, ChangeOutcome::TryAgain, done);
@@ -89,8 +90,8 @@ fn finish(shared: &Shared, changed: ChangeOutcome, done: impl FnOnce(ChangeOutco
     done(changed);
 }
 
-/// Carries a plan out once its health check has passed. A check may take an election timeout, and
-/// keeps no other change waiting.
+/// Executes a plan once its health check has passed. A check may take an election timeout, and
+/// blocks no other change meanwhile.
 fn check_health(
     shared: &Arc<Shared>,
     seen: &Inspection,
@@ -159,8 +160,8 @@ fn execute(
     });
 }
 
-/// Gives a learner its vote that waits for one, if it is ready. To be called now and then, by a leader: each time it looks at another one,
-/// since some may never start.
+/// Promotes one learner that awaits its vote, if it has caught up. A leader calls this
+/// periodically, and each call tries another learner, since some may never start.
 pub(crate) fn promote_ready(shared: &Arc<Shared>, turn: usize) {
     let mut waiting = members::awaiting_vote(shared);
     waiting.retain(|node| !shared.health_checks.has_candidate(*node));
@@ -180,10 +181,12 @@ pub(crate) fn promote_ready(shared: &Arc<Shared>, turn: usize) {
     });
 }
 
-/// Begins or ends the leases of leaders, as this one is configured. To be called now and then, by a leader.
+/// Turns read leases on or off to match this member's configuration. A leader calls this
+/// periodically.
 pub(crate) fn set_lease(shared: &Arc<Shared>) {
     let from = shared.replica.members();
-    // Less than an election timeout, so that nobody who is elected has to wait; a leader alone asks nobody anyway.
+    // Less than an election timeout, so that a new leader never has to wait. A sole voter needs no
+    // lease.
     let lease_ms = shared.config.election_timeout.as_millis() * 7 / 8;
     let wanted = shared.config.read_leases && from.voters.len() > 1;
     let lease_ms = if wanted { u32::try_from(lease_ms).unwrap_or(0) } else { 0 };
@@ -203,13 +206,13 @@ pub(crate) fn set_lease(shared: &Arc<Shared>) {
     shared.replica.change_members(change, Waiter::Call(Box::new(then)));
 }
 
-/// The learners by what they were added for.
+/// The learners, by the purpose for which they were added.
 #[derive(Clone, Debug)]
 struct Learners {
-    /// To learn.
+    /// Those added as learners.
     asked: usize,
     asked_max: usize,
-    /// To vote as soon as they can.
+    /// Those added as voters, which await promotion.
     waiting: BTreeSet<NodeId>,
 }
 
@@ -242,7 +245,7 @@ fn plan(
     let (mut infos, mut gone, mut removed) = (Vec::new(), None, None);
     let mut requirement = Requirement::default();
     match change {
-        // CallGuard for once more, since the answer was lost.
+        // A retry after the answer was lost.
         MembersChange::Add { .. } if is_member => return Ok(Plan::default()),
         MembersChange::Add { peer_urls, is_learner, .. } => {
             check_urls(list, id, &peer_urls)?;
@@ -294,7 +297,7 @@ fn plan(
             }
             requirement = Requirement { candidate: Some(node), ..quorum_of(&target)? };
         }
-        // As for one that is added.
+        // A retry, as for `Add`.
         MembersChange::Replace(_) if is_member => return Ok(Plan::default()),
         MembersChange::Replace(old) => {
             let listed = list.iter().find(|member| member.id == old);
@@ -314,7 +317,8 @@ fn plan(
     Ok(Plan { infos, target, gone, removed, requirement })
 }
 
-/// Whether most of the voters have data with one more witness: two members that need each other are worse than one alone.
+/// Whether most voters would still have data with one more witness. Two members that need each
+/// other are less available than one alone.
 fn has_room_for_witness(membership: &Membership) -> bool {
     let all = membership.voters.iter().chain(&membership.learners);
     let witnesses = 1 + all.filter(|node| node.is_witness()).count();
@@ -323,7 +327,7 @@ fn has_room_for_witness(membership: &Membership) -> bool {
 }
 
 fn check_urls(list: &[Member], id: u64, peer_urls: &[String]) -> Result<(), MembersError> {
-    // The scheme decides nothing: members under TLS dial everybody under TLS.
+    // The scheme has no effect: members with TLS dial all peers with TLS.
     let is_address = |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
     let is_url = |url: &String| {
         let names_place = match url.split_once("://") {
@@ -347,7 +351,7 @@ fn quorum_of(target: &Membership) -> Result<Requirement, MembersError> {
     Ok(Requirement { voters: target.voters.clone(), ..Requirement::default() })
 }
 
-/// Has the group know where the members are found, then changes who they are.
+/// Commits the plan's member records, then changes the membership.
 fn note(
     shared: &Arc<Shared>,
     term: Term,
@@ -370,8 +374,8 @@ fn note(
     shared.propose(&Command::MemberInfo(info), Scope::LeaderOf(term), Some(then));
 }
 
-/// Changes who the members are, unless `gone` is back meanwhile, or the others need it: it may have been what the last entries were committed
-/// with.
+/// Changes the membership, unless `gone` is active again or the others lack a quorum for the
+/// committed entries without it.
 fn change_without(
     shared: &Arc<Shared>,
     gone: NodeId,
@@ -409,7 +413,7 @@ fn change(
     let then = move |outcome: Result<(), Error>| {
         done(match outcome {
             Ok(()) => ChangeOutcome::Done,
-            // Such as the last voter.
+            // For example, removing the last voter.
             Err(Error::Change(ChangeError::Impossible(_))) => {
                 ChangeOutcome::Refused(MembersError::NotEnoughStarted)
             }

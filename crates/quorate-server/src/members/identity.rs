@@ -1,10 +1,10 @@
-//! Who this member is, and who the others are, as etcd computes it from a cluster's initial members (etcd
-//! `server/etcdserver/api/membership`): a member's id is the head of the SHA-1 of its sorted peer URLs and the cluster token, the
-//! cluster's that of all sorted member ids. So they are the same on every member and at every start, and those that etcd would
-//! give.
+//! Member and cluster ids, computed from the initial members as etcd does (etcd
+//! `server/etcdserver/api/membership`). A member's id is the start of the SHA-1 of its sorted peer
+//! URLs and the cluster token; the cluster's id is that of all sorted member ids. So the ids are
+//! the same on every member and at every start, and equal to etcd's.
 //!
-//! They are written down in the data directory when it is first used, and count from then on, whatever the configuration says:
-//! the `--initial-*` flags are for the first start only, as in etcd.
+//! They are stored in the data directory at its first use and override the configuration from then
+//! on: as in etcd, the `--initial-*` flags apply only to the first start.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use sha1::{Digest, Sha1};
 
 use crate::config::ServerConfig;
 
-/// Reads it from the configuration.
+/// Computes the identity from the configuration.
 ///
 /// # Errors
-/// Which names or URLs can't be those of members.
+/// The initial cluster has an invalid name or URL, or lacks this member.
 pub fn identity(config: &ServerConfig) -> anyhow::Result<Identity> {
     let token = &config.initial_cluster_token;
     let mut members = BTreeMap::new();
@@ -57,7 +57,7 @@ fn member_id(peer_urls: &[String], token: &str) -> NodeId {
     of_kind(head(&hash.finalize()), false)
 }
 
-/// An id made of a random number, that says what its member is.
+/// An id made from a random number, which encodes whether its member is a witness.
 fn of_kind(number: u64, is_witness: bool) -> NodeId {
     let [low @ .., _, _, _, _] = number.to_le_bytes();
     let witness = NodeId::witness(u32::from_le_bytes(low));
@@ -69,8 +69,8 @@ fn of_kind(number: u64, is_witness: bool) -> NodeId {
     }
 }
 
-/// The id of a member that comes to a running cluster: another one than that of any member before it at the same URLs. etcd takes the
-/// time where this takes a random number.
+/// The id of a member added to a running cluster, which differs from every earlier id at the same
+/// URLs. etcd salts it with the time; this uses a random number.
 pub(crate) fn later_member_id(
     peer_urls: &[String],
     token: &str,
@@ -79,8 +79,8 @@ pub(crate) fn later_member_id(
     of_kind(member_id(peer_urls, &format!("{token}{salt}")).0, is_witness).0
 }
 
-/// The id of the member that takes the place of one whose files are damaged: the same however often it is asked for, and nobody can tell it
-/// who does not know the directory's number.
+/// The id of a damaged member's replacement. It is the same for every retry, and cannot be derived
+/// without the directory's id.
 pub(crate) fn replacement_id(damaged: NodeId, directory: DirectoryId) -> NodeId {
     let mut hash = Sha1::new();
     hash.update(damaged.0.to_be_bytes());
@@ -88,7 +88,7 @@ pub(crate) fn replacement_id(damaged: NodeId, directory: DirectoryId) -> NodeId 
     of_kind(head(&hash.finalize()), damaged.is_witness())
 }
 
-/// The cluster's id, of its members' in order.
+/// The cluster's id, from its sorted member ids.
 fn cluster_id(members: impl Iterator<Item = NodeId>) -> u64 {
     let mut hash = Sha1::new();
     members.for_each(|member| hash.update(member.0.to_be_bytes()));
@@ -115,7 +115,7 @@ mod tests {
         }
     }
 
-    /// What etcd 3.7.2 tells of itself when it is started without any flag.
+    /// The ids that etcd 3.7.2 reports when it is started without flags.
     #[test]
     fn ids_are_those_of_etcd() {
         let found = identity(&ServerConfig::default()).unwrap();
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_and_a_double_are_refused() {
+    fn unlisted_and_duplicate_members_are_refused() {
         assert!(identity(&config(&["a"], "b")).is_err());
         let mut double = config(&["a", "b"], "a");
         let urls = double.initial_cluster["a"].clone();

@@ -12,7 +12,7 @@ use super::list;
 use crate::config::ServerConfig;
 use crate::shared::Shared;
 
-/// What a member tells somebody who is to become one.
+/// The member list that a member sends to a joining one.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct MemberListing {
     #[prost(uint64, tag = "1")]
@@ -22,10 +22,10 @@ pub(crate) struct MemberListing {
     /// The newest version of commands that may be in the log.
     #[prost(uint32, tag = "3")]
     pub(crate) command_version: u32,
-    /// How far whoever tells it has come.
+    /// The sender's applied index.
     #[prost(uint64, tag = "4")]
     pub(crate) applied: u64,
-    /// Who tells it.
+    /// The sender's id.
     #[prost(uint64, tag = "5")]
     pub(crate) told_by: u64,
     /// The voters of which the sender knows no start. Release 91dd2a3 names none.
@@ -34,19 +34,19 @@ pub(crate) struct MemberListing {
 }
 
 impl MemberListing {
-    /// What some members tell.
+    /// Decodes the lists that members sent.
     ///
     /// # Errors
-    /// It can't be read.
+    /// One of them is malformed.
     pub(crate) fn read(told: &[Vec<u8>]) -> anyhow::Result<Vec<Self>> {
         let read = told.iter().map(|told| Self::decode(&**told)).collect::<Result<Vec<_>, _>>();
         read.context("what the cluster tells of its members can't be read")
     }
 
-    /// What the one tells who has come furthest.
+    /// The list with the highest applied index.
     ///
     /// # Errors
-    /// Nobody tells anything, or this program is too old for the cluster.
+    /// There is no list, or this program is too old for the cluster.
     pub(crate) fn newest(rosters: Vec<Self>) -> anyhow::Result<Self> {
         let newest = rosters.into_iter().max_by_key(|roster| roster.applied);
         let newest = newest.context("nobody tells who the members are")?;
@@ -71,7 +71,7 @@ impl MemberListing {
     }
 }
 
-/// The members, for somebody who is to become one: [`join`] reads it.
+/// Encodes the member list, which [`join`] reads.
 pub(crate) fn roster(shared: &Shared) -> Vec<u8> {
     let cluster_id = shared.host.identity.cluster_id;
     let command_version =
@@ -87,10 +87,11 @@ pub(crate) fn roster(shared: &Shared) -> Vec<u8> {
         .encode_to_vec()
 }
 
-/// Who a new member is, by what the others tell, of whom the one counts that has come furthest: the one that was added with its peer URLs.
+/// The identity of a new member: the one that was added with its peer URLs, according to the most
+/// recent of the lists in `told`.
 ///
 /// # Errors
-/// It was not added, or the configuration names others than the members.
+/// It was not added, or the configuration does not match the members.
 pub fn join(config: &ServerConfig, told: &[Vec<u8>]) -> anyhow::Result<Identity> {
     join_by(config, told, |one, other| one == other)
 }
@@ -222,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_new_member_is_the_one_that_was_added_with_its_urls() {
-        // Whoever lags may still know one that was removed.
+        // A lagging member may still list a removed one.
         let removed = Member { id: 7, ..member(3, true) };
         let old =
             MemberListing { cluster_id: 9, members: vec![removed], ..MemberListing::default() };
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_not_added_or_knows_others_is_told_so() {
+    fn join_refuses_unadded_members_and_wrong_lists() {
         let refusal = |ids: &[u64], told: &[u8]| {
             join(&config(ids), &[told.to_vec()]).unwrap_err().to_string()
         };

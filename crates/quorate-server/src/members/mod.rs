@@ -42,7 +42,7 @@ use quorate_raft::NodeId;
 
 use crate::shared::Shared;
 
-/// This member was removed from its cluster, by somebody who asked for it.
+/// An operator removed this member from its cluster.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "member {member:x} was removed from its cluster, for good: to join again, start with an empty data directory after `member add`"
@@ -55,7 +55,7 @@ pub struct Removed {
 /// All members, by ascending id, as this one has applied it.
 pub(crate) fn list(shared: &Shared) -> Vec<Member> {
     let reader = shared.state.reader.load();
-    // A state that can't be read ends the member elsewhere.
+    // An unreadable state stops the member elsewhere.
     let infos = reader.member_infos().unwrap_or_default();
     let mut infos: BTreeMap<u64, MemberInfo> =
         infos.into_iter().map(|info| (info.id, info)).collect();
@@ -90,10 +90,10 @@ pub(crate) fn awaiting_vote(shared: &Shared) -> BTreeSet<NodeId> {
     learners
 }
 
-/// Has the group forget what it knows of one that was removed, but for that. To be called now and then, by a leader.
+/// Reduces the record of one removed member to a tombstone. A leader calls this periodically.
 pub(crate) fn forget_removed(shared: &Shared) {
     let infos = shared.state.reader.load().member_infos().unwrap_or_default();
-    // Looked at second, as above.
+    // Read after the state, so that it includes every member that the state knows.
     let members = shared.replica.members();
     let is_left = |info: &&MemberInfo| {
         !info.is_gone && info.attributes.is_some() && !members.contains(NodeId(info.id))
@@ -103,13 +103,13 @@ pub(crate) fn forget_removed(shared: &Shared) {
     }
 }
 
-/// Notes that a member was removed, once that is committed.
+/// Proposes the tombstone of a member whose removal is committed.
 pub(crate) fn note_removed(shared: &Shared, id: u64) {
     let gone = MemberInfo { id, is_gone: true, ..MemberInfo::default() };
     shared.propose(&Command::MemberInfo(gone), Scope::Anywhere, None);
 }
 
-/// Where this member is found by the others, `host:port`, as far as it knows.
+/// This member's peer address, `host:port`, as far as it knows it.
 pub(crate) fn own_address(shared: &Shared) -> String {
     let known = addresses(&list(shared)).remove(&shared.host.identity.me);
     let configured = shared.config.initial_cluster.get(&shared.config.name);
@@ -117,7 +117,7 @@ pub(crate) fn own_address(shared: &Shared) -> String {
     known.or_else(configured).unwrap_or_default()
 }
 
-/// Where each member is found, `host:port`.
+/// Each member's peer address, `host:port`.
 pub(crate) fn addresses(members: &[Member]) -> BTreeMap<NodeId, String> {
     let address_of = |member: &Member| {
         Some((NodeId(member.id), dial_address(member.peer_ur_ls.first()?).to_owned()))
@@ -128,7 +128,8 @@ pub(crate) fn addresses(members: &[Member]) -> BTreeMap<NodeId, String> {
 /// This member's name and client URLs, unless its entry in the list, `shown`, has them.
 pub(crate) fn unpublished(shared: &Shared, shown: &Member) -> Option<MemberInfo> {
     let name = shared.config.name.clone();
-    // Clients that ask where the members are would send a part of their writes there, and not try them elsewhere.
+    // A witness advertises no client URLs: clients that discover members would send it writes and
+    // not retry them elsewhere.
     let is_for_clients = !shared.host.identity.me.is_witness();
     let client_urls = shared.config.advertise_client_urls.iter().filter(|_| is_for_clients);
     let client_urls: Vec<_> = client_urls.cloned().collect();
@@ -137,12 +138,12 @@ pub(crate) fn unpublished(shared: &Shared, shown: &Member) -> Option<MemberInfo>
     }
     let attributes = Some(MemberAttributes { name, client_urls });
     let infos = shared.state.reader.load().member_infos().unwrap_or_default();
-    // Only where a new cluster was forced out of its directory.
+    // This happens only if a new cluster was forced from its directory.
     let is_back = infos.iter().any(|info| info.id == shown.id && info.is_gone);
     Some(MemberInfo { id: shown.id, attributes, is_back, ..MemberInfo::default() })
 }
 
-/// Whether nobody else is found at one of these URLs.
+/// Whether no member other than `but` has one of these URLs.
 pub(crate) fn are_free(members: &[Member], but: u64, peer_urls: &[String]) -> bool {
     let others = members.iter().filter(|member| member.id != but);
     let taken: BTreeSet<&String> = others.flat_map(|member| &member.peer_ur_ls).collect();

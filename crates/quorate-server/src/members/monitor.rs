@@ -16,10 +16,10 @@ use std::{
 use super::{addresses, list, unpublished};
 use crate::shared::{DiscoveredAddress, Shared};
 
-/// How many are remembered that say to be members and are not known to be.
+/// The most unknown peers that are tracked while there is no leader.
 const UNKNOWN_PEERS_MAX: usize = 16;
 
-/// Notes where somebody is found.
+/// Records the address of a peer that claims to be a member, while there is no leader.
 pub(crate) fn found_at(shared: &Shared, peer: NodeId, address: String) {
     if shared.replica.status.leader().is_some() {
         return;
@@ -31,23 +31,23 @@ pub(crate) fn found_at(shared: &Shared, peer: NodeId, address: String) {
     }
 }
 
-/// Tells the transport who the members are, and the group where clients find this one.
+/// Passes the members to the transport, and this member's client URLs to the group.
 #[derive(Debug, Default)]
 pub(crate) struct MembersMonitor {
-    /// What it was told last.
+    /// The members last passed to the transport.
     told: KnownMembers,
-    /// Who left, where it is found, and since when. It is talked to for as long as a request may take: so that it learns that it left,
-    /// and its clients what became of theirs.
+    /// The removed members, with address and time of removal. They stay connected for one request
+    /// timeout, so that they learn of their removal and their clients get their answers.
     leaves: BTreeMap<NodeId, (String, Mono)>,
     was_member: bool,
     /// This member was removed.
     pub(crate) is_removed: bool,
-    /// This member's own attributes are on their way.
+    /// A proposal of this member's attributes is in flight.
     publishes: Arc<AtomicBool>,
 }
 
 impl MembersMonitor {
-    /// Looks once.
+    /// To be called at each tick.
     pub(crate) fn tick(&mut self, shared: &Arc<Shared>) {
         let members = list(shared);
         let me = shared.host.identity.me;
@@ -61,7 +61,8 @@ impl MembersMonitor {
         }
         let mut members = addresses(&members);
         let mut found = shared.found.lock();
-        // One that is listed counts for as long as it may be out of date; one that is not, for as long as it may lead.
+        // A listed peer's address counts while the list may be outdated; an unlisted peer's, while
+        // it may be the leader.
         let leader = shared.replica.status.leader();
         found.retain(|node, found| {
             let is_listed = found.listed.is_some();
@@ -73,7 +74,7 @@ impl MembersMonitor {
         self.meet(shared, members, removed);
     }
 
-    /// Tells the transport what is new.
+    /// Passes changes to the transport.
     fn meet(
         &mut self,
         shared: &Shared,
@@ -96,7 +97,7 @@ impl MembersMonitor {
         }
     }
 
-    /// Has the group know what this member is called and where clients find it.
+    /// Proposes this member's name and client URLs if the list lacks them.
     fn publish(&self, shared: &Shared, shown: &Member) {
         let Some(said) = unpublished(shared, shown) else { return };
         // At the start, `readiness` publishes.
@@ -110,11 +111,11 @@ impl MembersMonitor {
     }
 }
 
-/// Who was a member and is none any more: the group has noted it, or it has told the group of itself, which only members do; and ids never
-/// come back. That holds for every state, however old.
+/// The former members: non-members that have a tombstone or published attributes, which only
+/// members do. Ids are never reused, so this holds for any state, however old.
 fn removed(shared: &Shared) -> BTreeSet<NodeId> {
     let infos = shared.state.reader.load().member_infos().unwrap_or_default();
-    // Looked at second: it knows whoever the state knows.
+    // Read after the state, so that it includes every member that the state knows.
     let members = shared.replica.members();
     let told = infos.into_iter().filter(|info| info.is_gone || info.attributes.is_some());
     told.map(|info| NodeId(info.id)).filter(|node| !members.contains(*node)).collect()

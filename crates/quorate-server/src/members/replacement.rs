@@ -1,11 +1,13 @@
-//! A member whose files are damaged gets another one in its place.
+//! Replaces a member whose files are damaged.
 //!
-//! 1. Its process asks the others who the members are, and looks whether it can be replaced at all ([`fate`]).
-//! 2. It asks them to ([`Handle::replace`](crate::Handle::replace)). That it is that member, the number of its directory says; and a member
-//!    that the leader has a connection from is never replaced, so that a copy of its directory does it no harm.
-//! 3. The leader replaces it, in one change. The new member's id is made of the old one's and the directory's, so that it is the same however
-//!    often it is asked for.
-//! 4. The process finds itself replaced, and goes on as the new member.
+//! 1. Its process fetches the member list from the others and checks whether it can be replaced
+//!    ([`fate`]).
+//! 2. It requests the replacement ([`Handle::replace`](crate::Handle::replace)), and its
+//!    directory's id proves its identity. A member that is connected to the leader is never
+//!    replaced, so a copy of its directory cannot harm it.
+//! 3. The leader replaces it in one change. The new id derives from the old id and the directory's,
+//!    so retries give the same id.
+//! 4. The process sees that it was replaced and continues as the new member.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,22 +26,23 @@ use super::{addresses, changes};
 use crate::messages::{ChangeOutcome, Requester};
 use crate::shared::Shared;
 
-/// What is to become of a member whose files are damaged.
+/// Whether a member with damaged files was or can be replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplacementStatus {
-    /// It was replaced: its process goes on as this one.
+    /// It was replaced, and its process continues with this identity.
     Replaced(Identity),
-    /// The others are enough to replace it.
+    /// The other members have a quorum to replace it.
     Replaceable,
-    /// Nobody may or can replace it now: why.
+    /// It cannot be replaced now, for this reason.
     Stuck(String),
 }
 
-/// What is to become of a member of which only that `remains`, and whose process is started for `peer_urls`, by what the others have `told`;
-/// and where they are found, `host:port`.
+/// The status of the damaged member that `remains` identifies and whose process is started with
+/// `peer_urls`, according to the member lists in `told`. Also returns the members' addresses,
+/// `host:port`.
 ///
 /// # Errors
-/// What they tell can't be read, or this program is too old for the cluster.
+/// A list is malformed, or this program is too old for the cluster.
 pub fn fate(
     remains: &Remains,
     peer_urls: &[String],
@@ -60,7 +63,7 @@ pub fn fate_by(
 ) -> anyhow::Result<(ReplacementStatus, BTreeSet<String>)> {
     let Remains { identity, directory } = remains;
     let mut rosters = MemberListing::read(told)?;
-    // Another cluster may have come to an address that was this one's.
+    // Another cluster may now use one of this cluster's addresses.
     rosters.retain(|roster| roster.cluster_id == identity.cluster_id);
     let answers: BTreeSet<u64> = rosters.iter().map(|roster| roster.told_by).collect();
     if answers.is_empty() {
@@ -74,7 +77,7 @@ pub fn fate_by(
     let (me, new) = (identity.me, replacement_id(identity.me, *directory));
     let by_id: BTreeMap<u64, &Member> = roster.members.iter().map(|one| (one.id, one)).collect();
     if let Some(new) = by_id.get(&new.0) {
-        // It tells its name when it starts.
+        // A member publishes its name when it starts.
         let has_started = !new.name.is_empty();
         let elsewhere = "it was replaced, and the new member has started already, from another directory or by another process";
         let fate = if has_started {
@@ -85,7 +88,7 @@ pub fn fate_by(
         return Ok((fate, found));
     }
     let Some(listed) = by_id.get(&me.0) else {
-        // Or whoever answers lags. If it was, it will hear so when it runs.
+        // Or the answering members lag. A removed member learns of its removal when it runs.
         let why = "it is not among the members that the others know: it may have been removed";
         return Ok((ReplacementStatus::Stuck(why.to_owned()), found));
     };
@@ -105,12 +108,12 @@ pub fn fate_by(
     Ok((stuck.map_or(ReplacementStatus::Replaceable, ReplacementStatus::Stuck), found))
 }
 
-/// Somebody says to be a member whose files are damaged, and asks to be replaced. Only the leader does something; what became of it is in the
-/// [roster](MemberListing).
+/// Takes a damaged member's request to be replaced. Only the leader acts on it; the [member
+/// list](MemberListing) shows the outcome.
 pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: DirectoryId) {
     let (members, new) = (shared.replica.members(), replacement_id(damaged, directory));
     let is_wanted = members.contains(damaged) && !members.contains(new);
-    // This one lives: somebody has a copy of its directory.
+    // This member is running, so the request comes from a copy of its directory.
     let is_own = damaged == shared.host.identity.me;
     if is_own || !is_wanted || shared.replica.status.leads().is_none() {
         return;
@@ -144,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// What a member tells that has come so far: the last digit is its id.
+    /// The list of a member at `applied`, whose last digit is the sender's id.
     fn roster(cluster_id: u64, ids: &[u64], applied: u64) -> Vec<u8> {
         let member = |id: &u64| {
             let peer_ur_ls = vec![format!("http://m{id}:2380")];

@@ -9,11 +9,12 @@ use quorate_raft::{Mono, NodeId};
 
 use crate::shared::Shared;
 
-/// A connection counts after so long: etcd's 5 s, less the longest pause between two dials. Whoever waits as long as etcd wants is
-/// not refused here.
+/// The age at which a connection counts: etcd's 5 s, less the longest pause between two dials. An
+/// operator who waits as long as etcd requires is not refused here.
 const STEADY_AFTER: Duration = Duration::from_millis(4_500);
 
-/// Refuses a change after which those with steady connections would be no majority, were a new member to vote at once.
+/// Refuses a change after which the steadily connected voters would be no majority, counting a new
+/// member as a voter.
 pub(crate) fn check(shared: &Shared, change: &MembersChange) -> Result<(), MembersError> {
     let (voters, me) = (shared.replica.members().voters, shared.host.identity.me);
     if !shared.config.changes_need_connections || voters.len() == 1 {

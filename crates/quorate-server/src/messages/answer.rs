@@ -6,19 +6,19 @@ use quorate_kv::{HashKv, auth::AuthError};
 
 use super::member_change::ChangeOutcome;
 
-/// Stands for the time to live of a lease that is not there. A real one is positive.
+/// The TTL on the wire for a missing lease. A real TTL is positive.
 const NO_LEASE: i64 = 0;
 
-/// The leader's answer.
+/// The answer to a [`Call`](super::Call).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// Not the leader, or not for certain: ask again.
+    /// The member is not the leader, or cannot confirm it: retry.
     TryAgain,
     /// Each lease has its full time to live again; `None`: there is no such lease.
     Renewed(Vec<Option<i64>>),
-    /// What is known of its time; `None`: there is no such lease.
+    /// The lease's remaining time; `None`: there is no such lease.
     TimeToLive(Option<TimeLeft>),
-    /// What became of a change of the members.
+    /// The outcome of a membership change.
     Members(ChangeOutcome),
     /// The caller may not change the members.
     Denied(AuthError),
@@ -26,14 +26,14 @@ pub(crate) enum Answer {
     Hash(HashKv),
     /// An encoded `RaftResponse`, or the answer to a question of the console.
     Inspected(Bytes),
-    /// The leader's state can't be read: its words for it.
+    /// The call failed, with the leader's error text.
     Failed(String),
 }
 
-/// What the leader knows of a lease's time, in seconds.
+/// A lease's remaining and granted time, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeLeft {
-    /// 0 when its time is over.
+    /// 0 when the lease has expired.
     pub(crate) remaining_ttl: i64,
     pub(crate) granted_ttl: i64,
 }
@@ -144,7 +144,7 @@ pub(crate) struct Capabilities {
 }
 
 impl Capabilities {
-    /// Those of this build.
+    /// The capabilities of this build.
     pub(crate) const OWN: Self = Self { checks_callers: true };
 }
 

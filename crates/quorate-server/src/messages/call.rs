@@ -7,12 +7,12 @@ use quorate_raft::NodeId;
 
 use super::member_change::{CALL_WITH_CALLER, CALL_WITHOUT_CALLER, ForwardedChange};
 
-/// A call of the leader.
+/// A call to the leader, or to any member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
-    /// Start the time of these leases anew.
+    /// Renews these leases.
     Renew { ids: Arc<[i64]> },
-    /// How long it still has.
+    /// Asks for a lease's remaining time.
     TimeToLive { id: i64 },
     /// Change the members.
     Members(ForwardedChange),
@@ -20,7 +20,7 @@ pub(crate) enum Call {
     Question(Bytes),
     /// The hash of the history up to this revision.
     Hash { revision: i64 },
-    /// What its Raft side knows. Needs no leader.
+    /// Asks for the member's Raft state. Needs no leader.
     Inspect,
 }
 

@@ -116,20 +116,20 @@ fn change_of(id: u64, mut body: &[u8]) -> Option<MembersChange> {
     }
 }
 
-/// What became of a change.
+/// The outcome of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeOutcome {
     /// It is committed.
     Done,
-    /// Nothing changes.
+    /// It was refused, and nothing changes.
     Refused(MembersError),
-    /// Nothing changes, and the next try may find it otherwise.
+    /// Nothing changes, but a retry may succeed.
     TryAgain,
-    /// It may go on.
+    /// The change may still happen.
     Unknown,
 }
 
-/// Each on the wire.
+/// Each outcome's byte on the wire.
 const CODES: [(u8, ChangeOutcome); 10] = [
     (0, ChangeOutcome::Done),
     (2, ChangeOutcome::Unknown),

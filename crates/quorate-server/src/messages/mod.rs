@@ -1,7 +1,7 @@
 //! The calls that members make to each other outside Raft, as values and as bytes.
 //!
-//! They travel in `PeerMessage::ServiceRequest` and `ServiceReply`. A body is one byte for its kind,
-//! followed by little-endian numbers or a protobuf message. `peer_calls` serves them.
+//! They travel in `PeerMessage::ServiceRequest` and `ServiceReply`. A body is one byte for its
+//! kind, followed by little-endian numbers or a protobuf message. `peer_calls` serves them.
 
 mod answer;
 mod call;

@@ -4,9 +4,9 @@
 //! read: a deposed leader must not acknowledge a renewal that its successor does not know.
 //!
 //! The Raft thread renews leases at the moment of that confirmation, and heartbeats wait meanwhile.
-//! So it renews only if the lessor is unlocked; a promotion can hold the lock for seconds. Otherwise
-//! a blocking job waits for the lock and leadership is confirmed again. Calls that read the state
-//! also run as blocking jobs.
+//! So it renews only if the lessor is unlocked; a promotion can hold the lock for seconds.
+//! Otherwise a blocking job waits for the lock and leadership is confirmed again. Calls that read
+//! the state also run as blocking jobs.
 
 use std::{
     sync::Weak,
@@ -31,12 +31,13 @@ use crate::maintenance::corruption;
 use crate::messages::{Answer, Call};
 use crate::shared::{CallGuard, Shared, send};
 
-/// How often a call waits for the lessor. Whoever asks does so again.
+/// The most times that a call waits for the lessor. After that the caller retries.
 const WAITS_MAX: u32 = 4;
 
-/// What the calls that this member serves may take together, its own and those of others. Whoever finds no room asks again.
+/// The memory of all calls that this member is serving, local and remote. Beyond it, the caller
+/// retries.
 const SERVED_BYTES_MAX: usize = 64 << 20;
-/// What a call takes beside its lists.
+/// The bytes counted for a call, apart from its lists.
 const CALL_BYTES: usize = 512;
 
 /// A call's part of [`SERVED_BYTES_MAX`], until it is dropped.
@@ -59,7 +60,8 @@ impl Drop for Served {
 }
 
 impl Call {
-    /// Does it on this node if it leads, and hands the answer to `done`: now, or later on another thread.
+    /// Serves the call on this member and passes the answer to `done`, now or later on another
+    /// thread.
     pub(crate) fn serve(self, shared: &Arc<Shared>, done: impl FnOnce(Answer) + Send + 'static) {
         if self == Self::Inspect {
             return inspection::tell(shared, done);
@@ -78,7 +80,7 @@ impl Call {
         });
     }
 
-    /// The same, after so many waits for the lessor.
+    /// Confirms leadership and serves the call, which has waited `waits` times for the lessor.
     fn serve_after(
         self,
         shared: &Arc<Shared>,
@@ -104,7 +106,7 @@ impl Call {
         shared.replica.read(Waiter::Call(Box::new(then)));
     }
 
-    /// Does it as the leader of `term`.
+    /// Serves the call as the leader of `term`.
     fn perform(
         self,
         shared: &Arc<Shared>,
@@ -135,7 +137,8 @@ impl Call {
     }
 }
 
-/// Does what may have to wait for the lessor or the disk, if there is room for it.
+/// Runs `act`, which may wait for the lessor or the disk, on the blocking queue. Answers `TryAgain`
+/// if that is full.
 fn run_blocking<D: FnOnce(Answer) + Send + 'static>(
     shared: &Arc<Shared>,
     done: D,
@@ -146,7 +149,7 @@ fn run_blocking<D: FnOnce(Answer) + Send + 'static>(
     shared.host.beside(Box::new(act));
 }
 
-/// Another node calls.
+/// Serves a peer's call.
 pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[u8]) {
     let Some(call) = Call::decode(from, body) else {
         tracing::warn!(from = format!("{:x}", from.0), id, "a call that is not known");
@@ -154,12 +157,12 @@ pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[
     };
     let (server, is_frequent) = (Arc::clone(shared), call.is_frequent());
     call.serve(shared, move |answer| {
-        // Lost is like late: the caller asks again.
+        // If the reply is lost, the caller retries.
         send(&server, from, PeerMessage::ServiceReply { id, body: answer.encode() }, is_frequent);
     });
 }
 
-/// Another node answers.
+/// Takes a peer's answer.
 pub(crate) fn take_reply(shared: &Shared, id: u64, body: Bytes) {
     shared.calls.answer(id, Answer::decode(body).unwrap_or(Answer::TryAgain));
 }

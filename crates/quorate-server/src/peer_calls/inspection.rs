@@ -1,4 +1,4 @@
-//! What the Raft side knows, as `quorate ctl endpoint invariants` is told it.
+//! Reports of a member's Raft state, as `quorate ctl endpoint invariants` reads them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use super::dispatch::call_once;
 use crate::messages::{Answer, Call, Capabilities};
 use crate::shared::Shared;
 
-/// Asks a witness, which clients can't find.
+/// Asks a witness, which clients cannot reach.
 pub(crate) async fn ask_witness(
     shared: &Arc<Shared>,
     witness: NodeId,
@@ -24,7 +24,7 @@ pub(crate) async fn ask_witness(
     ask(shared, witness, shared.config.election_timeout).await.ok_or(ServerError::Timeout)
 }
 
-/// Asks any member, this one too.
+/// Asks any member, including this one.
 pub(crate) async fn ask(
     shared: &Arc<Shared>,
     member: NodeId,
@@ -37,7 +37,7 @@ pub(crate) async fn ask(
     RaftResponse::decode(encoded).ok()
 }
 
-/// Answers a member that asks so.
+/// Answers `Call::Inspect`.
 pub(crate) fn tell(shared: &Shared, done: impl FnOnce(Answer) + Send + 'static) {
     let build = shared.config.build.clone();
     let answer = |found| {
@@ -48,7 +48,7 @@ pub(crate) fn tell(shared: &Shared, done: impl FnOnce(Answer) + Send + 'static) 
     shared.replica.inspect(Waiter::Call(Box::new(then)));
 }
 
-/// What was found, as a message.
+/// Converts an inspection to its message.
 pub(crate) fn response(found: Inspection, build: String) -> RaftResponse {
     RaftResponse {
         header: None,

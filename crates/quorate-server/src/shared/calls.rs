@@ -17,7 +17,7 @@ use super::Shared;
 use crate::config::Bug;
 use crate::messages::{Answer, Call};
 
-/// Calls of other nodes that are under way.
+/// The calls to other members that await an answer.
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
     next: AtomicU64,
@@ -26,7 +26,8 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// Asks `to`; the answer comes to `slot`, if it comes. `asked` notes it, so that it is forgotten with the others.
+    /// Sends a call to `to`; an answer fills `slot`. `asked` records the attempt and removes it
+    /// when dropped.
     pub(crate) fn ask(
         &self,
         shared: &Shared,
@@ -48,7 +49,7 @@ impl Calls {
         self.next.fetch_add(1, Relaxed)
     }
 
-    /// How many are under way.
+    /// The number of calls in flight.
     pub(crate) fn len(&self) -> usize {
         self.waiting.lock().len()
     }
@@ -61,8 +62,8 @@ impl Calls {
     }
 }
 
-/// The numbers under which a call was made, again and again, until one is answered. Forgotten when dropped, also when the client
-/// goes away.
+/// The ids of all attempts of one call. Dropping it removes them, including when the client
+/// disconnects.
 #[derive(Debug)]
 pub(crate) struct CallGuard<'a> {
     shared: &'a Shared,
@@ -70,7 +71,7 @@ pub(crate) struct CallGuard<'a> {
 }
 
 impl<'a> CallGuard<'a> {
-    /// None yet.
+    /// A guard without attempts.
     pub(crate) fn new(shared: &'a Shared) -> Self {
         Self { shared, ids: Vec::new() }
     }
@@ -88,7 +89,8 @@ impl Drop for CallGuard<'_> {
     }
 }
 
-/// Frequent messages share a write, unless that would hide a loss which can be told at once. Whether it was taken.
+/// Sends a message and returns whether it was accepted. Frequent messages are batched, unless that
+/// would hide a failure that can be reported at once.
 pub(crate) fn send(shared: &Shared, to: NodeId, message: PeerMessage, is_frequent: bool) -> bool {
     if is_frequent && shared.connections.is_open(to) {
         shared.host.send_soon(to, message)
@@ -103,7 +105,7 @@ mod tests {
     use crate::config::ServerConfig;
     use crate::testing;
 
-    /// The slot of an answer once stayed behind when the client did not wait for it.
+    /// The slot for an answer must not leak when the client stops waiting.
     #[test]
     fn a_call_is_forgotten_with_its_client() {
         let (vfs, now) = (Arc::default(), Arc::default());

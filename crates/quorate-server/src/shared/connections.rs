@@ -23,7 +23,8 @@ impl Connections {
         self.0.lock().contains_key(&peer)
     }
 
-    /// Whether what was sent to `peer` at `sent` can still be answered: the connection of that time is still open.
+    /// Whether what was sent to `peer` at `sent` can still be answered: the connection of that time
+    /// is still open.
     pub(crate) fn is_open_since(&self, peer: NodeId, sent: Mono) -> bool {
         self.0.lock().get(&peer).is_some_and(|since| *since <= sent)
     }
@@ -40,11 +41,13 @@ pub(crate) fn lost(shared: &Shared, peer: NodeId) {
     }
 }
 
-/// Somebody who says to be a member, and where it is found. It is believed only while nobody leads: then this member may have been away
-/// when the others moved, or were replaced, and whoever leads them can't reach it otherwise.
+/// The address of a peer that claims to be a member. It is trusted only while there is no leader:
+/// this member may have been down while the others moved or were replaced, and their leader could
+/// not reach it otherwise.
 #[derive(Debug)]
 pub(crate) struct DiscoveredAddress {
     pub(crate) address: String,
-    /// What the list said when it was found. Whatever the list says later counts more.
+    /// The peer's listed address when it was discovered. A later change of the list takes
+    /// precedence.
     pub(crate) listed: Option<String>,
 }

@@ -7,12 +7,12 @@ use quorate_node::ProposeError;
 
 use super::Answered;
 
-/// What a client hears when a group did not do what it was asked.
+/// The client's error for a failed request to a group.
 pub(crate) fn server_error(error: Error) -> ServerError {
     match error {
         Error::Refused(error) => refusal(error),
         Error::Stopped => ServerError::Stopped,
-        // `Error` may grow.
+        // `Error` is non-exhaustive.
         Error::Exists | _ => ServerError::Internal(error.to_string()),
     }
 }
@@ -25,12 +25,12 @@ fn refusal(error: ProposeError) -> ServerError {
         ProposeError::LeaderLost => ServerError::TimeoutDueToLeaderFail,
         ProposeError::Superseded => ServerError::LeaderChanged,
         ProposeError::Timeout => ServerError::Timeout,
-        // `ProposeError` may grow.
+        // `ProposeError` is non-exhaustive.
         ProposeError::Faulted | _ => ServerError::Internal(error.to_string()),
     }
 }
 
-/// What a client gets for a proposal.
+/// The client's result for a proposal.
 pub(crate) fn reply(outcome: Result<Answered, Error>) -> Result<Reply, ServerError> {
     outcome.map_err(server_error)?.map_err(Into::into)
 }

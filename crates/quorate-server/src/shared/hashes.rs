@@ -1,8 +1,8 @@
-//! Hashes of compactions: what the history up to a compacted revision hashed to before the compaction took its share.
+//! Compaction hashes: the hash of the history up to a compacted revision, taken before the purge.
 //!
-//! Members compare these, and a client that asked for the hash of a revision gets the same after that revision was compacted.
-//! A job of its own reads the history from a view of just before the purge, so that neither writes nor the purge wait. Kept in
-//! memory, the newest few, as etcd does.
+//! Members compare these, and a client that asked for the hash of a revision gets the same after
+//! that revision was compacted. A job of its own reads the history from a view of just before the
+//! purge, so that neither writes nor the purge wait. As in etcd, the newest few are kept in memory.
 //!
 //! Source: etcd `server/storage/mvcc/hash.go` (`hashStorage`).
 
@@ -47,11 +47,11 @@ impl CompactionHashes {
     }
 }
 
-/// Hashes the compaction that `reader` is the first to show. The apply side hears when that is done, even of a panic: clients wait for
-/// it.
+/// Starts hashing the compaction that `reader` is the first to show. The apply side is told the
+/// outcome even after a panic, because clients wait for it.
 ///
 /// # Errors
-/// There is nowhere to do it.
+/// No thread is available.
 pub(crate) fn start(
     shared: Arc<Shared>,
     reader: Reader,

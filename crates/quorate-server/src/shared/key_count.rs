@@ -1,7 +1,8 @@
 //! How many keys there are, for `/metrics`.
 //!
-//! The state does not hold the number, and a start does not read all keys. So a job counts them once, when the number is first asked
-//! for after a start or a snapshot, and the apply side adds what has changed since.
+//! The state does not hold the number, and a start does not read all keys. So a job counts them
+//! once, when the number is first asked for after a start or a snapshot, and the apply side adds
+//! what has changed since.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use quorate_proto::etcdserverpb::RangeRequest;
 
 use super::Shared;
 
-/// The count, as the apply side, the job and the front door share it.
+/// The key count, shared by the apply side, the counting job and `/metrics`.
 #[derive(Debug)]
 pub(crate) struct SharedKeyCount(Mutex<KeyCount>);
 
@@ -20,7 +21,7 @@ enum KeyCount {
     Unknown,
     /// The apply side is to begin the job.
     Wanted,
-    /// A job counts the state at this revision, since which there are so many more.
+    /// A job is counting the state at `revision`, since which the count has changed by `more`.
     Counting {
         revision: i64,
         more: i64,
@@ -34,14 +35,14 @@ impl SharedKeyCount {
         Self(Mutex::new(if is_empty { KeyCount::Known(0) } else { KeyCount::Unknown }))
     }
 
-    /// The apply side has made so many more.
+    /// Adds the change in the number of keys from an applied run.
     pub(crate) fn add(&self, keys: i64) {
         if let KeyCount::Counting { more: sum, .. } | KeyCount::Known(sum) = &mut *self.0.lock() {
             *sum += keys;
         }
     }
 
-    /// The state is another one.
+    /// Discards the count, because the state was replaced.
     pub(crate) fn forget(&self) {
         *self.0.lock() = KeyCount::Unknown;
     }
@@ -56,7 +57,7 @@ impl SharedKeyCount {
     }
 }
 
-/// The number, if it is known. It will be.
+/// The count if it is known; otherwise requests it.
 pub(crate) fn get(shared: &Shared) -> Option<i64> {
     let mut count = shared.keys.0.lock();
     if *count == KeyCount::Unknown {
@@ -66,7 +67,7 @@ pub(crate) fn get(shared: &Shared) -> Option<i64> {
     if let KeyCount::Known(keys) = *count { Some(keys) } else { None }
 }
 
-/// Begins to count, if that is wanted. For the apply side, with its newest state.
+/// Starts the counting job if requested. The apply side calls it with its newest state.
 pub(crate) fn begin_if_wanted(shared: &Arc<Shared>, reader: Reader) {
     let (mut count, revision) = (shared.keys.0.lock(), reader.revision());
     if *count != KeyCount::Wanted {

@@ -13,15 +13,17 @@ pub(crate) struct Defragments {
     pub(crate) answered: Mutex<(u64, Option<String>)>,
 }
 
-/// What a member knows of its own alarm.
+/// A member's state of its own NOSPACE alarm.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceAlarm {
-    /// A proposal is on its way. One at a time: without a quorum none ever ends, and clients ask again at once.
+    /// A proposal is in flight. Only one at a time: without a quorum none completes, and clients
+    /// retry at once.
     pub(crate) is_proposed: bool,
-    /// How large the state was when it was full; `None`: no alarm is this member's to take back.
+    /// The state's size when it was full; `None`: this member has no alarm to clear.
     pub(crate) full_bytes: Option<u64>,
-    /// The compacted revision when one large write was refused in a state that was not nearly full. Without a further compaction only
-    /// a checkpoint has made that smaller, by what counted twice.
+    /// The compacted revision when one large write was refused in a state that was not nearly full.
+    /// Until another compaction, the state can shrink only by the bytes that were counted twice
+    /// before a checkpoint.
     pub(crate) refused_at: Option<i64>,
     pub(crate) room_since: Option<Mono>,
 }

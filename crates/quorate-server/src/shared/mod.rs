@@ -1,9 +1,9 @@
 //! [`Shared`]: the state that a member's threads share, and the way to propose a command.
 //!
-//! Every topic folder builds on this one, so the data that a topic shares between threads is defined
-//! here and its logic lives with the topic: `health_checks` and `auth_index` belong to `members`,
-//! `maintenance` and `hashes` to the folder `maintenance`, `readiness_gate` to `readiness`, and `calls`
-//! and `respondent` to `peer_calls`.
+//! Every topic folder builds on this one, so the data that a topic shares between threads is
+//! defined here and its logic lives with the topic: `health_checks` and `auth_index` belong to
+//! `members`, `maintenance` and `hashes` to the folder `maintenance`, `readiness_gate` to
+//! `readiness`, and `calls` and `respondent` to `peer_calls`.
 
 mod auth_index;
 mod calls;
@@ -54,10 +54,10 @@ use quorate_raft::{EntryId, Index, NodeId, Term};
 use self::proposal_trace::ProposalTrace;
 use crate::config::{Bug, ServerConfig};
 
-/// What the state machine answers.
+/// The state machine's reply to a command.
 pub(crate) type Answered = Result<Reply, RequestError>;
 
-/// What the sides share.
+/// The state that the sides share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: ServerConfig,
@@ -66,7 +66,7 @@ pub(crate) struct Shared {
     pub(crate) replica: Arc<Replica>,
     pub(crate) pending: Arc<Pending<Answered, Admitted>>,
     pub(crate) state: Arc<Published>,
-    /// What waits for the state machine, beside its entries.
+    /// The state machine's pending inputs, other than entries.
     pub(crate) machine: Mutex<Vec<MachineInput>>,
     pub(crate) calls: Calls,
     pub(crate) respondent: OnceLock<Weak<dyn Respondent>>,
@@ -74,7 +74,7 @@ pub(crate) struct Shared {
     pub(crate) defragments: Defragments,
     pub(crate) keys: SharedKeyCount,
     pub(crate) connections: Connections,
-    /// How many hashes are being made for a comparison of members.
+    /// The number of hashes being computed for comparisons of members.
     pub(crate) hashes_compared: AtomicU64,
     pub(crate) watches: Arc<Watches>,
     pub(crate) views: Arc<OpenViews>,
@@ -83,33 +83,34 @@ pub(crate) struct Shared {
     pub(crate) auth_index: AuthIndex,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) hashes: CompactionHashes,
-    /// A change of the members is under way.
+    /// A membership change is in progress.
     pub(crate) changes_members: AtomicBool,
-    /// How many changes of the members this process has begun to carry out.
+    /// The number of membership changes that this process has begun to execute.
     pub(crate) changes_begun: AtomicU64,
     pub(crate) health_checks: HealthChecks,
-    /// When a line about somebody who says to be a damaged member, and is not known to be it, is due.
+    /// Rate-limits the warning about replacement requests with an unknown directory.
     pub(crate) impostors: Mutex<LinePace>,
-    /// Who says to be a member, and where that is found, when it is not known here.
+    /// The addresses of peers that claim to be members and are missing from the list or differ from
+    /// it.
     pub(crate) found: Mutex<BTreeMap<NodeId, DiscoveredAddress>>,
 }
 
-/// What the state machine is given of this process's own.
+/// An input to the state machine from this process, outside the log.
 #[derive(Debug)]
 pub(crate) enum MachineInput {
-    /// Somebody waits until what was compacted up to this revision is gone.
+    /// A client waits until the compaction up to this revision is purged.
     Purged(i64, Waiter<()>),
-    /// The compaction that was being hashed is, or can't be.
+    /// Hashing a compaction succeeded or failed.
     Hashed(anyhow::Result<()>),
 }
 
 impl Shared {
-    /// Whether this mistake is made: never, but in a build that judges the judges.
+    /// Whether this bug is injected: never without the feature `mutants`.
     pub(crate) fn makes(&self, bug: Bug) -> bool {
         self.config.makes(bug)
     }
 
-    /// Proposes a command of this server itself; nobody waits for it, or somebody does something short.
+    /// Proposes one of the server's own commands. A `waiter` must return quickly.
     pub(crate) fn propose(
         &self,
         command: &Command,
@@ -120,7 +121,8 @@ impl Shared {
             return waiter.into_iter().for_each(refuse);
         }
         let waiter = waiter.map(|waiter| (waiter, None));
-        // What crosses the entry that turns authentication on is refused, and comes again like anything that was lost.
+        // A command that races with the entry that enables authentication is refused, and retried
+        // like a lost one.
         let bytes = if command.needs_caller() && self.state.reader.load().auth().is_enabled() {
             Command::By(Caller::certified(ROOT), Box::new(command.clone())).encode()
         } else {
@@ -129,7 +131,7 @@ impl Shared {
         self.replica.propose(&self.pending, &bytes, scope, waiter);
     }
 
-    /// Proposes a client's command. The trace of a sampled call is to be kept until the answer.
+    /// Proposes a client's command. The caller must keep a sampled call's trace until the reply.
     pub(crate) fn propose_admitted(
         &self,
         command: &Command,
@@ -161,14 +163,15 @@ impl Shared {
         Some(Box::new(ProposalTrace { call, stopwatch }))
     }
 
-    /// Whether the cluster's feature level allows a command. The level never falls, so this member's state is enough to tell.
+    /// Whether the cluster's feature level allows a command. The level never falls, so this
+    /// member's state is enough to tell.
     fn has_level_for(&self, command: &Command) -> bool {
         let needed = command.level();
         needed <= FEATURE_LEVEL_FIRST
             || self.state.reader.load().feature_level().is_ok_and(|level| needed <= level)
     }
 
-    /// Gives the state machine something of this process's own.
+    /// Queues an input for the state machine and wakes it.
     pub(crate) fn tell_machine(&self, input: MachineInput) {
         self.machine.lock().push(input);
         self.replica.wake_machine();
@@ -184,7 +187,7 @@ fn refuse(waiter: Waiter<Answered>) {
     waiter.give(Err(ProposeError::Refused.into()), &mut WakeBatch::default());
 }
 
-/// The newest state that others may see.
+/// The newest state that is visible to reads.
 #[derive(Debug)]
 pub(crate) struct Published {
     pub(crate) reader: ArcSwap<Reader>,
@@ -204,7 +207,7 @@ impl StateSource for Published {
     fn newest(&self) -> NewestState {
         let held_bytes = self.sizes.live.load(Relaxed);
         let reader = self.reader.load_full();
-        // Either may belong to the run before.
+        // Either reading of the size may belong to the previous run.
         let held_bytes = held_bytes.max(self.sizes.live.load(Relaxed));
         let applied = reader.applied();
         let applied = EntryId { term: Term(applied.term), index: Index(applied.index) };

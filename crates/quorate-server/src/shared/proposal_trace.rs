@@ -8,7 +8,8 @@ use quorate_host::{
     Stopwatch,
 };
 
-/// Records the spans when it is dropped, so a call that timed out or was canceled shows where its proposal stood.
+/// Records the spans when it is dropped, so a call that timed out or was canceled shows where its
+/// proposal stood.
 #[derive(Debug)]
 pub(crate) struct ProposalTrace {
     pub(crate) call: Arc<SpanParent>,

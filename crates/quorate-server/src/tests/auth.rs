@@ -33,7 +33,7 @@ pub(super) fn guarded() -> (Cluster, usize) {
 }
 
 #[test]
-fn a_member_that_starts_alone_still_asks_who_calls() {
+fn member_that_starts_alone_still_checks_callers() {
     let (mut cluster, leader) = guarded();
     cluster.crash_all();
     assert!(cluster.handle(leader).reader().access(None).is_err());

@@ -1,4 +1,5 @@
-//! A follower whose log holds a former leader's tail installs a snapshot, and the power goes at every call of its disk.
+//! A follower whose log holds a former leader's tail installs a snapshot, with a power cut at each
+//! disk call in turn.
 
 use std::{
     collections::BTreeMap,
@@ -132,12 +133,13 @@ fn follower(length: u64) -> MemoryVfs {
     vfs
 }
 
-/// The snapshot arrives and the power goes at the `call`th call of the disk. Whether it went.
+/// Delivers the snapshot and cuts the power at the `call`th disk call. Returns whether that call
+/// was reached.
 fn install_until(vfs: &MemoryVfs, call: u64) -> bool {
     let mut server = boot(vfs).unwrap();
     vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
     let leader = peers().1;
-    // Chunks are taken from the leader of this term, so it is heard of first.
+    // Chunks are accepted only from the current leader, so announce it first.
     let message = Message::Heartbeat {
         term: SNAPSHOT.term,
         commit: Index(0),
@@ -153,7 +155,8 @@ fn install_until(vfs: &MemoryVfs, call: u64) -> bool {
     went
 }
 
-/// The follower starts again; the second term's leader goes on with it, and its state is the cluster's.
+/// Restarts the follower. The second term's leader replicates to it, and its state must equal the
+/// cluster's.
 fn goes_on(vfs: &MemoryVfs, length: u64, place: &str) {
     let mut server = boot(vfs).unwrap_or_else(|error| panic!("{place}: {error:#}"));
     let applied = server.handle.reader().applied().index;
@@ -179,7 +182,8 @@ fn goes_on(vfs: &MemoryVfs, length: u64, place: &str) {
     assert_eq!(server.raft.view(SYSTEM_GROUP).unwrap().last.index.0, all, "{place}");
 }
 
-/// Only the term tells the old tail from what follows the snapshot: it ends with it, or far beyond.
+/// Only the term distinguishes the old tail from the snapshot's continuation. The tail ends with
+/// the snapshot, or far beyond it.
 #[test]
 fn a_crash_at_any_call_of_an_install_leaves_nothing_of_an_older_terms_tail() {
     for length in [6, 10] {

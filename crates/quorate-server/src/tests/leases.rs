@@ -106,7 +106,7 @@ fn a_leader_never_ends_a_lease_by_the_clock_of_an_earlier_leadership() {
 
 /// A leader that looked for the keys itself, which may be a million, sent no heartbeats meanwhile.
 #[test]
-fn the_keys_of_a_lease_are_read_by_who_is_asked_for_them() {
+fn lease_keys_are_read_by_the_asked_member() {
     let mut cluster = cluster();
     let leader = cluster.leader();
     grant(&mut cluster, leader, 100);

@@ -23,7 +23,7 @@ use crate::shared::server_error;
 use crate::testing::{self, Cluster};
 
 #[test]
-fn who_waits_for_a_purge_no_more_is_forgotten() {
+fn abandoned_purge_waiters_are_dropped() {
     let mut cluster = Cluster::new(1, &ServerConfig::default());
     cluster.leader();
     let handle = cluster.handle(0);

@@ -130,7 +130,7 @@ fn a_damaged_member_is_replaced_and_its_process_goes_on() {
 }
 
 #[test]
-fn a_member_that_never_starts_keeps_nobody_from_its_vote() {
+fn unstarted_member_blocks_no_promotion() {
     let mut cluster = Cluster::new(1, &ServerConfig::default());
     cluster.leader();
     // Ids are drawn: some are lower than that of the one that starts.
@@ -197,7 +197,7 @@ fn what_would_do_harm_or_makes_no_sense_is_refused() {
 
 /// Whoever was away while the others were replaced, or moved, could be reached by nobody and reach nobody.
 #[test]
-fn without_a_leader_a_member_listens_to_whoever_says_to_be_one() {
+fn unknown_peers_are_tracked_without_a_leader() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
     let leader = cluster.leader();
     cluster.pass_ms(300);

@@ -9,7 +9,7 @@ use crate::testing::Cluster;
 
 /// It once followed without a word, and lacked the entries for as long as nobody else led.
 #[test]
-fn an_older_copy_of_a_disk_is_told_and_catches_up() {
+fn older_copy_of_a_disk_is_reported_and_catches_up() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;

@@ -1,5 +1,5 @@
-//! A lone member on the real file system, recorded from its first start on, and the power cut after every call: what was acknowledged
-//! is there, and the member starts.
+//! A lone member on the real file system is recorded from its first start, and a power cut is
+//! replayed after every call. The member must start and have every acknowledged write.
 
 use std::{
     path::{Path, PathBuf},
@@ -26,7 +26,7 @@ const KEYS: u8 = 4;
 struct Ran {
     root: tempfile::TempDir,
     calls: Vec<Recorded>,
-    /// After how many calls which key was acknowledged.
+    /// Each acknowledged key, with the number of calls before its acknowledgement.
     acknowledged: Vec<(usize, u8)>,
 }
 
@@ -74,8 +74,8 @@ fn run() -> Ran {
     Ran { root, calls: vfs.calls(), acknowledged }
 }
 
-/// Cuts the power after every call, less those that are forgotten. The first place at which the member does not start, or
-/// lacks what it acknowledged.
+/// Replays a power cut after every call, leaving out the forgotten calls. Returns the first cut
+/// after which the member does not start or lacks an acknowledged write.
 fn first_loss(ran: &Ran, style: CrashStyle, forgets: impl Fn(&Recorded) -> bool) -> Option<String> {
     let mut replay = Replay::new(ran.root.path());
     for (call, at) in ran.calls.iter().zip(1..) {
@@ -106,7 +106,7 @@ fn a_power_cut_after_any_call_loses_nothing_acknowledged() {
     }
 }
 
-/// The judge judged: the sync of each directory is needed, of those above the data directory too.
+/// Tests the checker: every directory's sync is needed, including those above the data directory.
 #[test]
 fn a_forgotten_sync_of_any_directory_is_noticed() {
     let ran = run();

@@ -115,7 +115,7 @@ fn ask(server: &Started, call: Call) -> Answers {
 /// The Raft side once waited for whoever had the lessor: a promotion over a million leases has it for seconds, and no heartbeat
 /// left meanwhile.
 #[test]
-fn a_renewal_waits_beside_for_the_lessor_and_is_confirmed_anew() {
+fn renewal_waits_for_the_lessor_off_the_raft_thread_and_reconfirms() {
     let (now, jobs) = (Arc::new(AtomicU64::new(1)), Arc::default());
     let mut server = lessor(&now, &jobs);
     let shared = Arc::clone(&server.handle.0);
@@ -137,7 +137,7 @@ fn a_renewal_waits_beside_for_the_lessor_and_is_confirmed_anew() {
 
 /// How long a lease was granted is read from the state, which may be on the disk only.
 #[test]
-fn the_time_of_a_lease_is_looked_up_beside() {
+fn lease_time_is_read_off_the_raft_thread() {
     let (now, jobs) = (Arc::new(AtomicU64::new(1)), Arc::default());
     let mut server = lessor(&now, &jobs);
     jobs.begin();

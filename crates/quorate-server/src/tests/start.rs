@@ -11,7 +11,7 @@ use crate::testing::Cluster;
 
 /// After a crash of all, a member's state is that of its last checkpoint until there is a leader and the log is applied.
 #[test]
-fn a_member_that_starts_shows_nothing_older_than_it_told_before() {
+fn restarted_member_serves_nothing_older_than_before() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
     let leader = cluster.leader();
     for key in 0..20_u8 {

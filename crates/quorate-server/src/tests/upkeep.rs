@@ -86,7 +86,7 @@ fn defragmenting_gives_space_back_under_writes_and_readers() {
 }
 
 #[test]
-fn a_metric_tells_how_far_defragmenting_has_come() {
+fn metric_shows_defragmentation_progress() {
     let config = ServerConfig { defragment_step_bytes: Some(1), ..ServerConfig::default() };
     let mut cluster = filled(1, &config, 200, 100);
     let (handle, mut told) = (cluster.handle(0), Vec::new());

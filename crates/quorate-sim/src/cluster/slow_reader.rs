@@ -1,8 +1,9 @@
-//! Clients that ask for the whole state as a stream, and take their time: each piece when they like, as one does whose
-//! terminal is stopped or whose disk is slow.
+//! Clients that stream the whole state slowly, like one whose terminal is stopped or whose disk is
+//! slow.
 //!
-//! The state that such a client is shown keeps the space of everything that was overwritten since. It may have it while there
-//! is room; once the file of the state has grown past its bound, the member must not go on showing what is older.
+//! Such a client's view pins the space of everything overwritten since. It may keep the view while
+//! there is room. Once the state's file has grown past its bound, the member must revoke older
+//! views.
 
 use std::{
     future::Future,
@@ -32,11 +33,12 @@ use crate::{
     rng::Rng,
 };
 
-/// How many quotas the file of the state may take before old states are taken back. Told in `docs/limits.md`.
+/// The size of the state's file, in quotas, above which old views are revoked. Stated in
+/// `docs/limits.md`.
 const FILE_QUOTAS_MAX: u64 = 2;
-/// How soon after the file has grown past that: a few looks at the clock.
+/// The deadline for revoking after the file has passed that size: a few ticks.
 const TAKEN_BACK_NS: u64 = 2 * SECOND;
-/// How long a client leaves a piece where it is, at most.
+/// The longest pause before a client reads the next chunk.
 const READ_DELAY_NS_MAX: u64 = 20 * SECOND;
 
 type Pieces = Pin<Box<dyn Stream<Item = Result<(), ServerError>> + Send>>;
@@ -55,18 +57,19 @@ pub(super) struct SlowReader {
     quota_bytes: u64,
 }
 
-/// A stream that it has asked for.
+/// A stream that the client has requested.
 struct Open {
     stage: Stage,
-    /// Whether it waits for something now.
+    /// Whether the client is waiting for a response.
     asks: bool,
     /// How large the file of the state was when the stream began, in bytes; or soon after that.
     file_bytes: u64,
-    /// It has no state yet, or got one since the last look.
+    /// The stream has no view yet, or got one since the last check.
     begins: bool,
-    /// Since when the file has been larger than that, and than it may be.
+    /// Since when the file has exceeded both that size and its bound.
     outgrown_since: Option<u64>,
-    /// An old state is kept there, and for nobody else. A piece may come late that was ready when its state was taken back.
+    /// The member keeps an old view for this client alone. A chunk that was ready before the
+    /// revocation may still arrive late.
     keeps_state: bool,
 }
 
@@ -82,7 +85,7 @@ impl std::fmt::Debug for Open {
 }
 
 impl SlowReader {
-    /// All of them.
+    /// The slow readers of a plan.
     pub(super) fn all(plan: &Plan) -> Vec<Self> {
         let one = |number: usize| Self {
             rng: Rng::fork(plan.seed, 0xda_3d1e + number as u64),
@@ -101,14 +104,14 @@ impl SlowReader {
         self.stream.as_ref().is_some_and(|open| open.asks)
     }
 
-    /// It goes, and asks another member later.
+    /// Disconnects; the client tries another member later.
     pub(super) fn disconnect(&mut self, now: u64) {
         self.stream = None;
         self.member = self.rng.position(self.members);
         self.next_at = now + self.rng.within(MS, 5 * SECOND);
     }
 
-    /// Its turn: to ask for a stream, or for more.
+    /// Requests a stream, or its next chunk.
     pub(super) fn begin(&mut self, front: &Arc<Front<Handle>>, handle: &Handle) {
         if let Some(open) = &mut self.stream {
             open.asks = true;
@@ -131,7 +134,7 @@ impl SlowReader {
         let (Some(open), Some(running)) = (&mut self.stream, &member.running) else { return };
         open.keeps_state = running.keeps_one_state();
         if open.begins {
-            // Until then it waits in line, and the file may grow.
+            // Until then the request is queued, and the file may grow.
             open.file_bytes = running.handle.status().file_bytes;
             open.begins = matches!(open.stage, Stage::Opening(_));
         }
@@ -140,16 +143,16 @@ impl SlowReader {
             open.outgrown_since = None;
         } else {
             let since = *open.outgrown_since.get_or_insert(now);
-            // Nobody looked while it stood still.
+            // A paused member runs no checks.
             open.outgrown_since = Some(since.max(member.awake_since));
         }
     }
 
-    /// Takes the next piece, if it is there and asked for. A member that is `excused` may be unable to read it: its disk was told to
-    /// fail.
+    /// Takes the next piece, if it is there and asked for. A member that is `excused` may be unable
+    /// to read it: its disk was told to fail.
     ///
     /// # Errors
-    /// It should not be there any more, or can't be read.
+    /// The view should have been revoked, or cannot be read.
     pub(super) fn poll(&mut self, now: u64, excused: bool) -> Result<(), Violation> {
         let waker = Waker::from(Arc::clone(&self.alarm));
         let mut cx = Context::from_waker(&waker);
@@ -168,7 +171,7 @@ impl SlowReader {
         match pieces.as_mut().poll_next(&mut cx) {
             Poll::Pending => return Ok(()),
             Poll::Ready(Some(Ok(()))) => open.asks = false,
-            // Whatever became of that state meanwhile: it may be taken back, not broken.
+            // A view may be revoked, but must never become unreadable.
             Poll::Ready(Some(Err(ServerError::Internal(text)))) if !excused => {
                 let detail = format!("member {} can't read its own state: {text}", self.member);
                 return Err(Violation::new(Judge::Contract, detail));
