@@ -36,7 +36,7 @@ fn loaded(content: &[u8]) -> anyhow::Result<Store> {
     let (vfs, path) = (MemoryVfs::new(), Path::new("backup"));
     vfs.put(path, content);
     let database = Database::open(&vfs, path)?;
-    database.status().and(database.load(Box::new(MemoryEngine::new())))
+    Ok(database.status().and(database.load(Box::new(MemoryEngine::new())))?)
 }
 
 fuzz_target!(|data: &[u8]| {

@@ -18,12 +18,16 @@ use std::{
     },
 };
 
-use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use quorate_kv::{HashKv, Reader};
 use quorate_storage::{EngineConfig, RedbEngine, StateDir, vfs::Vfs};
 
-use crate::{Database, Export, Provenance, export::save, meter::fingerprint};
+use crate::{
+    Database, Export, Provenance,
+    error::{During, Error, Result},
+    export::save,
+    meter::fingerprint,
+};
 
 /// One series of backups.
 #[derive(Debug)]
@@ -93,7 +97,7 @@ impl BackupSource {
 
     fn next_chunk(&self) -> Result<Option<Bytes>> {
         let mut export = self.export.lock().unwrap_or_else(PoisonError::into_inner);
-        let chunk = export.as_mut().context("given up while the disk hung")?.next();
+        let chunk = export.as_mut().ok_or(Error::GivenUp)?.next();
         self.has_moved.store(true, Relaxed);
         if chunk.is_none() {
             *export = None;
@@ -125,9 +129,9 @@ impl BackupDir {
             let _ = vfs.remove(&draft);
         })?;
         let named = vfs.rename(&draft, &path).and_then(|()| vfs.sync_dir(dir));
-        named.with_context(|| format!("make {}", path.display()))?;
+        named.during(|| format!("make {}", path.display()))?;
         for (_, old) in older.iter().rev().filter(|(_, old)| *old != path).skip(keep.get() - 1) {
-            vfs.remove(old).with_context(|| format!("remove {}", old.display()))?;
+            vfs.remove(old).during(|| format!("remove {}", old.display()))?;
         }
         Ok((path, size_bytes))
     }
@@ -140,8 +144,11 @@ impl BackupDir {
         let size_bytes = save(chunks, &*self.vfs, draft)?;
         let found = self.restored_summary(draft, &scratch);
         StateDir::remove_all(&*self.vfs, &scratch)?;
-        let found = found.context("restore the backup to verify it")?;
-        ensure!(found == expected, "the backup restores to {found}, and the member has {expected}");
+        let found = found.during(|| "restore the backup to verify it".to_owned())?;
+        if found != expected {
+            let (expected, found) = (expected.to_string(), found.to_string());
+            return Err(Error::VerificationFailed { expected, found });
+        }
         Ok(size_bytes)
     }
 
@@ -154,7 +161,7 @@ impl BackupDir {
     /// The backups of the series with their times, the oldest first.
     fn list(&self) -> Result<Vec<(u64, PathBuf)>> {
         let names = self.vfs.create_dir_all(&self.dir).and_then(|()| self.vfs.list(&self.dir));
-        let names = names.with_context(|| format!("open the directory {}", self.dir.display()))?;
+        let names = names.during(|| format!("open the directory {}", self.dir.display()))?;
         let prefix = format!("{:016x}-", self.series);
         let parse = |name: &String| {
             let (seconds, revision) =

@@ -18,8 +18,9 @@ use serde::Serialize;
 use sha2::{Digest, Sha256, digest::Output};
 
 use crate::{
-    Provenance,
+    Error, Provenance,
     bolt::{BoltFile, Item},
+    error::During,
     schema::{self, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
     stream_backup::StreamBackup,
 };
@@ -80,12 +81,10 @@ impl Database {
     ///
     /// # Errors
     /// It has no hash, or another one; those of [`Database::open`].
-    pub fn open_backup(vfs: &dyn Vfs, path: &Path) -> Result<Self> {
-        ensure!(
-            Self::check_hash(vfs, path)?,
-            "snapshot missing hash but --skip-hash-check=false: {} is cut short, or was copied from a data directory",
-            path.display()
-        );
+    pub fn open_backup(vfs: &dyn Vfs, path: &Path) -> Result<Self, Error> {
+        if !Self::check_hash(vfs, path)? {
+            return Err(Error::HashMissing(path.to_owned()));
+        }
         Self::open(vfs, path)
     }
 
@@ -93,16 +92,17 @@ impl Database {
     ///
     /// # Errors
     /// The file is of an unknown version; the hash is another one; those of the disk.
-    pub fn check_hash(vfs: &dyn Vfs, path: &Path) -> Result<bool> {
+    pub fn check_hash(vfs: &dyn Vfs, path: &Path) -> Result<bool, Error> {
         let read = || {
             let file = vfs.open(path, Open::Read)?;
             BoltFile::check_version(&*file)?;
             StreamBackup::find(vfs, path)?;
             hashes(&*file)
         };
-        match read().with_context(|| format!("read {}", path.display()))? {
+        match read().during(|| format!("read {}", path.display()))? {
             Some((said, found)) if said != found => {
-                bail!("expected sha256 {said:x}, got {found:x}: {} is damaged", path.display())
+                let (expected, found) = (format!("{said:x}"), format!("{found:x}"));
+                Err(Error::HashDiffers { path: path.to_owned(), expected, found })
             }
             hashes => Ok(hashes.is_some()),
         }
@@ -112,7 +112,7 @@ impl Database {
     ///
     /// # Errors
     /// It is not etcd's, or of a later version; those of the disk.
-    pub fn open(vfs: &dyn Vfs, path: &Path) -> Result<Self> {
+    pub fn open(vfs: &dyn Vfs, path: &Path) -> Result<Self, Error> {
         let open = || {
             let (head, content) = if let Some(stream) = StreamBackup::find(vfs, path)? {
                 (Head { applied: stream.last()?, ..Head::default() }, Content::Stream(stream))
@@ -122,7 +122,7 @@ impl Database {
             };
             anyhow::Ok(Self { path: path.to_owned(), content, head })
         };
-        open().with_context(|| format!("read {}", path.display()))
+        open().during(|| format!("read {}", path.display()))
     }
 
     /// The size of its pages, free ones included.
@@ -148,10 +148,10 @@ impl Database {
     ///
     /// # Errors
     /// It is damaged: where.
-    pub fn status(&self) -> Result<DatabaseStatus> {
+    pub fn status(&self) -> Result<DatabaseStatus, Error> {
         let file = match &self.content {
             Content::Bolt(file) => file,
-            Content::Stream(stream) => return stream.status(),
+            Content::Stream(stream) => return stream.status().map_err(Error::unreadable),
         };
         let (mut hash, mut revision, mut alive) = (0, 0, BTreeSet::new());
         self.walk(file, |item| {
@@ -183,10 +183,10 @@ impl Database {
     ///
     /// # Errors
     /// It is damaged, or holds data that would be lost; those of the engine.
-    pub fn load(&self, engine: Box<dyn Engine>) -> Result<Store> {
+    pub fn load(&self, engine: Box<dyn Engine>) -> Result<Store, Error> {
         let file = match &self.content {
             Content::Bolt(file) => file,
-            Content::Stream(stream) => return stream.load(engine),
+            Content::Stream(stream) => return stream.load(engine).map_err(Error::unreadable),
         };
         let mut loader = Loader::open(engine)?;
         self.walk(file, |item| {
@@ -209,8 +209,12 @@ impl Database {
         Ok(loader.finish(self.head.applied)?)
     }
 
-    fn walk(&self, file: &BoltFile, visit: impl FnMut(Item<'_>) -> Result<()>) -> Result<()> {
-        file.walk(|_| true, visit).with_context(|| format!("read {}", self.path.display()))
+    fn walk(
+        &self,
+        file: &BoltFile,
+        visit: impl FnMut(Item<'_>) -> Result<()>,
+    ) -> Result<(), Error> {
+        file.walk(|_| true, visit).during(|| format!("read {}", self.path.display()))
     }
 }
 

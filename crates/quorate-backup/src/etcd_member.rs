@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use quorate_engine::{Durability, Engine};
 use quorate_host::{Identity, MemberConfig};
@@ -14,15 +14,12 @@ use quorate_raft::NodeId;
 use quorate_storage::vfs::Vfs;
 
 use crate::{
-    Database, NewMember, Provenance,
+    Database, Error, NewMember, Provenance,
+    error::During,
     etcd_log::{EtcdEntry, EtcdLog},
     etcd_membership,
     schema::MemberRow,
 };
-
-/// What an operator does about an entry that can't be applied here.
-const REMEDY: &str =
-    "start etcd once more, without clients, put and delete one key, and stop it with SIGTERM";
 
 /// The files of a member of etcd, which are only read.
 #[derive(Debug)]
@@ -36,13 +33,14 @@ impl EtcdMember {
     ///
     /// # Errors
     /// One is missing or damaged; they don't belong together; they don't tell who the members are.
-    pub fn open(vfs: &dyn Vfs, database: &Path, log: &Path) -> Result<Self> {
+    pub fn open(vfs: &dyn Vfs, database: &Path, log: &Path) -> Result<Self, Error> {
         let snap_dir = database.parent().unwrap_or(database);
         let mut database = Database::open(vfs, database)?;
-        let log = EtcdLog::read(vfs, log, database.head.applied)?;
+        let log = EtcdLog::read(vfs, log, database.head.applied).map_err(Error::unreadable)?;
         database.head.applied = log.applied;
         let members = etcd_membership::derive(vfs, snap_dir, &log, &database);
-        database.head.members = members.context("find the members of etcd's cluster")?;
+        database.head.members =
+            members.during(|| "find the members of etcd's cluster".to_owned())?;
         Ok(Self { database, log })
     }
 
@@ -50,7 +48,7 @@ impl EtcdMember {
     ///
     /// # Errors
     /// It holds what only etcd can apply.
-    pub fn check_log(&self) -> Result<()> {
+    pub fn check_log(&self) -> Result<(), Error> {
         self.log.unapplied.iter().try_for_each(|entry| self.command(entry).map(drop))
     }
 
@@ -83,18 +81,27 @@ impl EtcdMember {
     ///
     /// # Errors
     /// It is no voter; an id, a name or a URL can't be used.
-    pub fn successor(&self) -> Result<NewMember> {
+    pub fn successor(&self) -> Result<NewMember, Error> {
         let config = |MemberRow { id, name, peer_urls, .. }: &MemberRow| {
             let id = NodeId(*id);
-            ensure!(id.0 != 0 && !id.is_witness(), "no voter can have the id {:x}", id.0);
+            if id.0 == 0 || id.is_witness() {
+                return Err(Error::ReservedId(id.0));
+            }
             Ok((id, MemberConfig { id, name: name.clone(), peer_urls: peer_urls.clone() }))
         };
-        self.database.head.members.iter().try_for_each(MemberRow::check_printable)?;
+        self.database
+            .head
+            .members
+            .iter()
+            .try_for_each(MemberRow::check_printable)
+            .map_err(Error::unreadable)?;
         let voters = self.database.head.members.iter().filter(|member| !member.is_learner);
         let (cluster_id, me) = (self.log.owner.cluster, NodeId(self.log.owner.member));
         let identity =
-            Identity { cluster_id, me, members: voters.map(config).collect::<Result<_>>()? };
-        ensure!(identity.members.contains_key(&me), "member {:x} is no voter of its cluster", me.0);
+            Identity { cluster_id, me, members: voters.map(config).collect::<Result<_, _>>()? };
+        if !identity.members.contains_key(&me) {
+            return Err(Error::NotAVoter(me.0));
+        }
         Ok(NewMember { identity, term: self.log.term, bump_revisions: 0 })
     }
 
@@ -102,24 +109,23 @@ impl EtcdMember {
     ///
     /// # Errors
     /// Those of [`Database::load`]; the log holds what only etcd can apply.
-    pub fn load(&self, engine: Box<dyn Engine>) -> Result<Store> {
+    pub fn load(&self, engine: Box<dyn Engine>) -> Result<Store, Error> {
         let mut store = self.database.load(engine)?;
         for entry @ &EtcdEntry { index, term, .. } in &self.log.unapplied {
             let command = self.command(entry)?;
             let run = [Committed { index, term, command: command.as_deref(), reply_bytes_max: 0 }];
             let output = store.apply(&run, Durability::Relaxed);
-            let output = output.with_context(|| format!("apply entry {index} of etcd's log"))?;
-            ensure!(
-                !output.replies.contains(&Err(RequestError::DuplicateKey)),
-                "entry {index} of etcd's log changes a key twice, and the database lacks it: {REMEDY}"
-            );
+            let output = output.during(|| format!("apply entry {index} of etcd's log"))?;
+            if output.replies.contains(&Err(RequestError::DuplicateKey)) {
+                return Err(Error::KeyChangedTwice(index));
+            }
         }
         let (entries, Applied { index, term }) = (self.log.unapplied.len(), self.last());
         tracing::info!(entries, term, index, "applied what etcd's log holds beyond its database");
         Ok(store)
     }
 
-    fn command(&self, entry: &EtcdEntry) -> Result<Option<Vec<u8>>> {
+    fn command(&self, entry: &EtcdEntry) -> Result<Option<Vec<u8>>, Error> {
         let translate = || {
             ensure!(entry.kind == 0, "it changes the members");
             let command = command(&entry.data)?;
@@ -129,12 +135,7 @@ impl EtcdMember {
             );
             Ok(command)
         };
-        translate().map_err(|why| {
-            let index = entry.index;
-            anyhow::anyhow!(
-                "entry {index} of etcd's log is not in its database, and {why}: {REMEDY}"
-            )
-        })
+        translate().map_err(|why| Error::Unapplied { index: entry.index, why: why.to_string() })
     }
 }
 

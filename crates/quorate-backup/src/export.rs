@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use anyhow::Context;
 use bytes::Bytes;
 use quorate_kv::{
     Budget, Error, Reader,
@@ -15,6 +14,7 @@ use sha2::{Digest, Sha256};
 use crate::{
     Meter, Stage,
     bolt::{BoltWriter, Layout},
+    error::During,
     schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
 };
 
@@ -76,7 +76,7 @@ impl Export {
     ///
     /// # Errors
     /// The state can't be read; those of the disk.
-    pub fn save(self, vfs: &dyn Vfs, path: &Path) -> anyhow::Result<u64> {
+    pub fn save(self, vfs: &dyn Vfs, path: &Path) -> Result<u64, crate::Error> {
         save(self, vfs, path)
     }
 
@@ -151,7 +151,7 @@ pub(crate) fn save<E: Into<anyhow::Error>>(
     chunks: impl Iterator<Item = Result<Bytes, E>>,
     vfs: &dyn Vfs,
     path: &Path,
-) -> anyhow::Result<u64> {
+) -> Result<u64, crate::Error> {
     let save = || {
         let file = vfs.open(path, Open::Create)?;
         file.set_len(0)?;
@@ -170,5 +170,5 @@ pub(crate) fn save<E: Into<anyhow::Error>>(
         file.sync_data()?;
         anyhow::Ok(file.size_bytes()?)
     };
-    save().with_context(|| format!("write {}", path.display()))
+    save().during(|| format!("write {}", path.display()))
 }

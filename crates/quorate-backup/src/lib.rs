@@ -18,6 +18,7 @@
 mod backup_dir;
 mod bolt;
 mod database;
+mod error;
 mod etcd_log;
 mod etcd_member;
 mod etcd_membership;
@@ -32,6 +33,7 @@ mod tests;
 
 pub use backup_dir::{BackupDir, BackupSource};
 pub use database::{Database, DatabaseStatus};
+pub use error::Error;
 pub use etcd_member::EtcdMember;
 pub use export::{Export, Provenance};
 pub use meter::{Meter, Reached, Stage, hash_kv};

@@ -6,14 +6,18 @@
 
 use std::{num::NonZeroU64, path::Path, sync::Arc};
 
-use anyhow::{Context, Result};
 use quorate_engine::Engine;
 use quorate_host::{Identity, Seeding};
 use quorate_kv::{Applied, HashKv, Store, transfer::Loader};
 use quorate_raft::{EntryId, Index, Term};
 use quorate_storage::vfs::Vfs;
 
-use crate::{Meter, Stage, hash_kv, meter::fingerprint};
+use crate::{
+    Meter, Stage,
+    error::{Cause, During, Error, Result},
+    hash_kv,
+    meter::fingerprint,
+};
 
 /// Who a restored directory is to be.
 #[derive(Clone, Debug)]
@@ -40,18 +44,19 @@ pub struct Restored {
 ///
 /// # Errors
 /// The directory holds a member; those of `load` and of the disk.
-pub fn restore(
+pub fn restore<E: Into<Cause>>(
     vfs: &Arc<dyn Vfs>,
     data_dir: &Path,
     member: NewMember,
-    load: impl FnOnce(Box<dyn Engine>) -> Result<Store>,
+    load: impl FnOnce(Box<dyn Engine>) -> Result<Store, E>,
     meter: Meter<'_>,
 ) -> Result<Restored> {
     let NewMember { mut identity, term, bump_revisions } = member;
     let (seeding, engine) = Seeding::begin(vfs, data_dir)?;
-    let mut loader = Loader::open(load(engine)?.into_engine())?;
+    let loaded = load(engine).map_err(|error| Error::Load(error.into()))?;
+    let mut loader = Loader::open(loaded.into_engine())?;
     if let Some(revisions) = NonZeroU64::new(bump_revisions) {
-        loader.bump(revisions).with_context(|| format!("bump the revision by {revisions}"))?;
+        loader.bump(revisions).during(|| format!("bump the revision by {revisions}"))?;
     }
     // They speak of other members' files and quotas, so nobody here would take them back.
     if loader.clear_space_alarms()? > 0 {

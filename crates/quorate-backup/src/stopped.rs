@@ -9,7 +9,6 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Context, Result, ensure};
 use quorate_engine::{Batch, Direction, Durability, Engine, SizeBytes, View};
 use quorate_host::{SYSTEM_GROUP, Seeding, log_unopened, owner};
 use quorate_kv::{Committed, Rewritten, Store, TABLES};
@@ -20,7 +19,10 @@ use quorate_storage::{
     vfs::{Open, OverlayVfs, Vfs},
 };
 
-use crate::{Meter, Stage};
+use crate::{
+    Meter, Stage,
+    error::{During, Error, Result},
+};
 
 /// How much is copied, or read from the log, at a time.
 pub(crate) const COPIED_BYTES_MAX: usize = 4 << 20;
@@ -48,17 +50,16 @@ impl StoppedMember {
     /// It is no member's, a witness's, in use, or damaged.
     pub fn open(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
         let shown = data_dir.display();
-        ensure!(
-            !Seeding::is_unfinished(&**vfs, data_dir)?,
-            "a restore into {shown} was not finished"
-        );
-        let me =
-            owner(vfs, data_dir)?.with_context(|| format!("{shown} holds no member of Quorate"))?;
-        ensure!(!me.is_witness(), "{shown} holds a witness, which has no data");
+        if Seeding::is_unfinished(&**vfs, data_dir)? {
+            return Err(Error::RestoreUnfinished(data_dir.to_owned()));
+        }
+        let me = owner(vfs, data_dir)?.ok_or_else(|| Error::NoMember(data_dir.to_owned()))?;
+        if me.is_witness() {
+            return Err(Error::Witness(data_dir.to_owned()));
+        }
         // Opening makes what is missing, and a server would not see any more that it was.
         for part in ["state/state", "wal/marks"] {
-            vfs.open(&data_dir.join(part), Open::Read)
-                .with_context(|| format!("open {shown}/{part}"))?;
+            vfs.open(&data_dir.join(part), Open::Read).during(|| format!("open {shown}/{part}"))?;
         }
         let (log, mut logs) =
             Wal::open(Arc::clone(vfs), &data_dir.join("wal"), WalConfig::default())
@@ -75,7 +76,9 @@ impl StoppedMember {
         // A crash came before the log heard of a snapshot.
         let is_ahead = installed.is_some_and(|head| head.index == index.0)
             && entries.hard_state.commit < index;
-        ensure!(is_ahead, "the state and the log in {shown} don't belong together");
+        if !is_ahead {
+            return Err(Error::StateAndLogDiffer(data_dir.to_owned()));
+        }
         Ok(Self { log, store, last: index })
     }
 
@@ -116,8 +119,7 @@ impl StoppedMember {
             let mut run = Vec::new();
             for (index, entry) in (first.0..).zip(&entries) {
                 let open = || {
-                    Envelope::open(&entry.payload)
-                        .with_context(|| format!("entry {index} can't be read"))
+                    Envelope::open(&entry.payload).during(|| format!("entry {index} can't be read"))
                 };
                 let envelope = (entry.meta.kind == EntryKind::Normal).then(open).transpose()?;
                 let command = envelope.map(|envelope| envelope.command);

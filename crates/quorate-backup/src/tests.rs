@@ -55,12 +55,12 @@ fn saved(reader: Reader, members: u64) -> MemoryVfs {
     vfs
 }
 
-fn loaded(vfs: &MemoryVfs) -> anyhow::Result<Store> {
+fn loaded(vfs: &MemoryVfs) -> Result<Store, crate::Error> {
     Database::open(vfs, Path::new(FILE))?.load(Box::new(MemoryEngine::new()))
 }
 
 #[track_caller]
-pub(crate) fn assert_refused<T>(outcome: anyhow::Result<T>, words: &str) {
-    let text = format!("{:#}", outcome.map(drop).unwrap_err());
+pub(crate) fn assert_refused<T, E: Into<anyhow::Error>>(outcome: Result<T, E>, words: &str) {
+    let text = format!("{:#}", outcome.map(drop).map_err(E::into).unwrap_err());
     assert!(text.contains(words), "{text}");
 }

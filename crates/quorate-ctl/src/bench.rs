@@ -54,7 +54,7 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     if bench.subjects.is_empty() {
         bench.subjects.push(Subject::running("cluster", session.endpoints()));
     }
-    let loads = bench.loads().map_err(|error| CliError::Usage(format!("{error:#}")))?;
+    let loads = bench.loads().map_err(|error| CliError::Usage(format!("{:#}", anyhow!(error))))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(measure(&bench, &loads, &session, plot))
 }
@@ -73,14 +73,14 @@ async fn measure(
     };
     let (mut comparisons, mut stop) = (Vec::new(), StopSignals::listen()?);
     draw(&comparisons)?;
-    if let Some(floor) = bench.floor().await? {
+    if let Some(floor) = bench.floor().await.map_err(anyhow::Error::new)? {
         output::line(format_args!("{floor}\n"))?;
     }
     for load in loads {
         let progress =
             ProgressReporter::begin(&load.name, ProgressUnit::Items("runs"), Some(bench.runs()));
         let compared = bench.compare(load, session, || progress.add(1), stop.asked()).await;
-        let comparison = progress.end(compared)?;
+        let comparison = progress.end(compared).map_err(anyhow::Error::new)?;
         if comparisons.is_empty() {
             output::line(bench.head())?;
         }

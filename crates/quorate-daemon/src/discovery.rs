@@ -95,7 +95,7 @@ impl Discovery {
         let endpoints = format!("--endpoints={}", self.endpoints);
         let registry = connect(self.client_flags.iter().cloned().chain([endpoints]).collect())?;
         let prefix = format!("/_etcd/registry/{}/", self.token);
-        let member = format!("{:x}", identity(config)?.me.0);
+        let member = format!("{:x}", identity(config).map_err(anyhow::Error::new)?.me.0);
         let key = format!("{prefix}members/{member}");
         // Nothing is written under a token that is not known, or whose cluster is full.
         registered(&prefix, registry.list(&prefix)?, &key)?;

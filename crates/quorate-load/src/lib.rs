@@ -9,6 +9,7 @@
 mod allowance;
 mod client;
 mod cluster;
+mod error;
 mod floor;
 mod keys;
 mod load;
@@ -29,6 +30,7 @@ use anyhow::{Context, Result, bail};
 
 pub use crate::{
     client::{Dial, Dialled, Socket},
+    error::Error,
     load::Workload,
     report::Comparison,
     subject::Subject,
@@ -68,8 +70,9 @@ impl Bench {
     ///
     /// # Errors
     /// One can't be read, or would harm a cluster that was not started for it.
-    pub fn loads(&self) -> Result<Vec<Workload>> {
+    pub fn loads(&self) -> Result<Vec<Workload>, Error> {
         Workload::parse_all(&self.loads, &self.prefix, self.scope())
+            .map_err(|error| Error::Usage(error.into()))
     }
 
     /// How many runs one load takes.
@@ -78,9 +81,11 @@ impl Bench {
     }
 
     /// What this machine allows at best, in words; `None` where the clusters may be on others.
-    pub async fn floor(&self) -> Result<Option<String>> {
-        let is_here = self.scope() == Scope::Started;
-        Ok(if is_here { Some(floor::measure(&self.dir()).await?) } else { None })
+    pub async fn floor(&self) -> Result<Option<String>, Error> {
+        if self.scope() != Scope::Started {
+            return Ok(None);
+        }
+        floor::measure(&self.dir()).await.map(Some).map_err(|error| Error::Floor(error.into()))
     }
 
     /// The head of the table whose rows are [`Comparison`]s.
@@ -103,7 +108,7 @@ impl Bench {
         dial: &impl Dial,
         ran: impl Fn(),
         stop: impl Future,
-    ) -> Result<Comparison> {
+    ) -> Result<Comparison, Error> {
         let mut clusters: Vec<_> = self.subjects.iter().map(|_| None).collect();
         let writers = Writers::default();
         let mut outcome = tokio::select! {
@@ -121,7 +126,7 @@ impl Bench {
                 outcome = Err(outcome.err().unwrap_or(error).context(left));
             }
         }
-        outcome
+        outcome.map_err(|error| Error::Run(error.into()))
     }
 
     async fn take_turns<D: Dial>(

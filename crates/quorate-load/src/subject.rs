@@ -47,9 +47,15 @@ impl Subject {
 }
 
 impl FromStr for Subject {
-    type Err = anyhow::Error;
+    type Err = crate::Error;
 
-    fn from_str(text: &str) -> Result<Self> {
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::parse(text).map_err(|error| crate::Error::Usage(error.into()))
+    }
+}
+
+impl Subject {
+    fn parse(text: &str) -> Result<Self> {
         let (name, value) = text
             .split_once('=')
             .context("a cluster needs a name: NAME=ENDPOINTS or NAME=PROGRAM")?;

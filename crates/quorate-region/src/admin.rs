@@ -176,7 +176,8 @@ impl RegionState {
                 self.check_idle_at(*epoch)?;
                 check_mergeable(descriptor, source)?;
                 let attempt = MergeAttempt { target: descriptor.id, index };
-                *merge = MergeState::Absorbing(MergeIntent { attempt, source: source.clone() }.into());
+                *merge =
+                    MergeState::Absorbing(MergeIntent { attempt, source: source.clone() }.into());
             }
             (AdminCommand::Freeze { epoch, attempt }, _) => {
                 self.check_idle_at(*epoch)?;
@@ -226,7 +227,9 @@ impl RegionState {
             Err(AdminRefusal::Invalid("the placement region neither splits nor merges"))
         } else if epoch != self.descriptor.epoch {
             Err(AdminRefusal::Outdated)
-        } else if self.merge != MergeState::Idle || !self.descriptor.members.voters_outgoing.is_empty() {
+        } else if self.merge != MergeState::Idle
+            || !self.descriptor.members.voters_outgoing.is_empty()
+        {
             Err(AdminRefusal::Busy)
         } else {
             Ok(())
@@ -314,7 +317,8 @@ mod tests {
     fn split_leaves_the_right_end_to_the_parent() {
         let done = region(3).apply(Index(2), &split_at(&[("h", 7), ("k", 8)])).unwrap();
         let parts = done.born.iter().chain([&done.state.descriptor]);
-        let parts: Vec<_> = parts.map(|it| (it.id.0, &*it.start, &*it.end, it.epoch.version)).collect();
+        let parts: Vec<_> =
+            parts.map(|it| (it.id.0, &*it.start, &*it.end, it.epoch.version)).collect();
         assert_eq!(parts, [(7, &b"g"[..], &b"h"[..], 3), (8, b"h", b"k", 3), (3, b"k", b"p", 3)]);
         assert_eq!(after(&done.state, &split_at(&[("m", 9)])), Err(AdminRefusal::Outdated));
     }

@@ -106,7 +106,8 @@ impl RegionDescriptor {
     /// What makes this descriptor impossible, if anything does. For descriptors from outside.
     pub fn problem(&self) -> Option<&'static str> {
         let stores: BTreeSet<StoreId> = self.replicas().map(ReplicaId::store).collect();
-        let joined = |replica: ReplicaId| (1..=self.epoch.conf_version).contains(&replica.generation());
+        let joined =
+            |replica: ReplicaId| (1..=self.epoch.conf_version).contains(&replica.generation());
         let rules = [
             (self.id.0 != 0, "the region's id is 0"),
             (self.end.is_empty() || self.start < self.end, "the range is empty"),

@@ -23,8 +23,8 @@ mod placing;
 mod range_index;
 
 pub use admin::{
-    AdminCommand, AdminRefusal, MergeAttempt, MergeIntent, MergeState, RegionState,
-    SPLIT_KEYS_MAX, Transition,
+    AdminCommand, AdminRefusal, MergeAttempt, MergeIntent, MergeState, RegionState, SPLIT_KEYS_MAX,
+    Transition,
 };
 pub use descriptor::{BOUNDARY_BYTES_MAX, RegionDescriptor, RegionEpoch};
 pub use ids::{PLACEMENT_REGION, RegionId, ReplicaId, STORE_ID_MAX, StoreId};

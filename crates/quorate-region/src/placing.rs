@@ -42,7 +42,11 @@ pub fn next_placing_step(
         next.learners.remove(&discard.member());
         let was_voter = next.voters.remove(&discard.member());
         let has_quorum = 2 * next.voters.iter().filter(current).count() > next.voters.len();
-        return if was_voter && !has_quorum { PlacingStep::Wait } else { PlacingStep::Change(next) };
+        return if was_voter && !has_quorum {
+            PlacingStep::Wait
+        } else {
+            PlacingStep::Change(next)
+        };
     }
     next.learners.retain(is_wanted);
     let missing = stores.iter().filter(|store| region.replica_on(**store).is_none());

@@ -67,8 +67,11 @@ pub use config::{
 };
 pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
 pub use leader_tasks::LeaderTasks;
-pub use members::{Removed, ReplacementStatus, fate, fate_by, identity, join, join_by, same_urls};
+pub use members::{
+    InitialClusterError, JoinError, Removed, ReplacementStatus, fate, fate_by, identity, join,
+    join_by, same_urls,
+};
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
 pub use serve::serve_clients;
 pub use shared::{Respond, Respondent};
-pub use start::{Started, start, start_with};
+pub use start::{ServerStartError, Started, start, start_with};

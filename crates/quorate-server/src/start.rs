@@ -3,13 +3,12 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use anyhow::Context;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorate_etcd::{metrics::Metrics, watches::Watches};
 use quorate_host::{
-    Env, HostConfig, Identity, LogLoop, OpenState, Opening, Parts, Pending, RaftLoop, Replica,
-    SYSTEM_GROUP, StateMachine, nanoseconds,
+    AlreadyBootstrapped, DataDirError, Env, HostConfig, Identity, LogLoop, OpenState, Opening,
+    Parts, Pending, RaftLoop, Replica, SYSTEM_GROUP, StartError, StateMachine, nanoseconds,
 };
 use quorate_kv::{
     COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, watch::WatchLimits,
@@ -44,6 +43,33 @@ pub struct Started {
     pub tasks: LeaderTasks,
 }
 
+/// Why a member cannot start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServerStartError {
+    /// The host cannot open or recover the data directory.
+    #[error(transparent)]
+    Host(StartError),
+    /// The files of the key space cannot be opened.
+    #[error(transparent)]
+    DataDir(DataDirError),
+    /// The group knows this member with another data directory.
+    #[error(transparent)]
+    AlreadyBootstrapped(AlreadyBootstrapped),
+    /// The key space cannot be opened.
+    #[error("open the state")]
+    OpenState(#[source] quorate_kv::Error),
+    /// The size of the key space cannot be determined.
+    #[error("measure the state")]
+    MeasureState(#[source] quorate_kv::Error),
+    /// The members' directories cannot be read.
+    #[error("read the members")]
+    ReadMembers(#[source] quorate_kv::ReadError),
+    /// The leases cannot be read.
+    #[error("read the leases")]
+    ReadLeases(#[source] quorate_kv::ReadError),
+}
+
 /// Opens the data directory of `config` and recovers its contents. A used directory keeps its
 /// stored identity; a new one gets `identity`.
 ///
@@ -54,7 +80,7 @@ pub fn start(
     identity: Identity,
     env: Env,
     metrics: Arc<Metrics>,
-) -> anyhow::Result<Started> {
+) -> Result<Started, ServerStartError> {
     start_with(config, identity, env, metrics, |_| Ok(())).map(|(started, ())| started)
 }
 
@@ -63,28 +89,33 @@ pub fn start(
 ///
 /// # Errors
 /// As [`start`], and those of `open`.
-pub fn start_with<T>(
+pub fn start_with<T, E: From<ServerStartError>>(
     config: ServerConfig,
     identity: Identity,
     env: Env,
     metrics: Arc<Metrics>,
-    open: impl FnOnce(&mut Opening) -> anyhow::Result<T>,
-) -> anyhow::Result<(Started, T)> {
+    open: impl FnOnce(&mut Opening) -> Result<T, E>,
+) -> Result<(Started, T), E> {
     let mut wal = WalConfig::default();
     wal.segment_bytes = config.wal_segment_bytes.unwrap_or(wal.segment_bytes);
     let observer = Arc::new(MetricsObserver {
         metrics: Arc::clone(&metrics),
         heartbeat_interval: config.heartbeat_interval,
     });
-    let mut opening = Opening::open(host_config(&config), identity, wal, env, observer)?;
-    let OpenState { dir, engine, installed } = opening.open_state(SYSTEM_GROUP)?;
+    let mut opening = Opening::open(host_config(&config), identity, wal, env, observer)
+        .map_err(ServerStartError::Host)?;
+    let OpenState { dir, engine, installed } =
+        opening.open_state(SYSTEM_GROUP).map_err(ServerStartError::DataDir)?;
     let mut limits = config.store_limits;
     if config.makes(Bug::RunsUnbounded) {
         limits.run_bytes_max = usize::MAX;
     }
-    let store = Store::open(engine).context("open the state")?.with_limits(limits);
-    let agreed = store.reader().member_directories().context("read the members")?;
-    opening.host().learn_directories(agreed.iter().map(directory))?;
+    let store = Store::open(engine).map_err(ServerStartError::OpenState)?.with_limits(limits);
+    let agreed = store.reader().member_directories().map_err(ServerStartError::ReadMembers)?;
+    opening
+        .host()
+        .learn_directories(agreed.iter().map(directory))
+        .map_err(ServerStartError::AlreadyBootstrapped)?;
     let host = Arc::clone(opening.host());
     let (node, seed) = (node_config(&config, host.identity.me, opening.draw()), opening.draw());
     let pending = Arc::new(Pending::new(host.identity.me, opening.draw()));
@@ -103,7 +134,7 @@ pub fn start_with<T>(
     let machine = KvMachine::new(Arc::clone(&shared), store);
     opening.add(&replica, (machine.applied(), installed), group);
     let further = open(&mut opening)?;
-    let (raft, log) = opening.start(node, seed)?;
+    let (raft, log) = opening.start(node, seed).map_err(ServerStartError::Host)?;
     readiness::begin(&shared);
     let started = Started {
         handle: Handle(Arc::clone(&shared)),
@@ -171,8 +202,8 @@ fn commands(config: &ServerConfig) -> CommandPort {
     CommandPort { newest: COMMAND_VERSION, version_of, is_for_witnesses }
 }
 
-fn published(store: &Store) -> anyhow::Result<Published> {
-    let size = store.size().context("measure the state")?;
+fn published(store: &Store) -> Result<Published, ServerStartError> {
+    let size = store.size().map_err(ServerStartError::MeasureState)?;
     let sizes = Sizes { total: size.total.into(), live: size.in_use.into(), pinned: 0.into() };
     Ok(Published { reader: ArcSwap::from_pointee(store.reader()), sizes })
 }
@@ -183,9 +214,9 @@ fn share(
     replica: &Arc<Replica>,
     pending: Arc<Pending<crate::shared::Answered, quorate_etcd::backend::Admitted>>,
     state: Arc<Published>,
-) -> anyhow::Result<Shared> {
+) -> Result<Shared, ServerStartError> {
     let reader = state.reader.load_full();
-    let leases = reader.leases().context("read the leases")?;
+    let leases = reader.leases().map_err(ServerStartError::ReadLeases)?;
     crate::metrics::count_leases(&metrics, leases.len());
     let checkpoint_seconds = config.lease_checkpoint_interval.as_secs();
     let checkpoint_seconds = u32::try_from(checkpoint_seconds).unwrap_or(u32::MAX);

@@ -139,7 +139,7 @@ fn start_among(
             drawn
         }),
     };
-    start(config, identity, env, Arc::default())
+    Ok(start(config, identity, env, Arc::default())?)
 }
 
 /// Drives both sides, a millisecond at a time, until the condition holds.

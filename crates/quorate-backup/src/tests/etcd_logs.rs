@@ -28,7 +28,7 @@ pub(super) fn segment(records: &[(i64, Vec<u8>)]) -> Vec<u8> {
     bytes
 }
 
-fn member(segment: &[u8], members: u64) -> anyhow::Result<EtcdMember> {
+fn member(segment: &[u8], members: u64) -> Result<EtcdMember, crate::Error> {
     let vfs = saved(sample().reader(), members);
     vfs.put(Path::new("wal/0-0.wal"), segment);
     EtcdMember::open(&vfs, Path::new(FILE), Path::new("wal"))

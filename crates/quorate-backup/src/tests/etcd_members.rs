@@ -62,7 +62,7 @@ fn disk(version: &str, bucket: &[u64], records: &[Record]) -> MemoryVfs {
     vfs
 }
 
-fn open(vfs: &MemoryVfs) -> anyhow::Result<EtcdMember> {
+fn open(vfs: &MemoryVfs) -> Result<EtcdMember, crate::Error> {
     EtcdMember::open(vfs, Path::new("snap/db"), Path::new("wal"))
 }
 

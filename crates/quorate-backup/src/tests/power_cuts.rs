@@ -62,6 +62,8 @@ fn a_backup_that_stalls_lets_its_state_go_and_leaves_no_file() {
         series: 1,
         keep: 1.try_into().unwrap(),
     };
-    assert!(format!("{:#}", dir.take(&source, 1).unwrap_err()).contains("given up"));
+    assert!(
+        format!("{:#}", anyhow::Error::new(dir.take(&source, 1).unwrap_err())).contains("given up")
+    );
     assert_eq!(paths(&vfs).len(), 0);
 }

@@ -85,7 +85,7 @@ impl EtcdDir {
     /// Those of [`EtcdMember::load`].
     pub fn load(&self, engine: Box<dyn Engine>) -> Result<Store> {
         let size_bytes = Some(self.member.size_bytes());
-        files::measure("load etcd's data", size_bytes, || self.member.load(engine))
+        Ok(files::measure("load etcd's data", size_bytes, || self.member.load(engine))?)
     }
 
     /// Makes it the directory of the member that takes etcd's place, with the data that `load` gives.
@@ -111,7 +111,7 @@ impl EtcdDir {
             self.set_aside().with_context(|| {
                 format!("rename {MEMBER} to {SET_ASIDE} in {}", self.dir.display())
             })?;
-            Ok(store)
+            anyhow::Ok(store)
         };
         let restored = stages::follow(|meter| restore(&disk, &self.dir, member, load, meter))?;
         member_dir::arrange(&self.dir)?;

@@ -18,7 +18,7 @@ use crate::print::{Answer, Lines, Table};
 
 pub(super) fn status(file: &Path) -> anyhow::Result<DatabaseStatus> {
     let database = open(file)?;
-    files::measure("verify pages", Some(database.size_bytes()), || database.status())
+    Ok(files::measure("verify pages", Some(database.size_bytes()), || database.status())?)
 }
 
 /// Restores it into the system's temporary directory.
@@ -32,7 +32,7 @@ pub(super) fn hash_kv(file: &Path, revision: i64) -> anyhow::Result<FileHash> {
 
 fn open(file: &Path) -> anyhow::Result<Database> {
     super::check_hash(file)?;
-    Database::open(&Metered(RealVfs), file)
+    Ok(Database::open(&Metered(RealVfs), file)?)
 }
 
 fn status_row(status: &DatabaseStatus) -> Vec<String> {

@@ -148,7 +148,7 @@ fn only<'f>(files: &'f [PathBuf], verb: &str) -> Result<&'f Path, CliError> {
 pub(crate) fn check_hash(file: &Path) -> anyhow::Result<bool> {
     refuse_directory(file)?;
     let check = || Database::check_hash(&Metered(RealVfs), file);
-    files::measure("verify checksum", files::size_bytes(file), check)
+    Ok(files::measure("verify checksum", files::size_bytes(file), check)?)
 }
 
 /// A directory can be opened, and would pass for a backup that is cut short.
@@ -163,7 +163,7 @@ fn refuse_directory(file: &Path) -> anyhow::Result<()> {
 
 /// Puts the data of a backup, which is open on a [`Metered`] disk, into an empty engine.
 fn load(database: &Database, engine: Box<dyn Engine>) -> anyhow::Result<Store> {
-    files::measure("load backup", Some(database.size_bytes()), || database.load(engine))
+    Ok(files::measure("load backup", Some(database.size_bytes()), || database.load(engine))?)
 }
 
 /// Opens a stopped member without changing its directory.
@@ -173,12 +173,12 @@ fn open_stopped(data_dir: &Path) -> anyhow::Result<StoppedMember> {
 
 /// Opens a stopped member, which reads all of its log.
 fn open_by(
-    open: fn(&Arc<dyn Vfs>, &Path) -> anyhow::Result<StoppedMember>,
+    open: fn(&Arc<dyn Vfs>, &Path) -> Result<StoppedMember, quorate_backup::Error>,
     data_dir: &Path,
 ) -> anyhow::Result<StoppedMember> {
     let data_dir = &quorate_cli_common::datadir::member_dir::locate(data_dir)?;
     let open = || open(&(Arc::new(Metered(RealVfs)) as _), data_dir);
-    files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)
+    Ok(files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)?)
 }
 
 fn disk() -> Arc<dyn Vfs> {

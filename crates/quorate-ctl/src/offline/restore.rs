@@ -113,7 +113,9 @@ impl MemberArgs {
     pub(super) fn open(&self, file: &Path) -> anyhow::Result<Database> {
         super::refuse_directory(file)?;
         let open = if self.skip_hash_check { Database::open } else { Database::open_backup };
-        files::measure("verify checksum", files::size_bytes(file), || open(&Metered(RealVfs), file))
+        Ok(files::measure("verify checksum", files::size_bytes(file), || {
+            open(&Metered(RealVfs), file)
+        })?)
     }
 
     /// The member that a server with these flags would be.

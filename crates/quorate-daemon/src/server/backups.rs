@@ -94,7 +94,7 @@ impl Backups {
             thread::Builder::new()
                 .spawn_scoped(scope, move || self.guard(source, &ended))
                 .context("start a thread")?;
-            self.dir.take(source, seconds)
+            anyhow::Ok(self.dir.take(source, seconds)?)
         })?;
         self.metrics.backup_seconds.set(seconds.cast_signed());
         self.metrics.backup_bytes.set(size_bytes.cast_signed());

@@ -8,39 +8,40 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Context;
 use quorate_host::{Identity, MemberConfig};
 use quorate_node::DirectoryId;
 use quorate_raft::NodeId;
 use sha1::{Digest, Sha1};
 
+use super::InitialClusterError;
 use crate::config::ServerConfig;
 
 /// Computes the identity from the configuration.
 ///
 /// # Errors
 /// The initial cluster has an invalid name or URL, or lacks this member.
-pub fn identity(config: &ServerConfig) -> anyhow::Result<Identity> {
+pub fn identity(config: &ServerConfig) -> Result<Identity, InitialClusterError> {
     let token = &config.initial_cluster_token;
     let mut members = BTreeMap::new();
     let mut me = None;
     for (name, peer_urls) in &config.initial_cluster {
         let mut words = peer_urls.iter().chain([name]);
         if let Some(word) = words.find(|word| word.chars().any(char::is_control)) {
-            anyhow::bail!("{word:?} of member {name:?} holds a control character");
+            let (word, name) = (word.clone(), name.clone());
+            return Err(InitialClusterError::ControlCharacter { word, name });
         }
         let id = member_id(peer_urls, token);
         let member = MemberConfig { id, name: name.clone(), peer_urls: peer_urls.clone() };
         if let Some(other) = members.insert(id, member) {
-            anyhow::bail!("members {:?} and {name:?} have the same peer URLs", other.name);
+            return Err(InitialClusterError::SamePeerUrls(other.name, name.clone()));
         }
         if *name == config.name {
             me = Some(id);
         }
     }
-    let me = me.with_context(|| {
-        let names: Vec<_> = config.initial_cluster.keys().collect();
-        format!("member {:?} is not in the initial cluster {names:?}", config.name)
+    let me = me.ok_or_else(|| InitialClusterError::NotListed {
+        name: config.name.clone(),
+        listed: config.initial_cluster.keys().cloned().collect(),
     })?;
     Ok(Identity { cluster_id: cluster_id(members.keys().copied()), me, members })
 }

@@ -1,6 +1,5 @@
 //! Joining a running cluster: the member list that peers send, and the checks of the new member.
 
-use anyhow::Context;
 use prost::Message as _;
 use quorate_host::{Identity, MemberConfig};
 use quorate_kv::COMMAND_VERSION;
@@ -8,7 +7,7 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_raft::NodeId;
 use std::collections::BTreeSet;
 
-use super::list;
+use super::{JoinError, list};
 use crate::config::ServerConfig;
 use crate::shared::Shared;
 
@@ -38,23 +37,22 @@ impl MemberListing {
     ///
     /// # Errors
     /// One of them is malformed.
-    pub(crate) fn read(told: &[Vec<u8>]) -> anyhow::Result<Vec<Self>> {
+    pub(crate) fn read(told: &[Vec<u8>]) -> Result<Vec<Self>, JoinError> {
         let read = told.iter().map(|told| Self::decode(&**told)).collect::<Result<Vec<_>, _>>();
-        read.context("what the cluster tells of its members can't be read")
+        read.map_err(JoinError::Malformed)
     }
 
     /// The list with the highest applied index.
     ///
     /// # Errors
     /// There is no list, or this program is too old for the cluster.
-    pub(crate) fn newest(rosters: Vec<Self>) -> anyhow::Result<Self> {
+    pub(crate) fn newest(rosters: Vec<Self>) -> Result<Self, JoinError> {
         let newest = rosters.into_iter().max_by_key(|roster| roster.applied);
-        let newest = newest.context("nobody tells who the members are")?;
+        let newest = newest.ok_or(JoinError::NoAnswer)?;
         let version = newest.command_version;
-        anyhow::ensure!(
-            version <= COMMAND_VERSION.into(),
-            "the cluster writes commands of version {version}, and this program knows {COMMAND_VERSION}: start a later one"
-        );
+        if version > COMMAND_VERSION.into() {
+            return Err(JoinError::TooOld(version));
+        }
         Ok(newest)
     }
 
@@ -92,7 +90,7 @@ pub(crate) fn roster(shared: &Shared) -> Vec<u8> {
 ///
 /// # Errors
 /// It was not added, or the configuration does not match the members.
-pub fn join(config: &ServerConfig, told: &[Vec<u8>]) -> anyhow::Result<Identity> {
+pub fn join(config: &ServerConfig, told: &[Vec<u8>]) -> Result<Identity, JoinError> {
     join_by(config, told, |one, other| one == other)
 }
 
@@ -104,7 +102,7 @@ pub fn join_by(
     config: &ServerConfig,
     told: &[Vec<u8>],
     same: impl Fn(&str, &str) -> bool,
-) -> anyhow::Result<Identity> {
+) -> Result<Identity, JoinError> {
     let rosters = MemberListing::read(told)?;
     let roster = MemberListing::newest(rosters.clone())?;
     let members = &roster.members;
@@ -116,26 +114,19 @@ pub fn join_by(
         named.map(|(name, urls)| (name.as_str(), &urls[..])).chain(nameless).collect();
     let (mut taken, mut own) = (BTreeSet::new(), None);
     for (name, urls) in &told {
-        let member = find(members, urls, &same)?.with_context(|| {
-            format!(
-                "--initial-cluster: no member of the cluster is found at {}, where {name:?} is to be: add it first, with `member add`",
-                urls.join(",")
-            )
-        })?;
-        anyhow::ensure!(
-            taken.insert(member.id),
-            "--initial-cluster names the member at {} twice",
-            member.peer_ur_ls.join(",")
-        );
+        let member = find(members, urls, &same)?
+            .ok_or_else(|| JoinError::NotAdded { name: (*name).to_owned(), urls: urls.to_vec() })?;
+        if !taken.insert(member.id) {
+            return Err(JoinError::NamedTwice(member.peer_ur_ls.clone()));
+        }
         own = own.or((*name == config.name).then_some(member));
     }
     let (named, known) = (told.len(), members.len());
-    anyhow::ensure!(
-        named == known,
-        "--initial-cluster names {named} members, and the cluster has {known}: {}",
-        members.iter().flat_map(|one| &one.peer_ur_ls).cloned().collect::<Vec<_>>().join(",")
-    );
-    let own = own.with_context(|| format!("--initial-cluster does not name {:?}", config.name))?;
+    if named != known {
+        let urls = members.iter().flat_map(|one| &one.peer_ur_ls).cloned().collect();
+        return Err(JoinError::CountDiffers { named, known, urls });
+    }
+    let own = own.ok_or_else(|| JoinError::NotNamed(config.name.clone()))?;
     // An added member has no name before its first start; a founding member has one all along.
     if !own.name.is_empty() {
         check_never_started(own.id, &roster, &rosters)?;
@@ -156,17 +147,15 @@ fn find<'a>(
     members: &'a [Member],
     urls: &[String],
     same: &impl Fn(&str, &str) -> bool,
-) -> anyhow::Result<Option<&'a Member>> {
+) -> Result<Option<&'a Member>, JoinError> {
     if let Some(exact) = members.iter().find(|one| same_urls(&one.peer_ur_ls, urls, |_, _| false)) {
         return Ok(Some(exact));
     }
     let mut equivalent = members.iter().filter(|one| same_urls(&one.peer_ur_ls, urls, same));
     let first = equivalent.next();
-    anyhow::ensure!(
-        equivalent.next().is_none(),
-        "--initial-cluster: {} is the address of several members: spell it as `member list` does",
-        urls.join(",")
-    );
+    if equivalent.next().is_some() {
+        return Err(JoinError::Ambiguous(urls.to_vec()));
+    }
     Ok(first)
 }
 
@@ -178,24 +167,18 @@ fn check_never_started(
     id: u64,
     newest: &MemberListing,
     rosters: &[MemberListing],
-) -> anyhow::Result<()> {
+) -> Result<(), JoinError> {
     let rosters = || rosters.iter().filter(|roster| roster.cluster_id == newest.cluster_id);
-    anyhow::ensure!(
-        rosters().all(|roster| roster.never_met.contains(&id)),
-        "member {id:x} has started before, and this directory does not say that it is that member's. Put its own back as it was when it last \
-         ran; if it is lost, `quorate ctl member replace {id:x}` makes room for a new member, which is to be started like this one, with an \
-         empty directory"
-    );
+    if !rosters().all(|roster| roster.never_met.contains(&id)) {
+        return Err(JoinError::StartedBefore(id));
+    }
     let voters = || newest.members.iter().filter(|one| !one.is_learner);
     let is_silent = |one: &&Member| one.id != id && rosters().all(|it| it.told_by != one.id);
     let silent: Vec<_> =
-        voters().filter(is_silent).filter_map(|one| one.peer_ur_ls.first()).collect();
-    anyhow::ensure!(
-        2 * (silent.len() + 1) <= voters().count(),
-        "too few members answer to rule out that member {id:x} has started before: start those at {}. If this member has never run, \
-         start it with --initial-cluster-state new",
-        silent.iter().map(|url| url.as_str()).collect::<Vec<_>>().join(",")
-    );
+        voters().filter(is_silent).filter_map(|one| one.peer_ur_ls.first().cloned()).collect();
+    if 2 * (silent.len() + 1) > voters().count() {
+        return Err(JoinError::TooFewAnswers { id, silent });
+    }
     Ok(())
 }
 

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `identity` | member and cluster ids, computed as etcd does |
 //! | `join` | how a new member finds itself in a running cluster |
+//! | `error` | the errors of both |
 //! | `monitor` | telling the transport about peers; publishing this member's URLs |
 //! | `changes` | how the leader adds, removes, updates and promotes members |
 //! | `authorization`, `health_check`, `strict_reconfig` | the checks before a change |
@@ -15,6 +16,7 @@
 
 mod authorization;
 pub(crate) mod changes;
+mod error;
 pub(crate) mod health_check;
 mod identity;
 mod join;
@@ -23,6 +25,7 @@ pub(crate) mod replacement;
 pub(crate) mod strict_reconfig;
 
 pub(crate) use authorization::require_root;
+pub use error::{InitialClusterError, JoinError};
 pub use identity::identity;
 pub(crate) use identity::later_member_id;
 #[cfg(test)]

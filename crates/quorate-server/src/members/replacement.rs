@@ -20,6 +20,7 @@ use quorate_node::DirectoryId;
 use quorate_proto::etcdserverpb::Member;
 use quorate_raft::NodeId;
 
+use super::JoinError;
 use super::identity::replacement_id;
 use super::join::{MemberListing, same_urls};
 use super::{addresses, changes};
@@ -47,7 +48,7 @@ pub fn fate(
     remains: &Remains,
     peer_urls: &[String],
     told: &[Vec<u8>],
-) -> anyhow::Result<(ReplacementStatus, BTreeSet<String>)> {
+) -> Result<(ReplacementStatus, BTreeSet<String>), JoinError> {
     fate_by(remains, peer_urls, told, |one, other| one == other)
 }
 
@@ -60,7 +61,7 @@ pub fn fate_by(
     peer_urls: &[String],
     told: &[Vec<u8>],
     same: impl Fn(&str, &str) -> bool,
-) -> anyhow::Result<(ReplacementStatus, BTreeSet<String>)> {
+) -> Result<(ReplacementStatus, BTreeSet<String>), JoinError> {
     let Remains { identity, directory } = remains;
     let mut rosters = MemberListing::read(told)?;
     // Another cluster may now use one of this cluster's addresses.

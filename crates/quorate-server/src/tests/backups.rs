@@ -54,7 +54,7 @@ fn restored(
 ) -> anyhow::Result<Restored> {
     let member = NewMember { identity: identity(config)?, term: 1, bump_revisions };
     let load = |engine| backup.load(engine);
-    restore(&(Arc::new(disk.clone()) as _), &config.data_dir, member, load, &mut |_| {})
+    Ok(restore(&(Arc::new(disk.clone()) as _), &config.data_dir, member, load, &mut |_| {})?)
 }
 
 fn started(disk: &MemoryVfs) -> anyhow::Result<crate::start::Started> {

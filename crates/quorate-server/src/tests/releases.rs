@@ -233,7 +233,7 @@ fn an_export_changes_nothing_and_a_defragmentation_loses_nothing() {
 fn open_backup(content: &[u8]) -> anyhow::Result<Database> {
     let (vfs, path) = (MemoryVfs::new(), Path::new("backup.db"));
     vfs.put(path, content);
-    Database::open_backup(&vfs, path)
+    Ok(Database::open_backup(&vfs, path)?)
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn an_unknown_version_is_no_damage() {
         }
         disk.put(&path, &content);
         assert_unknown(
-            &StoppedMember::open_read_only(&shared(&disk), &config().data_dir).unwrap_err(),
+            &StoppedMember::open_read_only(&shared(&disk), &config().data_dir).unwrap_err().into(),
         );
         assert_unknown(&start(&disk, config()).unwrap_err());
         assert!(disk.content(&path) == Some(content), "{name}");
