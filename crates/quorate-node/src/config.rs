@@ -1,5 +1,7 @@
 //! The settings and limits of a node and of its groups.
 
+use quorate_raft::NodeId;
+
 use crate::command::CommandPort;
 
 /// The settings of one node; the same for all of its groups.
@@ -44,6 +46,12 @@ pub struct NodeConfig {
     /// The most log retained for members that are receiving a snapshot: bytes of payload, plus 64
     /// for each entry.
     pub log_hold_bytes_max: u64,
+    /// The node that a member is on. Events without a group, and `Alive`, name nodes; all others
+    /// name members. The two differ only for groups added by `Node::add_member`.
+    pub node_of: fn(NodeId) -> NodeId,
+    /// How many hibernated groups wake in a heartbeat interval when a node fails or returns. With a
+    /// limit, a leader that keeps its quorum does not wake at all. `None`: all wake at once.
+    pub wakes_per_heartbeat: Option<usize>,
 }
 
 /// The settings of one group, which depend on its state machine.
@@ -94,6 +102,8 @@ impl NodeConfig {
             apply_bytes_max: 64 << 20,
             unwritten_bytes_max: 128 << 20,
             log_hold_bytes_max: 128 << 20,
+            node_of: |member| member,
+            wakes_per_heartbeat: None,
         }
     }
 

@@ -12,7 +12,7 @@ use crate::api::{
 use crate::config::NodeConfig;
 use crate::group::{Group, GroupSlot, GroupStart, HibernatedGroup, Round};
 use crate::log::LogStore;
-use crate::peers::{Liveness, PeerMessage};
+use crate::peers::{Liveness, Pacer, PeerMessage, PeerNews};
 use crate::sharing::{Amounts, Budget, Scheduler};
 
 /// Drives the groups of one node. Time, log and messages are arguments; it has no clock, disk or
@@ -27,6 +27,7 @@ pub struct Node {
     leaving: BTreeSet<GroupId>,
     scheduler: Scheduler,
     liveness: Liveness,
+    pacer: Pacer,
     /// Hibernated groups whose core was unpacked for inspection since the last round.
     unpacked: RefCell<Vec<GroupId>>,
     shared: NodeShared,
@@ -121,6 +122,7 @@ impl Node {
             leaving: BTreeSet::new(),
             scheduler: Scheduler::default(),
             liveness: Liveness::default(),
+            pacer: Pacer::default(),
             unpacked: RefCell::default(),
             shared,
         };
@@ -142,6 +144,18 @@ impl Node {
         now: Mono,
         seed: u64,
     ) -> Result<(), AddGroupError> {
+        self.add_member(start, self.shared.config.raft.id, now, seed)
+    }
+
+    /// As [`Node::add_group`], for a group that knows this node as `member`.
+    /// [`NodeConfig::node_of`] must map that id to this node's.
+    pub fn add_member(
+        &mut self,
+        start: GroupStart,
+        member: NodeId,
+        now: Mono,
+        seed: u64,
+    ) -> Result<(), AddGroupError> {
         let id = start.group;
         if self.groups.contains_key(&id) {
             return Err(AddGroupError::Exists(id));
@@ -150,7 +164,8 @@ impl Node {
             return Err(AddGroupError::Leaving(id));
         }
         let NodeShared { config, budget, .. } = &mut self.shared;
-        let group = Group::recover(&config.raft, start, now, seed ^ id.0.rotate_left(32));
+        let raft = quorate_raft::Config { id: member, ..config.raft.clone() };
+        let group = Group::recover(&raft, start, now, seed ^ id.0.rotate_left(32));
         let mut group = group.map_err(|source| AddGroupError::Recover { group: id, source })?;
         let deadline = group.next_deadline(config);
         self.scheduler.visited(id, &mut group.schedule, deadline, false);
@@ -180,6 +195,7 @@ impl Node {
                 removed.close(out);
             }
         }
+        self.pacer.take(group);
         self.leaving.insert(group);
         out.io.push(NodeIo::Removed { group });
         true
@@ -205,10 +221,23 @@ impl Node {
             self.step_group(group, event, &mut call);
         } else if let NodeEvent::CommandVersion { version } = event {
             self.shared.command_version = version;
-        } else {
-            for group in self.concerned(&event, now) {
-                self.step_group(group, event.clone(), &mut call);
+        } else if let NodeEvent::Wake = event {
+            for group in self.scheduler.due(now) {
+                self.step_group(group, NodeEvent::Wake, &mut call);
             }
+        }
+    }
+
+    /// Gives a hibernated group the news of other nodes that waits for its turn, if there is any.
+    pub fn hurry(
+        &mut self,
+        now: Mono,
+        group: GroupId,
+        log: &mut dyn LogStore,
+        out: &mut NodeEffects,
+    ) {
+        if self.pacer.has_news(group) {
+            self.visit(group, &mut Call { now, log, out }, |_, _| {});
         }
     }
 
@@ -241,7 +270,7 @@ impl Node {
             (true, false) => self.liveness.woke(),
             (false, true) => {
                 let others = view.membership.members().into_iter().filter(|node| *node != view.id);
-                self.liveness.fell_silent(others, now);
+                self.liveness.fell_silent(others.map(self.shared.config.node_of), now);
             }
             (true, true) | (false, false) => {}
         }
@@ -256,27 +285,51 @@ impl Node {
 
     /// Tracks the liveness of nodes, on which quiet groups rely instead of heartbeats.
     fn watch_nodes(&mut self, event: &NodeEvent, call: &mut Call<'_>) {
-        let raft = &self.shared.config.raft;
+        let NodeConfig { raft, node_of, wakes_per_heartbeat, .. } = &self.shared.config;
         if let NodeEvent::Peer { from, .. } = event {
-            if self.liveness.heard(*from, call.now) {
-                self.notify_peer_liveness(*from, true, call);
+            let node = node_of(*from);
+            if self.liveness.heard(node, call.now) {
+                self.spread(node, PeerNews::Heard, call);
             }
+        } else if let NodeEvent::PeerUp { node } = event {
+            self.spread(*node, PeerNews::Up, call);
+        } else if let NodeEvent::PeerDown { node } = event {
+            self.spread(*node, PeerNews::Down, call);
+        } else if let NodeEvent::PeerGone { node } = event {
+            self.spread(*node, PeerNews::Gone, call);
         } else if let NodeEvent::Wake = event {
             let silent = self.liveness.newly_silent(call.now, raft);
             let told = self.liveness.due_to_tell(call.now, raft);
+            let due = wakes_per_heartbeat
+                .map(|count| self.pacer.due(call.now, count, raft.heartbeat_interval_ns));
             call.out.send.extend(told.into_iter().map(|node| (node, PeerMessage::Alive)));
             for node in silent {
-                self.notify_peer_liveness(node, false, call);
+                self.spread(node, PeerNews::Silent, call);
+            }
+            for group in due.unwrap_or_default() {
+                self.visit(group, call, |_, _| {});
             }
         }
     }
 
-    /// Tells the groups concerned that a node fell silent or is back.
-    fn notify_peer_liveness(&mut self, node: NodeId, is_back: bool, call: &mut Call<'_>) {
-        let concerned = self.groups.iter().filter(|(_, slot)| slot.is_concerned(node, is_back));
-        let concerned: Vec<GroupId> = concerned.map(|(id, _)| *id).collect();
-        for id in concerned {
-            self.visit(id, call, |group, round| group.on_peer_liveness(node, is_back, round));
+    /// Tells the groups concerned what has become of a node. Hibernated ones may hear it later.
+    fn spread(&mut self, node: NodeId, news: PeerNews, call: &mut Call<'_>) {
+        let NodeConfig { node_of, wakes_per_heartbeat, .. } = self.shared.config;
+        self.pacer.note(node, news);
+        let mut at_once = Vec::new();
+        for (id, slot) in &self.groups {
+            let is_on_node = |member| node_of(member) == node;
+            let Some(member) = slot.concerned_member(is_on_node, news.is_back()) else { continue };
+            if wakes_per_heartbeat.is_none() || matches!(slot, GroupSlot::Active(_)) {
+                at_once.push((*id, member));
+            } else if news.is_back()
+                || !slot.keeps_quorum(|member| self.pacer.is_unreachable(node_of(member)))
+            {
+                self.pacer.defer(*id, member, news);
+            }
+        }
+        for (id, member) in at_once {
+            self.visit(id, call, |group, round| group.hear(member, news, round));
         }
     }
 
@@ -284,7 +337,10 @@ impl Node {
     /// the past means at once.
     pub fn next_deadline(&self) -> Option<Mono> {
         let nodes = self.liveness.next_deadline(&self.shared.config.raft);
-        [self.scheduler.next_deadline(), nodes].into_iter().flatten().min()
+        [self.scheduler.next_deadline(), nodes, self.pacer.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn step_group(&mut self, id: GroupId, event: NodeEvent, call: &mut Call<'_>) {
@@ -309,24 +365,14 @@ impl Node {
             call.out.broken.get_or_insert((id, Broken("a quiet core can be read again")));
             return;
         };
-        self.shared.visit(group, call, act);
+        let deferred = self.pacer.take(id);
+        self.shared.visit(group, call, |group, round| {
+            for (member, news) in deferred {
+                group.hear(member, news, round);
+            }
+            act(group, round);
+        });
         self.scheduler.mark_ready(id, &mut group.schedule);
-    }
-
-    /// The groups that receive an event which names no group.
-    fn concerned(&self, event: &NodeEvent, now: Mono) -> Vec<GroupId> {
-        if let NodeEvent::PeerUp { node }
-        | NodeEvent::PeerDown { node }
-        | NodeEvent::PeerGone { node } = event
-        {
-            let is_back = matches!(event, NodeEvent::PeerUp { .. });
-            let groups = self.groups.iter().filter(|(_, slot)| slot.is_concerned(*node, is_back));
-            groups.map(|(id, _)| *id).collect()
-        } else if let NodeEvent::Wake = event {
-            self.scheduler.due(now)
-        } else {
-            Vec::new()
-        }
     }
 
     /// A view of the core of `group`.

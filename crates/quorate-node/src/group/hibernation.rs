@@ -36,7 +36,11 @@ pub(crate) struct HibernatedGroup {
     pub(crate) forwarded: (Term, u64),
     /// The senders whose forwarded proposals it accepted as leader.
     pub(crate) forwarded_queue: Option<Box<ForwardedQueue>>,
+    /// This member.
+    id: NodeId,
     leads: bool,
+    /// How many voters may fail without costing the quorum.
+    spare_voters: usize,
     /// A follower's leader, or all of a leader's peers.
     others: Box<[NodeId]>,
 }
@@ -60,14 +64,16 @@ impl HibernatedGroup {
             done: group.done,
             forwarded: group.proposals.numbers(),
             forwarded_queue: group.forwarded_queue.take_senders(),
+            id: view.id,
             leads,
+            spare_voters: view.membership.voters.len().saturating_sub(1) / 2,
             others: others.collect(),
         })
     }
 
     /// Unpacks the core. `None`: it is broken, which is a defect.
     pub(crate) fn unpack(&self, config: &Config) -> Option<Core> {
-        self.core.unpack(config).ok()
+        self.core.unpack(&Config { id: self.id, ..config.clone() }).ok()
     }
 }
 
@@ -111,14 +117,28 @@ impl GroupSlot {
         }
     }
 
-    /// Whether the group must learn that `node` is back, or is down.
-    pub(crate) fn is_concerned(&self, node: NodeId, is_back: bool) -> bool {
+    /// The member on a node that is back, or is down, if the group must learn of that.
+    pub(crate) fn concerned_member(
+        &self,
+        is_on_node: impl Fn(NodeId) -> bool,
+        is_back: bool,
+    ) -> Option<NodeId> {
         match self {
-            Self::Active(group) => group.core.view().membership.contains(node),
+            Self::Active(group) => {
+                group.core.view().membership.members().into_iter().find(|it| is_on_node(*it))
+            }
             Self::Hibernated(hibernated) => {
-                (hibernated.leads || !is_back) && hibernated.others.contains(&node)
+                let member = hibernated.others.iter().copied().find(|it| is_on_node(*it));
+                member.filter(|_| hibernated.leads || !is_back)
             }
         }
+    }
+
+    /// Whether it is a hibernated leader whose reachable voters are a quorum.
+    pub(crate) fn keeps_quorum(&self, is_unreachable: impl Fn(NodeId) -> bool) -> bool {
+        let Self::Hibernated(hibernated) = self else { return false };
+        let unreachable = hibernated.others.iter().filter(|it| is_unreachable(**it)).count();
+        hibernated.leads && unreachable <= hibernated.spare_voters
     }
 
     /// The group's positions and pending requests.

@@ -44,7 +44,7 @@ use self::unwritten::Unwritten;
 use crate::api::{Answer, NodeEffects, NodeEvent, ProposeError, ReadAnswer};
 use crate::config::{GroupConfig, NodeConfig};
 use crate::log::{EntryCache, LogStore};
-use crate::peers::PeerMessage;
+use crate::peers::{PeerMessage, PeerNews};
 use crate::requests::{ForwardedQueue, Proposals, Reads};
 use crate::sharing::{Amounts, ScheduleEntry};
 
@@ -212,13 +212,12 @@ impl Group {
         match event {
             NodeEvent::Wake => self.wake(round),
             NodeEvent::Peer { from, message } => self.receive(from, message, round),
-            NodeEvent::PeerUp { node } => self.peer_up(node, round),
-            NodeEvent::PeerDown { node } | NodeEvent::Unsent { to: node, .. } => {
-                self.tell(Event::Unreachable { node }, round);
-            }
-            NodeEvent::PeerGone { node } => self.tell(Event::Gone { node }, round),
-            // The node handles this event itself.
-            NodeEvent::CommandVersion { .. } => {}
+            NodeEvent::Unsent { to: node, .. } => self.tell(Event::Unreachable { node }, round),
+            // The node handles these events itself.
+            NodeEvent::PeerUp { .. }
+            | NodeEvent::PeerDown { .. }
+            | NodeEvent::PeerGone { .. }
+            | NodeEvent::CommandVersion { .. } => {}
             NodeEvent::Propose { proposal, .. } => self.propose(proposal, round),
             NodeEvent::Read { id, .. } => self.read(id, round),
             NodeEvent::Applied { index, .. } => self.note_applied(index, round),
@@ -325,20 +324,21 @@ impl Group {
         }
     }
 
-    fn peer_up(&mut self, node: NodeId, round: &mut Round<'_>) {
-        if self.core.view().leader == Some(node) {
+    /// Takes in news about the node of the member `node`.
+    pub(crate) fn hear(&mut self, node: NodeId, news: PeerNews, round: &mut Round<'_>) {
+        if news == PeerNews::Up && self.core.view().leader == Some(node) {
             self.proposals.rewind();
             self.reads.hurry();
         }
-        self.on_peer_liveness(node, true, round);
-    }
-
-    /// Tells a quiet group that a node fell silent or is back.
-    pub(crate) fn on_peer_liveness(&mut self, node: NodeId, is_back: bool, round: &mut Round<'_>) {
-        if !is_back {
-            self.tell(Event::Silent { node }, round);
-        } else if self.leads().is_some() && self.core.view().is_quiet {
-            self.tell(Event::Wake, round);
+        match news {
+            PeerNews::Down => self.tell(Event::Unreachable { node }, round),
+            PeerNews::Gone => self.tell(Event::Gone { node }, round),
+            PeerNews::Silent => self.tell(Event::Silent { node }, round),
+            PeerNews::Up | PeerNews::Heard => {
+                if self.leads().is_some() && self.core.view().is_quiet {
+                    self.tell(Event::Wake, round);
+                }
+            }
         }
     }
 

@@ -6,10 +6,12 @@
 
 mod liveness;
 mod message;
+mod pacing;
 mod registry;
 mod send_window;
 
 pub(crate) use liveness::Liveness;
 pub use message::{PeerMessage, SnapshotProgress};
+pub(crate) use pacing::{Pacer, PeerNews};
 pub use registry::{Admission, DirectoryId, DirectoryMatch, PeerInfo, PeerRegistry};
 pub use send_window::SendWindow;
