@@ -1,0 +1,170 @@
+//! The way into a store from any thread.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_region::{RegionDescriptor, RegionEpoch, RegionId, StoreId};
+
+use super::{
+    Inbox, Input, MachineReply, RegionError, RegionOrder, RegionRoute, RegionView, Request,
+    Responder,
+};
+use crate::wire::entry;
+
+/// The largest command: an entry of TiKV's 8 MiB, and room for what the leader adds.
+pub const COMMAND_BYTES_MAX: usize = 9 << 20;
+
+/// What the transport knows of another store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkEvent {
+    /// It is connected.
+    Up,
+    /// The connection is lost, with the packets on it.
+    Down,
+    /// Its process has ended. Its regions elect new leaders without waiting for a timeout.
+    Gone,
+}
+
+/// A store's gauges, refreshed about once an election timeout, and its counters since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreStats {
+    /// Replicas on the store.
+    pub replicas: u64,
+    /// Those that lead.
+    pub leaders: u64,
+    /// Those with damaged data.
+    pub damaged_replicas: u64,
+    /// Bytes of the engine's files.
+    pub engine_bytes: u64,
+    /// Bytes of the entries in the log.
+    pub log_bytes: u64,
+    /// How far compaction lags, from 0 to 1,000.
+    pub write_pressure: u16,
+    /// Commands applied.
+    pub commands_applied: u64,
+    /// Regions made by splits.
+    pub splits: u64,
+    /// Merges committed.
+    pub merges: u64,
+    /// Merges aborted.
+    pub merges_aborted: u64,
+    /// Snapshots that another store took.
+    pub snapshots_sent: u64,
+    /// Snapshots installed.
+    pub snapshots_installed: u64,
+    /// Replicas removed, other than by a merge's commit.
+    pub replicas_removed: u64,
+    /// Checksums compared with another replica's.
+    pub checksums_compared: u64,
+    /// Those that differed.
+    pub checksums_differed: u64,
+    /// Packets and messages that were malformed.
+    pub packets_refused: u64,
+}
+
+/// Makes requests of a store. No call waits.
+///
+/// Each callback runs exactly once, usually on the coordinator's thread, so it must be short. It may
+/// also run before the call returns. A request that meets an election, a split or a merge waits for
+/// [`StoreConfig::hold_time`](crate::StoreConfig::hold_time) before it is refused.
+#[derive(Clone, Debug)]
+pub struct StoreHandle {
+    inbox: Arc<Inbox>,
+}
+
+impl StoreHandle {
+    pub(crate) fn new(inbox: Arc<Inbox>) -> Self {
+        Self { inbox }
+    }
+
+    /// This store.
+    pub fn store(&self) -> StoreId {
+        self.inbox.store
+    }
+
+    /// Replicates `command` and applies it, if the region then still has the route's version.
+    ///
+    /// While this store leads in the term of the proposal, there is no timeout and `done` is called
+    /// only once the outcome is visible to reads. A lock that is held until `done` therefore covers
+    /// every read of that term that could miss the write.
+    pub fn write(
+        &self,
+        route: RegionRoute,
+        command: &[u8],
+        done: impl FnOnce(Result<MachineReply, RegionError>) + Send + 'static,
+    ) {
+        if command.len() > COMMAND_BYTES_MAX {
+            return done(Err(RegionError::TooLarge(command.len())));
+        }
+        self.request(command.len(), done, |responder| {
+            let sequence = self.inbox.next_sequence();
+            let entry = entry::seal_write(self.store(), sequence, route.version, command);
+            Request::Write { route, sequence, entry, responder }
+        });
+    }
+
+    /// Gets a view for a linearizable read. Nothing is written.
+    pub fn read(
+        &self,
+        route: RegionRoute,
+        done: impl FnOnce(Result<RegionView, RegionError>) + Send + 'static,
+    ) {
+        self.request(0, done, |responder| Request::Read { route, responder });
+    }
+
+    /// Changes a region that this store leads, if it has exactly this epoch.
+    pub fn order(
+        &self,
+        region: RegionId,
+        epoch: RegionEpoch,
+        order: RegionOrder,
+        done: impl FnOnce(Result<Vec<RegionDescriptor>, RegionError>) + Send + 'static,
+    ) {
+        self.request(0, done, |responder| Request::Order { region, epoch, order, responder });
+    }
+
+    /// Takes in a packet from another store's [`StoreNetwork`](crate::StoreNetwork).
+    pub fn receive(&self, from: StoreId, packet: Bytes) {
+        self.inbox.push(Input::Packet(from, packet));
+    }
+
+    /// Takes in news of the connection to another store. Stores count as up until told otherwise.
+    pub fn link(&self, store: StoreId, event: LinkEvent) {
+        self.inbox.push(Input::Link(store, event));
+    }
+
+    /// Sends a message of the program to the observer of a store, which may be this one. It may be
+    /// lost or repeated.
+    pub fn send(&self, to: StoreId, message: Bytes) {
+        self.inbox.push(Input::Send(to, message));
+    }
+
+    /// Shows the store a committed descriptor. It removes its replica if the descriptor excludes it.
+    pub fn learn(&self, region: RegionDescriptor) {
+        self.inbox.push(Input::Learn(region));
+    }
+
+    /// Lets a region that a client is asking for elect a leader ahead of idle ones.
+    pub fn hurry(&self, region: RegionId) {
+        self.inbox.push(Input::Hurry(region));
+    }
+
+    /// The store's gauges and counters.
+    pub fn stats(&self) -> StoreStats {
+        *self.inbox.stats.lock()
+    }
+
+    fn request<T>(
+        &self,
+        bytes: usize,
+        done: impl FnOnce(Result<T, RegionError>) + Send + 'static,
+        make: impl FnOnce(Responder<T>) -> Request,
+    ) {
+        match self.inbox.permit(bytes) {
+            Some(permit) => {
+                self.inbox.push(Input::Request(make(Responder::new(Box::new(done), permit))));
+            }
+            None => done(Err(RegionError::Overloaded)),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! What a program sees of a store: its settings, the handle for requests, and the ports it fills.
+
+mod config;
+mod error;
+mod handle;
+mod inbox;
+mod ports;
+mod request;
+
+pub use self::{
+    config::{StoreBug, StoreConfig, StoreIdentity},
+    error::{RegionError, StoreError},
+    handle::{COMMAND_BYTES_MAX, LinkEvent, StoreHandle, StoreStats},
+    ports::{
+        Executor, JobKind, MachineReply, PacketLane, RegionMachine, RegionStatus, StoreEnv,
+        StoreEvent, StoreJob, StoreNetwork, StoreObserver,
+    },
+    request::{RegionOrder, RegionRoute, RegionView},
+};
+pub(crate) use self::{
+    inbox::{Inbox, Input},
+    request::{OrderResponder, Request, Responder},
+};

@@ -1,0 +1,200 @@
+//! Messages from and to other stores: finding their replica, and answering for one that is not here.
+
+use quorate_node::{Entry, NodeEvent, PeerMessage};
+use quorate_raft::{Message, NodeId};
+use quorate_region::{RegionId, ReplicaId, StoreId};
+
+use super::{RegionStore, Removal};
+use crate::{
+    LinkEvent, StoreError, StoreEvent,
+    disk::records::{self, Tombstone},
+    wire::{StoreMessage, WireEntry, decode_packet},
+};
+
+impl RegionStore {
+    pub(super) fn receive(&mut self, from: StoreId, packet: &[u8]) -> Result<(), StoreError> {
+        match decode_packet(packet) {
+            Ok(messages) => {
+                messages.into_iter().try_for_each(|message| self.dispatch(from, message))
+            }
+            Err(error) => {
+                self.refuse_message(from, &error);
+                Ok(())
+            }
+        }
+    }
+
+    /// Counts a malformed message. The log gets the first, and then ever fewer.
+    pub(crate) fn refuse_message(&mut self, from: StoreId, why: &dyn std::fmt::Display) {
+        self.stats.packets_refused += 1;
+        if self.stats.packets_refused.is_power_of_two() {
+            tracing::warn!(store = %from, %why, "refused a store's message");
+        }
+    }
+
+    pub(super) fn link(&mut self, store: StoreId, event: LinkEvent) {
+        let node = store.node();
+        if event == LinkEvent::Up {
+            self.down.remove(&store);
+        } else {
+            self.down.insert(store);
+            self.drop_transfers_with(store);
+        }
+        self.step(match event {
+            LinkEvent::Up => NodeEvent::PeerUp { node },
+            LinkEvent::Down => NodeEvent::PeerDown { node },
+            LinkEvent::Gone => NodeEvent::PeerGone { node },
+        });
+    }
+
+    /// Queues a message of the node. Proposals are never forwarded, so it has only these two kinds.
+    pub(super) fn post(&mut self, to: NodeId, message: PeerMessage) {
+        let to = ReplicaId::from(to);
+        if let PeerMessage::Raft { group, message } = message {
+            // An absorbed region's group lingers without a replica, and stays silent.
+            if let Some(replica) = self.replicas.get(group.into()) {
+                let message =
+                    message.map_entries(|all| all.into_iter().map(WireEntry::from).collect());
+                let (region, from) = (replica.region(), replica.id);
+                self.outbox.push(to.store(), StoreMessage::Raft { region, from, to, message });
+            }
+        } else if message == PeerMessage::Alive {
+            self.outbox.push(to.store(), StoreMessage::Alive);
+        }
+    }
+
+    /// Asks the members that this replica knows of whether it is still one of them.
+    pub(crate) fn query_members(&mut self, region: RegionId) {
+        let Some(replica) = self.replicas.get(region) else { return };
+        let mut members = replica.descriptor.members.members();
+        members.extend(
+            self.node.view(region.group()).iter().flat_map(|view| view.membership.members()),
+        );
+        members.extend(replica.leader.map(ReplicaId::member));
+        let stores = members.into_iter().map(|member| ReplicaId::from(member).store());
+        for store in stores.filter(|store| *store != self.id) {
+            self.outbox.push(store, StoreMessage::Query { region, replica: replica.id });
+        }
+    }
+
+    fn dispatch(&mut self, from: StoreId, message: StoreMessage) -> Result<(), StoreError> {
+        match message {
+            StoreMessage::Alive => {
+                self.step(NodeEvent::Peer { from: from.node(), message: PeerMessage::Alive });
+            }
+            StoreMessage::Raft { region, from: sender, to, message }
+                if sender.store() == from && to.store() == self.id =>
+            {
+                let message = message.map_entries(|all| all.into_iter().map(Entry::from).collect());
+                self.receive_raft(region, sender, to, message)?;
+            }
+            StoreMessage::Absent { region, replica } if replica.store() == from => {
+                self.want_snapshot(region, replica);
+            }
+            StoreMessage::Query { region, replica } if replica.store() == from => {
+                self.tell_if_removed(region, replica)?;
+            }
+            StoreMessage::Damaged { region, replica } if replica.store() == from => {
+                self.replace_damaged(region, replica);
+            }
+            StoreMessage::Raft { .. }
+            | StoreMessage::Absent { .. }
+            | StoreMessage::Query { .. }
+            | StoreMessage::Damaged { .. } => {
+                self.refuse_message(from, &"it names a replica of another store");
+            }
+            StoreMessage::Removed { region, replica, is_merged } => {
+                if self.replicas.get(region).is_some_and(|own| own.id == replica) {
+                    self.remove(
+                        region,
+                        if is_merged { Removal::Merged } else { Removal::Excluded },
+                    )?;
+                }
+            }
+            StoreMessage::MergeRequest { intent, is_aborted } => {
+                self.serve_merge_request(from, &intent, is_aborted)?;
+            }
+            StoreMessage::SourceFrozen(attempt) => self.source_frozen(from, attempt),
+            StoreMessage::SourceReleased(attempt) => self.source_released(attempt),
+            StoreMessage::SnapshotOffer { transfer, offer } => {
+                self.receive_offer(from, transfer, *offer)?;
+            }
+            StoreMessage::SnapshotChunk { transfer, number, chunk } => {
+                self.receive_chunk(from, transfer, number, chunk);
+            }
+            StoreMessage::SnapshotReply { transfer, reply } => {
+                self.receive_snapshot_reply(from, transfer, reply);
+            }
+            StoreMessage::Checksum { region, index, checksum } => {
+                self.compare_checksum(from, region, index, checksum);
+            }
+            StoreMessage::Program(message) => self.events.push(StoreEvent::Message(from, message)),
+        }
+        Ok(())
+    }
+
+    fn receive_raft(
+        &mut self,
+        region: RegionId,
+        from: ReplicaId,
+        to: ReplicaId,
+        message: Message<Vec<Entry>>,
+    ) -> Result<(), StoreError> {
+        let is_vote = matches!(message, Message::RequestVote { .. });
+        let message = PeerMessage::Raft { group: region.group(), message };
+        let own = self.replicas.get(region).map(|replica| (replica.id, replica.is_running()));
+        if (is_vote || own.is_none()) && self.tell_if_removed(region, from)? {
+            return Ok(());
+        }
+        match own {
+            Some((id, true)) if id == to => {
+                self.step(NodeEvent::Peer { from: from.member(), message });
+            }
+            Some((id, false)) if id == to => {
+                self.wake(region, false)?;
+                if self.replicas.get(region).is_some_and(super::RegionReplica::is_running) {
+                    self.step(NodeEvent::Peer { from: from.member(), message });
+                } else if is_vote {
+                    self.lifecycle.keep_vote(from, to, message);
+                }
+            }
+            // A store gets a second replica only after the removal of its first is committed.
+            Some((id, _)) if id < to => self.remove(region, Removal::Excluded)?,
+            Some(_) => {}
+            None => {
+                let tombstone = records::tombstone(&*self.engine.view, region)?;
+                if !tombstone.is_some_and(|tombstone| tombstone.covers(to)) {
+                    self.outbox.push(from.store(), StoreMessage::Absent { region, replica: to });
+                    if is_vote {
+                        self.lifecycle.keep_vote(from, to, message);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells another store's replica that it is removed, if this store has proof. Says whether it has.
+    fn tell_if_removed(
+        &mut self,
+        region: RegionId,
+        replica: ReplicaId,
+    ) -> Result<bool, StoreError> {
+        let removal = match self.replicas.get(region) {
+            Some(own) if own.removal == Some(Removal::Merged) => Some(Removal::Merged),
+            Some(own) => own.descriptor.excludes(replica).then_some(Removal::Excluded),
+            None => match records::tombstone(&*self.engine.view, region)? {
+                Some(Tombstone::Merged) => Some(Removal::Merged),
+                Some(Tombstone::Removed { last_known, .. }) => {
+                    last_known.excludes(replica).then_some(Removal::Excluded)
+                }
+                None => None,
+            },
+        };
+        if let Some(removal) = removal {
+            let is_merged = removal == Removal::Merged;
+            self.outbox.push(replica.store(), StoreMessage::Removed { region, replica, is_merged });
+        }
+        Ok(removal.is_some())
+    }
+}

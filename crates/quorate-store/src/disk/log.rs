@@ -1,0 +1,113 @@
+//! The log that all regions share. It is lent to one job at a time, so the coordinator never waits
+//! for a sync; what it decides meanwhile is the next batch.
+
+use std::collections::VecDeque;
+
+use quorate_node::{Entry, LogError, LogRecord, LogStore, NodeIo};
+use quorate_raft::{EntryRange, GroupId, HardState, IoToken, SnapshotMeta};
+use quorate_storage::Wal;
+
+/// The most content of one batch. A larger record goes alone.
+const LOG_BATCH_BYTES_MAX: u64 = 16 << 20;
+
+/// One record that waits to be written.
+#[derive(Debug)]
+pub(crate) enum LogWrite {
+    Node(NodeIo),
+    /// A replica's log begins behind a split or a snapshot. Nothing waits for it: after a crash the
+    /// replica's record in the engine yields it again.
+    Begin(GroupId, HardState, SnapshotMeta),
+}
+
+impl LogWrite {
+    pub(crate) fn record(&self) -> LogRecord<'_> {
+        match self {
+            Self::Node(io) => io.record(),
+            Self::Begin(group, hard_state, snapshot) => {
+                LogRecord::Install { group: *group, hard_state: *hard_state, snapshot }
+            }
+        }
+    }
+
+    fn of_node(&self) -> Option<&NodeIo> {
+        match self {
+            Self::Node(io) => Some(io),
+            Self::Begin(..) => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct SharedLog {
+    /// `None` while a job has it.
+    wal: Option<Box<Wal>>,
+    staged: VecDeque<LogWrite>,
+    /// The bytes of all regions' entries, as of the last batch.
+    pub(crate) live_bytes: u64,
+}
+
+/// A batch with the log that it goes to.
+#[derive(Debug)]
+pub(crate) struct LogBatch {
+    wal: Box<Wal>,
+    writes: Vec<LogWrite>,
+}
+
+impl LogBatch {
+    /// One write and one sync. Any error is final.
+    pub(crate) fn write(&mut self) -> Result<(), LogError> {
+        let records: Vec<LogRecord<'_>> = self.writes.iter().map(LogWrite::record).collect();
+        self.wal.append(&records)?;
+        self.wal.sync()
+    }
+}
+
+impl SharedLog {
+    pub(crate) fn new(wal: Wal) -> Self {
+        Self { live_bytes: wal.stats().live_bytes, wal: Some(wal.into()), staged: VecDeque::new() }
+    }
+
+    pub(crate) fn stage(&mut self, write: LogWrite) {
+        self.staged.push_back(write);
+    }
+
+    /// The next batch, unless one is being written or nothing waits.
+    pub(crate) fn lend(&mut self) -> Option<LogBatch> {
+        let wal = self.wal.take_if(|_| !self.staged.is_empty())?;
+        let mut bytes = 0;
+        let count = self.staged.iter().enumerate().take_while(|(nth, write)| {
+            bytes += write.of_node().map_or(0, NodeIo::bytes);
+            *nth == 0 || bytes <= LOG_BATCH_BYTES_MAX
+        });
+        let count = count.count();
+        Some(LogBatch { wal, writes: self.staged.drain(..count).collect() })
+    }
+
+    /// Takes back a batch that is durable, and returns the tokens that it completes.
+    pub(crate) fn take_back(&mut self, batch: LogBatch) -> Vec<(GroupId, IoToken)> {
+        self.live_bytes = batch.wal.stats().live_bytes;
+        self.wal = Some(batch.wal);
+        batch.writes.iter().filter_map(|write| write.of_node()?.token()).collect()
+    }
+}
+
+/// The node only reads through this. While the log is lent, it asks again in the round in which the
+/// log comes back.
+impl LogStore for SharedLog {
+    fn append(&mut self, _: &[LogRecord<'_>]) -> Result<(), LogError> {
+        Err(LogError::Busy)
+    }
+
+    fn sync(&mut self) -> Result<(), LogError> {
+        Err(LogError::Busy)
+    }
+
+    fn read(
+        &mut self,
+        group: GroupId,
+        range: EntryRange,
+        bytes_max: u64,
+    ) -> Result<Vec<Entry>, LogError> {
+        self.wal.as_mut().ok_or(LogError::Busy)?.read(group, range, bytes_max)
+    }
+}

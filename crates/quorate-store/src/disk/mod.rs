@@ -1,0 +1,13 @@
+//! A store's files: one engine in `engine/` and one log in `wal/`.
+//!
+//! The engine holds the regions' data and their records. Its commits become durable in their order,
+//! with the next flush; the log replays the rest after a crash.
+
+mod engine;
+mod log;
+pub(crate) mod records;
+
+pub(crate) use self::{
+    engine::{SharedEngine, ranges_of},
+    log::{LogWrite, SharedLog},
+};

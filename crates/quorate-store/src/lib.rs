@@ -1,0 +1,52 @@
+//! A store: any number of regions on one engine and one log.
+//!
+//! One *coordinator*, [`RegionStore`], owns the Raft groups and the engine's writing end. Splits,
+//! merges, snapshots and removals all happen inside its rounds, so none can race with another or
+//! with a read's choice of its view. Work that waits for the disk runs in jobs:
+//!
+//! ```text
+//!  StoreHandle --> inbox --> RegionStore::round --> StoreNetwork (one packet a store and lane)
+//!                    ^             |        \-----> StoreObserver, callbacks of requests
+//!                    |             v
+//!                    +---- Executor: log writes, flushes, compactions, snapshot chunks, checksums
+//! ```
+//!
+//! [`StoreThreads`] gives rounds and jobs threads. A simulator calls them itself, in an order that a
+//! seed decides. Both run the same code.
+//!
+//! | Folder | Holds |
+//! |---|---|
+//! | `api` | the handle, requests and errors, and the ports that a program fills |
+//! | `disk` | the engine and the log as the coordinator uses them, and the records of regions |
+//! | `coordinator` | rounds: requests, messages, applying, and the life of a replica |
+//! | `snapshot` | sending a region's range to a store, and installing it |
+//! | `upkeep` | merges, moves, log compaction, sizes, checksums and damage |
+//!
+//! Invariants:
+//! - The ranges of a store's replicas never overlap, and the engine holds no key outside them.
+//! - A replica comes only from founding, a split or a snapshot, never from a Raft message.
+//! - A replica takes part in Raft only once its record is durable in the engine, and leaves the log
+//!   only once its tombstone is. So a crash can't leave a vote without its replica.
+//! - A replica is removed only on proof that a committed change removed it or merged its region.
+//!
+//! The store does not know what commands mean ([`RegionMachine`]), and does not decide where regions
+//! go: placement gives it an [`RegionOrder`].
+
+mod api;
+mod coordinator;
+mod disk;
+mod snapshot;
+mod threads;
+mod upkeep;
+mod wire;
+
+pub use api::{
+    COMMAND_BYTES_MAX, Executor, JobKind, LinkEvent, MachineReply, PacketLane, RegionError,
+    RegionMachine, RegionOrder, RegionRoute, RegionStatus, RegionView, StoreBug, StoreConfig,
+    StoreEnv, StoreError, StoreEvent, StoreHandle, StoreIdentity, StoreJob, StoreNetwork,
+    StoreObserver, StoreStats,
+};
+pub use coordinator::{RegionStore, ReplicaSummary};
+pub use threads::{StoreThreads, ThreadExecutor};
+#[doc(hidden)]
+pub use wire::is_packet;

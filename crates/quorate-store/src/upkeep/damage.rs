@@ -1,0 +1,99 @@
+//! Damaged data costs only the replicas in its range, which are replaced by new ones.
+//!
+//! A damaged replica deletes nothing itself. It keeps voting and logging, and asks its leader to
+//! remove it. So damage on several stores can't cost a region its quorum, and a region's last
+//! replica is never deleted.
+
+use std::fmt::Display;
+
+use quorate_node::NodeEvent;
+use quorate_region::{PLACEMENT_REGION, RegionId};
+
+use crate::{
+    RegionStore, StoreError, StoreEvent, coordinator::Health, disk::records, wire::StoreMessage,
+};
+
+impl RegionStore {
+    pub(crate) fn note_damage(&mut self, region: RegionId, health: Health, why: &dyn Display) {
+        let Some(replica) = self.replicas.get_mut(region).filter(|it| it.health < health) else {
+            return;
+        };
+        if std::mem::replace(&mut replica.health, health) == Health::Sound {
+            tracing::error!(%region, %why, "a replica's data is damaged; its leader will replace it");
+            self.events.push(StoreEvent::Damaged(region, why.to_string()));
+        }
+        if health == Health::Stalled {
+            self.abandon_requests(region);
+        }
+        self.upkeep.damaged.insert(region);
+        self.ask_for_replacement(region);
+    }
+
+    /// Damage costs the replica. Any other error of the engine stops the store.
+    pub(crate) fn note_read_error(
+        &mut self,
+        region: RegionId,
+        error: quorate_engine::Error,
+    ) -> Result<(), StoreError> {
+        if !matches!(error, quorate_engine::Error::Corrupt { .. }) {
+            return Err(error.into());
+        }
+        // The view may be older than the replica's data. The next sweep asks the engine.
+        tracing::warn!(%region, %error, "a read met damage");
+        Ok(())
+    }
+
+    /// Marks the replicas in the ranges where reads or compactions have met damage.
+    pub(super) fn find_damage(&mut self) -> Result<(), StoreError> {
+        for range in self.engine.lsm.damaged() {
+            let why = format!("a file of table {} fails its checksum", range.table.0);
+            if records::TABLES.contains(&range.table) {
+                let location = range.table.0.to_owned();
+                let what = "the store's own records fail their checksum".to_owned();
+                return Err(quorate_engine::Error::Corrupt { location, offset: 0, what }.into());
+            }
+            let regions = if self.env.machine.tables(PLACEMENT_REGION).contains(&range.table) {
+                vec![PLACEMENT_REGION]
+            } else {
+                let end = range.end.as_deref().unwrap_or_default();
+                self.replicas.ranges.overlapping(&range.start, end).collect()
+            };
+            for region in regions {
+                self.note_damage(region, Health::Damaged, &why);
+            }
+        }
+        let is_damaged = |region: &RegionId| {
+            self.replicas.get(*region).is_some_and(|it| it.health != Health::Sound)
+        };
+        self.upkeep.damaged.retain(is_damaged);
+        for region in self.upkeep.damaged.clone() {
+            self.wake(region, false)?;
+            self.ask_for_replacement(region);
+            // A stalled replica does not apply its own removal.
+            self.query_members(region);
+        }
+        Ok(())
+    }
+
+    fn ask_for_replacement(&mut self, region: RegionId) {
+        let Some(replica) = self.replicas.get(region) else { return };
+        if replica.leads() {
+            let Some(view) = self.node.view(region.group()) else { return };
+            let others = view
+                .membership
+                .voters
+                .iter()
+                .copied()
+                .filter(|voter| *voter != view.id && self.is_current(replica, (*voter).into()));
+            // Another one each time, in case the first choice is damaged too.
+            let others: Vec<_> = others.collect();
+            let turn =
+                usize::try_from(replica.term.0).unwrap_or_default().checked_rem(others.len());
+            if let Some(&to) = turn.and_then(|turn| others.get(turn)) {
+                self.step(NodeEvent::TransferLeader { group: region.group(), to });
+            }
+        } else if let Some(leader) = replica.leader {
+            self.outbox.push(leader.store(), StoreMessage::Damaged { region, replica: replica.id });
+        }
+    }
+}
