@@ -3,7 +3,7 @@
 use quorate_node::{Entry, LogError, LogRecord, LogStore};
 use quorate_raft::{EntryRange, GroupId};
 
-/// A log that somebody writes.
+/// A log that is busy with a write.
 pub(crate) struct Away;
 
 impl LogStore for Away {

@@ -1,6 +1,8 @@
-//! Whole nodes in a small simulated world: virtual time, a network that loses, delays and cuts, disks that crash.
+//! Whole nodes in a small simulated world: virtual time, a network that loses, delays and cuts,
+//! disks that crash.
 //!
-//! The state machine is a list of numbers. What is checked is what a client can count on: see `promises.rs`.
+//! The state machine is a list of numbers. What is checked is what a client can count on: see
+//! `promises.rs`.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

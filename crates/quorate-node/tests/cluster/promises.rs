@@ -10,7 +10,7 @@ use crate::world::{ELECTION_NS, Outcome, World};
 /// The proposals' and reads' deadline, and the time an election may take on top.
 const ANSWER_NS_MAX: u64 = 5_000_000_000 + 2 * ELECTION_NS;
 
-/// Checks all promises after the world has settled: everybody runs, nothing is cut or lost.
+/// Checks all guarantees after the world has settled: all nodes run, and no link is cut or lossy.
 pub(crate) fn check(world: &World) {
     for group in groups(world) {
         let longest = longest_machine(world, group);

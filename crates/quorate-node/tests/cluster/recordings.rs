@@ -1,4 +1,5 @@
-//! Whatever happens in a run, every recording of every member is played again and agrees with the live run.
+//! Whatever happens in a run, every recording of every member is played again and agrees with the
+//! live run.
 
 use quorate_flight::{Recording, Scene, replay};
 use quorate_node::Node;

@@ -138,8 +138,8 @@ fn a_round_is_one_record_one_sync_and_one_message_to_each_peer() {
     assert_eq!(world.acknowledged(GROUP), 100);
 }
 
-/// What a follower lacks is in the log only, and whenever the leader hears of it, the log is being written. Appends were lost
-/// then, and lost again, until the follower needed a snapshot.
+/// What a follower lacks is in the log only, and whenever the leader hears of it, the log is being
+/// written. Appends were lost then, and lost again, until the follower needed a snapshot.
 #[test]
 fn a_follower_catches_up_from_a_log_that_is_always_being_written() {
     let mut world = World::new(3, 11, |config, _| config.cache_bytes_max = 0);
@@ -164,7 +164,7 @@ fn a_forwarded_proposal_that_dies_with_its_leader_is_proposed_again_once() {
     let leader = world.run_until_led();
     world.run(ELECTION_NS);
     let follower = other_than(&world, leader);
-    // The leader takes it in, but its own appends reach nobody.
+    // The leader accepts it, but its appends reach no follower.
     for id in world.members() {
         world.cut.insert((leader, id));
     }
@@ -211,8 +211,8 @@ fn without_a_leader_requests_are_answered_when_their_time_is_up() {
     promises::check(&world);
 }
 
-/// The leader dies while another member stands still for three elections: nobody can be elected meanwhile. Whoever asks the third
-/// member in all that time gets his answer, and none gets an error.
+/// The leader dies while another member is paused for three election timeouts, so no leader can be
+/// elected. Every request to the third member in that time still succeeds.
 #[test]
 fn requests_wait_for_an_election_that_takes_long() {
     let mut world = World::new(3, 23, usual);
@@ -275,7 +275,8 @@ fn a_follower_that_slept_gets_a_snapshot_and_goes_on() {
     promises::check(&world);
 }
 
-/// A snapshot takes as long as three hundred entries, and the log is cut every fifty: it stays for the receiver, who needs one.
+/// A snapshot takes as long as three hundred entries, and the log is compacted every fifty. The log
+/// is retained, so the receiver needs only one snapshot.
 fn snapshots_for_a_slow_one(hold_bytes_max: u64, sends_checkpoints: bool) -> usize {
     let mut world = World::new(3, 29, move |config, group| {
         small_limits(config, group);
@@ -310,7 +311,8 @@ fn log_is_retained_for_a_snapshot_receiver_up_to_a_limit() {
     assert!(snapshots_for_a_slow_one(2_000, false) > 2, "too much is not kept");
 }
 
-/// What lay between the last checkpoint and the newest state was cut meanwhile: the receiver got one snapshot after another.
+/// What lay between the last checkpoint and the newest state was cut meanwhile: the receiver got
+/// one snapshot after another.
 #[test]
 fn the_log_stays_from_where_a_snapshot_of_the_last_checkpoint_ends() {
     assert_eq!(snapshots_for_a_slow_one(1 << 20, true), 1);
@@ -334,8 +336,8 @@ fn many_reads_share_one_question() {
     assert!(world.reads.values().all(|read| read.outcome == Outcome::Applied));
 }
 
-/// The settings of an operator who knows his network: heartbeats as often as a message travels there and back, elections ten
-/// times as long (etcd, "Tuning").
+/// Settings tuned to the network: a heartbeat per round trip, and an election timeout of ten (etcd,
+/// "Tuning").
 fn advised(rtt_ns: u64) -> impl Fn(&mut NodeConfig, &mut GroupConfig) {
     move |config, _| {
         let raft = Config {
@@ -347,8 +349,8 @@ fn advised(rtt_ns: u64) -> impl Fn(&mut NodeConfig, &mut GroupConfig) {
     }
 }
 
-/// On a network with this round trip every read ends well at every member: two round trips after its question, which waits
-/// for the one before, but no longer than two more.
+/// On a network with this round trip every read ends well at every member: two round trips after
+/// its question, which waits for the one before, but no longer than two more.
 fn reads_end(
     rtt_ns: u64,
     disk_ns: u64,

@@ -1,4 +1,5 @@
-//! The world: nodes, their disks and machines, the network between them, and a clock that jumps to the next event.
+//! The world: nodes, their disks and machines, the network between them, and a clock that jumps to
+//! the next event.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +36,7 @@ pub(crate) enum Outcome {
     Open,
     Applied,
     Failed(ProposeError),
-    /// Its node crashed: nobody will answer.
+    /// Its node crashed, so it gets no answer.
     Lost,
 }
 
@@ -87,13 +88,15 @@ pub(crate) struct World {
     /// One message in this many is lost; 0: none.
     pub(crate) loss: u64,
     pub(crate) disk_ns: u64,
-    /// While events are taken in, the log is being written and can't be read; it can at the end of a round.
+    /// While events are taken in, the log is being written and can't be read; it can at the end of
+    /// a round.
     pub(crate) always_writing: bool,
     /// How long a message takes.
     pub(crate) delay_ns: u64,
     /// How long a snapshot is on its way.
     pub(crate) snapshot_ns: u64,
-    /// A snapshot is of the last checkpoint, as where a state machine's newest state can't be given away.
+    /// A snapshot is of the last checkpoint, as where a state machine's newest state can't be given
+    /// away.
     pub(crate) sends_checkpoints: bool,
     /// How many snapshots were ordered.
     pub(crate) ordered: usize,
@@ -255,7 +258,7 @@ impl World {
         self.run(pause);
     }
 
-    /// The process dies: what the disk was not made to keep may be lost, and nobody answers its clients.
+    /// The process dies: unsynced writes may be lost, and its clients get no answers.
     pub(crate) fn crash(&mut self, id: NodeId) {
         let Some(running) = self.running.remove(&id) else { return };
         recordings::agree(&running.node);
@@ -270,7 +273,7 @@ impl World {
         self.flying.retain(|_, (to, _, _)| *to != id);
     }
 
-    /// Cuts `id` off from everybody, or joins it again.
+    /// Partitions `id` from all other nodes, or reconnects it.
     pub(crate) fn isolate(&mut self, id: NodeId, is_cut: bool) {
         for other in self.members() {
             for pair in [(id, other), (other, id)] {
@@ -369,7 +372,7 @@ impl World {
         }
     }
 
-    /// Until somebody leads and has committed in its term; panics after a long time.
+    /// Runs until a leader has committed in its term; panics after a long time.
     pub(crate) fn run_until_led(&mut self) -> NodeId {
         for _ in 0..1_000 {
             self.run(20 * MS);
@@ -380,7 +383,7 @@ impl World {
         panic!("nobody leads");
     }
 
-    /// Who leads the newest term and has committed in it.
+    /// The leader of the newest term, if it has committed in it.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let newest =
             self.running.values().filter_map(|one| one.node.view(GROUP)).map(|v| v.term).max()?;

@@ -129,7 +129,7 @@ impl Call {
             Self::Question(question) => respond(shared, &question, done),
             Self::TimeToLive { id } => {
                 run_blocking(shared, done, move |server, done| {
-                    done(time_to_live(server, term, id))
+                    done(time_to_live(server, term, id));
                 });
             }
             Self::Members(change) => change.perform(shared, done),

@@ -13,7 +13,7 @@ use quorate_proto::{
 use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
-/// With one lease of two seconds; and who leads.
+/// A cluster with one lease of two seconds, and its leader.
 pub(super) fn guarded() -> (Cluster, usize) {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
     let leader = cluster.leader();

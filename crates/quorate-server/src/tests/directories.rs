@@ -1,6 +1,7 @@
 //! Data directories of released versions open for ever, with all that was in them.
 //!
-//! `UPDATE_FIXTURES=1` writes the newest one anew. A released one is never changed: add a version first.
+//! `UPDATE_FIXTURES=1` writes the newest one anew. A released one is never changed: add a version
+//! first.
 
 use std::{fs, path::Path, path::PathBuf};
 
@@ -32,7 +33,8 @@ fn put(key: &'static str, value: &'static str, lease: i64) -> Command {
     Command::Put(PutRequest { key, value, lease, ..PutRequest::default() })
 }
 
-/// The disk of a lone member that died: some of what it had acknowledged is in its state, the rest in its log only.
+/// The disk of a lone member that died: some of what it had acknowledged is in its state, the rest
+/// in its log only.
 fn written(level: u8) -> MemoryVfs {
     let mut cluster = Cluster::new(1, &config());
     cluster.leader();

@@ -1,4 +1,4 @@
-//! What is held for somebody goes with its answer.
+//! A request's resources are released with its answer.
 
 use std::sync::{Arc, atomic::AtomicU64};
 

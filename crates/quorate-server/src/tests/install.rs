@@ -8,8 +8,8 @@ use crate::SYSTEM_GROUP;
 use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
-/// Two members that know of 40 keys, of as many bytes each, and one that was cut off since the fifth: leader and follower. The
-/// log has been cut, and nobody is cut off any more.
+/// Two members that know of 40 keys, of as many bytes each, and one that was cut off since the
+/// fifth: leader and follower. The log is compacted, and the partition has healed.
 fn one_behind(value_bytes: usize) -> (Cluster, usize, usize) {
     let config =
         ServerConfig { snapshot_count: 10, snapshot_catchup_entries: 1, ..ServerConfig::default() };
@@ -36,7 +36,7 @@ fn count(reader: &Reader) -> i64 {
     reader.range(&all).unwrap().count
 }
 
-/// Whoever reads the old state goes on with it, for as long as it takes.
+/// A reader of the old state keeps its view for as long as it needs.
 #[test]
 fn a_reader_outlives_the_state_that_a_snapshot_replaces() {
     let (mut cluster, leader, follower) = one_behind(0);

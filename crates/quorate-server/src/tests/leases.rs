@@ -32,15 +32,17 @@ fn seconds_left(cluster: &mut Cluster, member: usize) -> Option<i64> {
     lease.map(|lease| lease.remaining_ttl)
 }
 
-/// A renewal that takes a checkpoint back is acknowledged when the leader has applied it. Whoever leads next may have it in
-/// its log without knowing that it is committed, and must not count by the checkpoint before it knows.
+/// A renewal that resets a checkpoint is acknowledged when the leader has applied it. The next
+/// leader may have the reset in its log without knowing that it is committed, and must not use the
+/// checkpoint until it knows.
 #[test]
 fn an_acknowledged_renewal_survives_a_change_of_leader() {
     // Which of the two others wins the election is chance.
     assert!([1, 2].map(renewal_survives).contains(&true));
 }
 
-/// Whether the member so many seats behind the leader, which is not told what is committed, leads next.
+/// Whether the member so many seats behind the leader, which is not told what is committed, leads
+/// next.
 fn renewal_survives(behind: usize) -> bool {
     let mut cluster = cluster();
     let old = cluster.leader();
@@ -67,8 +69,8 @@ fn renewal_survives(behind: usize) -> bool {
     true
 }
 
-/// A leader whose apply side stands still loses an election and wins another one. In between, others have acknowledged
-/// renewals; the clock of the first leadership must not end the lease.
+/// A leader whose apply side stands still loses an election and wins another one. In between,
+/// others have acknowledged renewals; the clock of the first leadership must not end the lease.
 #[test]
 fn a_leader_never_ends_a_lease_by_the_clock_of_an_earlier_leadership() {
     let mut cluster = cluster();

@@ -40,7 +40,8 @@ fn noting<T: 'static>(answers: &Answers) -> Waiter<T> {
     Waiter::Call(Box::new(move |outcome: Result<T, _>| answers.lock().push(outcome.map(drop))))
 }
 
-/// The log side never comes back from its write: everybody is answered within the time of a request all the same.
+/// The log side never returns from its write, and every request is still answered within its
+/// timeout.
 #[test]
 fn clients_are_answered_in_time_while_a_write_hangs() {
     let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
@@ -71,7 +72,8 @@ fn clients_are_answered_in_time_while_a_write_hangs() {
     assert!(matches!(inspections.lock().as_slice(), [Err(Error::Refused(ProposeError::Timeout))]));
 }
 
-/// What is committed waits for a state machine that does not come: its clients are answered in time as well.
+/// What is committed waits for a state machine that does not come: its clients are answered in time
+/// as well.
 #[test]
 fn clients_are_answered_in_time_while_the_state_machine_hangs() {
     let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
@@ -109,7 +111,7 @@ fn what_gathers_during_a_write_is_the_next_one() {
     assert_eq!(vfs.counts().syncs - syncs, 2, "one batch under way, and all the others");
 }
 
-/// Nobody takes from the queue: clients hear at once that there is no room, and memory does not grow.
+/// The queue is never drained: clients are refused at once, and memory does not grow.
 #[test]
 fn a_raft_side_that_stands_still_takes_no_more_than_its_queue_holds() {
     let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));

@@ -83,7 +83,7 @@ fn a_new_member_gets_its_vote_and_the_leader_may_leave() {
     );
 }
 
-/// It lost what it promised, but not who it was.
+/// It lost its votes and entries, but not its identity.
 #[test]
 fn a_damaged_member_is_replaced_and_its_process_goes_on() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
@@ -110,7 +110,7 @@ fn a_damaged_member_is_replaced_and_its_process_goes_on() {
             ReplacementStatus::Replaced(new) => break new,
             // Also when it is asked for again and again.
             ReplacementStatus::Replaceable => {
-                cluster.members[leader].handle.replace(old, directory)
+                cluster.members[leader].handle.replace(old, directory);
             }
             ReplacementStatus::Stuck(why) => panic!("{why}"),
         }
@@ -195,7 +195,7 @@ fn what_would_do_harm_or_makes_no_sense_is_refused() {
     assert_eq!(change(&mut cluster, leader, MembersChange::Remove(other_id)), Ok(other_id));
 }
 
-/// Whoever was away while the others were replaced, or moved, could be reached by nobody and reach nobody.
+/// A member that was down while the others were replaced or moved must still be able to reach them.
 #[test]
 fn unknown_peers_are_tracked_without_a_leader() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());

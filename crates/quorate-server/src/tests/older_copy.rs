@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::PutRequest;
 use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
-/// It once followed without a word, and lacked the entries for as long as nobody else led.
+/// The member must report the lost entries, and get them without a change of leader.
 #[test]
 fn older_copy_of_a_disk_is_reported_and_catches_up() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());

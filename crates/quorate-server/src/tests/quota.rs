@@ -13,8 +13,8 @@ use quorate_proto::etcdserverpb::PutRequest;
 use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
-/// Each refusal once proposed an alarm and wrote a line: without a quorum as many as clients could ask for, until there was no
-/// room for other proposals.
+/// Each refusal once proposed an alarm and wrote a line: without a quorum as many as clients could
+/// ask for, until there was no room for other proposals.
 #[test]
 fn one_alarm_is_raised_however_many_are_refused() {
     let config = ServerConfig { quota_backend_bytes: 1, ..ServerConfig::default() };

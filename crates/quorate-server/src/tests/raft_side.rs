@@ -1,6 +1,7 @@
 //! What the Raft side must not wait for: the disk, and locks that others keep for long.
 //!
-//! That it calls no disk is looked at in each of its rounds, in these clusters and in the simulated world of whole servers.
+//! That it calls no disk is looked at in each of its rounds, in these clusters and in the simulated
+//! world of whole servers.
 
 use std::sync::{
     Arc,
@@ -45,7 +46,8 @@ fn put(cluster: &mut Cluster, member: usize, key: u8) {
     cluster.propose(member, &Command::Put(request)).unwrap();
 }
 
-/// The leader once read such entries itself, and a disk that hung in a read kept it from everything.
+/// The leader once read such entries itself, and a disk that hung in a read kept it from
+/// everything.
 #[test]
 fn a_follower_catches_up_from_entries_that_only_the_log_has() {
     let mut cluster = Cluster::new(3, &forgetful());
@@ -63,7 +65,8 @@ fn a_follower_catches_up_from_entries_that_only_the_log_has() {
     assert_eq!((applied(follower), applied(leader)), (applied(leader), 64));
 }
 
-/// After a start, what is committed is in the log only, and in pieces as small as the apply side takes them.
+/// After a start, what is committed is in the log only, and in pieces as small as the apply side
+/// takes them.
 #[test]
 fn a_member_that_starts_again_applies_what_only_the_log_has() {
     let config = ServerConfig { apply_bytes_max: Some(100), ..forgetful() };
@@ -112,8 +115,8 @@ fn ask(server: &Started, call: Call) -> Answers {
     answers
 }
 
-/// The Raft side once waited for whoever had the lessor: a promotion over a million leases has it for seconds, and no heartbeat
-/// left meanwhile.
+/// The Raft side must not wait for the lessor: a promotion over a million leases locks it for
+/// seconds, which would stop heartbeats.
 #[test]
 fn renewal_waits_for_the_lessor_off_the_raft_thread_and_reconfirms() {
     let (now, jobs) = (Arc::new(AtomicU64::new(1)), Arc::default());
@@ -148,8 +151,9 @@ fn lease_time_is_read_off_the_raft_thread() {
     assert!(matches!(question.lock().as_slice(), [Answer::TimeToLive(Some(_))]));
 }
 
-/// A full apply side holds entries back. When it has room again, nothing else may have to happen before the Raft side gives
-/// it more: no message, no timer (they once had to, so that a busy member waited for its next sign of life).
+/// A full apply side holds entries back. When it has room again, nothing else may have to happen
+/// before the Raft side gives it more: no message, no timer (they once had to, so that a busy
+/// member waited for its next sign of life).
 #[test]
 fn room_in_a_full_apply_queue_is_heard_of_at_once() {
     let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));

@@ -9,7 +9,8 @@ use super::auth::guarded;
 use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
-/// After a crash of all, a member's state is that of its last checkpoint until there is a leader and the log is applied.
+/// After a crash of all, a member's state is that of its last checkpoint until there is a leader
+/// and the log is applied.
 #[test]
 fn restarted_member_serves_nothing_older_than_before() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
@@ -87,8 +88,8 @@ fn member_that_serves_is_listed_with_its_client_urls() {
     }
 }
 
-/// A directory that lacks some of its parts is refused, or has forgotten its number as well: then nobody takes it for the one
-/// that gave promises.
+/// An incomplete directory is refused, or has lost its id too, so that no peer mistakes it for the
+/// one that voted.
 #[test]
 fn no_part_of_a_directory_speaks_for_the_whole() {
     let config = ServerConfig { wal_segment_bytes: Some(1 << 20), ..ServerConfig::default() };

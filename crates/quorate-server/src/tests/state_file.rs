@@ -36,7 +36,7 @@ fn overwrite(cluster: &mut Cluster, rounds: u64) {
             cluster.propose(0, &Command::Compaction(request)).unwrap();
         }
     }
-    // A checkpoint frees what nobody reads any more.
+    // A checkpoint frees the space that no view pins.
     cluster.pass_ms(6_000);
 }
 
@@ -48,7 +48,8 @@ fn next<S: Stream>(stream: S) -> Poll<Option<S::Item>> {
     pin!(stream).poll_next(&mut Context::from_waker(Waker::noop()))
 }
 
-/// One that stood still for 100 s once kept its state while the file grew from 71 to 286 MB, past a quota of 40.
+/// One that stood still for 100 s once kept its state while the file grew from 71 to 286 MB, past a
+/// quota of 40.
 #[test]
 fn a_client_that_stands_still_does_not_make_the_file_grow_for_ever() {
     let config = ServerConfig { quota_backend_bytes: QUOTA_BYTES, ..ServerConfig::default() };

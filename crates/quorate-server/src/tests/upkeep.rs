@@ -136,7 +136,8 @@ fn keys_are_counted_anew_after_a_start() {
     cluster.run_until(|cluster| cluster.handle(0).key_count() == Some(6));
 }
 
-/// Three members, and which of them has just started with the disk of its twin in a cluster that was told other values.
+/// Three members, and which of them has just started with the disk of its twin in a cluster that
+/// was told other values.
 fn diverged(corruption_checks: CorruptionChecks) -> (Cluster, usize) {
     let config = ServerConfig { corruption_checks, ..ServerConfig::default() };
     let [mut cluster, twin] = [10, 11].map(|bytes| {
