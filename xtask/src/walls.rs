@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::cargo;
 
 /// Arrows inside a layer, and why. One that no crate uses is refused.
-const WITHIN_LAYER: [(&str, &str, &str); 16] = [
+const WITHIN_LAYER: [(&str, &str, &str); 18] = [
     ("quorate-backup", "quorate-host", "a backup is restored into the host's data directory"),
     ("quorate-console", "quorate-etcd", "the console is served behind the same front door"),
     ("quorate-console", "quorate-server", "the console shows a member, and asks others through it"),
@@ -28,6 +28,8 @@ const WITHIN_LAYER: [(&str, &str, &str); 16] = [
     ("quorate-server", "quorate-etcd", "the server is the backend of etcd's services"),
     ("quorate-server", "quorate-host", "the key space is one of the host's state machines"),
     ("quorate-testkit", "quorate", "the library's members, driven by a simulator"),
+    ("quorate-txn", "quorate-engine", "regions are stored through the port"),
+    ("quorate-txn", "quorate-kvproto", "transactions take and give TiKV's own messages"),
 ];
 
 /// Layers whose crates are deterministic: the same events give the same effects.

@@ -1,0 +1,67 @@
+//! Known mistakes of Percolator implementations, each behind a switch, to show that tests and
+//! checkers detect them. Without the feature `mutants` no switch can be on.
+
+/// A mistake that can be injected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TxnBug {
+    /// A rollback that finds no lock leaves no record, so a late prewrite succeeds.
+    RollbackLeavesNoRecord,
+    /// A repeated prewrite does not notice that its transaction has committed.
+    PrewriteForgetsCommit,
+    /// An optimistic prewrite ignores newer commits.
+    WriteConflictIgnored,
+    /// A rollback replaces another transaction's commit at the same timestamp.
+    RollbackOverwritesCommit,
+    /// A commit erases another transaction's rollback at the same timestamp.
+    CommitErasesRollback,
+    /// Garbage collection keeps the value below a deletion.
+    GcResurrectsValue,
+    /// A protected rollback is collapsed.
+    ProtectedRollbackCollapsed,
+    /// A commit ignores the lock's `min_commit_ts`.
+    MinCommitTsIgnored,
+    /// A prewrite in flight has no lock in memory.
+    NoMemoryLock,
+    /// A read does not raise `max_ts`.
+    ReadLeavesMaxTs,
+    /// A new leader uses its `max_ts` before it has a fresh timestamp.
+    StaleMaxTs,
+    /// A prewrite ignores `max_commit_ts`.
+    MaxCommitTsIgnored,
+    /// An expired async-commit primary is rolled back like any other.
+    AsyncPrimaryRolledBack,
+    /// The status of a transaction is taken from a key that is not its primary.
+    PrimaryNotVerified,
+    /// A missing secondary lock is reported without a rollback record.
+    MissingSecondaryNotRolledBack,
+    /// A lost pessimistic lock is replaced although the key was written since.
+    LostLockAmended,
+    /// A read at the greatest timestamp passes an async-commit primary.
+    LatestReadPassesAsyncLock,
+    /// Locks without a value block reads.
+    EmptyLockBlocksRead,
+    /// A leftover pessimistic lock is committed.
+    PessimisticLockCommitted,
+    /// Timestamps far in the future are accepted.
+    TimestampLimitIgnored,
+    /// A commit below newer records leaves their `last_change_ts` as it was.
+    StaleLastChange,
+}
+
+/// The mistake to make; by default none.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Injection {
+    bug: Option<TxnBug>,
+}
+
+impl Injection {
+    /// Makes this mistake.
+    #[cfg(any(test, feature = "mutants"))]
+    pub fn of(bug: TxnBug) -> Self {
+        Self { bug: Some(bug) }
+    }
+
+    pub(crate) fn makes(self, bug: TxnBug) -> bool {
+        cfg!(any(test, feature = "mutants")) && self.bug == Some(bug)
+    }
+}

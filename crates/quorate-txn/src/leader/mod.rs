@@ -1,0 +1,5 @@
+//! What a leader keeps in memory. Nothing here has a mutex or a clock: the caller brings both.
+
+pub(crate) mod concurrency;
+pub(crate) mod deadlock;
+pub(crate) mod lock_wait;

@@ -1,0 +1,63 @@
+//! The key encoding by which TiKV's transactional and API V2 clients route.
+//!
+//! A key is cut into groups of eight bytes; the last group has fewer, and is padded with zeros.
+//! Each group is followed by 255 less its padding. The encoding keeps the order of keys, and no
+//! encoded key is a prefix of another, so a timestamp can follow it.
+
+const GROUP_BYTES: usize = 8;
+
+/// A group with its marker.
+pub(crate) const UNIT_BYTES: usize = GROUP_BYTES + 1;
+
+/// The marker of a group without padding.
+const FULL: u8 = 0xFF;
+
+/// The encoded form of `key`.
+pub fn encode(key: &[u8]) -> Vec<u8> {
+    let (groups, rest) = key.as_chunks::<GROUP_BYTES>();
+    let mut encoded = Vec::with_capacity((groups.len() + 1) * UNIT_BYTES);
+    for group in groups {
+        encoded.extend_from_slice(group);
+        encoded.push(FULL);
+    }
+    encoded.extend_from_slice(rest);
+    let padding = GROUP_BYTES - rest.len();
+    encoded.resize(encoded.len() + padding, 0);
+    encoded.push(FULL - u8::try_from(padding).unwrap_or_default());
+    encoded
+}
+
+/// The key that [`encode`] turns into exactly `encoded`, if there is one.
+pub fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
+    let ([full @ .., [last @ .., marker]], []) = encoded.as_chunks::<UNIT_BYTES>() else {
+        return None;
+    };
+    let mut key = Vec::with_capacity(encoded.len());
+    for unit in full {
+        let [group @ .., FULL] = unit else { return None };
+        key.extend_from_slice(group);
+    }
+    let (rest, padding) = last.split_at(GROUP_BYTES.checked_sub(usize::from(FULL - marker))?);
+    key.extend_from_slice(rest);
+    (!padding.is_empty() && padding.iter().all(|byte| *byte == 0)).then_some(key)
+}
+
+/// An encoded key at or shortly before `bytes`; empty if there is none.
+pub(crate) fn floor(bytes: &[u8]) -> Vec<u8> {
+    let mut key = Vec::new();
+    for unit in bytes.chunks(UNIT_BYTES) {
+        key.extend(unit.iter().take(GROUP_BYTES));
+        if unit.get(GROUP_BYTES) != Some(&FULL) {
+            break;
+        }
+    }
+    loop {
+        let encoded = encode(&key);
+        if encoded.as_slice() <= bytes {
+            return encoded;
+        }
+        if key.pop().is_none() {
+            return Vec::new();
+        }
+    }
+}
