@@ -1,39 +1,39 @@
-//! Why a group did not do what it was asked.
+//! Why a request to a group failed.
 
 use quorate_node::{ChangeError, ProposeError};
 
-/// Why a proposal, a read or a look at a group has no answer.
+/// Why a proposal, a read or another request to a group failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The node refused it, or gave it up.
+    /// The node refused or abandoned the request.
     #[error(transparent)]
     Refused(#[from] ProposeError),
-    /// The members are not those that were asked for, or not for certain.
+    /// The membership change failed, or its outcome is unknown.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// There is a group with this id, or one is being removed.
+    /// A group with this id exists, or is being removed.
     #[error("there is a group with this id")]
     Exists,
-    /// There was a group with this id: it names no other.
+    /// A group with this id was removed, and ids are never reused.
     #[error("a group with this id was removed, and no other may have its id")]
     Removed,
-    /// Somebody has the group's state open: who makes it, its apply side, or for a moment a job.
+    /// The group's state is held open by its creator, its apply loop, or briefly by a job.
     #[error("the state is in use")]
     InUse,
-    /// The disk did not take what had to be durable before: nothing has changed, and the log says why.
+    /// A required durable write failed. Nothing has changed, and the cause is logged.
     #[error("the disk failed, or is full")]
     Disk,
-    /// Every process has its first group for as long as it has its directory.
+    /// The first group lasts as long as the data directory.
     #[error("the first group can't be removed")]
     First,
-    /// The process is stopping. What became of a proposal is not known.
+    /// The process is stopping. The outcome of a proposal is unknown.
     #[error("the process is stopping")]
     Stopped,
 }
 
 impl Error {
-    /// What whoever comes later hears, where those who waited heard this.
+    /// The error for later requests, after pending requests got this one.
     pub(crate) fn for_later(self) -> Self {
         if self == Self::Refused(ProposeError::GroupRemoved) {
             return ProposeError::NoGroup.into();
@@ -41,7 +41,7 @@ impl Error {
         self
     }
 
-    /// Whether a proposal surely has no effect, now or later.
+    /// Whether the proposal certainly has no effect, now or later.
     pub fn has_no_effect(self) -> bool {
         match self {
             Self::Refused(error) => error.has_no_effect(),

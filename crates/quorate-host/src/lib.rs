@@ -1,24 +1,34 @@
-//! One process of a cluster: any number of Raft groups with their state machines, over one log, one clock, and one connection
-//! to each other process.
+//! One process of a cluster: any number of Raft groups with their state machines, over one log, one
+//! clock, and one connection to each peer.
 //!
-//! A process has sides, each with a queue in front, and each to be driven by somebody:
+//! A process consists of loops, each with a queue in front:
 //!
-//! | Side | Owns | Turns |
+//! | Loop | Owns | Does |
 //! |---|---|---|
-//! | [`RaftLoop`] | the node, with all groups | what peers, clients, the disk and time bring into messages, records and answers |
-//! | [`LogLoop`] | the log, while it writes | records of all groups into durable ones, with one sync |
-//! | [`ApplyLoop`], one for each group | a state machine | committed entries into state and answers |
+//! | [`RaftLoop`] | the node, with all groups | turns inputs into messages, records and answers |
+//! | [`LogLoop`] | the log, during a job | makes the records of all groups durable with one sync |
+//! | [`ApplyLoop`], one per group | a [`StateMachine`] | applies committed entries |
 //!
-//! What all groups share is a [`Host`]; what is one group's own is a [`Replica`]. What is replicated is a [`StateMachine`]. A program
-//! gives the sides threads that wait and take turns. A simulator gives them none: it calls [`RaftLoop::round`] and its like one after
-//! another in an order that a seed decides, and fills the ports of [`Env`] itself. Both run the same code.
+//! All groups share a [`Host`], and each has a [`Replica`]. A program runs the loops on threads.
+//! The simulator has no threads: it calls [`RaftLoop::round`] and the other rounds in a seeded
+//! order, and implements the ports of [`Env`] itself. Both run the same code.
 //!
-//! No group waits for another's disk, snapshot or state machine; all of them share the log's syncs, and a group that is at rest
-//! costs a round nothing.
+//! No group waits for another group's disk, snapshot or state machine. All share the log's syncs,
+//! and an idle group costs a round nothing.
 //!
-//! What this crate does not know: what commands mean, sockets, threads, and the system's clock but for [`Clock`].
+//! This crate does not know what commands mean, has no sockets, and reads time through [`Clock`].
 //!
-//! What the cores were told of late is kept in flight recorders, and goes to files when something is wrong: `flight`.
+//! A folder imports only from rows below its own, or from folders to its right:
+//!
+//! | Folders | Topic |
+//! |---|---|
+//! | `runtime` | startup, and the threads of a program |
+//! | `raft`, `apply` | the Raft loop and the apply loop |
+//! | `host` | the shared handles, `Host` and `Replica` |
+//! | `peers`, `datadir` | admission of peers; the data directory and its flight recordings |
+//! | `log`, `snapshot` | the log loop; sending, receiving and installing snapshots |
+//! | `requests`, `queue` | pending requests; the loops' queues |
+//! | `env`, `bugs` | the ports; injected bugs |
 
 mod apply;
 mod bugs;

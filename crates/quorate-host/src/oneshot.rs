@@ -1,8 +1,8 @@
-//! Answers on their way from a server thread to a task, with one wake-up for many.
+//! One-shot channels from a server thread to tasks, with one wake-up for many answers.
 //!
-//! Waking a task of another thread's runtime costs a system call. A server thread completes hundreds of requests at once;
-//! so it leaves the tasks' wakers in a [`Mailbox`] of their runtime and wakes only that runtime's dispatcher, which wakes the
-//! tasks from inside, for almost nothing.
+//! Waking a task on another thread's runtime costs a system call, and a server thread completes
+//! hundreds of requests at once. So it leaves the tasks' wakers in their runtime's [`Mailbox`] and
+//! wakes only that runtime's dispatcher, which wakes the tasks cheaply from inside.
 
 use std::{
     cell::RefCell,
@@ -14,7 +14,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// Where one answer will be.
+/// The place for one answer.
 #[derive(Debug)]
 pub struct Slot<T> {
     /// `None`: the task is woken directly.
@@ -30,13 +30,13 @@ enum State<T> {
 }
 
 impl<T> Slot<T> {
-    /// An empty one for a task of the runtime that runs on this thread, or of none. That runtime has to turn while the task waits:
-    /// for tasks of a server, which knows its runtimes.
+    /// An empty slot for a task of this thread's runtime, if there is one. That runtime must keep
+    /// running while the task waits, so this suits a server that owns its runtimes.
     pub fn here() -> Arc<Self> {
         Self::with(Mailbox::here())
     }
 
-    /// An empty one for a task of any executor.
+    /// An empty slot for a task of any executor.
     pub fn anywhere() -> Arc<Self> {
         Self::with(None)
     }
@@ -45,7 +45,7 @@ impl<T> Slot<T> {
         Arc::new(Self { mailbox, state: Mutex::new(State::Waiting(None)) })
     }
 
-    /// Puts the answer in; the task wakes when `batch` is dropped.
+    /// Stores the answer. The task wakes when `batch` is dropped.
     pub fn fill(&self, answer: T, batch: &mut WakeBatch) {
         let before = std::mem::replace(&mut *self.state.lock(), State::Filled(answer));
         if let State::Waiting(Some(waker)) = before {
@@ -89,7 +89,7 @@ thread_local! {
 }
 
 impl Mailbox {
-    /// That of the runtime on this thread, if there is a runtime; its dispatcher is started when there is none.
+    /// The mailbox of this thread's runtime, if there is one. Starts its dispatcher on first use.
     fn here() -> Option<Arc<Self>> {
         tokio::runtime::Handle::try_current().ok()?;
         let mailbox = HERE.with_borrow_mut(|here| {

@@ -1,5 +1,5 @@
-//! Processes for tests, on a disk in memory and with a clock that is moved by hand: one with a group whose sides nobody drives, and one
-//! whose sides run when they are told to.
+//! Processes for tests, with an in-memory disk and a manual clock: [`Process`] has one group and no
+//! loops, and [`SteppedProcess`] runs its loops on demand.
 
 use std::{
     collections::BTreeMap,
@@ -33,11 +33,11 @@ pub(crate) const ME: NodeId = NodeId(0xa);
 /// Another member.
 pub(crate) const TWO: NodeId = NodeId(0xb);
 
-/// What was sent: to whom, what.
+/// A transport that records the messages sent.
 #[derive(Debug, Default)]
 pub(crate) struct RecordedPeers {
     sent: Mutex<Vec<(NodeId, PeerMessage)>>,
-    /// Nothing of this group is taken.
+    /// Messages of this group are refused.
     pub(crate) refuses: Mutex<Option<GroupId>>,
 }
 
@@ -50,7 +50,7 @@ impl Peers for RecordedPeers {
     }
 }
 
-/// Jobs that wait until they are told to begin.
+/// Jobs that run only on `begin`.
 #[derive(Default)]
 pub(crate) struct DeferredJobs(Mutex<Vec<Job>>);
 
@@ -68,7 +68,7 @@ impl Jobs for DeferredJobs {
 }
 
 impl DeferredJobs {
-    /// Does all that wait.
+    /// Runs all queued jobs.
     pub(crate) fn begin(&self) {
         let jobs = std::mem::take(&mut *self.0.lock());
         for job in jobs {
@@ -103,7 +103,7 @@ pub(crate) fn state() -> Arc<dyn View> {
     engine.view().unwrap()
 }
 
-/// The process and the world around it.
+/// A process with one group, and its environment.
 pub(crate) struct Process {
     pub(crate) replica: Arc<Replica>,
     pub(crate) vfs: Arc<MemoryVfs>,
@@ -126,7 +126,7 @@ impl Process {
         Self::on(Arc::clone(&vfs) as _, vfs)
     }
 
-    /// The same, whose disk is `disk`; `vfs` is what is under it.
+    /// A process on `disk`, which wraps `vfs`.
     pub(crate) fn on(disk: Arc<dyn Vfs>, vfs: Arc<MemoryVfs>) -> Self {
         let (opening, env) = open(disk, false);
         let OpenState { dir, .. } = opening.open_state(SYSTEM_GROUP).unwrap();
@@ -139,13 +139,13 @@ impl Process {
         self.env.pass(time);
     }
 
-    /// Takes what was sent.
+    /// Takes the messages sent so far.
     pub(crate) fn sent(&self) -> Vec<(NodeId, PeerMessage)> {
         std::mem::take(&mut *self.env.wire.sent.lock())
     }
 }
 
-/// What is around a process.
+/// The test's handles to a process's environment.
 pub(crate) struct TestEnv {
     pub(crate) wire: Arc<RecordedPeers>,
     pub(crate) jobs: Arc<DeferredJobs>,
@@ -153,13 +153,13 @@ pub(crate) struct TestEnv {
 }
 
 impl TestEnv {
-    /// Moves the clock.
+    /// Advances the clock.
     pub(crate) fn pass(&self, time: Duration) {
         self.now.fetch_add(crate::nanoseconds(time), SeqCst);
     }
 }
 
-/// The data directory on `disk`, opened. `forces`: to make a new cluster of it.
+/// Opens the data directory on `disk`. `forces` asks for a new cluster.
 pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, TestEnv) {
     let now = Arc::new(AtomicU64::new(1));
     let (wire, jobs) = (Arc::<RecordedPeers>::default(), Arc::<DeferredJobs>::default());
@@ -192,7 +192,7 @@ pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, TestEnv) {
     (opening, TestEnv { wire, jobs, now })
 }
 
-/// A group whose state is in `dir`, and never changes, and who waits for its answers.
+/// A replica with a constant state in `dir`, and its pending proposals.
 fn replica(host: &Arc<Host>, group: GroupId, dir: StateDir) -> (Arc<Replica>, Arc<Pending<()>>) {
     let pending = Arc::new(Pending::new(ME, 1));
     let parts = Parts {
@@ -204,21 +204,21 @@ fn replica(host: &Arc<Host>, group: GroupId, dir: StateDir) -> (Arc<Replica>, Ar
     (Arc::new(Replica::new(Arc::clone(host), group, 0, parts, || 5)), pending)
 }
 
-/// What somebody who waits has heard.
+/// The answer that a waiter has received, if any.
 pub(crate) type Answer = Arc<Mutex<Option<Result<(), Error>>>>;
 
-/// Somebody who waits.
+/// A waiter, and the place of its answer.
 pub(crate) fn listen() -> (Answer, Waiter<()>) {
     let heard = Answer::default();
     let note = Arc::clone(&heard);
     (heard, Waiter::Call(Box::new(move |outcome| *note.lock() = Some(outcome))))
 }
 
-/// A group of a [`SteppedProcess`] process, without an apply side.
+/// A group of a [`SteppedProcess`], without an apply loop.
 pub(crate) struct TestGroup {
     pub(crate) replica: Arc<Replica>,
     pub(crate) pending: Arc<Pending<()>>,
-    /// Keeps the directory, as an apply side does.
+    /// Keeps the directory open, as an apply loop does.
     pub(crate) engine: Box<dyn Engine>,
 }
 
@@ -235,7 +235,7 @@ impl TestGroup {
     }
 }
 
-/// A process whose sides run when they are told to.
+/// A process whose loops run on demand.
 pub(crate) struct SteppedProcess {
     pub(crate) host: Arc<Host>,
     pub(crate) raft: RaftLoop,
@@ -250,7 +250,7 @@ impl SteppedProcess {
         Self::start_with(vfs, false)
     }
 
-    /// The same, which `forces` a new cluster.
+    /// As `start`; `forces` asks for a new cluster.
     pub(crate) fn start_with(vfs: &MemoryVfs, forces: bool) -> Self {
         let (mut opening, env) = open(Arc::new(vfs.clone()), forces);
         let host = Arc::clone(opening.host());
@@ -269,7 +269,7 @@ impl SteppedProcess {
         Self { host, raft, log, groups, env }
     }
 
-    /// All sides and jobs do what there is to do.
+    /// Runs all loops and jobs for a few rounds.
     pub(crate) fn turn(&mut self) {
         for _ in 0..4 {
             self.raft.round().unwrap();
@@ -278,7 +278,7 @@ impl SteppedProcess {
         }
     }
 
-    /// Asks for a group; the Raft side has yet to hear of it.
+    /// Queues the addition of a group for the Raft loop's next round.
     pub(crate) fn add(&mut self, group: GroupId) -> Answer {
         let held = TestGroup::new(&self.host, group, self.host.make_state(group).unwrap());
         let (heard, waiter) = listen();

@@ -1,10 +1,12 @@
-//! The apply side of a group: owns its state machine.
+//! The apply loop of a group: owns its state machine (the port is in `state_machine`).
 //!
-//! It takes all committed ranges that wait and applies them as one run: one atomic write with the applied index inside. Then
-//! others see what it did, one thing after another, and nothing else happens before all of it is visible.
+//! It takes all queued committed ranges and applies them as one run: one atomic write that includes
+//! the applied index. The results are then published in order, and nothing else happens until all
+//! of them are visible.
 //!
-//! The write of a run isn't synced; the log can replay it. A checkpoint syncs the state every few seconds, beside the apply side where
-//! the state machine can, and then the log may be cut behind it. No group waits for another's apply side.
+//! A run's write is not synced, because the log can replay it. A checkpoint syncs the state every
+//! few seconds, in a background job if the state machine supports that; the log may then be
+//! compacted up to it. No group waits for another group's apply loop.
 
 mod state_machine;
 
@@ -30,36 +32,37 @@ use crate::{
     snapshot,
 };
 
-/// The longest that applied entries stay without a checkpoint. A start replays what is behind the last.
+/// The longest time that applied entries stay without a checkpoint. A restart replays the entries
+/// after the last one.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 /// The most runs without a checkpoint.
 const CHECKPOINT_RUNS_MAX: u64 = 50_000;
-/// The most content of one run, in bytes.
+/// The most payload in one run, in bytes.
 const RUN_BYTES_MAX: usize = 4 << 20;
-/// How many states that a snapshot has replaced are kept for their readers.
+/// How many replaced states stay open for their readers.
 const REPLACED_MAX: usize = 2;
-/// How often it is looked whether such a state still has readers, when nothing else happens.
+/// How often an idle loop checks whether a replaced state still has readers.
 const REPLACED_LOOK: Duration = Duration::from_secs(1);
 
 const NOT_DURABLE: &str = "the state can't be made durable";
 
-/// The apply side of one group.
+/// The apply loop of one group.
 pub struct ApplyLoop<M> {
     replica: Arc<Replica>,
     machine: M,
-    /// What waits, oldest first.
+    /// Inputs that are not processed yet, oldest first.
     inputs: VecDeque<ApplyInput>,
-    /// Entries out of the inputs that are to be applied next.
+    /// The entries to apply next.
     entries: VecDeque<(Index, Entry)>,
     runs_unsynced: u64,
     last_checkpoint: Mono,
-    /// What the checkpoint under way makes durable.
+    /// The index that the running checkpoint makes durable.
     checkpointing: Option<Index>,
-    /// States that a snapshot or a rewrite has replaced and somebody still reads, oldest first.
+    /// States that a snapshot or a rewrite replaced and that still have readers, oldest first.
     replaced: VecDeque<Box<dyn Engine>>,
-    /// When they were last looked at.
+    /// When the replaced states were last checked for readers.
     replaced_looked_at: Mono,
-    /// The state has become a snapshot, and the Raft side is to hear so.
+    /// A snapshot was installed, and the Raft loop has not been notified yet.
     installed: bool,
     stopping: bool,
 }
@@ -73,7 +76,7 @@ impl<M: StateMachine> fmt::Debug for ApplyLoop<M> {
 }
 
 impl<M: StateMachine> ApplyLoop<M> {
-    /// The apply side of `replica`, whose state machine this is.
+    /// Creates the apply loop of `replica`, which owns `machine`.
     pub fn new(replica: Arc<Replica>, machine: M) -> Self {
         let last_checkpoint = replica.host.clock.now();
         Self {
@@ -96,13 +99,13 @@ impl<M: StateMachine> ApplyLoop<M> {
         &self.machine
     }
 
-    /// Whether a round has something to do now.
+    /// Whether a round has work to do now.
     pub fn is_ready(&self) -> bool {
         let due = self.next_deadline().is_some_and(|due| due <= self.replica.host.clock.now());
         self.goes_on() || due || !self.replica.apply.is_empty()
     }
 
-    /// When a round is due at the latest.
+    /// When the next round is due at the latest.
     pub fn next_deadline(&self) -> Option<Mono> {
         let checkpoint = self.last_checkpoint.after(nanoseconds(CHECKPOINT_INTERVAL));
 
@@ -112,7 +115,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         checkpoint.into_iter().chain(look).min()
     }
 
-    /// Blocks until a round has something to do.
+    /// Blocks until a round has work to do.
     pub fn wait(&mut self) {
         if !self.goes_on() {
             let until = self.next_deadline().and_then(|due| self.replica.host.clock.instant(due));
@@ -120,22 +123,23 @@ impl<M: StateMachine> ApplyLoop<M> {
         }
     }
 
-    /// Whether there is more to do without anything new.
+    /// Whether there is work left without new input.
     fn goes_on(&self) -> bool {
         let has_work = self.machine.has_work() && !self.replica.snapshots.is_healing();
         has_work || !self.is_done()
     }
 
-    /// Whether everything that was taken is applied. What is not visible yet is the state machine's to say: it publishes first.
+    /// Whether all taken inputs are applied. Their results may still be unpublished: a round
+    /// publishes first.
     fn is_done(&self) -> bool {
         self.entries.is_empty() && self.inputs.is_empty()
     }
 
-    /// Applies everything that waits, or as much as the world's [turns](crate::Turns) allow. Whether it was told to stop,
-    /// and then the state is durable.
+    /// Applies all queued input, or as much as [`Turns`](crate::Turns) allows. Returns `true` if
+    /// the loop was asked to stop; the state is then durable.
     ///
     /// # Errors
-    /// The state machine failed; which file or table, where and how. Final.
+    /// The state machine failed; the error names the file or table and the cause. It is fatal.
     pub fn round(&mut self) -> anyhow::Result<bool> {
         let mut new = Vec::new();
         self.replica.apply.take(&mut new);
@@ -156,7 +160,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(false)
     }
 
-    /// Makes visible what is done. Whether all of it is.
+    /// Publishes applied results. Returns whether all of them are visible.
     fn publish(&mut self) -> anyhow::Result<bool> {
         if !self.machine.publish() {
             return Ok(false);
@@ -168,7 +172,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(true)
     }
 
-    /// Does the next thing that waits. Whether there was one.
+    /// Does the next piece of work. Returns whether there was one.
     fn step(&mut self) -> anyhow::Result<bool> {
         if self.tend_checkpoint()? || self.work(false)? {
             return Ok(true);
@@ -188,7 +192,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(true)
     }
 
-    /// Lets the state machine do what it has beside applying. Whether it wrote anything.
+    /// Lets the state machine do its maintenance. Returns whether it wrote anything.
     fn work(&mut self, is_idle: bool) -> anyhow::Result<bool> {
         if self.replica.snapshots.is_healing() {
             return Ok(false);
@@ -199,7 +203,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(has_written)
     }
 
-    /// All ranges that follow one another are applied together.
+    /// Merges consecutive ranges, so that they are applied together.
     fn take_entries(&mut self, first: Apply) -> anyhow::Result<()> {
         let known = self.entries.len();
         self.entries.extend(indexed(first));
@@ -217,7 +221,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(())
     }
 
-    /// Applies as many entries as go into one write.
+    /// Applies as many entries as fit into one write.
     fn apply_run(&mut self) -> anyhow::Result<()> {
         let length = run_length(&self.entries, |entry| self.machine.ends_run(entry));
         let entries =
@@ -233,13 +237,14 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(())
     }
 
-    /// The state becomes the snapshot that arrived; durably, before the log hears of it. Whoever reads the old one goes on
-    /// with it.
+    /// Installs the received snapshot durably, before the log records it. Readers of the old state
+    /// keep reading it.
     fn install(&mut self, snapshot: &SnapshotMeta) -> anyhow::Result<()> {
         let replica = &*self.replica;
         let Replica { snapshots, host, members, .. } = replica;
         let (arrived, dir) = (snapshots.take_ready(snapshot)?, snapshots.dir()?);
-        // Before anybody sees the new state: whoever is known there is a member, or was removed.
+        // Set before the new state is visible, so that every node that it names is a member or a
+        // removed member.
         members.begin(snapshot.last.index, snapshot.membership.clone());
         let mut counted = ActivityGuard::begin(Activity::Installing, &host.observer, &host.clock);
         let (replaced, mut is_new_file) = (&mut self.replaced, false);
@@ -264,7 +269,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(())
     }
 
-    /// Closes replaced states that nobody reads any more, and the oldest of too many.
+    /// Closes replaced states without readers, and the oldest ones beyond the limit.
     fn drop_replaced(&mut self) {
         self.replaced_looked_at = self.replica.host.clock.now();
         self.replaced.retain(|engine| engine.views_held() > 0);
@@ -274,7 +279,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         }
     }
 
-    /// A damaged state is left alone while a snapshot comes that takes its place.
+    /// A damaged state is not checkpointed while a snapshot is on its way to replace it.
     fn may_checkpoint(&self) -> bool {
         self.runs_unsynced > 0
             && self.checkpointing.is_none()
@@ -288,7 +293,7 @@ impl<M: StateMachine> ApplyLoop<M> {
             || self.machine.wants_checkpoint()
     }
 
-    /// Ends the checkpoint under way if it is done, or begins one that is due. Whether it did either.
+    /// Completes a finished checkpoint, or begins one that is due. Returns whether it did either.
     fn tend_checkpoint(&mut self) -> anyhow::Result<bool> {
         if let Some(index) = self.checkpointing
             && !self.replica.snapshots.is_healing()
@@ -317,14 +322,14 @@ impl<M: StateMachine> ApplyLoop<M> {
         (self.runs_unsynced, self.last_checkpoint) = (0, self.replica.host.clock.now());
         let replica = Arc::clone(&self.replica);
         let job = move || {
-            // The state machine tells of a panic as of any other failure, once it is asked.
+            // The state machine reports a panic like any other failure, in `end_checkpoint`.
             let _ = catch_unwind(AssertUnwindSafe(flush));
             replica.wake_machine();
         };
         self.replica.host.jobs.run("flush", Box::new(job)).or_else(|_| self.checkpoint())
     }
 
-    /// Makes one now, and waits for it.
+    /// Makes a checkpoint and waits for it.
     fn checkpoint(&mut self) -> anyhow::Result<()> {
         let index = if self.replica.host.makes(Bug::CheckpointUnsynced) {
             self.machine.applied().index
@@ -347,7 +352,7 @@ fn indexed(apply: Apply) -> impl Iterator<Item = (Index, Entry)> {
     (apply.first.0..).map(Index).zip(apply.entries)
 }
 
-/// How many of `entries` fit into one run; at least one. One that `ends` it is its last.
+/// How many of `entries` fit into one run; at least one. An entry that `ends` a run is its last.
 fn run_length(entries: &VecDeque<(Index, Entry)>, ends: impl Fn(&Entry) -> bool) -> usize {
     let (mut bytes, mut ended) = (0, false);
     let fitting = entries.iter().take_while(|(_, entry)| {
@@ -366,7 +371,7 @@ mod tests {
     use super::*;
     use crate::testing::Process;
 
-    /// Notes what it is asked to do.
+    /// Records the calls that it gets.
     #[derive(Debug, Default)]
     struct RecordingMachine {
         /// The length of each run.
@@ -422,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_takes_four_mebibytes_or_one_larger_entry() {
+    fn run_takes_four_mebibytes_or_one_larger_entry() {
         let (mut side, _process) = start();
         apply(&mut side, 10, 1 << 20);
         apply(&mut side, 2, 5 << 20);
@@ -430,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_is_made_by_runs_by_time_and_for_a_full_memtable() {
+    fn checkpoint_follows_runs_time_or_a_full_memtable() {
         let (mut side, process) = start();
         (0..=CHECKPOINT_RUNS_MAX).for_each(|_| apply(&mut side, 1, 0));
         process.pass(CHECKPOINT_INTERVAL);

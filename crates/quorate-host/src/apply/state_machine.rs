@@ -1,4 +1,4 @@
-//! What a group replicates: the port that etcd's key space and other people's state machines fill.
+//! What a group replicates: the port that etcd's key space and the library's users implement.
 
 use std::fmt;
 
@@ -11,51 +11,54 @@ use crate::env::Job;
 /// Committed entries that are applied together, oldest first, with their indexes.
 pub type Run = Vec<(Index, Entry)>;
 
-/// Turns the engine of a state machine into one that holds a snapshot, durably.
+/// Turns a state machine's engine into one that durably holds a snapshot.
 pub type Install<'a> = Box<dyn FnOnce(Box<dyn Engine>) -> anyhow::Result<Box<dyn Engine>> + 'a>;
 
-/// A replicated state machine, as the apply side drives it.
+/// A replicated state machine, as the apply loop drives it.
 ///
-/// Order of durability: what [`apply`](Self::apply) did, and the index of the last entry in it, are one atomic write. It need not
-/// be synced; the log can replay it. [`checkpoint`](Self::checkpoint) syncs it, and then the log may be cut behind it.
+/// Durability order: the effects of [`apply`](Self::apply) and the index of its last entry are one
+/// atomic write. It need not be synced, because the log can replay it.
+/// [`checkpoint`](Self::checkpoint) syncs it; the log may then be compacted up to it.
 ///
-/// Order of visibility: nothing that a run did is seen by anybody before [`publish`](Self::publish), and whoever has an answer
-/// finds its effect.
+/// Visibility order: no reader sees the effects of a run before [`publish`](Self::publish), and a
+/// client that has its reply can read its own write.
 ///
-/// An error of any of these is final: the process ends with it.
+/// Every error of these methods is fatal: the process ends with it.
 pub trait StateMachine: fmt::Debug + Send {
     /// The last entry applied.
     fn applied(&self) -> EntryId;
 
-    /// Whether nothing may be applied in the same run behind this entry.
+    /// Whether this entry must be the last of its run.
     fn ends_run(&self, _: &Entry) -> bool {
         false
     }
 
-    /// Applies a run in one atomic write, or as much of its beginning as belongs into one: at least one entry. Gives back the
-    /// others, which are the next run's.
+    /// Applies a run, or a prefix of at least one entry, in one atomic write. Returns the remaining
+    /// entries, which go into the next run.
     ///
     /// # Errors
-    /// The disk failed, or an entry can't be applied by this version.
+    /// The disk failed, or this version cannot apply an entry.
     fn apply(&mut self, run: Run) -> anyhow::Result<Run>;
 
-    /// Makes visible what was done, one thing after another, or as much as the world's [turns](crate::Turns) allow. Whether all of it
-    /// is. The last thing is to tell how far it is applied: [`Replica::set_applied`](crate::Replica::set_applied).
+    /// Makes applied results visible in order, as far as [`Turns`](crate::Turns) allows. Returns
+    /// whether all of them are. The last step is
+    /// [`Replica::set_applied`](crate::Replica::set_applied).
     fn publish(&mut self) -> bool;
 
-    /// Makes durable what was applied, or as much as it likes to now: the last index of what is. The log may be cut behind it.
+    /// Makes the applied entries durable, or a prefix of them. Returns the last durable index; the
+    /// log may be compacted up to it.
     ///
     /// # Errors
     /// The disk failed.
     fn checkpoint(&mut self) -> anyhow::Result<Index>;
 
-    /// Whether a checkpoint should begin before its time.
+    /// Whether a checkpoint should begin early.
     fn wants_checkpoint(&self) -> bool {
         false
     }
 
-    /// Begins a checkpoint that is made beside applying, by the job that it gives. One at a time. `None`: it makes none so, and is
-    /// asked for a [plain one](Self::checkpoint).
+    /// Begins a background checkpoint and returns the job that performs it; one runs at a time.
+    /// After `None`, the loop calls [`checkpoint`](Self::checkpoint) instead.
     ///
     /// # Errors
     /// The disk failed.
@@ -63,7 +66,8 @@ pub trait StateMachine: fmt::Debug + Send {
         Ok(None)
     }
 
-    /// Whether all that was applied when that checkpoint began is durable. Never waits.
+    /// Whether everything applied before [`begin_checkpoint`](Self::begin_checkpoint) is durable.
+    /// Never blocks.
     ///
     /// # Errors
     /// The disk failed.
@@ -71,32 +75,33 @@ pub trait StateMachine: fmt::Debug + Send {
         Ok(true)
     }
 
-    /// How much of the log before a checkpoint is worth keeping for members that lag, in bytes of content: beyond it a snapshot costs
-    /// less. The number of entries is bounded as well, by the group's settings.
+    /// How much log before a checkpoint is worth keeping for lagging members, in bytes of payload;
+    /// beyond that a snapshot is cheaper. The group's settings also bound the number of entries.
     fn log_bytes_max(&self) -> u64 {
         u64::MAX
     }
 
-    /// Becomes a snapshot that arrived: gives its engine to `install`, and goes on with what the one that it gets holds. Readers go on
-    /// with what it was before.
+    /// Restores from a received snapshot: passes the engine to `install` and continues with the
+    /// engine that it returns. Existing readers keep the old state.
     ///
     /// # Errors
-    /// The disk failed, or the snapshot is not this state machine's.
+    /// The disk failed, or the snapshot belongs to another kind of state machine.
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()>;
 
-    /// This process plays another part in the group now.
+    /// Called when this member's role in the group changes.
     fn change_role(&mut self, _: &RoleChange) {}
 
-    /// Somebody [asked](crate::Replica::wake_machine) it to look at what it has of its own.
+    /// Handles the state machine's own inputs, after
+    /// [`wake_machine`](crate::Replica::wake_machine).
     ///
     /// # Errors
-    /// What it found is final.
+    /// The state machine found a fatal problem.
     fn look(&mut self) -> anyhow::Result<()> {
         Ok(())
     }
 
-    /// Does a little of the work that it has beside applying: at rest (`is_idle`) or, when entries always wait, for a share of
-    /// its time, which it keeps itself. Whether it wrote anything.
+    /// Does a small step of maintenance: when the loop `is_idle`, or under constant load for a
+    /// share of the time that the state machine tracks itself. Returns whether it wrote anything.
     ///
     /// # Errors
     /// The disk failed.
@@ -104,16 +109,16 @@ pub trait StateMachine: fmt::Debug + Send {
         Ok(false)
     }
 
-    /// An engine that this work has put another one in the place of. It is kept for as long as it has readers.
+    /// Takes an engine that maintenance has replaced. The loop keeps it open while it has readers.
     fn take_replaced(&mut self) -> Option<Box<dyn Engine>> {
         None
     }
 
-    /// Whether there is more of that work, so that a round follows without anything new.
+    /// Whether maintenance has more to do, so that another round follows without new input.
     fn has_work(&self) -> bool {
         false
     }
 
-    /// Everything that waited is applied and visible: a round ends.
+    /// Called at the end of a round, when all queued entries are applied and visible.
     fn end_round(&mut self) {}
 }

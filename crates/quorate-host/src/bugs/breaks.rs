@@ -1,23 +1,25 @@
-//! Promises broken on purpose, so that a judge of real processes can be judged: only with the feature `mutants`.
+//! Selects the injected bugs of a process. Compiled only with the feature `mutants`.
 
 use quorate_node::LogRecord;
 use quorate_raft::{HardState, Index, Term};
 
 use super::Bug;
 
-/// Which promises are broken.
+/// The injected bugs that are switched on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Breaks {
-    /// The log keeps no vote, and no term that no entry has: a member that starts again can vote twice in one term.
+    /// The log stores no vote, and no term without an entry, so a restarted member can vote twice
+    /// in one term.
     ///
     /// Source: Raft paper, figure 2: `currentTerm` and `votedFor` are persistent.
     pub vote_not_persisted: bool,
-    /// A mistake further in, for simulated processes.
+    /// A bug for simulated processes.
     pub bug: Option<Bug>,
 }
 
 impl Breaks {
-    /// Takes vote and term from what is about to be written; `last` is the term of the log's last entry.
+    /// Strips vote and term from records before they are written. `last` is the term of the log's
+    /// last entry.
     pub(crate) fn forget(self, records: &mut [LogRecord<'_>], last: Term, commit: Index) {
         if !self.vote_not_persisted {
             return;
@@ -46,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vote_and_its_term_are_forgotten_only_when_asked() {
+    fn vote_is_stripped_only_with_the_injected_bug() {
         let voted = HardState { term: Term(7), vote: Some(NodeId(3)), commit: Index(2) };
         let save = |hard_state| LogRecord::Save {
             group: GroupId(0),

@@ -1,5 +1,7 @@
-//! Mistakes that were made, here or elsewhere, each behind a switch of one line: so that the judges of simulated processes can be
-//! judged. Without the feature `mutants` no switch can be on.
+//! Injected bugs, which prove that the simulator's checkers detect them.
+//!
+//! Each is a mistake that was made in this project (marked "Ours") or elsewhere, behind a one-line
+//! switch. Without the feature `mutants`, no switch can be on.
 
 #[cfg(feature = "mutants")]
 mod breaks;
@@ -7,35 +9,36 @@ mod breaks;
 #[cfg(feature = "mutants")]
 pub use self::breaks::Breaks;
 
-/// A mistake in what happens between the core and a state machine.
+/// An injected bug between the Raft core and a state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// The Raft side stands still while a batch is written. Ours: one thread did both.
+    /// The Raft loop stalls while a batch is written. Ours.
     RaftWaitsForDisk,
-    /// The Raft side stands still while a state machine becomes a snapshot. Ours.
+    /// The Raft loop stalls while a state machine installs a snapshot. Ours.
     DeafWhileInstalling,
-    /// After a crash in an install, the log's end is compared with the new state's by index alone. Ours.
+    /// After a crash during an install, the log's end is compared with the new state by index
+    /// alone. Ours.
     InstallByIndex,
-    /// A snapshot that nobody wants stays on the disk until the next one. Ours.
+    /// An unwanted snapshot stays on disk until the next one arrives. Ours.
     UnwantedKept,
-    /// A snapshot is what its sender says it is.
+    /// A snapshot's head is not checked against what its sender announced.
     SnapshotUnchecked,
-    /// Whoever brings an acknowledgement of a snapshot's chunks reads the next ones. Ours.
+    /// The thread that delivers a chunk's acknowledgement reads the next chunks. Ours.
     ChunksReadAtOnce,
-    /// The Raft side reads old entries itself. Ours.
+    /// The Raft loop reads old entries from disk itself. Ours.
     RaftReadsLog,
-    /// Committed entries of a group go to another one's state machine.
+    /// Committed entries go to another group's state machine.
     GroupsMixed,
-    /// The log is cut behind a state that is not durable.
+    /// The log is compacted up to a state that is not durable.
     CheckpointUnsynced,
-    /// The log is cut behind what is applied when a checkpoint ends, not when it began.
+    /// The log is compacted up to the index applied when a checkpoint ends, not when it began.
     CheckpointOvertaken,
-    /// A state that a snapshot replaces is closed while somebody still reads it.
+    /// A state that a snapshot replaced is closed while it has readers.
     ReplacedStateCloses,
-    /// A member that comes back from another data directory is talked to as if it were the old one. Ours.
+    /// A member whose data directory was replaced is admitted. Ours.
     WipedReadmitted,
-    /// A start leaves out the membership entry that is the last applied entry.
+    /// Recovery skips a membership entry that is the last applied entry.
     LastMembershipForgotten,
-    /// The difference between a base and a snapshot is written into a state that has moved on from that base.
+    /// A snapshot is patched into a state that has changed since the snapshot's base was taken.
     MovedBasePatched,
 }

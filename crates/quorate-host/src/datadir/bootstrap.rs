@@ -1,9 +1,11 @@
-//! A data directory that begins with a state, as if its member had installed a snapshot: how a backup becomes a member.
+//! Creates a data directory from a state, as if its member had installed a snapshot. This is how a
+//! backup becomes a member.
 //!
-//! The file `restoring` is durable before anything else is made, and goes when all else is durable. No member starts where it stands, and
-//! the next seeding removes what is beside it. So a crash leaves the whole member, or a directory that says what happened.
+//! The marker file `restoring` is durable before anything else is created, and is removed when
+//! everything else is durable. No member starts while it exists, and the next bootstrap removes the
+//! partial files. So a crash leaves either a complete member or a marked directory.
 //!
-//! The log begins behind the state, so whoever joins later is sent a snapshot.
+//! The log begins after the state, so a member that joins later receives a snapshot.
 
 use std::{
     io,
@@ -26,10 +28,10 @@ use super::{
 };
 
 const MARK_FILE: &str = "restoring";
-/// It gets one record here; the member makes further ones as it is configured.
+/// The first segment holds one record. The member creates later segments with its configured size.
 const FIRST_SEGMENT_BYTES: u64 = 64 << 10;
 
-/// A data directory in the making.
+/// A data directory that is being created from a state.
 #[derive(Debug)]
 pub struct Seeding {
     vfs: Arc<dyn Vfs>,
@@ -38,18 +40,19 @@ pub struct Seeding {
 }
 
 impl Seeding {
-    /// Whether one was begun in `dir` and not finished.
+    /// Whether a bootstrap of `dir` was begun and not finished.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The disk failed.
     pub fn is_unfinished(vfs: &dyn Vfs, dir: &Path) -> Result<bool, DataDirError> {
         Ok(directory::list(vfs, dir)?.iter().any(|name| name == MARK_FILE))
     }
 
-    /// Begins in `dir`, and gives the empty engine of its first group.
+    /// Begins a bootstrap of `dir`, and returns the empty engine of its first group.
     ///
     /// # Errors
-    /// It holds a member, or a part of one; another process is at it; those of the disk.
+    /// The directory holds a member or part of one, another process is using it, or the disk
+    /// failed.
     pub fn begin(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<(Self, Box<dyn Engine>), DataDirError> {
         let held = mark(&**vfs, dir)?;
         let identity = dir.join(IDENTITY_FILE);
@@ -66,10 +69,11 @@ impl Seeding {
         Ok((Self { vfs: Arc::clone(vfs), dir: dir.to_owned(), _held: held }, state.engine))
     }
 
-    /// The engine durably holds the state after the entry `last`: the directory is `identity`'s now.
+    /// Gives the directory to `identity`. The engine must durably hold the state after the entry
+    /// `last`.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The disk failed.
     pub fn finish(self, identity: &Identity, last: EntryId) -> Result<(), DataDirError> {
         let Self { vfs, dir, .. } = &self;
         let number = vfs.random().map_err(DataDirError::Random)?;
@@ -89,9 +93,9 @@ impl Seeding {
     }
 }
 
-/// Marks a directory that holds no member, and keeps other seedings out of it.
+/// Marks a directory that holds no member, and locks other bootstraps out of it.
 fn mark(vfs: &dyn Vfs, dir: &Path) -> Result<Box<dyn VfsLock>, DataDirError> {
-    // Nobody makes a member of it between the look and the mark.
+    // Keeps a member from starting between the check and the marker.
     let _log = replacement::lock(vfs, dir)?;
     let has = |part: &Path, is_members: fn(&str) -> bool| {
         directory::list(vfs, part).map(|names| names.iter().any(|name| is_members(name)))

@@ -1,19 +1,15 @@
-//! The data directory: whose it is, and whether all of it is there.
+//! The file `identity`: which member owns the data directory, and whether the directory is
+//! complete.
 //!
-//! | In the data directory | What |
-//! |---|---|
-//! | `identity` | whose it is, and who the first members were |
-//! | `members` | which directory it is, and which ones of the others it has met |
-//! | `wal/` | the log |
-//! | `state/` | the state machine |
+//! `identity` is written last, when log and state are durable, so its presence proves that they
+//! existed. A directory that has it and lacks one of them is refused: with a new log, the member
+//! could vote twice in a term. A directory without it is refused if its log holds anything, or if
+//! its `members` file names peers, since no peer is admitted before `identity` is durable. The
+//! format is in `docs/formats/identity.md`.
 //!
-//! `identity` is written last, when log and state are durable, so where it stands, they stood. A directory that has it and lacks one
-//! of them has lost what its member promised: a new log would vote again in terms in which it has voted, and that is refused. A
-//! directory that lacks it and whose log holds anything has lost it, and is refused as well, and so is one whose `members` names
-//! others: nobody is met before `identity` is durable. Byte for byte: `docs/formats/identity.md`.
-//!
-//! An `identity` of version 1 holds the two ids only, and has no `members` beside it. The configuration must give the same ids, and
-//! supplies the rest. `members` is made first, and the new `identity` last: until it is durable, the next start does the same again.
+//! An `identity` of version 1 holds only the two ids, and there is no `members` file. The
+//! configuration must give the same ids, and supplies the rest. The migration writes `members`
+//! first and the new `identity` last, so the next start repeats an interrupted one.
 
 use std::{
     collections::BTreeMap,
@@ -32,30 +28,31 @@ const DRAFT_FILE: &str = "identity.new";
 const VERSION_LINE: &str = "quorate-identity 2";
 const VERSION_1_LINE: &str = "quorate-identity 1\n";
 
-/// What a directory says beside whose it is.
+/// An optional line in `identity` about an operation that spans starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Marker {
-    /// A new cluster is [forced](crate::forcing) out of it: it has that one's id, and its log may still name the members of before.
-    /// Whatever start comes next ends that.
+    /// A new cluster is being [forced](super::force_new_cluster). The file has the new cluster id,
+    /// but the log may still name the old members. The next start completes the operation.
     Forcing,
-    /// The last start was to force one.
+    /// The last start was configured to force a new cluster.
     Forced,
-    /// All else in it is what [remains](crate::remains) of another member. Whatever start comes next removes that.
+    /// All other files belong to a [replaced](super::replacement) member. The next start removes
+    /// them.
     Replacing,
 }
 
-/// Each as a line.
+/// The line of each marker.
 const MARKERS: [(Marker, &str); 3] =
     [(Marker::Forcing, "forcing"), (Marker::Forced, "forced"), (Marker::Replacing, "replacing")];
-/// No identity is longer, in bytes.
+/// The largest identity file, in bytes.
 const IDENTITY_BYTES_MAX: u64 = 1 << 20;
 
-/// What tells of a directory without `identity` that it is not new.
+/// Evidence that a directory without `identity` is not new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PriorUse {
     /// Its log or its state holds something.
     Entries,
-    /// Both are empty, and it has met others, whom it may have promised something.
+    /// Log and state are empty, but it has admitted peers and may have voted or acknowledged.
     Met,
 }
 
@@ -71,32 +68,32 @@ impl PriorUse {
     }
 }
 
-/// All that an `identity` of version 1 says.
+/// The content of an `identity` of version 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Ids {
     cluster_id: u64,
     me: NodeId,
 }
 
-/// A data directory, looked at before anything in it is opened.
+/// A data directory, examined before its log and states are opened.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
-    /// Who it says to be, if it was used before.
+    /// The stored identity, if the directory was used before.
     remembered: Option<Identity>,
-    /// What its `identity` says, if that is of version 1.
+    /// The stored ids, if `identity` has version 1.
     version_1: Option<Ids>,
-    /// Whether this start is to force a new cluster.
+    /// Whether this start is configured to force a new cluster.
     forces: bool,
     note: Option<Marker>,
 }
 
 impl DataDir {
-    /// Looks at `dir`, which is made if it is missing, and durable by name when this returns. `forces`: a new cluster is to be made of it.
+    /// Examines `dir`, and creates it durably if it is missing. `forces` asks for a new cluster.
     ///
     /// # Errors
-    /// It is another program's, damaged, or part of it is missing: what, and where.
+    /// The directory belongs to another program, is damaged, or is incomplete.
     pub(crate) fn open(vfs: &Arc<dyn Vfs>, dir: &Path, forces: bool) -> Result<Self, DataDirError> {
         refuse_etcd_directory(&**vfs, dir)?;
         if Seeding::is_unfinished(&**vfs, dir)? {
@@ -112,10 +109,10 @@ impl DataDir {
         Ok(this)
     }
 
-    /// Reads whose it is, and nothing else.
+    /// Reads `identity` and nothing else.
     ///
     /// # Errors
-    /// `identity` can't be read.
+    /// `identity` cannot be read.
     pub(crate) fn look(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<Self, DataDirError> {
         let path = dir.join(IDENTITY_FILE);
         let found = read(&**vfs, &path).map_err(DataDirError::io("read", &path))?;
@@ -126,17 +123,18 @@ impl DataDir {
         Ok(Self { vfs, dir, remembered, version_1, forces: false, note })
     }
 
-    /// Its member, if it was used before.
+    /// The owning member, if the directory was used before.
     pub(crate) fn owner(&self) -> Option<NodeId> {
         self.remembered.as_ref().map(|identity| identity.me).or(self.version_1.map(|ids| ids.me))
     }
 
-    /// Whether its `identity` was of version 1 when it was read. Such a directory may lack `members`.
+    /// Whether `identity` had version 1 when it was read. Such a directory may lack `members`.
     pub(crate) fn is_version_1(&self) -> bool {
         self.version_1.is_some()
     }
 
-    /// Takes from the configuration what an `identity` of version 1 does not say. [`DataDir::claim`] writes it down.
+    /// Completes an `identity` of version 1 from the configuration. [`DataDir::claim`] stores the
+    /// result.
     ///
     /// # Errors
     /// The configuration gives other ids.
@@ -155,22 +153,23 @@ impl DataDir {
         Ok(())
     }
 
-    /// Who it says to be, if it was used before.
+    /// The stored identity, if the directory was used before.
     pub(crate) fn remembered(&self) -> Option<&Identity> {
         self.remembered.as_ref()
     }
 
-    /// It is `identity`'s from now on, whose next start removes all else. Durable when it returns.
+    /// Durably gives the directory to `identity`, whose next start removes all other files.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The disk failed.
     pub(crate) fn give(mut self, identity: Identity) -> Result<(), DataDirError> {
         self.remembered = Some(identity);
         self.write_marker(Some(Marker::Replacing))
     }
 
-    /// Whose the directory is: `configured`, if nobody used it before, or if it is the same member of the same members, wherever they
-    /// are now.
+    /// The identity to run with. That is `configured` if the directory is new, or if the ids of
+    /// cluster, member and first members match, so addresses may change. Otherwise it is the stored
+    /// one.
     pub(crate) fn identity(&self, configured: Identity) -> Identity {
         let Some(remembered) = &self.remembered else { return configured };
         let mut identity = remembered.clone();
@@ -179,7 +178,8 @@ impl DataDir {
         if is_same && has_same_members {
             return configured;
         }
-        // Who joined later was told its id, and no configuration gives it; nor that of a cluster that was restored or forced.
+        // No configuration yields the id of a member that joined later, or of a restored or forced
+        // cluster.
         let is_configured = is_same || (has_same_members && identity.me == configured.me);
         if !is_configured && identity.members.contains_key(&identity.me) {
             let first = identity
@@ -205,10 +205,12 @@ impl DataDir {
         identity
     }
 
-    /// Log and state are open and durable; what in the directory was `used` before, if anything. It is `identity`'s from now on.
+    /// Gives a new directory to `identity`, once log and state are open and durable. `used` is the
+    /// evidence of earlier use, if any.
     ///
     /// # Errors
-    /// It was used, and nobody knows by whom; a name or an address could not be read again; those of the disk.
+    /// The directory was used and has no `identity`, a name or an address cannot be stored, or the
+    /// disk failed.
     pub(crate) fn claim(
         &self,
         identity: &Identity,
@@ -228,7 +230,7 @@ impl DataDir {
         self.write_first(identity, self.forces.then_some(Marker::Forced))
     }
 
-    /// Writes an identity that comes from the configuration, if it can be read again.
+    /// Writes an identity from the configuration, after checking that it decodes to the same value.
     fn write_first(&self, identity: &Identity, note: Option<Marker>) -> Result<(), DataDirError> {
         let (path, text) = (self.dir.join(IDENTITY_FILE), encode(identity, note));
         let is_short = text.len() as u64 <= IDENTITY_BYTES_MAX;
@@ -238,8 +240,9 @@ impl DataDir {
         self.write(&text).map_err(DataDirError::io("write", &path))
     }
 
-    /// The id of the cluster that is made of it now, if one is: a start that began to was cut short; or this one is to, the directory was
-    /// used, and the last start was not to do the same.
+    /// The id of the cluster that this start forces, if any. It forces one if an earlier attempt
+    /// was interrupted, or if it is configured to, the directory was used, and the last start was
+    /// not configured to.
     pub(crate) fn forced_now(&self, draw: impl FnOnce() -> u64) -> Option<u64> {
         let known = self.remembered.as_ref().map(|remembered| remembered.cluster_id);
         if self.note == Some(Marker::Forcing) {
@@ -255,11 +258,11 @@ impl DataDir {
         new
     }
 
-    /// Notes the id of a cluster that is about to be forced. Before this is durable nothing may change: a cluster of one with the old id could
-    /// tell the members of before that they were removed.
+    /// Stores the id of the cluster that is about to be forced. Nothing may change before this is
+    /// durable: a cluster of one with the old id could tell the old members that they were removed.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The disk failed.
     pub(crate) fn begin_forcing(&mut self, cluster_id: u64) -> Result<(), DataDirError> {
         if let Some(remembered) = &mut self.remembered {
             remembered.cluster_id = cluster_id;
@@ -267,10 +270,11 @@ impl DataDir {
         self.write_marker(Some(Marker::Forcing))
     }
 
-    /// Notes that log and state are this member's alone and name nobody who was given up, and whether this start was to force a new cluster.
+    /// Records that log and state belong to this member and name no abandoned member, and whether
+    /// this start was configured to force a new cluster.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The disk failed.
     pub(crate) fn settle(&mut self) -> Result<(), DataDirError> {
         self.write_marker(self.forces.then_some(Marker::Forced))
     }
@@ -300,7 +304,7 @@ impl DataDir {
         Err(DataDirError::Incomplete { dir: self.dir.clone(), missing })
     }
 
-    /// Whole or not at all: a new file takes the name when it is durable.
+    /// Atomic: a temporary file is synced and then renamed.
     fn write(&self, text: &str) -> io::Result<()> {
         let draft: PathBuf = self.dir.join(DRAFT_FILE);
         let file = self.vfs.open(&draft, Open::Create)?;
@@ -322,7 +326,7 @@ fn refuse_etcd_directory(vfs: &dyn Vfs, dir: &Path) -> Result<(), DataDirError> 
     Ok(())
 }
 
-/// The files in `dir`; none, if there is no such directory.
+/// The files in `dir`; empty if there is no such directory.
 pub(crate) fn list(vfs: &dyn Vfs, dir: &Path) -> Result<Vec<String>, DataDirError> {
     match vfs.list(dir) {
         Err(error)
@@ -358,7 +362,7 @@ fn encode(identity: &Identity, note: Option<Marker>) -> String {
     format!("{body}sum {sum:08x}\n")
 }
 
-/// Whose it is, and what it says beside that.
+/// Decodes the identity and its marker.
 fn decode(path: &Path, bytes: &[u8]) -> Result<(Identity, Option<Marker>), DataDirError> {
     let corrupt = |reason| DataDirError::IdentityCorrupt { path: path.to_owned(), reason };
     format_version::check(path, bytes, VERSION_LINE)?;
@@ -411,7 +415,7 @@ mod tests {
         Path::new(DIR)
     }
 
-    /// Members of these names, whose ids are their first letters.
+    /// An identity with members of these names, whose ids are their first letters.
     fn identity(names: &[&str], me: &str) -> Identity {
         let id = |name: &str| NodeId(name.as_bytes()[0].into());
         let member = |name: &&str| {
@@ -427,7 +431,7 @@ mod tests {
         Ok(DataDir::open(&vfs, dir(), false)?)
     }
 
-    /// A directory that `identity` has claimed, with something in place of log and state.
+    /// A directory that `identity` has claimed, with placeholders for log and state.
     fn claimed(identity: &Identity) -> MemoryVfs {
         let vfs = MemoryVfs::new();
         let found = open(&vfs).unwrap();
@@ -442,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_remembers_its_member_whatever_is_configured() {
+    fn stored_identity_overrides_the_configuration() {
         let one = identity(&["a", "b"], "a");
         let vfs = claimed(&one).crashed_copy(CrashStyle::LoseAll, 0);
         for other in [identity(&["a", "b"], "b"), identity(&["a", "b", "c"], "a"), one.clone()] {
@@ -460,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_said_and_never_made_up() {
+    fn incomplete_directory_is_refused() {
         let vfs = claimed(&identity(&["a", "b"], "a"));
         let (log, state) = (dir().join("wal/0000000000000001.wal"), dir().join("state/state"));
         let without = |gone: &[&PathBuf]| {
@@ -500,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_read_again_is_not_written() {
+    fn unstorable_identity_is_refused() {
         let long = "long".repeat(1 << 18);
         let broken = [("a\n", "a:1"), ("a", "a:1\n"), ("a", "a :1"), ("a", "a,b:1")];
         for (name, url) in broken.into_iter().chain([(long.as_str(), "a:1")]) {
@@ -515,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_etcd_is_left_alone() {
+    fn etcd_directory_is_refused() {
         let vfs = MemoryVfs::new();
         vfs.put(&dir().join("member/snap/db"), b"bbolt");
         assert!(refused(&vfs).contains("holds a member of etcd"));

@@ -1,9 +1,11 @@
-//! Flight recordings as files: `flight/NNNNNNNN-REASON.flight` in the data directory, for `quorate-sim replay`.
+//! Flight recordings as files: `flight/NNNNNNNN-REASON.flight` in the data directory, for
+//! `quorate-sim replay`.
 //!
-//! A recording is kept when somebody asks for one, and when the Raft side ends otherwise than it was told to: by a panic, by a
-//! broken invariant of its core, by a disk that failed. The latest [`RECORDINGS_MAX`] stay.
+//! A recording is written on request, and when the Raft loop ends through a panic, a broken
+//! invariant or a failed disk. The latest [`RECORDINGS_MAX`] are kept.
 //!
-//! Keeping one may fail, above all on a disk that has just failed. That is told in the log and changes nothing else.
+//! Writing one may fail, above all on a disk that has just failed. That is logged and has no other
+//! effect.
 
 use std::{io, path::Path};
 
@@ -14,16 +16,16 @@ pub(crate) const RECORDINGS_MAX: usize = 8;
 
 const SUFFIX: &str = ".flight";
 
-/// Why a recording is kept.
+/// Why a recording is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// Somebody asked.
+    /// It was requested.
     Asked,
     /// An invariant of the core does not hold.
     Invariant,
     /// The log failed.
     Disk,
-    /// The Raft side panicked.
+    /// The Raft loop panicked.
     Panic,
 }
 
@@ -38,7 +40,7 @@ impl Reason {
     }
 }
 
-/// Keeps a recording, and says so in the log.
+/// Writes a recording and logs the outcome.
 pub(crate) fn keep(vfs: &dyn Vfs, data_dir: &Path, reason: Reason, recording: &[u8]) {
     let dir = data_dir.join("flight");
     match write(vfs, &dir, reason, recording) {
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_stay_and_other_files_are_left_alone() {
+    fn only_the_oldest_recordings_are_removed() {
         let vfs = MemoryVfs::new();
         let dir = Path::new("/data/flight");
         vfs.create_dir_all(dir).unwrap();

@@ -1,13 +1,14 @@
-//! A new cluster of this process alone, made of what its directory holds: the way out when a majority is lost for good (etcd:
-//! `--force-new-cluster`).
+//! Forces a new cluster of this member alone from its data directory, after a quorum is lost for
+//! good (etcd: `--force-new-cluster`).
 //!
-//! - The log of each group gets the entry with which a leader would have removed everybody else, and the vote by which this process led
-//!   that term. So it is a quorum from its start on, and commits what its log holds, to the end: what of that was acknowledged nobody can
-//!   tell any more.
-//! - The cluster gets another id, before anything else. To the members of before, should some of them live, it is a stranger; it can't tell
-//!   them that they were removed. A start that is cut short behind that is made up for by the next one, whatever it is told.
-//! - It does not happen if the last start was to do so as well, which the directory notes: a setting that is left in place must not cut off
-//!   members that came later.
+//! - Each group's log gets the entry with which a leader would have removed all other members, and
+//!   this member's vote for that term. The member is then a quorum from its start, and commits its
+//!   whole log, since it cannot know which entries were acknowledged.
+//! - The cluster first gets a new id. Surviving old members therefore treat it as a foreign
+//!   cluster, and it cannot tell them that they were removed. If the start is interrupted after
+//!   that, the next start completes the operation, whatever its configuration.
+//! - Nothing is forced if the last start had the setting too, which the directory records: a
+//!   setting that is left in place must not cut off members that joined later.
 
 use quorate_node::{Entry, GroupStart, LogRecord, LogStore};
 use quorate_raft::{EntryKind, EntryMeta, HardState, Membership, NodeId};
@@ -15,10 +16,10 @@ use quorate_storage::Wal;
 
 use super::DataDirError;
 
-/// Makes `me` the only member of a group that is about to start. Durable when it returns.
+/// Durably makes `me` the only member of a group that is about to start.
 ///
 /// # Errors
-/// Those of the disk.
+/// The disk failed.
 pub(crate) fn make_sole_voter(
     me: NodeId,
     start: &mut GroupStart,
@@ -69,26 +70,25 @@ mod tests {
     }
 
     #[test]
-    fn who_is_left_goes_on_alone_and_is_forced_once() {
+    fn new_cluster_is_forced_only_once() {
         let vfs = MemoryVfs::new();
         let both = vec![ME.0, TWO.0];
         assert_eq!(run(&vfs, false), (both.clone(), 7, false));
         let (members, cluster, is_committed) = run(&vfs, true);
         assert_eq!((members, is_committed), (vec![ME.0], true));
         assert_ne!(cluster, 7);
-        // Left in place it does nothing.
+        // A setting that is left in place has no effect.
         let noted = |forces| run(&vfs, forces).1;
         assert_eq!([noted(true), noted(false)], [cluster; 2]);
 
-        // As little does it in a new directory.
+        // It has no effect on a new directory either.
         let vfs = MemoryVfs::new();
         for forces in [true, true, false] {
             assert_eq!(run(&vfs, forces), (both.clone(), 7, false));
         }
     }
 
-    /// A start that is cut short leaves the old cluster, or ends in the new one: a cluster of one under the old id would tell the others that
-    /// they were removed.
+    /// A cluster of one under the old id would tell the other members that they were removed.
     #[test]
     fn a_power_cut_leaves_the_old_cluster_or_the_new_one() {
         for cut in 0.. {

@@ -1,14 +1,14 @@
-//! The first line of `identity` and `members`, `quorate-NAME N`, which every version of both has.
+//! The version line, `quorate-NAME N`, with which every version of `identity` and `members` begins.
 
 use std::path::Path;
 
 use super::DataDirError;
 
 /// Refuses the file at `path` if its first line names a later version than the line `newest`. This
-/// comes before any checksum, which a later version may compute otherwise.
+/// check precedes the checksum, which a later version may compute differently.
 ///
 /// # Errors
-/// The version is unknown. That is no damage.
+/// The version is unknown. That does not count as damage.
 pub(crate) fn check(path: &Path, content: &[u8], newest: &str) -> Result<(), DataDirError> {
     let name = newest.trim_end_matches(|letter: char| letter.is_ascii_digit());
     let version = |text: &[u8]| {

@@ -1,17 +1,19 @@
-//! Where the groups' states are in the data directory, and that nothing stays of groups that are gone.
+//! The directories of the groups' states, and their removal.
 //!
-//! | In the data directory | What |
+//! | In the data directory | Content |
 //! |---|---|
 //! | `state/` | the state of the [first group](crate::SYSTEM_GROUP) |
 //! | `groups/N/` | the state of group `N` |
-//! | `groups/N.group` | says that there is, or was, such a state: empty |
-//! | `groups/N.removed` | says that group `N` was removed: empty |
+//! | `groups/N.group` | empty marker: such a state exists or existed |
+//! | `groups/N.removed` | empty tombstone: group `N` was removed |
 //!
-//! `N.group` is durable before the state is begun, and goes after it. So after a crash, whatever the log knows nothing of is found and
-//! removed: a group that had promised nothing yet, and may be made again, or one that was removed.
+//! `N.group` is durable before the state is created, and is removed after it. So after a crash,
+//! every state that the log does not know is found and removed. It belongs to a removed group, or
+//! to one that had not voted or acknowledged yet and may be created again.
 //!
-//! `N.removed` is durable before the node forgets the group, and stays, as `TiKV` keeps a tombstone of each peer that was removed: what
-//! the group had promised here is forgotten, so no other may speak under its id. The empty directory `groups/N/` stays as well.
+//! `N.removed` is durable before the node forgets the group, and stays, like `TiKV`'s tombstone of
+//! a removed peer: the group's votes and acknowledgements are forgotten, so no other group may use
+//! its id. The empty directory `groups/N/` stays too.
 
 use std::{
     io,
@@ -27,15 +29,15 @@ use quorate_storage::{
 
 use super::DataDirError;
 
-/// The group that every process has: the one whose state is in `state/`.
+/// The group that every process has. Its state is in `state/`.
 pub const SYSTEM_GROUP: GroupId = GroupId(0);
 
-/// There is, or was, a state of the group.
+/// The suffix of the marker that a group's state exists or existed.
 const MADE: &str = ".group";
-/// The group was removed.
+/// The suffix of a group's tombstone.
 const REMOVED: &str = ".removed";
 
-/// Where a group's state is.
+/// The directory of a group's state.
 pub(crate) fn state(data_dir: &Path, group: GroupId) -> PathBuf {
     if group == SYSTEM_GROUP {
         data_dir.join("state")
@@ -48,7 +50,7 @@ fn mark(data_dir: &Path, group: GroupId, suffix: &str) -> PathBuf {
     data_dir.join("groups").join(format!("{}{suffix}", group.0))
 }
 
-/// Puts an empty file there, durably.
+/// Creates an empty file durably.
 fn put(vfs: &dyn Vfs, mark: &Path) -> io::Result<()> {
     let groups = mark.parent().unwrap_or(mark);
     vfs.create_dir_all(groups)?;
@@ -56,21 +58,22 @@ fn put(vfs: &dyn Vfs, mark: &Path) -> io::Result<()> {
     vfs.sync_dir(groups)
 }
 
-/// There is going to be a state of this group, and nothing is left of an earlier one.
+/// Marks a group as having a state, and removes the files of an earlier one.
 pub(crate) fn make(vfs: &dyn Vfs, data_dir: &Path, group: GroupId) -> Result<(), DataDirError> {
     let mark = mark(data_dir, group, MADE);
     put(vfs, &mark).map_err(DataDirError::io("make", &mark))?;
     clear(vfs, data_dir, group)
 }
 
-/// A group is about to be removed: no other gets its id, whatever happens next. If the log does not forget it after all, it is here as
-/// before.
+/// Writes the tombstone of a group, so that no other group gets its id. If the log then does not
+/// forget the group, the group continues as before.
 pub(crate) fn retire(vfs: &dyn Vfs, data_dir: &Path, group: GroupId) -> Result<(), DataDirError> {
     let mark = mark(data_dir, group, REMOVED);
     put(vfs, &mark).map_err(DataDirError::io("make", &mark))
 }
 
-/// Nothing stays of a group. The mark goes when that is durable: a power cut may bring names back.
+/// Removes a group's state. The marker goes only when the removal is durable, because a power cut
+/// may bring files back.
 pub(crate) fn remove(vfs: &dyn Vfs, data_dir: &Path, group: GroupId) -> Result<(), DataDirError> {
     let (state, mark) = (state(data_dir, group), mark(data_dir, group, MADE));
     clear(vfs, data_dir, group)?;
@@ -78,7 +81,7 @@ pub(crate) fn remove(vfs: &dyn Vfs, data_dir: &Path, group: GroupId) -> Result<(
     unless_missing(vfs.remove(&mark)).map_err(DataDirError::io("remove", &mark))
 }
 
-/// Removes the state of a group, unless somebody has it open.
+/// Removes the state of a group, unless it is open.
 fn clear(vfs: &dyn Vfs, data_dir: &Path, group: GroupId) -> Result<(), DataDirError> {
     match StateDir::remove_all(vfs, &state(data_dir, group)) {
         Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::WouldBlock => {
@@ -98,8 +101,8 @@ fn unless_missing(done: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Nothing stays of groups that are not known, but the ids of those that were removed: these. What can't be removed keeps nobody from
-/// starting: the next start tries again, and whoever makes the group.
+/// Removes the states of unknown groups, and returns the ids that have tombstones. A failed removal
+/// does not stop the start: the next start tries again, and so does creating the group.
 pub(crate) fn tidy(
     vfs: &dyn Vfs,
     data_dir: &Path,
@@ -132,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// The names of what there is of groups, after a crash and a start that knows of none.
+    /// The files under `groups/` after a crash and a start that knows no group.
     fn left(vfs: &MemoryVfs, style: CrashStyle, call: u64) -> Vec<PathBuf> {
         let crashed = vfs.crashed_copy(style, call);
         tidy(&crashed, Path::new("data"), |_| false).unwrap();
@@ -140,9 +143,9 @@ mod tests {
         paths.filter(|path| path.starts_with("data/groups")).collect()
     }
 
-    /// One that somebody still had open, or a full disk, once kept all groups from starting.
+    /// An open state or a full disk must not keep the other groups from starting.
     #[test]
-    fn what_can_not_be_removed_keeps_nobody_from_starting() {
+    fn unremovable_state_does_not_stop_the_start() {
         let vfs = std::sync::Arc::new(MemoryVfs::new());
         let (data, group) = (Path::new("data"), GroupId(7));
         make(&*vfs, data, group).unwrap();
@@ -158,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_stays_of_a_group_that_is_not_known_after_a_crash() {
+    fn unknown_group_is_removed_after_a_crash() {
         let vfs = std::sync::Arc::new(MemoryVfs::new());
         vfs.create_dir_all(Path::new("data")).unwrap();
         let (data, group) = (Path::new("data"), GroupId(7));

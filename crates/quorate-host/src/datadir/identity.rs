@@ -1,25 +1,26 @@
-//! Who this member is, and who the others are.
+//! The identity of this member and of its first peers.
 //!
-//! It is written down in the data directory when that is first used ([`directory`](crate::directory)). From then on the directory
-//! says who it is, whatever the configuration says: its log speaks for that member and no other.
+//! It is stored when the data directory is first used ([`directory`](super::directory)). From then
+//! on the stored identity overrides the configuration, because the log belongs to that member
+//! alone.
 
 use std::collections::BTreeMap;
 
 use anyhow::Context;
 use quorate_raft::{Membership, NodeId};
 
-/// One member.
+/// The id, name and addresses of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberConfig {
-    /// No other member of the cluster has it, now or later.
+    /// Unique in the cluster, and never reused.
     pub id: NodeId,
-    /// For people.
+    /// The name that operators see.
     pub name: String,
-    /// Where its peers find it.
+    /// The URLs at which peers reach it.
     pub peer_urls: Vec<String>,
 }
 
-/// The `host:port` of a peer URL; that of a socket in the file system stays whole.
+/// The `host:port` of a peer URL. The URL of a Unix socket stays whole.
 pub fn address(peer_url: &str) -> &str {
     let web = peer_url.split_once("://").filter(|(scheme, _)| !scheme.starts_with("unix"));
     let address = web.map_or(peer_url, |(_, rest)| rest);
@@ -35,14 +36,14 @@ pub fn dial_address(peer_url: &str) -> &str {
     }
 }
 
-/// A member, and the others as they were when it became one: with itself among them where the cluster began with it.
+/// A member, and the members at the time it joined. A founding member is itself among them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// No other cluster that its members could be connected to has it.
+    /// Unique among all clusters that the members could connect to.
     pub cluster_id: u64,
     /// This member.
     pub me: NodeId,
-    /// The voters of that time.
+    /// The voters at the time this member joined.
     pub members: BTreeMap<NodeId, MemberConfig>,
 }
 
@@ -52,7 +53,7 @@ impl Identity {
         Membership::of_voters(self.members.keys().copied())
     }
 
-    /// Where the others listen, each as a [`dial_address`].
+    /// The [`dial_address`] of each other member.
     ///
     /// # Errors
     /// A member has no peer URL.

@@ -1,6 +1,5 @@
-//! Who may be talked to: the members as they were first met, and nobody who came back from another data directory.
-//!
-//! The file `members` in the data directory holds the number of this directory and those of the members that it has met:
+//! The file `members`: the id of this data directory, and the directory with which each peer was
+//! first seen.
 //!
 //! ```text
 //! quorate-members 1
@@ -9,11 +8,10 @@
 //! crc32c <of everything before this line>
 //! ```
 //!
-//! Numbers are sixteen hexadecimal digits (the sum: eight). The file is written whole, under another name, and takes its
-//! name when it is durable. It is there before the log holds anything, so a directory with a log and without it has lost it; and
-//! nobody is met before the file `identity` is there, so a directory that has met others and lacks that one was used.
-//!
-//! What it knows itself a state machine may keep for the group; what the group agreed on it learns from there.
+//! Numbers have sixteen hexadecimal digits, the checksum eight. The file is written whole under
+//! another name, synced, and renamed. It exists before the log holds anything, so a directory with
+//! a log and without this file has lost it. No peer is admitted before `identity` exists, so a
+//! directory that names peers and lacks `identity` was used.
 
 use std::{
     io,
@@ -28,13 +26,13 @@ use super::{DataDirError, format_version};
 
 pub(crate) const FILE: &str = "members";
 const VERSION: &str = "quorate-members 1";
-/// Far more than the members of any group take.
+/// Far more than the members of any group need.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Reads what `dir` knows; a directory whose log is empty (`is_fresh`) may have no file yet, and gets one.
+/// Reads the file in `dir`. A directory with an empty log (`is_fresh`) may lack it, and gets one.
 ///
 /// # Errors
-/// The file is damaged, lost, or can't be read or written.
+/// The file is damaged or lost, or the disk failed.
 pub(crate) fn open(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -44,7 +42,8 @@ pub(crate) fn open(
 ) -> Result<PeerRegistry, DataDirError> {
     let path = dir.join(FILE);
     remove_draft(vfs, &path).map_err(DataDirError::io("tidy up beside", &path))?;
-    // A process that was killed may have renamed and not synced: whom it met is met only if no power cut takes it back.
+    // A killed process may have renamed the file without a sync. Its content counts only once a
+    // power cut cannot undo it.
     vfs.sync_dir(dir).map_err(DataDirError::io("sync", dir))?;
     match read(vfs, &path) {
         Ok(bytes) => decode(&path, &bytes, me),
@@ -61,10 +60,10 @@ pub(crate) fn open(
     }
 }
 
-/// The number of the directory `dir`, which is `me`'s.
+/// The id of the directory `dir`, which belongs to `me`.
 ///
 /// # Errors
-/// The file is damaged, lost, or can't be read.
+/// The file is damaged, lost or unreadable.
 pub(crate) fn own_directory(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -88,7 +87,7 @@ fn read(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// What a crash may have left of a file that was being written.
+/// Removes the temporary file that a crash may have left.
 fn remove_draft(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
     match vfs.remove(&path.with_extension("new")) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -96,7 +95,7 @@ fn remove_draft(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
     }
 }
 
-/// Durable when it returns, and before that the old file or the new one.
+/// Replaces the file atomically and durably.
 pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, roster: &PeerRegistry) -> Result<(), DataDirError> {
     replace(vfs, dir, roster).map_err(DataDirError::io("write", &dir.join(FILE)))
 }
@@ -189,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_met_is_known_after_a_restart_and_a_crash() {
+    fn first_contact_survives_a_crash() {
         let vfs = MemoryVfs::new();
         let mut roster = open(&vfs, true).unwrap();
         meet(&vfs, &mut roster, card(5)).unwrap();
@@ -218,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_or_damaged_file_is_refused_and_not_made_up() {
+    fn lost_or_damaged_members_file_is_refused() {
         let vfs = MemoryVfs::new();
         assert!(open(&vfs, false).unwrap_err().to_string().contains("is lost"));
         let mut roster = open(&vfs, true).unwrap();
@@ -241,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_members_that_is_too_large_is_refused_by_its_size() {
+    fn oversized_members_file_is_refused() {
         let vfs = MemoryVfs::new();
         vfs.put(&Path::new("data").join(FILE), &vec![b'x'; 65_537]);
         let problem = format!("{:#}", open(&vfs, false).unwrap_err());

@@ -1,8 +1,10 @@
-//! What remains of a member whose files are damaged: two small files that are whole, and say who it was.
+//! Replaces a member whose log or state is damaged, using its intact `identity` and `members`
+//! files.
 //!
-//! It can't go on, since it may have forgotten what it promised. The group can replace it, though, by a member that is found at the same
-//! place: whoever asks for that proves to be the damaged one by the number of its directory. Then the directory is the new member's, and its
-//! next start removes all else in it. A start that is cut short is made up for by the next one.
+//! Such a member cannot continue, since it may have forgotten votes and acknowledgements. The group
+//! can replace it with a new member at the same address; the request proves its origin with the
+//! directory's id. The directory is then given to the new member, whose next start removes all
+//! other files. A later start completes an interrupted one.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -17,8 +19,8 @@ use quorate_storage::{
 
 use super::{DataDir, DataDirError, Identity, members_file};
 
-/// Whether an error says that stored bytes are not those that were written. A whole part of the directory that is not there is another
-/// matter: its disk may only not be mounted yet, and come back.
+/// Whether an error reports corrupt stored bytes. A missing part of the directory does not count:
+/// its disk may just not be mounted yet.
 pub fn is_damage(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| {
         matches!(cause.downcast_ref(), Some(LogError::Corrupt { .. }))
@@ -27,7 +29,7 @@ pub fn is_damage(error: &anyhow::Error) -> bool {
     })
 }
 
-/// The member whose directory `data_dir` is, of any release. `None`: it has no `identity`.
+/// The member that owns `data_dir`, written by any release; `None` if there is no `identity`.
 ///
 /// # Errors
 /// `identity` or `members` is damaged, lost, or of an unknown version.
@@ -39,27 +41,29 @@ pub fn owner(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Option<NodeId>, Data
     Ok(found.owner())
 }
 
-/// Whose a directory was that can't be used as it is.
+/// The identity of a data directory, read without opening its log or state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remains {
-    /// The member, and who the others were when it became one.
+    /// The member, and the members at the time it joined.
     pub identity: Identity,
-    /// The directory's number, which the others know it by.
+    /// The id by which peers know the directory.
     pub directory: DirectoryId,
 }
 
 impl Remains {
-    /// Looks for them in `data_dir`. `None`: nobody has used it, or one of the two files is damaged as well.
+    /// Reads it from `data_dir`. `None` if the directory is unused, or `identity` or `members` is
+    /// damaged.
     pub fn find(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Option<Self> {
         let identity = DataDir::look(vfs, data_dir).ok()?.remembered()?.clone();
         let directory = members_file::own_directory(&**vfs, data_dir, identity.me).ok()?;
         Some(Self { identity, directory })
     }
 
-    /// Gives `data_dir` to `successor`, as which the group has replaced its member. Durable when it returns.
+    /// Durably gives `data_dir` to `successor`, with which the group has replaced this member.
     ///
     /// # Errors
-    /// Another process has the directory, or has given it away. Those of the disk: the directory is as it was, or the successor's.
+    /// Another process has locked the directory or changed its owner, or the disk failed. The
+    /// directory is then either unchanged or the successor's.
     pub fn leave_to(
         &self,
         successor: Identity,
@@ -78,8 +82,8 @@ impl Remains {
     }
 }
 
-/// Removes what remains of a member, but for its `identity` and what people may want to look at, if `is_due` says so while no other process
-/// can open the log.
+/// Removes a member's files, except `identity` and files kept for diagnosis, if `is_due` confirms
+/// that while the log is locked.
 pub(crate) fn clear(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -116,7 +120,7 @@ pub(crate) fn clear(
     Ok(())
 }
 
-/// Held by whoever has the log open.
+/// Locked by the process that has the log open.
 pub(crate) const LOCK_FILE: &str = "LOCK";
 
 /// Keeps every other process from opening the log in the data directory `dir`.
@@ -132,7 +136,7 @@ pub(crate) fn lock(vfs: &dyn Vfs, dir: &Path) -> Result<Box<dyn VfsLock>, DataDi
     }
 }
 
-/// Why the log in `data_dir` could not be opened, for an operator.
+/// Turns a failure to open the log in `data_dir` into an error for the operator.
 pub fn log_unopened(error: LogError, data_dir: &Path) -> DataDirError {
     if matches!(&error, LogError::Io { source, .. } if source.kind() == io::ErrorKind::WouldBlock) {
         return DataDirError::InUse(data_dir.to_owned());
@@ -156,7 +160,7 @@ mod tests {
 
     const NEW: NodeId = NodeId(99);
 
-    /// The directory of a member that has met another one, and has led.
+    /// The directory of a member that has admitted a peer and has been leader.
     fn used() -> (MemoryVfs, Arc<dyn Vfs>) {
         let vfs = MemoryVfs::new();
         drop(SteppedProcess::start(&vfs));
@@ -175,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_directory_says_whose_it_was() {
+    fn identity_is_recovered_without_opening_the_log() {
         let (vfs, disk) = used();
         let data = Path::new("data");
         let remains = Remains::find(&disk, data).unwrap();
@@ -204,7 +208,8 @@ mod tests {
         assert!(!is_damaged(DataDirError::InUse("data".into())));
     }
 
-    /// Nothing of the old member may speak for the new one, and the new one must come to be.
+    /// The new member inherits no vote or peer from the old one, and an interrupted start is
+    /// completed.
     #[test]
     fn a_power_cut_leaves_the_old_member_or_the_new_one() {
         let data = Path::new("data");

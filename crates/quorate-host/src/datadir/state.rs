@@ -9,14 +9,14 @@ use quorate_storage::{EngineConfig, StateDir, snapshot::SnapshotHead, vfs::Vfs};
 use super::DataDirError;
 use crate::snapshot::read_head;
 
-/// A group's state on the disk.
+/// A group's open state.
 #[derive(Debug)]
 pub struct OpenState {
     /// Its directory.
     pub dir: StateDir,
-    /// What it holds.
+    /// Its storage engine.
     pub engine: Box<dyn Engine>,
-    /// What the snapshot was of that it began with, if it began with one.
+    /// The snapshot from which the state began, if any.
     pub installed: Option<SnapshotMeta>,
 }
 
@@ -28,8 +28,8 @@ pub(crate) fn open_state(
     open_state_of(vfs, path, config, None)
 }
 
-/// Releases whose members never changed left them out of a snapshot's head, which was empty or held the state's size only. The
-/// members of such a snapshot are the `first` ones.
+/// Releases with a fixed membership left it out of a snapshot's head, which was empty or held only
+/// the state's size. Such a snapshot has the `first` membership.
 pub(crate) fn open_state_of(
     vfs: &Arc<dyn Vfs>,
     path: &Path,
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_head_without_members_has_the_first_ones() {
+    fn snapshot_head_without_members_gets_the_first_membership() {
         let (path, config) = (Path::new("state"), EngineConfig::default());
         let membership = Membership::of_voters([NodeId(1), NodeId(2)]);
         let last = EntryId { term: Term(3), index: Index(40) };

@@ -1,4 +1,4 @@
-//! The one monotonic clock of a server, and waiting for it.
+//! The monotonic clock of a process, and its timers.
 
 use std::{
     future::{Future, poll_fn},
@@ -16,22 +16,22 @@ use quorate_raft::Mono;
 /// Counts nanoseconds since the server started.
 #[derive(Clone, Debug)]
 pub enum Clock {
-    /// The system's.
+    /// The system's clock.
     System {
-        /// When the server started, so that "long before now" is still a moment after zero.
+        /// When the server started; it is the clock's zero.
         zero: Instant,
     },
-    /// A simulated world's: whoever holds the number moves time, and polls what waits for it.
+    /// A simulated clock. The simulator advances the number and polls the futures that wait for it.
     Simulated(Arc<AtomicU64>),
 }
 
 impl Clock {
-    /// The system's clock, from now on.
+    /// The system's clock, starting at zero now.
     pub fn start() -> Self {
         Self::System { zero: Instant::now() }
     }
 
-    /// Now.
+    /// The current time.
     pub fn now(&self) -> Mono {
         match self {
             Self::System { zero } => Mono(nanoseconds(zero.elapsed())),
@@ -44,7 +44,7 @@ impl Clock {
         Duration::from_nanos(self.now().since(since))
     }
 
-    /// The moment as the system's timers take it; `None` where time isn't the system's.
+    /// `at` as the system's timers take it; `None` for a simulated clock.
     pub(crate) fn instant(&self, at: Mono) -> Option<Instant> {
         match self {
             Self::System { zero } => Some(*zero + Duration::from_nanos(at.0)),
@@ -63,7 +63,7 @@ impl Clock {
         })
     }
 
-    /// What `work` comes to, if it does before `until`.
+    /// The output of `work`, if it completes before `until`.
     pub async fn before<T>(&self, until: Mono, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         let mut timer = pin!(self.sleep_until(until));
@@ -78,7 +78,7 @@ impl Clock {
     }
 }
 
-/// A duration in nanoseconds, as far as they fit.
+/// A duration in nanoseconds, saturating.
 pub fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn simulated_time_passes_when_it_is_told_to() {
+    fn simulated_timer_fires_when_the_clock_advances() {
         let now = Arc::new(AtomicU64::new(5));
         let clock = Clock::Simulated(Arc::clone(&now));
         let mut cx = Context::from_waker(Waker::noop());
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn system_time_passes_by_itself() {
+    fn system_timer_fires() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let clock = Clock::start();
         let until = clock.now().after(1);

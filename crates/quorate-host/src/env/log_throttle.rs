@@ -6,17 +6,17 @@ use quorate_raft::Mono;
 
 use super::nanoseconds;
 
-/// A line about one and the same thing comes no sooner than this after the one before.
+/// The shortest time between two log lines about the same lasting condition.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
-/// How often what others can cause at will is worth a line, of each kind.
+/// The shortest time between two log lines of a kind that peers can cause at will.
 pub(crate) const LOGGED_EVERY_NS: u64 = 1_000_000_000;
 
-/// When a line about something that lasts is due again.
+/// Allows one log line about a lasting condition every ten seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LinePace(Mono);
 
 impl LinePace {
-    /// Whether a line may come now; then none may for ten seconds.
+    /// Whether a line may be logged now. If so, the next one is due in ten seconds.
     pub fn is_due(&mut self, now: Mono) -> bool {
         let due = self.0 <= now;
         if due {

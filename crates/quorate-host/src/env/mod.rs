@@ -1,4 +1,8 @@
-//! What a process needs of the world around it: the ports that a program and a simulator fill differently.
+//! The ports through which a process reaches its environment. A program and the simulator implement
+//! them differently.
+//!
+//! [`Env`] bundles the disk, the [`Clock`], the transport, background jobs and randomness. An
+//! [`Observer`] receives the events that metrics count.
 
 mod clock;
 mod log_throttle;
@@ -21,12 +25,13 @@ pub use self::{
 };
 pub(crate) use self::{log_throttle::LOGGED_EVERY_NS, observer::ActivityGuard};
 
-/// The way to the other members.
+/// The transport to the other members.
 pub trait Peers: fmt::Debug + Send + Sync {
-    /// Sends, without waiting. A message that can't be sent is lost; says whether it was taken.
+    /// Sends without blocking. Returns whether the message was accepted; otherwise it is lost.
     fn send(&self, to: NodeId, message: PeerMessage) -> bool;
 
-    /// Sends each of `messages`, in their order to each receiver, and takes them out. Answers whose could not be sent, and to whom.
+    /// Drains and sends `messages`, in order for each receiver. Returns the group and the receiver
+    /// of each message that was not accepted.
     fn send_all(&self, messages: &mut Vec<(NodeId, PeerMessage)>) -> Vec<(GroupId, NodeId)> {
         let lost = messages.drain(..).filter_map(|(to, message)| {
             let group = message.group();
@@ -35,38 +40,39 @@ pub trait Peers: fmt::Debug + Send + Sync {
         lost.collect()
     }
 
-    /// These are the members from now on, this one among them, and where they listen (`host:port`). Told once more when anything of it
-    /// changes. Those that were `removed` are told so when they call. Waits for nothing; says whether it was taken in.
+    /// Sets the members, including this one, and their addresses (`host:port`); called again on
+    /// every change. A `removed` member learns of its removal when it connects. Never blocks.
+    /// Returns whether the update was accepted.
     fn meet(&self, members: &BTreeMap<NodeId, String>, removed: &BTreeSet<NodeId>) -> bool {
         let _ = (members, removed);
         true
     }
 }
 
-/// Work beside the sides of a process: short, or on a thread of its own.
+/// Background work outside the loops: short, or on a thread of its own.
 pub type Job = Box<dyn FnOnce() + Send>;
 
-/// Where such work is done.
+/// Runs background jobs.
 pub trait Jobs: fmt::Debug + Send + Sync {
-    /// Does it, soon; never before this returns on the caller's thread.
+    /// Schedules `job`. It never runs on the caller's thread before this returns.
     ///
     /// # Errors
-    /// There is nowhere to do it.
+    /// The job cannot be scheduled.
     fn run(&self, name: &'static str, job: Job) -> io::Result<()>;
 }
 
-/// When a side gives others a turn in the middle of its work.
+/// Yield points, at which a simulator interleaves other work with a loop.
 pub trait Turns: fmt::Debug + Send + Sync {
-    /// Whether an apply side's round ends here, between two things that a run makes visible. The next round goes on
-    /// there, before anything else.
+    /// Whether the apply loop ends its round here, between two publications of a run. The next
+    /// round resumes at this point.
     fn ends_round(&self) -> bool;
 
-    /// A serving thread is about to look at the newest state, or just has. A world without threads may run the apply side here,
-    /// as a scheduler could.
+    /// Called before and after a serving thread reads the newest state. A simulator may run the
+    /// apply loop here, as a scheduler could.
     fn interleave(&self) {}
 }
 
-/// Nobody needs a turn: other threads look whenever they like.
+/// The [`Turns`] of a program with real threads, which needs no yield points.
 #[derive(Clone, Copy, Debug)]
 pub struct Unbroken;
 
@@ -76,19 +82,19 @@ impl Turns for Unbroken {
     }
 }
 
-/// The world around one process.
+/// The environment of one process.
 pub struct Env {
     /// Its disk.
     pub vfs: Arc<dyn Vfs>,
     /// Its clock.
     pub clock: Clock,
-    /// The other members.
+    /// The transport to the other members.
     pub peers: Arc<dyn Peers>,
-    /// Where to work beside.
+    /// Runs background jobs.
     pub jobs: Arc<dyn Jobs>,
-    /// Where others get a turn.
+    /// The yield points.
     pub turns: Arc<dyn Turns>,
-    /// Numbers that nobody can guess, or those of a seed.
+    /// Unpredictable numbers, or seeded ones in a simulation.
     pub random: Box<dyn FnMut() -> u64 + Send>,
 }
 

@@ -1,4 +1,4 @@
-//! What takes long enough to be counted while it is under way.
+//! The events that a process reports for metrics.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -6,47 +6,48 @@ use quorate_raft::{Mono, NodeId};
 
 use super::Clock;
 
-/// Something that a process counts.
+/// An event that metrics count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Observed {
-    /// A sync of the log took so long.
+    /// The duration of a log sync.
     LogSynced(Duration),
-    /// A write to the log took so long, without its sync.
+    /// The duration of a log write, without its sync.
     LogAppended(Duration),
-    /// Entries of any groups were made durable by one sync.
+    /// One sync made entries of any groups durable.
     LogBatch {
-        /// How many; at least one.
+        /// The number of entries; at least one.
         entries: u64,
-        /// Their content.
+        /// Their payload, in bytes.
         bytes: u64,
     },
-    /// The Raft side came to its timer so much too late, while this process led its first group.
+    /// How late the Raft loop served its timer while this process led its first group.
     LeaderLate(Duration),
-    /// Something long has begun.
+    /// An activity began.
     Began(Activity),
-    /// It has ended: done after so long, or given up.
+    /// An activity ended: with its duration if it completed, `None` if it was abandoned.
     Ended(Activity, Option<Duration>),
-    /// So many bytes were written to the log since the start.
+    /// The bytes written to the log since the start.
     LogWritten(u64),
-    /// A proposal was refused or given up.
+    /// A proposal was refused or abandoned.
     ProposalFailed,
-    /// A linearizable read was refused or given up.
+    /// A linearizable read was refused or abandoned.
     ReadFailed,
-    /// Another leader than before is known.
+    /// The known leader changed.
     LeaderChanged,
     /// A message claimed a term too far ahead.
     TermJumped,
-    /// So many entries or proposals of a member can't be applied by all.
+    /// The number of a peer's entries or proposals that were refused because not all members can
+    /// apply them.
     CommandsRefused(u64),
 }
 
-/// Whoever counts.
+/// Receives the events, usually to update metrics.
 pub trait Observer: fmt::Debug + Send + Sync {
-    /// Counts one. Called by the Raft and log sides: short.
+    /// Records one event. It runs on the Raft and log loops, so it must be quick.
     fn observe(&self, observed: Observed);
 }
 
-/// Nobody counts.
+/// An [`Observer`] that discards every event.
 #[derive(Clone, Copy, Debug)]
 pub struct Unobserved;
 
@@ -54,18 +55,18 @@ impl Observer for Unobserved {
     fn observe(&self, _: Observed) {}
 }
 
-/// Something long that a process does with a snapshot.
+/// A long snapshot operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Activity {
-    /// It sends one to this member.
+    /// Sending a snapshot to this member.
     Sending(NodeId),
-    /// It receives one from this member.
+    /// Receiving a snapshot from this member.
     Receiving(NodeId),
-    /// It makes one its state.
+    /// Installing a snapshot.
     Installing,
 }
 
-/// An activity that has begun. It ends when this is dropped: given up, unless it was said to be done.
+/// Reports the end of an activity when dropped: as abandoned, unless `done` was called.
 #[derive(Debug)]
 pub(crate) struct ActivityGuard {
     activity: Activity,

@@ -8,59 +8,59 @@ use quorate_raft::{GroupId, NodeId, SnapshotMeta};
 use super::{Inspection, Replica};
 use crate::{log::CompletedJob, requests::Waiter};
 
-/// What the Raft side is given.
+/// An input of the Raft loop.
 #[derive(Debug)]
 pub(crate) enum RaftInput {
-    /// For the node.
+    /// An event for the node.
     Event(NodeEvent),
     /// A linearizable read.
     Read(GroupId, Waiter<()>),
-    /// Somebody asks what this side knows.
+    /// A request for a group's Raft state.
     Inspect(GroupId, Waiter<Inspection>),
-    /// These are to be a group's members, if this process leads it.
+    /// A membership change, if this process leads the group.
     Change(GroupId, Box<MembershipChange>, Waiter<()>),
-    /// A group is to be on this process from now on.
+    /// Adds a group to this process.
     Add(Box<NewGroup>, Waiter<()>),
-    /// A group is to be on this process no more.
+    /// Removes a group from this process.
     Remove(GroupId, Waiter<()>),
-    /// It is noted durably that a group is removed, or could not be.
+    /// The outcome of writing a group's tombstone.
     Retired(GroupId, anyhow::Result<()>),
-    /// Something was applied that this side waits for.
+    /// Wakes the loop, usually because entries were applied that it waits for.
     Applied,
-    /// To be sent with the messages of the next round.
+    /// A message to send with those of the next round.
     Send(NodeId, PeerMessage),
-    /// A batch was written to the log, or could not be.
+    /// The log loop completed or failed a job.
     LogDone(Box<CompletedJob>),
-    /// The state machine is the snapshot that it was told to install.
+    /// The group's state machine has installed the snapshot.
     Installed(GroupId),
-    /// Keep the flight recordings.
+    /// Writes the flight recordings to files.
     KeepRecording,
-    /// Somebody wants the flight recording of a group.
+    /// A request for a group's flight recording.
     Recording(GroupId, Waiter<Option<Vec<u8>>>),
-    /// Something beside the log failed: end at once, with this error.
+    /// A fatal error outside the log: the loop ends with it at once.
     Failed(anyhow::Error),
-    /// End, after handing leadership over if that is quick.
+    /// Stops the loop, after transferring leadership if that is quick.
     Stop,
 }
 
-/// A group that is made while the process runs.
+/// A group that is added while the process runs.
 #[derive(Debug)]
 pub(crate) struct NewGroup {
     pub(crate) replica: Arc<Replica>,
     pub(crate) config: GroupConfig,
 }
 
-/// What the apply side is given, in the order in which it must happen.
+/// An input of an apply loop. Inputs are processed in order.
 #[derive(Debug)]
 pub(crate) enum ApplyInput {
     /// Committed entries.
     Entries(Apply),
-    /// This process plays another part.
+    /// This member's role changed.
     Role(RoleChange),
-    /// The log is about to begin behind this snapshot: install it, and say so.
+    /// Installs this snapshot and reports back; the log is about to restart after it.
     Install(SnapshotMeta),
-    /// The state machine has something of its own to look at.
+    /// Wakes the state machine for its own inputs.
     Look,
-    /// Checkpoint and end.
+    /// Makes a checkpoint and stops the loop.
     Stop,
 }

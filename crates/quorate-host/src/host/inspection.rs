@@ -2,18 +2,18 @@
 
 use quorate_raft::{Broken, EntryId, Index, NodeId, PeerView, Role, Term};
 
-/// What the Raft side of a group knows at one moment.
+/// The Raft state of a group at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
-    /// Which run of the process tells it.
+    /// The run of the process that reports it.
     pub incarnation: u64,
-    /// What the member is.
+    /// The member's role.
     pub role: Role,
     /// Its term.
     pub term: Term,
-    /// For whom it voted in that term.
+    /// Its vote in that term.
     pub vote: Option<NodeId>,
-    /// Who leads the term, if that is known.
+    /// The leader of the term, if known.
     pub leader: Option<NodeId>,
     /// The last index known to be committed.
     pub commit: Index,
@@ -21,18 +21,18 @@ pub struct Inspection {
     pub durable: Index,
     /// The last index that its state machine has applied.
     pub applied: Index,
-    /// What the log begins behind.
+    /// The last compacted entry; the log begins after it.
     pub base: EntryId,
     /// The last entry of the log.
     pub last: EntryId,
     /// The first entry of each of the newest terms in the log, in order.
     pub runs: Vec<EntryId>,
-    /// Who votes.
+    /// The voters.
     pub voters: Vec<NodeId>,
-    /// Since which entry of its log they are these; 0: since before its log begins.
+    /// The index of the entry that set these voters; 0 if it precedes the log.
     pub voters_since: Index,
-    /// What a leader knows of the others; nothing, if the member does not lead.
+    /// A leader's progress for each peer; empty on other members.
     pub peers: Vec<PeerView>,
-    /// The invariant of the core that does not hold; the process ends then.
+    /// The core's invariant that is violated, if any. The process then ends.
     pub broken: Option<Broken>,
 }

@@ -1,33 +1,32 @@
-//! Who the members of a group were when its state held everything up to an entry: a snapshot of that state tells it to those who have
-//! no log from before.
+//! The membership of a group at each applied index, for the heads of snapshots.
 //!
-//! The core knows it too, but for the log: its newest membership may not be committed, and the log may begin behind the state that is
-//! sent.
+//! The core's membership cannot serve: its newest one may be uncommitted, and the log may begin
+//! after the state that is sent.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 use quorate_raft::{Index, Membership};
 
-/// How many changes are remembered. Older states are not sent: whoever wants one gets a newer one.
+/// How many changes are remembered. An older state is not sent; the receiver gets a newer one.
 const CHANGES_MAX: usize = 64;
 
-/// The members, and since which entry, oldest first; never empty.
+/// Each membership with the index at which it took effect, oldest first; never empty.
 #[derive(Debug)]
 pub(crate) struct MembershipHistory(Mutex<VecDeque<(Index, Membership)>>);
 
 impl MembershipHistory {
-    /// They are these from the beginning on.
+    /// Begins with `first` at index 0.
     pub(crate) fn new(first: Membership) -> Self {
         Self(Mutex::new(VecDeque::from([(Index(0), first)])))
     }
 
-    /// They are these at `index`, and who was one before is not known: the state began there.
+    /// Restarts the history at `index`, where the state begins. Earlier memberships become unknown.
     pub(crate) fn begin(&self, index: Index, membership: Membership) {
         *self.0.lock() = VecDeque::from([(index, membership)]);
     }
 
-    /// The committed entry at `index` makes them these.
+    /// Records the committed membership entry at `index`.
     pub(crate) fn change(&self, index: Index, membership: Membership) {
         let mut known = self.0.lock();
         known.push_back((index, membership));
@@ -36,12 +35,11 @@ impl MembershipHistory {
         }
     }
 
-    /// Who they are.
     pub(crate) fn newest(&self) -> Membership {
         self.0.lock().back().map(|(_, membership)| membership.clone()).unwrap_or_default()
     }
 
-    /// Who they were when the state held everything up to `applied`; `None`: that was too long ago.
+    /// The membership of the state at `applied`; `None` if that is no longer remembered.
     pub(crate) fn at(&self, applied: Index) -> Option<Membership> {
         let known = self.0.lock();
         let found = known.iter().rev().find(|(since, _)| *since <= applied);
@@ -60,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_has_the_members_of_its_last_entry() {
+    fn membership_is_found_by_applied_index() {
         let members = MembershipHistory::new(of(1));
         members.change(Index(5), of(2));
         members.change(Index(9), of(3));

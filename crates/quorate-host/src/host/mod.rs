@@ -1,4 +1,9 @@
-//! What all groups of a process share: its disk and log, its clock, its way to the others, and the queue of its Raft side.
+//! The handles that the loops and the rest of a program share.
+//!
+//! A [`Host`] holds what all groups have in common: disk, clock, transport and the Raft loop's
+//! queue. A [`Replica`] holds one group's part. Their methods put `inputs` into the loops' queues
+//! and read the `status` that the loops publish; the loops themselves are in `raft`, `log` and
+//! `apply`. `peers` has the methods that the transport calls.
 
 mod config;
 mod inputs;
@@ -51,45 +56,48 @@ use crate::{
 pub struct Host {
     /// The settings.
     pub config: HostConfig,
-    /// Who this process is, and who the others are.
+    /// The identity of this member and of its first peers.
     pub identity: Identity,
     /// Its disk.
     pub vfs: Arc<dyn Vfs>,
     /// Its clock.
     pub clock: Clock,
-    /// Where to work beside.
+    /// Runs background jobs.
     pub jobs: Arc<dyn Jobs>,
-    /// Where others get a turn.
+    /// The yield points.
     pub turns: Arc<dyn Turns>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) admission: PeerAdmission,
     pub(crate) raft: Queue<RaftInput>,
-    /// Who drives the Raft side, if threads do.
+    /// The driver of the Raft loop, if it runs on threads.
     pub(crate) threads: OnceLock<Weak<dyn InlineDriver>>,
     pub(crate) log: Arc<LogQueue>,
     pub(crate) stopwatches: Arc<Stopwatches>,
     pub(crate) blocking: BlockingQueue,
     pub(crate) replicas: Replicas,
-    /// One at a time makes or removes the state of a group.
+    /// Serializes the creation and removal of groups' states.
     pub(crate) making: Mutex<()>,
     pub(crate) snapshot_env: SnapshotEnv,
 }
 
 impl Host {
-    /// One of its groups.
+    /// The replica of `group`, if it is on this process.
     pub fn replica(&self, group: GroupId) -> Option<Arc<Replica>> {
         self.replicas.get(group)
     }
 
-    /// Opens the state of a group that is to be [added](Self::add_group): empty, whatever a crash has left of an earlier attempt.
+    /// Creates the empty state of a group that is to be [added](Self::add_group), and removes what
+    /// a crash left of an earlier attempt.
     ///
-    /// An id names one group for ever. One that was removed from this process, in this run or an earlier one, may have voted and
-    /// acknowledged here; under its id this process would vote again, and what was acknowledged could be lost.
+    /// Ids are never reused. A group that was removed from this process, in any run, may have voted
+    /// and acknowledged here. Under its id this process would vote again, and acknowledged entries
+    /// could be lost.
     ///
     /// # Errors
-    /// [`Error::Exists`]: the group is here, as the first always is, or the log has not forgotten it yet. [`Error::Removed`]: it was
-    /// removed. The state is in use: somebody else is making the group. The disk failed.
+    /// [`Error::Exists`]: the group is here, as the first always is, or the log has not forgotten
+    /// it yet. [`Error::Removed`]: it was removed. [`Error::InUse`]: another caller is creating it.
+    /// Or the disk failed.
     pub fn make_state(&self, group: GroupId) -> anyhow::Result<OpenState> {
         self.create_state(group).map_err(DataDirError::into_anyhow)
     }
@@ -104,31 +112,34 @@ impl Host {
         open_state(&self.vfs, &group_files::state(&self.config.data_dir, group), self.config.engine)
     }
 
-    /// Puts a group of `replica`'s members on this process, which has none with its id, and whose state is empty. The same is to be
-    /// done on every other member. It is in the log before it promises anybody anything: after a restart the log
-    /// [knows](crate::Opening::groups) it, unless it had done nothing yet.
+    /// Adds the group of `replica`, whose id must be unused here and whose state must be empty.
+    /// Every other member must do the same. The group is in the log before it votes or
+    /// acknowledges, so after a restart the log [knows](crate::HostBuilder::groups) it unless it
+    /// had done neither.
     ///
-    /// `waiter` hears when it is there, or that there is or was one of its id.
+    /// `waiter` is answered when the group runs, or with the error that its id is or was in use.
     pub fn add_group(&self, replica: Arc<Replica>, config: GroupConfig, waiter: Waiter<()>) {
         self.ask(RaftInput::Add(Box::new(NewGroup { replica, config }), waiter));
     }
 
-    /// Takes a group from this process, for good: no other gets its id here. Whoever waits for it is answered, its apply side ends,
-    /// and other members are left alone. The [first](crate::SYSTEM_GROUP) stays.
+    /// Removes a group from this process for good; its id is never reused here. Its pending
+    /// requests fail and its apply loop ends. Other members are not affected. The
+    /// [first](crate::SYSTEM_GROUP) group cannot be removed.
     ///
-    /// `waiter` hears when the log has forgotten it durably, or that the disk can't note it: then the group stays. Its files may
-    /// [go](Self::remove_state) afterwards, once the apply side has ended.
+    /// `waiter` is answered when the log has durably forgotten the group. If the tombstone cannot
+    /// be written, it gets an error and the group stays. The files may be
+    /// [removed](Self::remove_state) once the apply loop has ended.
     pub fn remove_group(&self, group: GroupId, waiter: Waiter<()>) {
         self.ask(RaftInput::Remove(group, waiter));
     }
 
-    /// Removes the files of a group that was [removed](Self::remove_group), whose apply side has ended and is dropped, and whose
-    /// replica is [closed](Replica::close): a job may still hold that.
+    /// Deletes the files of a [removed](Self::remove_group) group. Its apply loop must be dropped,
+    /// and its replica [closed](Replica::close), since a job may still hold the replica.
     ///
     /// # Errors
-    /// [`Error::Exists`]: the group is here, or the log has not forgotten it yet. [`Error::InUse`]: its apply side is not dropped, its
-    /// replica not closed, or a job uses the directory at this moment; trying again a little later helps. The disk failed. But for the
-    /// last, nothing has changed.
+    /// [`Error::Exists`]: the group is here, or the log has not forgotten it yet. [`Error::InUse`]:
+    /// the apply loop is not dropped, the replica is not closed, or a job is using the directory;
+    /// try again shortly. Nothing has changed in these cases. Or the disk failed.
     pub fn remove_state(&self, group: GroupId) -> anyhow::Result<()> {
         let _alone = self.making.lock();
         if self.replicas.check_free(group) == Err(Error::Exists) {
@@ -139,13 +150,14 @@ impl Host {
             .map_err(DataDirError::into_anyhow)
     }
 
-    /// Asks the Raft side to keep a flight recording of each group that has one: `flight/NNNNNNNN-asked.flight` in the data
-    /// directory, soon.
+    /// Asks the Raft loop to write the flight recording of each group that has one, to
+    /// `flight/NNNNNNNN-asked.flight` in the data directory.
     pub fn keep_recording(&self) {
         self.raft.put(RaftInput::KeepRecording);
     }
 
-    /// Hands the flight recording of a group to `waiter`, and writes no file. `None`: it has no recorder.
+    /// Passes a group's flight recording to `waiter` without writing a file; `None` if the group
+    /// has no recorder.
     pub fn recording(&self, group: GroupId, waiter: Waiter<Option<Vec<u8>>>) {
         let refused = self.raft.offer(Source::Client, RaftInput::Recording(group, waiter), 0).err();
         if let Some(RaftInput::Recording(_, waiter)) = refused {
@@ -153,17 +165,17 @@ impl Host {
         }
     }
 
-    /// Asks the Raft side to end, after handing leadership over if that is quick.
+    /// Asks the Raft loop to stop, after transferring leadership if that is quick.
     pub fn stop_raft(&self) {
         self.raft.put(RaftInput::Stop);
     }
 
-    /// The process can't go on, for a reason that is not the log's.
+    /// Ends the Raft loop with a fatal error that arose outside the log.
     pub fn end(&self, error: anyhow::Error) {
         self.raft.put(RaftInput::Failed(error));
     }
 
-    /// Looks after the snapshots in flight. To be called now and then: every 200 ms.
+    /// Runs the timers of snapshot transfers. Call it every 200 ms.
     pub fn tick(&self) {
         let groups = self.snapshot_env.transferring.lock().clone();
         for group in groups {
@@ -171,7 +183,8 @@ impl Host {
             if let Some(replica) = &replica {
                 Snapshots::tick(replica);
             }
-            // Whoever begins a transfer notes its group afterwards.
+            // A transfer registers its group after it has begun, so checking under the lock misses
+            // none.
             let mut transferring = self.snapshot_env.transferring.lock();
             if replica.is_none_or(|replica| replica.snapshots.are_over()) {
                 transferring.remove(&group);
@@ -179,23 +192,24 @@ impl Host {
         }
     }
 
-    /// How long what the log side does now has taken; `None`: nothing.
+    /// How long the log loop's current job has taken; `None` if it is idle.
     pub fn log_busy_for(&self) -> Option<Duration> {
         self.log.busy_for(self.clock.now().0)
     }
 
-    /// How much waits for the Raft side.
+    /// The length of the Raft loop's queue.
     pub fn inputs(&self) -> usize {
         self.raft.len()
     }
 
-    /// How much waits to be done beside.
+    /// How many callbacks of [`Host::beside`] are queued.
     pub fn waiting_beside(&self) -> usize {
         self.blocking.len()
     }
 
-    /// Has something short done that may have to wait, for the disk or for a lock that somebody keeps, behind what waits already. It
-    /// is told whether there was room for it: if not, it gives its answer without waiting for anything.
+    /// Queues a short callback that may block on the disk or a lock. Callbacks run in order in a
+    /// background job, with `true`. If there is no room, the callback is called with `false` and
+    /// must answer without blocking.
     pub fn beside(&self, act: Box<dyn FnOnce(bool) + Send>) {
         self.blocking.put(&*self.jobs, act);
     }
@@ -220,7 +234,8 @@ impl Host {
         }
     }
 
-    /// Asks the Raft side for something that is never refused for want of room. Whoever waits hears if there is no other round.
+    /// Queues a request that is never refused for lack of room. Its waiter gets an error if the
+    /// loop has stopped.
     pub(crate) fn ask(&self, input: RaftInput) {
         if let Err(
             RaftInput::Add(_, waiter)
@@ -233,7 +248,7 @@ impl Host {
         }
     }
 
-    /// Why the Raft side takes nothing from clients now.
+    /// The error for a client whose request the Raft loop's queue refused.
     pub(crate) fn refusal(&self) -> Error {
         if self.raft.is_open() { ProposeError::Overloaded.into() } else { Error::Stopped }
     }

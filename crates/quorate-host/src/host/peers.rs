@@ -11,18 +11,19 @@ use crate::{
 };
 
 impl Host {
-    /// Sends to a peer. A message that can't be sent is lost; says whether it was taken.
+    /// Sends to a peer. Returns whether the message was accepted; otherwise it is lost.
     pub fn send(&self, to: NodeId, message: PeerMessage) -> bool {
         self.peers.send(to, message)
     }
 
-    /// The same with the Raft side's next round, in one write with all else for that peer. A loss after that is told to nobody.
+    /// Sends with the Raft loop's next round, in one write with the other messages for that peer. A
+    /// later loss is not reported.
     pub fn send_soon(&self, to: NodeId, message: PeerMessage) -> bool {
         let bytes = message.content_bytes();
         self.raft.offer(Source::Peer, RaftInput::Send(to, message), bytes).is_ok()
     }
 
-    /// Sends to peers all that a round wants said. Answers whose messages could not be sent, and to whom.
+    /// Sends a round's messages. Returns the group and the receiver of each that was not accepted.
     pub(crate) fn send_all(
         &self,
         messages: &mut Vec<(NodeId, PeerMessage)>,
@@ -30,8 +31,8 @@ impl Host {
         self.peers.send_all(messages)
     }
 
-    /// These are the members from now on, this one among them, and where they listen (`host:port`). Says whether everybody was told who has
-    /// to know.
+    /// Sets the members, including this one, and their addresses (`host:port`). Returns whether the
+    /// transport accepted the update.
     pub fn meet(&self, known: &KnownMembers) -> bool {
         let KnownMembers { members, leaving, removed } = known;
         let mut peers = leaving.clone();
@@ -41,8 +42,8 @@ impl Host {
         self.peers.meet(&peers, removed)
     }
 
-    /// A member said something that is for the node or about a snapshot. Waits for nothing. What it answers is a service's, and not for
-    /// the groups.
+    /// Routes a peer's message to the node or to a snapshot transfer, without blocking. A service
+    /// message is returned to the caller.
     pub fn take_peer_message(&self, from: NodeId, message: PeerMessage) -> Option<ServiceMessage> {
         match message {
             PeerMessage::Alive
@@ -52,7 +53,7 @@ impl Host {
             | PeerMessage::ForwardRefused { .. } => {
                 let bytes = message.content_bytes();
                 let input = RaftInput::Event(NodeEvent::Peer { from, message });
-                // Lost, as on the way: the peer sends again what matters.
+                // A refused message counts as lost in transit: the peer resends what matters.
                 let _ = self.raft.offer(Source::Peer, input, bytes);
             }
             PeerMessage::SnapshotChunk {
@@ -88,7 +89,7 @@ impl Host {
         None
     }
 
-    /// A member can be talked to (again).
+    /// A connection to a member was established.
     pub fn peer_connected(&self, peer: NodeId) {
         self.raft.put(RaftInput::Event(NodeEvent::PeerUp { node: peer }));
     }
@@ -98,20 +99,20 @@ impl Host {
         self.raft.put(RaftInput::Event(NodeEvent::PeerDown { node: peer }));
     }
 
-    /// A member's process has ended, it seems: if it led a group, its successor is looked for at once.
+    /// A member's process seems to have ended. Groups that it led elect a successor at once.
     pub fn peer_gone(&self, peer: NodeId) {
         self.raft.put(RaftInput::Event(NodeEvent::PeerGone { node: peer }));
     }
 
-    /// What this member says of itself before anything else.
+    /// What this member announces in the handshake.
     pub fn card(&self) -> PeerInfo {
         self.admission.card(self.config.command_versions.1)
     }
 
-    /// Whether a member with this card may be talked to: to be asked before anything is exchanged with it, in both directions.
-    /// Waits for the disk when it is met for the first time.
+    /// Whether a peer with this handshake is admitted. Call it before exchanging anything, on
+    /// incoming and outgoing connections. Blocks on the disk at the first contact.
     pub fn admits(&self, peer: NodeId, card: PeerInfo) -> Admission {
-        // No member says so: taken in, it would keep all others from proposing anything.
+        // No real member announces this. Recording it would keep all others from proposing.
         if card.command_version < self.config.command_versions.0 {
             return Admission::Unavailable;
         }
@@ -125,37 +126,37 @@ impl Host {
         }
     }
 
-    /// Whether a member is known by this data directory.
+    /// Whether `directory` is the known data directory of `member`.
     pub fn knows(&self, member: NodeId, directory: DirectoryId) -> bool {
         self.admission.knows(member, directory)
     }
 
-    /// Whether any data directory is known for a member, from a meeting or from the group.
+    /// Whether any data directory is known for `member`, from a handshake or from the group.
     pub fn knows_any_directory(&self, member: NodeId) -> bool {
         self.admission.knows_any(member)
     }
 
-    /// A member says that this one was removed. It is told once the Raft side can't hear it from the log any more.
+    /// Records a peer's report that this member was removed. Peers report it once the Raft loop can
+    /// no longer learn it from the log.
     pub fn is_removed(&self, by: NodeId) {
         self.admission.note_removed();
         tracing::warn!(by = format!("{:x}", by.0), "this member was removed from its cluster");
     }
 
-    /// Whether another member said so.
+    /// Whether a peer has reported that this member was removed.
     pub fn was_removed(&self) -> bool {
         self.admission.was_removed()
     }
 
-    /// A member knows this one from another data directory: it has to end.
+    /// Ends the process, because the peer `by` knows this member with another data directory.
     pub fn is_known_from_elsewhere(&self, by: NodeId) {
         self.end_as_known_from_elsewhere(format!("member {:x}", by.0));
     }
 
-    /// Takes in which directories a group agreed on for its members. It may know this member from another one: then the process
-    /// has to end.
+    /// Learns the members' data directories that the group has agreed on.
     ///
     /// # Errors
-    /// [`AlreadyBootstrapped`].
+    /// The group knows this member with another directory. The process must end.
     pub fn learn_directories(
         &self,
         agreed: impl IntoIterator<Item = (NodeId, DirectoryId)>,
@@ -171,18 +172,19 @@ impl Host {
         Ok(())
     }
 
-    /// The directories that this member knows and the group has not agreed on, for a proposal; `None` while one is in flight, or
-    /// when there are none. Say [`Host::directories_proposed`] when it has its answer.
+    /// The directories that this member knows and the group has not agreed on. `None` if there are
+    /// none, or while a proposal is in flight. Call [`Host::directories_proposed`] when the
+    /// proposal is answered.
     pub fn directories_to_propose(&self) -> Option<Vec<(NodeId, DirectoryId)>> {
         self.admission.to_propose()
     }
 
-    /// That proposal has its answer.
+    /// Reports that the proposal of directories was answered.
     pub fn directories_proposed(&self) {
         self.admission.proposed();
     }
 
-    /// The node hears which commands all members can apply.
+    /// Tells the node the newest command version that all members can apply.
     pub(crate) fn report_command_version(&self) {
         let first = self.identity.members.keys().copied().collect();
         let version = self.admission.command_version(&first, self.config.command_versions);

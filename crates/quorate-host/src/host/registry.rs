@@ -11,21 +11,23 @@ use quorate_raft::GroupId;
 use super::Replica;
 use crate::{Error, datadir::SYSTEM_GROUP};
 
-/// The groups of a process by their ids. Whoever drives a group keeps it. An id names one group for ever.
+/// The groups of a process by id. The references are weak: a group's driver owns it. Ids are never
+/// reused.
 #[derive(Debug)]
 pub(crate) struct Replicas(RwLock<BTreeMap<GroupId, Registration>>);
 
-/// What an id is that names a group, or did.
+/// The state of an id that is or was in use.
 #[derive(Debug)]
 enum Registration {
-    /// The group is here, or about to be, or the log has not forgotten it yet.
+    /// The group is here, is about to start, or is still known to the log.
     Live(Weak<Replica>),
-    /// It was removed.
+    /// The group was removed.
     Tombstone,
 }
 
 impl Replicas {
-    /// None is here yet. The log knows the groups `known`, and those in `removed` were removed, unless it knows them.
+    /// A registry without running groups. The log knows the groups in `known`; those in `removed`
+    /// have tombstones, which count unless the log knows the group.
     pub(crate) fn new(
         known: impl Iterator<Item = GroupId>,
         removed: impl IntoIterator<Item = GroupId>,
@@ -36,7 +38,6 @@ impl Replicas {
         Self(RwLock::new(tombstones.chain(live).collect()))
     }
 
-    /// One of them.
     pub(crate) fn get(&self, group: GroupId) -> Option<Arc<Replica>> {
         if let Registration::Live(replica) = self.0.read().get(&group)? {
             replica.upgrade()
@@ -45,7 +46,7 @@ impl Replicas {
         }
     }
 
-    /// Whether a new group may have this id; if not, why.
+    /// Checks that a new group may use this id.
     pub(crate) fn check_free(&self, group: GroupId) -> Result<(), Error> {
         match self.0.read().get(&group) {
             None => Ok(()),
@@ -54,17 +55,16 @@ impl Replicas {
         }
     }
 
-    /// One more.
     pub(crate) fn insert(&self, replica: &Arc<Replica>) {
         self.0.write().insert(replica.group, Registration::Live(Arc::downgrade(replica)));
     }
 
-    /// One less, which the log has yet to forget.
+    /// Drops a group that the log has yet to forget.
     pub(crate) fn remove(&self, group: GroupId) {
         self.0.write().insert(group, Registration::Live(Weak::new()));
     }
 
-    /// The log has forgotten it.
+    /// Records that the log has forgotten the group.
     pub(crate) fn forgotten(&self, group: GroupId) {
         self.0.write().insert(group, Registration::Tombstone);
     }

@@ -1,4 +1,4 @@
-//! One group on this process: what its sides share.
+//! One group on this process: the state that its loops share, and the requests that it takes.
 
 use std::sync::Arc;
 
@@ -19,16 +19,16 @@ use crate::{
     snapshot::{self, SnapshotEnv, Snapshots, StateSource},
 };
 
-/// What a group of this process consists of, beside its log and its core.
+/// The parts of a replica that its creator supplies.
 #[derive(Debug)]
 pub struct Parts {
-    /// Where its state is on the disk.
+    /// The directory of its state.
     pub dir: StateDir,
-    /// Who waits for its answers.
+    /// Its pending proposals.
     pub unanswered: Arc<dyn Unanswered>,
-    /// Where its newest state is found.
+    /// The source of its snapshots.
     pub state: Arc<dyn StateSource>,
-    /// Its members in the beginning.
+    /// Its first membership.
     pub membership: Membership,
 }
 
@@ -37,9 +37,9 @@ pub struct Parts {
 pub struct Replica {
     /// The process.
     pub host: Arc<Host>,
-    /// Which group.
+    /// The group's id.
     pub group: GroupId,
-    /// What the Raft side last knew.
+    /// The status that the Raft loop last published.
     pub status: RaftStatus,
     pub(crate) apply: Queue<ApplyInput>,
     pub(crate) snapshots: Snapshots,
@@ -47,13 +47,14 @@ pub struct Replica {
     pub(crate) losses: LostAcks,
     pub(crate) unanswered: Arc<dyn Unanswered>,
     pub(crate) state: Arc<dyn StateSource>,
-    /// The members that it began with here.
+    /// The membership with which the group began here.
     pub(crate) first_membership: Membership,
     pub(crate) members: MembershipHistory,
 }
 
 impl Replica {
-    /// A group whose state has applied entries up to `applied`. `draw` gives numbers that no earlier run had.
+    /// Creates a replica whose state has applied entries up to `applied`. `draw` returns a number
+    /// that no earlier run used.
     pub fn new(
         host: Arc<Host>,
         group: GroupId,
@@ -77,7 +78,7 @@ impl Replica {
         }
     }
 
-    /// Proposes a command. Whoever waits hears the state machine's answer, or why there is none.
+    /// Proposes a command. The waiter gets the state machine's answer or an error.
     pub fn propose<R: Send, H: Send>(
         &self,
         pending: &Pending<R, H>,
@@ -88,7 +89,8 @@ impl Replica {
         self.propose_with(pending, command, scope, waiter, |_| ());
     }
 
-    /// The same for a command that any leader may take, and times its way. `None` if the group has ended here.
+    /// Proposes a command that any leader may accept, and times it. Returns `None` if the group has
+    /// ended here.
     pub fn propose_timed<R: Send, H: Send>(
         &self,
         pending: &Pending<R, H>,
@@ -103,7 +105,7 @@ impl Replica {
         stopwatch
     }
 
-    /// `numbered` hears the proposal's sequence before any side does.
+    /// `numbered` gets the proposal's sequence number before any loop sees the proposal.
     fn propose_with<R: Send, H: Send>(
         &self,
         pending: &Pending<R, H>,
@@ -130,83 +132,90 @@ impl Replica {
         })
     }
 
-    /// Asks the Raft side to confirm that everything acknowledged before is visible here.
+    /// Requests a linearizable read: `waiter` is answered when all writes acknowledged before this
+    /// call are visible here.
     pub fn read(&self, waiter: Waiter<()>) {
         self.host.read(self.group, waiter);
     }
 
-    /// The same, and it is never refused for want of room: for this process's own few.
+    /// As [`Replica::read`], but never refused for lack of room. Meant for the few reads of the
+    /// process itself.
     pub fn read_surely(&self, waiter: Waiter<()>) {
         self.host.ask(RaftInput::Read(self.group, waiter));
     }
 
-    /// Asks the Raft side what it knows.
+    /// Requests the group's Raft state.
     pub fn inspect(&self, waiter: Waiter<Inspection>) {
         self.host.inspect(self.group, waiter);
     }
 
-    /// Changes who the members are, where this process leads, if they are still those that the change begins with. One change at a time. `waiter` hears when they are those, and that is committed.
+    /// Changes the membership, if this process leads and the membership is still the one that the
+    /// change starts from. One change runs at a time. `waiter` is answered when the new membership
+    /// is committed.
     ///
-    /// A group that gets a voter which is not there needs it for its majority at once: let it be a learner until it has the log.
+    /// A new voter counts for the quorum at once, even if it is not running. Add it as a learner
+    /// until it has caught up.
     pub fn change_members(&self, change: MembershipChange, waiter: Waiter<()>) {
         self.host.ask(RaftInput::Change(self.group, Box::new(change), waiter));
     }
 
-    /// Who the members are, as far as this process has been told to apply it.
+    /// The newest membership that the apply loop has received.
     pub fn members(&self) -> Membership {
         self.members.newest()
     }
 
-    /// Hands leadership over.
+    /// Transfers leadership to `to`.
     pub fn transfer_leader(&self, to: NodeId) {
         let event = NodeEvent::TransferLeader { group: self.group, to };
         self.host.raft.put(RaftInput::Event(event));
     }
 
-    /// Everything up to `index` is applied and visible: linearizable reads may go, and the node may hand over more.
+    /// Reports that everything up to `index` is applied and visible. That releases linearizable
+    /// reads, and lets the node hand over more entries.
     pub fn set_applied(&self, index: u64) {
         if self.status.set_applied(index) {
             self.host.raft.put(RaftInput::Applied);
         }
     }
 
-    /// Has the apply side look at what its state machine has of its own.
+    /// Makes the apply loop call [`StateMachine::look`](crate::StateMachine::look).
     pub fn wake_machine(&self) {
         self.apply.put(ApplyInput::Look);
     }
 
-    /// Asks the apply side to end, with a durable state.
+    /// Asks the apply loop to make a checkpoint and stop.
     pub fn stop_apply(&self) {
         self.apply.put(ApplyInput::Stop);
     }
 
-    /// What peers send that this group does not take in, for as long as it lasts, for people.
+    /// Describes, for operators, the peers' messages that this group currently rejects.
     pub fn errors(&self) -> Vec<String> {
         self.refusals.errors(self.host.clock.now())
     }
 
-    /// Lets go of the group's directory, once all sides have ended, or the apply side of a group that was removed: another process may
-    /// have it then, or it may be removed.
+    /// Releases the group's directory, so that another process can open it or it can be removed.
+    /// Call it when all loops have ended, or the apply loop of a removed group.
     pub fn close(&self) {
         self.snapshots.close();
     }
 
-    /// Which members came back without what they had acknowledged, for people.
+    /// Describes, for operators, the members that came back without entries that they had
+    /// acknowledged.
     pub fn losses(&self) -> Vec<String> {
         self.losses.texts()
     }
 
-    /// How much waits for the apply side.
+    /// The length of the apply loop's queue.
     pub fn inputs(&self) -> usize {
         self.apply.len()
     }
 
-    /// How many snapshots are in flight to others.
+    /// How many snapshots are being sent.
     pub fn snapshots_sent(&self) -> usize {
         self.snapshots.sending()
     }
 
-    /// Whether a snapshot comes in, or is here and not installed.
+    /// Whether a snapshot is being received, or is received and not installed.
     pub fn receives_snapshot(&self) -> bool {
         self.snapshots.is_receiving()
     }

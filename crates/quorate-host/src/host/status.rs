@@ -1,4 +1,4 @@
-//! What a group's Raft side last knew, for everybody else.
+//! The status of a group that the Raft loop publishes for other threads.
 
 use std::sync::{
     Arc,
@@ -12,32 +12,32 @@ use arc_swap::ArcSwap;
 use quorate_node::RoleChange;
 use quorate_raft::{Mono, NodeId, Role, Term};
 
-/// A group's standing as the Raft side last saw it.
+/// A group's status as the Raft loop last saw it.
 #[derive(Debug)]
 pub struct RaftStatus {
-    /// One picture: a term goes with who leads it.
+    /// Swapped as a whole, so that a term is always read with its own leader.
     leadership: ArcSwap<Leadership>,
     commit: AtomicU64,
     applied: AtomicU64,
-    /// The Raft side wants to hear when more is applied.
+    /// The Raft loop wants to be woken when more is applied.
     wants_applied: AtomicBool,
 }
 
-/// Who leads which term, as far as this process knows.
+/// The term and its leader, as far as this process knows.
 #[derive(Clone, Copy, Debug)]
 pub struct Leadership {
     /// The newest term known.
     pub term: Term,
-    /// Who leads it, if that is known.
+    /// The leader of that term, if known.
     pub leader: Option<NodeId>,
-    /// This process does.
+    /// This process is the leader.
     leads: bool,
-    /// Since when nobody is known to; `None`: there is a leader.
+    /// Since when no leader is known; `None` if there is one.
     leaderless_since: Option<Mono>,
 }
 
 impl RaftStatus {
-    /// Of a group that has applied entries up to `applied`, and whose leader is not known.
+    /// The status of a group that has applied entries up to `applied` and knows no leader.
     pub(crate) fn new(now: Mono, applied: u64) -> Self {
         let leadership =
             Leadership { term: Term(0), leader: None, leads: false, leaderless_since: Some(now) };
@@ -49,7 +49,7 @@ impl RaftStatus {
         }
     }
 
-    /// Who leads which term. Whoever needs two of these asks once.
+    /// The term and its leader. Use this to read both consistently.
     pub fn leadership(&self) -> Leadership {
         **self.leadership.load()
     }
@@ -59,7 +59,7 @@ impl RaftStatus {
         self.leadership().term
     }
 
-    /// Who leads, if that is known.
+    /// The leader, if known.
     pub fn leader(&self) -> Option<NodeId> {
         self.leadership().leader
     }
@@ -80,7 +80,7 @@ impl RaftStatus {
         self.applied.load(SeqCst)
     }
 
-    /// Since when no leader is known; `None`: one is.
+    /// Since when no leader is known; `None` if there is one.
     pub fn leaderless_since(&self) -> Option<Mono> {
         self.leadership().leaderless_since
     }
@@ -89,22 +89,22 @@ impl RaftStatus {
         self.commit.store(commit, Relaxed);
     }
 
-    /// The term that the log gave back.
+    /// Sets the term that was recovered from the log.
     pub(crate) fn recovered(&self, term: Term) {
         self.leadership.store(Arc::new(Leadership { term, ..self.leadership() }));
     }
 
-    /// For the Raft side alone.
+    /// Publishes a role change. Only the Raft loop may call this.
     pub fn set_role(&self, now: Mono, change: &RoleChange) {
         let RoleChange { role, term, leader, .. } = *change;
-        // An earlier moment stays.
+        // A leaderless period keeps its start.
         let since = self.leaderless_since().unwrap_or(now);
         let leaderless_since = leader.is_none().then_some(since);
         let leads = role == Role::Leader;
         self.leadership.store(Arc::new(Leadership { term, leader, leads, leaderless_since }));
     }
 
-    /// This process takes no part any more: it knows of no leader, least of all itself.
+    /// Clears the leader, because this process has left the group or is stopping.
     pub(crate) fn end(&self, now: Mono) {
         let Leadership { term, leaderless_since, .. } = self.leadership();
         let leaderless_since = leaderless_since.or(Some(now));
@@ -116,13 +116,13 @@ impl RaftStatus {
         }));
     }
 
-    /// More is applied; says whether the Raft side wants to hear of it.
+    /// Publishes the applied index. Returns whether the Raft loop wants to be woken.
     pub(crate) fn set_applied(&self, applied: u64) -> bool {
         self.applied.store(applied, SeqCst);
         self.wants_applied.swap(false, SeqCst)
     }
 
-    /// The Raft side wants to hear when more than `known` is applied. Says whether that is so already.
+    /// Asks for a wake-up when more than `known` is applied. Returns whether that is already so.
     pub(crate) fn want_applied(&self, known: u64) -> bool {
         self.wants_applied.store(true, SeqCst);
         self.applied.load(SeqCst) > known

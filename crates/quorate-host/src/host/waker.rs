@@ -1,8 +1,9 @@
-//! Input for the Raft side that does not wake its thread.
+//! Gives the Raft loop input without waking its thread.
 //!
-//! Waking a thread costs more than a round of the Raft side. So a thread that has something for it can put that in
-//! [quietly](Host::quietly) and then [run the round itself](Doorbell::attend), if the Raft side's own thread sleeps. That one is woken
-//! only for the disk. `docs/decisions/0033-who-brings-input-runs-the-round.md`.
+//! Waking a thread costs more than a round of the Raft loop. So a thread with input can queue it
+//! [quietly](Host::quietly) and then [run the round itself](RaftWaker::attend) if the loop's own
+//! thread sleeps. That thread is woken only for the disk. See
+//! `docs/decisions/0033-who-brings-input-runs-the-round.md`.
 
 use std::{future::poll_fn, sync::Weak, task::Poll};
 
@@ -15,13 +16,14 @@ pub(crate) trait InlineDriver: Send + Sync {
     fn run_inline(&self);
 }
 
-/// The duty to see that what was put in quietly is taken. Dropping it wakes the Raft side's thread if anything still waits.
+/// The obligation to get quietly queued input processed. Dropping it wakes the Raft loop's thread
+/// if input is still queued.
 #[derive(Debug)]
-#[must_use = "dropping it at once wakes the Raft side's thread"]
+#[must_use = "dropping it at once wakes the Raft loop's thread"]
 pub struct RaftWaker<'a>(&'a Host);
 
 impl Host {
-    /// Proposals, reads and peers' messages that `put` gives to this host wake nobody yet.
+    /// Runs `put`, whose proposals, reads and peer messages are queued without waking a thread.
     pub fn quietly(&self, put: impl FnOnce()) -> RaftWaker<'_> {
         let waker = RaftWaker(self);
         queue::quietly(put);
@@ -30,8 +32,8 @@ impl Host {
 }
 
 impl RaftWaker<'_> {
-    /// Drives the Raft side on this thread if nobody else does. That waits for no disk and no socket. It calls back those who waited, so
-    /// the caller must hold no lock.
+    /// Drives the Raft loop on this thread, unless another thread does. That blocks on no disk or
+    /// socket. It runs waiters' callbacks, so the caller must hold no lock.
     pub fn attend(self) {
         if self.0.raft.has_unseen_items()
             && let Some(threads) = self.0.threads.get().and_then(Weak::upgrade)
@@ -40,7 +42,8 @@ impl RaftWaker<'_> {
         }
     }
 
-    /// The same after the other tasks that are ready on this thread, so that one round takes what they all bring.
+    /// As [`RaftWaker::attend`], but after the other ready tasks of this thread, so that one round
+    /// takes the input of all.
     pub async fn attend_last(self) {
         let mut yields = self.0.raft.has_unseen_items();
         poll_fn(|cx| {

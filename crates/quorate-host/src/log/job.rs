@@ -13,24 +13,25 @@ use quorate_storage::Wal;
 
 use crate::env::Observed;
 
-/// No moment: nothing is under way.
+/// The value of `LogQueue::since` while no job runs.
 const IDLE: u64 = u64::MAX;
 
-/// Something to do, with the log that it is done to.
+/// Work for the log loop, with the log that it is lent for that.
 pub(crate) struct LogJob {
     pub(crate) log: Box<Wal>,
     pub(crate) work: Work,
-    /// The term of the log's last entry, and the commit index: for a build that forgets votes.
+    /// The term of the log's last entry and the commit index, for the injected bug that forgets
+    /// votes.
     #[cfg(feature = "mutants")]
     pub(crate) forget: Option<(crate::bugs::Breaks, quorate_raft::Term, Index)>,
 }
 
-/// What is done to the log.
+/// What a job does with the log.
 #[derive(Debug)]
 pub(crate) enum Work {
-    /// A batch on its way to the disk.
+    /// Writes and syncs a batch.
     Write(Vec<NodeIo>),
-    /// Ranges to be read.
+    /// Reads ranges of entries.
     Read(Vec<ReadRange>),
 }
 
@@ -45,7 +46,7 @@ impl Work {
         saves.flatten()
     }
 
-    /// The size of what is written, if it has entries.
+    /// The size of the batch, if it has entries.
     pub(super) fn batch(&self) -> Option<Observed> {
         let Self::Write(io) = self else { return None };
         let (mut entries, mut bytes) = (0, 0);
@@ -59,16 +60,16 @@ impl Work {
     }
 }
 
-/// Entries that the Raft side lacks.
+/// Entries that the Raft loop no longer has in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReadRange {
     pub(crate) group: GroupId,
     pub(crate) range: EntryRange,
-    /// How much of it, in bytes of content, but one entry at least.
+    /// The most payload to read, in bytes. At least one entry is read.
     pub(crate) bytes_max: u64,
 }
 
-/// Entries that were read for the Raft side, the first of a range.
+/// The entries that were read: a prefix of the requested range.
 #[derive(Debug)]
 pub(crate) struct Fetched {
     wanted: ReadRange,
@@ -84,7 +85,7 @@ impl LogJob {
         }
     }
 
-    /// One write and one sync for everything.
+    /// One write and one sync for the whole batch.
     fn write(&mut self, appended: impl FnOnce()) -> Result<(), LogError> {
         let Work::Write(io) = &self.work else { return Ok(()) };
         let records: Vec<LogRecord<'_>> = io.iter().map(NodeIo::record).collect();
@@ -103,7 +104,7 @@ impl LogJob {
 }
 
 impl ReadRange {
-    /// Reads as much as is wanted; one read of the log may be less.
+    /// Reads up to the limit; a single read of the log may return less.
     fn read(&self, log: &mut Wal) -> Result<Fetched, LogError> {
         let Self { group, range, bytes_max } = *self;
         let mut entries = log.read(group, range, bytes_max)?;
@@ -122,8 +123,8 @@ impl ReadRange {
 }
 
 impl Fetched {
-    /// The entries of a range from its first on, as far as they are here and within its limit, but at least one. `None` if the
-    /// first is not here.
+    /// The prefix of `wanted` that was fetched and fits its limit, at least one entry. `None` if
+    /// its first entry was not fetched.
     pub(crate) fn give(&self, wanted: ReadRange) -> Option<Vec<Entry>> {
         let ReadRange { group, range, bytes_max } = wanted;
         let skip = range.first.0.checked_sub(self.wanted.range.first.0)?;
@@ -153,18 +154,18 @@ impl fmt::Debug for LogJob {
     }
 }
 
-/// A job that was done, or could not be, and what was read.
+/// A job with its outcome: the entries read, or the error.
 #[derive(Debug)]
 pub(crate) struct CompletedJob {
     pub(crate) job: LogJob,
     pub(crate) outcome: Result<Vec<Fetched>, LogError>,
 }
 
-/// Between the Raft side and the log side: room for one job.
+/// The slot for one job between the Raft loop and the log loop.
 #[derive(Debug)]
 pub(crate) struct LogQueue {
     waiting: Mutex<Option<LogJob>>,
-    /// When the job under way began, in nanoseconds of the server's clock.
+    /// When the running job began, in nanoseconds of the process's clock.
     since: AtomicU64,
 }
 
@@ -175,12 +176,12 @@ impl Default for LogQueue {
 }
 
 impl LogQueue {
-    /// Gives a job. There is none: its log is that of the last one.
+    /// Queues a job. The slot is always empty, since there is only one log to lend.
     pub(crate) fn put(&self, job: LogJob) {
         *self.waiting.lock() = Some(job);
     }
 
-    /// Whether a job waits.
+    /// Whether a job is queued.
     pub(crate) fn is_ready(&self) -> bool {
         self.waiting.lock().is_some()
     }
@@ -195,7 +196,7 @@ impl LogQueue {
         self.since.store(IDLE, SeqCst);
     }
 
-    /// How long the job under way has taken; `None`: there is none.
+    /// How long the running job has taken; `None` if there is none.
     pub(crate) fn busy_for(&self, now: u64) -> Option<Duration> {
         let since = self.since.load(SeqCst);
         (since != IDLE).then(|| Duration::from_nanos(now.saturating_sub(since)))

@@ -1,10 +1,13 @@
-//! The log side: writes what the Raft side decided, and makes it durable; reads what the Raft side has no longer in memory.
+//! The log loop: makes the Raft loop's records durable, and reads entries that are no longer in
+//! memory.
 //!
-//! It gets one batch, or some ranges to read, at a time, and with it the log itself, which goes back with the outcome: so neither
-//! side ever waits for the other. While the disk takes its time, or hangs, the Raft side goes on: it hears its peers and clients,
-//! keeps deadlines, and gives up leadership; what it decides meanwhile is the next batch.
+//! The Raft loop gathers work in `writer` and hands over one `job` at a time, together with the log
+//! itself, which returns with the outcome. So neither loop waits for the other. While the disk is
+//! slow or hangs, the Raft loop still serves peers and clients, keeps deadlines and can step down;
+//! its new records form the next batch.
 //!
-//! Whoever drives both sides may do so on one thread as long as the disk is quick: `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
+//! One thread may drive both loops while the disk is fast:
+//! `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
 
 mod job;
 mod writer;
@@ -22,7 +25,7 @@ use crate::{
     requests::{Milestone, Stopwatches},
 };
 
-/// The log side.
+/// The loop that writes and reads the log.
 pub struct LogLoop {
     pub(crate) queue: Arc<LogQueue>,
     pub(crate) clock: Clock,
@@ -39,17 +42,17 @@ impl fmt::Debug for LogLoop {
 }
 
 impl LogLoop {
-    /// Whether there is something to write, or to read.
+    /// Whether a job is queued.
     pub fn is_ready(&self) -> bool {
         self.queue.is_ready()
     }
 
-    /// How long the job under way has taken; `None`: there is none.
+    /// How long the running job has taken; `None` if there is none.
     pub fn busy_for(&self) -> Option<Duration> {
         self.queue.busy_for(self.clock.now().0)
     }
 
-    /// Does what waits, if anything does, and tells the Raft side how it went. Blocks for as long as the disk does.
+    /// Runs the queued job, if any, and reports its outcome to the Raft loop. Blocks on the disk.
     pub fn round(&self) {
         let Self { queue, clock, observer, stopwatches, complete } = self;
         let Some(mut job) = queue.take(clock.now().0) else { return };

@@ -1,15 +1,16 @@
-//! What the Raft side wants written, and what it wants read: gathered, and lent to the log side together with the log, a batch of
-//! records or some ranges of entries at a time, in turn.
+//! The Raft loop's end of the log: gathers writes and reads into jobs, which take turns.
 //!
-//! Nothing here uses the disk. Who asks for entries hears that the log is busy, and that they are noted; the log side reads them,
-//! and they are here in the round in which the log comes back. Who still wants them asks again in that round, and all of them
-//! are forgotten at its end: what a later record replaces is never given, since whatever is not durable yet is in the node's
-//! memory, and the log is not written while it is read.
+//! Nothing here uses the disk. A read first fails with `Busy` and is noted. The log loop reads the
+//! range, and the entries are available during the round in which the log returns. The node asks
+//! again in that round, and the entries are dropped at its end. Overwritten entries are never
+//! returned: whatever is not durable yet is in the node's memory, and the log is not written while
+//! it is read.
 //!
-//! Invariants
-//! - the log is here, or in the one job under way.
-//! - records of a group reach the log in the order in which they were staged, and none behind the record of an install before the
-//!   group's state machine is that snapshot. Other groups don't wait for it.
+//! Invariants:
+//! - The log is either here or in the one running job.
+//! - A group's records reach the log in the order in which they were staged. The record of an
+//!   install, and the group's later records, wait until its state machine has installed the
+//!   snapshot. Other groups do not wait for that.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,41 +21,42 @@ use quorate_storage::Wal;
 
 use super::job::{CompletedJob, Fetched, LogJob, ReadRange, Work};
 
-/// The most content that is written in one go, in bytes; a larger record goes alone. What waits behind a disk that stood still must
-/// not become one batch: the log refuses one beyond [`BATCH_BYTES_MAX`](quorate_storage::wal::BATCH_BYTES_MAX), and that is final.
+/// The most payload in one batch, in bytes; a larger record goes alone. The backlog behind a
+/// stalled disk must not become one batch: beyond
+/// [`BATCH_BYTES_MAX`](quorate_storage::wal::BATCH_BYTES_MAX) the log refuses it, which is fatal.
 const WRITE_BYTES_MAX: u64 = 16 << 20;
-/// The most ranges that are read in one go. Of each group the node asks for one piece for the state machine, and one message for each
-/// peer.
+/// The most ranges in one read job. For each group, the node asks for one range for the state
+/// machine and one for each peer.
 const WANTED_MAX: usize = 64;
 
-/// The log as the Raft side has it.
+/// The log as the Raft loop sees it.
 #[derive(Debug)]
 pub(crate) struct LogWriter {
-    /// `None` while the log side has it.
+    /// `None` while the log loop has it.
     log: Option<Box<Wal>>,
-    /// What may be written, in this order.
+    /// The records that may be written, in order.
     staged: Vec<NodeIo>,
-    /// For each group that is to become a snapshot: the record of that, and those behind it.
+    /// For each group that installs a snapshot: the record of the install and the records after it.
     installing: BTreeMap<GroupId, VecDeque<NodeIo>>,
-    /// What was asked for in this round and is not here.
+    /// The ranges that were requested in this round and are not fetched.
     wanted: BTreeMap<GroupId, Vec<ReadRange>>,
-    /// Which group had something read last.
+    /// The group that was served last by a read.
     read_last: Option<GroupId>,
-    /// What was read, for this round.
+    /// The entries that are available in this round.
     fetched: Vec<Fetched>,
-    /// What the job under way, or the last one, was.
+    /// The kind of the running job, or of the last one.
     last: LastJob,
-    /// How many of the staged records were there when something was read last. They go before anything else is read.
+    /// How many of the staged records precede the last read. They are written before the next read.
     staged_before: usize,
     /// How many records of each group were staged, and how many of them are durable.
     counts: BTreeMap<GroupId, (u64, u64)>,
-    /// [`WRITE_BYTES_MAX`], but for tests.
+    /// [`WRITE_BYTES_MAX`], except in tests.
     write_bytes_max: u64,
-    /// Whether this build makes the mistake of reading where it is asked.
+    /// An injected bug: reads go to the disk on the caller's thread.
     reads_at_once: bool,
 }
 
-/// What the log side was given last: writing and reading take turns.
+/// The kind of a job. Writes and reads take turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LastJob {
     Write,
@@ -78,13 +80,13 @@ impl LogWriter {
         }
     }
 
-    /// Takes records that are to be written, in this order.
+    /// Stages records for writing, in order.
     pub(crate) fn stage(&mut self, io: &mut Vec<NodeIo>) {
         for io in io.drain(..) {
             let group = io.record().group();
             self.counts.entry(group).or_default().0 += 1;
             if matches!(io, NodeIo::Removed { .. }) {
-                // With the group goes what its state machine was to become.
+                // A removed group's pending install is dropped with it.
                 self.installing.remove(&group);
             }
             match self.installing.get_mut(&group) {
@@ -97,8 +99,8 @@ impl LogWriter {
         }
     }
 
-    /// The state machine of `group` is the next snapshot that it was told to install: its record may be written, and what is
-    /// behind it, up to the next one.
+    /// The state machine of `group` has installed its next snapshot. Releases the record of that
+    /// install and the following ones, up to the next install.
     pub(crate) fn installed(&mut self, group: GroupId) {
         let Some(waiting) = self.installing.get_mut(&group) else { return };
         self.staged.extend(waiting.pop_front());
@@ -115,7 +117,7 @@ impl LogWriter {
         !self.installing.is_empty()
     }
 
-    /// Whether something waits to be durable, and for nothing but the disk.
+    /// Whether records are waiting for the disk and for nothing else.
     pub(crate) fn is_writing(&self) -> bool {
         !self.staged.is_empty() || (self.log.is_none() && self.last == LastJob::Write)
     }
@@ -130,8 +132,8 @@ impl LogWriter {
         !self.is_writing() && !self.is_installing()
     }
 
-    /// The next job, with the log; `None` while one is under way, or there is nothing to do. To be called at the end of each
-    /// round.
+    /// The next job, with the log; `None` while one runs or there is no work. Call it at the end of
+    /// each round.
     pub(crate) fn next_job(&mut self) -> Option<LogJob> {
         self.fetched.clear();
         let wanted = std::mem::take(&mut self.wanted);
@@ -159,8 +161,8 @@ impl LogWriter {
         })
     }
 
-    /// The first of what may be written, as much as may be in one go. It may end behind any record: what must be durable together
-    /// is one.
+    /// Takes as many staged records as fit into a batch. A batch may end after any record, since
+    /// data that must be atomic is one record.
     fn next_batch(&mut self) -> Vec<NodeIo> {
         let mut bytes = 0;
         let fits = |(nth, io): &(usize, &NodeIo)| {
@@ -173,8 +175,8 @@ impl LogWriter {
         std::mem::replace(&mut self.staged, rest)
     }
 
-    /// What is read of all that is wanted: all of one group after another, from behind the one that had its turn last. Whoever gets
-    /// nothing asks again.
+    /// Chooses the ranges to read: whole groups in round-robin order. A group that is left out asks
+    /// again.
     fn next_ranges(&mut self, wanted: BTreeMap<GroupId, Vec<ReadRange>>) -> Vec<ReadRange> {
         let is_later = |(group, _): &(GroupId, _)| Some(*group) > self.read_last;
         let (later, earlier): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_later);
@@ -189,10 +191,11 @@ impl LogWriter {
         next
     }
 
-    /// The log comes back from a job. Its newest token for each group is done; what it read can be asked for in this round.
+    /// Takes the log back from a job. Returns each group's newest durable token; fetched entries
+    /// are available in this round.
     ///
     /// # Errors
-    /// The job could not be done: final.
+    /// The job failed. That is fatal.
     pub(crate) fn take_back(
         &mut self,
         written: CompletedJob,
@@ -223,7 +226,7 @@ fn is_install(io: &NodeIo) -> bool {
     matches!(io, NodeIo::Install { .. })
 }
 
-/// Reading, as the node does: from what the log side has read.
+/// Serves the node's reads from the entries that the log loop has fetched.
 impl LogStore for LogWriter {
     fn append(&mut self, _: &[LogRecord<'_>]) -> Result<(), LogError> {
         Err(LogError::Busy)
@@ -278,9 +281,9 @@ mod tests {
         LogWriter::new(log, false)
     }
 
-    /// The groups with the lowest ids once took all places again and again, until they had read all.
+    /// Groups with low ids must not fill every read job.
     #[test]
-    fn every_group_has_its_turn_to_read() {
+    fn reads_serve_groups_round_robin() {
         let mut writer = writer();
         let mut read = BTreeMap::new();
         for _ in 0..3 {
@@ -301,9 +304,9 @@ mod tests {
         assert_eq!((read.len(), read.values().sum::<usize>()), (80, 3 * WANTED_MAX));
     }
 
-    /// With much to write, each batch of it once waited for a read, votes behind it included.
+    /// Otherwise each batch of a backlog would wait for a read, and so would the votes behind it.
     #[test]
-    fn what_was_there_at_the_last_read_is_written_before_the_next() {
+    fn backlog_is_written_before_the_next_read() {
         let mut writer = writer();
         writer.write_bytes_max = 100;
         let (mut token, mut jobs) = (0, String::new());
@@ -322,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn what_piled_up_is_written_in_order_a_batch_at_a_time_and_done_with_its_own() {
+    fn backlog_is_written_in_order_in_bounded_batches() {
         let mut writer = writer();
         writer.write_bytes_max = 100;
         let (one, two) = (GroupId(1), GroupId(2));

@@ -20,7 +20,7 @@ use quorate_storage::vfs::Vfs;
 
 use crate::datadir::{DataDirError, members_file};
 
-/// This directory speaks for a member that another one has spoken for.
+/// The cluster knows this member with another data directory.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "member {member:x} has already been bootstrapped: {by} knows it from another data directory than {dir}, which \
@@ -35,14 +35,14 @@ pub struct AlreadyBootstrapped {
 }
 
 impl AlreadyBootstrapped {
-    /// `by` knows the member from another directory.
+    /// `by` names the peer or the group that knows the other directory.
     pub(crate) fn new(member: NodeId, by: String, data_dir: &Path) -> Self {
         Self { member: member.0, by, dir: data_dir.display().to_string() }
     }
 }
 
-/// What this member knows of the others' directories, and its own. The Raft thread and the apply thread ask it, so nothing that
-/// they need is held while the disk is waited for.
+/// The data directories of this member and of its peers. The Raft thread and the apply thread use
+/// it, so no lock that they need is held during disk I/O.
 #[derive(Debug)]
 pub(crate) struct PeerAdmission {
     vfs: Arc<dyn Vfs>,
@@ -50,17 +50,17 @@ pub(crate) struct PeerAdmission {
     /// An injected bug: peers are admitted from any directory.
     admits_any_directory: bool,
     directory: DirectoryId,
-    /// Held for a look or a change, never for the disk.
+    /// Never held during disk I/O.
     roster: Mutex<PeerRegistry>,
-    /// Who the members are now, unless it is those of the beginning.
+    /// The current members; `None` while they are the first ones.
     members: Mutex<Option<BTreeSet<NodeId>>>,
-    /// Who was one: nobody needs to know its directory.
+    /// Removed members, whose directories are no longer tracked.
     removed_peers: Mutex<BTreeSet<NodeId>>,
-    /// The file is being written; who has it takes `roster` as well, and never the other way round.
+    /// Held while the file is written. Lock order: this, then `roster`.
     writing: Mutex<()>,
-    /// A proposal of what is not agreed on is under way.
+    /// A proposal of directories is in flight.
     proposing: AtomicBool,
-    /// Another member said that this one was removed.
+    /// A peer reported that this member was removed.
     removed: AtomicBool,
 }
 
@@ -86,17 +86,18 @@ impl PeerAdmission {
         }
     }
 
-    /// What this member says of itself, which can apply commands up to this version.
+    /// The handshake of this member, which can apply commands up to `command_version`.
     pub(crate) fn card(&self, command_version: u8) -> PeerInfo {
         PeerInfo { directory: self.directory, command_version }
     }
 
-    /// Whether this directory has ever met another member.
+    /// Whether this directory has ever admitted a peer.
     pub(crate) fn has_met(&self) -> bool {
         self.roster.lock().met().next().is_some()
     }
 
-    /// Whether `peer` may be talked to; if it is met for the first time, it is remembered when this returns.
+    /// Whether `peer` is admitted. A first contact is durable when this returns, and
+    /// `on_first_contact` has been called.
     pub(crate) fn admits(
         &self,
         peer: NodeId,
@@ -107,8 +108,8 @@ impl PeerAdmission {
         self.verdict(judged).map_or_else(|| self.remember(peer, card, on_first_contact), Ok)
     }
 
-    /// Writes down that this one was met, one at a time; the others are asked meanwhile, however long it takes. Whether it may be
-    /// talked to by what is known afterwards.
+    /// Stores a first contact, one at a time; known peers are admitted meanwhile. Returns whether
+    /// `peer` is admitted according to the roster afterwards.
     fn remember(
         &self,
         peer: NodeId,
@@ -125,7 +126,7 @@ impl PeerAdmission {
         members_file::write(&*self.vfs, &self.dir, &met)?;
         let judged = {
             let mut roster = self.roster.lock();
-            // Not `met`: the group may have agreed on something since.
+            // `met` is not stored back: the group may have agreed on directories meanwhile.
             roster.meet(peer, card);
             roster.judge(peer, card)
         };
@@ -140,26 +141,28 @@ impl PeerAdmission {
         Ok(self.verdict(judged).unwrap_or_default())
     }
 
-    /// These are the members from now on, and those were some.
+    /// Sets the current and the removed members.
     pub(crate) fn expect(&self, members: impl Iterator<Item = NodeId>, removed: &BTreeSet<NodeId>) {
         *self.members.lock() = Some(members.collect());
         self.removed_peers.lock().clone_from(removed);
         self.roster.lock().forget(removed);
     }
 
-    /// Takes in what the group agreed on. Whether it knows this member from another directory.
+    /// Learns the directories that the group agreed on. Returns whether the group knows this member
+    /// with another directory.
     pub(crate) fn learn(&self, agreed: impl IntoIterator<Item = (NodeId, DirectoryId)>) -> bool {
         self.roster.lock().learn(agreed)
     }
 
-    /// What to propose now: nothing while a proposal is in flight, until [`PeerAdmission::proposed`].
+    /// The directories to propose. `None` while a proposal is in flight, until
+    /// [`PeerAdmission::proposed`].
     pub(crate) fn to_propose(&self) -> Option<Vec<(NodeId, DirectoryId)>> {
         let unagreed = self.roster.lock().unagreed();
         let is_due = !unagreed.is_empty() && !self.proposing.swap(true, SeqCst);
         is_due.then_some(unagreed)
     }
 
-    /// A proposal has its answer.
+    /// Reports that the proposal was answered.
     pub(crate) fn proposed(&self) {
         self.proposing.store(false, SeqCst);
     }
@@ -186,7 +189,8 @@ impl PeerAdmission {
         let members = self.members.lock().clone().unwrap_or_else(|| first.clone());
         let (oldest, newest) = versions;
         let roster = self.roster.lock();
-        // Whoever joined later was told what the others write before it did, and may not have started yet.
+        // A later member learned the cluster's version before it joined, and may not have started
+        // yet.
         let asked = members.iter().filter(|one| first.contains(one) || roster.has_met(**one));
         roster.command_version(asked, newest).unwrap_or(oldest).max(oldest)
     }
@@ -218,9 +222,9 @@ mod tests {
         PeerInfo { directory: DirectoryId(directory), command_version: 2 }
     }
 
-    /// Taken in, it once kept every other member from proposing anything.
+    /// Recording such a peer would keep every other member from proposing.
     #[test]
-    fn nobody_is_met_who_can_apply_nothing() {
+    fn peer_below_the_oldest_command_version_is_refused() {
         let process = Process::new();
         let host = &process.replica.host;
         let card = PeerInfo { command_version: 0, ..card(5) };
@@ -228,7 +232,7 @@ mod tests {
         assert_eq!(host.admission.roster.lock().judge(TWO, card), DirectoryMatch::New);
     }
 
-    /// A disk that asks at each call, once there is somebody to ask, whether the roster is free.
+    /// A disk that records, at each call, whether the host's roster is unlocked.
     #[derive(Debug, Default)]
     struct ProbingVfs {
         disk: MemoryVfs,
@@ -279,9 +283,9 @@ mod tests {
         }
     }
 
-    /// The thread that tells the door of an answered proposal is the Raft thread.
+    /// The Raft thread reports answered proposals, and must not wait for the disk.
     #[test]
-    fn nobody_waits_for_the_disk_while_a_member_is_remembered() {
+    fn roster_is_unlocked_while_the_file_is_written() {
         let vfs = Arc::new(ProbingVfs::default());
         let process = Process::on(Arc::clone(&vfs) as _, Arc::new(vfs.disk.clone()));
         let host = &process.replica.host;

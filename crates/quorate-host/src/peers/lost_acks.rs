@@ -1,18 +1,21 @@
-//! Members that had acknowledged more than they came back with: an older copy of a data directory was put back, or a disk lost what
-//! it had made durable. They get the entries again, but what only a quorum with them held may be gone, so an operator has to hear of
-//! it for as long as this process lives.
+//! Members that came back without entries that they had acknowledged.
+//!
+//! An older copy of the data directory was restored, or a disk lost synced data. The member
+//! receives the entries again, but entries whose quorum depended on it may be gone. So the loss is
+//! reported to operators for as long as this process runs.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use quorate_raft::{EntryId, Index, NodeId};
 
-/// The last of each member: as many as there are members.
+/// The latest loss of each member.
 #[derive(Debug, Default)]
 pub(crate) struct LostAcks(Mutex<BTreeMap<NodeId, (Index, EntryId)>>);
 
 impl LostAcks {
-    /// Notes that `member` had acknowledged the log up to an index, and that its log ends at `last`; and logs it, if that is new.
+    /// Records that `member` had acknowledged the log up to `acknowledged` and that its log ends at
+    /// `last`. Logs the loss if it is new.
     pub(crate) fn note(&self, member: NodeId, acknowledged: Index, last: EntryId) {
         let before = self.0.lock().insert(member, (acknowledged, last));
         if before != Some((acknowledged, last)) {
@@ -20,7 +23,7 @@ impl LostAcks {
         }
     }
 
-    /// All of them, for people.
+    /// Describes all losses for operators.
     pub(crate) fn texts(&self) -> Vec<String> {
         let all = self.0.lock();
         all.iter()
@@ -43,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loss_is_told_for_each_member_and_the_last_one_counts() {
+    fn latest_loss_of_each_member_is_reported() {
         let losses = LostAcks::default();
         let last = |index| EntryId { term: Term(2), index: Index(index) };
         for (member, acknowledged, end) in [(0xab, 12, 7), (0xcd, 9, 0), (0xab, 14, 7)] {

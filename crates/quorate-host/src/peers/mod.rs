@@ -24,29 +24,29 @@ pub(crate) use self::{admission::PeerAdmission, lost_acks::LostAcks, rejections:
 /// The members of a cluster, as this process knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownMembers {
-    /// Who they are, and where they listen.
+    /// The current members and their addresses.
     pub members: BTreeMap<NodeId, String>,
-    /// Who left a moment ago, and listens there: they are talked to as well.
+    /// Members that were just removed and stay connected, with their addresses.
     pub leaving: BTreeMap<NodeId, String>,
-    /// Who was one and is none any more.
+    /// All removed members.
     pub removed: BTreeSet<NodeId>,
 }
 
-/// What one member asks another beside Raft, and its answer. What the bodies mean is the service's.
+/// A request or a reply between members outside Raft. The service defines the bodies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceMessage {
-    /// A question.
+    /// A request.
     Request {
-        /// The caller's number for it.
+        /// The id that the caller chose.
         id: u64,
-        /// What.
+        /// The encoded request.
         body: Bytes,
     },
-    /// An answer.
+    /// A reply.
     Reply {
-        /// The number of its question.
+        /// The id of its request.
         id: u64,
-        /// What.
+        /// The encoded reply.
         body: Bytes,
     },
 }

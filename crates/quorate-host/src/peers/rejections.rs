@@ -1,5 +1,7 @@
-//! What peers sent to a group and this member did not take in: above all a leader whose log differs from what is committed here,
-//! which it will send again for ever. A line comes at first and then now and then, with how often it happened meanwhile.
+//! Peers' messages that a group rejected.
+//!
+//! The main case is a leader whose log conflicts with entries committed here; it resends them for
+//! ever. The first rejection is logged at once, later ones periodically with their count.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,10 +11,10 @@ use quorate_raft::{Mono, NodeId, Reject};
 
 use crate::env::{LinePace, nanoseconds};
 
-/// What was refused is told as an error for this long: a leader sends it again far sooner.
+/// How long a rejection is reported as an error. A leader resends far sooner.
 const REFUSAL_LASTS: Duration = Duration::from_secs(10);
 
-/// What peers sent and this member did not take in, the last of each: as many as there are peers.
+/// The latest rejection for each peer.
 #[derive(Debug, Default)]
 pub(crate) struct Rejections(Mutex<BTreeMap<NodeId, Rejection>>);
 
@@ -20,13 +22,13 @@ pub(crate) struct Rejections(Mutex<BTreeMap<NodeId, Rejection>>);
 struct Rejection {
     why: Reject,
     last: Mono,
-    /// Since the last line.
+    /// Rejections since the last log line.
     count: u64,
     pace: LinePace,
 }
 
 impl Rejections {
-    /// Notes one, and logs it when a line is due.
+    /// Records a rejection, and logs it if a line is due.
     pub(crate) fn note(&self, now: Mono, refused: Refused) {
         let Refused { from, why, .. } = refused;
         let mut all = self.0.lock();
@@ -42,7 +44,7 @@ impl Rejections {
         }
     }
 
-    /// What of them lasts, for people.
+    /// Describes the recent rejections for operators.
     pub(crate) fn errors(&self, now: Mono) -> Vec<String> {
         let lasts = |refusal: &Rejection| now.since(refusal.last) <= nanoseconds(REFUSAL_LASTS);
         let all = self.0.lock();
@@ -51,7 +53,7 @@ impl Rejections {
     }
 }
 
-/// How what a peer sends is told as an error; `None` for what says nothing of this member's or the cluster's data.
+/// The text for a rejection; `None` if it says nothing about this member's or the cluster's data.
 fn error(from: NodeId, why: Reject) -> Option<String> {
     let from = from.0;
     match why {
@@ -80,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_is_an_error_for_as_long_as_its_leader_sends_it() {
+    fn conflict_is_reported_while_the_leader_resends_it() {
         let refusals = Rejections::default();
         let why = Reject::Conflict { index: Index(17), committed: Term(3), offered: Term(5) };
         let refused = Refused { group: GroupId(0), from: NodeId(0xab), why };

@@ -1,5 +1,5 @@
-//! Work that may have to wait, for the disk or for a lock that somebody keeps: a queue, and one job that empties it. Whoever must
-//! not wait, as the Raft side, leaves it here.
+//! A queue of callbacks that may block on the disk or a lock, drained by one background job.
+//! Threads that must not block, such as the Raft loop's, leave such work here.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -7,16 +7,17 @@ use parking_lot::Mutex;
 
 use crate::env::Jobs;
 
-/// The most that waits of what is short and anybody's.
+/// The most callbacks in the host's shared queue.
 const WAITING_MAX: usize = 16_384;
 
-/// Something to do, which is told whether there is room for it: if not, it gives its answer without waiting for anything.
+/// Called with `true` in the job, or with `false` if it is refused; it must then answer without
+/// blocking.
 type Callback = Box<dyn FnOnce(bool) + Send>;
 
-/// What waits, oldest first.
+/// Callbacks that run one at a time, oldest first.
 #[derive(Clone)]
 pub(crate) struct BlockingQueue {
-    /// What its jobs are called.
+    /// The name of its jobs.
     name: &'static str,
     waiting_max: usize,
     queue: Arc<Mutex<Queue>>,
@@ -25,7 +26,7 @@ pub(crate) struct BlockingQueue {
 #[derive(Default)]
 struct Queue {
     acts: VecDeque<Callback>,
-    /// A job empties it, and looks once more before it ends.
+    /// A job is draining the queue, and checks it once more before it ends.
     is_served: bool,
 }
 
@@ -47,7 +48,7 @@ impl BlockingQueue {
         Self { name, waiting_max, queue: Arc::default() }
     }
 
-    /// Has it done behind what waits already.
+    /// Queues `act`, and starts a job unless one is running.
     pub(crate) fn put(&self, jobs: &dyn Jobs, act: Callback) {
         let mut queue = self.queue.lock();
         if queue.acts.len() >= self.waiting_max {
@@ -66,7 +67,6 @@ impl BlockingQueue {
         }
     }
 
-    /// How much waits.
     pub(crate) fn len(&self) -> usize {
         self.queue.lock().acts.len()
     }
@@ -96,7 +96,8 @@ impl BlockingQueue {
     }
 }
 
-/// Whoever empties the queue. If that ends in a panic, nobody waits for it any longer.
+/// Refuses the remaining callbacks if the draining job panics, so that their callers do not wait
+/// for ever.
 struct PanicGuard<'a>(&'a BlockingQueue);
 
 impl Drop for PanicGuard<'_> {
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_finds_no_room_hears_so_at_once() {
+    fn full_blocking_queue_refuses_at_once() {
         let (queue, told) = (BlockingQueue::new("test", 2), Arc::new(Mutex::new(Vec::new())));
         for told in [&told; 3].map(Arc::clone) {
             queue.put(&Never, Box::new(move |has_room| told.lock().push(has_room)));

@@ -1,9 +1,11 @@
-//! The queue in front of a side: many put in, one takes everything at once.
+//! The queue in front of a loop: many producers, and one consumer that takes everything at once.
+//! `blocking` has the queue for background work.
 //!
-//! The thread that takes is woken only if it sleeps, so a busy thread costs its callers a lock and a push.
+//! The consumer is woken only if it sleeps, so a busy consumer costs a producer a lock and a push.
 //!
-//! What comes from outside is bounded by count and by bytes, and refused beyond. Clients may fill half of it, so that they leave
-//! room for peers. What this process itself puts in is little, and is never refused.
+//! Input from outside is bounded by count and by bytes, and refused beyond that. Clients may fill
+//! half of the queue, which leaves room for peers. The process's own input is small and never
+//! refused.
 
 mod blocking;
 
@@ -13,16 +15,17 @@ use parking_lot::{Condvar, Mutex};
 
 pub(crate) use self::blocking::BlockingQueue;
 
-/// How many items a queue takes from outside.
+/// The most items that a queue accepts from outside.
 pub(crate) const ITEMS_MAX: usize = 1 << 17;
-/// How much content a queue takes from outside, in bytes.
+/// The most payload that a queue accepts from outside, in bytes.
 pub(crate) const BYTES_MAX: u64 = 128 << 20;
 
 thread_local! {
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
-/// What `put` [offers](Queue::offer) wakes nobody. The caller owes a [`Queue::wake`].
+/// Runs `put`, whose [offers](Queue::offer) do not wake the consumer. The caller must call
+/// [`Queue::wake`] later.
 pub(crate) fn quietly<R>(put: impl FnOnce() -> R) -> R {
     struct Restore(bool);
     impl Drop for Restore {
@@ -34,7 +37,7 @@ pub(crate) fn quietly<R>(put: impl FnOnce() -> R) -> R {
     put()
 }
 
-/// A queue whose receiver takes all there is.
+/// A bounded queue whose consumer takes all items at once.
 #[derive(Debug)]
 pub(crate) struct Queue<T> {
     state: Mutex<State<T>>,
@@ -45,19 +48,20 @@ pub(crate) struct Queue<T> {
 #[derive(Debug)]
 struct State<T> {
     items: Vec<T>,
-    /// Content of what was offered.
+    /// The payload of the offered items.
     bytes: u64,
     asleep: bool,
-    /// Nobody takes any more.
+    /// The consumer has ended.
     closed: bool,
 }
 
-/// Who offers something.
+/// The origin of an offered item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// A client, who is told when it is refused. One item is taken when there are no others, however large.
+    /// A client, which gets an error if the item is refused. An empty queue accepts an item of any
+    /// size.
     Client,
-    /// A peer, who sends again what matters.
+    /// A peer, which resends what matters.
     Peer,
 }
 
@@ -68,7 +72,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// An empty one that takes no more than this from outside.
+    /// An empty queue with these limits for input from outside.
     pub(crate) fn with_limits(items_max: usize, bytes_max: u64) -> Self {
         Self {
             state: Mutex::new(State { items: Vec::new(), bytes: 0, asleep: false, closed: false }),
@@ -77,15 +81,15 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Puts one in.
+    /// Queues an item of the process itself.
     pub(crate) fn put(&self, item: T) {
         self.put_all([item]);
     }
 
-    /// Puts one in that somebody waits for.
+    /// Queues an item that has a waiter.
     ///
     /// # Errors
-    /// The item: nobody takes any more.
+    /// Returns the item if the queue is closed.
     pub(crate) fn put_awaited(&self, item: T) -> Result<(), T> {
         let mut state = self.state.lock();
         if state.closed {
@@ -100,7 +104,7 @@ impl<T> Queue<T> {
         Ok(())
     }
 
-    /// Puts several in, with at most one wake-up.
+    /// Queues several items, with at most one wake-up.
     pub(crate) fn put_all(&self, items: impl IntoIterator<Item = T>) {
         let mut state = self.state.lock();
         if state.closed {
@@ -114,10 +118,10 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Puts one in that has `bytes` of content, if there is room for what comes from there.
+    /// Queues an item with `bytes` of payload, within the limits of its source.
     ///
     /// # Errors
-    /// The item: there is no room.
+    /// Returns the item if the queue is full or closed.
     pub(crate) fn offer(&self, from: Source, item: T, bytes: u64) -> Result<(), T> {
         let (items_max, bytes_max) = match from {
             Source::Client => (self.limits.0 / 2, self.limits.1 / 2),
@@ -138,18 +142,19 @@ impl<T> Queue<T> {
         Ok(())
     }
 
-    /// Whether something waits while the thread that takes is asleep.
+    /// Whether items are queued while the consumer sleeps.
     pub(crate) fn has_unseen_items(&self) -> bool {
         let state = self.state.lock();
         state.asleep && !state.items.is_empty()
     }
 
-    /// Wakes that thread then.
+    /// Wakes the consumer if it sleeps while items are queued.
     pub(crate) fn wake(&self) {
         self.put_all([]);
     }
 
-    /// Waits until there is something or it is closed, but not beyond `until` (`None`: as long as it takes).
+    /// Blocks until there is an item, the queue is closed, or `until` has passed (`None`: no
+    /// deadline).
     pub(crate) fn wait(&self, until: Option<Instant>) {
         let mut state = self.state.lock();
         while state.items.is_empty() && !state.closed {
@@ -166,14 +171,14 @@ impl<T> Queue<T> {
         state.asleep = false;
     }
 
-    /// Takes everything that is there into `into`, which is empty.
+    /// Moves all items into `into`, which must be empty.
     pub(crate) fn take(&self, into: &mut Vec<T>) {
         let mut state = self.state.lock();
         std::mem::swap(&mut state.items, into);
         state.bytes = 0;
     }
 
-    /// Nobody takes any more: what is there, and what comes is refused.
+    /// Refuses all further items, and returns the queued ones.
     pub(crate) fn close(&self) -> Vec<T> {
         let mut state = self.state.lock();
         state.closed = true;
@@ -181,22 +186,19 @@ impl<T> Queue<T> {
         std::mem::take(&mut state.items)
     }
 
-    /// Whether somebody takes what comes.
     pub(crate) fn is_open(&self) -> bool {
         !self.state.lock().closed
     }
 
-    /// Whether something is there of which this holds.
+    /// Whether `holds` is true of any queued item.
     pub(crate) fn any(&self, holds: impl Fn(&T) -> bool) -> bool {
         self.state.lock().items.iter().any(holds)
     }
 
-    /// How much there is to take.
     pub(crate) fn len(&self) -> usize {
         self.state.lock().items.len()
     }
 
-    /// Whether there is nothing to take.
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().items.is_empty()
     }
@@ -207,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_fill_half_of_it_peers_all_and_the_process_itself_is_never_refused() {
+    fn queue_limits_depend_on_the_source() {
         let queue = Queue::with_limits(4, 100);
         assert_eq!(queue.offer(Source::Client, 1, 900), Ok(()), "one is always taken");
         assert_eq!(queue.offer(Source::Peer, 2, 1), Err(2), "too many bytes");

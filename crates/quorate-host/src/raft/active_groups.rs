@@ -1,7 +1,8 @@
-//! The groups that the Raft side has to look after between events: somebody waits for them, or their state is behind their log.
+//! The groups that need attention between events: they have pending requests, or their state lags
+//! behind their log.
 //!
-//! A group gets in with whatever it is told, and out when it is at rest. So what is looked at in a round is proportional to the
-//! groups that have something to do, and not to all that there are.
+//! A group enters the set with any event and leaves it when idle. So the cost of a round is
+//! proportional to the active groups, not to all groups.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,30 +11,30 @@ use quorate_raft::{GroupId, Index, Mono};
 
 use crate::{host::Replica, oneshot::WakeBatch};
 
-/// This many entries behind, the node wants to hear of each step the state machine makes.
+/// When the state machine lags by more entries than this, the node is told of each step that it
+/// makes.
 const LAG_WATCHED: u64 = 64;
 
-/// The groups that are not at rest.
+/// The groups that are not idle.
 #[derive(Debug)]
 pub(crate) struct ActiveGroups(BTreeMap<GroupId, ActiveGroup>);
 
-/// One of them.
 #[derive(Debug)]
 struct ActiveGroup {
     replica: Arc<Replica>,
-    /// What the node knows to be applied, at least.
+    /// The applied index that the node was last told.
     told_applied: u64,
 }
 
 impl ActiveGroups {
-    /// All of them, at the start.
+    /// All groups are active at the start.
     pub(crate) fn new<'a>(replicas: impl Iterator<Item = &'a Arc<Replica>>, node: &Node) -> Self {
         let mut active = Self(BTreeMap::new());
         replicas.for_each(|replica| active.note(replica, node));
         active
     }
 
-    /// Something happened to this one.
+    /// Marks a group as active.
     pub(crate) fn note(&mut self, replica: &Arc<Replica>, node: &Node) {
         self.0.entry(replica.group).or_insert_with(|| {
             let told_applied = node.progress(replica.group).unwrap_or_default().applied.0;
@@ -41,12 +42,13 @@ impl ActiveGroups {
         });
     }
 
-    /// This one is gone.
+    /// Drops a removed group.
     pub(crate) fn forget(&mut self, group: GroupId) {
         self.0.remove(&group);
     }
 
-    /// How far groups have applied that the node knows less of. It is told so by whoever asks.
+    /// The applied indexes that have advanced since the last call. The caller must pass them to the
+    /// node.
     pub(crate) fn newly_applied(&mut self) -> Vec<(GroupId, Index)> {
         let newly = |(group, watched): (&GroupId, &mut ActiveGroup)| {
             let applied = watched.replica.status.applied();
@@ -57,7 +59,8 @@ impl ActiveGroups {
         self.0.iter_mut().filter_map(newly).collect()
     }
 
-    /// Whether more is applied than the node knows, and it waits for that. If it waits in vain, the apply side will call.
+    /// Whether the node waits for applied entries and more are applied than it knows. If it waits
+    /// and none are, the apply loop will wake it.
     pub(crate) fn must_hear_of_applied(&self, node: &Node) -> bool {
         let mut must_hear = false;
         for (group, watched) in &self.0 {
@@ -70,12 +73,12 @@ impl ActiveGroups {
         must_hear
     }
 
-    /// When the oldest proposal that has no answer was made.
+    /// When the oldest unanswered proposal was made.
     pub(crate) fn oldest_proposal(&self) -> Option<Mono> {
         self.0.values().filter_map(|watched| watched.replica.unanswered.oldest()).min()
     }
 
-    /// Ends the waits that began at or before `limit`, for state machines that stand still.
+    /// Times out proposals made at or before `limit`, in case their state machine is stalled.
     pub(crate) fn end_waits(&self, limit: Option<Mono>) {
         let Some(limit) = limit else { return };
         for watched in self.0.values() {
@@ -86,7 +89,7 @@ impl ActiveGroups {
         }
     }
 
-    /// Tells everybody how far the groups are committed.
+    /// Publishes the groups' commit indexes.
     pub(crate) fn show_commits(&self, node: &Node) {
         for (group, watched) in &self.0 {
             if let Some(progress) = node.progress(*group) {
@@ -95,7 +98,7 @@ impl ActiveGroups {
         }
     }
 
-    /// Lets go of the groups that are at rest.
+    /// Drops the idle groups.
     pub(crate) fn rest(&mut self, node: &Node) {
         self.0.retain(|group, watched| {
             let Some(progress) = node.progress(*group) else { return false };

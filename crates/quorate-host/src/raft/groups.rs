@@ -1,4 +1,4 @@
-//! Groups that come and go while the process runs.
+//! Adds and removes groups while the process runs.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl RaftLoop {
-    /// Puts a group here, or tells whoever proposes to it that it is not.
+    /// Adds a group. If that fails, its pending proposals fail too.
     pub(super) fn add_group(&mut self, now: Mono, new: NewGroup) -> Result<(), Error> {
         let replica = Arc::clone(&new.replica);
         let added = self.try_add(now, new);
@@ -27,7 +27,7 @@ impl RaftLoop {
         added
     }
 
-    /// What the log hears first of a group is who its members are.
+    /// A group's first record in the log is its membership.
     fn try_add(&mut self, now: Mono, new: NewGroup) -> Result<(), Error> {
         let NewGroup { replica, config } = new;
         let (group, membership) = (replica.group, replica.first_membership.clone());
@@ -51,8 +51,9 @@ impl RaftLoop {
         Ok(())
     }
 
-    /// Begins to remove a group. First its id is spent, durably and beside: a new group under it would vote again where this one has
-    /// voted. Until then it goes on, and if there is no room for that on the disk, it stays.
+    /// Begins to remove a group. A job first writes its tombstone, since a new group with this id
+    /// would vote again in this one's terms. The group runs until then, and stays if the disk is
+    /// full.
     pub(super) fn remove_group(&mut self, group: GroupId, waiter: Waiter<()>) {
         if let Some(waiting) = self.removing.get_mut(&group) {
             return waiting.push(waiter);
@@ -73,7 +74,8 @@ impl RaftLoop {
         }
     }
 
-    /// The id of a group is spent: the log forgets it, and its apply side ends. Or it could not be, and the group stays.
+    /// Continues a removal once the tombstone is durable: the log forgets the group, and its apply
+    /// loop ends. If the tombstone failed, the group stays.
     pub(super) fn retired(&mut self, group: GroupId, outcome: anyhow::Result<()>) {
         if let Err(error) = outcome {
             tracing::error!(
@@ -93,7 +95,7 @@ impl RaftLoop {
         tracing::info!(group = group.0, "a group is removed");
     }
 
-    /// Whoever waits for the end of a group hears how it went.
+    /// Answers the waiters of a group's removal.
     pub(super) fn end_removal(&mut self, group: GroupId, outcome: Result<(), Error>) {
         for waiter in self.removing.remove(&group).into_iter().flatten() {
             waiter.give(outcome, &mut WakeBatch::default());
@@ -113,12 +115,12 @@ mod tests {
 
     const SEVEN: GroupId = GroupId(7);
 
-    /// Why this group can't be made.
+    /// Why this group cannot be created.
     fn refusal(process: &SteppedProcess, group: GroupId) -> Option<Error> {
         process.host.make_state(group).unwrap_err().downcast_ref().copied()
     }
 
-    /// Why its files can't be removed.
+    /// Why its files cannot be removed.
     fn keeps(process: &SteppedProcess, group: GroupId) -> Option<Error> {
         process.host.remove_state(group).unwrap_err().downcast_ref().copied()
     }
@@ -127,7 +129,7 @@ mod tests {
         vfs.content(&Path::new("data").join(dir).join("state")).is_some()
     }
 
-    /// A process with a group beside the first.
+    /// A process with group 7 besides the first.
     fn with_seven(vfs: &MemoryVfs) -> SteppedProcess {
         let mut process = SteppedProcess::start(vfs);
         process.add(SEVEN);
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_being_made_keeps_its_files() {
+    fn group_being_created_keeps_its_files() {
         let vfs = MemoryVfs::new();
         let mut process = SteppedProcess::start(&vfs);
         let heard = process.add(SEVEN);
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_id_of_a_group_that_was_removed_names_no_other() {
+    fn id_of_a_removed_group_is_never_reused() {
         let vfs = MemoryVfs::new();
         let mut process = with_seven(&vfs);
         let heard = process.remove(SEVEN);
@@ -179,9 +181,8 @@ mod tests {
         }
     }
 
-    /// They once stayed until the next start.
     #[test]
-    fn a_job_that_still_holds_a_group_does_not_keep_its_files() {
+    fn closed_replica_does_not_pin_its_files() {
         let vfs = MemoryVfs::new();
         let mut process = with_seven(&vfs);
         process.remove(SEVEN);
@@ -194,7 +195,7 @@ mod tests {
         assert!(!has_state(&vfs, "groups/7"));
     }
 
-    /// Wherever a removal is cut short, the group is here as before, or its id is spent.
+    /// After a crash at any point, the group either runs as before or has a tombstone.
     #[test]
     fn a_crash_in_a_removal_frees_no_id() {
         let (mut kept, mut spent) = (0, 0);
@@ -219,9 +220,9 @@ mod tests {
         assert!(kept > 0 && spent > 0, "{kept} {spent}");
     }
 
-    /// The process once ended, with all its groups, when one was to be removed for want of room.
+    /// A removal that was meant to free space must not end the process.
     #[test]
-    fn a_group_stays_where_a_full_disk_can_not_note_its_end() {
+    fn group_stays_if_its_tombstone_cannot_be_written() {
         let vfs = MemoryVfs::new();
         let mut process = with_seven(&vfs);
         vfs.set_faults(Faults { no_new_files: true, ..Faults::default() });
@@ -235,9 +236,8 @@ mod tests {
         assert_eq!(*heard.lock(), Some(Ok(())));
     }
 
-    /// Such a call once never ended.
     #[test]
-    fn whoever_proposes_to_a_group_that_is_gone_hears_so() {
+    fn proposal_to_a_removed_group_fails() {
         let mut process = with_seven(&MemoryVfs::new());
         let before = process.groups.last().unwrap().propose();
         process.remove(SEVEN);
@@ -248,17 +248,17 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_not_taken_speaks_for_its_own_group() {
+    fn unsent_message_is_reported_to_its_own_group() {
         let mut process = with_seven(&MemoryVfs::new());
         *process.env.wire.refuses.lock() = Some(SEVEN);
-        // Both ask for votes.
+        // Both groups ask for votes.
         process.env.pass(Duration::from_mins(1));
         process.raft.round().unwrap();
         assert_eq!(process.raft.unsent, BTreeSet::from([(SEVEN, TWO)]));
     }
 
     #[test]
-    fn a_group_that_had_promised_nothing_before_a_crash_is_made_again() {
+    fn unlogged_group_can_be_created_again_after_a_crash() {
         let vfs = MemoryVfs::new();
         let mut process = SteppedProcess::start(&vfs);
         process.add(SEVEN);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_group_stays() {
+    fn first_group_cannot_be_removed() {
         let vfs = MemoryVfs::new();
         let mut process = SteppedProcess::start(&vfs);
         let heard = process.remove(SYSTEM_GROUP);

@@ -1,9 +1,10 @@
-//! What the Raft side tells of itself, for `quorate ctl endpoint invariants`.
+//! Answers requests for a group's Raft state, for `quorate ctl endpoint invariants`.
 //!
-//! Looked at between two rounds, and told when everything that was decided by then is durable, so that a term, a vote or a
-//! committed entry that was told of once is there for good. The core's own invariants are checked on the way.
+//! The state is captured between two rounds, and returned when all records staged by then are
+//! durable. So a reported term, vote or committed entry survives a crash. The core's invariants are
+//! checked at the capture.
 //!
-//! Left out: the content of entries. Members compare it by the hashes of their states.
+//! The payload of entries is left out: members compare it through the hashes of their states.
 
 use std::time::Duration;
 
@@ -12,18 +13,18 @@ use quorate_raft::{Broken, GroupId, Index, Mono};
 
 use crate::{Error, env::nanoseconds, host::Inspection, oneshot::WakeBatch, requests::Waiter};
 
-/// How many terms of the log are told, the newest ones: some 20 KiB.
+/// How many of the log's newest terms are reported: about 20 KiB.
 const RUNS_MAX: usize = 1_000;
 
-/// Those who asked.
+/// The pending requests.
 #[derive(Debug, Default)]
 pub(crate) struct Inspections {
     new: Vec<(Mono, GroupId, Waiter<Inspection>)>,
-    /// In the order in which they asked.
+    /// In the order of the requests.
     captured: Vec<Captured>,
 }
 
-/// What somebody is told once as many records are durable.
+/// An answer that is held until `staged` records of its group are durable.
 #[derive(Debug)]
 struct Captured {
     asked_at: Mono,
@@ -34,13 +35,13 @@ struct Captured {
 }
 
 impl Inspections {
-    /// Somebody asks.
+    /// Queues a request.
     pub(crate) fn push(&mut self, now: Mono, group: GroupId, waiter: Waiter<Inspection>) {
         self.new.push((now, group, waiter));
     }
 
-    /// Looks for those who asked since; `of_group` tells how many records of a group stand for all that was decided, and how far
-    /// its state has come. With it the invariant that does not hold; the node must stop then.
+    /// Captures the state for new requests. `of_group` returns a group's number of staged records
+    /// and its applied index. Returns a violated invariant, if any; the node must then stop.
     pub(crate) fn capture(
         &mut self,
         node: &mut Node,
@@ -56,8 +57,9 @@ impl Inspections {
         found
     }
 
-    /// Tells what is durable, by how many records of a group are `written` (`None`: it is not here, or no more), and ends what took
-    /// longer than `timeout`. No group waits for another's records.
+    /// Answers requests whose records are durable, and fails those older than `timeout`. `written`
+    /// returns a group's number of durable records, or `None` if the group is not here. No group
+    /// waits for another's records.
     pub(crate) fn answer(
         &mut self,
         written: impl Fn(GroupId) -> Option<u64>,
@@ -80,7 +82,7 @@ impl Inspections {
         }
     }
 
-    /// There is no other round: whoever asked hears so.
+    /// Fails all requests, because the loop has ended.
     pub(crate) fn end(&mut self, batch: &mut WakeBatch) {
         let new = self.new.drain(..).map(|(_, _, waiter)| waiter);
         for waiter in new.chain(self.captured.drain(..).map(|captured| captured.waiter)) {
@@ -88,13 +90,13 @@ impl Inspections {
         }
     }
 
-    /// When the oldest has waited for `timeout`.
+    /// When the oldest request times out.
     pub(crate) fn next_deadline(&self, timeout: Duration) -> Option<Mono> {
         self.captured.first().map(|captured| captured.asked_at.after(nanoseconds(timeout)))
     }
 }
 
-/// A group as the node sees it now; `None` if it has none. `applied` is how far the state has come.
+/// The node's current view of a group; `None` if it has no such group.
 fn inspect(node: &mut Node, group: GroupId, applied: Index) -> Option<Inspection> {
     let broken = node.check(group).err();
     let view = node.view(group)?;
@@ -130,9 +132,9 @@ mod tests {
     use super::*;
     use crate::testing::{ME, identity};
 
-    /// Who asked for a group whose records wait for an install once kept all others waiting.
+    /// A group whose records wait for an install must not delay the answers about other groups.
     #[test]
-    fn nobody_waits_for_another_groups_records() {
+    fn inspection_waits_only_for_its_own_group() {
         let heard = Arc::new(Mutex::new(Vec::new()));
         let captured = |group: u64| {
             let heard = Arc::clone(&heard);
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_terms_of_a_log_are_told() {
+    fn inspection_reports_only_the_newest_terms() {
         let entry = |term| EntryMeta { term: Term(term), kind: EntryKind::Noop, bytes: 0 };
         let hard_state = HardState { term: Term(1_200), ..HardState::default() };
         let start = GroupStart {

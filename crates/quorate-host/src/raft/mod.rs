@@ -1,16 +1,17 @@
-//! The Raft side: owns the node, with all groups of this process.
+//! The Raft loop: owns the node, with all groups of this process.
 //!
-//! A round takes everything that waits, lets the node decide, sends what may leave at once, and then gives the log side what is to
-//! be durable, one batch at a time; meanwhile the peers already work on the same entries, and the next batch gathers. There are no
-//! batch timers.
+//! A round takes all queued input, steps the node, sends the messages that may leave at once, and
+//! then hands the log loop the records to make durable, one batch at a time. Meanwhile the peers
+//! already work on the same entries, and the next batch gathers. There are no batch timers.
 //!
-//! Order of durability: messages that promise something are held back inside the node until their batch is synced and the node
-//! was told; entries go to the state machine only when they are durable here. The record of a snapshot's install, and whatever
-//! comes after it, is written only when the state machine is that snapshot, durably. Neither a write nor an install keeps this
-//! side from its other work.
+//! Durability order: the node holds back votes and acknowledgements until it learns that their
+//! batch is synced. Entries go to the state machine only when they are durable here. The record of
+//! a snapshot's install, and the group's later records, are written only when the state machine has
+//! durably installed it. Neither a write nor an install blocks this loop.
 //!
-//! This side uses no disk at all, and waits for nobody who does: what is to be read or removed, others read or remove. It looks only
-//! at groups that are [busy](Busy): a group that is at rest costs a round nothing.
+//! This loop never uses the disk, and never waits for a thread that does: jobs read and remove
+//! files for it. It visits only [active](ActiveGroups) groups, so an idle group costs a round
+//! nothing.
 
 mod active_groups;
 mod groups;
@@ -45,10 +46,11 @@ use crate::{
     snapshot::Snapshots,
 };
 
-/// How much longer than a request may take the state machine has to answer what is committed.
+/// The time beyond the request timeout in which the state machine may still answer a committed
+/// proposal.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// The Raft side.
+/// The loop that drives the node.
 pub struct RaftLoop {
     pub(crate) host: Arc<Host>,
     node: Node,
@@ -57,24 +59,24 @@ pub struct RaftLoop {
     active: ActiveGroups,
     effects: NodeEffects,
     inputs: Vec<RaftInput>,
-    /// Who waits for a linearizable read, by the number that the node knows it by.
+    /// The waiters of linearizable reads, by the id that the node knows.
     reads: BTreeMap<u64, Vec<Waiter<()>>>,
     reads_begun: u64,
-    /// Who asked for one in this round.
+    /// The reads that were requested in this round.
     new_reads: BTreeMap<GroupId, Vec<Waiter<()>>>,
-    /// Who asks what this side knows.
+    /// Pending requests for a group's Raft state.
     inspections: Inspections,
     notices: Notices,
-    /// Whose messages could not be sent, and to whom.
+    /// The group and the receiver of messages that could not be sent.
     unsent: BTreeSet<(GroupId, NodeId)>,
-    /// Who waits for a change of members, by the number that the node knows it by.
+    /// The waiters of membership changes, by the id that the node knows.
     changes: BTreeMap<u64, Waiter<()>>,
     changes_begun: u64,
-    /// Groups that are being removed, and who waits for that.
+    /// The groups that are being removed, with their waiters.
     removing: BTreeMap<GroupId, Vec<Waiter<()>>>,
-    /// Drives the random choices of groups that are made.
+    /// Seeds the random choices of added groups.
     seed: u64,
-    /// When to end, once it was asked for.
+    /// The deadline for stopping, once a stop was requested.
     end_at: Option<Mono>,
 }
 
@@ -84,7 +86,8 @@ impl fmt::Debug for RaftLoop {
     }
 }
 
-/// Whoever waits hears of the end, also where no round ever ran: what waits may hold the whole process in memory.
+/// Fails all waiters, even if no round ever ran: a queued request may keep the whole host in
+/// memory.
 impl Drop for RaftLoop {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -127,12 +130,12 @@ impl RaftLoop {
         }
     }
 
-    /// What the core of `group` shows of itself.
+    /// A view of the core of `group`.
     pub fn view(&self, group: GroupId) -> Option<View<'_>> {
         self.node.view(group)
     }
 
-    /// When a round is due at the latest.
+    /// When the next round is due at the latest.
     pub fn next_deadline(&self) -> Option<Mono> {
         if self.is_stalled_by_bug() {
             return None;
@@ -143,7 +146,7 @@ impl RaftLoop {
         [self.node.next_deadline(), inspections, pending, self.end_at].into_iter().flatten().min()
     }
 
-    /// Whether a round has something to do now.
+    /// Whether a round has work to do now.
     pub fn is_ready(&self) -> bool {
         let due = || self.next_deadline().is_some_and(|due| due <= self.host.clock.now());
         let has_work =
@@ -151,7 +154,7 @@ impl RaftLoop {
         !self.is_stalled_by_bug() && has_work()
     }
 
-    /// Whether this build makes the mistake of waiting for the disk or a state machine, and does now.
+    /// Whether an injected bug makes the loop wait for the disk or a state machine now.
     fn is_stalled_by_bug(&self) -> bool {
         let (log, host) = (&self.log, &self.host);
         let writes = host.makes(Bug::RaftWaitsForDisk) && host.log.is_ready();
@@ -160,7 +163,7 @@ impl RaftLoop {
         writes || (installs && !host.raft.any(is_done))
     }
 
-    /// Whether a state machine is becoming a snapshot that the log does not know of yet.
+    /// Whether a state machine is installing a snapshot that the log has not recorded yet.
     pub fn is_installing(&self) -> bool {
         self.log.is_installing()
     }
@@ -175,7 +178,7 @@ impl RaftLoop {
         Some(run.map_or(view.compacted.term, |first| first.term))
     }
 
-    /// Until when whoever drives it may wait for input; `None`: as long as it takes.
+    /// Until when the driver may wait for input; `None`: without a deadline.
     pub(crate) fn sleep_deadline(&self) -> Option<Mono> {
         if self.active.must_hear_of_applied(&self.node) {
             Some(Mono(0))
@@ -184,27 +187,29 @@ impl RaftLoop {
         }
     }
 
-    /// How many proposals of other members wait to be appended by the leader of this group, and their content in bytes.
+    /// The number and the payload bytes of forwarded proposals that this group's leader has yet to
+    /// append.
     pub fn forwarded(&self, group: GroupId) -> (usize, u64) {
         self.node.progress(group).map(|progress| progress.forwarded).unwrap_or_default()
     }
 
-    /// How many wait for a linearizable read.
+    /// How many linearizable reads are pending.
     pub fn reads_waiting(&self) -> usize {
         self.reads.values().map(Vec::len).sum()
     }
 
-    /// The flight recording of `group`: what its core was told of late, as a file for `quorate-sim replay`. `None` if nothing is
-    /// recorded.
+    /// The flight recording of `group`: its core's recent events, as a file for
+    /// `quorate-sim replay`. `None` if nothing is recorded.
     pub fn recording(&self, group: GroupId) -> Option<Vec<u8>> {
         self.node.recording(group)
     }
 
-    /// Takes everything that waits, decides, and gives the log side what is to be durable. Whether it was told to stop, and has.
+    /// Takes all queued input, steps the node, and hands the log loop its next job. Returns `true`
+    /// when the loop has stopped on request.
     ///
     /// # Errors
-    /// The log failed; which file, where and how. Or an invariant of a core does not hold. Final; what the cores were told before is
-    /// kept in files.
+    /// The log failed, or an invariant of a core is violated. That is fatal; the flight recordings
+    /// are written to files.
     pub fn round(&mut self) -> anyhow::Result<bool> {
         let outcome = self.take_round();
         match &outcome {
@@ -238,7 +243,8 @@ impl RaftLoop {
         }
     }
 
-    /// How long a proposal may wait: a little longer than the node keeps it, which knows better what became of it.
+    /// How long a proposal may wait: slightly longer than the node keeps it, because the node's
+    /// error is more precise.
     fn proposal_timeout_ns(&self) -> u64 {
         nanoseconds(self.host.config.request_timeout.saturating_add(GRACE))
     }
@@ -247,7 +253,7 @@ impl RaftLoop {
         for (group, index) in self.active.newly_applied() {
             self.step(now, NodeEvent::Applied { group, index });
         }
-        // The log comes back first: what peers said meanwhile may have to be read from it.
+        // Take the log back first: serving the peers' messages may need entries from it.
         self.take_inputs(now, |input| matches!(input, RaftInput::LogDone(_)))?;
         self.take_inputs(now, |_| true)?;
         self.inputs.clear();
@@ -262,7 +268,8 @@ impl RaftLoop {
         Ok(())
     }
 
-    /// One by one: after an error or a panic, whoever asked something is still in there, and hears that there is no other round.
+    /// Takes inputs one by one, so that after an error or a panic the remaining ones are still
+    /// there, and their waiters get an error.
     fn take_inputs(
         &mut self,
         now: Mono,
@@ -338,7 +345,7 @@ impl RaftLoop {
         self.node.step(now, event, &mut self.log, &mut self.effects);
     }
 
-    /// A received snapshot that the node doesn't install makes room for another.
+    /// Discards a received snapshot that the node does not install, to make room for another.
     fn discard_unwanted(&self, of: GroupId, received: SnapshotMeta) {
         let installs = |io: &NodeIo| matches!(io, NodeIo::Install { group, .. } if *group == of);
         if let Some(replica) = self.replicas.get(&of)
@@ -348,7 +355,7 @@ impl RaftLoop {
         }
     }
 
-    /// All reads of a group that came in one round are one to the node.
+    /// A group's reads from one round become one read for the node.
     fn begin_reads(&mut self, now: Mono) {
         while let Some((group, waiters)) = self.new_reads.pop_first() {
             self.reads_begun += 1;
@@ -366,7 +373,7 @@ impl RaftLoop {
         outcome
     }
 
-    /// Tells those who asked what this side knows, once it is durable.
+    /// Captures and answers the requests for Raft state.
     fn show(&mut self, now: Mono) -> anyhow::Result<()> {
         let Self { log, replicas, .. } = self;
         let applied = |group| {
@@ -400,7 +407,7 @@ impl RaftLoop {
         Ok(())
     }
 
-    /// Gives the state machines what is committed.
+    /// Passes committed entries to the apply loops.
     fn hand_over(&mut self, effects: &mut NodeEffects) {
         for mut apply in effects.apply.drain(..) {
             if self.host.makes(Bug::GroupsMixed) && apply.group != SYSTEM_GROUP {
@@ -433,7 +440,7 @@ impl RaftLoop {
         }
     }
 
-    /// Gives the log side what is to be durable, and the state machines the snapshots that they are to become before.
+    /// Passes snapshots to the apply loops to install, and the next job to the log loop.
     fn write(&mut self, effects: &mut NodeEffects) {
         for io in &effects.io {
             if let NodeIo::Install { group, snapshot, .. } = io
@@ -451,7 +458,8 @@ impl RaftLoop {
         }
     }
 
-    /// For a build that forgets votes: the term of the log's last entry, and the commit index.
+    /// The term of the log's last entry and the commit index, for the injected bug that forgets
+    /// votes.
     #[cfg(feature = "mutants")]
     fn forgotten(&self) -> Option<(crate::bugs::Breaks, Term, Index)> {
         let view = self.view(*self.replicas.keys().next()?)?;

@@ -1,4 +1,4 @@
-//! What the node notices, in the log: one line in a second where somebody else can cause many.
+//! Logs the node's notices. Kinds that a peer can cause at will get one line a second.
 
 use quorate_node::{Throttle, Unreadable};
 use quorate_raft::{GroupId, Mono, NodeId, Notice};
@@ -8,7 +8,7 @@ use crate::{
     host::Host,
 };
 
-/// When lines came last.
+/// The throttles of those kinds.
 #[derive(Debug, Default)]
 pub(crate) struct Notices {
     jumps: Throttle,
@@ -16,7 +16,7 @@ pub(crate) struct Notices {
 }
 
 impl Notices {
-    /// Tells one of a group's core.
+    /// Logs a notice of a group's core.
     pub(crate) fn log(
         &mut self,
         observer: &dyn Observer,
@@ -53,13 +53,13 @@ impl Notices {
             Notice::Faulted => {
                 tracing::warn!(group, "neither votes nor leads until it is repaired");
             }
-            // The Raft side has lines of its own for these.
+            // The Raft loop logs these itself.
             Notice::RoleChanged { .. } | Notice::AcknowledgedLost { .. } => {}
             _ => tracing::warn!(group, ?notice, "raft"),
         }
     }
 
-    /// Tells what a member sent and not everybody could apply.
+    /// Logs that a peer sent commands that not all members can apply.
     pub(crate) fn log_unreadable(
         &mut self,
         host: &Host,

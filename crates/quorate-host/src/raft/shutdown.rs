@@ -1,4 +1,5 @@
-//! How the Raft side ends: as it is told to, after handing leadership over; or by itself, since the log failed or a core is broken.
+//! How the Raft loop ends: on request, after transferring leadership, or because the log failed or
+//! an invariant is violated.
 
 use std::{
     sync::{Arc, mpsc},
@@ -18,11 +19,12 @@ use crate::{
     peers::AlreadyBootstrapped,
 };
 
-/// How long the end waits for the flight recordings to be kept.
+/// How long a failed loop waits for its flight recordings to be written.
 const RECORDINGS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl RaftLoop {
-    /// A leader hands over first, so that the others need no election.
+    /// A leader first transfers leadership, so that the others need not wait for an election
+    /// timeout.
     pub(super) fn begin_to_stop(&mut self, now: Mono) {
         let wait_ns = nanoseconds(self.host.config.election_timeout);
         self.end_at = Some(now.after(wait_ns));
@@ -42,14 +44,15 @@ impl RaftLoop {
         }
     }
 
-    /// Whether nobody misses this node for a moment: it doesn't lead and has told all it promised.
+    /// Whether this node leads no group and all its records are durable.
     pub(super) fn can_stop_now(&self) -> bool {
         let leads = |group: &GroupId| self.node.role(*group) == Some(Role::Leader);
         self.log.is_idle() && !self.replicas.keys().any(leads)
     }
 
-    /// There is no other round, and nobody keeps the time of proposals. Everybody hears so before the recordings are kept: the disk may be
-    /// what failed, and take as long as it likes.
+    /// Ends the loop after a failure. Proposals fail too, since nothing would time them out. All
+    /// waiters are answered before the recordings are written, because the disk may have failed and
+    /// may hang.
     pub(super) fn fail(&mut self, reason: Option<Reason>) {
         self.close();
         for replica in self.replicas.values() {
@@ -60,13 +63,13 @@ impl RaftLoop {
         }
     }
 
-    /// There is no other round: whoever waits for one hears so, and whoever comes. Proposals are their group's to end, which may still
-    /// carry them out.
+    /// Fails all current and future requests that need a round. Proposals are left to their group,
+    /// which may still apply them.
     pub(super) fn close(&mut self) {
         let mut batch = WakeBatch::default();
         let now = self.host.clock.now();
         self.replicas.values().for_each(|replica| replica.status.end(now));
-        // With it the log, if it waits for somebody to write it.
+        // Dropping a queued job closes the log.
         drop(self.host.log.take(now.0));
         self.inspections.end(&mut batch);
         let removing = std::mem::take(&mut self.removing).into_values().flatten();
@@ -79,7 +82,7 @@ impl RaftLoop {
         for input in self.host.raft.close().into_iter().chain(self.inputs.drain(..)) {
             match input {
                 RaftInput::Add(new, waiter) => {
-                    // Somebody may have proposed to it already.
+                    // The group may already have proposals.
                     new.replica.unanswered.stop(Error::Stopped);
                     waiter.give(Err(Error::Stopped), &mut batch);
                 }
@@ -103,13 +106,14 @@ impl RaftLoop {
         }
     }
 
-    /// Keeps them, and waits a moment for that: whoever drives this side may end the process next. The disk may be what failed, and hang.
+    /// Writes the recordings and waits for that, since the driver may end the process next. The
+    /// wait is bounded, because the disk may hang.
     fn keep_recordings(&self, reason: Reason) {
         let (kept, wait) = mpsc::channel::<()>();
         self.keep_recordings_in_job(reason, kept);
         let now = self.host.clock.now();
         if let Some(until) = self.host.clock.instant(now.after(nanoseconds(RECORDINGS_WAIT_MAX))) {
-            // Nothing is ever sent: it ends with the job.
+            // Nothing is ever sent: the channel closes when the job ends.
             let _ = wait.recv_timeout(until.saturating_duration_since(Instant::now()));
         }
     }
@@ -119,12 +123,12 @@ impl RaftLoop {
         self.replicas.keys().filter_map(recording).take(flight_files::RECORDINGS_MAX)
     }
 
-    /// Somebody asked for them, and nobody waits.
+    /// Writes the recordings on request, without waiting.
     pub(super) fn keep_asked_recordings(&self) {
         self.keep_recordings_in_job(Reason::Asked, ());
     }
 
-    /// Keeps them beside, and drops `kept` then.
+    /// Writes the recordings in a job, which then drops `kept`.
     fn keep_recordings_in_job(&self, reason: Reason, kept: impl Send + 'static) {
         let recordings: Vec<_> = self.recordings().collect();
         if recordings.is_empty() && reason == Reason::Asked {
@@ -143,7 +147,7 @@ impl RaftLoop {
     }
 }
 
-/// Why the recordings are kept after an error, if they are.
+/// The reason to write the recordings after this error, if there is one.
 pub(super) fn reason(error: &anyhow::Error) -> Option<Reason> {
     if error.downcast_ref::<Broken>().is_some() {
         return Some(Reason::Invariant);
@@ -164,9 +168,10 @@ mod tests {
         testing::{ME, SteppedProcess},
     };
 
-    /// A disk that had failed and then hung once kept them waiting; and the member went on saying that it led.
+    /// A failed disk that hangs must neither delay the waiters nor leave the member reporting that
+    /// it leads.
     #[test]
-    fn everybody_hears_of_the_end_before_the_recordings_are_kept() {
+    fn waiters_fail_before_recordings_are_written() {
         let vfs = MemoryVfs::new();
         let is_kept =
             |vfs: &MemoryVfs| vfs.files().iter().any(|(path, _)| path.starts_with("data/flight"));
@@ -188,7 +193,7 @@ mod tests {
         process.host.end(anyhow::anyhow!("the disk failed"));
         process.raft.round().unwrap_err();
         assert_eq!(*heard.lock(), [(Err(Error::Stopped), false); 2]);
-        // Beside, since the disk may hang as well.
+        // A job writes them, since the disk may hang.
         assert!(!is_kept(&vfs));
         process.env.jobs.begin();
         assert!(is_kept(&vfs));

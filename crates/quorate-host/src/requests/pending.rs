@@ -1,7 +1,7 @@
-//! The proposals of this process to one group that wait for their answer, by sequence.
+//! This process's unanswered proposals to one group, by sequence number.
 //!
-//! The node answers what it could not bring into the log in time. What is committed is the state machine's to answer; where that
-//! stands still, the Raft side ends the wait here.
+//! The node fails proposals that it cannot get into the log in time. The state machine answers
+//! committed ones; if it stalls, the Raft loop times them out here.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -17,25 +17,29 @@ use quorate_raft::{Mono, NodeId};
 use super::Waiter;
 use crate::{Error, oneshot::WakeBatch};
 
-/// Ends the waits for proposals that the state machine does not answer: what the Raft side needs to know of [`Pending`].
+/// The part of [`Pending`] with which the Raft loop fails proposals that the state machine does not
+/// answer.
 pub trait Unanswered: fmt::Debug + Send + Sync {
-    /// Ends one wait.
+    /// Fails one proposal.
     fn fail(&self, sequence: u64, error: Error, batch: &mut WakeBatch);
 
-    /// When the oldest began to wait.
+    /// When the oldest pending proposal was made.
     fn oldest(&self) -> Option<Mono>;
 
-    /// Ends the wait of those who began it at or before `limit`. What becomes of their proposals is not known.
+    /// Times out the proposals made at or before `limit`. Their outcome is unknown.
     fn expire(&self, limit: Mono, batch: &mut WakeBatch);
 
-    /// The process ends, or the group here: everybody who waits hears `error`, and so does whoever comes.
+    /// Fails all current and future proposals with `error`, because the process or the group has
+    /// ended.
     fn stop(&self, error: Error);
 }
 
-/// Who waits for a proposal, and what is held for it until it is answered, such as the room that it takes up.
+/// The waiter of a proposal, and a value that is held until the answer, such as a share of a memory
+/// budget.
 pub type Open<R, H> = (Waiter<R>, Option<H>);
 
-/// The waiting proposals of this process to one group. `R` is what the state machine answers, `H` what is held meanwhile.
+/// This process's unanswered proposals to one group. `R` is the state machine's answer, and `H` is
+/// held until then.
 pub struct Pending<R, H = ()> {
     me: NodeId,
     next: AtomicU64,
@@ -50,9 +54,9 @@ impl<R, H> fmt::Debug for Pending<R, H> {
 
 struct Waiting<R, H> {
     waiters: HashMap<u64, Open<R, H>>,
-    /// When each began to wait, oldest first; the first one still waits.
+    /// When each proposal was made, oldest first. The first one is always still pending.
     since: VecDeque<(u64, Mono)>,
-    /// Nobody answers any more: what whoever comes hears.
+    /// The error for new proposals, once the group has stopped.
     closed: Option<Error>,
 }
 
@@ -78,13 +82,13 @@ impl<R, H> Waiting<R, H> {
 }
 
 impl<R, H> Pending<R, H> {
-    /// `first` is drawn at random, so that sequences of an earlier run mean nothing here.
+    /// `first` must be random, so that sequence numbers of an earlier run match nothing.
     pub fn new(me: NodeId, first: u64) -> Self {
         Self { me, next: AtomicU64::new(first), waiting: Mutex::default() }
     }
 
-    /// Seals a command under a new sequence, and remembers who waits for it, and what is held until then. `None` if nobody answers
-    /// any more: whoever waits has heard so.
+    /// Wraps a command in an envelope with a new sequence number, and registers its waiter. Returns
+    /// `None` if the group has stopped; the waiter then has its error.
     pub fn open(
         &self,
         now: Mono,
@@ -108,28 +112,28 @@ impl<R, H> Pending<R, H> {
         Some(Proposal { sequence, payload: self.seal(sequence, command), scope })
     }
 
-    /// Looks at what is held for this one; `None` when nobody waits for it, or nothing is held.
+    /// Reads the value held for a proposal; `None` if the proposal is not pending or holds nothing.
     pub fn held<T>(&self, sequence: u64, look: impl FnOnce(&H) -> T) -> Option<T> {
         self.waiting.lock().waiters.get(&sequence)?.1.as_ref().map(look)
     }
 
-    /// How many wait.
+    /// How many proposals are pending.
     pub fn len(&self) -> usize {
         self.waiting.lock().waiters.len()
     }
 
-    /// Whether nobody waits.
+    /// Whether no proposal is pending.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many tasks wait; the others are this process's own.
+    /// How many waiters are tasks; the others are callbacks of the process itself.
     pub fn tasks(&self) -> usize {
         let waiting = self.waiting.lock();
         waiting.waiters.values().filter(|(waiter, _)| matches!(waiter, Waiter::Task(_))).count()
     }
 
-    /// Gives many answers of the state machine with one lock.
+    /// Delivers many answers of the state machine under one lock.
     pub fn answer(&self, answers: impl IntoIterator<Item = (u64, R)>, batch: &mut WakeBatch) {
         let mut waiting = self.waiting.lock();
         let found: Vec<_> = answers

@@ -1,7 +1,7 @@
-//! When single proposals pass the sides of this process, for traces.
+//! Records when single proposals pass the loops of this process, for traces.
 //!
-//! Nothing travels with an entry: a side finds the timed proposals in its batch by their envelopes. While none is timed, that costs it
-//! one atomic load for each batch.
+//! Nothing travels with an entry: a loop finds the timed proposals in its batch by their envelopes.
+//! While none is timed, that costs one atomic load per batch.
 
 use std::{
     collections::HashMap,
@@ -21,15 +21,15 @@ use crate::env::Clock;
 /// A point on a proposal's way through the process that made it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Milestone {
-    /// It is offered to the Raft side.
+    /// It is offered to the Raft loop.
     Proposed,
-    /// The log side begins to write its batch.
+    /// The log loop begins to write its batch.
     Writing,
     /// The batch is written, and its sync begins.
     Syncing,
     /// The sync has returned.
     Synced,
-    /// It is committed and durable here, and goes to the apply side.
+    /// It is committed and durable here, and goes to the apply loop.
     Committed,
     /// The state machine begins its run.
     Applying,
@@ -72,12 +72,14 @@ impl Drop for Stopwatch {
     }
 }
 
-/// The stopwatches of a process, by group and sequence: at most one for each proposal that somebody waits for.
+/// The stopwatches of a process, by group and sequence number: at most one for each pending
+/// proposal.
 #[derive(Debug)]
 pub(crate) struct Stopwatches {
     me: NodeId,
     clock: Clock,
-    /// Written under the lock. The queues that carry a proposal to a side order it before that side's load.
+    /// Written under the lock. The queues that carry a proposal to a loop order the store before
+    /// that loop's load.
     any_runs: AtomicBool,
     running: Mutex<HashMap<(GroupId, u64), Arc<Moments>>>,
 }
@@ -113,7 +115,8 @@ pub(crate) struct TimedProposals<'h> {
 }
 
 impl TimedProposals<'_> {
-    /// They reach `milestone` now. Of one that comes by again, as under a new leader, the later milestones are forgotten.
+    /// Records that the proposals reach `milestone` now. If one passes again, as under a new
+    /// leader, its later milestones are cleared.
     pub(crate) fn reach(&self, milestone: Milestone) {
         if self.found.is_empty() {
             return;

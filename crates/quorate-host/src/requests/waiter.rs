@@ -1,4 +1,4 @@
-//! Who waits for an answer.
+//! The receiver of one answer: a task or a callback.
 
 use std::{fmt, sync::Arc};
 
@@ -7,24 +7,24 @@ use crate::{
     oneshot::{Slot, WakeBatch},
 };
 
-/// What is done with an answer on the thread that has it. Short: that thread serves everybody.
+/// Runs on the thread that has the answer. It must be quick, since that thread serves all requests.
 type Callback<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
 
-/// Who waits for an answer.
+/// The receiver of one answer.
 pub enum Waiter<T> {
     /// A client's task.
     Task(Arc<Slot<Result<T, Error>>>),
-    /// Something short to do.
+    /// A quick callback.
     Call(Callback<T>),
 }
 
 impl<T> Waiter<T> {
-    /// Whether the task that waited has gone.
+    /// Whether the waiting task was dropped.
     pub fn is_abandoned(&self) -> bool {
         matches!(self, Self::Task(slot) if Arc::strong_count(slot) == 1)
     }
 
-    /// Gives the answer.
+    /// Delivers the answer.
     pub fn give(self, outcome: Result<T, Error>, batch: &mut WakeBatch) {
         match self {
             Self::Task(slot) => slot.fill(outcome, batch),

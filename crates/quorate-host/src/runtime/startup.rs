@@ -1,10 +1,10 @@
-//! What happens before the sides begin: the disk is opened and checked, and becomes a process with its groups.
+//! Opens and checks the data directory, and builds the process with its groups and loops.
 //!
-//! 1. [`Opening::open`] opens the data directory and its log.
-//! 2. The state of each group is [opened](Opening::open_state), and whoever knows what it means makes a [`Replica`] of it, which is
-//!    [added](Opening::add).
-//! 3. [`Opening::start`] claims the directory, when log and states are durable, makes up for a crash in the middle of an install, and
-//!    recovers the node.
+//! 1. [`HostBuilder::open`] opens the data directory and its log.
+//! 2. The program [opens](HostBuilder::open_state) each group's state, creates its [`Replica`], and
+//!    [adds](HostBuilder::add) it.
+//! 3. [`HostBuilder::start`] claims the directory once log and states are durable, completes a
+//!    snapshot install that a crash interrupted, and recovers the node.
 
 use std::{
     collections::BTreeMap,
@@ -35,11 +35,11 @@ use crate::{
     snapshot::SnapshotEnv,
 };
 
-/// A process whose data directory is open.
+/// A process whose data directory is open and whose loops do not exist yet.
 pub struct Opening {
     host: Arc<Host>,
     directory: DataDir,
-    /// All other members are given up.
+    /// This start forces a new cluster.
     forces: bool,
     log: Wal,
     logs: BTreeMap<GroupId, GroupLog<EntryMeta>>,
@@ -54,11 +54,11 @@ impl std::fmt::Debug for Opening {
 }
 
 impl Opening {
-    /// Opens the data directory of `config`. One that was used before is whose it says, whatever `identity` is; another one
-    /// becomes `identity`'s.
+    /// Opens the data directory of `config`. A used directory keeps its stored identity; a new one
+    /// gets `identity`.
     ///
     /// # Errors
-    /// The directory is in use, damaged, or part of it is missing: which file, where.
+    /// The directory is in use, damaged or incomplete. The error names the file and the place.
     pub fn open(
         config: HostConfig,
         identity: Identity,
@@ -133,12 +133,12 @@ impl Opening {
         Ok(Self { host, directory, forces, log, logs, groups, random })
     }
 
-    /// What the groups share.
+    /// The host that the groups share.
     pub fn host(&self) -> &Arc<Host> {
         &self.host
     }
 
-    /// A number that nobody can guess, or one of a seed.
+    /// Draws a number from the environment's random source.
     pub fn draw(&mut self) -> u64 {
         (self.random)()
     }
@@ -148,16 +148,16 @@ impl Opening {
         self.logs.keys().copied()
     }
 
-    /// The members of a group that the log knows, as of the log's beginning.
+    /// The membership of a group at the beginning of its log.
     pub fn membership(&self, group: GroupId) -> Option<&Membership> {
         self.logs.get(&group)?.base.as_ref().map(|base| &base.membership)
     }
 
-    /// Opens the state of a group that the log knows, or of the first, which is made if it is missing. That of any other is
-    /// [made](Host::make_state).
+    /// Opens the state of a group that the log knows, or of the first group, which is created if it
+    /// is missing. The state of any other group is [created](Host::make_state) empty.
     ///
     /// # Errors
-    /// It is in use, or damaged; those of making one.
+    /// The state is in use or damaged, or cannot be created.
     pub fn open_state(&self, group: GroupId) -> Result<OpenState, DataDirError> {
         if group != SYSTEM_GROUP && !self.logs.contains_key(&group) {
             return self.host.create_state(group);
@@ -167,7 +167,8 @@ impl Opening {
         open_state_of(vfs, &group_files::state(&config.data_dir, group), config.engine, Some(first))
     }
 
-    /// One more group to start with, whose state has applied entries up to `applied`, and began with the snapshot `installed`.
+    /// Adds a group to start with. Its state has applied entries up to `applied`, and began from
+    /// the snapshot `installed`.
     pub fn add(
         &mut self,
         replica: &Arc<Replica>,
@@ -186,10 +187,11 @@ impl Opening {
         self.groups.push((Arc::clone(replica), start));
     }
 
-    /// Makes it a process whose sides wait to be driven. `seed` drives the cores' random choices: another one at each start.
+    /// Recovers the node and returns the loops, ready to be driven. `seed` drives the cores' random
+    /// choices and must differ at each start.
     ///
     /// # Errors
-    /// State and log of a group don't belong together; the disk failed.
+    /// A group's state and log do not match, or the disk failed.
     pub fn start(
         mut self,
         config: NodeConfig,
@@ -226,7 +228,7 @@ impl Opening {
         Ok((raft, log_loop(host)))
     }
 
-    /// Log and states are open and durable: the directory is this member's from now on.
+    /// Gives the directory to this member, now that log and states are open and durable.
     fn claim(&mut self) -> Result<(), StartError> {
         let Self { host, directory, logs, groups, .. } = self;
         let mut has_entries = !logs.is_empty();
@@ -274,7 +276,7 @@ fn catch_up(host: &Host, mut start: GroupStart, log: &mut Wal) -> Result<GroupSt
     Ok(start)
 }
 
-/// The state that the group starts with has the members of its last entry. Those behind it are applied once more.
+/// Rebuilds the membership history up to the last applied entry. Later entries are applied again.
 fn remember_members(replica: &Replica, start: &GroupStart) {
     let base = start.log.base();
     let first = start.log.base.as_ref().map_or(&start.first_membership, |base| &base.membership);
@@ -291,7 +293,7 @@ fn remember_members(replica: &Replica, start: &GroupStart) {
     }
 }
 
-/// What the entries hold that change the membership.
+/// Reads the membership entries of a group's log.
 fn read_memberships(start: &GroupStart, log: &mut Wal) -> Result<Vec<Membership>, StartError> {
     let indices = (start.log.base().index.0 + 1..).map(Index);
     let entries = indices.zip(&start.log.entries);

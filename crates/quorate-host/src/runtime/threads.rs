@@ -1,10 +1,13 @@
-//! What a program drives the sides with: two threads for the Raft side and the log side, and one for each job beside.
+//! The threads of a program: two for the Raft loop and the log loop, and one for each background
+//! job.
 //!
-//! While the disk is quick, the first does both in turn: a write is over sooner than another thread wakes, and what comes in
-//! meanwhile is the next batch. When it takes longer than that, the second takes the Raft side over until it is done: peers
-//! are answered, time-outs kept, leadership given up. `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
+//! While the disk is fast, the main thread runs both loops in turn: a write ends sooner than
+//! another thread wakes, and the input that arrives meanwhile is the next batch. When a write takes
+//! longer, the standby thread drives the Raft loop until it ends, to answer peers, keep timeouts
+//! and step down. See `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
 //!
-//! While the first sleeps, a thread that brings input may run the round itself: see [`RaftWaker`](crate::Doorbell).
+//! While the main thread sleeps, a thread with input may run the round inline: see
+//! [`RaftWaker`](crate::RaftWaker).
 
 use std::{
     io,
@@ -25,12 +28,13 @@ use crate::{
     raft::RaftLoop,
 };
 
-/// A write may take this part of a heartbeat's interval before the Raft side goes on without it.
+/// The standby thread takes over when a write has taken the heartbeat interval divided by this.
 const TAKEOVER_HEARTBEAT_DIVISOR: u32 = 4;
-/// How many rounds in a row a thread runs that has other work: one for its input, and one for what that round has caused.
+/// The most consecutive inline rounds: one for the thread's input, and one for what that round
+/// caused.
 const INLINE_ROUNDS_MAX: usize = 2;
 
-/// What the two threads share.
+/// The state that the main thread and the standby thread share.
 #[derive(Debug)]
 pub struct RaftThreads {
     host: Arc<Host>,
@@ -39,19 +43,19 @@ pub struct RaftThreads {
     takeover_after: Duration,
 }
 
-/// Taken by whoever drives the Raft side.
+/// Locked by the thread that drives the Raft loop.
 #[derive(Debug)]
 struct Driver {
-    /// Gone once it has ended.
+    /// `None` once the loop has ended.
     raft: Option<Box<RaftLoop>>,
-    /// When the first thread wakes by itself.
+    /// When the main thread wakes by itself.
     alarm: Option<Mono>,
-    /// How the Raft side has ended on a guest's thread, for one of its own two to tell.
+    /// How the loop ended in an inline round, for the main or the standby thread to report.
     ended: Option<thread::Result<anyhow::Result<()>>>,
 }
 
 impl RaftThreads {
-    /// For these sides; a leader gives a sign of life every `heartbeat_interval`.
+    /// Takes over both loops. `heartbeat_interval` is the time between a leader's heartbeats.
     pub fn new(raft: RaftLoop, log: LogLoop, heartbeat_interval: Duration) -> Arc<Self> {
         let (host, takeover_after) =
             (Arc::clone(&raft.host), heartbeat_interval / TAKEOVER_HEARTBEAT_DIVISOR);
@@ -62,10 +66,11 @@ impl RaftThreads {
         threads
     }
 
-    /// The first thread: writes, and drives the Raft side between two writes, until that ends.
+    /// The main thread: writes the log, and drives the Raft loop between writes, until that loop
+    /// ends.
     ///
     /// # Errors
-    /// Those of the Raft side.
+    /// The Raft loop failed.
     pub fn drive(&self) -> anyhow::Result<()> {
         loop {
             self.log.round();
@@ -83,13 +88,13 @@ impl RaftThreads {
         }
     }
 
-    /// The second thread: drives the Raft side while a write takes long, until that ends.
+    /// The standby thread: drives the Raft loop during slow writes, until that loop ends.
     ///
     /// # Errors
-    /// Those of the Raft side.
+    /// The Raft loop failed.
     pub fn stand_by(&self) -> anyhow::Result<()> {
         loop {
-            // It keeps the seat while it waits, so that two never wait for the same input.
+            // The lock is held during the wait, so that two threads never wait for the same input.
             let mut driver = self.driver.lock();
             let Some(raft) = &driver.raft else { return driver.outcome() };
             if self.log.busy_for().is_some_and(|lasted| lasted >= self.takeover_after) {
@@ -108,7 +113,7 @@ impl RaftThreads {
 }
 
 impl InlineDriver for RaftThreads {
-    /// Any other thread: takes what waits if the seat is free, and wakes the first thread for a write or an earlier deadline.
+    /// Also wakes the main thread if the round caused a write or an earlier deadline.
     fn run_inline(&self) {
         let Some(mut driver) = self.driver.try_lock().filter(|driver| driver.raft.is_some()) else {
             return;
@@ -122,7 +127,8 @@ impl InlineDriver for RaftThreads {
             let is_sooner = |due| driver.alarm.is_none_or(|alarm| due < alarm);
             if self.log.is_ready() || raft.sleep_deadline().is_some_and(is_sooner) {
                 drop(driver);
-                // Another guest who takes this before the first thread sees it finds the same reason, and puts another.
+                // If another inline round takes this input first, it finds the same reason and
+                // queues another.
                 return self.host.raft.put(RaftInput::Applied);
             }
             if !self.host.raft.has_unseen_items() {
@@ -134,7 +140,7 @@ impl InlineDriver for RaftThreads {
 
 impl Driver {
     fn round(&mut self) -> anyhow::Result<()> {
-        // Taken out, so that a panic finds it on this thread.
+        // Taken out, so that a panic drops the loop on this thread.
         if let Some(mut raft) = self.raft.take()
             && !raft.round()?
         {
@@ -148,7 +154,7 @@ impl Driver {
     }
 }
 
-/// Each job on a thread of its own.
+/// Runs each job on a thread of its own.
 #[derive(Clone, Copy, Debug)]
 pub struct JobThreads;
 
@@ -165,7 +171,8 @@ mod tests {
     use super::*;
     use crate::{queue::Source, testing::SteppedProcess};
 
-    /// Time stands still, so the first thread wakes only when it is woken. `test` gets a way to put input in while that sleeps.
+    /// Runs `test` with a function that queues input while the main thread sleeps. The clock is
+    /// stopped, so that thread wakes only when it is woken.
     fn with_sleeping_main_thread(
         test: impl FnOnce(&Host, &dyn Fn(RaftInput)),
     ) -> thread::Result<anyhow::Result<()>> {
@@ -190,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn who_attends_runs_the_round_and_who_does_not_wakes_the_first_thread() {
+    fn waker_runs_the_round_inline_or_wakes_the_main_thread() {
         let ended = with_sleeping_main_thread(|host, offer| {
             let (sender, ran_on) = std::sync::mpsc::channel();
             let tell = move || sender.send(thread::current().id()).unwrap();
@@ -204,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_or_a_panic_in_a_guests_round_ends_the_first_thread() {
+    fn failed_inline_round_ends_the_main_thread() {
         let end_by =
             |input| with_sleeping_main_thread(|host, offer| host.quietly(|| offer(input)).attend());
         let failed = end_by(RaftInput::Failed(anyhow::anyhow!("broken")));

@@ -1,5 +1,5 @@
-//! When a member gets its next snapshot: the more of them failed, one after another, the later. A receiver whose disk is full would
-//! otherwise keep the link full as well, and read the whole state of its leader again and again.
+//! Exponential backoff after failed snapshots. Without it, a receiver with a full disk would keep
+//! the link busy and make its leader read the whole state again and again.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,51 +7,52 @@ use quorate_raft::{Mono, NodeId};
 
 use crate::env::nanoseconds;
 
-/// The first pause, before the third attempt; each is twice as long as the one before.
+/// The first delay, before the third attempt. Each later one is twice as long.
 const DELAY: Duration = Duration::from_secs(1);
-/// The longest one.
+/// The longest delay.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// The receivers whose last snapshot failed: as many as there are members.
+/// The receivers whose last snapshot failed: at most one entry per member.
 #[derive(Debug, Default)]
 pub(crate) struct Backoff(BTreeMap<NodeId, Delay>);
 
 #[derive(Debug)]
 struct Delay {
     ends_at: Mono,
-    /// How long the next one lasts.
+    /// The length of the next delay.
     next_ns: u64,
-    /// A snapshot was ordered meanwhile.
+    /// The node ordered a snapshot during the delay.
     is_ordered: bool,
 }
 
 impl Backoff {
-    /// Whether a snapshot that is ordered may begin at once. Otherwise [`Backoff::take_due`] names its receiver later.
+    /// Whether an ordered snapshot may begin now. If not, [`Backoff::take_due`] returns its
+    /// receiver later.
     pub(crate) fn pass(&mut self, now: Mono, to: NodeId) -> bool {
         let Some(pause) = self.0.get_mut(&to) else { return true };
         pause.is_ordered = pause.ends_at > now;
         !pause.is_ordered
     }
 
-    /// Who may get what was ordered in a pause that is over. The node is to order it again: by then it may not be needed any more, and
-    /// what of the log was kept for it may be gone.
+    /// The receivers whose delay has ended with an order pending. The node must order the snapshot
+    /// again: it may be unnecessary by now, and the log that was kept for it may be gone.
     pub(crate) fn take_due(&mut self, now: Mono) -> Vec<NodeId> {
         let over = self.0.iter_mut().filter(|(_, pause)| pause.ends_at <= now);
         over.filter_map(|(to, pause)| std::mem::take(&mut pause.is_ordered).then_some(*to))
             .collect()
     }
 
-    /// Whether something waits for the end of a pause.
+    /// Whether an order waits for the end of a delay.
     pub(crate) fn have_orders(&self) -> bool {
         self.0.values().any(|pause| pause.is_ordered)
     }
 
-    /// A snapshot was sent whole.
+    /// Resets the backoff after a successful transfer.
     pub(crate) fn sent(&mut self, to: NodeId) {
         self.0.remove(&to);
     }
 
-    /// One was not. What fails once is followed by the next at once: its receiver may only have started again.
+    /// Records a failure. The first retry is immediate, since the receiver may just have restarted.
     pub(crate) fn failed(&mut self, now: Mono, to: NodeId) {
         let first = Delay { ends_at: now, next_ns: 0, is_ordered: false };
         let pause = self.0.entry(to).or_insert(first);
@@ -67,9 +68,8 @@ mod tests {
     const TO: NodeId = NodeId(2);
     const SECOND: u64 = 1_000_000_000;
 
-    /// It was once sent again at the next heartbeat, for ever.
     #[test]
-    fn what_fails_again_and_again_is_sent_less_and_less_often() {
+    fn failed_snapshots_back_off_exponentially() {
         let (mut backoff, mut begun) = (Backoff::default(), Vec::new());
         for second in 0..120 {
             let now = Mono(second * SECOND);

@@ -1,4 +1,5 @@
-//! What the receiver of a snapshot has already, told in parts.
+//! The receiver's own state as the base of a snapshot. The receiver lists its pieces, in parts, so
+//! that the sender can omit them.
 
 use bytes::Bytes;
 use quorate_engine::Error;
@@ -6,16 +7,17 @@ use quorate_storage::snapshot::{Base, Pieces};
 
 use super::NewestState;
 
-/// The state that was here when the sender first asked. It is kept until the snapshot is installed over it.
+/// The state at the sender's first query. It is kept until the snapshot is installed over it.
 #[derive(Debug)]
 pub(crate) struct BaseScan {
-    /// `None`: the state is damaged. It is not looked at any more, and the snapshot takes its place whole.
+    /// `None` if the state is damaged. It is then no longer read, and the snapshot replaces all of
+    /// it.
     base: Option<(Base, Pieces)>,
-    /// The last part that was told.
+    /// The last part that was sent.
     told: Option<BasePart>,
 }
 
-/// Names of pieces that are here.
+/// One part of the list of pieces that the receiver has.
 #[derive(Clone, Debug)]
 pub(crate) struct BasePart {
     pub(crate) number: u64,
@@ -32,15 +34,15 @@ impl BaseScan {
         Self { base: is_whole.then_some((base, pieces)), told: None }
     }
 
-    /// Whether the sender may leave something out.
+    /// Whether the sender may omit pieces.
     pub(crate) fn is_of_use(&self) -> bool {
         self.base.is_some()
     }
 
-    /// This part. `None`: the sender has it.
+    /// The part with this number; `None` if the query is stale.
     ///
     /// # Errors
-    /// The state can't be read, and the sender knows parts of it: it has to begin anew.
+    /// The state cannot be read, and earlier parts were sent: the transfer must restart.
     pub(crate) fn part(&mut self, number: u64) -> Result<Option<BasePart>, Error> {
         if let Some(told) = self.told.as_ref().filter(|told| told.number == number) {
             return Ok(Some(told.clone()));

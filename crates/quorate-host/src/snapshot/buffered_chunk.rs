@@ -1,11 +1,11 @@
-//! How much of what peers send waits to be written.
+//! Counts the bytes of received chunks that are not written yet.
 
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-/// A chunk that waits to be written, as long as it does.
+/// Counts one chunk until it is dropped.
 #[derive(Debug)]
 pub(crate) struct BufferedChunk {
     all_bytes: Arc<AtomicU64>,

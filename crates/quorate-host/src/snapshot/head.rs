@@ -3,7 +3,7 @@
 use quorate_raft::{EntryId, Index, Membership, SnapshotMeta, Term};
 use quorate_storage::snapshot::SnapshotHead;
 
-/// The head of a snapshot of a state with `held_bytes` of keys and values: it says that, and who the members are.
+/// The head of a snapshot whose state has `held_bytes` of keys and values.
 pub fn head(snapshot: &SnapshotMeta, held_bytes: u64) -> SnapshotHead {
     let SnapshotMeta { last, membership } = snapshot;
     let mut header = held_bytes.to_le_bytes().to_vec();
@@ -11,7 +11,7 @@ pub fn head(snapshot: &SnapshotMeta, held_bytes: u64) -> SnapshotHead {
     SnapshotHead { index: last.index.0, term: last.term.0, header: header.into() }
 }
 
-/// What a snapshot is of, by its head; `None` if nobody wrote such a head.
+/// Decodes a head; `None` if it is malformed.
 pub(crate) fn read_head(head: &SnapshotHead) -> Option<SnapshotMeta> {
     let membership = Membership::from_bytes(head.header.get(8..)?)?;
     let last = EntryId { term: Term(head.term), index: Index(head.index) };

@@ -1,4 +1,4 @@
-//! A snapshot takes the place of a state.
+//! Installs a received snapshot in place of a state.
 
 use anyhow::Context;
 use quorate_engine::Engine;
@@ -7,20 +7,22 @@ use quorate_storage::{StateDir, snapshot::Base};
 use super::{Owner, receiver::ReceivedSnapshot};
 use crate::bugs::Bug;
 
-/// So many chunks' bytes may the writes take that turn the old state into the new one at once. Where it is more, a new file is
-/// written, beside which the old one goes on: that takes as long as the state is large, and little memory.
+/// The most that is patched into the old state in place, in chunks' worth of bytes. A larger
+/// difference goes into a new file while the old one stays readable; that takes time proportional
+/// to the state, and little memory.
 const PATCH_CHUNKS_MAX: usize = 64;
 
-/// The engine with the new state, and the old one where it is another.
+/// The engine with the new state, and the old engine if it is a different one.
 type Installed = (Box<dyn Engine>, Option<Box<dyn Engine>>);
 
-/// Turns the state in `old` into the snapshot's, durably. Views of the old one go on, as long as its engine is kept.
+/// Durably turns the state in `old` into the snapshot's. Views of the old state stay valid while
+/// its engine is kept.
 ///
-/// Where a part of the snapshot was left out, it is taken from its base. `old` itself is changed only where it still holds what the
-/// base shows: the apply side goes on while a snapshot comes.
+/// Omitted pieces are taken from the snapshot's base. `old` is patched in place only if it still
+/// equals that base, since the apply loop keeps running during a transfer.
 ///
 /// # Errors
-/// Those of the disk; final.
+/// The disk failed. That is fatal.
 pub(crate) fn install(
     dir: &StateDir,
     arrived: ReceivedSnapshot,

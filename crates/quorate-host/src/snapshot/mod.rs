@@ -1,13 +1,19 @@
-//! Snapshots between members: a follower that lacks what the leader's log has dropped gets the whole state.
+//! Snapshots between members: a follower that lacks entries which the leader has compacted receives
+//! the whole state.
 //!
-//! The leader's node orders a snapshot; chunks of a view of the state are read and sent beside it, as many ahead of what the
-//! follower has acknowledged as the link carries. The follower writes them to a file; when the last one is durable its node decides, and
-//! if it wants the snapshot the apply thread installs it. A transfer that makes no progress is given up; the node orders a
-//! new one if it is still needed.
+//! 1. The leader's node orders a snapshot. The `sender` reads chunks from a view of the state
+//!    (`source`), and sends as many ahead of the acknowledgements as the link carries, within the
+//!    `rate_limit`. It omits the pieces that the follower already has (`base`).
+//! 2. The follower's `receiver` writes the chunks to a file. When the last one is durable, the node
+//!    decides whether it wants the snapshot.
+//! 3. If so, the apply loop calls `install`.
 //!
-//! Nobody who has something else to do waits for a state to be read: acknowledgements come on the lane of heartbeats and votes.
-//! So a job reads, without a lock, and what is read is kept until it is acknowledged ([`Sender`]). Nor does anybody wait for one to be
-//! written: behind the chunks, on the same lane, come the entries of all groups.
+//! `transfers` holds a group's transfers and routes their messages. A transfer without progress is
+//! abandoned; the node orders a new one if it is still needed, after a `backoff`.
+//!
+//! Only background jobs touch the disk. Acknowledgements share a lane with heartbeats and votes, so
+//! a job reads the state without a lock, and chunks are kept until they are acknowledged. Chunks
+//! share a lane with the entries of all groups, so a job writes them too.
 
 mod backoff;
 mod base;
@@ -36,5 +42,5 @@ pub(crate) use self::{
     transfers::Snapshots,
 };
 
-/// After this long without progress a transfer is given up.
+/// A transfer is abandoned after this long without progress.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(40);

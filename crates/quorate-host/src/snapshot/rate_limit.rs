@@ -1,7 +1,8 @@
-//! How fast snapshots leave a process, those of all groups together. It bounds what they take of the network, and of their receivers' disks.
+//! Limits the send rate of all snapshots of a process, which bounds their load on the network and
+//! on the receivers' disks.
 //!
-//! A chunk is paid for after it was read, with time that its transfer waits before the next one. Transfers wait in the order in which they paid,
-//! so none starves.
+//! A chunk is charged after it is read, as a delay before its transfer reads the next one.
+//! Transfers resume in the order in which they were charged, so none starves.
 
 use std::time::Duration;
 
@@ -9,11 +10,13 @@ use quorate_raft::Mono;
 
 use crate::env::nanoseconds;
 
-/// The default of [`HostConfig::snapshot_bytes_per_second`](crate::HostConfig::snapshot_bytes_per_second).
+/// The default of
+/// [`HostConfig::snapshot_bytes_per_second`](crate::HostConfig::snapshot_bytes_per_second).
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 128 << 20;
-/// How far transfers may be ahead of the rate: more than a [tick](crate::Host::tick), which wakes those that wait.
+/// How far transfers may run ahead of the rate. It exceeds the interval of
+/// [`tick`](crate::Host::tick), which resumes delayed transfers.
 const BURST: Duration = Duration::from_millis(250);
-/// No transfer waits longer, whatever the rate: its receiver would give it up.
+/// The longest delay at any rate, so that the receiver does not abandon the transfer.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A token bucket, kept as the moment at which it is full again.
@@ -23,7 +26,8 @@ pub(crate) struct SendRate {
 }
 
 impl SendRate {
-    /// A transfer has read `bytes`: when it may read again. A rate of zero is no limit.
+    /// Charges `bytes` that a transfer has read, and returns when it may read again. A rate of zero
+    /// is unlimited.
     pub(crate) fn charge(&mut self, now: Mono, bytes: usize, bytes_per_second: u64) -> Mono {
         let cost_ns = (bytes as u64).saturating_mul(1_000_000_000).checked_div(bytes_per_second);
         let paid_at = self.paid_at.max(now).after(cost_ns.unwrap_or(0));

@@ -1,21 +1,24 @@
-//! A snapshot on its way in: one at a time, from the leader of this term and nobody else.
+//! Receives a snapshot: one at a time, and only from the leader of the current term.
 //!
-//! What a chunk may do is decided before anything is touched ([`RaftStatus`](crate::RaftStatus) says who leads, the head
-//! of the transfer under way says the rest):
+//! What to do with a chunk is decided before any file is touched:
 //!
-//! | Who sends | What happens |
-//! |---|---|
-//! | somebody of an earlier term, or who does not lead this one | refused: he is deposed, and shall stop |
-//! | somebody of a term that is not known here yet, or whose leader is not known | nothing: he sends it again, and by then it may be |
-//! | the leader, of the transfer under way | its next chunk is written |
-//! | the leader, the first chunk of a later transfer | that one begins, the one under way is dropped |
-//! | the leader, another chunk of a later transfer | the first one is asked for: this side has lost it, and the sender, who sends no other before that one is here, begins a new transfer |
-//! | the leader, of an earlier transfer, or telling another end of the snapshot | refused |
-//! | the leader, the first chunk of a transfer, while another snapshot is here and not loaded yet | nothing: he sends it again, and takes it up when that is done. Refused, he would begin anew, again and again |
+//! - From an earlier term, or from a member that does not lead this one: refused, so that the
+//!   deposed sender stops.
+//! - From a later term, or while the leader is unknown: ignored. The sender resends it, and the
+//!   leader may be known by then.
+//! - From the leader, in the running transfer: written, if it is the next chunk.
+//! - The first chunk of a later transfer: that transfer replaces the running one.
+//! - Another chunk of a later transfer: the first chunk is requested. The sender sends no other
+//!   chunk before the first is acknowledged, so the receiver has lost it, and the sender begins a
+//!   new transfer.
+//! - From an earlier transfer, or announcing another last entry: refused.
+//! - A first chunk while another snapshot is complete and not installed: ignored. The sender
+//!   resends it until the install is done; a refusal would make it restart again and again.
 //!
-//! A snapshot's head says how many bytes of keys and values it holds ([`head`]), and what comes is bounded by that, whatever the
-//! receiver's own quota: a state that its leader has is legal. When the last chunk is there, the file must be of the entry that
-//! the chunks told: the node decides by that, and the log goes on behind it.
+//! A snapshot's [head](super::head()) states how many bytes of keys and values it holds. That
+//! bounds the file, whatever the receiver's own quota, because any state that the leader has is
+//! legal. The complete file must end at the entry that the chunks announced: the node decides by
+//! that entry, and the log continues after it.
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -33,15 +36,16 @@ use crate::{
     env::{Activity, ActivityGuard, nanoseconds},
 };
 
-/// How many times what a snapshot holds its file may be: each pair is some bytes longer in it, and so is each chunk.
+/// The largest ratio of a snapshot's file to its keys and values. Each pair and each chunk adds
+/// some bytes.
 const FILE_PER_HELD_MAX: u64 = 4;
-/// How large the file of a snapshot may be that holds nothing, or has not told yet what it holds.
+/// The allowed size of a file whose snapshot is empty, or whose head has not arrived.
 const FILE_BYTES_LEAST: u64 = 8 << 20;
 
-/// How large the file of a snapshot may be, in bytes, by its head.
+/// The largest file that this head allows, in bytes.
 ///
 /// # Errors
-/// It does not say what it holds.
+/// The head does not state the snapshot's size.
 fn file_bytes_max(head: Option<&SnapshotHead>) -> anyhow::Result<u64> {
     let Some(head) = head else { return Ok(FILE_BYTES_LEAST) };
     let held = head.header.first_chunk().context("its head does not say how much it holds")?;
@@ -49,12 +53,12 @@ fn file_bytes_max(head: Option<&SnapshotHead>) -> anyhow::Result<u64> {
     Ok(file.saturating_add(FILE_BYTES_LEAST))
 }
 
-/// What is there of a snapshot.
+/// The state of a group's incoming snapshot.
 #[derive(Debug, Default)]
 pub(crate) enum Receiver {
     #[default]
     Nothing,
-    /// Chunks arrive.
+    /// Chunks are arriving.
     Receiving {
         head: TransferId,
         file: IncomingSnapshot,
@@ -62,17 +66,17 @@ pub(crate) enum Receiver {
         base_scan: Option<BaseScan>,
         counted: Box<ActivityGuard>,
     },
-    /// All is there; the node decides.
+    /// The snapshot is complete, and the node decides whether to install it.
     Ready { snapshot: SnapshotMeta, arrived: ReceivedSnapshot },
-    /// The apply thread reads the file: another transfer would begin it anew.
+    /// The apply loop is reading the file, which another transfer would overwrite.
     Installing,
 }
 
-/// A snapshot that is all there.
+/// A complete snapshot.
 #[derive(Debug)]
 pub(crate) struct ReceivedSnapshot {
     pub(crate) file: IncomingSnapshot,
-    /// The state whose parts it may lack.
+    /// The state that supplies the omitted pieces.
     pub(crate) base: Option<Base>,
 }
 
@@ -87,7 +91,7 @@ pub(crate) struct ReceivedChunk {
     pub(crate) data: Bytes,
 }
 
-/// A sender's question which pieces of its snapshot's state are here already.
+/// A sender's query for the pieces that the receiver already has.
 #[derive(Debug)]
 pub(crate) struct BaseQuery {
     pub(crate) from: NodeId,
@@ -96,7 +100,7 @@ pub(crate) struct BaseQuery {
     pub(crate) piece_bytes: u32,
 }
 
-/// Which transfer it is.
+/// Identifies a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TransferId {
     from: NodeId,
@@ -111,7 +115,8 @@ impl TransferId {
         Self { from, term, transfer, snapshot: chunk.snapshot.clone() }
     }
 
-    /// Whether this transfer was begun after `other`. A leader numbers its transfers upwards from anywhere.
+    /// Whether this transfer began after `other`. A leader numbers its transfers upwards from a
+    /// random start.
     fn is_after(&self, other: &Self) -> bool {
         let is_later = self.transfer.wrapping_sub(other.transfer).cast_signed() > 0;
         self.term > other.term || (self.term == other.term && is_later)
@@ -121,18 +126,18 @@ impl TransferId {
 /// What to do with a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Decision {
-    /// It belongs to what is under way.
+    /// It belongs to the running transfer.
     Take,
     /// It begins a transfer.
     Begin,
-    /// It is answered, and nothing else.
+    /// It only gets this reply.
     Answer(SnapshotProgress),
-    /// Nothing.
+    /// It is dropped without a reply.
     Ignore,
 }
 
 impl Receiver {
-    /// Nothing comes in any more, and nothing of it stays on the disk.
+    /// Drops the incoming snapshot and removes its file.
     pub(crate) fn discard(&mut self) {
         let (Self::Receiving { file, .. }
         | Self::Ready { arrived: ReceivedSnapshot { file, .. }, .. }) = std::mem::take(self)
@@ -144,7 +149,7 @@ impl Receiver {
         }
     }
 
-    /// Whether a sender has said nothing for so long that it has given up, or is gone.
+    /// Whether the sender has been silent for so long that it has given up or is gone.
     pub(crate) fn is_silent(&self, now: Mono) -> bool {
         let Self::Receiving { heard_at, .. } = self else { return false };
         now.since(*heard_at) >= nanoseconds(GIVE_UP_AFTER)
@@ -157,7 +162,8 @@ impl Receiver {
         }
         match leader {
             _ if chunk.term > term => return Decision::Ignore,
-            // Whoever leads the term: a silence made this side ask for an election, and may have ended.
+            // The sender may still lead: a silence made this member ask for an election, and may be
+            // over.
             None => return Decision::Ignore,
             Some(leader) if leader != chunk.from => return refused,
             Some(_) => {}
@@ -173,10 +179,10 @@ impl Receiver {
         }
     }
 
-    /// Takes a chunk, and says what to answer.
+    /// Processes a chunk, and returns the reply, if any.
     ///
     /// # Errors
-    /// The transfer can't go on, and is dropped.
+    /// The transfer failed and was dropped.
     pub(crate) fn accept(
         &mut self,
         replica: &impl Owner,
@@ -187,7 +193,7 @@ impl Receiver {
             Decision::Answer(progress) => return Ok(Some(progress)),
             Decision::Take => {}
             Decision::Begin => {
-                // The file of an unfinished transfer is begun anew.
+                // The file of an unfinished transfer is overwritten.
                 *self = Self::Nothing;
                 let (head, file) = (TransferId::of(chunk), replica.snapshots().dir()?.receive()?);
                 let (heard_at, base_scan) = (replica.env().clock.now(), None);
@@ -214,7 +220,7 @@ impl Receiver {
         outcome.map(Some)
     }
 
-    /// What to answer a sender that asks what is here.
+    /// The reply to a query for the pieces that are here.
     pub(crate) fn answer_query(
         &mut self,
         replica: &impl Owner,
@@ -252,7 +258,7 @@ impl Receiver {
                     }
                 }
             }
-            // A new transfer is to begin: this side has lost what it had of that one.
+            // The receiver has lost this transfer, so the sender must begin a new one.
             Self::Nothing => SnapshotProgress::Expect(0),
             Self::Receiving { .. } => SnapshotProgress::Refused,
             Self::Ready { .. } | Self::Installing => return None,
@@ -289,7 +295,7 @@ impl Receiver {
     }
 }
 
-/// The file holds the state after the entry that its sender named, with the same members.
+/// Checks that the file has the last entry and the membership that its sender announced.
 fn check_end(file: &IncomingSnapshot, told: &SnapshotMeta) -> anyhow::Result<()> {
     let found = file.head().and_then(read_head).context("its head can't be read")?;
     let (last, said) = (told.last, found.last);
@@ -339,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_leader_of_this_term_is_listened_to() {
+    fn only_the_current_leaders_chunks_are_accepted() {
         let refused = Decision::Answer(SnapshotProgress::Refused);
         for incoming in [Receiver::Nothing, receiving(&chunk(1, 5, 7, 0))] {
             assert_eq!(decide(&incoming, &chunk(2, 5, 8, 0)), refused);
@@ -351,9 +357,9 @@ mod tests {
         }
     }
 
-    /// It was refused once, which ended a transfer that had nearly arrived.
+    /// A refusal would end a transfer that may be nearly complete.
     #[test]
-    fn a_chunk_waits_while_the_leader_of_its_term_is_not_known() {
+    fn chunk_is_ignored_while_the_leader_is_unknown() {
         let incoming = receiving(&chunk(1, 5, 7, 0));
         for (term, number) in [(5, 0), (5, 3), (6, 3)] {
             let decided = incoming.decide(&chunk(1, term, 7, number), (Term(5), None));
@@ -365,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_under_way_ends_only_for_a_later_one() {
+    fn only_a_later_transfer_replaces_the_running_one() {
         let refused = Decision::Answer(SnapshotProgress::Refused);
         let incoming = receiving(&chunk(1, 5, u64::MAX, 0));
         assert_eq!(decide(&incoming, &chunk(1, 5, u64::MAX, 3)), Decision::Take);
@@ -375,9 +381,10 @@ mod tests {
         assert_eq!(decide(&of_an_earlier_term, &chunk(1, 5, 1, 0)), Decision::Begin);
     }
 
-    /// Its leader once began another one at every heartbeat for as long as the load took.
+    /// After a refusal, the leader would begin a new transfer at every heartbeat until the install
+    /// ends.
     #[test]
-    fn a_leader_that_begins_while_a_snapshot_is_loaded_is_not_refused() {
+    fn first_chunk_is_ignored_during_an_install() {
         assert_eq!(decide(&Receiver::Installing, &chunk(1, 5, 8, 0)), Decision::Ignore);
         let refused = Decision::Answer(SnapshotProgress::Refused);
         assert_eq!(decide(&Receiver::Installing, &chunk(1, 5, 7, 3)), refused, "all of it is here");
@@ -385,14 +392,15 @@ mod tests {
     }
 
     #[test]
-    fn chunks_of_one_transfer_tell_one_end() {
+    fn chunk_with_another_last_entry_is_refused() {
         let incoming = receiving(&chunk(1, 5, 7, 0));
         let mut other = chunk(1, 5, 7, 1);
         other.snapshot.last.index = Index(10);
         assert_eq!(decide(&incoming, &other), Decision::Answer(SnapshotProgress::Refused));
     }
 
-    /// What becomes of a snapshot with pairs of 4,000 bytes, in chunks of 10,000, whose head tells that it holds `told`.
+    /// Receives a snapshot of 4,000-byte pairs in 10,000-byte chunks, whose head has the header
+    /// `told`.
     fn receive(pairs: u32, told: Bytes) -> anyhow::Result<SnapshotProgress> {
         let mut engine = MemoryEngine::new();
         let mut batch = Batch::new();
@@ -417,9 +425,10 @@ mod tests {
 
     const KEYS: Table = Table("keys");
 
-    /// A receiver with another quota once refused it for ever, and it was sent for ever.
+    /// Otherwise a receiver with a smaller quota would refuse it, and the leader resend it, for
+    /// ever.
     #[test]
-    fn a_snapshot_is_as_large_as_its_head_says_whatever_the_quota() {
+    fn snapshot_size_is_bounded_by_its_head() {
         let told = |bytes: u64| head(&SnapshotMeta::default(), bytes).header;
         assert_eq!(receive(3_000, told(4_000 * 3_000)).unwrap(), SnapshotProgress::Done);
         let error = receive(3_000, told(400)).unwrap_err().to_string();

@@ -1,16 +1,16 @@
-//! A snapshot on its way out: which chunks were read, sent and acknowledged.
+//! Sends a snapshot: tracks which chunks were read, sent and acknowledged.
 //!
-//! | Numbers | What |
+//! | Chunk numbers | State |
 //! |---|---|
-//! | before `acked` | the receiver has them |
-//! | `acked..next` | under way; lost if there is silence, and sent again from what is kept |
+//! | before `acked` | acknowledged |
+//! | `acked..next` | in flight; resent from memory after a silence |
 //! | `next..acked + kept` | read, and not sent yet, or not since the last silence |
 //!
-//! Behind the first chunk the receiver is asked which [pieces](quorate_storage::snapshot::Pieces) of the state it has, and they are left
-//! out of the others.
+//! After the first chunk, the sender asks which [pieces](quorate_storage::snapshot::Pieces) of the
+//! state the receiver has, and omits them from the other chunks.
 //!
-//! Nothing here waits: the state is read by a job, to which [`Sender::lend`] lends the source and which brings it back with
-//! what it read. No chunk is read twice. Of each transfer at most [`WINDOW_BOUNDS`] chunks are in memory.
+//! Nothing here blocks: [`Sender::lend`] lends the source to a job, which returns it with the chunk
+//! that it read. No chunk is read twice. [`WINDOW_BOUNDS`] limits a transfer's chunks in memory.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -22,57 +22,59 @@ use quorate_storage::snapshot::{Chunk, Known, SnapshotError, SnapshotWriter, pie
 use super::{GIVE_UP_AFTER, NewestState, Owner, head};
 use crate::env::{Activity, ActivityGuard, nanoseconds};
 
-/// How many chunks are under way at first.
+/// The initial number of chunks in flight.
 const WINDOW: u64 = 2;
-/// How few and how many they become, as the link carries them. So many are kept in memory, too.
+/// The smallest and the largest window, which adapts to the link. As many chunks are kept in
+/// memory.
 const WINDOW_BOUNDS: (u64, u64) = (1, 16);
-/// At least so long a silence means that what is under way was lost, and longer where round trips are.
+/// The shortest silence after which chunks in flight count as lost. It grows with the round-trip
+/// time.
 const RESEND_AFTER: Duration = Duration::from_secs(1);
 
-/// What is known of the receiver's state.
+/// The progress of learning which pieces the receiver has.
 #[derive(Debug)]
 enum BaseExchange {
-    /// It was not asked: the first chunk goes before that.
+    /// The first chunk is not acknowledged yet.
     NotAsked,
-    /// The parts before this one have come.
+    /// The parts before this number have arrived.
     Awaiting(u64, Known),
-    /// What it said is left out.
+    /// The receiver's pieces are known, and are omitted.
     Complete,
 }
 
-/// One transfer under way.
+/// One outgoing transfer.
 #[derive(Debug)]
 pub(crate) struct Sender {
     pub(crate) order: SnapshotOrder,
     pub(crate) snapshot: SnapshotMeta,
     transfer: u64,
-    /// Where the next chunks come from: away while they are read, and gone after the last one.
+    /// The source of the next chunks; `None` while a job reads it, and after the last chunk.
     source: Option<SnapshotWriter>,
-    /// What was read and is not acknowledged, oldest first: number `acked` and those behind it.
+    /// The chunks that are read and not acknowledged, from number `acked` on.
     kept: VecDeque<Chunk>,
-    /// The receiver has everything before.
+    /// All chunks before this one are acknowledged.
     acked: u64,
     base_exchange: BaseExchange,
-    /// How large pieces of the state are on average, in bytes.
+    /// The average size of a piece of the state, in bytes.
     piece_bytes: u32,
-    /// The next one to send.
+    /// The next chunk to send.
     next: u64,
-    /// Everything before was sent, at least once.
+    /// All chunks before this one were sent at least once.
     furthest: u64,
     pace: SendWindow,
-    /// No chunk is read before: the process's [rate](crate::send_rate) is used up.
+    /// No chunk is read before this time, because of the [rate limit](super::rate_limit).
     read_at: Mono,
-    /// When it was last heard of, or the first of what is under way was sent.
+    /// When the receiver last replied, or the oldest chunk in flight was sent.
     heard_at: Mono,
-    /// When it last got further.
+    /// When the transfer last made progress.
     progressed_at: Mono,
     counted: ActivityGuard,
 }
 
-/// What became of a transfer.
+/// The state of a transfer after a step, or why it failed.
 pub(crate) type Outcome = anyhow::Result<TransferState>;
 
-/// Whether a transfer goes on.
+/// Whether a transfer continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransferState {
     Active,
@@ -80,10 +82,10 @@ pub(crate) enum TransferState {
 }
 
 impl Sender {
-    /// A transfer of the newest state.
+    /// Begins a transfer of the newest state.
     ///
     /// # Errors
-    /// There is no random number, or that state is so old that nobody knows who the members were.
+    /// The system gave no random number, or the state is so old that its membership is forgotten.
     pub(crate) fn new(
         replica: &impl Owner,
         order: SnapshotOrder,
@@ -124,13 +126,13 @@ impl Sender {
         })
     }
 
-    /// Lends what the next chunks are to be read from, if some are lacking and due, and nobody reads.
+    /// Lends the source, if the window lacks chunks, the rate allows a read, and no job is reading.
     pub(crate) fn lend(&mut self, now: Mono) -> Option<SnapshotWriter> {
         let is_lacking = (self.kept.len() as u64) < self.window();
         self.source.take_if(|_| is_lacking && self.read_at <= now)
     }
 
-    /// Takes what was read, with what it was read from.
+    /// Takes back the source, with the chunk that was read.
     pub(crate) fn take_read(
         &mut self,
         replica: &impl Owner,
@@ -149,7 +151,7 @@ impl Sender {
         Ok(TransferState::Active)
     }
 
-    /// The receiver says how far it is.
+    /// Processes an acknowledgement.
     pub(crate) fn take_ack(&mut self, replica: &impl Owner, progress: SnapshotProgress) -> Outcome {
         self.heard_at = replica.env().clock.now();
         match progress {
@@ -158,9 +160,10 @@ impl Sender {
                 return Ok(TransferState::Done);
             }
             SnapshotProgress::Refused => anyhow::bail!("the receiver refused it"),
-            // It was sent a later chunk, so it had the first one when that was sent: this is no answer that was overtaken.
+            // Later chunks are sent only after the first is acknowledged, so this is no reordered
+            // reply.
             SnapshotProgress::Expect(0) => anyhow::bail!("the receiver has lost what it had"),
-            // Nobody has what was not sent.
+            // An acknowledgement of a chunk that was never sent is ignored.
             SnapshotProgress::Expect(next) if next > self.acked && next <= self.furthest => {
                 (self.acked..next).for_each(|_| drop(self.kept.pop_front()));
                 self.acked = next;
@@ -177,7 +180,7 @@ impl Sender {
         Ok(TransferState::Active)
     }
 
-    /// The receiver says what it has: names of pieces, and whether they are the last.
+    /// Processes one part of the receiver's list of pieces.
     pub(crate) fn take_names(
         &mut self,
         replica: &impl Owner,
@@ -190,7 +193,7 @@ impl Sender {
             self.heard_at = replica.env().clock.now();
             self.progressed_at = self.heard_at;
             *wanted += 1;
-            // Whoever says nothing, and does not end, would keep the state here for ever.
+            // An empty part ends the list; otherwise a receiver could pin this state for ever.
             let goes_on = known.add(names) && !is_last && !names.is_empty();
             if !goes_on {
                 let known = std::mem::take(known);
@@ -203,7 +206,7 @@ impl Sender {
         }
     }
 
-    /// After a silence, what is under way is sent again.
+    /// Resends the chunks in flight after a silence.
     pub(crate) fn tick(&mut self, replica: &impl Owner) -> Outcome {
         let now = replica.env().clock.now();
         let lasted = now.since(self.progressed_at);
@@ -220,8 +223,9 @@ impl Sender {
         Ok(TransferState::Active)
     }
 
-    /// How many chunks may be under way. The first one goes alone: whoever is sent another one and knows of no transfer has
-    /// started again since, and can say so at once. The next ones leave out what the receiver has, once it has said so.
+    /// How many chunks may be in flight. The first goes alone, so a receiver that gets a later
+    /// chunk of an unknown transfer must have restarted, and can say so at once. The others wait
+    /// for the receiver's list of pieces.
     fn window(&self) -> u64 {
         match self.base_exchange {
             BaseExchange::NotAsked => 1,
@@ -230,14 +234,14 @@ impl Sender {
         }
     }
 
-    /// Sends what is read and may be under way.
+    /// Sends the chunks that are read and fit the window.
     fn send_window(&mut self, replica: &impl Owner) {
         let now = replica.env().clock.now();
         if let BaseExchange::Awaiting(part, _) = self.base_exchange {
             let (group, transfer, piece_bytes) =
                 (self.order.group, self.transfer, self.piece_bytes);
             let ask = PeerMessage::SnapshotAsk { group, transfer, part, piece_bytes };
-            // If it gets lost, it is sent again after a silence.
+            // A lost query is resent after a silence.
             replica.env().peers.send(self.order.to, ask);
         }
         while self.next < self.acked + self.window() {
@@ -291,7 +295,7 @@ mod tests {
 
     const TRANSFER: u64 = 7;
 
-    /// A state that counts how often it is read, and looks who waits meanwhile.
+    /// A view that counts its scans, and records whether the transfers are locked during one.
     #[derive(Debug)]
     struct Watched {
         view: Arc<dyn View>,
@@ -352,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_waits_while_others_have_used_up_the_rate() {
+    fn transfer_waits_for_the_shared_rate_limit() {
         let process = Process::new();
         let replica = &process.replica;
         replica.host.snapshot_env.send_rate.lock().charge(replica.host.clock.now(), 1, 1);
@@ -369,10 +373,10 @@ mod tests {
         }
     }
 
-    /// A lost chunk once had the whole state read again from its beginning, with the transfers locked: every acknowledgement
-    /// waited, and with it the votes and heartbeats behind it on the urgent lane.
+    /// Reading with the transfers locked would delay every acknowledgement, and the votes and
+    /// heartbeats behind it on the urgent lane.
     #[test]
-    fn lost_chunks_are_sent_again_unread_and_nobody_waits_for_the_state() {
+    fn lost_chunks_are_resent_from_memory() {
         let process = Process::new();
         let (replica, to) = (&process.replica, TWO);
         let mut plain = Vec::new();
@@ -397,7 +401,7 @@ mod tests {
             let mut chunks = arrived(&process);
             assert!(chunks.len() as u64 <= WINDOW_BOUNDS.1);
             if losses < 5 && chunks.len() > 3 {
-                // The first gets through, or none at all; then nothing is heard.
+                // One chunk arrives, or none; then there is silence.
                 losses += 1;
                 chunks.truncate(losses % 2);
                 process.pass(Duration::from_secs(30));
@@ -412,7 +416,7 @@ mod tests {
                 }
                 let progress = SnapshotProgress::Expect(received.len() as u64);
                 Snapshots::take_ack(replica, to, TRANSFER, progress);
-                // It is asked behind the first one, and has nothing.
+                // The receiver is queried after the first chunk, and has no pieces.
                 Snapshots::take_names(replica, (to, TRANSFER), 0, (&[], true));
             }
             process.env.jobs.begin();

@@ -5,25 +5,25 @@ use std::{fmt, sync::Arc};
 use quorate_engine::{Table, View};
 use quorate_raft::EntryId;
 
-/// The newest state of a group that others may see, as a snapshot is taken of it.
+/// The newest visible state of a group, from which a snapshot is taken.
 #[derive(Clone, Debug)]
 pub struct NewestState {
-    /// It does not change any more.
+    /// An immutable view of it.
     pub view: Arc<dyn View>,
-    /// Which tables are the state.
+    /// The tables that make up the state.
     pub tables: Vec<Table>,
     /// The last entry in it.
     pub applied: EntryId,
-    /// How many bytes of keys and values it holds, at least.
+    /// A lower bound of its keys and values, in bytes.
     pub held_bytes: u64,
 }
 
-/// Where a group's newest state is found.
+/// Supplies a group's newest state.
 pub trait StateSource: fmt::Debug + Send + Sync {
-    /// The newest one that can be given away. It is no older than what the state machine last said to be durable: the log may be cut
-    /// behind that, and whoever gets this state goes on with the entries that follow it.
+    /// The newest state that can be sent. It must be no older than the last checkpoint: the log may
+    /// be compacted up to there, and the receiver continues with the entries after this state.
     fn newest(&self) -> NewestState;
 
-    /// The tables that a witness gets of it: what it needs to be a member, and no data.
+    /// The tables that a witness receives: what it needs as a member, and no data.
     fn witness_tables(&self) -> Vec<Table>;
 }

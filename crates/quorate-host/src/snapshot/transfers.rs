@@ -23,30 +23,32 @@ use super::{
 };
 use crate::{bugs::Bug, env::LOGGED_EVERY_NS, queue::BlockingQueue};
 
-/// How many chunks wait to be written: as many as a sender has under way.
+/// The most chunks of a group that wait to be written: a sender's largest window.
 const ARRIVED_MAX: usize = 16;
-/// How much of them waits in all groups, in bytes. Of each group one chunk always may.
+/// The most bytes of chunks that wait in all groups. One chunk per group is always allowed.
 const ARRIVED_BYTES_MAX: u64 = 64 << 20;
 
 /// The transfers of a group on this process, in both directions.
 #[derive(Debug)]
 pub(crate) struct Snapshots {
-    /// The directory of the state; `None` once the process has let go of it.
+    /// The directory of the state; `None` after `close`.
     dir: Mutex<Option<Arc<StateDir>>>,
     transfers: AtomicU64,
     outgoing: Mutex<BTreeMap<u64, Sender>>,
     backoff: Mutex<Backoff>,
-    /// Chunks that came and are not written yet. Those that find no room are lost, as on the way.
+    /// Received chunks that are not written yet. A chunk that finds no room counts as lost in
+    /// transit.
     arrived: BlockingQueue,
     incoming: Mutex<Receiver>,
-    /// The state here is damaged, and what comes takes its place.
+    /// The local state is damaged, and the incoming snapshot replaces it.
     is_healing: AtomicBool,
-    /// What is ready and the node does not want. Never locked while the disk is used, as `incoming` is.
+    /// A complete snapshot that the node does not want. Unlike `incoming`, never locked during disk
+    /// I/O.
     unwanted: Mutex<Option<SnapshotMeta>>,
 }
 
 impl Snapshots {
-    /// `first_transfer` is drawn at random: numbers of an earlier run mean nothing here.
+    /// `first_transfer` must be random, so that numbers of an earlier run match nothing.
     pub(crate) fn new(dir: StateDir, first_transfer: u64) -> Self {
         Self {
             dir: Mutex::new(Some(Arc::new(dir))),
@@ -63,24 +65,24 @@ impl Snapshots {
     /// The directory of the state.
     ///
     /// # Errors
-    /// The process has let go of it.
+    /// The replica is closed.
     pub(crate) fn dir(&self) -> anyhow::Result<Arc<StateDir>> {
         self.dir.lock().clone().context("the process has ended")
     }
 
-    /// Nothing is sent or received any more, and another process may have the directory.
+    /// Ends all transfers and releases the directory for another process.
     pub(crate) fn close(&self) {
         drop(self.dir.lock().take());
         drop(std::mem::take(&mut *self.outgoing.lock()));
         drop(std::mem::take(&mut *self.incoming.lock()));
     }
 
-    /// How many are in flight to others.
+    /// How many snapshots are being sent.
     pub(crate) fn sending(&self) -> usize {
         self.outgoing.lock().len()
     }
 
-    /// Whether there is nothing to look after. Waits for nobody.
+    /// Whether no transfer needs ticks. Never waits for disk I/O.
     pub(crate) fn are_over(&self) -> bool {
         let nothing_comes =
             || self.incoming.try_lock().is_some_and(|it| matches!(&*it, Receiver::Nothing));
@@ -88,18 +90,20 @@ impl Snapshots {
         self.outgoing.lock().is_empty() && nothing_waits() && nothing_comes()
     }
 
-    /// Whether the transfers to others are looked at by somebody at this moment.
+    /// Whether the outgoing transfers are locked now.
     #[cfg(test)]
     pub(crate) fn are_busy(&self) -> bool {
         self.outgoing.is_locked()
     }
 
-    /// Whether one comes in, or is here and not installed. Waits for nobody: where it is being written, there is one.
+    /// Whether a snapshot is being received, or is received and not installed. Never blocks: a held
+    /// lock means that one is being written.
     pub(crate) fn is_receiving(&self) -> bool {
         self.incoming.try_lock().is_none_or(|incoming| !matches!(&*incoming, Receiver::Nothing))
     }
 
-    /// Sends a snapshot of the newest state; the node hears how it went, in a [pause](Pauses) at its end.
+    /// Sends a snapshot of the newest state, and reports the outcome to the node. During a
+    /// [`Backoff`], it reports a failure when the delay ends.
     pub(crate) fn send(replica: &Arc<impl Owner>, order: SnapshotOrder) {
         let now = replica.env().clock.now();
         if !replica.snapshots().backoff.lock().pass(now, order.to) {
@@ -113,9 +117,10 @@ impl Snapshots {
         }
     }
 
-    /// A transfer is under way from now on, and no earlier one to its receiver: the node has forgotten the order of that one, and
-    /// would take how it ended for the end of this one. So nobody is told. Orders of several terms may begin in any order; says
-    /// whether this one is the newest.
+    /// Registers a transfer, and drops any earlier one to the same receiver without a report: the
+    /// node has forgotten that order, and would mistake its outcome for this one's. Orders of
+    /// different terms may begin in any order; returns `false` if a later term's transfer is
+    /// running.
     pub(crate) fn push(&self, transfer: u64, sender: Sender) -> bool {
         let mut outgoing = self.outgoing.lock();
         let SnapshotOrder { to, term, .. } = sender.order;
@@ -128,7 +133,7 @@ impl Snapshots {
         true
     }
 
-    /// A receiver tells how far it is. Waits for nothing.
+    /// Processes a receiver's acknowledgement. Never blocks.
     pub(crate) fn take_ack(
         replica: &Arc<impl Owner>,
         from: NodeId,
@@ -144,7 +149,7 @@ impl Snapshots {
         });
     }
 
-    /// A receiver names pieces of the state that it has. Waits for nothing.
+    /// Processes a part of a receiver's list of pieces. Never blocks.
     pub(crate) fn take_names(
         replica: &Arc<impl Owner>,
         (from, transfer): (NodeId, u64),
@@ -159,7 +164,7 @@ impl Snapshots {
         });
     }
 
-    /// A sender asks what is here of its snapshot's state: a job reads that, behind the chunks that came before.
+    /// Queues a sender's query for pieces. A job answers it after the chunks that arrived before.
     pub(crate) fn take_ask(replica: &Arc<impl Owner>, ask: BaseQuery) {
         let receiver = Arc::downgrade(replica);
         let answer = move |has_room: bool| {
@@ -173,7 +178,7 @@ impl Snapshots {
         replica.snapshots().arrived.put(&*replica.env().jobs, Box::new(answer));
     }
 
-    /// Looks after the transfers under way.
+    /// Runs the timers of the group's transfers.
     pub(crate) fn tick(replica: &Arc<impl Owner>) {
         if replica.snapshots().unwanted.lock().is_some() {
             Self::remove_in_job(replica);
@@ -191,7 +196,7 @@ impl Snapshots {
         }
     }
 
-    /// Goes on with a transfer, and has a job read what it lacks.
+    /// Advances a transfer, and starts a job if it needs more chunks.
     pub(crate) fn go_on(
         replica: &Arc<impl Owner>,
         transfer: u64,
@@ -208,8 +213,8 @@ impl Snapshots {
         }
     }
 
-    /// Goes on with a transfer, if it is still there. Nobody else does meanwhile, so this waits for nothing. What is answered is
-    /// to be read from, and then given back.
+    /// Advances a transfer, if it still exists. It holds the lock, so `act` must not block. A
+    /// returned source must be read and then given back.
     fn step(
         replica: &Arc<impl Owner>,
         transfer: u64,
@@ -230,19 +235,20 @@ impl Snapshots {
         }
         let ended = outgoing.remove(&transfer);
         drop(outgoing);
-        // The state that it held is let go without the lock.
+        // The transfer's view of the state is released outside the lock.
         drop(ended);
         None
     }
 
-    /// A chunk came: a job writes it. Where much waits in all groups, those that have nothing else waiting go on.
+    /// Queues a chunk for a job to write. Beyond the process's budget, only a group without queued
+    /// chunks accepts one.
     pub(crate) fn take_chunk(replica: &Arc<impl Owner>, chunk: ReceivedChunk) {
         let arrived = &replica.snapshots().arrived;
         let waiting = BufferedChunk::count(&replica.env().buffered_bytes, chunk.data.len());
         if waiting.all_bytes() > ARRIVED_BYTES_MAX && arrived.len() > 0 {
             return;
         }
-        // What waits does not keep the group.
+        // A queued chunk does not keep the group alive.
         let receiver = Arc::downgrade(replica);
         let write = move |has_room: bool| {
             let _waiting = waiting;
@@ -275,7 +281,8 @@ impl Snapshots {
             .send(from, PeerMessage::SnapshotAck { group: replica.group(), transfer, progress });
     }
 
-    /// The node doesn't want this one, which is ready. Others wait until it is removed, and nobody here does.
+    /// Removes, in a job, a complete snapshot that the node does not want. New transfers wait until
+    /// it is gone.
     pub(crate) fn discard(replica: &Arc<impl Owner>, unwanted: SnapshotMeta) {
         *replica.snapshots().unwanted.lock() = Some(unwanted);
         note_transfer(replica);
@@ -290,7 +297,7 @@ impl Snapshots {
         }
     }
 
-    /// Removes what is not wanted, if it is still there.
+    /// Removes the unwanted snapshot, if it is still there.
     fn remove_unwanted(&self, replica: &Arc<impl Owner>) {
         let Some(unwanted) = self.unwanted.lock().take() else { return };
         let mut incoming = self.incoming.lock();
@@ -303,13 +310,13 @@ impl Snapshots {
         incoming.discard();
     }
 
-    /// Whether the sender has said nothing for so long that it has given up, or is gone. While a chunk is being written, which
-    /// may take as long as the disk does, it is not silent.
+    /// Whether the sender has been silent for so long that it has given up or is gone. It does not
+    /// count as silent while a chunk is being written, however slow the disk is.
     fn is_silent(&self, now: Mono) -> bool {
         self.incoming.try_lock().is_some_and(|incoming| incoming.is_silent(now))
     }
 
-    /// Gives up what a silent sender sent.
+    /// Discards the partial snapshot of a silent sender.
     fn give_up_in_job(replica: &Arc<impl Owner>) {
         let behind = Arc::clone(replica);
         let give_up = move || {
@@ -327,10 +334,11 @@ impl Snapshots {
         }
     }
 
-    /// Takes the snapshot that the node wants installed. Others wait until [`Snapshots::installed`].
+    /// Takes the snapshot that the node wants installed. New transfers wait until
+    /// [`Snapshots::installed`].
     ///
     /// # Errors
-    /// It is not there: a mistake of ours.
+    /// The snapshot is not there, which is a bug.
     pub(crate) fn take_ready(&self, wanted: &SnapshotMeta) -> anyhow::Result<ReceivedSnapshot> {
         let found = std::mem::replace(&mut *self.incoming.lock(), Receiver::Installing);
         if let Receiver::Ready { snapshot, arrived } = found
@@ -341,17 +349,17 @@ impl Snapshots {
         anyhow::bail!("snapshot {} is to be installed, but it is not there", wanted.last)
     }
 
-    /// The state here is damaged. If what comes does not arrive, the process ends for it.
+    /// Records that the local state is damaged. The process ends if the snapshot does not arrive.
     pub(crate) fn note_damage(&self) {
         self.is_healing.store(true, Relaxed);
     }
 
-    /// Whether the state here is damaged, and about to be replaced.
+    /// Whether the local state is damaged and about to be replaced.
     pub(crate) fn is_healing(&self) -> bool {
         self.is_healing.load(Relaxed)
     }
 
-    /// The file that was taken is not needed any more.
+    /// Reports that the install is over, and its file no longer needed.
     pub(crate) fn installed(&self) {
         self.is_healing.store(false, Relaxed);
         *self.incoming.lock() = Receiver::Nothing;
@@ -375,8 +383,8 @@ fn begin(replica: &Arc<impl Owner>, order: SnapshotOrder) {
     }
 }
 
-/// Reads chunks for as long as the transfer lacks some, and no lock is held meanwhile. A transfer that has ended takes no more:
-/// the state is let go then.
+/// Reads chunks, without a lock, while the transfer lacks some. If the transfer has ended, the
+/// source is dropped, which releases the state.
 fn read_ahead(replica: &Arc<impl Owner>, transfer: u64, source: SnapshotWriter) {
     let mut next = Some(source);
     while let Some(mut source) = next {
@@ -386,14 +394,14 @@ fn read_ahead(replica: &Arc<impl Owner>, transfer: u64, source: SnapshotWriter) 
     }
 }
 
-/// A transfer has ended, and its receiver lacks the snapshot.
+/// Handles a failed outgoing transfer.
 fn fail(replica: &Arc<impl Owner>, to: NodeId, error: &anyhow::Error) {
     log_failure(replica, to, error, "a snapshot was not sent");
     replica.snapshots().backoff.lock().failed(replica.env().clock.now(), to);
     report_sent(replica, to, None);
 }
 
-/// One line a second, however many groups and members fail, with the number of those that were left out.
+/// Logs at most one line a second for all groups and peers, with the number of suppressed lines.
 fn log_failure(replica: &Arc<impl Owner>, peer: NodeId, error: &anyhow::Error, what: &str) {
     let now = replica.env().clock.now();
     let passed = replica.env().failed_transfers.lock().pass(now.0, LOGGED_EVERY_NS);
@@ -402,7 +410,7 @@ fn log_failure(replica: &Arc<impl Owner>, peer: NodeId, error: &anyhow::Error, w
     tracing::warn!(group, peer, error = format!("{error:#}"), more, "{what}");
 }
 
-/// There is something to look after.
+/// Registers the group for ticks.
 fn note_transfer(replica: &Arc<impl Owner>) {
     replica.env().transferring.lock().insert(replica.group());
 }
@@ -433,10 +441,10 @@ mod tests {
         outgoing.values().map(|sender| (sender.order.to, sender.order.term.0)).collect()
     }
 
-    /// A leader that lost and won an election went on with what it had sent before: the receiver refused it, and the node took
-    /// that for the end of the one it had ordered since.
+    /// A re-elected leader must drop its old transfer: the node would mistake the refusal of that
+    /// one for the outcome of the new one.
     #[test]
-    fn a_new_transfer_takes_the_place_of_an_older_one_and_is_not_ended_with_it() {
+    fn new_transfer_silently_replaces_an_older_one() {
         let process = Process::new();
         let replica = &process.replica;
         begin(replica, order(TWO, 1));
@@ -454,7 +462,7 @@ mod tests {
         assert_eq!((in_flight(replica), replica.host.raft.len()), (vec![(NodeId(3), 1)], told + 1));
     }
 
-    /// The first chunk of a transfer by the leader, of as many bytes.
+    /// The first chunk of a transfer from the leader, with chunks of `bytes`.
     fn first_chunk(replica: &Replica, transfer: u64, bytes: usize) -> ReceivedChunk {
         let last = EntryId { term: Term(1), index: Index(9) };
         let membership = replica.members.at(last.index).unwrap();
@@ -484,9 +492,9 @@ mod tests {
         files.find(|(path, _)| path.ends_with("snapshot.incoming"))
     }
 
-    /// The next transfer once began the file anew that was being installed, and the member ended: "the file ends inside a chunk".
+    /// A new transfer must not overwrite the file that the apply loop is reading.
     #[test]
-    fn a_file_that_is_being_installed_is_left_alone() {
+    fn file_being_installed_is_not_overwritten() {
         let process = Process::new();
         let replica = &process.replica;
         let whole = first_chunk(replica, 5, 1 << 20);
@@ -500,9 +508,9 @@ mod tests {
         assert_ne!(incoming_file(&process), before, "the next one is welcome");
     }
 
-    /// The Raft side once removed it itself, however long the disk took.
+    /// The Raft loop must not wait for the disk.
     #[test]
-    fn a_snapshot_that_nobody_wants_is_removed_beside() {
+    fn unwanted_snapshot_is_removed_by_a_job() {
         let process = Process::new();
         let replica = &process.replica;
         let whole = first_chunk(replica, 5, 1 << 20);
@@ -516,9 +524,9 @@ mod tests {
         assert!(!replica.receives_snapshot() && !is_there());
     }
 
-    /// The thread that reads a member's entries once wrote them, and made the whole file durable at the end.
+    /// The thread that delivers chunks also delivers the peer's entries.
     #[test]
-    fn nobody_waits_for_a_chunk_to_be_written() {
+    fn chunks_are_written_by_a_job_within_their_budget() {
         let process = Process::new();
         let replica = &process.replica;
         let ReceivedChunk { from, term, transfer, snapshot, number, data } =
@@ -558,9 +566,8 @@ mod tests {
         assert_eq!(answers, [(from, done)], "the others are the first chunk again");
     }
 
-    /// Half a snapshot and its file once stayed until the next one came.
     #[test]
-    fn half_a_snapshot_goes_when_its_sender_falls_silent() {
+    fn partial_snapshot_is_discarded_after_silence() {
         let process = Process::new();
         let replica = &process.replica;
         Snapshots::write_chunk(replica, &first_chunk(replica, 5, 16));
