@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_host::{Clock, Env, Job, Jobs, Peers, Unbroken, nanoseconds};
+use quorate_host::{Clock, Env, Job, Jobs, Peers, NeverYield, nanoseconds};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 use quorate_server::{Handle, ServerConfig, Started, identity, start};
@@ -79,7 +79,7 @@ impl Member {
             clock: Clock::Simulated(Arc::clone(&clock.0)),
             peers: Arc::clone(&ports) as _,
             jobs: Arc::clone(&ports) as _,
-            turns: Arc::new(Unbroken),
+            turns: Arc::new(NeverYield),
             random: Box::new(move || random),
         };
         let config = ServerConfig { wal_segment_bytes: Some(256 * 1024), ..config };

@@ -7,7 +7,7 @@
 use std::{num::NonZeroU64, path::Path, sync::Arc};
 
 use quorate_engine::Engine;
-use quorate_host::{Identity, Seeding};
+use quorate_host::{Bootstrap, Identity};
 use quorate_kv::{Applied, HashKv, Store, transfer::Loader};
 use quorate_raft::{EntryId, Index, Term};
 use quorate_storage::vfs::Vfs;
@@ -52,7 +52,7 @@ pub fn restore<E: Into<Cause>>(
     meter: Meter<'_>,
 ) -> Result<Restored> {
     let NewMember { mut identity, term, bump_revisions } = member;
-    let (seeding, engine) = Seeding::begin(vfs, data_dir)?;
+    let (bootstrap, engine) = Bootstrap::begin(vfs, data_dir)?;
     let loaded = load(engine).map_err(|error| Error::Load(error.into()))?;
     let mut loader = Loader::open(loaded.into_engine())?;
     if let Some(revisions) = NonZeroU64::new(bump_revisions) {
@@ -76,6 +76,6 @@ pub fn restore<E: Into<Cause>>(
     }
     let hash = hash_kv(&store, 0, meter)?;
     drop(store);
-    seeding.finish(&identity, EntryId { term: Term(first.term), index: Index(first.index) })?;
+    bootstrap.finish(&identity, EntryId { term: Term(first.term), index: Index(first.index) })?;
     Ok(Restored { identity, hash })
 }

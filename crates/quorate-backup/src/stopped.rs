@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate_engine::{Batch, Direction, Durability, Engine, SizeBytes, View};
-use quorate_host::{SYSTEM_GROUP, Seeding, log_unopened, owner};
+use quorate_host::{Bootstrap, SYSTEM_GROUP, log_unopened, owner};
 use quorate_kv::{Committed, Rewritten, Store, TABLES};
 use quorate_node::{Envelope, LogStore};
 use quorate_raft::{EntryKind, EntryRange, Index, Term};
@@ -50,7 +50,7 @@ impl StoppedMember {
     /// It is no member's, a witness's, in use, or damaged.
     pub fn open(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
         let shown = data_dir.display();
-        if Seeding::is_unfinished(&**vfs, data_dir)? {
+        if Bootstrap::is_unfinished(&**vfs, data_dir)? {
             return Err(Error::RestoreUnfinished(data_dir.to_owned()));
         }
         let me = owner(vfs, data_dir)?.ok_or_else(|| Error::NoMember(data_dir.to_owned()))?;

@@ -52,12 +52,12 @@ pub use apply::{ApplyLoop, Install, Run, StateMachine};
 pub use bugs::Breaks;
 pub use bugs::Bug;
 pub use datadir::{
-    DataDirError, Identity, MemberConfig, OpenState, Remains, SYSTEM_GROUP, Seeding, address,
-    dial_address, is_damage, log_unopened, owner,
+    Bootstrap, DataDirError, Identity, MemberConfig, OpenState, RecoveredIdentity, SYSTEM_GROUP,
+    address, dial_address, is_damage, log_unopened, owner,
 };
 pub use env::{
-    Activity, Clock, Env, Job, Jobs, LinePace, Observed, Observer, Peers, Turns, Unbroken,
-    Unobserved, nanoseconds,
+    Activity, Clock, Env, Job, Jobs, NeverYield, NoObserver, Observed, Observer, Peers, Turns,
+    WarningThrottle, nanoseconds,
 };
 pub use error::Error;
 pub use host::{Host, HostConfig, Inspection, Leadership, Parts, RaftStatus, RaftWaker, Replica};
@@ -65,7 +65,7 @@ pub use log::LogLoop;
 pub use peers::{AlreadyBootstrapped, KnownMembers, ServiceMessage};
 pub use raft::RaftLoop;
 pub use requests::{Milestone, Open, Pending, Stopwatch, Unanswered, Waiter};
-pub use runtime::{JobThreads, Opening, RaftThreads, StartError};
+pub use runtime::{HostBuilder, JobThreads, RaftThreads, StartError};
 pub use snapshot::{NewestState, SNAPSHOT_BYTES_PER_SECOND, StateSource, head as snapshot_head};
 
 /// The earlier name of [`RaftWaker`].

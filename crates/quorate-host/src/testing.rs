@@ -21,9 +21,9 @@ use quorate_storage::{
 };
 
 use crate::{
-    Clock, Env, Error, Host, HostConfig, Identity, Job, Jobs, LogLoop, MemberConfig, NewestState,
-    OpenState, Opening, Parts, Peers, Pending, RaftLoop, Replica, SYSTEM_GROUP, StateSource,
-    Unbroken, Unobserved, Waiter,
+    Clock, Env, Error, Host, HostBuilder, HostConfig, Identity, Job, Jobs, LogLoop, MemberConfig,
+    NeverYield, NewestState, NoObserver, OpenState, Parts, Peers, Pending, RaftLoop, Replica,
+    SYSTEM_GROUP, StateSource, Waiter,
 };
 
 /// The only table of the state.
@@ -128,9 +128,9 @@ impl Process {
 
     /// A process on `disk`, which wraps `vfs`.
     pub(crate) fn on(disk: Arc<dyn Vfs>, vfs: Arc<MemoryVfs>) -> Self {
-        let (opening, env) = open(disk, false);
-        let OpenState { dir, .. } = opening.open_state(SYSTEM_GROUP).unwrap();
-        let (replica, _) = replica(opening.host(), SYSTEM_GROUP, dir);
+        let (builder, env) = open(disk, false);
+        let OpenState { dir, .. } = builder.open_state(SYSTEM_GROUP).unwrap();
+        let (replica, _) = replica(builder.host(), SYSTEM_GROUP, dir);
         replica.host.replicas.insert(&replica);
         Self { replica, vfs, env }
     }
@@ -160,7 +160,7 @@ impl TestEnv {
 }
 
 /// Opens the data directory on `disk`. `forces` asks for a new cluster.
-pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, TestEnv) {
+pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (HostBuilder, TestEnv) {
     let now = Arc::new(AtomicU64::new(1));
     let (wire, jobs) = (Arc::<RecordedPeers>::default(), Arc::<DeferredJobs>::default());
     let mut drawn = 0;
@@ -169,7 +169,7 @@ pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, TestEnv) {
         clock: Clock::Simulated(Arc::clone(&now)),
         peers: Arc::clone(&wire) as _,
         jobs: Arc::clone(&jobs) as _,
-        turns: Arc::new(Unbroken),
+        turns: Arc::new(NeverYield),
         random: Box::new(move || {
             drawn += 1;
             drawn
@@ -188,8 +188,8 @@ pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (Opening, TestEnv) {
         breaks: crate::Breaks::default(),
     };
     let wal = WalConfig { segment_bytes: 1 << 20, ..WalConfig::default() };
-    let opening = Opening::open(config, identity(), wal, env, Arc::new(Unobserved)).unwrap();
-    (opening, TestEnv { wire, jobs, now })
+    let builder = HostBuilder::open(config, identity(), wal, env, Arc::new(NoObserver)).unwrap();
+    (builder, TestEnv { wire, jobs, now })
 }
 
 /// A replica with a constant state in `dir`, and its pending proposals.
@@ -252,20 +252,20 @@ impl SteppedProcess {
 
     /// As `start`; `forces` asks for a new cluster.
     pub(crate) fn start_with(vfs: &MemoryVfs, forces: bool) -> Self {
-        let (mut opening, env) = open(Arc::new(vfs.clone()), forces);
-        let host = Arc::clone(opening.host());
-        let mut known: Vec<_> = opening.groups().collect();
+        let (mut builder, env) = open(Arc::new(vfs.clone()), forces);
+        let host = Arc::clone(builder.host());
+        let mut known: Vec<_> = builder.groups().collect();
         if !known.contains(&SYSTEM_GROUP) {
             known.push(SYSTEM_GROUP);
         }
         let mut groups = Vec::new();
         for group in known {
-            let held = TestGroup::new(&host, group, opening.open_state(group).unwrap());
-            opening.add(&held.replica, (EntryId::default(), None), GroupConfig::default());
+            let held = TestGroup::new(&host, group, builder.open_state(group).unwrap());
+            builder.add(&held.replica, (EntryId::default(), None), GroupConfig::default());
             groups.push(held);
         }
         let config = Config { id: ME, ..Config::default() };
-        let (raft, log) = opening.start(NodeConfig::new(config, 1), 1).unwrap();
+        let (raft, log) = builder.start(NodeConfig::new(config, 1), 1).unwrap();
         Self { host, raft, log, groups, env }
     }
 

@@ -8,7 +8,7 @@
 
 use std::{fmt, time::Duration};
 
-use quorate_host::{LinePace, nanoseconds};
+use quorate_host::{WarningThrottle, nanoseconds};
 use quorate_proto::etcdserverpb::Member;
 use quorate_raft::{Mono, NodeId};
 
@@ -22,7 +22,7 @@ const ELECTIONS_MAX: u32 = 3;
 /// Logs when the disk hangs and when it recovers.
 #[derive(Debug, Default)]
 pub(crate) struct DiskMonitor {
-    pace: LinePace,
+    pace: WarningThrottle,
     /// A warning was logged, and the recovery not yet.
     told: bool,
 }
@@ -67,7 +67,7 @@ pub(crate) fn damage_error(shared: &Shared) -> Option<String> {
 /// Logs when there is no leader and when there is one again.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderMonitor {
-    pace: LinePace,
+    pace: WarningThrottle,
     /// A warning was logged, and the recovery not yet.
     told: bool,
 }

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorate_etcd::{metrics::Metrics, watches::Watches};
 use quorate_host::{
-    AlreadyBootstrapped, DataDirError, Env, HostConfig, Identity, LogLoop, OpenState, Opening,
+    AlreadyBootstrapped, DataDirError, Env, HostBuilder, HostConfig, Identity, LogLoop, OpenState,
     Parts, Pending, RaftLoop, Replica, SYSTEM_GROUP, StartError, StateMachine, nanoseconds,
 };
 use quorate_kv::{
@@ -94,7 +94,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     identity: Identity,
     env: Env,
     metrics: Arc<Metrics>,
-    open: impl FnOnce(&mut Opening) -> Result<T, E>,
+    open: impl FnOnce(&mut HostBuilder) -> Result<T, E>,
 ) -> Result<(Started, T), E> {
     let mut wal = WalConfig::default();
     wal.segment_bytes = config.wal_segment_bytes.unwrap_or(wal.segment_bytes);
@@ -102,7 +102,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
         metrics: Arc::clone(&metrics),
         heartbeat_interval: config.heartbeat_interval,
     });
-    let mut opening = Opening::open(host_config(&config), identity, wal, env, observer)
+    let mut opening = HostBuilder::open(host_config(&config), identity, wal, env, observer)
         .map_err(ServerStartError::Host)?;
     let OpenState { dir, engine, installed } =
         opening.open_state(SYSTEM_GROUP).map_err(ServerStartError::DataDir)?;

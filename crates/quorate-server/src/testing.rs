@@ -17,7 +17,7 @@ use std::{
 use parking_lot::Mutex;
 use quorate_etcd::backend::{Backend, ServerError};
 use quorate_host::{
-    Clock, Env, Identity, Job, Jobs, Peers, Remains, Unbroken, Waiter,
+    Clock, Env, Identity, Job, Jobs, NeverYield, Peers, RecoveredIdentity, Waiter,
     oneshot::{Slot, Wait},
 };
 use quorate_kv::{Command, Reply};
@@ -133,7 +133,7 @@ fn start_among(
         clock: Clock::Simulated(Arc::clone(now)),
         peers,
         jobs,
-        turns: Arc::new(Unbroken),
+        turns: Arc::new(NeverYield),
         random: Box::new(move || {
             drawn = drawn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(7);
             drawn
@@ -308,7 +308,7 @@ impl Cluster {
         self.disks[number].crash(CrashStyle::KeepAll, 0);
         let disk = Arc::clone(&self.disks[number]) as Arc<dyn Vfs>;
         let data_dir = &self.configs[number].data_dir;
-        let remains = Remains::find(&disk, data_dir).unwrap();
+        let remains = RecoveredIdentity::find(&disk, data_dir).unwrap();
         remains.leave_to(successor.clone(), &disk, data_dir).unwrap();
         self.numbers.insert(successor.me, number);
         self.identities[number] = successor;

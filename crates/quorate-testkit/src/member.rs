@@ -12,7 +12,7 @@ use quorate::{
     Config, StateMachine,
     sides::{Sides, open},
 };
-use quorate_host::{Clock, Env, Host, Unbroken};
+use quorate_host::{Clock, Env, Host, NeverYield};
 use quorate_raft::NodeId;
 use quorate_storage::vfs::MemoryVfs;
 
@@ -102,7 +102,7 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
             clock: Clock::Simulated(Arc::clone(&self.now)),
             peers: Arc::clone(&outbox) as _,
             jobs: Arc::clone(&jobs.0) as _,
-            turns: Arc::new(Unbroken),
+            turns: Arc::new(NeverYield),
             random: Box::new(move || random.draw()),
         };
         let sides = open(&self.config, machine, env)?;

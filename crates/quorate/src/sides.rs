@@ -11,8 +11,8 @@ use std::{
 use anyhow::Context;
 use parking_lot::RwLock;
 use quorate_host::{
-    ApplyLoop, Env, Host, Identity, LogLoop, OpenState, Opening, Parts, Pending, RaftLoop, Replica,
-    SYSTEM_GROUP, StateMachine as _, Unobserved,
+    ApplyLoop, Env, Host, HostBuilder, Identity, LogLoop, NoObserver, OpenState, Parts, Pending,
+    RaftLoop, Replica, SYSTEM_GROUP, StateMachine as _,
 };
 
 pub use crate::replicated::Replicated;
@@ -57,7 +57,7 @@ pub(crate) fn open_with_flag<M: StateMachine>(
     let identity = config.identity()?;
     config.check(&identity)?;
     let (host, wal) = (config.host(), config.wal());
-    let mut opening = Opening::open(host, identity.clone(), wal, env, Arc::new(Unobserved))?;
+    let mut opening = HostBuilder::open(host, identity.clone(), wal, env, Arc::new(NoObserver))?;
     check_owner(opening.host(), &identity)?;
     let OpenState { dir, engine, installed } = opening.open_state(SYSTEM_GROUP)?;
     let host = Arc::clone(opening.host());
@@ -114,7 +114,7 @@ fn check_owner(host: &Host, configured: &Identity) -> anyhow::Result<()> {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-    use quorate_host::{Clock, JobThreads, Peers, Unbroken};
+    use quorate_host::{Clock, JobThreads, NeverYield, Peers};
     use quorate_node::{PeerMessage, Scope};
     use quorate_raft::{Index, NodeId};
     use quorate_storage::vfs::MemoryVfs;
@@ -158,7 +158,7 @@ mod tests {
             clock: Clock::Simulated(Arc::clone(&now)),
             peers: Arc::new(Nobody),
             jobs: Arc::new(JobThreads),
-            turns: Arc::new(Unbroken),
+            turns: Arc::new(NeverYield),
             random: Box::new(|| 7),
         };
         let config = Config::new("data", 1, [(1, "alone:1")]);

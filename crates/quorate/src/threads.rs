@@ -26,7 +26,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use parking_lot::{Mutex, RwLock};
 use quorate_host::{
-    ApplyLoop, Clock, Env, Host, JobThreads, Peers, RaftThreads, Replica, Unanswered, Unbroken,
+    ApplyLoop, Clock, Env, Host, JobThreads, NeverYield, Peers, RaftThreads, Replica, Unanswered,
 };
 use quorate_net::{Limits, PeerEvent, Transport};
 use quorate_node::PeerMessage;
@@ -141,7 +141,7 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
         clock: Clock::start(),
         peers: Arc::clone(&sockets) as _,
         jobs: Arc::new(JobThreads),
-        turns: Arc::new(Unbroken),
+        turns: Arc::new(NeverYield),
         // A number that nobody can guess, from the system's source.
         random: Box::new(|| RandomState::new().build_hasher().finish()),
     };

@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use quorate_backup::{EtcdMember, Restored, restore};
 use quorate_engine::Engine;
-use quorate_host::Seeding;
+use quorate_host::Bootstrap;
 use quorate_kv::{Applied, Store};
 use quorate_storage::vfs::{RealVfs, Vfs};
 
@@ -132,7 +132,7 @@ impl EtcdDir {
 fn home(dir: &Path) -> Result<PathBuf> {
     let is_aside = !dir.join(MEMBER).is_dir()
         && dir.join(SET_ASIDE).is_dir()
-        && Seeding::is_unfinished(&RealVfs, dir)?;
+        && Bootstrap::is_unfinished(&RealVfs, dir)?;
     Ok(dir.join(if is_aside { SET_ASIDE } else { MEMBER }))
 }
 

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, ensure};
 use quorate_backup::{BackupDir, BackupSource};
 use quorate_etcd::{backend::Backend, metrics::Metrics};
-use quorate_host::Remains;
+use quorate_host::RecoveredIdentity;
 use quorate_server::{Handle, ServerConfig};
 use quorate_storage::vfs::{RealVfs, Vfs};
 
@@ -35,7 +35,8 @@ pub(super) fn begin(
     let has_data = !handle.membership().me.is_witness();
     let Some(dir) = config.backups.dir.clone().filter(|_| has_data) else { return Ok(()) };
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
-    let own = Remains::find(&vfs, &config.data_dir).context("read the data directory's number")?;
+    let own = RecoveredIdentity::find(&vfs, &config.data_dir)
+        .context("read the data directory's number")?;
     let dir = BackupDir { vfs, dir, series: own.directory.0, keep: config.backups.keep };
     let interval = config.backups.interval;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;

@@ -43,7 +43,7 @@ use quorate_etcd::{
     metrics::Metrics,
     serve::{self, Running, ServeConfig},
 };
-use quorate_host::{Clock, Env, JobThreads, RaftThreads, Remains, Unbroken, is_damage};
+use quorate_host::{Clock, Env, JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage};
 use quorate_net::PeerListener;
 use quorate_server::{
     ApplyLoop, AutoCompaction, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity,
@@ -161,7 +161,7 @@ impl Server {
     ) -> anyhow::Result<Self> {
         let identity = if config.joins { join::identity(config)? } else { identity(config)? };
         // After the first start the directory says who this is, whatever the flags do.
-        let kept = Remains::find(&(Arc::new(RealVfs) as _), &config.data_dir);
+        let kept = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &config.data_dir);
         logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
         try_addresses(config)?;
         let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
@@ -172,7 +172,7 @@ impl Server {
             clock: Clock::start(),
             peers: Arc::clone(&peers) as _,
             jobs: Arc::new(JobThreads),
-            turns: Arc::new(Unbroken),
+            turns: Arc::new(NeverYield),
             random: Box::new(random),
         };
         let Started { handle, raft, log, apply, tasks } =

@@ -33,13 +33,13 @@ const FIRST_SEGMENT_BYTES: u64 = 64 << 10;
 
 /// A data directory that is being created from a state.
 #[derive(Debug)]
-pub struct Seeding {
+pub struct Bootstrap {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
     _held: Box<dyn VfsLock>,
 }
 
-impl Seeding {
+impl Bootstrap {
     /// Whether a bootstrap of `dir` was begun and not finished.
     ///
     /// # Errors
@@ -103,7 +103,7 @@ fn mark(vfs: &dyn Vfs, dir: &Path) -> Result<Box<dyn VfsLock>, DataDirError> {
     let is_used = has(dir, |name| name == IDENTITY_FILE)?
         || has(&dir.join("wal"), |name| name != replacement::LOCK_FILE)?
         || has(&group_files::state(dir, SYSTEM_GROUP), |_| true)?;
-    if is_used && !Seeding::is_unfinished(vfs, dir)? {
+    if is_used && !Bootstrap::is_unfinished(vfs, dir)? {
         return Err(DataDirError::NotEmpty(dir.to_owned()));
     }
     let mark = dir.join(MARK_FILE);

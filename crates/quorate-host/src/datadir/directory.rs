@@ -21,7 +21,7 @@ use std::{
 use quorate_raft::NodeId;
 use quorate_storage::vfs::{Open, Vfs};
 
-use super::{DataDirError, Identity, MemberConfig, Seeding, format_version, replacement};
+use super::{Bootstrap, DataDirError, Identity, MemberConfig, format_version, replacement};
 
 pub(crate) const IDENTITY_FILE: &str = "identity";
 const DRAFT_FILE: &str = "identity.new";
@@ -96,7 +96,7 @@ impl DataDir {
     /// The directory belongs to another program, is damaged, or is incomplete.
     pub(crate) fn open(vfs: &Arc<dyn Vfs>, dir: &Path, forces: bool) -> Result<Self, DataDirError> {
         refuse_etcd_directory(&**vfs, dir)?;
-        if Seeding::is_unfinished(&**vfs, dir)? {
+        if Bootstrap::is_unfinished(&**vfs, dir)? {
             return Err(DataDirError::UnfinishedBootstrap(dir.to_owned()));
         }
         vfs.create_dir_all(dir).map_err(DataDirError::io("make the directory", dir))?;

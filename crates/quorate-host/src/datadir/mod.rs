@@ -26,11 +26,11 @@ mod replacement;
 mod state;
 
 pub use self::{
-    bootstrap::Seeding,
+    bootstrap::Bootstrap,
     error::DataDirError,
     group_files::SYSTEM_GROUP,
     identity::{Identity, MemberConfig, address, dial_address},
-    replacement::{Remains, is_damage, log_unopened, owner},
+    replacement::{RecoveredIdentity, is_damage, log_unopened, owner},
     state::OpenState,
 };
 pub(crate) use self::{

@@ -43,14 +43,14 @@ pub fn owner(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Option<NodeId>, Data
 
 /// The identity of a data directory, read without opening its log or state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remains {
+pub struct RecoveredIdentity {
     /// The member, and the members at the time it joined.
     pub identity: Identity,
     /// The id by which peers know the directory.
     pub directory: DirectoryId,
 }
 
-impl Remains {
+impl RecoveredIdentity {
     /// Reads it from `data_dir`. `None` if the directory is unused, or `identity` or `members` is
     /// damaged.
     pub fn find(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Option<Self> {
@@ -172,8 +172,8 @@ mod tests {
         (vfs, disk)
     }
 
-    fn successor(remains: &Remains) -> Identity {
-        let mut identity = remains.identity.clone();
+    fn successor(recovered: &RecoveredIdentity) -> Identity {
+        let mut identity = recovered.identity.clone();
         identity.members.remove(&ME);
         Identity { me: NEW, ..identity }
     }
@@ -182,20 +182,21 @@ mod tests {
     fn identity_is_recovered_without_opening_the_log() {
         let (vfs, disk) = used();
         let data = Path::new("data");
-        let remains = Remains::find(&disk, data).unwrap();
+        let recovered = RecoveredIdentity::find(&disk, data).unwrap();
         let running = SteppedProcess::start(&vfs);
-        let refused = remains.leave_to(successor(&remains), &disk, data).unwrap_err().to_string();
+        let refused =
+            recovered.leave_to(successor(&recovered), &disk, data).unwrap_err().to_string();
         assert!(refused.contains("in use"), "{refused}");
         drop(running);
-        let stale = Remains { identity: successor(&remains), ..remains.clone() };
-        let refused = stale.leave_to(successor(&remains), &disk, data).unwrap_err().to_string();
+        let stale = RecoveredIdentity { identity: successor(&recovered), ..recovered.clone() };
+        let refused = stale.leave_to(successor(&recovered), &disk, data).unwrap_err().to_string();
         assert!(refused.contains("another member's by now"), "{refused}");
-        assert_eq!(remains.identity.me, ME);
+        assert_eq!(recovered.identity.me, ME);
         for gone in ["identity", "members"] {
             let copy = vfs.crashed_copy(CrashStyle::KeepAll, 0);
             copy.remove(&data.join(gone)).unwrap();
             let copy: Arc<dyn Vfs> = Arc::new(copy);
-            assert_eq!(Remains::find(&copy, data), None, "{gone}");
+            assert_eq!(RecoveredIdentity::find(&copy, data), None, "{gone}");
         }
     }
 
@@ -215,11 +216,11 @@ mod tests {
         let data = Path::new("data");
         for cut in 0.. {
             let (vfs, disk) = used();
-            let remains = Remains::find(&disk, data).unwrap();
+            let recovered = RecoveredIdentity::find(&disk, data).unwrap();
             vfs.crash(CrashStyle::KeepAll, 0);
             vfs.set_faults(Faults { power_off_at_call: Some(cut), ..Faults::default() });
             let begun = catch_unwind(AssertUnwindSafe(|| {
-                remains.leave_to(successor(&remains), &disk, data).unwrap();
+                recovered.leave_to(successor(&recovered), &disk, data).unwrap();
                 drop(SteppedProcess::start(&vfs));
             }));
             vfs.crash(CrashStyle::LoseAll, cut);

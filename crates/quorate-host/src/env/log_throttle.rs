@@ -13,9 +13,9 @@ pub(crate) const LOGGED_EVERY_NS: u64 = 1_000_000_000;
 
 /// Allows one log line about a lasting condition every ten seconds.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct LinePace(Mono);
+pub struct WarningThrottle(Mono);
 
-impl LinePace {
+impl WarningThrottle {
     /// Whether a line may be logged now. If so, the next one is due in ten seconds.
     pub fn is_due(&mut self, now: Mono) -> bool {
         let due = self.0 <= now;

@@ -20,8 +20,8 @@ use quorate_storage::vfs::Vfs;
 
 pub use self::{
     clock::{Clock, nanoseconds},
-    log_throttle::LinePace,
-    observer::{Activity, Observed, Observer, Unobserved},
+    log_throttle::WarningThrottle,
+    observer::{Activity, NoObserver, Observed, Observer},
 };
 pub(crate) use self::{log_throttle::LOGGED_EVERY_NS, observer::ActivityGuard};
 
@@ -74,9 +74,9 @@ pub trait Turns: fmt::Debug + Send + Sync {
 
 /// The [`Turns`] of a program with real threads, which needs no yield points.
 #[derive(Clone, Copy, Debug)]
-pub struct Unbroken;
+pub struct NeverYield;
 
-impl Turns for Unbroken {
+impl Turns for NeverYield {
     fn ends_round(&self) -> bool {
         false
     }

@@ -49,9 +49,9 @@ pub trait Observer: fmt::Debug + Send + Sync {
 
 /// An [`Observer`] that discards every event.
 #[derive(Clone, Copy, Debug)]
-pub struct Unobserved;
+pub struct NoObserver;
 
-impl Observer for Unobserved {
+impl Observer for NoObserver {
     fn observe(&self, _: Observed) {}
 }
 

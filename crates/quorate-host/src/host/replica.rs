@@ -99,7 +99,7 @@ impl Replica {
     ) -> Option<Stopwatch> {
         let mut stopwatch = None;
         let start = |sequence| {
-            stopwatch = Some(Stopwatch::start(&self.host.stopwatches, self.group, sequence))
+            stopwatch = Some(Stopwatch::start(&self.host.stopwatches, self.group, sequence));
         };
         self.propose_with(pending, command, Scope::Anywhere, waiter, start);
         stopwatch

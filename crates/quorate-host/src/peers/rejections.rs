@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quorate_node::Refused;
 use quorate_raft::{Mono, NodeId, Reject};
 
-use crate::env::{LinePace, nanoseconds};
+use crate::env::{WarningThrottle, nanoseconds};
 
 /// How long a rejection is reported as an error. A leader resends far sooner.
 const REFUSAL_LASTS: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ struct Rejection {
     last: Mono,
     /// Rejections since the last log line.
     count: u64,
-    pace: LinePace,
+    pace: WarningThrottle,
 }
 
 impl Rejections {
@@ -32,7 +32,7 @@ impl Rejections {
     pub(crate) fn note(&self, now: Mono, refused: Refused) {
         let Refused { from, why, .. } = refused;
         let mut all = self.0.lock();
-        let first = Rejection { why, last: now, count: 0, pace: LinePace::default() };
+        let first = Rejection { why, last: now, count: 0, pace: WarningThrottle::default() };
         let refusal = all.entry(from).or_insert(first);
         (refusal.why, refusal.last) = (why, now);
         refusal.count += 1;

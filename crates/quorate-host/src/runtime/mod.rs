@@ -10,6 +10,6 @@ mod threads;
 
 pub use self::{
     error::StartError,
-    startup::Opening,
+    startup::HostBuilder,
     threads::{JobThreads, RaftThreads},
 };

@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// A process whose data directory is open and whose loops do not exist yet.
-pub struct Opening {
+pub struct HostBuilder {
     host: Arc<Host>,
     directory: DataDir,
     /// This start forces a new cluster.
@@ -47,13 +47,13 @@ pub struct Opening {
     random: Box<dyn FnMut() -> u64 + Send>,
 }
 
-impl std::fmt::Debug for Opening {
+impl std::fmt::Debug for HostBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Opening").field("host", &self.host).finish_non_exhaustive()
+        f.debug_struct("HostBuilder").field("host", &self.host).finish_non_exhaustive()
     }
 }
 
-impl Opening {
+impl HostBuilder {
     /// Opens the data directory of `config`. A used directory keeps its stored identity; a new one
     /// gets `identity`.
     ///

@@ -327,7 +327,7 @@ mod tests {
     fn receiving(begun: &ReceivedChunk) -> Receiver {
         let vfs = Arc::new(MemoryVfs::new());
         let file = IncomingSnapshot::create(vfs, Path::new("incoming")).unwrap();
-        let (nobody, clock) = (Arc::new(crate::Unobserved) as _, crate::Clock::start());
+        let (nobody, clock) = (Arc::new(crate::NoObserver) as _, crate::Clock::start());
         let counted =
             Box::new(ActivityGuard::begin(Activity::Receiving(begun.from), &nobody, &clock));
         Receiver::Receiving {

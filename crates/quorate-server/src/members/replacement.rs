@@ -15,7 +15,7 @@ use std::{
 };
 
 use quorate_etcd::backend::MembersChange;
-use quorate_host::{Identity, Remains};
+use quorate_host::{Identity, RecoveredIdentity};
 use quorate_node::DirectoryId;
 use quorate_proto::etcdserverpb::Member;
 use quorate_raft::NodeId;
@@ -45,7 +45,7 @@ pub enum ReplacementStatus {
 /// # Errors
 /// A list is malformed, or this program is too old for the cluster.
 pub fn fate(
-    remains: &Remains,
+    remains: &RecoveredIdentity,
     peer_urls: &[String],
     told: &[Vec<u8>],
 ) -> Result<(ReplacementStatus, BTreeSet<String>), JoinError> {
@@ -57,12 +57,12 @@ pub fn fate(
 /// # Errors
 /// Those of [`fate`].
 pub fn fate_by(
-    remains: &Remains,
+    remains: &RecoveredIdentity,
     peer_urls: &[String],
     told: &[Vec<u8>],
     same: impl Fn(&str, &str) -> bool,
 ) -> Result<(ReplacementStatus, BTreeSet<String>), JoinError> {
-    let Remains { identity, directory } = remains;
+    let RecoveredIdentity { identity, directory } = remains;
     let mut rosters = MemberListing::read(told)?;
     // Another cluster may now use one of this cluster's addresses.
     rosters.retain(|roster| roster.cluster_id == identity.cluster_id);
@@ -164,7 +164,7 @@ mod tests {
     fn a_damaged_member_looks_before_it_asks() {
         let (me, directory) = (NodeId(1), DirectoryId(5));
         let identity = Identity { cluster_id: 9, me, members: BTreeMap::new() };
-        let remains = Remains { identity, directory };
+        let remains = RecoveredIdentity { identity, directory };
         let own = ["http://m1:2380".to_owned()];
         let judge = |urls: &[String], told: &[Vec<u8>]| fate(&remains, urls, told).unwrap().0;
         let stuck = |urls: &[String], told: &[Vec<u8>]| {

@@ -42,7 +42,7 @@ use parking_lot::Mutex;
 use quorate_engine::Table;
 use quorate_etcd::{backend::Admitted, metrics::Metrics, open_views::OpenViews, watches::Watches};
 use quorate_host::{
-    Host, LinePace, NewestState, Pending, Replica, StateSource, Waiter, oneshot::WakeBatch,
+    Host, NewestState, Pending, Replica, StateSource, Waiter, WarningThrottle, oneshot::WakeBatch,
 };
 use quorate_kv::{
     Command, FEATURE_LEVEL_FIRST, Lessor, Reader, Reply, RequestError, TABLES, WITNESS_TABLES,
@@ -89,7 +89,7 @@ pub(crate) struct Shared {
     pub(crate) changes_begun: AtomicU64,
     pub(crate) health_checks: HealthChecks,
     /// Rate-limits the warning about replacement requests with an unknown directory.
-    pub(crate) impostors: Mutex<LinePace>,
+    pub(crate) impostors: Mutex<WarningThrottle>,
     /// The addresses of peers that claim to be members and are missing from the list or differ from
     /// it.
     pub(crate) found: Mutex<BTreeMap<NodeId, DiscoveredAddress>>,

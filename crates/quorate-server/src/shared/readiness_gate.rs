@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use quorate_etcd::backend::ServerError;
 use quorate_host::{
-    LinePace, Waiter, nanoseconds,
+    Waiter, WarningThrottle, nanoseconds,
     oneshot::{Slot, WakeBatch},
 };
 use quorate_raft::Mono;
@@ -47,7 +47,7 @@ struct Starting {
     listeners: Vec<Waiter<()>>,
     /// Since when a leader has been known without interruption.
     leader_since: Option<Mono>,
-    log_pace: LinePace,
+    log_pace: WarningThrottle,
 }
 
 impl Readiness {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_etcd::backend::{Backend, MembersChange, MembersError, ServerError};
-use quorate_host::Remains;
+use quorate_host::RecoveredIdentity;
 use quorate_kv::Command;
 use quorate_node::{Admission, DirectoryId};
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
@@ -101,7 +101,7 @@ fn a_damaged_member_is_replaced_and_its_process_goes_on() {
     assert!(membership(&cluster, leader).contains(old), "whoever asks did not know its directory");
 
     let identity = cluster.members[victim].handle.membership().clone();
-    let remains = Remains { identity, directory };
+    let remains = RecoveredIdentity { identity, directory };
     let own = urls(&format!("m{victim}"));
     let new = loop {
         let others = (0..3).filter(|number| *number != victim);

@@ -15,7 +15,7 @@ use std::{
 };
 
 use quorate_host::{
-    ApplyLoop, Error, Host, OpenState, Opening, Parts, Pending, Replica, SYSTEM_GROUP, Waiter,
+    ApplyLoop, Error, Host, HostBuilder, OpenState, Parts, Pending, Replica, SYSTEM_GROUP, Waiter,
 };
 use quorate_node::{GroupConfig, Scope};
 use quorate_raft::{GroupId, Membership, Mono};
@@ -125,7 +125,7 @@ impl Further {
 
 /// Groups that a member's log knows beside the key space are opened with it.
 pub(super) fn open(
-    opening: &mut Opening,
+    opening: &mut HostBuilder,
     config: GroupConfig,
     ledger: &Ledger,
 ) -> anyhow::Result<BTreeMap<GroupId, Further>> {

@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use quorate_cli_common::flags::peer_urls::are_equivalent;
-use quorate_host::{Identity, Remains, address};
+use quorate_host::{Identity, RecoveredIdentity, address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
 use quorate_server::{ReplacementStatus, ServerConfig, fate_by};
@@ -73,7 +73,7 @@ pub(crate) fn make_up_for_noted(
 ) -> Result<Option<String>, Interrupted> {
     let Ok(noted) = fs::read_to_string(config.data_dir.join(DAMAGED_FILE)) else { return Ok(None) };
     let (member, damage) = noted.split_once('\n').unwrap_or_default();
-    let remains = Remains::find(&disk(), &config.data_dir);
+    let remains = RecoveredIdentity::find(&disk(), &config.data_dir);
     // The one that was replaced may have been another one.
     let is_own = remains.is_some_and(|it| format!("{:x}", it.identity.me.0) == member);
     if !config.replaces_damaged || !is_own {
@@ -98,7 +98,8 @@ pub(crate) fn replace(
     news: &Receiver<News>,
 ) -> anyhow::Result<()> {
     let data_dir = &config.data_dir;
-    let remains = Remains::find(&disk(), data_dir).context("it is not known whose they are")?;
+    let remains =
+        RecoveredIdentity::find(&disk(), data_dir).context("it is not known whose they are")?;
     quorate_cli_common::logging::names::learn_own(&remains.identity, &config.name);
     let old = remains.identity.me;
     let member = format!("{:x}", old.0);
@@ -154,7 +155,9 @@ fn check_disk(data_dir: &Path) -> anyhow::Result<()> {
 /// # Errors
 /// Those of the disk.
 pub(crate) fn was_replaced(config: &ServerConfig) -> anyhow::Result<bool> {
-    let Some(remains) = Remains::find(&disk(), &config.data_dir) else { return Ok(false) };
+    let Some(remains) = RecoveredIdentity::find(&disk(), &config.data_dir) else {
+        return Ok(false);
+    };
     let Ok((ReplacementStatus::Replaced(successor), _)) = Others::new(config, &remains).ask(None)
     else {
         return Ok(false);
@@ -165,7 +168,7 @@ pub(crate) fn was_replaced(config: &ServerConfig) -> anyhow::Result<bool> {
 
 /// Whom a member can ask what is to become of it.
 struct Others<'a> {
-    remains: &'a Remains,
+    remains: &'a RecoveredIdentity,
     /// The peer URLs that this process is started for.
     own: &'a [String],
     /// Where the others are found, as far as it is known, `host:port`.
@@ -174,7 +177,7 @@ struct Others<'a> {
 }
 
 impl<'a> Others<'a> {
-    fn new(config: &'a ServerConfig, remains: &'a Remains) -> Self {
+    fn new(config: &'a ServerConfig, remains: &'a RecoveredIdentity) -> Self {
         let own = config.initial_cluster.get(&config.name).map_or(&[][..], |urls| urls);
         let Identity { me, members, .. } = &remains.identity;
         let first = members.values().filter(|one| one.id != *me).flat_map(|one| &one.peer_urls);
@@ -206,10 +209,10 @@ impl<'a> Others<'a> {
 /// Asks until the member is replaced, or can't be.
 fn ask(
     config: &ServerConfig,
-    remains: &Remains,
+    remains: &RecoveredIdentity,
     news: &Receiver<News>,
 ) -> anyhow::Result<Identity> {
-    let Remains { identity, directory } = remains;
+    let RecoveredIdentity { identity, directory } = remains;
     let (cluster_id, member) = (identity.cluster_id, identity.me);
     let damaged = Damaged { cluster_id, member, directory: *directory };
     let mut others = Others::new(config, remains);
