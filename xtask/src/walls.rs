@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::cargo;
 
 /// Arrows inside a layer, and why. One that no crate uses is refused.
-const WITHIN_LAYER: [(&str, &str, &str); 18] = [
+const WITHIN_LAYER: &[(&str, &str, &str)] = &[
     ("quorate-backup", "quorate-host", "a backup is restored into the host's data directory"),
     ("quorate-console", "quorate-etcd", "the console is served behind the same front door"),
     ("quorate-console", "quorate-server", "the console shows a member, and asks others through it"),
