@@ -117,7 +117,7 @@ fn lock_key(
     Ok(PessimisticLockKeyResult { r#type: kind.into(), value, existence, locked_with_conflict_ts })
 }
 
-/// Removes pessimistic locks without a record; with no keys, all of the transaction's in the region.
+/// Removes pessimistic locks without a record; with no keys, all of the transaction's.
 pub(crate) fn rollback(
     step: &mut Evaluation<'_>,
     request: &PessimisticRollbackRequest,
