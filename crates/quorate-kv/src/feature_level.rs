@@ -15,6 +15,10 @@ use crate::{
 /// The level of a group that has never raised it.
 pub const FEATURE_LEVEL_FIRST: u8 = 2;
 
+/// The first level that release 91dd2a3 does not support. Stores, and whatever else that release
+/// cannot read, are written and sent only from this level on.
+pub const FEATURE_LEVEL_STORES: u8 = 4;
+
 /// The level of a state.
 pub(crate) fn read(view: &dyn View) -> Result<u8, Error> {
     parse(view.get(META, SCHEMA_KEY)?)

@@ -20,7 +20,7 @@ use crate::diagnostics::{DiskMonitor, LeaderMonitor};
 use crate::maintenance::{Compactor, CorruptionMonitor, SpaceMonitor, space_alarm};
 use crate::members::{MembersMonitor, Removed, changes, health_check};
 use crate::shared::Shared;
-use crate::{leases, members, readiness};
+use crate::{leases, members, new_cluster, readiness};
 
 /// The size of the state's file, in quotas, above which clients lose the old views that pin space
 /// in it. Live data and the engine's overhead fit unless keys and values are very small.
@@ -78,6 +78,7 @@ impl LeaderTasks {
         self.leader_monitor.tick(&self.shared);
         self.shared.host.tick();
         readiness::tick(&self.shared);
+        new_cluster::raise(&self.shared, Box::new(|| ()));
         self.shared.auth_index.observe(&self.shared.state.reader.load());
         self.bound_state_file();
         self.bound_old_memtables();

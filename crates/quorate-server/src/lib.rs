@@ -26,7 +26,7 @@
 //! | `handle` | [`Handle`]: the backend of `quorate-etcd`, and the entry points for peers |
 //! | `leader_tasks` | the periodic tasks |
 //! | `apply` | the state machine, and the order in which its results become visible |
-//! | `upgrade` | the feature level |
+//! | `upgrade`, `new_cluster` | the feature level |
 //! | `peer_calls` | serves calls between members |
 //! | `readiness`, `diagnostics` | when a member serves clients, and reports of why it cannot |
 //! | `leases`, `members`, `maintenance` | the leader's work on leases, membership, upkeep |
@@ -47,6 +47,7 @@ mod maintenance;
 mod members;
 mod messages;
 mod metrics;
+mod new_cluster;
 mod peer_calls;
 mod readiness;
 mod serve;
@@ -72,6 +73,7 @@ pub use members::{
     join_by, same_urls,
 };
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
+pub use quorate_kv::FEATURE_LEVEL_STORES;
 pub use serve::serve_clients;
 pub use shared::{Respond, Respondent};
 pub use start::{ServerStartError, Started, start, start_with};

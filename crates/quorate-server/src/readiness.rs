@@ -26,8 +26,8 @@ use quorate_kv::Command;
 use quorate_node::Scope;
 
 use crate::config::Bug;
-use crate::members;
 use crate::shared::Shared;
+use crate::{members, new_cluster};
 
 /// Resolves once the member serves clients.
 ///
@@ -125,7 +125,14 @@ fn advance(shared: &Arc<Shared>) {
 }
 
 /// Serves clients as soon as the member list shows this member's attributes.
+/// A new cluster's level rises first, so that its first client finds that level.
 fn publish(shared: &Arc<Shared>) {
+    new_cluster::caught_up(shared);
+    let server = Arc::clone(shared);
+    new_cluster::raise(shared, Box::new(move || publish_attributes(&server)));
+}
+
+fn publish_attributes(shared: &Arc<Shared>) {
     let me = shared.host.identity.me.0;
     let listed = members::list(shared).into_iter().find(|member| member.id == me);
     let Some(info) = listed.and_then(|listed| members::unpublished(shared, &listed)) else {

@@ -135,6 +135,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     opening.add(&replica, (machine.applied(), installed), group);
     let further = open(&mut opening)?;
     let (raft, log) = opening.start(node, seed).map_err(ServerStartError::Host)?;
+    crate::new_cluster::begin(&shared);
     readiness::begin(&shared);
     let started = Started {
         handle: Handle(Arc::clone(&shared)),
@@ -247,6 +248,7 @@ fn share(
         views: Arc::default(),
         lessor: Mutex::new(Lessor::new(leases, checkpoint_seconds)),
         readiness,
+        founding: Mutex::default(),
         auth_index: AuthIndex::default(),
         metrics,
         hashes: CompactionHashes::default(),

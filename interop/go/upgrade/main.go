@@ -66,6 +66,8 @@ func main() {
 	// The earlier build supports that level too.
 	t.roll(*before, t.Members[:1])
 	t.roll(*binary, t.Members[:1])
+	t.expect("feature level 4\n", "upgrade", "finalize", "4")
+	t.roll(*binary, t.Members[:1])
 
 	t.over.Store(true)
 	load.Wait()

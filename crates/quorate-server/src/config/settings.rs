@@ -40,6 +40,9 @@ pub struct ServerConfig {
     pub initial_cluster_token: String,
     /// This member was added to a running cluster, and learns its id from the other members.
     pub joins: bool,
+    /// The feature level to which a new cluster rises by itself, once all its founding members
+    /// have connected and support it.
+    pub new_cluster_level: u8,
     /// After the permanent loss of a majority: makes a new one-member cluster from this directory
     /// (etcd: `--force-new-cluster`).
     pub forces_new_cluster: bool,
@@ -212,6 +215,7 @@ impl Default for ServerConfig {
             )]),
             initial_cluster_token: "etcd-cluster".into(),
             joins: false,
+            new_cluster_level: quorate_kv::FEATURE_LEVEL_FIRST,
             forces_new_cluster: false,
             replaces_damaged: true,
             known_damage: None,

@@ -55,7 +55,11 @@ impl Handle {
     /// Whether a peer may exchange messages with this member. Call it before the first message in
     /// either direction. Blocks on the disk at the first contact.
     pub fn admits(&self, peer: NodeId, card: PeerInfo) -> Admission {
-        self.0.host.admits(peer, card)
+        let admission = self.0.host.admits(peer, card);
+        if admission == Admission::Admitted {
+            crate::new_cluster::met(&self.0, peer, card);
+        }
+        admission
     }
 
     /// This member's peer address, `host:port`, as far as it knows it.

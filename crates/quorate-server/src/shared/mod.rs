@@ -9,6 +9,7 @@ mod auth_index;
 mod calls;
 pub(crate) mod connections;
 mod errors;
+mod founding;
 pub(crate) mod hashes;
 mod health_checks;
 pub(crate) mod key_count;
@@ -21,6 +22,7 @@ pub(crate) use auth_index::AuthIndex;
 pub(crate) use calls::{CallGuard, Calls, send};
 pub(crate) use connections::{Connections, DiscoveredAddress};
 pub(crate) use errors::{reply, server_error};
+pub(crate) use founding::Founding;
 pub(crate) use hashes::CompactionHashes;
 pub(crate) use health_checks::{Check, Failure, HealthChecks, Healthy, Requirement};
 pub(crate) use key_count::SharedKeyCount;
@@ -80,6 +82,7 @@ pub(crate) struct Shared {
     pub(crate) views: Arc<OpenViews>,
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) readiness: Readiness,
+    pub(crate) founding: Mutex<Founding>,
     pub(crate) auth_index: AuthIndex,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) hashes: CompactionHashes,

@@ -1,7 +1,8 @@
-//! The feature level rises when an operator asks and every member agrees, and at no other time.
+//! The feature level rises when an operator asks and every member agrees, or in a new cluster.
 
 use prost::Message as _;
 use quorate_etcd::backend::Backend;
+use quorate_node::PeerInfo;
 
 use crate::config::ServerConfig;
 use crate::members;
@@ -49,9 +50,49 @@ fn a_member_that_is_away_or_too_old_keeps_the_level_down() {
     let leader = cluster.leader();
     let asked = cluster.handle(leader);
     let refusal = cluster.wait(asked.raise_level(None, 259)).unwrap_err().to_string();
-    assert!(refusal.contains("supports level 3 at most"), "{refusal}");
+    assert!(refusal.contains("supports level 4 at most"), "{refusal}");
     cluster.cut.insert((leader + 1) % 3);
     let refusal = cluster.wait(asked.raise_level(None, 3)).unwrap_err().to_string();
     assert!(refusal.contains("does not answer"), "{refusal}");
+    assert_eq!(levels(&cluster), [2; 3]);
+}
+
+fn new_cluster() -> Cluster {
+    Cluster::new(3, &ServerConfig { new_cluster_level: 4, ..ServerConfig::default() })
+}
+
+#[test]
+fn new_cluster_rises_once_all_founders_have_met() {
+    let mut cluster = new_cluster();
+    cluster.leader();
+    cluster.pass_ms(1_000);
+    assert_eq!(levels(&cluster), [2; 3]);
+    shake_hands(&cluster);
+    cluster.run_until(|cluster| levels(cluster) == [4; 3]);
+}
+
+#[test]
+fn cluster_founded_with_an_earlier_build_keeps_its_level() {
+    let mut cluster = new_cluster();
+    cluster.leader();
+    for (one, other) in [(0, 1), (1, 2), (2, 0)] {
+        let other = cluster.handle(other);
+        let earlier = PeerInfo { command_version: 3, ..other.card() };
+        cluster.handle(one).admits(other.membership().me, earlier);
+    }
+    shake_hands(&cluster);
+    cluster.pass_ms(2_000);
+    assert_eq!(levels(&cluster), [2; 3]);
+}
+
+#[test]
+fn cluster_that_has_served_keeps_its_level_after_a_restart() {
+    let mut cluster = new_cluster();
+    cluster.run_until(|cluster| (0..3).all(|number| cluster.handle(number).serves()));
+    // No checkpoint was taken, so every member starts with an empty state again.
+    cluster.crash_all();
+    shake_hands(&cluster);
+    cluster.run_until(|cluster| (0..3).all(|number| cluster.handle(number).serves()));
+    cluster.pass_ms(2_000);
     assert_eq!(levels(&cluster), [2; 3]);
 }

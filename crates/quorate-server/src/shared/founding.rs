@@ -1,0 +1,18 @@
+//! What a founding member knows about whether its cluster is new. `new_cluster` acts on it.
+
+use std::collections::BTreeSet;
+
+use quorate_raft::NodeId;
+
+/// The state of a cluster's first raise of the feature level.
+#[derive(Debug, Default)]
+pub(crate) struct Founding {
+    /// This process started with an empty state, and has seen no earlier build and no earlier use.
+    pub(crate) may_be_new: bool,
+    /// This process caught up before any member had served a client.
+    pub(crate) saw_unused: bool,
+    /// The founding members that have not connected yet.
+    pub(crate) unmet: BTreeSet<NodeId>,
+    /// A raise is in flight.
+    pub(crate) is_raising: bool,
+}
