@@ -73,7 +73,6 @@ pub use members::{
     join_by, same_urls,
 };
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
-pub use quorate_kv::FEATURE_LEVEL_STORES;
 pub use serve::serve_clients;
 pub use shared::{Respond, Respondent};
 pub use start::{ServerStartError, Started, start, start_with};

@@ -212,6 +212,7 @@ impl Draft {
             )?,
             initial_cluster,
             joins,
+            new_cluster_level: quorate_kv::FEATURE_LEVEL_STORES,
             forces_new_cluster: self.forces_new_cluster,
             replaces_damaged: self.replaces_damaged,
             known_damage: None,

@@ -95,12 +95,7 @@ pub(crate) fn run(
     let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
     let client_tls = open(&tls.client).context("set up TLS for clients")?;
     let peer_tls = open(&tls.peer).context("set up TLS between members")?;
-    let config = &ServerConfig {
-        client_tls,
-        peer_tls,
-        new_cluster_level: quorate_server::FEATURE_LEVEL_STORES,
-        ..config.clone()
-    };
+    let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
     quorate_cli_common::datadir::etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
     warn_if_open_to_others(data_dir);
     let config = &ServerConfig {
