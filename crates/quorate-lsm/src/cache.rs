@@ -1,7 +1,8 @@
 //! The block cache: sharded, bounded in bytes, with second-chance eviction.
 //!
 //! Index and filter blocks are evicted after data blocks, since every read of a file needs them,
-//! but they cannot take the last eighth of the cache.
+//! but they cannot take the last eighth of the cache. A full cache admits a data block only at its
+//! second miss within a while, so reads spread over much more data cause little eviction.
 
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
@@ -11,12 +12,14 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::keys::mix;
+use crate::{keys::mix, table::filter::place};
 
 /// What an entry costs beside its block: the map's slot, the queue's and the allocator's headers.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
 /// A cache has one shard for so many bytes, up to 16 shards.
 const SHARD_BYTES: usize = 2 << 20;
+/// A shard remembers one missed block for so many of its bytes: about half as many as it holds.
+const BYTES_PER_MISS: usize = 8 << 10;
 
 /// A file's number and an offset in it.
 pub(crate) type BlockId = (u64, u64);
@@ -39,6 +42,8 @@ struct Shard {
     entries: HashMap<BlockId, Entry, BuildHasherDefault<IdHasher>>,
     data: Queue,
     meta: Queue,
+    /// Hashes of data blocks that were turned away, each in the place that its value chooses.
+    missed: Vec<u64>,
 }
 
 #[derive(Default)]
@@ -69,6 +74,10 @@ impl Hasher for IdHasher {
     }
 }
 
+fn hash((file, offset): BlockId) -> u64 {
+    mix(file << 32 ^ offset)
+}
+
 fn cost(block: &Bytes) -> usize {
     block.len() + ENTRY_OVERHEAD_BYTES
 }
@@ -76,28 +85,50 @@ fn cost(block: &Bytes) -> usize {
 impl BlockCache {
     pub(crate) fn new(bytes: usize) -> Self {
         let count = 1 << (bytes / SHARD_BYTES).clamp(1, 16).ilog2();
-        Self { shards: (0..count).map(|_| Mutex::default()).collect(), shard_bytes: bytes / count }
+        let shard_bytes = bytes / count;
+        let missed = || vec![0; (shard_bytes / BYTES_PER_MISS).clamp(1, 1 << 20)];
+        let shard = |_| Mutex::new(Shard { missed: missed(), ..Shard::default() });
+        Self { shards: (0..count).map(shard).collect(), shard_bytes }
     }
 
-    fn shard(&self, (file, offset): BlockId) -> MutexGuard<'_, Shard> {
-        let nth = usize::from(mix(file << 32 ^ offset).to_le_bytes()[3]) & (self.shards.len() - 1);
+    fn shard(&self, id: BlockId) -> MutexGuard<'_, Shard> {
+        let nth = usize::from(hash(id).to_le_bytes()[3]) & (self.shards.len() - 1);
         let shard = self.shards.get(nth).expect("the mask is below the number of shards");
         shard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn get(&self, id: BlockId) -> Option<Bytes> {
+        self.peek(id, Bytes::clone)
+    }
+
+    /// Runs the short `read` under the shard's lock, which spares the reference count.
+    pub(crate) fn peek<T>(&self, id: BlockId, read: impl FnOnce(&Bytes) -> T) -> Option<T> {
         let mut shard = self.shard(id);
         let entry = shard.entries.get_mut(&id)?;
         entry.was_used = true;
-        Some(entry.block.clone())
+        Some(read(&entry.block))
     }
 
-    /// Keeps `block`, unless it would displace a quarter of its shard.
+    /// Whether the block is here, in a shard that is about to evict indexes and filters.
+    pub(crate) fn has_among_many(&self, id: BlockId) -> bool {
+        let shard = self.shard(id);
+        shard.meta.bytes > self.shard_bytes / 4 * 3 && shard.entries.contains_key(&id)
+    }
+
+    /// Offers `block`. One that would displace a quarter of its shard is never kept.
     pub(crate) fn insert(&self, id: BlockId, kind: BlockKind, block: &Bytes) {
         if cost(block) > self.shard_bytes / 4 {
             return;
         }
         let shard = &mut *self.shard(id);
+        let is_full = shard.data.bytes + shard.meta.bytes + cost(block) > self.shard_bytes;
+        if is_full && kind == BlockKind::Data {
+            let nth = place(hash(id), shard.missed.len());
+            let earlier = shard.missed.get_mut(nth).map(|it| std::mem::replace(it, hash(id)));
+            if earlier != Some(hash(id)) {
+                return;
+            }
+        }
         if shard.entries.contains_key(&id) {
             return;
         }
@@ -123,7 +154,7 @@ impl BlockCache {
     /// Drops the blocks of removed files, whose indexes would otherwise outstay live data.
     pub(crate) fn forget(&self, files: &BTreeSet<u64>) {
         for shard in &self.shards {
-            let Shard { entries, data, meta } =
+            let Shard { entries, data, meta, .. } =
                 &mut *shard.lock().unwrap_or_else(PoisonError::into_inner);
             for Queue { ids, bytes } in [data, meta] {
                 ids.retain(|id| {
@@ -158,6 +189,9 @@ mod tests {
         }
         for offset in 0..100 {
             cache.insert((2, offset), BlockKind::Data, &block);
+            assert_eq!(cache.get((2, offset)).is_some(), offset < 5, "full from the sixth on");
+            cache.insert((2, offset), BlockKind::Data, &block);
+            assert!(cache.get((2, offset)).is_some());
             assert!(cache.held_bytes() <= 10_000);
         }
         assert!((0..5).all(|offset| cache.get((1, offset)).is_some()));

@@ -67,7 +67,7 @@ pub(crate) fn read(directory: &Arc<Directory>) -> Result<Trees, Error> {
     }
     let version = input.u32().ok_or_else(too_short)?;
     if version != 1 {
-        let what = format!("the manifest has format {version}; this release reads format 1");
+        let what = format!("written by a later version: format {version} at offset 8, not 1");
         return Err(Error::Backend { location: location(), what });
     }
     if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {

@@ -156,8 +156,10 @@ impl Store {
         self.or_fail(self.write(&Memtable::new(0), &memtable, &Ranges::new()).and_then(|runs| {
             self.edit(&lock(&self.editing), |trees| self.add_to_level0(trees, runs))?;
             lock(&self.published).is_flushing = false;
-            self.directory.remove_unused()
-        }))
+            Ok(())
+        }))?;
+        drop(frozen);
+        self.or_fail(self.directory.remove_unused())
     }
 
     /// One edit that flushes `memtable`, clears `clear`, adds `ingested` and applies `batch`.

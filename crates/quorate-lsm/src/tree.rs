@@ -68,8 +68,9 @@ impl Tree {
     }
 
     pub(crate) fn get(&self, key: &[u8], hash: u64) -> Result<Lookup, Error> {
-        for segment in self.runs.values().filter_map(|run| segment::containing(run, key)) {
-            let found = segment.file.get(key, hash)?;
+        for (nth, run) in self.runs.values().enumerate() {
+            let Some(segment) = segment::containing(run, key) else { continue };
+            let found = segment.file.get(key, hash, nth + 1 == self.runs.len())?;
             if !matches!(found, Lookup::Absent) {
                 return Ok(found);
             }

@@ -135,13 +135,9 @@ impl TableFile {
         }
     }
 
-    pub(crate) fn cached(&self, pointer: BlockPointer) -> Option<Bytes> {
-        self.directory.cache.get((self.number, pointer.offset))
-    }
-
     /// Checked bytes, through the cache.
     pub(crate) fn load(&self, pointer: BlockPointer, kind: BlockKind) -> Result<Bytes, Fault> {
-        if let Some(bytes) = self.cached(pointer) {
+        if let Some(bytes) = self.directory.cache.get((self.number, pointer.offset)) {
             return Ok(bytes);
         }
         if pointer.offset == self.root.offset && self.read(0, HEADER.len())? != HEADER.as_slice() {
@@ -165,18 +161,28 @@ impl TableFile {
         self.report(Fault::Damaged(self.root.offset, "the index is malformed"), Span::ALL)
     }
 
-    /// Looks up `key`, whose hash is `hash`.
-    pub(crate) fn get(&self, key: &[u8], hash: u64) -> Result<Lookup, Error> {
+    /// Looks up `key`, whose hash is `hash`. `is_oldest` tells that no run lies below this file's.
+    pub(crate) fn get(&self, key: &[u8], hash: u64, is_oldest: bool) -> Result<Lookup, Error> {
         let root = self.root()?;
         let part = root.first_above(key).ok_or_else(|| self.malformed())?;
         if part == root.restarts() {
             return Ok(Lookup::Absent);
         }
-        let filter =
-            child(&root, part).and_then(|(_, _, mut rest)| BlockPointer::decode(&mut rest));
-        let filter = self.load(filter.ok_or_else(|| self.malformed())?, BlockKind::Meta);
-        let filter = filter.map_err(|fault| self.report(fault, tile(&root, part, &[])))?;
-        if !filter::may_contain(&filter, hash) {
+        let pointers = child(&root, part)
+            .and_then(|(index, _, mut rest)| Some((index, BlockPointer::decode(&mut rest)?)));
+        let (index, filter) = pointers.ok_or_else(|| self.malformed())?;
+        let (cache, probe) = (&self.directory.cache, |it: &Bytes| filter::may_contain(it, hash));
+        let passes = match cache.peek((self.number, filter.offset), probe) {
+            Some(passes) => passes,
+            // The oldest run has most of the filters. If they do not fit the cache, reading one
+            // costs as much as reading the data block, and evicts another.
+            None if is_oldest && cache.has_among_many((self.number, index.offset)) => true,
+            None => {
+                let filter = self.load(filter, BlockKind::Meta);
+                probe(&filter.map_err(|fault| self.report(fault, tile(&root, part, &[])))?)
+            }
+        };
+        if !passes {
             return Ok(Lookup::Absent);
         }
         let position = IndexCursor::enter(self, root, part, |index| index.first_above(key))?;

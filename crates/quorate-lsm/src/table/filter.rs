@@ -11,7 +11,6 @@ pub(crate) fn size_bytes(keys: usize) -> usize {
 
 /// Maps the upper half of `hash` to one of `count` places.
 #[inline]
-#[expect(clippy::cast_possible_truncation, reason = "the result is below `count`")]
 pub(crate) fn place(hash: u64, count: usize) -> usize {
     ((u128::from(hash >> 32) * count as u128) >> 32) as usize
 }

@@ -1,5 +1,11 @@
 //! The engine through its public interface, on a disk in memory.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "test helpers")]
 
+mod compaction;
+mod crashes;
+mod damage;
+mod format;
 mod model;
+mod ranges;
+mod threads;
 mod workload;

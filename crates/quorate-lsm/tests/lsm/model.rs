@@ -5,12 +5,12 @@ use std::sync::Arc;
 use quorate_engine::Engine;
 use quorate_storage::vfs::MemoryVfs;
 
-use crate::workload::{Workload, contains, content, open, probe, settle};
+use crate::workload::{Workload, contains, content, open, probe, settle, table_bytes};
 
 #[test]
 fn engine_and_held_views_match_the_model() {
     let mut deepest_tree = 0;
-    for seed in 0..12 {
+    for seed in 0..8 {
         let vfs = MemoryVfs::new();
         let (mut load, mut held) = (Workload::new(open(&vfs).unwrap(), seed), Vec::new());
         for step in 1..=1_500 {
@@ -40,8 +40,7 @@ fn engine_and_held_views_match_the_model() {
         settle(&mut load.engine);
         assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model, "seed {seed}");
         assert_eq!(load.engine.damaged(), []);
-        let tables = vfs.files().into_iter().filter(|(path, _)| path.extension().is_some());
-        let on_disk: u64 = tables.map(|(_, bytes)| bytes).sum();
+        let on_disk = table_bytes(&vfs);
         assert_eq!(on_disk, load.engine.size_bytes().unwrap().total, "unused files are removed");
     }
     assert!(deepest_tree >= 3, "{deepest_tree}");

@@ -234,3 +234,49 @@ impl Workload {
         self
     }
 }
+
+pub(crate) fn number(number: u32) -> Vec<u8> {
+    number.to_be_bytes().to_vec()
+}
+
+pub(crate) fn numbers(start: u32, end: u32) -> TableRange {
+    TableRange { table: DATA, start: number(start), end: Some(number(end)) }
+}
+
+/// Puts or deletes these keys of the table `data` in small batches, and runs jobs as they are due.
+pub(crate) fn write(engine: &mut Lsm, keys: impl IntoIterator<Item = u32>, value: Option<&[u8]>) {
+    for keys in keys.into_iter().collect::<Vec<_>>().chunks(10) {
+        let mut batch = Batch::new();
+        for &key in keys {
+            match value {
+                Some(value) => batch.put(DATA, number(key), value),
+                None => batch.delete(DATA, number(key)),
+            }
+        }
+        engine.commit(batch, Durability::Relaxed).unwrap();
+        if engine.wants_flush() {
+            engine.begin_flush().unwrap()();
+            settle(engine);
+        }
+    }
+    engine.commit(Batch::new(), Durability::Durable).unwrap();
+    settle(engine);
+}
+
+/// The numbers below `count` in a seeded order.
+pub(crate) fn shuffled(count: u32) -> Vec<u32> {
+    let mut keys: Vec<_> = (0..count).collect();
+    Rng::with_seed(count.into()).shuffle(&mut keys);
+    keys
+}
+
+/// The table files and their sizes.
+pub(crate) fn table_files(vfs: &MemoryVfs) -> Vec<(std::path::PathBuf, u64)> {
+    let mut files = vfs.files();
+    files.retain(|(path, _)| path.extension().is_some_and(|extension| extension == "table"));
+    files
+}
+
+pub(crate) fn table_bytes(vfs: &MemoryVfs) -> u64 {
+    table_files(vfs).iter().map(|(_, bytes)| bytes).sum()
+}
