@@ -50,14 +50,14 @@ pub(crate) async fn serve<B: Backend>(
         return grpc::refusal(&grpc::unknown_method(path, is_service));
     };
     let limits = front.settings.service_limits();
-    let (mut scope, call) = match CallScope::begin(method, limits, &front.connection, request) {
+    let (scope, call) = match CallScope::begin(method, limits, &front.connection, request) {
         Ok(begun) => begun,
         Err(status) => return grpc::refusal(&status),
     };
     let account = Arc::clone(&front.connection.account);
-    let mut handler = start(front, call, common_name);
+    let handler = start(front, call, common_name);
     let _charge = account.charge(size_of_val(&*handler));
-    scope.run(handler.as_mut()).await
+    scope.run(handler).await
 }
 
 /// Reads a call's metadata and makes its handler. `common_name` is the user of a call that has no

@@ -1,6 +1,6 @@
 //! One gRPC call: what its handler gets, and what the server does around the handler.
 
-use std::{pin::Pin, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 use http::{HeaderMap, Request, Response};
 use prost::Message;
@@ -11,7 +11,7 @@ use super::{
     encoding::Encoding, refusal,
 };
 use crate::{
-    ClientConnection, ReplyBody, RequestBody, ServiceLimits,
+    CallFuture, ClientConnection, ReplyBody, RequestBody, ServiceLimits,
     admission::Charge,
     metrics::MethodMetrics,
     trace::{OpenSpan, SpanParent},
@@ -100,7 +100,7 @@ impl CallScope {
         let (head, body) = request.into_parts();
         let metadata = head.headers;
         let deadline = Deadline::of(&metadata)?;
-        method.started.increment();
+        method.counts.started.increment();
         let begun = Instant::now();
         let tracer = connection.transport.reporting.tracer.as_ref();
         let tracer = tracer.filter(|_| !method.spec.is_response_stream());
@@ -123,14 +123,13 @@ impl CallScope {
     }
 
     /// Polls `handler` until it replies or the deadline passes, and makes the response.
-    pub async fn run<F>(&mut self, handler: Pin<&mut F>) -> Response<ReplyBody>
-    where
-        F: Future<Output = Result<CallReply, Status>> + ?Sized,
-    {
+    pub async fn run(mut self, mut handler: CallFuture) -> Response<ReplyBody> {
         let reply = match self.unsupported.take() {
             Some(status) => Err(status),
-            None => self.deadline.limit(handler).await.and_then(|reply| reply),
+            None => self.deadline.limit(handler.as_mut()).await.and_then(|reply| reply),
         };
+        // The spans of its steps end before that of the call.
+        drop(handler);
         self.finish(reply)
     }
 

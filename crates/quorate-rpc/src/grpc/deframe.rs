@@ -175,7 +175,7 @@ impl MessageReader {
             Ok((decode(encoded)?, charge_large(&self.connection.account, bytes)))
         });
         if decoded.is_err() {
-            self.method.unread.increment();
+            self.method.counts.unread.increment();
         }
         decoded
     }
@@ -257,7 +257,7 @@ impl<M: Message + Default> Stream for RequestStream<M> {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let item = ready!(self.reader.poll_next(cx)).map(|message| message.and_then(decode));
         if matches!(item, Some(Ok(_))) {
-            self.reader.method.received.increment();
+            self.reader.method.counts.received.increment();
         }
         Poll::Ready(item)
     }

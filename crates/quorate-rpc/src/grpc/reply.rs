@@ -256,7 +256,7 @@ impl Streamed {
                 Poll::Ready(Some(Ok(()))) => count += 1,
             }
         }
-        self.method.sent.add(count);
+        self.method.counts.sent.add(count);
     }
 }
 

@@ -37,16 +37,21 @@ const HANDLING_BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.
 
 /// The counts of all methods of all services.
 #[derive(Debug, Default)]
-pub struct GrpcMetrics(Mutex<Vec<Arc<MethodMetrics>>>);
+pub struct GrpcMetrics(Mutex<Vec<MethodMetrics>>);
 
-/// One method and its counts.
-///
-/// A unary call updates two counters, started and handled; its messages are derived from them.
-#[derive(Debug)]
+/// A handle to one method's counts. Each serving thread registers its own, so that a call clones no
+/// `Arc` that other threads clone too.
+#[derive(Clone, Debug)]
 pub struct MethodMetrics {
     pub(crate) spec: MethodSpec,
     /// Its position among the methods of its service.
     pub(crate) index: usize,
+    pub(crate) counts: Arc<MethodCounts>,
+}
+
+/// A unary call updates two counters, started and handled; its messages are derived from them.
+#[derive(Debug, Default)]
+pub(crate) struct MethodCounts {
     pub(crate) started: Counter,
     /// Calls ended, by code.
     handled: [Counter; CODES.len()],
@@ -61,48 +66,35 @@ pub struct MethodMetrics {
 }
 
 impl MethodMetrics {
-    fn new(spec: MethodSpec, index: usize) -> Self {
-        Self {
-            spec,
-            index,
-            started: Counter::default(),
-            handled: Default::default(),
-            unread: Counter::default(),
-            received: Counter::default(),
-            sent: Counter::default(),
-            handling: OnceLock::new(),
-        }
-    }
-
     /// The number of calls that have begun.
     pub fn started(&self) -> u64 {
-        self.started.get()
+        self.counts.started.get()
     }
 
     pub(crate) fn count_handled(&self, code: Code) {
         let code = usize::try_from(code as i32).unwrap_or_default();
-        if let Some(count) = self.handled.get(code) {
+        if let Some(count) = self.counts.handled.get(code) {
             count.increment();
         }
     }
 
     pub(crate) fn observe(&self, took: Duration) {
-        self.handling.get_or_init(|| Histogram::with_bounds(HANDLING_BOUNDS)).observe(took);
+        self.counts.handling.get_or_init(|| Histogram::with_bounds(HANDLING_BOUNDS)).observe(took);
     }
 
     fn received(&self) -> u64 {
         if self.spec.is_request_stream() {
-            self.received.get()
+            self.counts.received.get()
         } else {
-            self.started.get().saturating_sub(self.unread.get())
+            self.counts.started.get().saturating_sub(self.counts.unread.get())
         }
     }
 
     fn sent(&self) -> u64 {
         if self.spec.is_response_stream() {
-            self.sent.get()
+            self.counts.sent.get()
         } else {
-            self.handled.first().map_or(0, Counter::get)
+            self.counts.handled.first().map_or(0, Counter::get)
         }
     }
 }
@@ -111,17 +103,17 @@ impl MethodMetrics {
 type Read = fn(&MethodMetrics) -> u64;
 
 impl GrpcMetrics {
-    /// The counts of a service's methods, in their order. Registering a service again returns the
-    /// same counts.
+    /// New handles for a service's methods, in their order. Handles of one path share their counts.
     pub fn register(&self, methods: &[MethodSpec]) -> Vec<Arc<MethodMetrics>> {
         let mut all = self.0.lock();
         let find_or_add = |(index, spec): (usize, &MethodSpec)| {
-            let known = all.iter().find(|it| it.index == index && it.spec == *spec).cloned();
-            known.unwrap_or_else(|| {
-                let new = Arc::new(MethodMetrics::new(*spec, index));
-                all.push(Arc::clone(&new));
-                new
-            })
+            let known = all.iter().find(|it| it.spec.path == spec.path);
+            let (is_new, counts) = (known.is_none(), known.map(|it| Arc::clone(&it.counts)));
+            let method = MethodMetrics { spec: *spec, index, counts: counts.unwrap_or_default() };
+            if is_new {
+                all.push(method.clone());
+            }
+            Arc::new(method)
         };
         methods.iter().enumerate().map(find_or_add).collect()
     }
@@ -135,7 +127,7 @@ impl GrpcMetrics {
             "histogram",
         );
         for method in self.0.lock().iter() {
-            if let Some(handling) = method.handling.get() {
+            if let Some(handling) = method.counts.handling.get() {
                 page.histogram(name, &method.spec.labels(), handling);
             }
         }
@@ -165,7 +157,8 @@ impl GrpcMetrics {
             "Total number of RPCs completed on the server, regardless of success or failure.";
         page.family(name, help, "counter");
         for method in &methods {
-            let ended = method.handled.iter().zip(CODES).filter(|(count, _)| count.get() > 0);
+            let ended =
+                method.counts.handled.iter().zip(CODES).filter(|(count, _)| count.get() > 0);
             for (count, code) in ended {
                 let labels = format!("grpc_code=\"{code}\",{}", method.spec.labels());
                 page.sample(name, &labels, count.get());

@@ -1,6 +1,6 @@
 //! One connection: find its protocol, then serve its requests until it ends.
 //!
-//! KeepAlive are answered however often they come, unless they come in heaps: gRPC clients ping as often as they are told to, and a server
+//! Pings are answered however often they come, unless they come in heaps: gRPC clients ping as often as they are told to, and a server
 //! that answers `too_many_pings` would lose them.
 
 use std::{convert::Infallible, fmt::Display, pin::pin, sync::Arc};
@@ -38,14 +38,14 @@ const HTTP1_HEADERS_MAX: usize = 1000;
 /// What all connections of a thread share.
 pub(super) struct Server {
     pub(super) transport: Arc<ClientTransport>,
-    router: Arc<Router>,
+    router: Router,
     http1: http1::Builder,
     http2: h2::server::Builder,
     pub(super) unanswered: Unanswered,
 }
 
 impl Server {
-    pub(super) fn new(transport: &Arc<ClientTransport>, router: &Arc<Router>) -> Self {
+    pub(super) fn new(transport: &Arc<ClientTransport>, router: Router) -> Self {
         let mut http1 = http1::Builder::new();
         http1
             .timer(TokioTimer::new())
@@ -53,7 +53,7 @@ impl Server {
             .max_headers(HTTP1_HEADERS_MAX)
             .max_buf_size(HTTP1_BUFFER_BYTES);
         let http2 = http2::settings(&transport.limits);
-        let (transport, router) = (Arc::clone(transport), Arc::clone(router));
+        let transport = Arc::clone(transport);
         Self { transport, router, http1, http2, unanswered: Unanswered::default() }
     }
 

@@ -144,7 +144,9 @@ pub fn serve(
     services: Vec<Arc<dyn Service>>,
     config: &ListenConfig,
 ) -> Result<Running, ServeError> {
-    let router = Router::new(transport, services)?;
+    let routers = std::iter::repeat_n(services, thread_count(config.threads));
+    let routers = routers.map(|services| Router::new(transport, services));
+    let routers = routers.collect::<Result<Vec<_>, _>>()?;
     let clients =
         if config.listen_http.is_empty() { ListenerRole::Clients } else { ListenerRole::Grpc };
     let mut listeners = Vec::new();
@@ -160,10 +162,10 @@ pub fn serve(
     let (closing, close) = watch::channel(false);
     let mut running = Running { addresses, closing, acceptor: None, stopping, threads: Vec::new() };
     let mut workers = Vec::new();
-    for number in 0..thread_count(config.threads) {
+    for (number, router) in routers.into_iter().enumerate() {
         let (handover, arrivals) = mpsc::channel(HANDOVER_MAX);
         workers.push(handover);
-        let worker = Worker::new(Server::new(transport, &router), config, arrivals, stop.clone());
+        let worker = Worker::new(Server::new(transport, router), config, arrivals, stop.clone());
         running.threads.push(start(format!("client-{number}"), worker.run())?);
     }
     let limits = &transport.limits;
@@ -198,7 +200,7 @@ pub fn serve_connection(
     services: Vec<Arc<dyn Service>>,
     stream: Box<dyn ClientSocket>,
 ) -> Result<Pin<Box<dyn Future<Output = ()> + Send>>, ServeError> {
-    let server = Server::new(transport, &Router::new(transport, services)?);
+    let server = Server::new(transport, Router::new(transport, services)?);
     // Boxed, so that the caller's crate does not compile the server again.
     Ok(Box::pin(async move {
         let (_open, stop) = watch::channel(false);

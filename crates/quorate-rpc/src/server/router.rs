@@ -13,7 +13,7 @@ use crate::{
     service::not_found,
 };
 
-/// The services of a server, by the paths that they claim.
+/// The services of a server, by the paths that they claim. Each serving thread has its own.
 pub(super) struct Router {
     services: Vec<Arc<dyn Service>>,
     methods: HashMap<&'static str, Route>,
@@ -32,7 +32,7 @@ impl Router {
     pub(super) fn new(
         transport: &ClientTransport,
         services: Vec<Arc<dyn Service>>,
-    ) -> Result<Arc<Self>, ServeError> {
+    ) -> Result<Self, ServeError> {
         let (mut methods, mut prefixes) = (HashMap::new(), Vec::new());
         for (service, spec) in services.iter().map(|it| it.spec()).enumerate() {
             for method in transport.metrics.grpc.register(&spec.methods) {
@@ -49,7 +49,7 @@ impl Router {
             }
         }
         prefixes.sort_by_key(|(prefix, _)| Reverse(prefix.len()));
-        Ok(Arc::new(Self { services, methods, prefixes }))
+        Ok(Self { services, methods, prefixes })
     }
 
     /// The services as they serve `connection`.
@@ -151,9 +151,9 @@ impl Dispatcher<'_> {
 
 impl Dispatched {
     /// Runs the handler until it has the head of the response.
-    pub(super) async fn response(mut self) -> Response<ReplyBody> {
-        match &mut self.handler {
-            Handler::Call(scope, handler) => scope.run(handler.as_mut()).await,
+    pub(super) async fn response(self) -> Response<ReplyBody> {
+        match self.handler {
+            Handler::Call(scope, handler) => scope.run(handler).await,
             Handler::Http(handler) => handler.await,
         }
     }

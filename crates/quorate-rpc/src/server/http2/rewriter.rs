@@ -25,7 +25,7 @@ const HEAD_BYTES: usize = 9;
 /// The most that a frame may carry: what we tell clients in our settings.
 pub(super) const FRAME_BYTES_MAX: usize = 16_384;
 
-/// KeepAlive that may be read at once. A client has one or two open, however often it asks.
+/// Pings that may be read at once. A client has one or two open, however often it asks.
 const PINGS_AT_ONCE_MAX: usize = 32;
 
 const DATA: u8 = 0;
