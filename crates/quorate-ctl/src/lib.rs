@@ -6,10 +6,12 @@
 //! | [`offline`] | commands on backups and stopped members: etcdutl's verbs, `import`, `export` |
 //! | [`top`], [`mod@bench`], [`log`] | the commands of those names |
 //! | `args` | the flags of all commands, and etcdctl's command-line syntax |
+//! | `backup_file` | checking backup files, and writing them atomically |
 //! | `client` | connections, credentials and calls |
 //! | `print` | output formats |
 
 mod args;
+mod backup_file;
 pub mod bench;
 mod client;
 pub mod log;
@@ -24,9 +26,9 @@ use clap::Command;
 use clap_complete::Shell;
 use quorate_cli_common::{CliError, output};
 
-use args::hints;
-pub use args::hints::verb as verb_meant_by;
 pub use client::discovery::connect_discovery;
+use verbs::hints;
+pub use verbs::hints::verb as verb_meant_by;
 
 /// What `etcdctl version` prints, in the version whose verbs and formats `ctl` has.
 const ETCDCTL_VERSION: &str = "etcdctl version: 3.7.1\nAPI version: 3.7";

@@ -1,8 +1,7 @@
 //! The flags of all commands, and arguments as bytes.
 //!
-//! [`syntax`] adapts clap to etcdctl's parser, and [`hints`] suggests what a wrong word meant.
+//! [`syntax`] adapts clap to etcdctl's parser.
 
-pub(crate) mod hints;
 pub(crate) mod syntax;
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
@@ -12,7 +11,7 @@ use clap::Args;
 use quorate_cli_common::{CliError, dns, flags, go, terminal};
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 
-use crate::{exit, print::Format};
+use crate::exit;
 
 /// The largest request, unless a flag says otherwise: etcdctl's.
 const CTL_REQUEST_BYTES_MAX: usize = 2 << 20;
@@ -173,24 +172,6 @@ fn endpoint(given: &str) -> String {
             None => address.to_owned(),
         },
         _ => given.to_owned(),
-    }
-}
-
-/// The output format of this name.
-///
-/// # Errors
-/// For one that is not known.
-pub(crate) fn format(name: &str) -> Result<Format, CliError> {
-    match name {
-        "simple" => Ok(Format::Simple),
-        "json" => Ok(Format::Json),
-        "fields" => Ok(Format::Fields),
-        "table" => Ok(Format::Table),
-        "protobuf" => Ok(Format::Protobuf),
-        _ if terminal::stands_in_for_etcd() => {
-            Err(coded(exit::FEATURE, "unsupported output format"))
-        }
-        _ => Err(coded(exit::FEATURE, format!("unsupported output format {name:?}"))),
     }
 }
 

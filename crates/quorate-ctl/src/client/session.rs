@@ -127,7 +127,7 @@ impl Session {
         if program == Program::Etcdctl && !global.keepalive_time.is_zero() {
             global.keepalive_time = global.keepalive_time.max(ETCDCTL_PING_INTERVAL_MIN);
         }
-        let format = crate::args::format(&global.write_out)?;
+        let format = print::format_named(&global.write_out)?;
         let tls = global.tls()?.map(Arc::new);
         let credentials = Arc::new(Credentials::new(&global, prompt)?);
         Ok(Self { program, global: Arc::new(global), credentials, format, tls })

@@ -8,9 +8,12 @@ use std::{
 };
 
 use anyhow::{Context, anyhow};
-use quorate_cli_common::progress::{
-    ProgressReporter, ProgressUnit,
-    files::{Metered, measure, size_bytes},
+use quorate_cli_common::{
+    datadir::member_dir,
+    progress::{
+        ProgressReporter, ProgressUnit,
+        files::{Metered, measure, size_bytes},
+    },
 };
 use quorate_node::{GroupLog, LogError, LogStore};
 use quorate_raft::{EntryMeta, EntryRange, GroupId};
@@ -30,10 +33,7 @@ pub(super) struct Owner {
 
 impl Owner {
     pub(super) fn of(directory: &Path) -> Option<Self> {
-        let text = std::fs::read_to_string(quorate_cli_common::datadir::member_dir::find(
-            directory, "identity",
-        ))
-        .ok()?;
+        let text = std::fs::read_to_string(member_dir::find(directory, "identity")).ok()?;
         let value =
             |name: &str| text.lines().find_map(|line| Some(line.strip_prefix(name)?.to_owned()));
         Some(Self { cluster: value("cluster ")?, member: value("member ")? })
@@ -69,7 +69,7 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 /// # Errors
 /// It can't be read at all.
 pub(super) fn read(directory: &Path) -> anyhow::Result<Found> {
-    let wal = quorate_cli_common::datadir::member_dir::find(directory, "wal");
+    let wal = member_dir::find(directory, "wal");
     anyhow::ensure!(
         wal.is_dir(),
         "{} has no log: give the --data-dir of a member of Quorate",

@@ -24,6 +24,7 @@ use super::restore::{MemberArgs, tell_members};
 use crate::{
     Program,
     args::Global,
+    backup_file,
     client::session::{self, Session},
     verbs::maintenance::snapshot,
 };
@@ -195,8 +196,8 @@ impl Source {
 pub(super) fn export(
     ExportArgs { file, data_dir, etcd_wal_dir, etcd_version }: ExportArgs,
 ) -> Result<()> {
-    let draft = snapshot::draft_of(&file)?;
-    let (_home, engine) = super::scratch(snapshot::directory_of(&file))?;
+    let draft = backup_file::draft_of(&file)?;
+    let (_home, engine) = super::scratch(backup_file::directory_of(&file))?;
     let (store, provenance) = if let Some(etcd) = open_etcd(&data_dir, etcd_wal_dir.as_deref())? {
         (etcd.load(engine)?, etcd.member.provenance())
     } else {
@@ -211,7 +212,7 @@ pub(super) fn export(
     files::measure_by(Traffic::Writes, "write backup", Some(size_bytes), || {
         export.save(&Metered(RealVfs), draft.path())
     })?;
-    snapshot::publish(draft, &file)?;
+    backup_file::publish(draft, &file)?;
     let Applied { index, term } = store.applied();
     let hash = stages::follow(|meter| hash_kv(&store, 0, meter))?;
     tell(&format!("Exported term {term}, index {index} to"), &file, hash)

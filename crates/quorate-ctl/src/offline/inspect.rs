@@ -14,7 +14,10 @@ use quorate_kv::HashKv;
 use quorate_storage::vfs::RealVfs;
 use serde::Serialize;
 
-use crate::print::{Answer, Lines, Table};
+use crate::{
+    backup_file,
+    print::{Answer, Lines, Table},
+};
 
 pub(super) fn status(file: &Path) -> anyhow::Result<DatabaseStatus> {
     let database = open(file)?;
@@ -31,7 +34,7 @@ pub(super) fn hash_kv(file: &Path, revision: i64) -> anyhow::Result<FileHash> {
 }
 
 fn open(file: &Path) -> anyhow::Result<Database> {
-    super::check_hash(file)?;
+    backup_file::check_hash(file)?;
     Ok(Database::open(&Metered(RealVfs), file)?)
 }
 

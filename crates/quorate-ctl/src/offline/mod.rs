@@ -12,12 +12,13 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 use quorate_backup::{Database, StoppedMember};
 use quorate_cli_common::{
     CliError,
+    datadir::member_dir,
     logging::{self, LogConfig, LogFormat},
     output,
     progress::{
@@ -35,7 +36,7 @@ use tempfile::TempDir;
 
 use crate::{
     Program,
-    args::{self, bad_arguments, syntax},
+    args::{bad_arguments, syntax},
     not_run, print,
 };
 
@@ -102,7 +103,7 @@ pub fn run(name: &'static str, arguments: Vec<OsString>) -> Result<(), CliError>
         Err(error) if name == "quorate" => return not_run(Program::Quorate, &error),
         Err(error) => return not_run(Program::Etcdctl, &error),
     };
-    let format = args::format(&write_out)?;
+    let format = print::format_named(&write_out)?;
     logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
     match verb {
         Verb::Snapshot(SnapshotVerb::Restore(args)) => restore::run(&args),
@@ -144,23 +145,6 @@ fn only<'f>(files: &'f [PathBuf], verb: &str) -> Result<&'f Path, CliError> {
     }
 }
 
-/// Checks the hash behind a backup. Whether there is one.
-pub(crate) fn check_hash(file: &Path) -> anyhow::Result<bool> {
-    refuse_directory(file)?;
-    let check = || Database::check_hash(&Metered(RealVfs), file);
-    Ok(files::measure("verify checksum", files::size_bytes(file), check)?)
-}
-
-/// A directory can be opened, and would pass for a backup that is cut short.
-fn refuse_directory(file: &Path) -> anyhow::Result<()> {
-    let shown = file.display();
-    ensure!(
-        !file.is_dir(),
-        "{shown} is a directory, and a backup is a file: quorate export --data-dir {shown} FILE makes one of a stopped member"
-    );
-    Ok(())
-}
-
 /// Puts the data of a backup, which is open on a [`Metered`] disk, into an empty engine.
 fn load(database: &Database, engine: Box<dyn Engine>) -> anyhow::Result<Store> {
     Ok(files::measure("load backup", Some(database.size_bytes()), || database.load(engine))?)
@@ -176,7 +160,7 @@ fn open_by(
     open: fn(&Arc<dyn Vfs>, &Path) -> Result<StoppedMember, quorate_backup::Error>,
     data_dir: &Path,
 ) -> anyhow::Result<StoppedMember> {
-    let data_dir = &quorate_cli_common::datadir::member_dir::locate(data_dir)?;
+    let data_dir = &member_dir::locate(data_dir)?;
     let open = || open(&(Arc::new(Metered(RealVfs)) as _), data_dir);
     Ok(files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)?)
 }

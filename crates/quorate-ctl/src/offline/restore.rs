@@ -17,7 +17,7 @@ use quorate_cli_common::{
 use quorate_server::{ServerConfig, identity};
 use quorate_storage::vfs::RealVfs;
 
-use crate::args::bad_arguments;
+use crate::{args::bad_arguments, backup_file};
 
 /// More revisions than a cluster makes in a day at 10,000 writes a second.
 const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
@@ -111,7 +111,7 @@ impl MemberArgs {
     }
 
     pub(super) fn open(&self, file: &Path) -> anyhow::Result<Database> {
-        super::refuse_directory(file)?;
+        backup_file::refuse_directory(file)?;
         let open = if self.skip_hash_check { Database::open } else { Database::open_backup };
         Ok(files::measure("verify checksum", files::size_bytes(file), || {
             open(&Metered(RealVfs), file)

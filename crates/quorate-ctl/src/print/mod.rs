@@ -11,7 +11,10 @@ use std::{
 };
 
 use prost::Message;
-use quorate_cli_common::{CliError, go, terminal::Screen};
+use quorate_cli_common::{
+    CliError, go,
+    terminal::{self, Screen},
+};
 use quorate_proto::{
     etcdserverpb::{LeaseRevokeResponse, ResponseHeader},
     mvccpb::KeyValue,
@@ -34,6 +37,24 @@ pub(crate) enum Format {
     Table,
     /// The server's message, where the answer is one.
     Protobuf,
+}
+
+/// The output format of this name.
+///
+/// # Errors
+/// For one that is not known.
+pub(crate) fn format_named(name: &str) -> Result<Format, CliError> {
+    match name {
+        "simple" => Ok(Format::Simple),
+        "json" => Ok(Format::Json),
+        "fields" => Ok(Format::Fields),
+        "table" => Ok(Format::Table),
+        "protobuf" => Ok(Format::Protobuf),
+        _ if terminal::stands_in_for_etcd() => {
+            Err(coded(exit::FEATURE, "unsupported output format"))
+        }
+        _ => Err(coded(exit::FEATURE, format!("unsupported output format {name:?}"))),
+    }
 }
 
 /// An answer that can be written in all formats.

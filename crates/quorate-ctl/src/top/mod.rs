@@ -79,7 +79,7 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
             Ok(arguments) => arguments,
             Err(error) => return crate::not_run(Program::Quorate, &error),
         };
-    crate::args::hints::warn_of_unknown_variables();
+    crate::verbs::hints::warn_of_unknown_variables();
     // Questions show whether a member lives, and etcd hangs up on who pings often.
     global.keepalive_time = Duration::ZERO;
     let session = Session::new(Program::Quorate, global, "Password: ")?;

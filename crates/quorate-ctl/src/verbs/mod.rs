@@ -8,6 +8,7 @@
 
 mod auth;
 pub(crate) mod cluster;
+pub(crate) mod hints;
 mod keys;
 pub(crate) mod maintenance;
 
@@ -25,7 +26,7 @@ use self::{
 };
 use crate::{
     ETCDCTL_VERSION, Program,
-    args::{Global, hints, syntax},
+    args::{Global, syntax},
     block_on,
     client::session::Session,
     not_run, print_completion,

@@ -36,7 +36,7 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use quorate_cli_common::{logging, output::listed};
+use quorate_cli_common::{datadir::etcd_dir, datadir::member_dir, logging, output::listed};
 use quorate_console::{Console, SettingInForce};
 use quorate_etcd::{
     Settings,
@@ -96,12 +96,9 @@ pub(crate) fn run(
     let client_tls = open(&tls.client).context("set up TLS for clients")?;
     let peer_tls = open(&tls.peer).context("set up TLS between members")?;
     let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
-    quorate_cli_common::datadir::etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
+    etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
     warn_if_open_to_others(data_dir);
-    let config = &ServerConfig {
-        data_dir: quorate_cli_common::datadir::member_dir::arrange(data_dir)?,
-        ..config.clone()
-    };
+    let config = &ServerConfig { data_dir: member_dir::arrange(data_dir)?, ..config.clone() };
     let Ok(known_damage) = replace::make_up_for_noted(config, &news) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, console, &sender) {

@@ -5,18 +5,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use clap::Subcommand;
 use quorate_cli_common::{
     CliError, output,
     progress::{ProgressReporter, ProgressUnit},
 };
 use quorate_proto::etcdserverpb::SnapshotRequest;
-use quorate_storage::vfs::{RealVfs, Vfs};
-use tempfile::NamedTempFile;
 
 use crate::{
     args::{bad_arguments, coded},
+    backup_file::{check_hash, draft_of, publish},
     client::session::{self, CallError, Session},
     exit,
 };
@@ -74,36 +73,7 @@ pub(crate) async fn save(session: &Session, path: &Path) -> anyhow::Result<Strin
         version = piece.version;
     }
     progress.finish();
-    ensure!(crate::offline::check_hash(draft.path())?, "sha256 checksum not found");
+    ensure!(check_hash(draft.path())?, "sha256 checksum not found");
     publish(draft, path)?;
     Ok(version)
-}
-
-/// A file beside `path`, for its owner alone, that goes unless it is [published](publish).
-pub(crate) fn draft_of(path: &Path) -> anyhow::Result<NamedTempFile> {
-    // The new name would replace a device, such as /dev/null.
-    ensure!(path.is_file() || !path.exists(), "{} is no regular file", path.display());
-    let directory = directory_of(path);
-    ensure!(
-        directory.is_dir(),
-        "write {}: there is no directory {}",
-        path.display(),
-        directory.display()
-    );
-    let draft = NamedTempFile::with_suffix_in(".part", directory);
-    draft.with_context(|| format!("make a file beside {}", path.display()))
-}
-
-/// Gives a draft its name, durably.
-pub(crate) fn publish(draft: NamedTempFile, path: &Path) -> anyhow::Result<()> {
-    let publish = || {
-        draft.as_file().sync_data()?;
-        draft.persist(path)?;
-        RealVfs.sync_dir(directory_of(path))
-    };
-    publish().with_context(|| format!("write {}", path.display()))
-}
-
-pub(crate) fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|dir| *dir != "").unwrap_or(Path::new("."))
 }

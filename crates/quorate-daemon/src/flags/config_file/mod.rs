@@ -9,7 +9,7 @@ mod yaml;
 
 use std::{collections::BTreeMap, fs, io::Read, path::Path};
 
-use quorate_cli_common::flags::secrets;
+use quorate_cli_common::{flags::secrets, flags::suggestion, flags::values};
 
 use super::{
     table::{self, Flag, Kind},
@@ -44,9 +44,7 @@ impl File {
     pub(super) fn is_dormant(&self, flag: &str) -> bool {
         let is_on = |switch: &str| {
             let mut switches = self.settings.iter().filter(|(name, _)| name.ends_with(switch));
-            switches.any(|(_, setting)| {
-                quorate_cli_common::flags::values::boolean(&setting.value) == Ok(true)
-            })
+            switches.any(|(_, setting)| values::boolean(&setting.value) == Ok(true))
         };
         (flag == "log-rotation-config-json" && !is_on("enable-log-rotation"))
             || (flag.contains("distributed-tracing-") && !is_on("enable-distributed-tracing"))
@@ -164,7 +162,7 @@ impl<'n> Walk<'n> {
             None => (keys::flag_by_name(block, &key), Rank::FlagInBlock),
         };
         let Some(flag) = flag else {
-            let hint = quorate_cli_common::flags::suggestion(&key, keys::of_block(block));
+            let hint = suggestion(&key, keys::of_block(block));
             let loss = loss_of_unknown(block, entry, siblings);
             self.note(loss, format!("{place}: no such setting{hint}"));
             return Ok(());

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_cli_common::flags::first_members;
+
 use super::*;
 use crate::flags::{self, Asked, Settings};
 
@@ -298,6 +300,6 @@ fn control_characters_are_refused_in_names_and_urls() {
     ] {
         assert!(problem(text).contains("control character"), "{text}");
     }
-    let restored = quorate_cli_common::flags::first_members("a", "http://a\0:1", None);
+    let restored = first_members("a", "http://a\0:1", None);
     assert!(restored.unwrap_err().contains("control character"));
 }

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
+use quorate_cli_common::flags::values::go_integer;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag, options};
 
 /// The largest size of a document with all aliases expanded: bytes of scalars, and one per node.
@@ -268,7 +269,7 @@ pub(super) fn whole_number(text: &str) -> Option<String> {
         return None;
     }
     let text = text.replace('_', "");
-    if let Some(number) = quorate_cli_common::flags::values::go_integer(&text, true) {
+    if let Some(number) = go_integer(&text, true) {
         return Some(number.to_string());
     }
     let number: f64 = text.parse().ok()?;

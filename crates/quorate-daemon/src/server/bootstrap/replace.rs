@@ -16,7 +16,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use quorate_cli_common::flags::peer_urls::are_equivalent;
+use quorate_cli_common::{flags::peer_urls::are_equivalent, logging::names};
 use quorate_host::{Identity, RecoveredIdentity, address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
@@ -100,7 +100,7 @@ pub(crate) fn replace(
     let data_dir = &config.data_dir;
     let remains =
         RecoveredIdentity::find(&disk(), data_dir).context("it is not known whose they are")?;
-    quorate_cli_common::logging::names::learn_own(&remains.identity, &config.name);
+    names::learn_own(&remains.identity, &config.name);
     let old = remains.identity.me;
     let member = format!("{:x}", old.0);
     tracing::warn!(member, damage, "files of this member are damaged");
@@ -110,7 +110,7 @@ pub(crate) fn replace(
         bail!(Interrupted);
     }
     let given = replaced.and_then(|new| {
-        quorate_cli_common::logging::names::learn_own(&new, &config.name);
+        names::learn_own(&new, &config.name);
         let new_member = format!("{:x}", new.me.0);
         remains.leave_to(new, &disk(), data_dir)?;
         tracing::warn!(member, new_member, "this member was replaced: its process goes on as the new one, and gets all data from the others");

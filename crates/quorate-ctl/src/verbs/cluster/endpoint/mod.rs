@@ -7,7 +7,7 @@ pub(crate) mod network;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_cli_common::{CliError, output};
+use quorate_cli_common::{CliError, go, output};
 use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, HashKvResponse, MemberListRequest, RangeRequest,
     StatusRequest, StatusResponse, alarm_request::AlarmAction,
@@ -188,6 +188,6 @@ impl Health {
     /// How long the answer took, as Go writes it.
     fn took(&self) -> String {
         let took: Duration = self.took;
-        quorate_cli_common::go::duration(took)
+        go::duration(took)
     }
 }

@@ -1,10 +1,10 @@
-//! What somebody may have meant, where the nearest spelling does not tell.
+//! Suggestions for wrong commands and variables, beyond the nearest spelling.
 
 use clap::{
     Command,
     error::{ContextKind, ErrorKind},
 };
-use quorate_cli_common::output;
+use quorate_cli_common::{flags::suggestion, output};
 
 /// Verbs of other programs, etcdctl 2 among them, and those that do the same here.
 const SYNONYMS: &[(&str, &str)] = &[
@@ -24,7 +24,7 @@ const VARIABLES_WITHOUT_FLAG: [&str; 3] =
 /// The verb of `quorate ctl` that `word` is, or stands for.
 pub fn verb(word: &str) -> Option<&str> {
     let synonym = SYNONYMS.iter().find(|(other, _)| *other == word).map(|(_, ours)| *ours);
-    synonym.or_else(|| crate::verbs::grammar().find_subcommand(word).map(|_| word))
+    synonym.or_else(|| super::grammar().find_subcommand(word).map(|_| word))
 }
 
 /// Why a line makes no sense: in the parser's words, unless there are better ones.
@@ -57,10 +57,10 @@ pub(crate) fn warn_of_unknown_variables() {
     if given.is_empty() {
         return;
     }
-    let mut known = variables(&crate::verbs::grammar());
+    let mut known = variables(&super::grammar());
     known.extend(VARIABLES_WITHOUT_FLAG.map(str::to_owned));
     for name in given.iter().filter(|name| !known.contains(name)) {
-        let hint = quorate_cli_common::flags::suggestion(name, known.iter().cloned());
+        let hint = suggestion(name, known.iter().cloned());
         output::complain(format_args!("Warning: {name} has no effect{hint}"));
     }
 }
