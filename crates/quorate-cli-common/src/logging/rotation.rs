@@ -60,7 +60,8 @@ impl RotatedFile {
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        let ((before, behind), time) = (around_time(&self.path), Timestamp::now().for_file_name());
+        let (before, behind) = around_time(&self.path);
+        let time = Timestamp::now().for_file_name().map_err(io::Error::other)?;
         if self.path.exists() {
             fs::rename(&self.path, self.path.with_file_name(format!("{before}{time}{behind}")))?;
         }

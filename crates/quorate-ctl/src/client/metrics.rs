@@ -3,12 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::anyhow;
-use bytes::Bytes;
-use http_body_util::{BodyExt, Limited};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use http_body_util::BodyExt;
+use hyper::{Request, client::conn::http1, header::HOST};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::{
     body::Body,
-    codegen::{Service, http::Request},
+    codegen::Service,
 };
 
 use super::{
@@ -91,30 +92,44 @@ impl Metrics {
 }
 
 /// Under TLS our connections agree on HTTP/2; without it, etcd takes all HTTP/2 for gRPC.
-async fn page(session: &Session, endpoint: &str, mut channel: Channel) -> anyhow::Result<Bytes> {
+async fn page(session: &Session, endpoint: &str, mut channel: Channel) -> anyhow::Result<Vec<u8>> {
     let Target { uri, mut connector, is_secure, .. } =
         session.target(endpoint).map_err(|text| anyhow!(text))?;
     if is_secure {
         let response = channel.call(Request::get("/metrics").body(Body::empty())?).await?;
-        let page = Limited::new(response.into_body(), METRICS_PAGE_BYTES_MAX).collect().await;
-        return Ok(page.map_err(|error| anyhow!(error))?.to_bytes());
+        return read_page(response.into_body()).await;
     }
-    // The answer to HTTP/1.0 is not cut into chunks, and ends with its connection.
-    let request =
-        format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", uri.host().unwrap_or_default());
-    let mut stream = connector.call(uri).await?.into_inner();
-    stream.write_all(request.as_bytes()).await?;
-    read_page(stream).await
+    let host = uri.host().unwrap_or_default().to_owned();
+    page_by_http1(connector.call(uri).await?.into_inner(), &host).await
 }
 
-async fn read_page(stream: impl AsyncRead + Unpin) -> anyhow::Result<Bytes> {
+async fn page_by_http1(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    host: &str,
+) -> anyhow::Result<Vec<u8>> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    // The task ends once the sender and the response are dropped; its errors reach those two.
+    tokio::spawn(connection);
+    let request = Request::get("/metrics").header(HOST, host).body(Body::empty())?;
+    read_page(Body::new(sender.send_request(request).await?.into_body())).await
+}
+
+/// The first [`METRICS_PAGE_BYTES_MAX`] bytes of `body`.
+async fn read_page(mut body: Body) -> anyhow::Result<Vec<u8>> {
     let mut page = Vec::new();
-    stream.take(METRICS_PAGE_BYTES_MAX as u64).read_to_end(&mut page).await?;
-    Ok(page.into())
+    while page.len() < METRICS_PAGE_BYTES_MAX
+        && let Some(frame) = body.frame().await
+    {
+        page.extend_from_slice(&frame?.into_data().unwrap_or_default());
+    }
+    page.truncate(METRICS_PAGE_BYTES_MAX);
+    Ok(page)
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
 
     fn histogram([one, two, all]: [u32; 3]) -> Metrics {
@@ -138,9 +153,30 @@ mod tests {
         assert_eq!((page.count("a", ""), page.count("a", "To=\"1\"")), (Some(1002), Some(2)));
     }
 
+    /// The page of a server that answers the request with the bytes of `response`.
+    async fn page_of(mut response: impl AsyncRead + Send + Unpin + 'static) -> Vec<u8> {
+        let (client, mut server) = tokio::io::duplex(1 << 16);
+        tokio::spawn(async move {
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(server.read_u8().await?);
+            }
+            assert_eq!(request, b"GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n");
+            tokio::io::copy(&mut response, &mut server).await?;
+            server.shutdown().await
+        });
+        page_by_http1(client, "a").await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_chunked_page_is_joined() {
+        let response = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\na 1\r\n2\r\n2\n\r\n0\r\n\r\n";
+        assert_eq!(page_of(&response[..]).await, b"a 12\n");
+    }
+
     #[tokio::test]
     async fn a_page_of_metrics_without_an_end_is_cut() {
-        let page = read_page(tokio::io::repeat(b'#')).await.unwrap();
-        assert_eq!(page.len(), METRICS_PAGE_BYTES_MAX);
+        let response = b"HTTP/1.1 200 OK\r\n\r\n".chain(tokio::io::repeat(b'#'));
+        assert_eq!(page_of(response).await.len(), METRICS_PAGE_BYTES_MAX);
     }
 }

@@ -4,7 +4,7 @@
 //! Source: protobuf's JSON mapping; etcd `api/etcdserverpb/raft_internal.proto`.
 
 use prost::Message;
-use quorate_etcd::json::{self, Names};
+use quorate_etcd::json::{self, JsonDialect};
 use quorate_kv::{Command, MemberAttributes, MemberDirectory, MemberInfo};
 use quorate_proto::schema;
 use serde_json::{Map, Value};
@@ -95,7 +95,7 @@ impl Fields {
 fn of_api(name: &str, request: &impl Message) -> Fields {
     let printed = || {
         let message = schema::message(&format!("etcdserverpb.{name}"))?;
-        let text = json::print(message, &request.encode_to_vec(), Names::CamelCase).ok()?;
+        let text = json::print(message, &request.encode_to_vec(), JsonDialect::CamelCase).ok()?;
         serde_json::from_str(&text).ok()
     };
     printed().map_or_else(|| Fields::default().set("unprintable", name, false), Fields)

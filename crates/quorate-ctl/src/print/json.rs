@@ -1,13 +1,34 @@
-//! Messages as Go's JSON shows them: in the order of their fields, what is zero left out, bytes in base64.
+//! JSON as etcdctl prints it: fields in their order, default values left out, bytes in base64.
+//!
+//! A [`message`] of etcd's API goes through the schema-driven printer of `quorate-etcd`. The types
+//! here are for output that differs from the message: a flattened header, or hexadecimal ids.
 
-use std::collections::BTreeMap;
+use prost::Message;
+use quorate_etcd::json::{self, JsonDialect};
+use quorate_proto::{etcdserverpb::ResponseHeader, schema};
+use serde::{Serialize, Serializer, ser::Error};
+use serde_json::value::RawValue;
 
-use quorate_cli_common::go;
-use quorate_proto::{
-    etcdserverpb::ResponseHeader,
-    mvccpb::{Event, KeyValue},
-};
-use serde::Serialize;
+/// A protobuf message that serializes as Go's `encoding/json` would write it.
+#[derive(Debug)]
+pub(crate) struct MessageJson {
+    name: &'static str,
+    encoded: Vec<u8>,
+}
+
+/// `message` for JSON. `name` is the qualified name of its type: `etcdserverpb.PutResponse`.
+pub(crate) fn message(name: &'static str, message: &impl Message) -> MessageJson {
+    MessageJson { name, encoded: message.encode_to_vec() }
+}
+
+impl Serialize for MessageJson {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let unknown = || S::Error::custom(format_args!("no message is named {}", self.name));
+        let message = schema::message(self.name).ok_or_else(unknown)?;
+        let text = json::print(message, &self.encoded, JsonDialect::Go).map_err(S::Error::custom)?;
+        RawValue::from_string(text).map_err(S::Error::custom)?.serialize(serializer)
+    }
+}
 
 /// Whether a value is the one that Go leaves out.
 pub(crate) fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
@@ -77,65 +98,3 @@ pub(crate) fn with_header<T>(first: Option<&ResponseHeader>, own: T) -> WithHead
     WithHeader { header: header(first), own }
 }
 
-/// A header and one list, which is left out if it is empty.
-pub(crate) fn list<T: Serialize>(
-    header: Option<&ResponseHeader>,
-    name: &'static str,
-    items: Vec<T>,
-) -> impl Serialize {
-    with_header(header, (!items.is_empty()).then(|| BTreeMap::from([(name, items)])))
-}
-
-/// A key with its value.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Pair {
-    #[serde(skip_serializing_if = "String::is_empty")]
-    key: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    create_revision: i64,
-    #[serde(skip_serializing_if = "is_zero")]
-    mod_revision: i64,
-    #[serde(skip_serializing_if = "is_zero")]
-    version: i64,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    value: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    lease: i64,
-}
-
-/// A key with its value.
-pub(crate) fn pair(kv: &KeyValue) -> Pair {
-    Pair {
-        key: go::base64(&kv.key),
-        create_revision: kv.create_revision,
-        mod_revision: kv.mod_revision,
-        version: kv.version,
-        value: go::base64(&kv.value),
-        lease: kv.lease,
-    }
-}
-
-/// Keys with their values.
-pub(crate) fn pairs(kvs: &[KeyValue]) -> Vec<Pair> {
-    kvs.iter().map(pair).collect()
-}
-
-/// One change of a key.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Change {
-    #[serde(rename = "type", skip_serializing_if = "is_zero")]
-    kind: i32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    kv: Option<Pair>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    prev_kv: Option<Pair>,
-}
-
-/// One change of a key.
-pub(crate) fn change(event: &Event) -> Change {
-    Change {
-        kind: event.r#type,
-        kv: event.kv.as_ref().map(pair),
-        prev_kv: event.prev_kv.as_ref().map(pair),
-    }
-}

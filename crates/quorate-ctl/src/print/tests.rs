@@ -3,7 +3,7 @@
 use quorate_cli_common::CliError;
 use quorate_proto::{
     etcdserverpb::{
-        DeleteRangeResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
+        AuthRoleListResponse, AuthStatusResponse, AuthUserListResponse, DeleteRangeResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
         LeaseStatus, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
         WatchResponse, response_op::Response,
     },
@@ -135,6 +135,25 @@ fn a_transaction_shows_each_answer() {
             + none
             + "\"Deleted\" : 0\n"),
     );
+}
+
+#[test]
+fn a_transaction_wraps_empty_and_nested_responses() {
+    let nested = ResponseOp { response: Some(Response::ResponseTxn(TxnResponse::default())) };
+    let answer = TxnResponse { responses: vec![ResponseOp::default(), nested], ..TxnResponse::default() };
+    assert_eq!(
+        written(Format::Json, false, &answer).trim_end(),
+        r#"{"responses":[{"Response":null},{"Response":{"response_txn":{}}}]}"#
+    );
+}
+
+#[test]
+fn auth_json_escapes_markup_and_leaves_out_empty_lists() {
+    let users = AuthUserListResponse { header: None, users: vec!["<a&b>".to_owned()] };
+    assert_eq!(written(Format::Json, false, &users).trim_end(), r#"{"users":["\u003ca\u0026b\u003e"]}"#);
+    assert_eq!(written(Format::Json, false, &AuthRoleListResponse::default()), "{}\n");
+    let status = AuthStatusResponse { header: None, enabled: true, auth_revision: 3 };
+    assert_eq!(written(Format::Json, false, &status).trim_end(), r#"{"enabled":true,"authRevision":3}"#);
 }
 
 #[test]

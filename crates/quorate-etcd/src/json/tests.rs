@@ -6,7 +6,7 @@ use quorate_proto::{
     schema::{self, MessageType},
 };
 
-use super::{Names, Printer, parse, print};
+use super::{JsonDialect, Printer, parse, print};
 
 const TXN: &str = r#"{"compare":[{"target":"MOD","key":"aw==","mod_revision":"0"},{}],"success":[{"request_put":{"key":"aw==","lease":"-9223372036854775808","prev_kv":true}},{"request_txn":{}}]}"#;
 
@@ -17,7 +17,7 @@ fn described(name: &str) -> &'static MessageType {
 /// What becomes of `json` when it is decoded as an `M` and printed.
 fn again<M: Message + Default>(name: &str, json: &str) -> String {
     let message = M::decode(&*parse(described(name), json.as_bytes()).unwrap()).unwrap();
-    print(described(name), &message.encode_to_vec(), Names::Declared).unwrap()
+    print(described(name), &message.encode_to_vec(), JsonDialect::Declared).unwrap()
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_message_may_be_cut_anywhere() {
     let encoded = parse(message, TXN.as_bytes()).unwrap();
     for piece_bytes in 1..encoded.len() {
         let (mut out, mut held) = (String::new(), Vec::new());
-        let mut printer = Printer::begin(message, encoded.len(), Names::Declared, &mut out);
+        let mut printer = Printer::begin(message, encoded.len(), JsonDialect::Declared, &mut out);
         for piece in encoded.chunks(piece_bytes) {
             held.extend_from_slice(piece);
             held.drain(..printer.feed(&held, &mut out).unwrap());

@@ -75,20 +75,10 @@ impl Answer for AuthStatusResponse {
     }
 
     fn json(&self) -> impl Serialize {
-        let own = StatusJson { enabled: self.enabled, auth_revision: self.auth_revision };
-        json::with_header(self.header.as_ref(), own)
+        json::message("etcdserverpb.AuthStatusResponse", self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(self.encode_to_vec())
     }
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct StatusJson {
-    #[serde(skip_serializing_if = "json::is_zero")]
-    enabled: bool,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    auth_revision: u64,
 }

@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use prost::Message;
-use quorate_cli_common::{CliError, go, terminal};
+use quorate_cli_common::{CliError, terminal};
 use quorate_proto::{
     authpb::{Permission, permission::Type},
     etcdserverpb::{
@@ -232,27 +232,12 @@ impl Answer for Role {
     }
 
     fn json(&self) -> impl Serialize {
-        let permissions = self.answer.perm.iter().map(|permission| PermissionJson {
-            kind: permission.perm_type,
-            key: go::base64(&permission.key),
-            range_end: go::base64(&permission.range_end),
-        });
-        json::list(self.answer.header.as_ref(), "perm", permissions.collect())
+        json::message("etcdserverpb.AuthRoleGetResponse", &self.answer)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(self.answer.encode_to_vec())
     }
-}
-
-#[derive(Serialize)]
-struct PermissionJson {
-    #[serde(rename = "permType", skip_serializing_if = "json::is_zero")]
-    kind: i32,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    key: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    range_end: String,
 }
 
 impl Answer for AuthRoleListResponse {
@@ -266,10 +251,25 @@ impl Answer for AuthRoleListResponse {
     }
 
     fn json(&self) -> impl Serialize {
-        json::list(self.header.as_ref(), "roles", self.roles.clone())
+        json::message("etcdserverpb.AuthRoleListResponse", self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(self.encode_to_vec())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn role_json_leaves_out_the_type_read() {
+        let on_a = |kind: Type| Permission { perm_type: kind.into(), key: "a".into(), range_end: "b".into() };
+        let answer = AuthRoleGetResponse { header: None, perm: vec![on_a(Type::Read), on_a(Type::Write)] };
+        assert_eq!(
+            serde_json::to_string(&Role { name: "r".to_owned(), answer }.json()).unwrap(),
+            r#"{"perm":[{"key":"YQ==","range_end":"Yg=="},{"permType":1,"key":"YQ==","range_end":"Yg=="}]}"#
+        );
     }
 }

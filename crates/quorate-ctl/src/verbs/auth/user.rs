@@ -218,7 +218,7 @@ impl Answer for User {
     }
 
     fn json(&self) -> impl Serialize {
-        json::list(self.answer.header.as_ref(), "roles", self.answer.roles.clone())
+        json::message("etcdserverpb.AuthUserGetResponse", &self.answer)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
@@ -237,10 +237,22 @@ impl Answer for AuthUserListResponse {
     }
 
     fn json(&self) -> impl Serialize {
-        json::list(self.header.as_ref(), "users", self.users.clone())
+        json::message("etcdserverpb.AuthUserListResponse", self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(self.encode_to_vec())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_json_lists_roles() {
+        let answer = AuthUserGetResponse { header: None, roles: vec!["r".to_owned()] };
+        let text = serde_json::to_string(&User { name: "u".to_owned(), answer }.json()).unwrap();
+        assert_eq!(text, r#"{"roles":["r"]}"#);
     }
 }

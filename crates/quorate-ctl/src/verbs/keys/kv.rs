@@ -378,29 +378,11 @@ impl Answer for PutResponse {
     }
 
     fn json(&self) -> impl Serialize {
-        PutJson::from(self)
+        json::message("etcdserverpb.PutResponse", self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(self.encode_to_vec())
-    }
-}
-
-/// For JSON.
-#[derive(Serialize)]
-pub(crate) struct PutJson {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    header: Option<json::Header>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    prev_kv: Option<json::Pair>,
-}
-
-impl From<&PutResponse> for PutJson {
-    fn from(answer: &PutResponse) -> Self {
-        Self {
-            header: json::header(answer.header.as_ref()),
-            prev_kv: answer.prev_kv.as_ref().map(json::pair),
-        }
     }
 }
 
@@ -417,35 +399,11 @@ impl Answer for RangeResponse {
     }
 
     fn json(&self) -> impl Serialize {
-        RangeJson::from(self)
+        json::message("etcdserverpb.RangeResponse", self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(self.encode_to_vec())
-    }
-}
-
-/// For JSON.
-#[derive(Serialize)]
-pub(crate) struct RangeJson {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    header: Option<json::Header>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    kvs: Vec<json::Pair>,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    more: bool,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    count: i64,
-}
-
-impl From<&RangeResponse> for RangeJson {
-    fn from(answer: &RangeResponse) -> Self {
-        Self {
-            header: json::header(answer.header.as_ref()),
-            kvs: json::pairs(&answer.kvs),
-            more: answer.more,
-            count: answer.count,
-        }
     }
 }
 
@@ -462,31 +420,10 @@ impl Answer for DeleteRangeResponse {
     }
 
     fn json(&self) -> impl Serialize {
-        DeleteJson::from(self)
+        json::message("etcdserverpb.DeleteRangeResponse", self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(self.encode_to_vec())
-    }
-}
-
-/// For JSON.
-#[derive(Serialize)]
-pub(crate) struct DeleteJson {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    header: Option<json::Header>,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    deleted: i64,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    prev_kvs: Vec<json::Pair>,
-}
-
-impl From<&DeleteRangeResponse> for DeleteJson {
-    fn from(answer: &DeleteRangeResponse) -> Self {
-        Self {
-            header: json::header(answer.header.as_ref()),
-            deleted: answer.deleted,
-            prev_kvs: json::pairs(&answer.prev_kvs),
-        }
     }
 }

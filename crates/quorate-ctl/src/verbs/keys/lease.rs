@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::{Args, Subcommand};
 use prost::Message;
-use quorate_cli_common::{CliError, go, output};
+use quorate_cli_common::{CliError, output};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseTimeToLiveRequest,
@@ -334,7 +335,7 @@ impl Answer for TimeToLive {
 
     fn json(&self) -> impl Serialize {
         let LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys } = &self.answer;
-        let keys: Vec<String> = keys.iter().map(|key| go::base64(key)).collect();
+        let keys: Vec<String> = keys.iter().map(|key| STANDARD.encode(key)).collect();
         let keys = (!keys.is_empty()).then_some(keys);
         let own = TimeToLiveJson { id: *id, ttl: *ttl, granted_ttl: *granted_ttl, keys };
         LeaseJson { header: json::header(header.as_ref()), own }

@@ -424,7 +424,7 @@ impl Answer for WatchResponse {
     fn json(&self) -> impl Serialize {
         WatchJson {
             header: json::header(self.header.as_ref()).unwrap_or_default(),
-            events: (!self.canceled).then(|| self.events.iter().map(json::change).collect()),
+            events: (!self.canceled).then(|| self.events.iter().map(|event| json::message("mvccpb.Event", event)).collect()),
             compact_revision: self.compact_revision,
             canceled: self.canceled,
             created: self.created,
@@ -441,7 +441,7 @@ impl Answer for WatchResponse {
 #[serde(rename_all = "PascalCase")]
 struct WatchJson {
     header: json::Header,
-    events: Option<Vec<json::Change>>,
+    events: Option<Vec<json::MessageJson>>,
     compact_revision: i64,
     canceled: bool,
     created: bool,

@@ -63,10 +63,7 @@ impl Answer for Alarms {
     }
 
     fn json(&self) -> impl Serialize {
-        let alarm =
-            |alarm: &AlarmMember| AlarmJson { member_id: alarm.member_id, alarm: alarm.alarm };
-        let header = json::header(self.0.header.as_ref());
-        AlarmsJson { header, alarms: self.0.alarms.iter().map(alarm).collect() }
+        json::message("etcdserverpb.AlarmResponse", &self.0)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
@@ -74,18 +71,14 @@ impl Answer for Alarms {
     }
 }
 
-#[derive(Serialize)]
-struct AlarmsJson {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    header: Option<json::Header>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    alarms: Vec<AlarmJson>,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-#[derive(Serialize)]
-struct AlarmJson {
-    #[serde(rename = "memberID", skip_serializing_if = "json::is_zero")]
-    member_id: u64,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    alarm: i32,
+    #[test]
+    fn alarm_json_has_numbers_for_kinds() {
+        let alarms = Alarms(AlarmResponse { header: None, alarms: vec![AlarmMember { member_id: 7, alarm: 1 }] });
+        let text = serde_json::to_string(&alarms.json()).unwrap();
+        assert_eq!(text, r#"{"alarms":[{"memberID":7,"alarm":1}]}"#);
+    }
 }

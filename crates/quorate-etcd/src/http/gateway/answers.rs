@@ -15,7 +15,7 @@ use quorate_rpc::{
 use serde_json::json;
 use tonic::{Code, Status};
 
-use crate::json::{Names, Printer};
+use crate::json::{JsonDialect, Printer};
 
 /// A unary answer that is longer goes out in pieces.
 const PIECE_BYTES: usize = 64 << 10;
@@ -143,7 +143,7 @@ impl Answers {
         Some(Printer::begin(
             self.message,
             u32::from_be_bytes(length) as usize,
-            Names::Declared,
+            JsonDialect::Declared,
             text,
         ))
     }

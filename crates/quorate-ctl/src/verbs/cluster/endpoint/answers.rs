@@ -166,7 +166,7 @@ impl Answer for Statuses {
     fn json(&self) -> impl Serialize {
         let status = |asked: &Asked<StatusResponse>| StatusJson {
             endpoint: asked.endpoint.clone(),
-            status: status_parts(&asked.answer),
+            status: json::message("etcdserverpb.StatusResponse", &asked.answer),
         };
         none_is_null(self.0.iter().map(status).collect())
     }
@@ -198,69 +198,7 @@ impl Answer for Statuses {
 #[serde(rename_all = "PascalCase")]
 struct StatusJson {
     endpoint: String,
-    status: StatusParts,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct StatusParts {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    header: Option<json::Header>,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    version: String,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    db_size: i64,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    leader: u64,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    raft_index: u64,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    raft_term: u64,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    raft_applied_index: u64,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    errors: Vec<String>,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    db_size_in_use: i64,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    is_learner: bool,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    storage_version: String,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    db_size_quota: i64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    downgrade_info: Option<DowngradeJson>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct DowngradeJson {
-    #[serde(skip_serializing_if = "json::is_zero")]
-    enabled: bool,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    target_version: String,
-}
-
-fn status_parts(status: &StatusResponse) -> StatusParts {
-    let status = status.clone();
-    StatusParts {
-        header: json::header(status.header.as_ref()),
-        version: status.version,
-        db_size: status.db_size,
-        leader: status.leader,
-        raft_index: status.raft_index,
-        raft_term: status.raft_term,
-        raft_applied_index: status.raft_applied_index,
-        errors: status.errors,
-        db_size_in_use: status.db_size_in_use,
-        is_learner: status.is_learner,
-        storage_version: status.storage_version,
-        db_size_quota: status.db_size_quota,
-        downgrade_info: status.downgrade_info.map(|info| DowngradeJson {
-            enabled: info.enabled,
-            target_version: info.target_version,
-        }),
-    }
+    status: json::MessageJson,
 }
 
 impl Answer for Hashes {
@@ -281,12 +219,7 @@ impl Answer for Hashes {
     fn json(&self) -> impl Serialize {
         let hash = |asked: &Asked<HashKvResponse>| HashJson {
             endpoint: asked.endpoint.clone(),
-            hash_kv: HashParts {
-                header: json::header(asked.answer.header.as_ref()),
-                hash: asked.answer.hash,
-                compact_revision: asked.answer.compact_revision,
-                hash_revision: asked.answer.hash_revision,
-            },
+            hash_kv: json::message("etcdserverpb.HashKVResponse", &asked.answer),
         };
         none_is_null(self.0.iter().map(hash).collect())
     }
@@ -309,17 +242,40 @@ struct HashJson {
     #[serde(rename = "Endpoint")]
     endpoint: String,
     #[serde(rename = "HashKV")]
-    hash_kv: HashParts,
+    hash_kv: json::MessageJson,
 }
 
-#[derive(Serialize)]
-struct HashParts {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    header: Option<json::Header>,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    hash: u32,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    compact_revision: i64,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    hash_revision: i64,
+#[cfg(test)]
+mod tests {
+    use quorate_proto::etcdserverpb::DowngradeInfo;
+
+    use super::*;
+
+    fn from_a<T>(answer: T) -> Vec<Asked<T>> {
+        vec![Asked { endpoint: "a:1".to_owned(), answer }]
+    }
+
+    #[test]
+    fn status_json_has_etcdctls_names_and_numbers() {
+        let statuses = Statuses(from_a(StatusResponse {
+            db_size: 20_480,
+            leader: u64::MAX,
+            errors: vec!["a".to_owned(), String::new()],
+            downgrade_info: Some(DowngradeInfo::default()),
+            ..StatusResponse::default()
+        }));
+        assert_eq!(
+            serde_json::to_string(&statuses.json()).unwrap(),
+            r#"[{"Endpoint":"a:1","Status":{"dbSize":20480,"leader":18446744073709551615,"errors":["a",""],"downgradeInfo":{}}}]"#
+        );
+    }
+
+    #[test]
+    fn hash_json_keeps_signs() {
+        let answer = HashKvResponse { hash: u32::MAX, compact_revision: -1, ..HashKvResponse::default() };
+        assert_eq!(
+            serde_json::to_string(&Hashes(from_a(answer)).json()).unwrap(),
+            r#"[{"Endpoint":"a:1","HashKV":{"hash":4294967295,"compact_revision":-1}}]"#
+        );
+    }
 }

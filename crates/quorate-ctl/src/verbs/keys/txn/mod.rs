@@ -19,12 +19,12 @@ use clap::{Args, Parser};
 use prost::Message;
 use quorate_cli_common::{CliError, output, terminal};
 use quorate_proto::etcdserverpb::{
-    Compare, RequestOp, ResponseOp, TxnRequest, TxnResponse, request_op::Request,
+    Compare, RequestOp, TxnRequest, TxnResponse, request_op::Request,
     response_op::Response,
 };
 use serde::Serialize;
 
-use super::kv::{DelArgs, DeleteJson, GetArgs, PutArgs, PutJson, RangeJson};
+use super::kv::{DelArgs, GetArgs, PutArgs};
 use crate::{
     args::{coded, syntax},
     client::session::{self, Session},
@@ -156,60 +156,11 @@ impl Answer for TxnResponse {
     }
 
     fn json(&self) -> impl Serialize {
-        TxnJson::from(self)
+        json::message("etcdserverpb.TxnResponse", self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(self.encode_to_vec())
-    }
-}
-
-#[derive(Serialize)]
-struct TxnJson {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    header: Option<json::Header>,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    succeeded: bool,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    responses: Vec<Wrapped>,
-}
-
-impl From<&TxnResponse> for TxnJson {
-    fn from(answer: &TxnResponse) -> Self {
-        Self {
-            header: json::header(answer.header.as_ref()),
-            succeeded: answer.succeeded,
-            responses: answer.responses.iter().map(Wrapped::from).collect(),
-        }
-    }
-}
-
-/// Go wraps each answer twice: by the field that holds it, and by its kind.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Wrapped {
-    response: Option<ByKind>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "snake_case")]
-#[allow(clippy::enum_variant_names, reason = "the names are what JSON shows")]
-enum ByKind {
-    ResponseRange(RangeJson),
-    ResponsePut(PutJson),
-    ResponseDeleteRange(DeleteJson),
-    ResponseTxn(TxnJson),
-}
-
-impl From<&ResponseOp> for Wrapped {
-    fn from(op: &ResponseOp) -> Self {
-        let by_kind = |response: &Response| match response {
-            Response::ResponseRange(answer) => ByKind::ResponseRange(answer.into()),
-            Response::ResponsePut(answer) => ByKind::ResponsePut(answer.into()),
-            Response::ResponseDeleteRange(answer) => ByKind::ResponseDeleteRange(answer.into()),
-            Response::ResponseTxn(answer) => ByKind::ResponseTxn(answer.into()),
-        };
-        Self { response: op.response.as_ref().map(by_kind) }
     }
 }
 
