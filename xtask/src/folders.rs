@@ -14,7 +14,14 @@ use crate::{
 };
 
 /// The crates whose top-level modules must form no cycle.
-const CRATES: &[&str] = &["quorate-cli-common", "quorate-ctl", "quorate-daemon", "quorate-host", "quorate-node", "quorate-server"];
+const CRATES: &[&str] = &[
+    "quorate-cli-common",
+    "quorate-ctl",
+    "quorate-daemon",
+    "quorate-host",
+    "quorate-node",
+    "quorate-server",
+];
 
 const TEST_ONLY: &str = "#[cfg(test)]";
 

@@ -37,10 +37,12 @@ pub fn run_server(
         tracing::warn!(warning, "a setting has no effect");
     }
     settings.discovery.complete(&mut settings.server, connect)?;
-    server::run(&settings.server, &settings.tls, settings.console.as_deref()).map_err(|error| {
-        let error = format!("{error:#}");
-        let (code, help) = error_code::ErrorCode::of(&error).map(|it| (it.name, it.help)).unzip();
-        tracing::error!(error, code, help, "the server stopped");
-        CliError::Silent(1)
-    })
+    server::run(&settings.server, &settings.tls, settings.console.as_deref(), &settings.traces)
+        .map_err(|error| {
+            let error = format!("{error:#}");
+            let (code, help) =
+                error_code::ErrorCode::of(&error).map(|it| (it.name, it.help)).unzip();
+            tracing::error!(error, code, help, "the server stopped");
+            CliError::Silent(1)
+        })
 }

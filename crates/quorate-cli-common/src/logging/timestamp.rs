@@ -16,7 +16,9 @@ impl Timestamp {
 
     /// As a part of a file's name, which sorts by time: `2006-01-02T15-04-05.000`.
     pub(super) fn for_file_name(self) -> Result<String, time::error::Format> {
-        self.0.format(format_description!("[year]-[month]-[day]T[hour]-[minute]-[second].[subsecond digits:3]"))
+        self.0.format(format_description!(
+            "[year]-[month]-[day]T[hour]-[minute]-[second].[subsecond digits:3]"
+        ))
     }
 }
 

@@ -7,10 +7,7 @@ use http_body_util::BodyExt;
 use hyper::{Request, client::conn::http1, header::HOST};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::{
-    body::Body,
-    codegen::Service,
-};
+use tonic::{body::Body, codegen::Service};
 
 use super::{
     channel::Channel,

@@ -25,7 +25,8 @@ impl Serialize for MessageJson {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let unknown = || S::Error::custom(format_args!("no message is named {}", self.name));
         let message = schema::message(self.name).ok_or_else(unknown)?;
-        let text = json::print(message, &self.encoded, JsonDialect::Go).map_err(S::Error::custom)?;
+        let text =
+            json::print(message, &self.encoded, JsonDialect::Go).map_err(S::Error::custom)?;
         RawValue::from_string(text).map_err(S::Error::custom)?.serialize(serializer)
     }
 }
@@ -97,4 +98,3 @@ pub(crate) struct WithHeader<T> {
 pub(crate) fn with_header<T>(first: Option<&ResponseHeader>, own: T) -> WithHeader<T> {
     WithHeader { header: header(first), own }
 }
-

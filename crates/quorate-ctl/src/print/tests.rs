@@ -3,9 +3,10 @@
 use quorate_cli_common::CliError;
 use quorate_proto::{
     etcdserverpb::{
-        AuthRoleListResponse, AuthStatusResponse, AuthUserListResponse, DeleteRangeResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
-        LeaseStatus, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
-        WatchResponse, response_op::Response,
+        AuthRoleListResponse, AuthStatusResponse, AuthUserListResponse, DeleteRangeResponse,
+        LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseStatus, PutResponse,
+        RangeResponse, ResponseHeader, ResponseOp, TxnResponse, WatchResponse,
+        response_op::Response,
     },
     mvccpb::{Event, KeyValue},
 };
@@ -140,7 +141,8 @@ fn a_transaction_shows_each_answer() {
 #[test]
 fn a_transaction_wraps_empty_and_nested_responses() {
     let nested = ResponseOp { response: Some(Response::ResponseTxn(TxnResponse::default())) };
-    let answer = TxnResponse { responses: vec![ResponseOp::default(), nested], ..TxnResponse::default() };
+    let answer =
+        TxnResponse { responses: vec![ResponseOp::default(), nested], ..TxnResponse::default() };
     assert_eq!(
         written(Format::Json, false, &answer).trim_end(),
         r#"{"responses":[{"Response":null},{"Response":{"response_txn":{}}}]}"#
@@ -150,10 +152,16 @@ fn a_transaction_wraps_empty_and_nested_responses() {
 #[test]
 fn auth_json_escapes_markup_and_leaves_out_empty_lists() {
     let users = AuthUserListResponse { header: None, users: vec!["<a&b>".to_owned()] };
-    assert_eq!(written(Format::Json, false, &users).trim_end(), r#"{"users":["\u003ca\u0026b\u003e"]}"#);
+    assert_eq!(
+        written(Format::Json, false, &users).trim_end(),
+        r#"{"users":["\u003ca\u0026b\u003e"]}"#
+    );
     assert_eq!(written(Format::Json, false, &AuthRoleListResponse::default()), "{}\n");
     let status = AuthStatusResponse { header: None, enabled: true, auth_revision: 3 };
-    assert_eq!(written(Format::Json, false, &status).trim_end(), r#"{"enabled":true,"authRevision":3}"#);
+    assert_eq!(
+        written(Format::Json, false, &status).trim_end(),
+        r#"{"enabled":true,"authRevision":3}"#
+    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! `quorate top`: a cluster, live, in a terminal.
 //!
-//! Each endpoint has a [`probe`] of its own, so a member that hangs holds up nothing else. What they find makes up the
-//! [`cluster`], which [`view`] draws. Nothing that is asked needs a leader, and nothing is written.
+//! Each endpoint has a `probe` of its own, so a member that hangs holds up nothing else. What they find makes up the
+//! `cluster`, which `view` draws. Nothing that is asked needs a leader, and nothing is written.
 
 mod cluster;
 mod probe;

@@ -29,7 +29,10 @@ use quorate_cli_common::{
 use quorate_console::SettingInForce;
 use quorate_server::ServerConfig;
 
-use crate::discovery::Discovery;
+use crate::{
+    discovery::Discovery,
+    traces::{ExportOptions, OtelVariables},
+};
 use command_line::Given;
 use config_file::Setting;
 use settings::Draft;
@@ -61,6 +64,8 @@ pub(crate) struct Settings {
     pub(crate) discovery: Discovery,
     /// Where its log goes.
     pub(crate) log: LogConfig,
+    /// How its spans are exported, beyond what the flags say.
+    pub(crate) traces: ExportOptions,
     /// What was given and has no effect.
     pub(crate) warnings: Vec<String>,
 }
@@ -80,6 +85,7 @@ pub(crate) fn read(
     if given.help {
         return Ok(Asked::Help);
     }
+    let otel = OtelVariables::of(&environment);
     let environment = etcd_variables(environment)?;
     let mut draft = Draft::default();
     draft.upkeep.changes_need_connections = program == "etcd";
@@ -100,7 +106,7 @@ pub(crate) fn read(
     if given.version {
         return Ok(Asked::Version(draft.reported_version));
     }
-    draft.finish().map(|settings| Asked::Serve(Box::new(settings)))
+    draft.finish(otel).map(|settings| Asked::Serve(Box::new(settings)))
 }
 
 /// All flags, for people.
@@ -119,7 +125,7 @@ pub(crate) fn help(program: &str) -> String {
     lines.join("\n")
 }
 
-/// The same, for completion and the manual. Lines are read by [`command_line`], as Go reads them.
+/// The same, for completion and the manual. Lines are read by `command_line`, as Go reads them.
 pub fn grammar() -> clap::Command {
     let argument = |flag: &Flag| {
         let argument = clap::Arg::new(flag.name).long(flag.name).help(flag.help());

@@ -7,7 +7,9 @@ use std::{
 };
 
 use quorate_cli_common::{
-    datadir::holds_member, flags::initial_cluster, flags::values, logging::LogConfig,
+    datadir::holds_member,
+    flags::{initial_cluster, values},
+    logging::LogConfig,
 };
 use quorate_etcd::{HttpAccess, Limits, auth::AuthSettings};
 use quorate_net::Limits as PeerLimits;
@@ -15,7 +17,7 @@ use quorate_server::{AutoCompaction, BackupSchedule, ServerConfig};
 use quorate_tls::Policy;
 
 use super::{Settings, effective::Origins, tls::TlsDraft, upkeep::UpkeepDraft};
-use crate::discovery::Discovery;
+use crate::{discovery::Discovery, traces::OtelVariables};
 
 /// The longest election timeout, in milliseconds (etcd's limit).
 const ELECTION_MS_MAX: u64 = 50_000;
@@ -165,7 +167,7 @@ impl Draft {
     ///
     /// # Errors
     /// A text that names the flags and their values.
-    pub(super) fn finish(mut self) -> Result<Settings, String> {
+    pub(super) fn finish(mut self, otel: OtelVariables) -> Result<Settings, String> {
         self.check_times()?;
         self.check_sizes()?;
         self.log.check()?;
@@ -177,6 +179,10 @@ impl Draft {
                 "--advertise-client-urls is required when --listen-client-urls is set".to_owned()
             );
         }
+        let has_flag = |flag: &str| {
+            self.given.contains(flag) || self.given.contains(&*format!("experimental-{flag}"))
+        };
+        let traces = otel.apply(&mut self.upkeep.reporting.traces, has_flag, &mut self.warnings);
         let data_dir = self.data_dir();
         let tls = self.tls(&data_dir)?;
         let was_used = holds_member(&data_dir);
@@ -272,6 +278,7 @@ impl Draft {
             tls,
             log: self.log,
             discovery: if was_used { Discovery::default() } else { self.discovery },
+            traces,
             warnings: self.warnings,
         })
     }

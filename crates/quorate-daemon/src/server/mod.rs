@@ -36,7 +36,11 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use quorate_cli_common::{datadir::etcd_dir, datadir::member_dir, logging, output::listed};
+use quorate_cli_common::{
+    datadir::{etcd_dir, member_dir},
+    logging,
+    output::listed,
+};
 use quorate_console::{Console, SettingInForce};
 use quorate_etcd::{
     Settings,
@@ -60,7 +64,12 @@ use self::{
     peers::{member_names, peer_counts::PeerCounts, peer_hints, sockets::PeerSockets},
     vfs::no_fsync::UnsyncedVfs,
 };
-use crate::{demo, flags::TlsPlans, tls::TlsPlan, traces::Traces};
+use crate::{
+    demo,
+    flags::TlsPlans,
+    tls::TlsPlan,
+    traces::{ExportOptions, Traces},
+};
 
 /// A step of stopping that takes longer hangs: a disk does not answer.
 const STOP_STEP_MAX: Duration = Duration::from_secs(30);
@@ -82,6 +91,7 @@ pub(crate) fn run(
     config: &ServerConfig,
     tls: &TlsPlans,
     console: Option<&[SettingInForce]>,
+    export: &ExportOptions,
 ) -> anyhow::Result<()> {
     let data_dir = &config.data_dir;
     ensure!(
@@ -101,7 +111,7 @@ pub(crate) fn run(
     let config = &ServerConfig { data_dir: member_dir::arrange(data_dir)?, ..config.clone() };
     let Ok(known_damage) = replace::make_up_for_noted(config, &news) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };
-    let server = match Server::begin(config, console, &sender) {
+    let server = match Server::begin(config, console, export, &sender) {
         Err(damage) if config.replaces_damaged && is_damage(&damage) => {
             if let Err(error) = replace::replace(config, &format!("{damage:#}"), &news) {
                 if error.is::<replace::Interrupted>() {
@@ -110,7 +120,12 @@ pub(crate) fn run(
                 return Err(damage.context(format!("this member can't be replaced: {error:#}")));
             }
             // What the old member's files lacked is nothing to the new one.
-            Server::begin(&ServerConfig { known_damage: None, ..config.clone() }, console, &sender)?
+            Server::begin(
+                &ServerConfig { known_damage: None, ..config.clone() },
+                console,
+                export,
+                &sender,
+            )?
         }
         begun => begun?,
     };
@@ -154,6 +169,7 @@ impl Server {
     fn begin(
         config: &ServerConfig,
         console: Option<&[SettingInForce]>,
+        export: &ExportOptions,
         exit: &mpsc::Sender<News>,
     ) -> anyhow::Result<Self> {
         let identity = if config.joins { join::identity(config)? } else { identity(config)? };
@@ -193,7 +209,8 @@ impl Server {
         let names = member_names::follow(handle.clone(), hints).context("start a thread")?;
         peers.open(config, &handle).context("listen for peers")?;
         backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
-        let traces = Traces::begin(config, &metrics).context("set up distributed tracing")?;
+        let traces =
+            Traces::begin(config, export, &metrics).context("set up distributed tracing")?;
         let front = open_front(config, &handle, metrics, console, traces.as_ref())?;
         // Not before clients are listened to, which may take longer.
         let (member, cluster) = (handle.membership().me.0, handle.membership().cluster_id);

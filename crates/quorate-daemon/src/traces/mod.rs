@@ -1,6 +1,13 @@
-//! Sends spans to a collector by OTLP over gRPC, from a thread of its own. No call ever waits for it.
+//! Sends spans to a collector by OTLP over gRPC, from a thread of its own. No call waits for it.
+//!
+//! [`environment`] reads the `OTEL_*` variables, and [`otlp`] defines the messages. A batch whose
+//! export fails for a transient reason is sent again after a growing pause; meanwhile new spans
+//! wait in the tracer's bounded queue.
 
+mod environment;
 mod otlp;
+#[cfg(test)]
+mod tests;
 
 use std::{
     sync::{
@@ -18,21 +25,34 @@ use quorate_etcd::{
 };
 use quorate_server::ServerConfig;
 use tonic::{
-    Request,
+    Code, Request, Status,
     client::Grpc,
     codegen::http::uri::PathAndQuery,
+    metadata::MetadataMap,
     transport::{Channel, Endpoint},
 };
 use tonic_prost::ProstCodec;
 
-/// The pause once the queue is empty, or an export has failed.
+pub(crate) use environment::{ExportOptions, OtelVariables};
+
+/// The pause once the queue is empty, and before the first retry. It doubles with each retry.
 const EXPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// The most spans in one export.
 const EXPORT_SPANS_MAX: usize = 2048;
-/// How long one export may take, with its connection.
-const EXPORT_TIME_MAX: Duration = Duration::from_secs(5);
+/// How often one batch is tried. The pauses between six attempts add up to 6.2 s.
+const EXPORT_ATTEMPTS_MAX: u32 = 6;
 /// How long a server that stops waits for its last spans to leave.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The statuses after which OTLP lets a client send the same request again.
+const RETRYABLE: [Code; 6] = [
+    Code::Cancelled,
+    Code::DeadlineExceeded,
+    Code::Aborted,
+    Code::OutOfRange,
+    Code::Unavailable,
+    Code::DataLoss,
+];
 
 /// The thread that exports.
 pub(crate) struct Traces {
@@ -47,6 +67,7 @@ impl Traces {
     /// Starts it, if tracing is on. The collector need not be there.
     pub(crate) fn begin(
         config: &ServerConfig,
+        options: &ExportOptions,
         metrics: &Arc<Metrics>,
     ) -> anyhow::Result<Option<Self>> {
         let settings = &config.reporting.traces;
@@ -60,18 +81,21 @@ impl Traces {
         let mut exporter = Exporter {
             tracer: Arc::clone(&tracer),
             metrics: Arc::clone(metrics),
-            resource: otlp::Resource::new(&settings.service_name, instance),
+            resource: otlp::Resource::new(&settings.service_name, instance, &options.attributes),
+            options: options.clone(),
             collector: Endpoint::from_shared(format!("http://{}", settings.address))?,
             connection: None,
+            retry: None,
             is_failing: false,
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let ((running, stop), (alive, ended)) = (mpsc::channel(), mpsc::channel());
         let work = move || {
-            while stop.recv_timeout(EXPORT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                runtime.block_on(exporter.drain());
+            let mut pause = EXPORT_INTERVAL;
+            while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                pause = runtime.block_on(exporter.drain(EXPORT_ATTEMPTS_MAX));
             }
-            runtime.block_on(exporter.drain());
+            runtime.block_on(exporter.drain(1));
             drop(alive);
         };
         thread::Builder::new().name("traces".into()).spawn(work).context("start a thread")?;
@@ -92,24 +116,37 @@ struct Exporter {
     metrics: Arc<Metrics>,
     resource: otlp::Resource,
     collector: Endpoint,
+    options: ExportOptions,
     connection: Option<Grpc<Channel>>,
+    /// A batch that is to be sent again, and how often it has failed.
+    retry: Option<(Vec<EndedSpan>, u32)>,
+    /// Whether the last batch was dropped.
     is_failing: bool,
 }
 
 impl Exporter {
-    /// Exports until no full batch waits. Spans of an export that fails are dropped.
-    async fn drain(&mut self) {
-        // The connection's task runs only in here: it answers pings, and notices that the collector has closed.
+    /// Exports until no full batch waits or an export fails, and returns the pause before the next
+    /// call. A batch is dropped when it is refused for good, or has failed `attempts_max` times.
+    async fn drain(&mut self, attempts_max: u32) -> Duration {
+        // The connection's task runs only in here: it answers pings, and notices that the collector
+        // has closed.
         tokio::task::yield_now().await;
         loop {
-            let spans = self.tracer.take(EXPORT_SPANS_MAX);
+            let fresh = || (self.tracer.take(EXPORT_SPANS_MAX), 0);
+            let (spans, failures) = self.retry.take().unwrap_or_else(fresh);
             if spans.is_empty() {
-                return;
+                return EXPORT_INTERVAL;
             }
-            let export = tokio::time::timeout(EXPORT_TIME_MAX, self.export(&spans)).await;
-            self.report(spans.len() as u64, export.context("no answer").flatten());
-            if self.is_failing || spans.len() < EXPORT_SPANS_MAX {
-                return;
+            let export = tokio::time::timeout(self.options.timeout, self.export(&spans)).await;
+            let rejected = export.context("no answer").flatten();
+            if rejected.as_ref().is_err_and(is_transient) && failures + 1 < attempts_max {
+                self.retry = Some((spans, failures + 1));
+                return EXPORT_INTERVAL * (1 << failures);
+            }
+            self.report(spans.len() as u64, rejected);
+            // Spans have queued up behind a batch that was retried.
+            if self.is_failing || (spans.len() < EXPORT_SPANS_MAX && failures == 0) {
+                return EXPORT_INTERVAL;
             }
         }
     }
@@ -121,7 +158,8 @@ impl Exporter {
             None => Grpc::new(self.collector.connect().await?),
         };
         connection.ready().await?;
-        let request = Request::new(otlp::ExportRequest::new(self.resource.clone(), spans));
+        let mut request = Request::new(otlp::ExportRequest::new(self.resource.clone(), spans));
+        *request.metadata_mut() = MetadataMap::from_headers(self.options.headers.clone());
         let codec = ProstCodec::<_, otlp::ExportResponse>::default();
         let path = PathAndQuery::from_static(otlp::EXPORT_PATH);
         let response = connection.unary(request, path, codec).await?;
@@ -129,7 +167,7 @@ impl Exporter {
         Ok(response.get_ref().rejected())
     }
 
-    /// Counts every export, and logs when they begin and cease to fail.
+    /// Counts a batch that is delivered or given up, and logs when drops begin and end.
     fn report(&mut self, spans: u64, rejected: anyhow::Result<u64>) {
         let dropped = rejected.as_ref().map_or(spans, |rejected| spans.min(*rejected));
         self.metrics.spans_exported.add(spans - dropped);
@@ -147,39 +185,10 @@ impl Exporter {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::time::UNIX_EPOCH;
-
-    use quorate_etcd::trace::SpanOutcome;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_silent_collector_costs_one_export_of_spans() {
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let metrics = Arc::<Metrics>::default();
-        let mut exporter = Exporter {
-            tracer: Arc::new(Tracer::new(0, Arc::clone(&metrics.spans_dropped))),
-            metrics,
-            resource: otlp::Resource::new("etcd", "n1"),
-            collector: format!("http://{}", silent.local_addr().unwrap()).parse().unwrap(),
-            connection: None,
-            is_failing: false,
-        };
-        let span = EndedSpan {
-            trace_id: 1,
-            id: 1,
-            parent_id: None,
-            name: "step",
-            time: UNIX_EPOCH..UNIX_EPOCH,
-            outcome: SpanOutcome::Step,
-        };
-        (0..=EXPORT_SPANS_MAX).for_each(|_| exporter.tracer.keep(span.clone()));
-        let begun = tokio::time::Instant::now();
-        exporter.drain().await;
-        assert_eq!(begun.elapsed().as_secs(), EXPORT_TIME_MAX.as_secs());
-        assert_eq!(exporter.metrics.spans_dropped.get(), EXPORT_SPANS_MAX as u64);
-        assert_eq!(exporter.tracer.take(usize::MAX).len(), 1);
-    }
+/// Whether the same export may succeed later. A status with a cause comes from the connection, not
+/// from the collector.
+fn is_transient(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Status>().is_none_or(|status| {
+        RETRYABLE.contains(&status.code()) || std::error::Error::source(status).is_some()
+    })
 }

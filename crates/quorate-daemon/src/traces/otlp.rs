@@ -2,7 +2,10 @@
 //!
 //! Source: opentelemetry-proto 1.x, `trace/v1/trace.proto` and `collector/trace/v1/trace_service.proto`.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    collections::BTreeMap,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use prost::Message;
 use quorate_etcd::trace::{EndedSpan, SpanOutcome};
@@ -74,12 +77,13 @@ pub(super) struct Resource {
 }
 
 impl Resource {
-    pub(super) fn new(service: &str, instance: &str) -> Self {
-        let attributes = vec![
+    pub(super) fn new(service: &str, instance: &str, more: &BTreeMap<String, String>) -> Self {
+        let mut attributes = vec![
             KeyValue::text("service.name", service),
             KeyValue::text("service.instance.id", instance),
             KeyValue::text("service.version", VERSION),
         ];
+        attributes.extend(more.iter().map(|(key, value)| KeyValue::text(key, value)));
         Self { attributes }
     }
 }

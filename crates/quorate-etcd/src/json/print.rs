@@ -135,7 +135,12 @@ impl Printer {
 
 impl OpenObject {
     /// Prints the start of the `message` that is encoded at these `offsets`.
-    fn begin(message: &'static MessageType, offsets: Range<usize>, dialect: JsonDialect, out: &mut String) -> Self {
+    fn begin(
+        message: &'static MessageType,
+        offsets: Range<usize>,
+        dialect: JsonDialect,
+        out: &mut String,
+    ) -> Self {
         let has_wrapper = dialect == JsonDialect::Go && message.name == GO_ONEOF_MESSAGE;
         let (opening, closing) = match (has_wrapper, offsets.is_empty()) {
             (false, _) => ("{", "}"),
@@ -168,7 +173,12 @@ impl OpenObject {
 }
 
 /// Prints bytes, a string, or packed numbers.
-fn delimited(kind: FieldKind, mut content: &[u8], dialect: JsonDialect, out: &mut String) -> Option<()> {
+fn delimited(
+    kind: FieldKind,
+    mut content: &[u8],
+    dialect: JsonDialect,
+    out: &mut String,
+) -> Option<()> {
     if let FieldKind::Bytes = kind {
         out.push('"');
         STANDARD.encode_string(content, out);

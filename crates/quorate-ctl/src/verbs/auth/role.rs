@@ -265,8 +265,13 @@ mod tests {
 
     #[test]
     fn role_json_leaves_out_the_type_read() {
-        let on_a = |kind: Type| Permission { perm_type: kind.into(), key: "a".into(), range_end: "b".into() };
-        let answer = AuthRoleGetResponse { header: None, perm: vec![on_a(Type::Read), on_a(Type::Write)] };
+        let on_a = |kind: Type| Permission {
+            perm_type: kind.into(),
+            key: "a".into(),
+            range_end: "b".into(),
+        };
+        let answer =
+            AuthRoleGetResponse { header: None, perm: vec![on_a(Type::Read), on_a(Type::Write)] };
         assert_eq!(
             serde_json::to_string(&Role { name: "r".to_owned(), answer }.json()).unwrap(),
             r#"{"perm":[{"key":"YQ==","range_end":"Yg=="},{"permType":1,"key":"YQ==","range_end":"Yg=="}]}"#

@@ -424,7 +424,9 @@ impl Answer for WatchResponse {
     fn json(&self) -> impl Serialize {
         WatchJson {
             header: json::header(self.header.as_ref()).unwrap_or_default(),
-            events: (!self.canceled).then(|| self.events.iter().map(|event| json::message("mvccpb.Event", event)).collect()),
+            events: (!self.canceled).then(|| {
+                self.events.iter().map(|event| json::message("mvccpb.Event", event)).collect()
+            }),
             compact_revision: self.compact_revision,
             canceled: self.canceled,
             created: self.created,

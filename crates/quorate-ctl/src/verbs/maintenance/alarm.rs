@@ -77,7 +77,10 @@ mod tests {
 
     #[test]
     fn alarm_json_has_numbers_for_kinds() {
-        let alarms = Alarms(AlarmResponse { header: None, alarms: vec![AlarmMember { member_id: 7, alarm: 1 }] });
+        let alarms = Alarms(AlarmResponse {
+            header: None,
+            alarms: vec![AlarmMember { member_id: 7, alarm: 1 }],
+        });
         let text = serde_json::to_string(&alarms.json()).unwrap();
         assert_eq!(text, r#"{"alarms":[{"memberID":7,"alarm":1}]}"#);
     }

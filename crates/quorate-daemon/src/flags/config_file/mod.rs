@@ -9,7 +9,7 @@ mod yaml;
 
 use std::{collections::BTreeMap, fs, io::Read, path::Path};
 
-use quorate_cli_common::{flags::secrets, flags::suggestion, flags::values};
+use quorate_cli_common::flags::{secrets, suggestion, values};
 
 use super::{
     table::{self, Flag, Kind},

@@ -15,7 +15,7 @@ mod traces;
 mod upkeep;
 mod used;
 
-use quorate_cli_common::{flags::suggestion, flags::values::ValueError};
+use quorate_cli_common::flags::{self, values::ValueError};
 
 use super::settings::Draft;
 
@@ -90,7 +90,7 @@ pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
 
 /// Which flag may be meant by `wrong`, where flags are `spelt` so: the end of a sentence, or nothing.
 pub(super) fn suggestion(wrong: &str, spelt: impl Fn(&str) -> String) -> String {
-    suggestion(wrong, flags().map(|flag| spelt(flag.name)))
+    flags::suggestion(wrong, flags().map(|flag| spelt(flag.name)))
 }
 
 /// The row of a flag.

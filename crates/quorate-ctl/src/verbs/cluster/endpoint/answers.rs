@@ -272,7 +272,8 @@ mod tests {
 
     #[test]
     fn hash_json_keeps_signs() {
-        let answer = HashKvResponse { hash: u32::MAX, compact_revision: -1, ..HashKvResponse::default() };
+        let answer =
+            HashKvResponse { hash: u32::MAX, compact_revision: -1, ..HashKvResponse::default() };
         assert_eq!(
             serde_json::to_string(&Hashes(from_a(answer)).json()).unwrap(),
             r#"[{"Endpoint":"a:1","HashKV":{"hash":4294967295,"compact_revision":-1}}]"#

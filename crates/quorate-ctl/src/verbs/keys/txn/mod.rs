@@ -19,8 +19,7 @@ use clap::{Args, Parser};
 use prost::Message;
 use quorate_cli_common::{CliError, output, terminal};
 use quorate_proto::etcdserverpb::{
-    Compare, RequestOp, TxnRequest, TxnResponse, request_op::Request,
-    response_op::Response,
+    Compare, RequestOp, TxnRequest, TxnResponse, request_op::Request, response_op::Response,
 };
 use serde::Serialize;
 
