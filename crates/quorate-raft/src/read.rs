@@ -291,12 +291,12 @@ impl Core {
             return;
         }
         let timeout_ns = self.config.election_timeout_ns;
-        let timeout_ns = if self.config.has(Mutant::ReadsExpireEarly) {
+        let expiry_ns = if self.config.has(Mutant::ReadsExpireEarly) {
             timeout_ns
         } else {
             give_up_ns(timeout_ns)
         };
-        while let Some(read) = self.reads.pop_older(ctx.now, timeout_ns) {
+        while let Some(read) = self.reads.pop_older(ctx.now, expiry_ns) {
             self.answer(read, None, ctx);
         }
         let leader = self.leader.filter(|leader| *leader != self.config.id);
