@@ -258,23 +258,23 @@ fn read(
     let mut unpacker = Unpacker::default();
     let mut take_frames = |receiver: &mut Receiver, answers: &mut Outgoing| {
         while let Some(frame) = receiver.next_frame().map_err(|error| unreadable(peer, error))? {
-            match wire::decode_next(&frame, &mut unpacker)
-                .map_err(|error| unreadable(peer, error))?
-            {
-                Body::Message(message) => {
-                    Counters::add(&peer.counters.received_messages, 1);
-                    shared.tell(hello.from, PeerEvent::Message(message));
-                    if is_http {
-                        answers.put_rest(Bytes::from_static(http::TAKEN));
-                    }
-                }
+            let body = wire::decode_next(&frame, &mut unpacker);
+            let event = match body.map_err(|error| unreadable(peer, error))? {
+                Body::Message(message) => PeerEvent::Message(message),
+                Body::Store(packet) => PeerEvent::Store(packet),
                 Body::Ping(sent_ns) => {
                     if hello.lane == Lane::Urgent {
                         peer.counters.arrivals.lock().note(shared.now_ns());
                     }
                     wire::encode(&Body::Pong(sent_ns), answers).map_err(wire::too_large)?;
+                    continue;
                 }
-                Body::Pong(_) => {}
+                Body::Pong(_) => continue,
+            };
+            Counters::add(&peer.counters.received_messages, 1);
+            shared.tell(hello.from, event);
+            if is_http {
+                answers.put_rest(Bytes::from_static(http::TAKEN));
             }
         }
         io::Result::Ok(())

@@ -340,7 +340,7 @@ fn encode_all(node: NodeId, peer: &Peer, batch: &mut VecDeque<Waiting>, outgoing
     for waiting in batch.drain(..) {
         // What was left of others was the first, and is gone already.
         let Waiting::Message(message) = waiting else { continue };
-        if let Err(bytes) = wire::encode(&Body::Message(message), outgoing) {
+        if let Err(bytes) = wire::encode(&message, outgoing) {
             Counters::add(&peer.counters.send_failures, 1);
             warn!(peer = %format_args!("{:x}", node.0), bytes, "a message is over the frame limit and is dropped");
         }

@@ -99,6 +99,7 @@ pub(crate) fn name(body: &Body) -> &'static str {
     match body {
         Body::Ping(_) => "Ping",
         Body::Pong(_) => "Pong",
+        Body::Store(_) => "Store",
         Body::Message(PeerMessage::Raft { message, .. }) => match message {
             Message::RequestVote { .. } => "RequestVote",
             Message::RequestVoteReply { .. } => "RequestVoteReply",

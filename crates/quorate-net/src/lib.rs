@@ -49,6 +49,7 @@ mod scheme;
 mod shared;
 mod slow_link;
 mod stats;
+mod store_packet;
 mod stream;
 mod unauthenticated;
 pub mod wire;
@@ -68,14 +69,17 @@ pub use queue::SendError;
 use quorate_node::{Admission, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
 pub use stats::PeerStats;
+pub use store_packet::StorePacket;
 
-use crate::{address::Security, shared::Shared, stats::Counters};
+use crate::{address::Security, shared::Shared, stats::Counters, wire::Body};
 
 /// What comes from a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerEvent {
     /// A message of the peer, whole and with a good checksum.
     Message(PeerMessage),
+    /// A packet of the peer's store.
+    Store(StorePacket),
     /// Our connection to it stands: messages of this lane are taken from now on.
     Connected(Lane),
     /// Our connection to it is gone; messages of this lane that were sent just before may be lost.
@@ -184,13 +188,31 @@ impl Transport {
     /// # Errors
     /// [`SendError`]: the message is gone, and the Raft core should hear that the peer is unreachable.
     pub fn send(&self, to: NodeId, message: PeerMessage) -> Result<(), SendError> {
-        let peer = self.shared.peer(to).ok_or(SendError::UnknownPeer)?;
         let lane = if message.is_urgent() { Lane::Urgent } else { Lane::Bulk };
         let bytes = wire::size_estimate(&message);
+        self.send_body(to, lane, Body::Message(message), bytes)
+    }
+
+    /// Sends a packet to the store of member `to`, through the same queue as the lane's messages.
+    ///
+    /// # Errors
+    /// [`SendError`]: the packet is lost.
+    pub fn send_packet(
+        &self,
+        to: NodeId,
+        lane: Lane,
+        packet: StorePacket,
+    ) -> Result<(), SendError> {
+        let bytes = wire::MESSAGE_BYTES + packet.body.len();
+        self.send_body(to, lane, Body::Store(packet), bytes)
+    }
+
+    fn send_body(&self, to: NodeId, lane: Lane, body: Body, bytes: usize) -> Result<(), SendError> {
+        let peer = self.shared.peer(to).ok_or(SendError::UnknownPeer)?;
         let outcome = if bytes > self.shared.config.limits.frame_bytes_max {
             Err(SendError::TooLarge(bytes))
         } else {
-            peer.connection(lane).send(message, bytes, &peer.counters)
+            peer.connection(lane).send(body, bytes, &peer.counters)
         };
         if outcome.is_err() {
             Counters::add(&peer.counters.send_failures, 1);

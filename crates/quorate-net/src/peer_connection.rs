@@ -37,8 +37,8 @@ const AT_ONCE_BYTES_MAX: usize = 64 << 10;
 /// What waits for the writer.
 #[derive(Debug)]
 pub(crate) enum Waiting {
-    /// A message.
-    Message(PeerMessage),
+    /// A message or a packet.
+    Message(Body),
     /// The rest of frames that the socket took only in part, as it has to go there.
     Rest(Bytes),
 }
@@ -96,7 +96,7 @@ impl PeerConnection {
     /// Writes or queues a message of about `bytes`; never waits.
     pub(crate) fn send(
         &self,
-        message: PeerMessage,
+        message: Body,
         bytes: usize,
         counters: &Counters,
     ) -> Result<(), SendError> {
@@ -121,12 +121,12 @@ impl PeerConnection {
             && let Some(mut writer) = self.writer.try_lock()
             && self.queue.is_idle()
         {
-            let messages = messages.into_iter().map(|(_, message)| message);
+            let messages = messages.into_iter().map(|(_, message)| Body::Message(message));
             return self.write(&mut writer, messages, counters).map_or(groups, |()| Vec::new());
         }
         let refused = messages.into_iter().filter_map(|(bytes, message)| {
             let group = message.group();
-            self.queue.put(Waiting::Message(message), bytes).err().and(group)
+            self.queue.put(Waiting::Message(Body::Message(message)), bytes).err().and(group)
         });
         refused.collect()
     }
@@ -134,7 +134,7 @@ impl PeerConnection {
     fn write(
         &self,
         writer: &mut Writer,
-        messages: impl IntoIterator<Item = PeerMessage>,
+        messages: impl IntoIterator<Item = Body>,
         counters: &Counters,
     ) -> Result<(), SendError> {
         let Writer { stream, outgoing } = writer;
@@ -142,7 +142,7 @@ impl PeerConnection {
         outgoing.skips_compression = !self.is_slow.load(Relaxed);
         let (mut count, mut encoded) = (0, Ok(()));
         for message in messages {
-            match wire::encode(&Body::Message(message), outgoing) {
+            match wire::encode(&message, outgoing) {
                 Ok(()) => count += 1,
                 Err(bytes) => encoded = Err(SendError::TooLarge(bytes)),
             }

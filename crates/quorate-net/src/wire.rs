@@ -22,9 +22,11 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use decode::decode_next;
 pub use decode::{DecodeError, decode};
+pub(crate) use encode::MESSAGE_BYTES;
 pub use encode::{encode, size_estimate};
 
 use crate::{
+    StorePacket,
     frame::{self, Receiver},
     handshake::HANDSHAKE_BYTES_MAX,
     stream::PeerStream,
@@ -39,6 +41,8 @@ pub enum Body {
     Pong(u64),
     /// A message between nodes.
     Message(PeerMessage),
+    /// A packet between stores.
+    Store(StorePacket),
 }
 
 /// Writes one small frame at once.

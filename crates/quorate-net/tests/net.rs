@@ -7,6 +7,9 @@ mod links;
 #[path = "net/messages.rs"]
 mod messages;
 #[cfg(test)]
+#[path = "net/store_packets.rs"]
+mod store_packets;
+#[cfg(test)]
 #[path = "net/transport.rs"]
 mod transport;
 #[cfg(test)]

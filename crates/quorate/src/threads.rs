@@ -287,7 +287,7 @@ fn take_in(host: &Host, from: NodeId, event: PeerEvent) {
         PeerEvent::Disconnected(_) => host.peer_disconnected(from),
         PeerEvent::Gone => host.peer_gone(from),
         PeerEvent::KnowsOtherDirectory => host.is_known_from_elsewhere(from),
-        // The members of a group stay the same.
-        PeerEvent::Removed | PeerEvent::FoundAt(_) => {}
+        // The members of a group stay the same, and have no stores.
+        PeerEvent::Removed | PeerEvent::FoundAt(_) | PeerEvent::Store(_) => {}
     }
 }

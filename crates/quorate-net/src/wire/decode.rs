@@ -11,6 +11,7 @@ use quorate_raft::{
 
 use super::{Body, encode as kinds};
 use crate::{
+    StorePacket,
     compression::{self, COMPRESSED},
     dictionary::Unpacker,
     http,
@@ -99,6 +100,10 @@ fn read(frame: &Bytes) -> Result<Body, DecodeError> {
         kinds::ALIVE => Body::Message(PeerMessage::Alive),
         kinds::SNAPSHOT_ASK => Body::Message(fields.snapshot_ask()?),
         kinds::SNAPSHOT_HAS => Body::Message(fields.snapshot_has()?),
+        kinds::STORE => {
+            let (from, to) = (fields.u32("sending store")?, fields.u32("receiving store")?);
+            Body::Store(StorePacket { from, to, body: fields.bytes("packet")? })
+        }
         value => return Err(DecodeError::Value { field: "kind", value }),
     };
     match fields.0.len() {

@@ -24,6 +24,8 @@ pub(super) const FORWARD_REFUSED: u8 = 10;
 pub(super) const SNAPSHOT_ASK: u8 = 12;
 pub(super) const SNAPSHOT_HAS: u8 = 13;
 pub(super) const ALIVE: u8 = 14;
+// 15 and 16 belong to the dictionary.
+pub(super) const STORE: u8 = 17;
 
 pub(super) const REQUEST_VOTE: u8 = 1;
 pub(super) const VOTE: u8 = 2;
@@ -49,7 +51,7 @@ pub(super) const DONE: u8 = 2;
 pub(super) const REFUSED: u8 = 3;
 
 /// About what a message without its payloads takes.
-const MESSAGE_BYTES: usize = 128;
+pub(crate) const MESSAGE_BYTES: usize = 128;
 
 /// Size of an entry's fields in front of its payload: term, kind, length.
 pub(super) const ENTRY_BYTES: usize = 8 + 1 + 4;
@@ -100,6 +102,12 @@ pub fn encode(body: &Body, out: &mut Outgoing) -> Result<(), usize> {
             out.put_u64(*number);
         }
         Body::Message(message) => peer_message(message, out),
+        Body::Store(packet) => {
+            out.put_u8(STORE);
+            out.put_u32(packet.from);
+            out.put_u32(packet.to);
+            bytes(&packet.body, out);
+        }
     }
     out.finish()
 }

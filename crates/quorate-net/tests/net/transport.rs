@@ -103,7 +103,8 @@ impl Member {
     pub(super) fn message(&self) -> PeerMessage {
         self.wait(|event| match event {
             PeerEvent::Message(message) => Some(message),
-            PeerEvent::Connected(_)
+            PeerEvent::Store(_)
+            | PeerEvent::Connected(_)
             | PeerEvent::Disconnected(_)
             | PeerEvent::Gone
             | PeerEvent::KnowsOtherDirectory

@@ -43,7 +43,9 @@ fn read(frame: &[u8], is_checked: bool) -> Result<PeerMessage, String> {
     let body = if is_checked { body(frame)? } else { Bytes::copy_from_slice(unchecked(frame)) };
     match wire::decode(&body).map_err(|error| error.to_string())? {
         Body::Message(message) => Ok(message),
-        other @ (Body::Ping(_) | Body::Pong(_)) => Err(format!("{other:?} instead of a message")),
+        other @ (Body::Ping(_) | Body::Pong(_) | Body::Store(_)) => {
+            Err(format!("{other:?} instead of a message"))
+        }
     }
 }
 

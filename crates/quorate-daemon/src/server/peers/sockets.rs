@@ -92,6 +92,7 @@ fn take_in(server: &Handle, from: NodeId, event: PeerEvent) {
     let peer = || format!("{:x}", from.0);
     match event {
         PeerEvent::Message(message) => server.take_peer_message(from, message),
+        PeerEvent::Store(_) => {}
         PeerEvent::Connected(lane) => {
             tracing::debug!(peer = peer(), %lane, "connected");
             server.peer_connected(from);
