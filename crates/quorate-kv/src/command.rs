@@ -13,7 +13,7 @@ use prost::{
 use quorate_proto::etcdserverpb as pb;
 
 use crate::{
-    Error, FEATURE_LEVEL_FIRST, MemberDirectories, MemberInfo,
+    Error, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES, MemberDirectories, MemberInfo, StoreCommand,
     auth::{AuthCommand, Caller},
 };
 
@@ -48,6 +48,8 @@ pub enum Command {
     MemberInfo(MemberInfo),
     /// Raises the feature level to this one, which is also its version: no leader appends it before every member knows that.
     RaiseLevel(u8),
+    /// Changes the store table. From version 4 on.
+    Stores(StoreCommand),
     /// Changes users and roles.
     Auth(AuthCommand),
     /// One of the others, and who asks for it. While authentication is on, what [needs a caller](Self::needs_caller) is refused without one.
@@ -58,7 +60,10 @@ pub enum Command {
 /// range and never written, 1000 and above are authentication. From 100,000 on they are ours.
 #[derive(Clone, PartialEq, Message)]
 struct Record {
-    #[prost(oneof = "Kind", tags = "4, 5, 6, 7, 8, 9, 10, 11, 100000, 100001, 100002, 100010")]
+    #[prost(
+        oneof = "Kind",
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 100000, 100001, 100002, 100003, 100010"
+    )]
     kind: Option<Kind>,
     #[prost(message, optional, tag = "100")]
     caller: Option<Caller>,
@@ -88,6 +93,8 @@ enum Kind {
     MemberInfo(MemberInfo),
     #[prost(uint32, tag = "100002")]
     RaiseLevel(u32),
+    #[prost(message, tag = "100003")]
+    Stores(StoreCommand),
     #[prost(message, tag = "100010")]
     Auth(AuthCommand),
 }
@@ -108,6 +115,7 @@ impl Command {
             | Self::MemberInfo(_) => COMMAND_VERSION_FIRST,
             Self::MemberDirectories(_) => 2,
             Self::RaiseLevel(level) => *level,
+            Self::Stores(_) => FEATURE_LEVEL_STORES,
             Self::By(_, inner) => inner.version(),
         }
     }
@@ -125,6 +133,7 @@ impl Command {
                 | Self::MemberDirectories(_)
                 | Self::MemberInfo(_)
                 | Self::RaiseLevel(_)
+                | Self::Stores(_)
                 | Self::By(..)
         )
     }
@@ -143,6 +152,7 @@ impl Command {
             Self::MemberDirectories(_) => "MemberDirectories",
             Self::MemberInfo(_) => "MemberInfo",
             Self::RaiseLevel(_) => "RaiseLevel",
+            Self::Stores(_) => "Stores",
             Self::Auth(_) => "Auth",
             Self::By(_, command) => command.name(),
         }
@@ -186,6 +196,7 @@ impl Command {
             Self::MemberDirectories(known) => message::encode(100_000, known, out),
             Self::MemberInfo(said) => message::encode(100_001, said, out),
             Self::RaiseLevel(level) => uint32::encode(100_002, &(*level).into(), out),
+            Self::Stores(command) => message::encode(100_003, command, out),
             Self::Auth(change) => message::encode(100_010, change, out),
             Self::By(caller, inner) => {
                 inner.encode_record(out);
@@ -235,6 +246,7 @@ impl Command {
             Self::MemberDirectories(known) => message::encoded_len(100_000, known),
             Self::MemberInfo(said) => message::encoded_len(100_001, said),
             Self::RaiseLevel(level) => uint32::encoded_len(100_002, &(*level).into()),
+            Self::Stores(command) => message::encoded_len(100_003, command),
             Self::Auth(change) => message::encoded_len(100_010, change),
             Self::By(caller, inner) => inner.record_len() + message::encoded_len(100, caller),
         }
@@ -269,7 +281,8 @@ impl Command {
                 }),
             },
             Some(Kind::Auth(command)) if command.change.is_some() => Ok(Self::Auth(command)),
-            Some(Kind::Auth(_)) | None => {
+            Some(Kind::Stores(command)) if command.change.is_some() => Ok(Self::Stores(command)),
+            Some(Kind::Auth(_) | Kind::Stores(_)) | None => {
                 Err(Error::CommandMalformed { what: "no known command in it".to_owned() })
             }
         }?;
@@ -295,6 +308,7 @@ mod tests {
             Command::DeleteRange(pb::DeleteRangeRequest { key: "k".into(), ..Default::default() }),
             Command::Txn(pb::TxnRequest::default()),
             Command::RaiseLevel(3),
+            Command::Stores(StoreCommand { change: Some(crate::StoreChange::Created(3)) }),
             Command::Auth(AuthCommand { change: Some(AuthChange::Enable(false)) }),
             Command::By(Caller::default(), Box::new(Command::Txn(pb::TxnRequest::default()))),
             Command::Compaction(pb::CompactionRequest { revision: 3, physical: true }),

@@ -43,6 +43,7 @@ mod reader;
 mod run;
 mod schema;
 mod store;
+mod store_table;
 mod stream;
 pub mod transfer;
 mod txn;
@@ -66,6 +67,7 @@ pub use output::{
 pub use reader::Reader;
 pub use schema::{TABLES, WITNESS_TABLES};
 pub use store::{Rewritten, Store, StoreLimits};
+pub use store_table::{StoreChange, StoreCommand, StoreFounding, StoreRow, StoreTable};
 pub use stream::{RangeStream, StreamStep};
 pub use watch::{WatchHub, WatchStream};
 

@@ -80,6 +80,13 @@ pub(crate) fn note(staged: &mut Staged, said: &MemberInfo) -> Result<bool, Error
     Ok(is_new)
 }
 
+/// Whether `member` was removed.
+pub(crate) fn is_gone(staged: &Staged, member: u64) -> Result<bool, Error> {
+    let key = member.to_be_bytes();
+    let known = staged.get(MEMBER_INFO, &key)?.map(|value| parse(&key, &value)).transpose()?;
+    Ok(known.is_some_and(|known| known.is_gone))
+}
+
 /// All that is known, by ascending member.
 pub(crate) fn all(view: &dyn View) -> Result<Vec<MemberInfo>, Error> {
     let mut members = Ok(Vec::new());

@@ -221,6 +221,14 @@ impl Reader {
         Ok(feature_level::read(&*self.view)?)
     }
 
+    /// The stores of regions, once they are founded.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn store_table(&self) -> Result<Option<crate::StoreTable>, ReadError> {
+        Ok(crate::store_table::read(&*self.view)?)
+    }
+
     /// The first damage that anybody has met in the state's file.
     pub fn damage(&self) -> Option<quorate_engine::Error> {
         self.view.damage()

@@ -14,7 +14,7 @@ use crate::{
     change::{Change, Known, ReplyRoom},
     check, feature_level, lease, member, member_info, read_view,
     schema::{META, STATE_KEY, State},
-    txn,
+    store_table, txn,
 };
 
 /// Applies entry after entry to writes that nobody sees yet.
@@ -137,6 +137,15 @@ impl<'s> Run<'s> {
             }
             Command::MemberInfo(said) => {
                 self.output.members_changed |= member_info::note(&mut self.staged, &said)?;
+                if said.is_gone {
+                    store_table::retire(&mut self.staged, said.id)?;
+                }
+                Ok(Reply::Members)
+            }
+            Command::Stores(command) => {
+                if let Some(change) = &command.change {
+                    store_table::apply(&mut self.staged, change)?;
+                }
                 Ok(Reply::Members)
             }
         }
@@ -170,6 +179,7 @@ impl<'s> Run<'s> {
             | Command::Auth(_)
             | Command::By(..)
             | Command::RaiseLevel(_)
+            | Command::Stores(_)
             | Command::MemberDirectories(_)
             | Command::MemberInfo(_) => Ok(()),
         }

@@ -23,6 +23,7 @@ pub(super) fn is_etcds(command: &Command) -> bool {
         Command::MemberDirectories(_)
         | Command::MemberInfo(_)
         | Command::RaiseLevel(_)
+        | Command::Stores(_)
         | Command::Auth(_) => false,
         Command::By(_, inner) => is_etcds(inner),
     }
@@ -46,6 +47,10 @@ pub(super) fn request(command: &Command) -> Value {
         }
         Command::MemberInfo(said) => ("memberInfo", member_info(said)),
         Command::RaiseLevel(level) => ("raiseLevel", Fields::default().set("level", *level, false)),
+        Command::Stores(command) => {
+            let words = command.change.as_ref().map(|change| format!("{change:?}"));
+            ("stores", Fields::default().set("change", words, false))
+        }
         Command::Auth(command) => {
             let words = command.change.as_ref().map(|change| format!("{change:?}"));
             ("auth", Fields::default().set("change", words, false))

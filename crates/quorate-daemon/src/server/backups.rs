@@ -88,6 +88,7 @@ impl Backups {
         self.runtime.block_on(self.handle.read_barrier()).context("catch up with the cluster")?;
         let reader = self.handle.reader();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
+        self.handle.warn_if_backup_lacks_regions();
         let revision = reader.revision();
         let source = &BackupSource::new(reader, self.handle.provenance())?;
         let (path, size_bytes) = thread::scope(|scope| {

@@ -126,6 +126,7 @@ impl<'a> Access<'a> {
             | Command::Compaction(_)
             | Command::LeaseCheckpoint(_)
             | Command::RaiseLevel(_)
+            | Command::Stores(_)
             | Command::MemberDirectories(_)
             | Command::MemberInfo(_) => self.root(),
         }

@@ -347,6 +347,7 @@ impl Backend for Handle {
     }
 
     fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
+        self.warn_if_backup_lacks_regions();
         let mut export = Export::new(self.reader(), self.provenance());
         let next = move || {
             let chunk = export.next()?.map_err(|error| ServerError::Internal(error.to_string()));
@@ -385,6 +386,7 @@ fn grows(command: &Command) -> bool {
         | Command::Alarm(_)
         | Command::Auth(_)
         | Command::RaiseLevel(_)
+        | Command::Stores(_)
         | Command::MemberDirectories(_)
         | Command::MemberInfo(_) => false,
     }

@@ -5,6 +5,7 @@
 //! | `backend` | etcd's services: proposals, reads, leases, members, maintenance |
 //! | `forwarding` | the same, for calls that only the leader can answer |
 //! | `peers` | the peer transport |
+//! | `stores` | the store of regions |
 //! | `console` | the web console |
 //! | `backlog` | tests that look for leaked requests |
 
@@ -13,6 +14,7 @@ mod backlog;
 mod console;
 mod forwarding;
 mod peers;
+mod stores;
 
 pub use backlog::{Held, held_by_apply, held_by_raft, made_by_apply};
 

@@ -1,0 +1,238 @@
+//! The store table: which member has which store of regions.
+//!
+//! It is one row of `meta`, so snapshots between members carry it, while revisions, watches, hashes
+//! and backups do not see it. Every change is idempotent, since a member repeats a proposal whose
+//! outcome it does not learn.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_engine::{Staged, View};
+
+use crate::{
+    Error, member_info,
+    schema::{self, META},
+};
+
+const KEY: &[u8] = b"stores";
+
+/// The stores of a cluster.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct StoreTable {
+    /// The cluster's id when the stores were founded. TiKV's clients see it.
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    /// A random number that tells these stores from those of another founding, such as the one
+    /// before a restore, which may have the same cluster id.
+    #[prost(uint64, tag = "2")]
+    pub nonce: u64,
+    /// The stores that begin with the first regions. Some may be retired by now.
+    #[prost(uint32, repeated, tag = "3")]
+    pub founders: Vec<u32>,
+    /// The highest id that was given out. A lower one that is not in `stores` is retired for good.
+    #[prost(uint32, tag = "4")]
+    pub last_id: u32,
+    /// The stores that are not retired, by ascending id. A member has one at most.
+    #[prost(message, repeated, tag = "5")]
+    pub stores: Vec<StoreRow>,
+}
+
+/// One store.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct StoreRow {
+    /// Its id, from 1.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The member that runs it.
+    #[prost(uint64, tag = "2")]
+    pub member: u64,
+    /// Its directory was created. A store votes only after this is committed.
+    #[prost(bool, tag = "3")]
+    pub is_created: bool,
+}
+
+/// A command for the store table.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct StoreCommand {
+    /// What it does.
+    #[prost(oneof = "StoreChange", tags = "1, 2, 3, 4")]
+    pub change: Option<StoreChange>,
+}
+
+/// A change of the store table.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum StoreChange {
+    /// Makes the table, unless there is one.
+    #[prost(message, tag = "1")]
+    Found(StoreFounding),
+    /// Gives this member a store, unless it has one or was removed.
+    #[prost(uint64, tag = "2")]
+    Register(u64),
+    /// Records that this store's directory exists.
+    #[prost(uint32, tag = "3")]
+    Created(u32),
+    /// Retires this store, whose directory is lost, unless no other store was created.
+    #[prost(uint32, tag = "4")]
+    Lost(u32),
+}
+
+/// The beginning of a store table.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct StoreFounding {
+    /// See [`StoreTable::cluster_id`].
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    /// See [`StoreTable::nonce`].
+    #[prost(uint64, tag = "2")]
+    pub nonce: u64,
+    /// The members that get the founding stores.
+    #[prost(uint64, repeated, tag = "3")]
+    pub members: Vec<u64>,
+}
+
+impl StoreTable {
+    /// The store of `member`.
+    pub fn of_member(&self, member: u64) -> Option<&StoreRow> {
+        self.stores.iter().find(|row| row.member == member)
+    }
+
+    /// The store with this id, unless it is retired.
+    pub fn store(&self, id: u32) -> Option<&StoreRow> {
+        self.stores.iter().find(|row| row.id == id)
+    }
+
+    /// Whether a store other than `id` can hold regions.
+    pub fn has_data_beside(&self, id: u32) -> bool {
+        self.stores.iter().any(|row| row.id != id && row.is_created)
+    }
+
+    fn register(&mut self, member: u64) {
+        if let (None, Some(id)) = (self.of_member(member), self.last_id.checked_add(1)) {
+            self.last_id = id;
+            self.stores.push(StoreRow { id, member, is_created: false });
+        }
+    }
+}
+
+/// The table, once the stores are founded.
+pub(crate) fn read(view: &dyn View) -> Result<Option<StoreTable>, Error> {
+    parse(view.get(META, KEY)?)
+}
+
+/// Applies a change. One that no longer fits the table has no effect.
+pub(crate) fn apply(staged: &mut Staged, change: &StoreChange) -> Result<(), Error> {
+    let found = parse(staged.get(META, KEY)?)?;
+    let table = match (found, change) {
+        (None, StoreChange::Found(StoreFounding { cluster_id, nonce, members })) => {
+            let mut table =
+                StoreTable { cluster_id: *cluster_id, nonce: *nonce, ..StoreTable::default() };
+            for member in members {
+                if !member_info::is_gone(staged, *member)? {
+                    table.register(*member);
+                }
+            }
+            table.founders = table.stores.iter().map(|row| row.id).collect();
+            (!table.founders.is_empty()).then_some(table)
+        }
+        (Some(mut table), StoreChange::Register(member)) => {
+            table.register(*member);
+            (!member_info::is_gone(staged, *member)?).then_some(table)
+        }
+        (Some(mut table), StoreChange::Created(id)) => {
+            table.stores.iter_mut().for_each(|row| row.is_created |= row.id == *id);
+            Some(table)
+        }
+        (Some(mut table), StoreChange::Lost(id)) => {
+            table.stores.retain(|row| row.id != *id);
+            table.has_data_beside(*id).then_some(table)
+        }
+        (Some(_), StoreChange::Found(_)) | (None, _) => None,
+    };
+    if let Some(table) = table {
+        staged.put(META, KEY, table.encode_to_vec());
+    }
+    Ok(())
+}
+
+/// Retires the store of a removed member.
+pub(crate) fn retire(staged: &mut Staged, member: u64) -> Result<(), Error> {
+    if let Some(mut table) = parse(staged.get(META, KEY)?)? {
+        table.stores.retain(|row| row.member != member);
+        staged.put(META, KEY, table.encode_to_vec());
+    }
+    Ok(())
+}
+
+fn parse(stored: Option<Bytes>) -> Result<Option<StoreTable>, Error> {
+    let table = stored.map(StoreTable::decode).transpose();
+    table.map_err(|_| schema::malformed(META, "store table", KEY))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_engine::{Durability, MemoryEngine};
+    use quorate_proto::etcdserverpb::{AlarmRequest, AlarmType};
+
+    use super::{StoreChange::*, *};
+    use crate::{Command, Committed, MemberInfo, Store};
+
+    fn run(store: &mut Store, command: &Command) {
+        let (index, bytes) = (store.applied().index + 1, command.encode());
+        let entry = Committed { index, term: 1, command: Some(&bytes), reply_bytes_max: 0 };
+        let output = store.apply(&[entry], Durability::Relaxed).unwrap();
+        assert!(output.replies[0].is_ok() && output.revisions.is_empty());
+    }
+
+    /// Applies each change twice, and returns the ids and members of the stores.
+    fn change(store: &mut Store, changes: &[StoreChange]) -> Vec<(u32, u64)> {
+        for change in changes.iter().flat_map(|change| [change, change]) {
+            run(store, &Command::Stores(StoreCommand { change: Some(change.clone()) }));
+        }
+        let table = store.reader().store_table().unwrap().unwrap_or_default();
+        table.stores.iter().map(|row| (row.id, row.member)).collect()
+    }
+
+    fn found(members: &[u64]) -> StoreChange {
+        Found(StoreFounding { cluster_id: 5, nonce: 6, members: members.to_vec() })
+    }
+
+    fn empty() -> Store {
+        Store::open(Box::new(MemoryEngine::new())).unwrap()
+    }
+
+    #[test]
+    fn founders_are_fixed_once() {
+        let mut store = empty();
+        assert_eq!(change(&mut store, &[Register(70)]), []);
+        let changes = [found(&[70, 80]), found(&[90]), Register(80), Register(90)];
+        assert_eq!(change(&mut store, &changes), [(1, 70), (2, 80), (3, 90)]);
+        assert_eq!(store.reader().store_table().unwrap().unwrap().founders, [1, 2]);
+        assert_eq!(store.reader().revision(), 1);
+    }
+
+    #[test]
+    fn lost_store_gets_a_new_id_unless_it_is_the_last() {
+        let mut store = empty();
+        let changes = [found(&[70, 80]), Created(2), Lost(2), Register(80)];
+        assert_eq!(change(&mut store, &changes), [(1, 70), (2, 80)]);
+        let changes = [Created(1), Lost(2), Register(80), Lost(2), Created(2)];
+        assert_eq!(change(&mut store, &changes), [(1, 70), (3, 80)]);
+        assert!(!store.reader().store_table().unwrap().unwrap().has_data_beside(1));
+    }
+
+    #[test]
+    fn removed_member_loses_its_store_for_good() {
+        let mut store = empty();
+        change(&mut store, &[found(&[70, 80])]);
+        let gone = MemberInfo { id: 80, is_gone: true, ..MemberInfo::default() };
+        run(&mut store, &Command::MemberInfo(gone));
+        assert_eq!(change(&mut store, &[Register(80), Register(90)]), [(1, 70), (3, 90)]);
+    }
+
+    #[test]
+    fn space_alarm_does_not_stop_the_table() {
+        let mut store = empty();
+        let alarm = AlarmRequest { action: 1, member_id: 70, alarm: AlarmType::Nospace.into() };
+        run(&mut store, &Command::Alarm(alarm));
+        assert_eq!(change(&mut store, &[found(&[70])]), [(1, 70)]);
+    }
+}

@@ -1,0 +1,23 @@
+//! The entry points for the program's store of regions.
+
+use quorate_host::Waiter;
+use quorate_kv::{Command, StoreChange, StoreCommand};
+use quorate_node::Scope;
+
+use super::Handle;
+
+impl Handle {
+    /// Proposes a change of the store table. `done` runs once the change is visible to reads, or
+    /// has failed or timed out, and must return quickly. Below feature level 4 it fails.
+    pub fn change_stores(&self, change: StoreChange, done: impl FnOnce() + Send + 'static) {
+        let command = Command::Stores(StoreCommand { change: Some(change) });
+        self.0.propose(&command, Scope::Anywhere, Some(Waiter::Call(Box::new(|_| done()))));
+    }
+
+    /// Warns, if the cluster has stores, that a backup which is being taken lacks their regions.
+    pub fn warn_if_backup_lacks_regions(&self) {
+        if self.0.state.reader.load().store_table().is_ok_and(|table| table.is_some()) {
+            tracing::warn!("a backup holds etcd's keys only, and no data of TiKV's API");
+        }
+    }
+}
