@@ -26,7 +26,7 @@ use crate::{
     auth::{AuthSettings, Authenticator, audit::Subject},
     backend::{Admitted, Backend, ServerError},
     errors::EtcdError,
-    handle::freshness::Freshness,
+    handle::{freshness::Freshness, tikv_clients::TikvSide},
     http::{HttpAccess, Site},
     metrics::{Metrics, Reporting},
     trace::{SpanParent, Tracer},
@@ -63,6 +63,8 @@ pub struct Settings {
     pub http: HttpAccess,
     /// What is served under `/ui`, wherever the JSON gateway is.
     pub console: Option<Arc<dyn Site>>,
+    /// TiKV's API, if it is served on the same port.
+    pub tikv: Option<Arc<dyn TikvSide>>,
     /// How much clients may take.
     pub limits: Limits,
     /// How they prove who they are.
@@ -83,6 +85,7 @@ impl Default for Settings {
             serializable_age_max: Duration::ZERO,
             http: HttpAccess::default(),
             console: None,
+            tikv: None,
             limits: Limits::default(),
             auth: AuthSettings::default(),
         }

@@ -112,7 +112,7 @@ impl<B: Backend> Service for Front<B> {
     fn call(self: Arc<Self>, call: GrpcCall) -> CallFuture {
         let names_user = self.settings.auth.client_cert_auth;
         let common_name = self.connection.info.common_name.as_ref().filter(|_| names_user).cloned();
-        call::start(self, call, common_name)
+        call::start(self, call, common_name, true)
     }
 
     fn http(

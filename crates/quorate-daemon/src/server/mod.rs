@@ -388,6 +388,7 @@ fn settings(
         max_request_bytes: config.max_request_bytes as usize,
         http: config.http.clone(),
         console: console.map(|console| console as _),
+        tikv: None,
         max_txn_ops: config.max_txn_ops,
         reporting: config.reporting.clone(),
         tracer: traces.map(|traces| Arc::clone(&traces.tracer)),

@@ -33,7 +33,7 @@ use crate::{
         lease::{self, KeepAlives},
         lock, maintenance, range_stream,
         reflection::Reflection,
-        snapshot, upgrade,
+        snapshot, tikv_clients, upgrade,
         watch::WatchSession,
     },
 };
@@ -55,17 +55,18 @@ pub(crate) async fn serve<B: Backend>(
         Err(status) => return grpc::refusal(&status),
     };
     let account = Arc::clone(&front.connection.account);
-    let handler = start(front, call, common_name);
+    let handler = start(front, call, common_name, false);
     let _charge = account.charge(size_of_val(&*handler));
     scope.run(handler).await
 }
 
 /// Reads a call's metadata and makes its handler. `common_name` is the user of a call that has no
-/// token.
+/// token. `is_direct`: a gRPC client made it, and not the gateway, which serves browsers too.
 pub(crate) fn start<B: Backend>(
     mut front: Arc<Front<B>>,
     mut call: GrpcCall,
     common_name: Option<Arc<str>>,
+    is_direct: bool,
 ) -> CallFuture {
     let Some(&method) = Method::ALL.get(call.method_index()) else {
         return Box::pin(async { Err(Status::internal("the method is not one of etcd's")) });
@@ -78,7 +79,8 @@ pub(crate) fn start<B: Backend>(
         front = Arc::new(traced);
     }
     let needs_leader = leader::is_required(&metadata);
-    Box::pin(answer(front, method, needs_leader, Credentials::of(&metadata, common_name), call))
+    let credentials = Credentials::of(&metadata, common_name);
+    Box::pin(answer(front, method, needs_leader, is_direct, credentials, call))
 }
 
 /// Waits until the member serves, finds the caller, and runs the method.
@@ -86,6 +88,7 @@ async fn answer<B: Backend>(
     front: Arc<Front<B>>,
     method: Method,
     needs_leader: bool,
+    is_direct: bool,
     credentials: Option<Credentials>,
     mut call: GrpcCall,
 ) -> Result<CallReply, Status> {
@@ -95,13 +98,17 @@ async fn answer<B: Backend>(
         let lacks_leader = needs_leader && front.backend.leaderless_for().is_some();
         return Err(if lacks_leader { ServerError::NoLeader } else { error }.into());
     }
-    let front = if credentials.is_some() || method.is_audited() {
+    let may_be_exempt = is_direct && method == Method::MemberList;
+    let front = if let Some(exempt) = may_be_exempt.then(|| tikv_clients::exempt(&front)).flatten()
+    {
+        Arc::new(exempt)
+    } else if credentials.is_some() || method.is_audited() {
         Arc::new(front.for_call(method, credentials).await)
     } else {
         front
     };
     let audited = method.is_audited().then(|| Audited::begin(&front, method));
-    let answer = EtcdCall { front, method, needs_leader, call: &mut call }.run().await;
+    let answer = EtcdCall { front, method, needs_leader, is_direct, call: &mut call }.run().await;
     if let Some(audited) = audited {
         audited.end(answer.as_ref().err());
     }
@@ -114,6 +121,7 @@ struct EtcdCall<'c, B> {
     front: Arc<Front<B>>,
     method: Method,
     needs_leader: bool,
+    is_direct: bool,
     call: &'c mut GrpcCall,
 }
 
@@ -132,7 +140,11 @@ impl<B: Backend> EtcdCall<'_, B> {
         front.enter(method).await?;
         match method {
             Method::Range => {
+                let is_direct = self.is_direct;
                 let request = self.message().await?;
+                if tikv_clients::reads_safe_point(&front, &request) {
+                    return Box::pin(safe_point(&front, is_direct, request)).await;
+                }
                 let kept_bytes_max = front.settings.limits.range_kept_bytes_max;
                 let Roomy { answer, room } =
                     kv::range_into(&front, request, kept_bytes_max).await?;
@@ -332,6 +344,15 @@ impl<B: Backend> EtcdCall<'_, B> {
     fn guard(&self) -> Option<LeaderGuard<B>> {
         self.needs_leader.then(|| LeaderGuard::new(&self.front))
     }
+}
+
+async fn safe_point<B: Backend>(
+    front: &Front<B>,
+    is_direct: bool,
+    request: pb::RangeRequest,
+) -> Result<CallReply, Status> {
+    let exempt = tikv_clients::exempt(front).filter(|_| is_direct);
+    Ok(done(&tikv_clients::read_safe_point(exempt.as_ref().unwrap_or(front), request).await?))
 }
 
 /// Encodes the answer to a unary call.

@@ -18,5 +18,6 @@ pub mod range_stream;
 pub(crate) mod reflection;
 pub mod snapshot;
 pub mod stall;
+pub(crate) mod tikv_clients;
 pub mod upgrade;
 pub mod watch;

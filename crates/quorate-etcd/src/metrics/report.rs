@@ -27,6 +27,9 @@ pub(crate) fn render<B: Backend>(front: &Front<B>) -> String {
     if front.settings.reporting.is_extensive {
         front.metrics.grpc.write_times(&mut page);
     }
+    if let Some(tikv) = &front.settings.tikv {
+        tikv.write_metrics(&mut page);
+    }
     process::write(&mut page);
     front.metrics.scrapes_open.add(-1);
     page.into_text()

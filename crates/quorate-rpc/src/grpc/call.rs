@@ -7,8 +7,11 @@ use prost::Message;
 use tonic::{Code, Status};
 
 use super::{
-    CallReply, MethodSpec, RequestStream, deadline::Deadline, deframe::MessageReader,
-    encoding::Encoding, refusal,
+    CallReply, MethodSpec, RequestStream,
+    deadline::Deadline,
+    deframe::{MessageCheck, MessageReader},
+    encoding::Encoding,
+    refusal,
 };
 use crate::{
     CallFuture, ClientConnection, ReplyBody, RequestBody, ServiceLimits,
@@ -43,6 +46,15 @@ impl GrpcCall {
     /// The connection on which the call came.
     pub fn connection(&self) -> &Arc<ClientConnection> {
         &self.reader.connection
+    }
+
+    /// Has `check` run whenever a message of this call is complete. Its error takes the place of
+    /// that message, so a permission that ends also ends the streams that were opened with it.
+    pub fn check_each_message(
+        &mut self,
+        check: impl Fn() -> Result<(), Status> + Send + Sync + 'static,
+    ) {
+        self.reader.check = Some(MessageCheck(Box::new(check)));
     }
 
     /// Reads the call's only message. Whatever follows it is discarded.

@@ -103,11 +103,21 @@ fn read_prefix(prefix: [u8; PREFIX_BYTES], max: usize) -> Result<(bool, usize), 
     Ok((flag == 1, length))
 }
 
+/// Decides whether a complete message is passed on.
+pub(super) struct MessageCheck(pub(super) Box<dyn Fn() -> Result<(), Status> + Send + Sync>);
+
+impl std::fmt::Debug for MessageCheck {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MessageCheck").finish_non_exhaustive()
+    }
+}
+
 /// The messages of a request's body, as they come.
 #[derive(Debug)]
 pub(super) struct MessageReader {
     pub(super) method: Arc<MethodMetrics>,
     pub(super) connection: Arc<ClientConnection>,
+    pub(super) check: Option<MessageCheck>,
     limits: ServiceLimits,
     body: RequestBody,
     deframer: Deframer,
@@ -130,6 +140,7 @@ impl MessageReader {
         Self {
             method,
             connection,
+            check: None,
             limits,
             body,
             deframer,
@@ -190,7 +201,13 @@ impl MessageReader {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
             match self.deframer.next() {
-                Ok(Some(message)) => return Poll::Ready(Some(Ok(message))),
+                Ok(Some(message)) => {
+                    let checked = self.check.as_ref().map_or(Ok(()), |check| (check.0)());
+                    if checked.is_err() {
+                        self.close();
+                    }
+                    return Poll::Ready(Some(checked.map(|()| message)));
+                }
                 Ok(None) if self.ended => return Poll::Ready(None),
                 Ok(None) if self.keeps_part() => {}
                 Ok(None) => {
