@@ -49,4 +49,4 @@ pub use api::{
 pub use coordinator::{RegionStore, ReplicaSummary};
 pub use threads::{StoreThreads, ThreadExecutor};
 #[doc(hidden)]
-pub use wire::is_packet;
+pub use wire::{describe_packet, is_packet};

@@ -105,7 +105,7 @@ impl StoreConfig {
 /// A bug that can be injected, to show that the simulator's checkers detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreBug {
-    /// A merge's frozen source keeps serving reads (tikv#8034).
+    /// A merge's frozen source keeps serving reads as if it had a lease (tikv#8034).
     FrozenSourceReads,
     /// A read's epoch is checked on admission, and not when its view is taken (tikv#1682).
     EpochCheckedOnAdmission,

@@ -127,6 +127,17 @@ impl RegionStore {
         self.replicas.iter().map(RegionReplica::summary)
     }
 
+    /// The regions that exchange messages or have yet to start. For checks: it is slow.
+    pub fn awake_regions(&self) -> impl Iterator<Item = RegionId> {
+        self.replicas.iter().map(RegionReplica::region).filter(|region| !self.is_idle(*region))
+    }
+
+    /// Whether a region is quiet, or has no other replica to send to.
+    pub(crate) fn is_idle(&self, region: RegionId) -> bool {
+        let view = self.node.view(region.group());
+        view.is_some_and(|view| view.is_quiet || view.membership.members().len() == 1)
+    }
+
     /// The engine as of the last round. For checks: a read of it is not linearizable.
     pub fn view(&self) -> Arc<dyn View> {
         Arc::clone(&self.engine.view)

@@ -171,6 +171,13 @@ impl RegionStore {
             (Ok((_, term)), Request::Write { sequence, entry, responder, .. }) => {
                 self.propose((region, sequence), term, entry, Proposed::Write(responder));
             }
+            (Ok((descriptor, term)), Request::Read { responder, .. })
+                if self.config.has(StoreBug::FrozenSourceReads)
+                    && self.replicas.get(region).is_some_and(RegionReplica::is_frozen) =>
+            {
+                let view = Arc::clone(&self.engine.view);
+                responder.respond(Ok(RegionView { region: descriptor, term, view }));
+            }
             (Ok(admitted), Request::Read { responder, .. }) => {
                 self.requests.next_read += 1;
                 let id = self.requests.next_read;

@@ -59,8 +59,7 @@ impl RegionStore {
                 return true;
             }
             let Some(view) = self.node.view(region.group()) else { return true };
-            let is_idle = (view.is_quiet || view.membership.members().len() == 1)
-                && *durable >= view.last.index;
+            let is_idle = self.is_idle(*region) && *durable >= view.last.index;
             if !is_idle && !is_tight {
                 return true;
             }

@@ -166,3 +166,8 @@ pub(crate) fn decode_packet(packet: &[u8]) -> Result<Vec<StoreMessage>, CodecErr
 pub fn is_packet(bytes: &[u8]) -> bool {
     decode_packet(bytes).is_ok()
 }
+
+/// A packet's messages as text. For traces.
+pub fn describe_packet(bytes: &[u8]) -> String {
+    decode_packet(bytes).map_or_else(|error| error.to_string(), |messages| format!("{messages:?}"))
+}

@@ -1,0 +1,8 @@
+//! The subcommands. Each says whether its checks passed.
+
+mod options;
+mod seeds;
+
+pub(crate) use self::seeds::{mutants, run, trace};
+
+type Outcome<T = bool> = Result<T, Box<dyn std::error::Error>>;

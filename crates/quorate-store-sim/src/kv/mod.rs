@@ -1,0 +1,9 @@
+//! A key-value workload: registers in two tables, and a few in the placement region.
+
+mod clients;
+mod machine;
+
+pub use self::{
+    clients::PairWorkload,
+    machine::{PairCommand, PairMachine},
+};

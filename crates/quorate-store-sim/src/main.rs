@@ -1,0 +1,32 @@
+//! `quorate-store-sim`: runs seeds, detects injected bugs, and measures real stores.
+
+#![expect(clippy::print_stdout, reason = "a command-line tool prints its results")]
+
+mod commands;
+
+use std::process::ExitCode;
+
+const USAGE: &str = "Usage: quorate-store-sim <command> [options]
+
+  run      Run seeds: --seeds N --first-seed N --threads N --also FILE --hashes FILE
+  trace    Print every event of one run: --seed N
+  mutants  Detect every injected bug (needs --features mutants):
+           --first-seed N --seeds N --parts N --part K
+  bench    Measure three stores on threads and files: --dir DIR --regions N --seconds N";
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let outcome = match arguments.split_first().map(|(name, rest)| (name.as_str(), rest)) {
+        Some(("run", rest)) => commands::run(rest),
+        Some(("trace", rest)) => commands::trace(rest),
+        Some(("mutants", rest)) => commands::mutants(rest),
+        Some(_) | None => Err(USAGE.into()),
+    };
+    match outcome {
+        Ok(has_passed) => ExitCode::from(u8::from(!has_passed)),
+        Err(problem) => {
+            println!("{problem}");
+            ExitCode::from(2)
+        }
+    }
+}

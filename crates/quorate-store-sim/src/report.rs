@@ -1,0 +1,98 @@
+//! The outcome of a run.
+
+use std::{collections::BTreeMap, fmt};
+
+/// The check that failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreCheck {
+    /// Two replicas on one store overlap.
+    Overlap,
+    /// An engine holds a key outside its store's replicas, or a command writes outside its region.
+    StrayKey,
+    /// Two regions may serve one key.
+    TwoOwners,
+    /// Two replicas differ at the same applied index.
+    Diverged,
+    /// A read's view does not hold the region that it names.
+    StaleView,
+    /// The clients' history is not linearizable.
+    History,
+    /// A request had an effect although it was refused, or has no answer.
+    Answer,
+    /// The observers' reports leave a hole, or differ from the store.
+    Reports,
+    /// A store failed, panicked or reported damage without an injected fault.
+    Failure,
+    /// The healed cluster does not settle, serve or fall quiet.
+    Liveness,
+}
+
+/// A failed check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Breach {
+    /// The check.
+    pub check: StoreCheck,
+    /// What was seen.
+    pub detail: String,
+}
+
+impl StoreCheck {
+    /// A failure of this check.
+    pub fn breach(self, detail: impl Into<String>) -> Breach {
+        Breach { check: self, detail: detail.into() }
+    }
+
+    /// Fails with `detail` unless the check `holds`.
+    pub fn require(self, holds: bool, detail: impl FnOnce() -> String) -> Result<(), Breach> {
+        if holds { Ok(()) } else { Err(self.breach(detail())) }
+    }
+}
+
+impl fmt::Display for Breach {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {}", self.check, self.detail)
+    }
+}
+
+/// How often things happened, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Coverage(BTreeMap<&'static str, u64>);
+
+impl Coverage {
+    /// Raises a count.
+    pub fn add(&mut self, name: &'static str, count: u64) {
+        *self.0.entry(name).or_default() += count;
+    }
+
+    /// Adds another run's counts.
+    pub fn merge(&mut self, other: &Self) {
+        for (name, count) in &other.0 {
+            self.add(name, *count);
+        }
+    }
+
+    /// A count.
+    pub fn get(&self, name: &str) -> u64 {
+        self.0.get(name).copied().unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts: Vec<_> = self.0.iter().map(|(name, count)| format!("{name}={count}")).collect();
+        f.write_str(&counts.join(" "))
+    }
+}
+
+/// What one run did.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreRun {
+    /// The first check that failed.
+    pub breach: Option<Breach>,
+    /// A digest of all rounds' times and all packets. The same plan gives the same one.
+    pub hash: u64,
+    /// What happened. Splits, merges and aborts count once for each replica.
+    pub coverage: Coverage,
+    /// One line for each packet, report and fault, if the plan asks for them.
+    pub trace: Vec<String>,
+}
