@@ -33,10 +33,11 @@ impl Group {
     }
 
     /// Compacts the checkpointed part of the log down to `bytes_max`, for logs of few but large
-    /// entries.
+    /// entries. At 0, empty entries go too.
     pub(crate) fn compact_large_log(&mut self, bytes_max: u64, round: &mut Round<'_>) {
         let (base, durable) = (self.core.view().compacted.index, self.checkpoint.min(self.applied));
-        let mut upto = base;
+        // The entries that leaders begin with have no content, and would pile up otherwise.
+        let mut upto = if bytes_max == 0 { durable } else { base };
         while self.core.log_bytes(upto, durable) > bytes_max {
             upto.0 += (durable.0 - upto.0).div_ceil(2);
         }

@@ -88,3 +88,57 @@ impl Pacer {
         (!self.waiting.is_empty()).then_some(self.next_slice)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TWO: NodeId = NodeId(2);
+
+    /// The groups that are due, after they have heard their news.
+    fn woken(pacer: &mut Pacer, now: u64, per_heartbeat: usize) -> Vec<u64> {
+        let due = pacer.due(Mono(now), per_heartbeat, 100);
+        due.into_iter().filter(|group| !pacer.take(*group).is_empty()).map(|it| it.0).collect()
+    }
+
+    fn with_news(groups: u64) -> Pacer {
+        let mut pacer = Pacer::default();
+        (1..=groups).for_each(|group| pacer.defer(GroupId(group), TWO, PeerNews::Gone));
+        pacer
+    }
+
+    #[test]
+    fn each_slice_wakes_a_quarter_of_the_rate() {
+        let mut pacer = with_news(5);
+        assert_eq!(woken(&mut pacer, 10, 8), [1, 2]);
+        assert_eq!((woken(&mut pacer, 34, 8), pacer.next_deadline()), (vec![], Some(Mono(35))));
+        assert_eq!(woken(&mut pacer, 35, 8), [3, 4]);
+        assert_eq!((woken(&mut pacer, 60, 8), pacer.next_deadline()), (vec![5], None));
+    }
+
+    #[test]
+    fn a_pause_saves_up_no_burst_and_a_rate_of_zero_still_wakes() {
+        let mut pacer = with_news(5);
+        assert_eq!(woken(&mut pacer, 1_000_000, 4), [1]);
+        assert_eq!(woken(&mut pacer, 2_000_000, 0), [2]);
+    }
+
+    #[test]
+    fn a_hurried_group_takes_no_turn() {
+        let mut pacer = with_news(3);
+        assert_eq!(pacer.take(GroupId(1)), [(TWO, PeerNews::Gone)]);
+        assert!(!pacer.has_news(GroupId(1)) && pacer.has_news(GroupId(2)));
+        assert_eq!(woken(&mut pacer, 0, 8), [2, 3]);
+    }
+
+    #[test]
+    fn a_flapping_link_leaves_bounded_news_with_the_latest_last() {
+        let mut pacer = Pacer::default();
+        for news in [PeerNews::Down, PeerNews::Up].into_iter().cycle().take(101) {
+            pacer.note(TWO, news);
+            pacer.defer(GroupId(1), TWO, news);
+            assert_eq!(pacer.is_unreachable(TWO), news == PeerNews::Down);
+        }
+        assert_eq!(pacer.take(GroupId(1)), [(TWO, PeerNews::Up), (TWO, PeerNews::Down)]);
+    }
+}
