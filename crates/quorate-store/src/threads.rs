@@ -128,7 +128,9 @@ impl StoreThreads {
 impl Drop for StoreThreads {
     fn drop(&mut self) {
         self.inbox.close();
-        if let Some(coordinator) = self.coordinator.take() {
+        // A callback may drop the store on the coordinator's thread, which can't wait for itself.
+        let is_other = |other: &mut JoinHandle<()>| other.thread().id() != thread::current().id();
+        if let Some(coordinator) = self.coordinator.take_if(is_other) {
             // Its panic is caught and reported on its thread.
             let _ = coordinator.join();
         }

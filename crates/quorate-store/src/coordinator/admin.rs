@@ -66,11 +66,8 @@ impl RegionStore {
             sequence.and_then(|sequence| self.requests.proposed.remove(&(region, sequence)));
         let responder =
             if let Some(Proposed::Admin(responder)) = waiter { responder } else { None };
-        if let Some(replica) = self.replicas.get_mut(region)
-            && replica.term == applied.term
-            && *command != AdminCommand::Checksum
-        {
-            replica.is_admin_pending = false;
+        if let Some(replica) = self.replicas.get_mut(region) {
+            replica.pending_admin.take_if(|pending| Some(*pending) == sequence);
         }
         let result = match outcome {
             Ok(_) if matches!(*command, AdminCommand::BeginMerge { .. }) => {

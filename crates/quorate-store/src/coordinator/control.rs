@@ -23,7 +23,7 @@ impl RegionStore {
         replica.leads()
             && replica.applied.term == replica.term
             && replica.health != Health::Stalled
-            && !replica.is_admin_pending
+            && replica.pending_admin.is_none()
             && members.voters_outgoing.is_empty()
             && self.node.view(replica.region().group()).is_some_and(|view| {
                 let is_applied = view.membership_index.is_none_or(|at| at <= replica.applied.index);
@@ -51,8 +51,8 @@ impl RegionStore {
         responder: Option<OrderResponder>,
     ) {
         let Some(replica) = self.replicas.get_mut(region) else { return };
-        replica.is_admin_pending = *command != AdminCommand::Checksum;
         let (term, sequence) = (replica.term, self.inbox.next_sequence());
+        replica.pending_admin = (*command != AdminCommand::Checksum).then_some(sequence);
         let payload = entry::seal_admin(self.id, sequence, command);
         self.propose((region, sequence), term, payload, Proposed::Admin(responder));
     }

@@ -15,6 +15,7 @@ impl RegionStore {
     pub(super) fn receive(&mut self, from: StoreId, packet: &[u8]) -> Result<(), StoreError> {
         match decode_packet(packet) {
             Ok(messages) => {
+                self.known.extend((from != self.id).then_some(from));
                 messages.into_iter().try_for_each(|message| self.dispatch(from, message))
             }
             Err(error) => {
@@ -36,6 +37,7 @@ impl RegionStore {
         let node = store.node();
         if event == LinkEvent::Up {
             self.down.remove(&store);
+            self.known.insert(store);
         } else {
             self.down.insert(store);
             self.drop_transfers_with(store);
@@ -74,6 +76,18 @@ impl RegionStore {
         let stores = members.into_iter().map(|member| ReplicaId::from(member).store());
         for store in stores.filter(|store| *store != self.id) {
             self.outbox.push(store, StoreMessage::Query { region, replica: replica.id });
+        }
+    }
+
+    /// Asks any one store the same. While this store was away, the region may have left all the
+    /// members that this replica knows of, and only its later stores have the proof.
+    pub(crate) fn query_any_store(&mut self, region: RegionId) {
+        let choice = crc32c::crc32c(&self.now.0.wrapping_add(region.0).to_le_bytes()) as usize;
+        let store = choice.checked_rem(self.known.len()).and_then(|nth| self.known.iter().nth(nth));
+        if let Some((store, replica)) = store.zip(self.replicas.get(region))
+            && !self.down.contains(store)
+        {
+            self.outbox.push(*store, StoreMessage::Query { region, replica: replica.id });
         }
     }
 

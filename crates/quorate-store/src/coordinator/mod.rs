@@ -62,6 +62,8 @@ pub struct RegionStore {
     pub(crate) stats: StoreStats,
     /// Stores that the transport can't reach.
     pub(crate) down: BTreeSet<StoreId>,
+    /// The other stores that it has been connected to.
+    pub(crate) known: BTreeSet<StoreId>,
     pub(crate) requests: Requests,
     pub(crate) lifecycle: Lifecycle,
     /// Committed entries that wait to be applied.
@@ -268,7 +270,7 @@ impl RegionStore {
         let Some(replica) = self.replicas.get_mut(region) else { return };
         let led = replica.leads();
         (replica.term, replica.leader) = (change.term, change.leader.map(ReplicaId::from));
-        (replica.is_admin_pending, replica.size, replica.split_key) = (false, None, None);
+        (replica.pending_admin, replica.size, replica.split_key) = (None, None, None);
         if replica.leads() {
             self.upkeep.measure_soon(region);
         }

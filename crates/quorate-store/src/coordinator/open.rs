@@ -11,6 +11,7 @@ use quorate_lsm::Lsm;
 use quorate_node::{GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig, NodeEffects};
 use quorate_raft::{
     EntryKind, EntryMeta, EntryRange, GroupId, HardState, Index, Membership, NodeId, SnapshotMeta,
+    Term,
 };
 use quorate_region::{RegionDescriptor, RegionId, RegionState, ReplicaId};
 use quorate_storage::Wal;
@@ -35,6 +36,9 @@ use crate::{
 
 /// A group that is in every store's log from its start, so that a lost log is told from a new one.
 const SENTINEL: GroupId = GroupId(0);
+/// The sentinel's term once the engine has its identity, so that a lost engine is told from a crash
+/// during the founding.
+const FOUNDED: Term = Term(2);
 
 type Logs = BTreeMap<GroupId, GroupLog<EntryMeta>>;
 
@@ -60,7 +64,7 @@ impl RegionStore {
         let (mut wal, mut logs) =
             Wal::open(Arc::clone(&env.vfs), &dir.join("wal"), config.wal.clone())?;
         let mut lsm = Lsm::open(Arc::clone(&env.vfs), &dir.join("engine"), config.engine.clone())?;
-        let has_log = logs.remove(&SENTINEL).is_some();
+        let sentinel = logs.remove(&SENTINEL).map(|log| log.hard_state.term);
         let found = records::identity(&*lsm.view()?)?;
         match found {
             Some(found) if found != identity => {
@@ -69,10 +73,17 @@ impl RegionStore {
                     found.store, found.cluster, identity.cluster
                 )));
             }
-            Some(_) if !has_log => return Err(refuse("the store's log is missing".into())),
-            None if !logs.is_empty() => return Err(refuse("the store's engine is missing".into())),
+            Some(_) if sentinel.is_none() => {
+                return Err(refuse("the store's log is missing".into()));
+            }
+            None if sentinel == Some(FOUNDED) || !logs.is_empty() => {
+                return Err(refuse("the store's engine is missing".into()));
+            }
             Some(_) => {}
             None => found_store(&mut wal, &mut lsm, identity, founding)?,
+        }
+        if sentinel != Some(FOUNDED) {
+            write_sentinel(&mut wal, FOUNDED)?;
         }
         let engine = SharedEngine::new(lsm)?;
         let mut upkeep = Upkeep::new(ORIGIN);
@@ -91,6 +102,7 @@ impl RegionStore {
             events: Vec::new(),
             stats: StoreStats::default(),
             down: BTreeSet::new(),
+            known: BTreeSet::new(),
             requests: Requests::default(),
             committed: Vec::new(),
             is_unfinished: true,
@@ -145,11 +157,15 @@ fn found_store(
             records::put_replica(&mut batch, &record, BIRTH);
         }
     }
-    let snapshot = &SnapshotMeta { last: BIRTH, membership: Membership::of_voters([NodeId(1)]) };
-    let hard_state = HardState { term: BIRTH.term, vote: None, commit: BIRTH.index };
-    wal.append(&[LogRecord::Install { group: SENTINEL, hard_state, snapshot }])?;
-    wal.sync()?;
+    write_sentinel(wal, BIRTH.term)?;
     Ok(lsm.commit(batch, Durability::Durable)?)
+}
+
+fn write_sentinel(wal: &mut Wal, term: Term) -> Result<(), StoreError> {
+    let snapshot = &SnapshotMeta { last: BIRTH, membership: Membership::of_voters([NodeId(1)]) };
+    let hard_state = HardState { term, vote: None, commit: BIRTH.index };
+    wal.append(&[LogRecord::Install { group: SENTINEL, hard_state, snapshot }])?;
+    Ok(wal.sync()?)
 }
 
 /// Joins each record with its log, and drops the logs of removed replicas.

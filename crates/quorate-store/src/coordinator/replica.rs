@@ -50,8 +50,8 @@ pub(crate) struct RegionReplica {
     pub(crate) health: Health,
     pub(crate) term: Term,
     pub(crate) leader: Option<ReplicaId>,
-    /// This leader has proposed an admin command that is not applied yet.
-    pub(crate) is_admin_pending: bool,
+    /// The sequence number of this leader's split or step of a merge that has no outcome yet.
+    pub(crate) pending_admin: Option<u64>,
     /// It is known to be removed, and stays only for a merge's target that may still absorb it.
     pub(crate) removal: Option<Removal>,
     pub(crate) size: Option<RangeSize>,
@@ -86,7 +86,7 @@ impl RegionReplica {
             health: Health::Sound,
             term: applied.term,
             leader: None,
-            is_admin_pending: false,
+            pending_admin: None,
             removal: None,
             size: None,
             split_key: None,

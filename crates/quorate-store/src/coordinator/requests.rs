@@ -222,7 +222,7 @@ impl RegionStore {
             Err(Obstacle::Passing(self.epoch_changed(&replica.descriptor)))
         } else if route.term.is_some_and(|term| term != replica.term) {
             Err(Obstacle::Final(RegionError::TermChanged))
-        } else if is_frozen || (replica.is_admin_pending && !is_read) {
+        } else if is_frozen || (replica.pending_admin.is_some() && !is_read) {
             // A write behind a split or a freeze would only be refused when it is applied.
             Err(Obstacle::Passing(RegionError::Changing))
         } else {
@@ -253,10 +253,11 @@ impl RegionStore {
         let Some(waiter) = self.requests.proposed.remove(&(region, answer.sequence)) else {
             return;
         };
-        if let (Proposed::Admin(_), ProposeError::Overloaded) = (&waiter, answer.error)
-            && let Some(replica) = self.replicas.get_mut(region)
+        if let Some(replica) = self.replicas.get_mut(region)
+            && answer.error.has_no_effect()
+            && replica.pending_admin.take_if(|pending| *pending == answer.sequence).is_some()
         {
-            replica.is_admin_pending = false;
+            self.requests.retry(region);
         }
         waiter.refuse(if answer.error == ProposeError::Overloaded {
             RegionError::Overloaded

@@ -70,6 +70,7 @@ impl RegionStore {
         for other in blocking {
             self.wake(other, false)?;
             self.query_members(other);
+            self.query_any_store(other);
         }
         Ok(Admission::Later)
     }

@@ -17,7 +17,7 @@ mod reader;
 mod receiver;
 mod sender;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_raft::Mono;
 use quorate_region::{RegionId, ReplicaId, StoreId};
@@ -31,6 +31,8 @@ use crate::RegionStore;
 pub(crate) struct Transfers {
     /// Replicas that need a snapshot from this store, each with the time of the next attempt.
     wanted: BTreeMap<(RegionId, ReplicaId), Mono>,
+    /// The same, by time.
+    queue: BTreeSet<(Mono, (RegionId, ReplicaId))>,
     /// By transfer number.
     outgoing: BTreeMap<u64, Outgoing>,
     /// By sender and transfer number.
@@ -40,6 +42,15 @@ pub(crate) struct Transfers {
 impl Transfers {
     pub(crate) fn needs_ticks(&self) -> bool {
         !(self.wanted.is_empty() && self.outgoing.is_empty() && self.incoming.is_empty())
+    }
+
+    /// Sets the time of a replica's next attempt. `None`: there is none.
+    fn plan(&mut self, replica: (RegionId, ReplicaId), at: Option<Mono>) {
+        if let Some(earlier) = self.wanted.remove(&replica) {
+            self.queue.remove(&(earlier, replica));
+        }
+        self.wanted.extend(at.map(|at| (replica, at)));
+        self.queue.extend(at.map(|at| (at, replica)));
     }
 
     pub(crate) fn is_sending(&self, region: RegionId) -> bool {

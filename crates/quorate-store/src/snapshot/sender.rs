@@ -33,8 +33,8 @@ pub(super) struct Outgoing {
 impl RegionStore {
     /// Queues a snapshot for another replica. It is tried until it is taken or no longer needed.
     pub(crate) fn want_snapshot(&mut self, region: RegionId, to: ReplicaId) {
-        if self.should_send(region, to) {
-            self.transfers.wanted.entry((region, to)).or_insert(self.now);
+        if !self.transfers.wanted.contains_key(&(region, to)) && self.should_send(region, to) {
+            self.transfers.plan((region, to), Some(self.now));
         }
     }
 
@@ -67,19 +67,15 @@ impl RegionStore {
             let is_running = |(region, to): (RegionId, ReplicaId)| {
                 self.transfers.outgoing.values().any(|it| (it.region, it.to) == (region, to))
             };
-            let due = self
-                .transfers
-                .wanted
-                .iter()
-                .filter(|(key, at)| **at <= self.now && !is_running(**key));
-            let Some((&(region, to), _)) = due.min_by_key(|(_, at)| **at) else { return };
+            let mut due = self.transfers.queue.iter().take_while(|(at, _)| *at <= self.now);
+            let Some(&(_, (region, to))) = due.find(|(_, key)| !is_running(*key)) else { return };
             if !self.should_send(region, to) || self.down.contains(&to.store()) {
                 // The leader finds out again when the store is back.
                 self.end_transfer(region, to, None);
                 continue;
             }
             let retry_at = self.now.after(nanos(self.config.heartbeat_interval));
-            self.transfers.wanted.insert((region, to), retry_at);
+            self.transfers.plan((region, to), Some(retry_at));
             self.offer(region, to);
         }
     }
@@ -163,7 +159,7 @@ impl RegionStore {
 
     /// Stops trying. The core, if it waits for this snapshot, probes the replica again.
     fn end_transfer(&mut self, region: RegionId, to: ReplicaId, snapshot: Option<SnapshotMeta>) {
-        self.transfers.wanted.remove(&(region, to));
+        self.transfers.plan((region, to), None);
         self.step(NodeEvent::SnapshotSent { group: region.group(), to: to.member(), snapshot });
     }
 }

@@ -137,8 +137,8 @@ impl RegionStore {
         Ok(())
     }
 
-    /// Checks a region's core. A leader measures the region, since compaction changes its size. A
-    /// follower makes sure that it has not been removed while it was idle or cut off.
+    /// Checks a region's core. A leader measures the region, since compaction changes its size. Each
+    /// replica makes sure that it has not been removed while it was idle or cut off.
     fn look_at(&mut self, region: RegionId) -> Result<(), StoreError> {
         let Some(replica) = self.replicas.get(region).filter(|it| it.is_running()) else {
             return Ok(());
@@ -158,6 +158,7 @@ impl RegionStore {
             }
             None => self.query_members(region),
         }
+        self.query_any_store(region);
         Ok(())
     }
 }
