@@ -12,6 +12,7 @@
 //! | `workload` | the port for a state machine and its clients |
 //! | `kv` | a key-value workload whose history must be linearizable |
 //! | `mutants` | the scenarios that detect the store's injected bugs |
+//! | `threaded` | three stores on real threads, for the benchmark and a test |
 
 mod checks;
 mod kv;
@@ -19,6 +20,7 @@ mod mutants;
 mod plan;
 mod report;
 mod rng;
+mod threaded;
 mod workload;
 mod world;
 
@@ -28,6 +30,7 @@ pub use self::{
     plan::{Scenario, StorePlan},
     report::{Breach, Coverage, StoreCheck, StoreRun},
     rng::StoreRng,
+    threaded::ThreadedStores,
     workload::StoreWorkload,
     world::{RegionLocation, StoreCluster, simulate},
 };

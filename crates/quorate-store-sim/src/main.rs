@@ -12,7 +12,7 @@ const USAGE: &str = "Usage: quorate-store-sim <command> [options]
   trace    Print every event of one run: --seed N
   mutants  Detect every injected bug (needs --features mutants):
            --first-seed N --seeds N --parts N --part K
-  bench    Measure three stores on threads and files: --dir DIR --regions N --seconds N";
+  bench    Measure three stores on threads and files: --dir DIR --regions N --writes N";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -20,6 +20,7 @@ fn main() -> ExitCode {
         Some(("run", rest)) => commands::run(rest),
         Some(("trace", rest)) => commands::trace(rest),
         Some(("mutants", rest)) => commands::mutants(rest),
+        Some(("bench", rest)) => commands::bench(rest),
         Some(_) | None => Err(USAGE.into()),
     };
     match outcome {

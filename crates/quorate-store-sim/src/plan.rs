@@ -72,12 +72,12 @@ impl StorePlan {
     /// The plan of `seed`.
     pub fn new(seed: u64) -> Self {
         let scenarios = [
-            (Scenario::Mixed, 12),
-            (Scenario::Splits, 3),
-            (Scenario::Merges, 5),
-            (Scenario::Moves, 4),
-            (Scenario::Snapshots, 3),
-            (Scenario::Damage, 4),
+            (Scenario::Mixed, 24),
+            (Scenario::Splits, 6),
+            (Scenario::Merges, 10),
+            (Scenario::Moves, 8),
+            (Scenario::Snapshots, 6),
+            (Scenario::Damage, 8),
             (Scenario::Crowd, 1),
         ];
         Self::of(StoreRng::new(!seed).weighted(&scenarios).unwrap_or(Scenario::Mixed), seed)
@@ -97,11 +97,11 @@ impl StorePlan {
             first_regions: 1 + rng.index(5),
             split_keys_max: rng.one_of([1, 1, 3]),
             replicas_min: rng.one_of([1, 2, 3]),
-            faults_end: rng.between(1_500, 4_000) * MS,
+            faults_end: rng.between(1_000, 2_600) * MS,
             orders: Order::ALL.map(|order| (order, rng.one_of([0, 1, 2, 4]))).into(),
             order_gap: rng.one_of([10, 30, 80]) * MS,
             faults: Fault::COMMON.map(|fault| (fault, rng.one_of([0, 1, 1, 3]))).into(),
-            fault_gap: rng.one_of([150, 400, 1_000]) * MS,
+            fault_gap: rng.one_of([120, 300, 800]) * MS,
             ambush_odds: rng.one_of([0, 15, 60]),
             install_cut_odds: rng.one_of([0, 0, 30]),
             loss_odds: rng.one_of([0, 0, 100, 12]),
@@ -121,13 +121,15 @@ impl StorePlan {
                 (self.keys, self.clients, self.order_gap) = (12, 5, 10 * MS);
             }
             Scenario::Merges => {
-                self.orders = vec![(Split, 3), (Merge, 5), (Transfer, 2), (Place, rng.between(0, 1))];
+                self.orders =
+                    vec![(Split, 3), (Merge, 5), (Transfer, 2), (Place, rng.between(0, 1))];
                 (self.keys, self.clients, self.order_gap) = (6, 5, 20 * MS);
                 (self.ambush_odds, self.fault_gap) = (rng.one_of([6, 15]), 1_000 * MS);
             }
             Scenario::Moves => {
                 self.orders = vec![(Place, 8), (Split, 1), (Merge, 2), (Transfer, 1)];
                 self.faults.extend([(Fault::Pause, 4), (Fault::Isolate, 4)]);
+                self.faults.push((Fault::Outage, rng.one_of([0, 12])));
                 (self.stores, self.order_gap) = (rng.one_of([5, 6]), 20 * MS);
             }
             Scenario::Snapshots => {
@@ -146,7 +148,7 @@ impl StorePlan {
                 (self.keys, self.first_regions) = (600, 100 + rng.index(150));
                 (self.split_keys_max, self.order_gap) = (8, 10 * MS);
                 (self.config.wakes_per_heartbeat, self.ambush_odds) = (32, 0);
-                (self.faults_end, self.fault_gap) = (2_000 * MS, 500 * MS);
+                (self.faults_end, self.fault_gap) = (1_500 * MS, 400 * MS);
             }
         }
     }

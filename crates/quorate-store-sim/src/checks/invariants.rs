@@ -41,14 +41,17 @@ impl Invariants {
         for event in events {
             match event {
                 StoreEvent::Changed(new) => {
-                    has_changed |= reported.insert(new.descriptor.id, new.clone()).is_none_or(|old| {
-                        (old.descriptor.epoch, old.is_merging) != (new.descriptor.epoch, new.is_merging)
-                    });
+                    has_changed |=
+                        reported.insert(new.descriptor.id, new.clone()).is_none_or(|old| {
+                            (old.descriptor.epoch, old.is_merging)
+                                != (new.descriptor.epoch, new.is_merging)
+                        });
                 }
                 StoreEvent::Removed(region) => has_changed |= reported.remove(region).is_some(),
                 StoreEvent::Damaged(..) => {
                     cluster.coverage.add("damaged", 1);
-                    StoreCheck::Failure.require(host.is_flipped, || format!("store {store}: {event:?}"))?;
+                    StoreCheck::Failure
+                        .require(host.is_flipped, || format!("store {store}: {event:?}"))?;
                 }
                 StoreEvent::Diverged { .. } => {
                     return Err(StoreCheck::Diverged.breach(format!("{event:?}")));
@@ -77,7 +80,8 @@ impl Invariants {
         for replica in replicas.iter().filter(|replica| !replica.is_frozen) {
             let region = &replica.status.descriptor;
             let other = first_overlap(&self.serving, region).and_then(|it| self.newest.get(&it));
-            StoreCheck::TwoOwners.require(other.is_none(), || format!("{region:?} and {other:?}"))?;
+            StoreCheck::TwoOwners
+                .require(other.is_none(), || format!("{region:?} and {other:?}"))?;
             self.serving.insert(region);
         }
         Ok(())
@@ -106,13 +110,17 @@ impl Invariants {
             for table in machine.tables(kind) {
                 let scanned = view.scan(*table, ALL_KEYS, Direction::Forward, &mut |key, value| {
                     let placement = || has_placement.then_some(kind);
-                    let owner = if kind == PLACEMENT_REGION { placement() } else { ranges.find(key) };
+                    let owner =
+                        if kind == PLACEMENT_REGION { placement() } else { ranges.find(key) };
                     let Some(owner) = owner else {
-                        stray = Some(format!("store {store} has {} in {table:?}", key.escape_ascii()));
+                        stray =
+                            Some(format!("store {store} has {} in {table:?}", key.escape_ascii()));
                         return ControlFlow::Break(());
                     };
                     let sum = checksums.entry(owner).or_insert(0);
-                    *sum = [table.0.as_bytes(), key, value].into_iter().fold(*sum, crc32c::crc32c_append);
+                    *sum = [table.0.as_bytes(), key, value]
+                        .into_iter()
+                        .fold(*sum, crc32c::crc32c_append);
                     ControlFlow::Continue(())
                 });
                 if let Err(error) = scanned {
@@ -127,7 +135,9 @@ impl Invariants {
             let content = Content { descriptor: status.descriptor, is_frozen, checksum };
             if let Some((first, expected)) = self.contents.get(&(region, applied.index.0)) {
                 StoreCheck::Diverged.require(content == *expected, || {
-                    format!("at {applied}, store {first} had {expected:?}, store {store} {content:?}")
+                    format!(
+                        "at {applied}, store {first} had {expected:?}, store {store} {content:?}"
+                    )
                 })?;
             } else {
                 self.contents.insert((region, applied.index.0), (store, content));
@@ -146,8 +156,9 @@ fn ranges_of(store: StoreId, replicas: &[ReplicaSummary]) -> Result<RangeIndex, 
     let mut ranges = RangeIndex::default();
     for region in replicas.iter().map(|replica| &replica.status.descriptor) {
         let other = first_overlap(&ranges, region);
-        StoreCheck::Overlap
-            .require(other.is_none(), || format!("on store {store}, {region:?} overlaps {other:?}"))?;
+        StoreCheck::Overlap.require(other.is_none(), || {
+            format!("on store {store}, {region:?} overlaps {other:?}")
+        })?;
         ranges.insert(region);
     }
     Ok(ranges)

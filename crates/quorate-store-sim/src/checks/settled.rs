@@ -58,8 +58,9 @@ pub(crate) fn unquiet(cluster: &StoreCluster) -> Option<String> {
         let process = host.process.as_ref()?;
         let awake: Vec<_> = process.store.awake_regions().collect();
         let (bytes, jobs) = (process.store.handle().stats().log_bytes, process.jobs.len());
-        (!awake.is_empty() || bytes > 0 || jobs > 0)
-            .then(|| format!("store {store} has {bytes} bytes of log, {jobs} jobs, awake {awake:?}"))
+        (!awake.is_empty() || bytes > 0 || jobs > 0).then(|| {
+            format!("store {store} has {bytes} bytes of log, {jobs} jobs, awake {awake:?}")
+        })
     })
 }
 

@@ -73,7 +73,8 @@ pub(crate) fn mutants(arguments: &[String]) -> Outcome {
     for (_, (bug, scenario)) in (0..).zip(STORE_BUGS).filter(|(nth, _)| nth % parts == part) {
         let found = detect(bug, scenario, seeds.clone());
         has_passed &= found.is_some();
-        let found = found.map(|(seed, breach)| format!("{:?} | {}", breach.check, seed - first + 1));
+        let found =
+            found.map(|(seed, breach)| format!("{:?} | {}", breach.check, seed - first + 1));
         println!("| {bug:?} | {scenario:?} | {} |", found.as_deref().unwrap_or("no check | -"));
     }
     Ok(has_passed)

@@ -101,7 +101,8 @@ impl PairWorkload {
 
     fn random_call(&mut self, nth: usize, cluster: &mut StoreCluster) -> Option<Call> {
         let (rng, count) = (&mut cluster.rng, self.keys.len());
-        let at = if rng.one_in(2) { rng.index(HOT_KEYS) * count / HOT_KEYS } else { rng.index(count) };
+        let at =
+            if rng.one_in(2) { rng.index(HOT_KEYS) * count / HOT_KEYS } else { rng.index(count) };
         let key = self.keys.get(at)?;
         let routes = &mut self.clients.get_mut(nth)?.routes;
         let cached = routes.range(..=Bytes::from(key.clone())).next_back().map(|(_, it)| it);
@@ -122,7 +123,10 @@ impl PairWorkload {
             client: Some(nth),
             invoke: cluster.now,
             store: guess.or_else(|| rng.pick(region.voter_stores()))?,
-            route: RegionRoute { term: location.route.term.filter(|_| rng.one_in(8)), ..location.route },
+            route: RegionRoute {
+                term: location.route.term.filter(|_| rng.one_in(8)),
+                ..location.route
+            },
             table: usize::from(region.has_range() && rng.one_in(4)),
             keys: vec![key.clone()],
             write: None,
@@ -152,7 +156,9 @@ impl PairWorkload {
         let answer = move |answer| answers.lock().push((id, answer));
         match (cluster.handle(call.store), &call.write) {
             (None, _) => answer(Err(RegionError::NotFound)),
-            (Some(handle), None) => handle.read(call.route, move |view| answer(view.map(Answer::Read))),
+            (Some(handle), None) => {
+                handle.read(call.route, move |view| answer(view.map(Answer::Read)))
+            }
             (Some(handle), Some(write)) => {
                 let (value, expected) = match write {
                     Request::Put { value, .. } => (Some(value), None),
@@ -184,7 +190,9 @@ impl PairWorkload {
         let mut results = Vec::new();
         if let Some(write) = call.write.clone() {
             let outcome = match (answer, &write) {
-                (Ok(Answer::Written(made)), Request::Cas { .. }) => Outcome::Ok(Reply::Swapped(*made)),
+                (Ok(Answer::Written(made)), Request::Cas { .. }) => {
+                    Outcome::Ok(Reply::Swapped(*made))
+                }
                 (Ok(_), _) => Outcome::Ok(Reply::Done),
                 (Err(RegionError::Undetermined), _) => Outcome::Unknown,
                 (Err(_), _) => Outcome::Failed,
@@ -194,7 +202,9 @@ impl PairWorkload {
             cluster.check_view(call.store, view)?;
             let table = self.machine.tables(call.route.region).get(call.table).copied();
             let pairs = table.map(|table| read(view, table, &call.keys)).transpose();
-            let Some(mut pairs) = cluster.excuse(call.store, pairs)?.flatten() else { return Ok(()) };
+            let Some(mut pairs) = cluster.excuse(call.store, pairs)?.flatten() else {
+                return Ok(());
+            };
             for key in &call.keys {
                 let (value, key) = (pairs.remove(key), call.register(key));
                 self.seen.insert(key.clone(), value.clone());
@@ -228,7 +238,8 @@ fn read(
             ControlFlow::Continue(())
         })?;
     } else if let [key] = keys {
-        pairs.extend(view.view.get(table, key.as_bytes())?.map(|value| (key.clone(), text(&value))));
+        pairs
+            .extend(view.view.get(table, key.as_bytes())?.map(|value| (key.clone(), text(&value))));
     }
     Ok(pairs)
 }
@@ -263,7 +274,7 @@ impl StoreWorkload for PairWorkload {
             let Some(call) = self.open.remove(&id) else { continue };
             self.answered((id, &call), &answer, cluster)?;
             if let Some(client) = call.client.and_then(|nth| self.clients.get_mut(nth)) {
-                let longest = if answer.is_ok() { 24 * MS } else { 6 * MS };
+                let longest = if answer.is_ok() { 30 * MS } else { 15 * MS };
                 client.next_at = client.next_at.min(cluster.now + cluster.rng.between(0, longest));
                 if answer.is_err() && !cluster.rng.one_in(4) {
                     client.routes.retain(|_, route| route.region.id != call.route.region);
@@ -276,7 +287,9 @@ impl StoreWorkload for PairWorkload {
 
     fn finish(&mut self, cluster: &mut StoreCluster) -> bool {
         let mut is_finished = self.open.is_empty();
-        for RegionLocation { region, leader, route } in cluster.table.iter().cloned().collect::<Vec<_>>() {
+        for RegionLocation { region, leader, route } in
+            cluster.table.iter().cloned().collect::<Vec<_>>()
+        {
             let is_inside = |key: &&String| !region.has_range() || region.contains(key.as_bytes());
             let keys: Vec<_> = self.keys.iter().filter(is_inside).cloned().collect();
             for step in (0..self.machine.tables(region.id).len()).chain([2]) {
@@ -286,7 +299,8 @@ impl StoreWorkload for PairWorkload {
                 is_finished = false;
                 let (Some(store), Some(first)) = (leader, keys.first()) else { continue };
                 let (invoke, table, keys) = (cluster.now, step % 2, keys.clone());
-                let mut call = Call { client: None, invoke, store, route, table, keys, write: None };
+                let mut call =
+                    Call { client: None, invoke, store, route, table, keys, write: None };
                 let value = format!("{VALUE_PREFIX}{}", self.calls);
                 call.write = (step == 2).then(|| Request::Put { key: call.register(first), value });
                 self.send(call, cluster);
@@ -300,16 +314,18 @@ impl StoreWorkload for PairWorkload {
         let mut history = Vec::new();
         for (id, mut operation) in std::mem::take(&mut self.history) {
             let is_applied = ledger.as_ref().is_some_and(|ledger| ledger.applied.contains(&id));
-            StoreCheck::Answer.require(operation.outcome != Outcome::Failed || !is_applied, || {
-                format!("call {id} was refused and applied: {operation:?}")
-            })?;
+            StoreCheck::Answer
+                .require(operation.outcome != Outcome::Failed || !is_applied, || {
+                    format!("call {id} was refused and applied: {operation:?}")
+                })?;
             // Writes that stay open for ever make the search exponential.
             if operation.outcome == Outcome::Unknown && !is_applied {
                 operation.outcome = Outcome::Failed;
             }
             history.push(operation);
         }
-        let verdict = linear::check(&history).map_err(|it| StoreCheck::History.breach(it.to_string()))?;
+        let verdict =
+            linear::check(&history).map_err(|it| StoreCheck::History.breach(it.to_string()))?;
         StoreCheck::History.require(verdict.holds(), || verdict.to_string())
     }
 }

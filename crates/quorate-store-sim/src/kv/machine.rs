@@ -59,7 +59,8 @@ impl RegionMachine for PairMachine {
         state: &mut Staged,
     ) -> Result<MachineReply, Error> {
         let refuse = |what: String| Error::Backend { location: "a command".into(), what };
-        let command: PairCommand<'_> = codec::decode(command).map_err(|it| refuse(it.to_string()))?;
+        let command: PairCommand<'_> =
+            codec::decode(command).map_err(|it| refuse(it.to_string()))?;
         let table = self.tables(region.id).get(command.table);
         let table = *table.ok_or_else(|| refuse("it names no table".into()))?;
         if let Some(mut ledger) = self.ledger.as_ref().map(Mutex::lock) {

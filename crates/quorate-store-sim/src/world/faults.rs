@@ -11,6 +11,8 @@ use crate::plan::MS;
 
 /// The only store that gets flipped bits, so that every region keeps a sound replica.
 const FLIPPED_STORE: StoreId = StoreId(2);
+/// The only store that stays down, so that regions keep their quorums and move on without it.
+const OUTAGE_STORE: StoreId = StoreId(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -33,6 +35,8 @@ pub(crate) enum Fault {
     Flap,
     /// A bit of a table file flips.
     Flip,
+    /// One of the founding stores crashes, and stays down until the faults end.
+    Outage,
 }
 
 impl Fault {
@@ -102,7 +106,8 @@ impl World<'_> {
             Fault::Partition => {
                 let (side, rest): (BTreeSet<_>, BTreeSet<_>) =
                     stores.into_iter().partition(|_| rng.one_in(2));
-                for (one, other) in side.iter().flat_map(|one| rest.iter().map(move |it| (one, it))) {
+                for (one, other) in side.iter().flat_map(|one| rest.iter().map(move |it| (one, it)))
+                {
                     self.cut(*one, *other, duration, is_noticed);
                     self.cut(*other, *one, duration, is_noticed);
                 }
@@ -113,6 +118,11 @@ impl World<'_> {
                 }
             }
             Fault::Flip => self.flip(),
+            Fault::Outage if self.cluster.process(OUTAGE_STORE).is_none() => {}
+            Fault::Outage => {
+                let downtime = self.plan.faults_end.saturating_sub(self.cluster.now);
+                self.crash_for(OUTAGE_STORE, true, downtime);
+            }
         }
     }
 

@@ -156,7 +156,8 @@ impl World<'_> {
             executor: ports.clone(),
             observer: ports.clone(),
         };
-        let (identity, config) = (StoreIdentity { cluster: 1, store: id }, self.plan.config.clone());
+        let (identity, config) =
+            (StoreIdentity { cluster: 1, store: id }, self.plan.config.clone());
         let dir = Path::new("/store");
         let store = match RegionStore::open(dir, identity, &self.founding, config, env, seed) {
             Ok(store) => store,
@@ -190,18 +191,23 @@ impl World<'_> {
 
     /// Ends a store's process, and plans its next start.
     pub(super) fn crash(&mut self, id: StoreId, loses_power: bool) {
+        let longest = self.cluster.rng.one_of([10, 100, 600]) * MS;
+        let downtime = self.cluster.rng.between(MS, longest);
+        self.crash_for(id, loses_power, downtime);
+    }
+
+    pub(super) fn crash_for(&mut self, id: StoreId, loses_power: bool, downtime: u64) {
         let cluster = &mut self.cluster;
         let Some(host) = cluster.hosts.get_mut(&id) else { return };
         host.count(&mut cluster.coverage);
         cluster.coverage.add("crashes", 1);
-        let style = cluster.rng.pick(CrashStyle::ALL).filter(|_| loses_power || host.fault.is_some());
+        let style =
+            cluster.rng.pick(CrashStyle::ALL).filter(|_| loses_power || host.fault.is_some());
         if let Some(style) = style {
             host.power_cycle(style, cluster.rng.draw());
         }
         (host.process, host.paused_until) = (None, 0);
         cluster.note(|| format!("store {id} crashes: {style:?}"));
-        let longest = cluster.rng.one_of([10, 100, 800]) * MS;
-        let downtime = cluster.rng.between(MS, longest);
         self.schedule(downtime, Event::Start(id));
         self.announce_crash(id);
     }

@@ -38,7 +38,8 @@ impl World<'_> {
     pub(super) fn deliver(&mut self, from: StoreId, to: StoreId, packet: Bytes) {
         let is_cut = self.network.cut_until.get(&(from, to)) > Some(&self.cluster.now);
         if let Some(handle) = self.cluster.handle(to).filter(|_| !is_cut) {
-            self.cluster.note(|| format!("{from} > {to}: {}", quorate_store::describe_packet(&packet)));
+            self.cluster
+                .note(|| format!("{from} > {to}: {}", quorate_store::describe_packet(&packet)));
             handle.receive(from, packet);
         }
     }
@@ -53,7 +54,8 @@ impl World<'_> {
     }
 
     pub(super) fn reconnect(&mut self, store: StoreId, other: StoreId) {
-        if self.network.told_down.contains(&(store, other)) && self.cluster.process(other).is_some() {
+        if self.network.told_down.contains(&(store, other)) && self.cluster.process(other).is_some()
+        {
             self.tell(store, other, LinkEvent::Up);
         }
     }

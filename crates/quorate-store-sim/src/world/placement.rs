@@ -49,7 +49,8 @@ impl Placement {
         boundaries: Vec<Bytes>,
         rng: &mut StoreRng,
     ) -> (Self, Vec<RegionDescriptor>) {
-        let cuts = (1..plan.first_regions).filter_map(|_| boundaries.get(rng.index(boundaries.len())));
+        let cuts =
+            (1..plan.first_regions).filter_map(|_| boundaries.get(rng.index(boundaries.len())));
         let cuts: Vec<_> = cuts.cloned().collect::<BTreeSet<_>>().into_iter().collect();
         let founding = RegionDescriptor::founding(&(1..=3).map(StoreId).collect(), &cuts);
         let placement = Self {
@@ -85,7 +86,8 @@ impl Placement {
             }
             Some(Order::Place) => {
                 let back = self.moved.take().filter(|_| rng.one_in(3));
-                if let Some((moved, before)) = back.and_then(|(id, it)| Some((table.get(id)?, it))) {
+                if let Some((moved, before)) = back.and_then(|(id, it)| Some((table.get(id)?, it)))
+                {
                     at = moved.clone();
                     Some(RegionOrder::Place(before))
                 } else {
@@ -93,7 +95,9 @@ impl Placement {
                     Some(RegionOrder::Place(some_stores(stores, plan, rng)))
                 }
             }
-            Some(Order::Transfer) => rng.pick(at.region.voter_stores()).map(RegionOrder::TransferLeader),
+            Some(Order::Transfer) => {
+                rng.pick(at.region.voter_stores()).map(RegionOrder::TransferLeader)
+            }
             Some(Order::Checksum) => Some(RegionOrder::Checksum),
             Some(Order::Learn) | None => {
                 for handle in stores.into_iter().filter_map(|store| cluster.handle(store)) {
@@ -122,10 +126,14 @@ impl Placement {
         plan: &StorePlan,
         rng: &mut StoreRng,
     ) -> Option<RegionOrder> {
-        let inside: Vec<_> =
-            self.boundaries.iter().filter(|key| region.contains(key) && **key != region.start).collect();
+        let inside: Vec<_> = self
+            .boundaries
+            .iter()
+            .filter(|key| region.contains(key) && **key != region.start)
+            .collect();
         let count = rng.between(1, plan.split_keys_max);
-        let keys: BTreeSet<&Bytes> = (0..count).filter_map(|_| rng.pick(&inside).copied()).collect();
+        let keys: BTreeSet<&Bytes> =
+            (0..count).filter_map(|_| rng.pick(&inside).copied()).collect();
         let children = keys.into_iter().map(|key| {
             self.next_region += 1;
             (key.clone(), RegionId(self.next_region))
@@ -177,7 +185,11 @@ impl Placement {
     }
 }
 
-fn some_stores(mut stores: Vec<StoreId>, plan: &StorePlan, rng: &mut StoreRng) -> BTreeSet<StoreId> {
+fn some_stores(
+    mut stores: Vec<StoreId>,
+    plan: &StorePlan,
+    rng: &mut StoreRng,
+) -> BTreeSet<StoreId> {
     let count = if rng.one_in(2) { 3 } else { rng.between(plan.replicas_min, 5) };
     while stores.len() as u64 > count {
         stores.swap_remove(rng.index(stores.len()));
