@@ -22,6 +22,8 @@ const WITHIN_LAYER: &[(&str, &str, &str)] = &[
     ("quorate-kv", "quorate-proto", "the key space takes and gives etcd's own messages"),
     ("quorate-lsm", "quorate-storage", "the engine's files are on the storage crate's file system"),
     ("quorate-net", "quorate-tls", "members speak under TLS"),
+    ("quorate-pd", "quorate-store", "the agent observes a store and gives it orders"),
+    ("quorate-placement", "quorate-region", "placement decides about regions"),
     ("quorate-raft", "quorate-random", "election timeouts are drawn from a seed"),
     ("quorate-rpc", "quorate-tls", "clients connect under TLS"),
     ("quorate-server", "quorate-backup", "a snapshot for a client is a backup"),

@@ -1,0 +1,323 @@
+//! Carrying operators out: the scheduler's on PD's leader, and a client's on the store it asked.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use quorate_placement::{Operator, OperatorStep, ids_for_split};
+use quorate_region::{BOUNDARY_BYTES_MAX, RegionDescriptor, RegionId, StoreId};
+use quorate_txn::memcomparable;
+
+use super::{
+    Core, Lookup, State,
+    message::{Call, Message, Order, Outcome},
+    task,
+};
+use crate::PdError;
+
+/// How many regions have a client's operator on one store.
+const MANUAL_REGIONS_MAX: usize = 4_096;
+/// How many keys one request splits at.
+const REQUESTED_SPLIT_KEYS_MAX: usize = 16_384;
+/// How long an order is left to its leader before it is given again.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause after an order that has not brought its result.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The time for an operator that sends no snapshot. A split gets [`RETRY_DELAY`] more for each key.
+const QUICK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for one that may.
+const MOVE_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// The operators that clients have asked this store for.
+#[derive(Default)]
+pub(super) struct ManualOperators {
+    names: BTreeMap<RegionId, &'static str>,
+    /// Counts scattered regions, so that each begins at the next store.
+    scattered: usize,
+}
+
+/// A client's operator on record. Dropping it frees its regions.
+struct Reservation {
+    core: Arc<Core>,
+    regions: BTreeSet<RegionId>,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let names = &mut self.core.state.lock().manual.names;
+        for region in &self.regions {
+            names.remove(region);
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Client,
+    Scheduler,
+}
+
+impl Core {
+    pub(super) fn schedule(self: &Arc<Self>) {
+        let now = self.now();
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        if !self.config.schedules || state.leading_term().is_none() {
+            return;
+        }
+        let Some(stores) = state.peers.conditions(now) else { return };
+        let started = state.scheduler.plan(&state.table, &stores, now);
+        drop(guard);
+        for (region, operator) in started {
+            let core = Arc::clone(self);
+            task::spawn(async move {
+                let (name, result) =
+                    (operator.name(), core.run(&operator, Origin::Scheduler).await);
+                match &result {
+                    Ok(()) => tracing::info!(%region, name, "an operator is done"),
+                    Err(error) => tracing::warn!(%region, name, %error, "an operator has failed"),
+                }
+                core.state.lock().scheduler.finish(region, result.is_ok(), core.now());
+            });
+        }
+    }
+
+    /// Makes each key a boundary.
+    pub(crate) async fn split(self: &Arc<Self>, keys: &[Bytes]) -> Result<(), PdError> {
+        if !(1..=REQUESTED_SPLIT_KEYS_MAX).contains(&keys.len()) {
+            let why = format!("a split takes 1 to {REQUESTED_SPLIT_KEYS_MAX} keys");
+            return Err(PdError::Invalid(why));
+        }
+        if keys.iter().any(|key| key.len() > BOUNDARY_BYTES_MAX) {
+            let why = format!("a split key has at most {BOUNDARY_BYTES_MAX} bytes");
+            return Err(PdError::Invalid(why));
+        }
+        // Transactional clients decode every boundary, so a single other one would break them.
+        if let Some(key) = keys.iter().find(|key| memcomparable::decode(key).is_none()) {
+            let why = format!("the split key \"{}\" is not memcomparable", key.escape_ascii());
+            return Err(PdError::Invalid(why));
+        }
+        // A key must not keep its whole request in memory for the life of a region.
+        let keys = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
+        self.run(&Operator::Split(keys), Origin::Client).await
+    }
+
+    pub(crate) async fn split_region(
+        self: &Arc<Self>,
+        region: RegionId,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<RegionDescriptor>, PdError> {
+        let whole = self.descriptor(region).await?;
+        if keys.iter().any(|key| !whole.contains(key)) {
+            return Err(PdError::Invalid(format!("a split key is outside region {region}")));
+        }
+        self.split(&keys).await?;
+        let parts = self.regions(Lookup::Ranges(&[(&whole.start, &whole.end)], usize::MAX)).await?;
+        Ok(parts.iter().map(|route| (*route.region).clone()).collect())
+    }
+
+    /// A region that a client names.
+    pub(crate) async fn descriptor(&self, id: RegionId) -> Result<Arc<RegionDescriptor>, PdError> {
+        let found = self.regions(Lookup::Id(id)).await?.pop().map(|route| route.region);
+        found.ok_or_else(|| PdError::Invalid(format!("region {id} not found")))
+    }
+
+    /// Carries out a client's operator. It goes on only while the future is polled.
+    pub(crate) async fn operate(self: &Arc<Self>, operator: Operator) -> Result<(), PdError> {
+        let reservation = self.reserve(operator.name(), &operator)?;
+        self.run_reserved(reservation, vec![operator]).await
+    }
+
+    /// Begins to move a region and its leader to the next stores in turn.
+    pub(crate) fn scatter(self: &Arc<Self>, region: RegionId) -> Result<(), PdError> {
+        const NAME: &str = "scatter-region";
+        let mut state = self.state.lock();
+        if state.manual.names.get(&region) == Some(&NAME) {
+            return Ok(());
+        }
+        let entry = state.table.get(region).filter(|entry| entry.descriptor.has_range());
+        let entry = entry.ok_or_else(|| PdError::Invalid(format!("region {region} not found")))?;
+        let voters = entry.descriptor.voter_stores();
+        let stores = state.peers.conditions(self.now()).unwrap_or_default();
+        let mut up: Vec<StoreId> = stores.into_keys().filter(|it| state.peers.is_up(*it)).collect();
+        if up.len() < voters.len() {
+            return Err(PdError::Unavailable(format!("too few stores are up for region {region}")));
+        }
+        state.manual.scattered += 1;
+        let turn = state.manual.scattered % up.len();
+        drop(state);
+        up.rotate_left(turn);
+        let place = Operator::Place(region, up.iter().copied().take(voters.len()).collect());
+        let reservation = self.reserve(NAME, &place)?;
+        let lead = up.first().map(|store| Operator::Lead(region, *store));
+        let (core, operators) = (Arc::clone(self), [place].into_iter().chain(lead).collect());
+        task::spawn(async move {
+            if let Err(error) = core.run_reserved(reservation, operators).await {
+                tracing::warn!(%region, %error, "a region was not scattered");
+            }
+        });
+        Ok(())
+    }
+
+    /// The name of the client's operator that this store runs for a region.
+    pub(crate) fn operator_of(&self, region: RegionId) -> Option<&'static str> {
+        self.state.lock().manual.names.get(&region).copied()
+    }
+
+    pub(super) fn mark_manual(&self, state: &mut State, regions: &BTreeSet<RegionId>, holds: bool) {
+        let until = if holds { self.now() + self.config.manual_delay } else { Duration::ZERO };
+        for region in regions {
+            state.table.mark_manual(*region, until);
+        }
+    }
+
+    /// Tells all stores, since any may be PD's next leader.
+    fn announce_manual(&self, state: &mut State, regions: &BTreeSet<RegionId>, holds: bool) {
+        self.mark_manual(state, regions, holds);
+        for store in state.peers.up() {
+            self.send(store, Message::Manual { regions: regions.clone(), holds });
+        }
+    }
+
+    fn reserve(
+        self: &Arc<Self>,
+        name: &'static str,
+        operator: &Operator,
+    ) -> Result<Reservation, PdError> {
+        let mut state = self.state.lock();
+        let regions = operator.regions(&state.table);
+        let names = &mut state.manual.names;
+        if let Some((region, other)) = regions.iter().find_map(|id| names.get_key_value(id)) {
+            return Err(PdError::Invalid(format!("region {region} is busy with {other}")));
+        }
+        if names.len() >= MANUAL_REGIONS_MAX {
+            let why = format!("{MANUAL_REGIONS_MAX} regions have an operator already");
+            return Err(PdError::Unavailable(why));
+        }
+        names.extend(regions.iter().map(|region| (*region, name)));
+        Ok(Reservation { core: Arc::clone(self), regions })
+    }
+
+    async fn run_reserved(
+        self: &Arc<Self>,
+        reservation: Reservation,
+        operators: Vec<Operator>,
+    ) -> Result<(), PdError> {
+        let mut result = Ok(());
+        for operator in operators {
+            if result.is_ok() {
+                result = self.run(&operator, Origin::Client).await;
+            }
+        }
+        // After a failure the scheduler drops the learners that are left.
+        self.announce_manual(&mut self.state.lock(), &reservation.regions, result.is_ok());
+        result
+    }
+
+    /// Gives orders until the table shows the operator's goal.
+    async fn run(self: &Arc<Self>, operator: &Operator, origin: Origin) -> Result<(), PdError> {
+        let started = self.now();
+        let timeout = match operator {
+            Operator::Split(keys) => QUICK_TIMEOUT + RETRY_DELAY * small(keys.len()),
+            Operator::Lead(..) => QUICK_TIMEOUT,
+            Operator::Merge { .. } | Operator::Place(..) => MOVE_TIMEOUT,
+        };
+        let mut obstacle = "no store has reported its result".to_owned();
+        loop {
+            let step = self.next_step(operator, origin, started);
+            let ordered = match step.clone() {
+                OperatorStep::Done => return Ok(()),
+                OperatorStep::Failed(why) => return Err(PdError::Invalid(why)),
+                _ if self.now() >= started + timeout => {
+                    let why = format!("{} has timed out: {obstacle}", operator.name());
+                    return Err(PdError::Unavailable(why));
+                }
+                OperatorStep::Wait => Ok(()),
+                OperatorStep::Split(region, keys) => self.order_split(region, keys, origin).await,
+                OperatorStep::Absorb(region, source) => {
+                    self.order(region, Order::Absorb(source)).await
+                }
+                OperatorStep::Place(region, stores) => {
+                    self.order(region, Order::Place(stores)).await
+                }
+                OperatorStep::Lead(region, store) => {
+                    self.order(region, Order::TransferLeader(store)).await
+                }
+            };
+            let has_moved_on = || (operator.step(&self.state.lock().table) != step).then_some(());
+            match ordered {
+                Ok(()) => {}
+                Err(PdError::Unavailable(why)) => obstacle = why,
+                // The table changed between the step and its order.
+                Err(PdError::Invalid(_)) if has_moved_on().is_some() => {}
+                Err(error) => return Err(error),
+            }
+            self.wait_for(RETRY_DELAY, has_moved_on).await?;
+        }
+    }
+
+    /// The operator's next step, unless something stands in its way.
+    fn next_step(&self, operator: &Operator, origin: Origin, started: Duration) -> OperatorStep {
+        let mut state = self.state.lock();
+        let step = operator.step(&state.table);
+        if matches!(step, OperatorStep::Done | OperatorStep::Failed(_)) {
+            return step;
+        }
+        if origin == Origin::Scheduler && state.leading_term().is_none() {
+            return OperatorStep::Failed("this store no longer leads placement".into());
+        }
+        if let OperatorStep::Place(region, stores) = &step
+            && let Some(entry) = state.table.get(*region)
+            && let voters = entry.descriptor.voter_stores()
+            && let Some(store) = stores.difference(&voters).find(|it| !state.peers.is_up(**it))
+        {
+            return OperatorStep::Failed(format!("store {store} is down"));
+        }
+        if !matches!(operator, Operator::Split(_)) {
+            let regions = operator.regions(&state.table);
+            let is_taken = |region: &RegionId| {
+                let entry = state.table.get(*region);
+                entry.is_some_and(|it| it.manual_until > started + self.config.manual_delay)
+            };
+            if origin == Origin::Client {
+                self.announce_manual(&mut state, &regions, true);
+            } else if regions.iter().any(is_taken) {
+                return OperatorStep::Failed("a client's operator has replaced it".into());
+            }
+        }
+        step
+    }
+
+    /// Each attempt takes new ids, since an earlier one may have used its own unseen.
+    async fn order_split(
+        self: &Arc<Self>,
+        region: RegionId,
+        keys: Vec<Bytes>,
+        origin: Origin,
+    ) -> Result<(), PdError> {
+        let first = self.allocate_ids(2 * small(keys.len())).await?;
+        let children = keys.into_iter().zip(ids_for_split(first, origin == Origin::Client));
+        self.order(region, Order::Split(children.collect())).await
+    }
+
+    async fn order(self: &Arc<Self>, region: RegionId, order: Order) -> Result<(), PdError> {
+        let epoch = self.state.lock().table.get(region).map(|entry| entry.descriptor.epoch);
+        let epoch = epoch.ok_or(quorate_store::RegionError::NotFound)?;
+        let outcome = self.call(region, Call::Order(region, epoch, order), ORDER_TIMEOUT).await?;
+        if let Outcome::Regions(regions) = outcome {
+            let mut state = self.state.lock();
+            for region in regions.iter().filter(|region| region.problem().is_none()) {
+                state.table.learn(region, self.now());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A count of split keys, which their limit keeps small.
+fn small(count: usize) -> u32 {
+    u16::try_from(count).unwrap_or(u16::MAX).into()
+}

@@ -1,0 +1,27 @@
+//! Placement's agent on each store, and PD's API on top of it.
+//!
+//! Every store runs a [`PdAgent`]. The agents report their replicas to each other, so each has the
+//! whole region table and routes clients by itself. The agent whose store leads the placement region
+//! is PD's leader: it gives out timestamps and ids, advances the safe point and runs the scheduler.
+//! The others forward to it. `quorate-placement` has the rules.
+//!
+//! | Folder | Holds |
+//! |---|---|
+//! | `agent` | reports, calls between stores, timestamps, routing, operators, the leader's duties |
+//! | `service` | `pdpb.PD`, `keyspacepb.Keyspace` and PD's HTTP routes, as [`pd_service`] |
+//!
+//! The agent has no thread, runtime or clock of its own. It acts in the store's callbacks and in
+//! [`PdAgent::tick`], so a simulator can run it. The service does not authenticate.
+
+mod agent;
+mod config;
+mod error;
+mod service;
+#[cfg(test)]
+mod tests;
+
+pub use agent::{PdAgent, PdListener};
+pub use config::{PdClock, PdConfig, SystemPdClock};
+pub use error::PdError;
+pub use quorate_placement::StoreInfo;
+pub use service::{pd_service, peer_meta, region_meta};
