@@ -24,4 +24,4 @@ pub use agent::{PdAgent, PdListener};
 pub use config::{PdClock, PdConfig, SystemPdClock};
 pub use error::PdError;
 pub use quorate_placement::StoreInfo;
-pub use service::{pd_service, peer_meta, region_meta};
+pub use service::{pd_service, pd_service_spec, peer_meta, region_meta};

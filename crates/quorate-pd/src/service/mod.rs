@@ -32,6 +32,16 @@ pub fn pd_service(agent: Arc<PdAgent>) -> Arc<dyn Service> {
     Arc::new(PdService { agent })
 }
 
+/// What [`pd_service`] serves, for a server that listens before its store is open.
+pub fn pd_service_spec() -> ServiceSpec {
+    let unary = UNARY.iter().map(|path| MethodSpec::unary(path));
+    ServiceSpec {
+        methods: unary.chain([MethodSpec::bidi_stream(TSO).blocking()]).collect(),
+        http_prefixes: vec!["/pd/"],
+        limits: ServiceLimits::default(),
+    }
+}
+
 #[derive(Debug)]
 struct PdService {
     agent: Arc<PdAgent>,
@@ -80,12 +90,7 @@ unary_methods! {
 
 impl Service for PdService {
     fn spec(&self) -> ServiceSpec {
-        let unary = UNARY.iter().map(|path| MethodSpec::unary(path));
-        ServiceSpec {
-            methods: unary.chain([MethodSpec::bidi_stream(TSO).blocking()]).collect(),
-            http_prefixes: vec!["/pd/"],
-            limits: ServiceLimits::default(),
-        }
+        pd_service_spec()
     }
 
     fn call(self: Arc<Self>, mut call: GrpcCall) -> CallFuture {
