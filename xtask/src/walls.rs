@@ -30,6 +30,8 @@ const WITHIN_LAYER: &[(&str, &str, &str)] = &[
     ("quorate-server", "quorate-etcd", "the server is the backend of etcd's services"),
     ("quorate-server", "quorate-host", "the key space is one of the host's state machines"),
     ("quorate-testkit", "quorate", "the library's members, driven by a simulator"),
+    ("quorate-tikv", "quorate-pd", "a leader asks placement for timestamps and routes"),
+    ("quorate-tikv", "quorate-store", "TiKV's requests go to the store's regions"),
     ("quorate-txn", "quorate-engine", "regions are stored through the port"),
     ("quorate-txn", "quorate-kvproto", "transactions take and give TiKV's own messages"),
 ];

@@ -96,6 +96,17 @@ impl TxnCommand {
         matches!(&self.request, KvRequest::Prewrite(it) if it.use_async_commit || it.try_one_pc)
     }
 
+    /// Whether it may store a raw key that expires.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other request has a TTL")]
+    pub fn sets_ttl(&self) -> bool {
+        match &self.request {
+            KvRequest::RawPut(put) => put.ttl != 0,
+            KvRequest::RawCas(swap) => swap.ttl != 0,
+            KvRequest::RawBatchPut(put) => put.ttl != 0 || put.ttls.iter().any(|ttl| *ttl != 0),
+            _ => false,
+        }
+    }
+
     /// The region keys of an `UnsafeDestroyRange`.
     pub fn destroyed_span(&self) -> Option<KeySpan> {
         let KvRequest::UnsafeDestroyRange(destroy) = &self.request else { return None };

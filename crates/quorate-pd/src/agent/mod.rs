@@ -6,6 +6,7 @@
 mod calls;
 mod gc;
 mod leader;
+mod lookups;
 mod message;
 mod operators;
 mod peers;

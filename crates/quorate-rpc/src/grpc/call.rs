@@ -74,7 +74,14 @@ impl GrpcCall {
         &mut self,
         check: impl FnOnce(&[u8]) -> Result<usize, Status>,
     ) -> Result<M, Status> {
-        let (message, charge) = self.reader.single(check).await?;
+        let (message, charge) = self.reader.single(check, super::deframe::decode).await?;
+        self.charge = charge;
+        Ok(message)
+    }
+
+    /// As [`message`](Self::message), for a service that decodes the message itself.
+    pub async fn message_bytes(&mut self) -> Result<bytes::Bytes, Status> {
+        let (message, charge) = self.reader.single(|_| Ok(0), Ok).await?;
         self.charge = charge;
         Ok(message)
     }

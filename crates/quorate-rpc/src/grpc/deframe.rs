@@ -173,9 +173,10 @@ impl MessageReader {
     }
 
     /// The only message of a unary call, with a charge if it is large. The rest is discarded.
-    pub(super) async fn single<M: Message + Default>(
+    pub(super) async fn single<M>(
         &mut self,
         check: impl FnOnce(&[u8]) -> Result<usize, Status>,
+        decode: fn(Bytes) -> Result<M, Status>,
     ) -> Result<(M, Option<Charge>), Status> {
         let first = std::future::poll_fn(|cx| self.poll_next(cx)).await;
         let buffer_bytes = self.close();
@@ -249,7 +250,7 @@ fn charge_large(account: &Arc<MemoryAccount>, bytes: usize) -> Option<Charge> {
     (bytes > SMALL_BYTES).then(|| account.charge(bytes))
 }
 
-fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
+pub(super) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes).map_err(|error| {
         Status::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
     })

@@ -218,6 +218,28 @@ impl ConcurrencyManager {
     }
 }
 
+impl Query {
+    /// The timestamp that [`ConcurrencyManager::admit_read`] checks against its limit.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other read has a timestamp")]
+    pub fn timestamp(&self) -> u64 {
+        finite(match &self.request {
+            KvRequest::Get(get) => get.version,
+            KvRequest::BatchGet(get) => get.version,
+            KvRequest::Scan(scan) => scan.version,
+            KvRequest::ScanLock(scan) => scan.max_version,
+            _ => 0,
+        })
+    }
+}
+
+impl TxnCommand {
+    /// The timestamp that [`ConcurrencyManager::admit_write`] checks against its limit.
+    pub fn timestamp(&self) -> u64 {
+        let (read_ts, written_ts) = timestamps(&self.request);
+        read_ts.max(written_ts)
+    }
+}
+
 /// The greatest timestamp means "the latest", and says nothing about time.
 fn finite(ts: u64) -> u64 {
     if ts == u64::MAX { 0 } else { ts }

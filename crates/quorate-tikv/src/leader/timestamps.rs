@@ -1,0 +1,45 @@
+//! The greatest timestamp that a client can have. A greater one would raise `max_ts`, and push
+//! every later async commit of its region into the future.
+
+use parking_lot::Mutex;
+
+use crate::{TikvStore, errors::Refusal};
+
+/// The bits of a timestamp below its milliseconds.
+const LOGICAL_BITS: u32 = 18;
+/// How far a timestamp may be ahead of the estimate of placement's clock.
+const ALLOWANCE_MS: u64 = 500;
+/// How long the estimate runs on the local clock. A later timestamp needs a fresh one to compare.
+const ESTIMATE_MS_MAX: u64 = 10_000;
+
+/// The newest timestamp from placement, and the monotonic milliseconds at which it came.
+#[derive(Debug, Default)]
+pub(crate) struct TimestampLimit(Mutex<(u64, u64)>);
+
+impl TimestampLimit {
+    fn at(&self, now_ms: u64) -> u64 {
+        let (known, known_at_ms) = *self.0.lock();
+        let passed_ms = now_ms.saturating_sub(known_at_ms).min(ESTIMATE_MS_MAX);
+        known.saturating_add((passed_ms + ALLOWANCE_MS) << LOGICAL_BITS)
+    }
+}
+
+impl TikvStore {
+    /// A timestamp above all that were given out before this call.
+    pub(crate) async fn fresh_timestamp(&self) -> Result<u64, Refusal> {
+        let fresh = Box::pin(self.agent.timestamp()).await?;
+        let mut known = self.timestamps.0.lock();
+        *known = (*known).max((fresh, self.now_ms()));
+        Ok(fresh)
+    }
+
+    /// The limit to check `timestamp` against. It is below it only if placement's clock is.
+    pub(super) async fn limit_for(&self, timestamp: u64) -> Result<u64, Refusal> {
+        let limit = self.timestamps.at(self.now_ms());
+        if timestamp <= limit {
+            return Ok(limit);
+        }
+        self.fresh_timestamp().await?;
+        Ok(self.timestamps.at(self.now_ms()))
+    }
+}

@@ -1,0 +1,213 @@
+//! `BatchCommands`: many requests on one stream, answered in the order in which they finish.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use bytes::{Buf, BufMut, Bytes};
+use futures_util::{Stream, future::BoxFuture, stream::FuturesUnordered};
+use prost::{
+    DecodeError, Message,
+    encoding::{self, DecodeContext, WireType},
+};
+use quorate_kvproto::{
+    kvrpcpb::GetHealthFeedbackResponse,
+    tikvpb::{
+        BatchCommandsEmptyResponse, BatchCommandsResponse,
+        batch_commands_request::{Request, request::Cmd as Command},
+        batch_commands_response::{Response, response::Cmd as Answer},
+    },
+};
+use quorate_rpc::{
+    Status,
+    admission::{Charge, MemoryAccount},
+    grpc::{GrpcCall, ReplySource, RequestStream, Segments},
+};
+use quorate_txn::KvRequest;
+
+use super::{TikvService, check_field_count, not_served};
+
+/// A stream is not read while so many of its requests are unanswered.
+const IN_FLIGHT_MAX: usize = 4096;
+/// The most requests in one message. The Go client sends 128 unless it is told otherwise.
+const BATCH_REQUESTS_MAX: usize = 16_384;
+/// A message of responses ends with the one that takes it over this size.
+const BATCH_RESPONSE_BYTES: usize = 1 << 20;
+/// About what a request in flight takes beside its keys and values.
+const REQUEST_OVERHEAD_BYTES: usize = 2048;
+
+pub(super) struct BatchStream {
+    service: Arc<TikvService>,
+    account: Arc<MemoryAccount>,
+    /// `None` once the client has closed its side.
+    requests: Option<RequestStream<EncodedBatch>>,
+    running: FuturesUnordered<BoxFuture<'static, (u64, Option<Answer>)>>,
+    /// Answers that needed no store.
+    ready: Vec<(u64, Option<Answer>)>,
+}
+
+/// A `BatchCommandsRequest` whose requests are not decoded yet. A decoded one takes hundreds of
+/// bytes however small it is, so they are counted first.
+#[derive(Debug, Default)]
+struct EncodedBatch {
+    /// One more than the limit at most.
+    requests: Vec<Bytes>,
+    request_ids: Vec<u64>,
+}
+
+impl Message for EncodedBatch {
+    fn encode_raw(&self, buffer: &mut impl BufMut) {
+        encoding::bytes::encode_repeated(1, &self.requests, buffer);
+        encoding::uint64::encode_packed(2, &self.request_ids, buffer);
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        buffer: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        match tag {
+            1 if self.requests.len() <= BATCH_REQUESTS_MAX => {
+                encoding::bytes::merge_repeated(wire_type, &mut self.requests, buffer, context)
+            }
+            2 => {
+                encoding::uint64::merge_repeated(wire_type, &mut self.request_ids, buffer, context)
+            }
+            _ => encoding::skip_field(wire_type, tag, buffer, context),
+        }
+    }
+
+    fn encoded_len(&self) -> usize {
+        encoding::bytes::encoded_len_repeated(1, &self.requests)
+            + encoding::uint64::encoded_len_packed(2, &self.request_ids)
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+impl BatchStream {
+    pub(super) fn new(service: Arc<TikvService>, call: &mut GrpcCall) -> Self {
+        Self {
+            service,
+            account: Arc::clone(&call.connection().account),
+            requests: Some(call.messages()),
+            running: FuturesUnordered::new(),
+            ready: Vec::new(),
+        }
+    }
+
+    fn take_in(&mut self, batch: EncodedBatch) -> Result<(), Status> {
+        let (count, ids) = (batch.requests.len(), batch.request_ids.len());
+        if count != ids || count > BATCH_REQUESTS_MAX {
+            return Err(Status::invalid_argument(format!(
+                "a batch needs one id for each request, and at most {BATCH_REQUESTS_MAX} of them"
+            )));
+        }
+        let bytes: usize = batch.requests.iter().map(Bytes::len).sum();
+        // All requests share the message's buffer, so it is held until the last one ends.
+        let charge: Arc<Charge> =
+            Arc::new(self.account.charge(bytes + count * REQUEST_OVERHEAD_BYTES));
+        for (id, request) in batch.request_ids.into_iter().zip(batch.requests) {
+            // The command is the request's one field.
+            let mut command = request.clone();
+            if encoding::decode_key(&mut command)
+                .and_then(|_| encoding::decode_varint(&mut command))
+                .is_ok()
+            {
+                check_field_count(command)?;
+            }
+            let request = Request::decode(request);
+            let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
+            match request.cmd.map(KvRequest::from_batch) {
+                Some(Ok(request)) => {
+                    let (service, charge) = (Arc::clone(&self.service), Arc::clone(&charge));
+                    self.running.push(Box::pin(async move {
+                        let response = service.store.execute(request, Some(charge.account())).await;
+                        // The Go client takes an empty response for a failed call.
+                        (id, response.ok().and_then(quorate_txn::KvResponse::into_batch))
+                    }));
+                }
+                Some(Err(other)) => self.ready.push((id, self.answer_other(&other))),
+                None => self.ready.push((id, None)),
+            }
+        }
+        Ok(())
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are refused alike")]
+    fn answer_other(&self, command: &Command) -> Option<Answer> {
+        match command {
+            Command::Empty(empty) => {
+                Some(Answer::Empty(BatchCommandsEmptyResponse { test_id: empty.test_id }))
+            }
+            Command::GetHealthFeedback(_) => {
+                Some(Answer::GetHealthFeedback(GetHealthFeedbackResponse {
+                    region_error: None,
+                    health_feedback: Some(self.service.feedback()),
+                }))
+            }
+            // `coprocessor.Response.other_error` and `RawCoprocessorResponse.error`.
+            Command::Coprocessor(_) => Some(Answer::Coprocessor(refusal(4, "Coprocessor"))),
+            Command::RawCoprocessor(_) => {
+                Some(Answer::RawCoprocessor(refusal(2, "RawCoprocessor")))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A message whose only field is the text that refuses `method`.
+fn refusal(field: u32, method: &str) -> Bytes {
+    let mut message = Vec::new();
+    encoding::string::encode(field, &not_served(method), &mut message);
+    message.into()
+}
+
+impl ReplySource for BatchStream {
+    fn poll_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        out: &mut Segments,
+    ) -> Poll<Option<Result<(), Status>>> {
+        while self.running.len() + self.ready.len() < IN_FLIGHT_MAX
+            && let Some(requests) = &mut self.requests
+            && let Poll::Ready(batch) = Pin::new(requests).poll_next(cx)
+        {
+            match batch.map(|batch| self.take_in(batch?)) {
+                Some(Ok(())) => {}
+                Some(Err(status)) => return Poll::Ready(Some(Err(status))),
+                None => self.requests = None,
+            }
+        }
+        let (mut batch, mut bytes) = (BatchCommandsResponse::default(), 0);
+        while bytes < BATCH_RESPONSE_BYTES {
+            let finished =
+                self.ready.pop().or_else(|| match Pin::new(&mut self.running).poll_next(cx) {
+                    Poll::Ready(finished) => finished,
+                    Poll::Pending => None,
+                });
+            let Some((id, cmd)) = finished else { break };
+            if let Some(Answer::GetHealthFeedback(answer)) = &cmd {
+                batch.health_feedback = answer.health_feedback;
+            }
+            let response = Response { cmd };
+            bytes += response.encoded_len();
+            batch.request_ids.push(id);
+            batch.responses.push(response);
+        }
+        if !batch.responses.is_empty() {
+            out.push_message(&batch);
+            Poll::Ready(Some(Ok(())))
+        } else if self.requests.is_none() && self.running.is_empty() {
+            Poll::Ready(None)
+        } else {
+            Poll::Pending
+        }
+    }
+}
