@@ -16,4 +16,7 @@ pub enum Error {
     /// A run failed or was interrupted, or its keys could not be removed.
     #[error(transparent)]
     Run(Cause),
+    /// A request of a [`TikvClient`](crate::TikvClient) failed.
+    #[error(transparent)]
+    Request(Cause),
 }

@@ -34,6 +34,7 @@ pub use crate::{
     load::Workload,
     report::Comparison,
     subject::Subject,
+    tikv::{TikvClient, TxnKeyRecord},
 };
 use crate::{cluster::Cluster, load::Scope, report::Figures, subject::Source, writers::Writers};
 

@@ -5,8 +5,8 @@
 //!
 //! Each request is a call of its own, as in TiKV's Rust client; the Go client gathers them into `BatchCommands`.
 
+mod client;
 mod keyspace;
-mod messages;
 mod placement;
 mod requests;
 mod router;
@@ -20,11 +20,12 @@ use std::{
 
 use anyhow::{Result, anyhow, bail, ensure};
 use bytes::Bytes;
+use quorate_kvproto::kvrpcpb::KvPair;
 
+pub use self::client::{TikvClient, TxnKeyRecord};
 pub(crate) use self::keyspace::Mode;
 use self::{
     keyspace::{ApiVersion, Keyspace},
-    messages::KvPair,
     placement::{Pd, RegionCache},
     requests::Operation,
     router::{Backoff, Conflict, Router},
@@ -225,7 +226,8 @@ async fn put_all(
 }
 
 fn pair<D>(router: &Router<D>, load: &Workload, number: u32) -> KvPair {
-    KvPair { error: None, key: router.regions.keyspace.key(load.key(number)), value: load.value() }
+    let key = router.regions.keyspace.key(load.key(number));
+    KvPair { key, value: load.value(), ..KvPair::default() }
 }
 
 fn within<D>(router: &Router<D>, keys: Range<Bytes>) -> Range<Bytes> {

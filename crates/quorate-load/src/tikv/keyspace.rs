@@ -41,6 +41,15 @@ impl Keyspace {
         }
     }
 
+    /// The first key of a request behind the keyspace; empty for no bound.
+    pub(super) fn end(self) -> Bytes {
+        match (self.version, self.mode) {
+            (ApiVersion::V1, _) => Bytes::new(),
+            (ApiVersion::V2, Mode::Raw) => Bytes::from_static(b"r\0\0\x01"),
+            (ApiVersion::V2, Mode::Txn) => Bytes::from_static(b"x\0\0\x01"),
+        }
+    }
+
     /// A request's key as PD has it.
     pub(super) fn encode(self, key: &Bytes) -> Bytes {
         if self.has_plain_bounds() {

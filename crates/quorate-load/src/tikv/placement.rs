@@ -7,12 +7,13 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
+use quorate_kvproto::{
+    metapb::{Peer, RegionEpoch},
+    pdpb::{self as pb, RequestHeader, ResponseHeader},
+};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{
-    keyspace::Keyspace,
-    messages::{self as pb, Peer, RegionEpoch, RequestHeader, ResponseHeader},
-};
+use super::keyspace::Keyspace;
 use crate::client::{Call, Channel, Dial, patiently};
 
 const GET_MEMBERS: &str = "/pdpb.PD/GetMembers";
@@ -52,9 +53,9 @@ impl Pd {
 
     async fn connect_by(endpoint: &str, dial: &impl Dial) -> Result<Self> {
         let members = Channel::dial_nameless(dial, endpoint).await?.unary(GET_MEMBERS, &()).await;
-        let pb::GetMembersResponse { header, leader } = members
+        let pb::GetMembersResponse { header, leader, .. } = members
             .with_context(|| format!("{endpoint} does not answer as TiKV's placement driver"))?;
-        let header = RequestHeader { cluster_id: checked(header)?.cluster_id };
+        let header = RequestHeader { cluster_id: checked(header)?.cluster_id, sender_id: 0 };
         let url = leader.and_then(|leader| leader.client_urls.into_iter().next());
         let url = url.with_context(|| format!("PD at {endpoint} has no leader"))?;
         let scheme = if url.starts_with("https://") { "https://" } else { "http://" };
@@ -72,7 +73,7 @@ impl Pd {
     }
 
     pub(super) async fn store_url(&self, store_id: u64) -> Result<String> {
-        let request = pb::GetStoreRequest { header: self.header, store_id };
+        let request = pb::GetStoreRequest { header: Some(self.header), store_id };
         let pb::GetStoreResponse { header, store } =
             self.channel.unary(GET_STORE, &request).await?;
         checked(header)?;
@@ -112,7 +113,8 @@ async fn first_timestamp(
     stream: &mut Option<Call>,
     count: usize,
 ) -> Result<u64> {
-    let request = pb::TsoRequest { header, count: count.try_into()? };
+    let request =
+        pb::TsoRequest { header: Some(header), count: count.try_into()?, ..Default::default() };
     let mut call = match stream.take() {
         Some(mut call) => call.send(&request).map(|()| call)?,
         None => channel.stream(TSO, &request).await?,
@@ -121,7 +123,9 @@ async fn first_timestamp(
     checked(header)?;
     ensure!(count == request.count, "PD gives {count} timestamps for {}", request.count);
     *stream = Some(call);
+    let timestamp = timestamp.context("an answer of PD has no timestamp")?;
     let last = (timestamp.physical << LOGICAL_BITS).checked_add(timestamp.logical);
+    let last = last.and_then(|last| u64::try_from(last).ok());
     let first = last.and_then(|last| last.checked_sub(u64::from(count) - 1));
     first.with_context(|| format!("PD gives the timestamp {timestamp:?}"))
 }
@@ -172,9 +176,11 @@ impl RegionCache {
         if let Some(region) = self.known(key) {
             return Ok(Some(region));
         }
-        let request =
-            pb::GetRegionRequest { header: self.pd.header, region_key: self.keyspace.encode(key) };
-        let pb::GetRegionResponse { header, region, leader } =
+        let request = pb::GetRegionRequest {
+            header: Some(self.pd.header),
+            region_key: self.keyspace.encode(key),
+        };
+        let pb::GetRegionResponse { header, region, leader, .. } =
             self.pd.channel.unary(GET_REGION, &request).await.context("ask PD for a region")?;
         checked(header)?;
         let Some((meta, leader)) = region.zip(leader.filter(|peer| peer.id != 0)) else {
@@ -182,7 +188,7 @@ impl RegionCache {
         };
         let region = Region {
             id: meta.id,
-            epoch: meta.region_epoch,
+            epoch: meta.region_epoch.unwrap_or_default(),
             leader,
             start: self.keyspace.decode(&meta.start_key)?,
             end: self.keyspace.decode(&meta.end_key)?,

@@ -6,10 +6,10 @@ use std::ops::Range;
 
 use anyhow::{Result, anyhow, ensure};
 use bytes::Bytes;
+use quorate_kvproto::kvrpcpb::{self as pb, KvPair};
 
 use super::{
     keyspace::Mode,
-    messages::{self as pb, KvPair},
     placement::Region,
     router::{Router, check_key_error, check_raw_error},
 };
@@ -32,7 +32,7 @@ const DELETE_RANGE: &str = "/tikvpb.Tikv/KvDeleteRange";
 /// As long as TiKV's clients give a transaction that they keep alive.
 const LOCK_TTL_MS: u64 = 20_000;
 /// How many keys one scan asks for: the most that TiKV's clients allow.
-const SCAN_KEYS_MAX: u32 = 10_240;
+pub(super) const SCAN_KEYS_MAX: u32 = 10_240;
 
 /// One operation: raw requests, or a transaction.
 #[derive(Debug)]
@@ -53,15 +53,26 @@ impl<'a, D: Dial> Operation<'a, D> {
 
     /// Empty where there is no key.
     pub(super) async fn get(&self, key: &Bytes) -> Result<Bytes> {
-        let version = self.start_ts.unwrap_or_default();
-        let request = |context, _: &_| pb::GetRequest { context, key: key.clone(), version };
-        if self.start_ts.is_none() {
-            let pb::RawResponse { error, value, .. } =
-                self.router.send(RAW_GET, key, request).await?.0;
-            return check_raw_error(&error).map(|()| value);
-        }
+        let Some(version) = self.start_ts else {
+            return Ok(self.raw_get(key).await?.unwrap_or_default());
+        };
+        let request = |context, _: &_| pb::GetRequest {
+            context,
+            key: key.clone(),
+            version,
+            ..Default::default()
+        };
         let pb::GetResponse { error, value, .. } = self.router.send(GET, key, request).await?.0;
-        check_key_error(error.as_ref()).map(|()| value)
+        check_key_error(error.as_deref()).map(|()| value)
+    }
+
+    /// The value of a raw key, if it exists.
+    pub(super) async fn raw_get(&self, key: &Bytes) -> Result<Option<Bytes>> {
+        let request =
+            |context, _: &_| pb::RawGetRequest { context, key: key.clone(), ..Default::default() };
+        let pb::RawGetResponse { error, value, not_found, .. } =
+            self.router.send(RAW_GET, key, request).await?.0;
+        check_raw_error(&error).map(|()| (!not_found).then_some(value))
     }
 
     /// Reads the first `limit` keys of a range, and counts them.
@@ -88,22 +99,34 @@ impl<'a, D: Dial> Operation<'a, D> {
         limit: u32,
         column_family: &str,
     ) -> Result<(Vec<KvPair>, Bytes)> {
-        let (answer, region): (pb::ScanResponse, _) = if let Some(version) = self.start_ts {
+        let (pairs, region) = if let Some(version) = self.start_ts {
             let request = |context, region: &Region| {
                 let (start_key, end_key) = (start.clone(), region.clip(end));
-                pb::ScanRequest { context, start_key, limit, version, end_key }
+                pb::ScanRequest {
+                    context,
+                    start_key,
+                    limit,
+                    version,
+                    end_key,
+                    ..Default::default()
+                }
             };
-            self.router.send(SCAN, start, request).await?
+            let (answer, region): (pb::ScanResponse, _) =
+                self.router.send(SCAN, start, request).await?;
+            check_key_error(answer.error.as_deref())?;
+            (answer.pairs, region)
         } else {
             let request = |context, region: &Region| {
-                let (start_key, end_key) = (start.clone(), region.clip(end));
-                pb::RawScanRequest { context, start_key, limit, cf: column_family.into(), end_key }
+                let (start_key, end_key, cf) =
+                    (start.clone(), region.clip(end), column_family.into());
+                pb::RawScanRequest { context, start_key, limit, cf, end_key, ..Default::default() }
             };
-            self.router.send(RAW_SCAN, start, request).await?
+            let (answer, region): (pb::RawScanResponse, _) =
+                self.router.send(RAW_SCAN, start, request).await?;
+            (answer.kvs, region)
         };
-        let of_pair = answer.pairs.iter().find_map(|pair| pair.error.as_deref());
-        check_key_error(answer.error.as_ref().or(of_pair))?;
-        Ok((answer.pairs, region.clip(end)))
+        check_key_error(pairs.iter().find_map(|pair| pair.error.as_deref()))?;
+        Ok((pairs, region.clip(end)))
     }
 
     /// Writes pairs that are sorted by key, and commits.
@@ -119,21 +142,24 @@ impl<'a, D: Dial> Operation<'a, D> {
         let mut rest = pairs;
         while let [first, ..] = rest {
             let KvPair { key, value, .. } = first;
-            let (answer, region): (pb::RawResponse, _) = if pairs.len() == 1 {
-                let request = |context, _: &_| pb::RawPutRequest {
-                    context,
-                    key: key.clone(),
-                    value: value.clone(),
+            let (error, region) = if pairs.len() == 1 {
+                let request = |context, _: &_| {
+                    let (key, value) = (key.clone(), value.clone());
+                    pb::RawPutRequest { context, key, value, ..Default::default() }
                 };
-                self.router.send(RAW_PUT, key, request).await?
+                let (pb::RawPutResponse { error, .. }, region) =
+                    self.router.send(RAW_PUT, key, request).await?;
+                (error, region)
             } else {
-                let request = |context, region: &_| pb::RawBatchPutRequest {
-                    context,
-                    pairs: split(rest, region).0.to_vec(),
+                let request = |context, region: &_| {
+                    let pairs = split(rest, region).0.to_vec();
+                    pb::RawBatchPutRequest { context, pairs, ..Default::default() }
                 };
-                self.router.send(RAW_BATCH_PUT, key, request).await?
+                let (pb::RawBatchPutResponse { error, .. }, region) =
+                    self.router.send(RAW_BATCH_PUT, key, request).await?;
+                (error, region)
             };
-            check_raw_error(&answer.error)?;
+            check_raw_error(&error)?;
             rest = split(rest, &region).1;
         }
         Ok(())
@@ -152,6 +178,7 @@ impl<'a, D: Dial> Operation<'a, D> {
             key: pair.key.clone(),
             value: pair.value.clone(),
             previous_value: previous.clone(),
+            ..Default::default()
         };
         let answer: pb::RawCasResponse = self.router.send(RAW_CAS, &pair.key, request).await?.0;
         check_raw_error(&answer.error)?;
@@ -161,21 +188,28 @@ impl<'a, D: Dial> Operation<'a, D> {
 
     /// Removes a range with all its versions, past any transaction.
     pub(super) async fn delete_range(&self, Range { mut start, end }: Range<Bytes>) -> Result<()> {
-        let path = if let Some(now) = self.start_ts {
+        if let Some(now) = self.start_ts {
             self.roll_back_all(start.clone()..end.clone(), now).await?;
-            DELETE_RANGE
-        } else {
-            RAW_DELETE_RANGE
-        };
+        }
         while start < end {
-            let request = |context, region: &Region| pb::DeleteRangeRequest {
-                context,
-                start_key: start.clone(),
-                end_key: region.clip(&end),
+            let (error, region) = if self.start_ts.is_some() {
+                let request = |context, region: &Region| {
+                    let (start_key, end_key) = (start.clone(), region.clip(&end));
+                    pb::DeleteRangeRequest { context, start_key, end_key, ..Default::default() }
+                };
+                let (pb::DeleteRangeResponse { error, .. }, region) =
+                    self.router.send(DELETE_RANGE, &start, request).await?;
+                (error, region)
+            } else {
+                let request = |context, region: &Region| {
+                    let (start_key, end_key) = (start.clone(), region.clip(&end));
+                    pb::RawDeleteRangeRequest { context, start_key, end_key, ..Default::default() }
+                };
+                let (pb::RawDeleteRangeResponse { error, .. }, region) =
+                    self.router.send(RAW_DELETE_RANGE, &start, request).await?;
+                (error, region)
             };
-            let (answer, region): (pb::RawResponse, _) =
-                self.router.send(path, &start, request).await?;
-            check_raw_error(&answer.error)?;
+            check_raw_error(&error)?;
             start = region.clip(&end);
         }
         Ok(())
@@ -194,22 +228,21 @@ impl<'a, D: Dial> Operation<'a, D> {
             };
             let (pb::ScanLockResponse { error, mut locks, .. }, region) =
                 self.router.send(SCAN_LOCK, &range.start, request).await?;
-            check_key_error(error.as_ref())?;
+            check_key_error(error.as_deref())?;
             // Older stores take no end.
             locks.retain(|lock| range.contains(&lock.key));
             if locks.is_empty() {
                 range.start = region.clip(&range.end);
             }
-            for pb::LockInfo { lock_version: start_version, key } in locks {
-                let keys = || vec![key.clone()];
-                let request = |context, _: &_| pb::CommitRequest {
+            for pb::LockInfo { lock_version: start_version, key, .. } in locks {
+                let request = |context, _: &_| pb::BatchRollbackRequest {
                     context,
                     start_version,
-                    keys: keys(),
-                    commit_version: 0,
+                    keys: vec![key.clone()],
                 };
-                let answer: pb::WriteResponse = self.router.send(ROLLBACK, &key, request).await?.0;
-                check_key_error(answer.errors.first())?;
+                let answer: pb::BatchRollbackResponse =
+                    self.router.send(ROLLBACK, &key, request).await?.0;
+                check_key_error(answer.error.as_deref())?;
             }
         }
         Ok(())
@@ -221,12 +254,13 @@ impl<'a, D: Dial> Operation<'a, D> {
         while let [first, ..] = rest {
             let request = |context, region: &_| pb::PrewriteRequest {
                 context,
-                mutations: split(rest, region).0.to_vec(),
+                mutations: split(rest, region).0.iter().map(mutation).collect(),
                 primary_lock: primary.key.clone(),
                 start_version,
                 lock_ttl: LOCK_TTL_MS,
+                ..Default::default()
             };
-            let (answer, region): (pb::WriteResponse, _) =
+            let (answer, region): (pb::PrewriteResponse, _) =
                 self.router.send(PREWRITE, &first.key, request).await?;
             check_key_error(answer.errors.first())?;
             rest = split(rest, &region).1;
@@ -244,9 +278,9 @@ impl<'a, D: Dial> Operation<'a, D> {
                 keys: split(rest, region).0.iter().map(|pair| pair.key.clone()).collect(),
                 commit_version,
             };
-            let (answer, region): (pb::WriteResponse, _) =
+            let (answer, region): (pb::CommitResponse, _) =
                 self.router.send(COMMIT, &first.key, request).await?;
-            check_key_error(answer.errors.first())?;
+            check_key_error(answer.error.as_deref())?;
             rest = split(rest, &region).1;
         }
         Ok(())
@@ -256,4 +290,9 @@ impl<'a, D: Dial> Operation<'a, D> {
 /// Sorted pairs that begin in `region`: those in it, and those behind it.
 fn split<'a>(pairs: &'a [KvPair], region: &Region) -> (&'a [KvPair], &'a [KvPair]) {
     pairs.split_at(pairs.partition_point(|pair| region.contains(&pair.key)))
+}
+
+/// The mutation that puts `pair`.
+fn mutation(pair: &KvPair) -> pb::Mutation {
+    pb::Mutation { key: pair.key.clone(), value: pair.value.clone(), ..Default::default() }
 }

@@ -13,12 +13,13 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
+use quorate_kvproto::{
+    errorpb::Error as RegionError,
+    kvrpcpb::{self as pb, Context, KeyError},
+};
 use tokio::sync::Mutex;
 
-use super::{
-    messages::{self as pb, Context, KeyError, RegionError},
-    placement::{Region, RegionCache},
-};
+use super::placement::{Region, RegionCache};
 use crate::client::{Channel, Dial};
 
 /// How long one request pauses in all before it is given up. TiKV takes ten to twenty seconds to elect a leader.
@@ -48,7 +49,7 @@ impl<D: Dial> Router<D> {
         &self,
         path: &'static str,
         key: &Bytes,
-        request: impl Fn(Context, &Region) -> Q,
+        request: impl Fn(Option<Context>, &Region) -> Q,
     ) -> Result<(A, Arc<Region>)> {
         let mut backoff = Backoff::default();
         loop {
@@ -58,17 +59,18 @@ impl<D: Dial> Router<D> {
             };
             let context = Context {
                 region_id: region.id,
-                region_epoch: region.epoch,
-                peer: region.leader,
+                region_epoch: Some(region.epoch),
+                peer: Some(region.leader),
                 api_version: self.regions.keyspace.version as i32,
+                ..Context::default()
             };
             let place = || format!("region {} at store {}", region.id, region.leader.store_id);
             let store = self.store(region.leader.store_id).await.with_context(place)?;
             let mut answer: A =
-                store.unary(path, &request(context, &region)).await.with_context(place)?;
+                store.unary(path, &request(Some(context), &region)).await.with_context(place)?;
             let Some(error) = answer.region_error() else { return Ok((answer, region)) };
             let refusal = anyhow!("{}: {}", place(), words(&error));
-            if error.raft_entry_too_large.or(error.disk_full).is_some() {
+            if error.raft_entry_too_large.is_some() || error.disk_full.is_some() {
                 return Err(refusal);
             }
             if error.server_is_busy.is_some() {
@@ -140,13 +142,13 @@ fn words(error: &RegionError) -> &str {
 /// What a store says.
 pub(super) trait Answer: Message + Default {
     /// Why it has not looked at the request.
-    fn region_error(&mut self) -> Option<RegionError>;
+    fn region_error(&mut self) -> Option<Box<RegionError>>;
 }
 
 macro_rules! answers {
     ($($answer:ty),*) => {$(
         impl Answer for $answer {
-            fn region_error(&mut self) -> Option<RegionError> {
+            fn region_error(&mut self) -> Option<Box<RegionError>> {
                 self.region_error.take()
             }
         }
@@ -154,12 +156,22 @@ macro_rules! answers {
 }
 
 answers!(
+    pb::BatchRollbackResponse,
+    pb::CommitResponse,
+    pb::DeleteRangeResponse,
     pb::GetResponse,
-    pb::RawResponse,
+    pb::MvccGetByKeyResponse,
+    pb::MvccGetByStartTsResponse,
+    pb::PrewriteResponse,
+    pb::RawBatchPutResponse,
     pb::RawCasResponse,
-    pb::ScanResponse,
+    pb::RawDeleteResponse,
+    pb::RawDeleteRangeResponse,
+    pb::RawGetResponse,
+    pb::RawPutResponse,
+    pb::RawScanResponse,
     pb::ScanLockResponse,
-    pb::WriteResponse
+    pb::ScanResponse
 );
 
 /// Another transaction was in the way, and nothing was written: a new one may succeed.
@@ -175,7 +187,7 @@ impl fmt::Display for Conflict {
 /// Of a transactional request.
 pub(super) fn check_key_error(error: Option<&KeyError>) -> Result<()> {
     let Some(error) = error else { return Ok(()) };
-    if error.locked.or(error.conflict).is_some() {
+    if error.locked.is_some() || error.conflict.is_some() {
         bail!(Conflict);
     }
     bail!("a store refuses a transaction: {}{}", error.abort, error.retryable)
