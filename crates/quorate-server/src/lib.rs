@@ -64,7 +64,7 @@ pub use apply::{ApplyLoop, KvMachine};
 pub use config::Breaks;
 pub use config::{
     AutoCompaction, BackupSchedule, Bug, CorruptionChecks, LowerLimits, QUOTA_BYTES_DEFAULT,
-    ServerConfig, TICK,
+    ServerConfig, TICK, TikvSettings,
 };
 pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
 pub use leader_tasks::LeaderTasks;

@@ -42,6 +42,17 @@ const LISTENING: &str = "listening";
 /// The variable that ties a node to the demo that started it.
 const TIED: &str = "QUORATE_STOP_WITH_PARENT";
 
+/// A first transaction, which a demo with stores prints.
+const TIKV_SNIPPET: &str = r#"
+# Python, after `pip install tikv-client`:
+from tikv_client import TransactionClient
+client = TransactionClient.connect(["ENDPOINT"])
+txn = client.begin()
+txn.put(b"hello", b"world")
+txn.commit()
+print(client.snapshot(client.current_timestamp(), pessimistic=False).get(b"hello"))
+"#;
+
 /// Start a whole cluster on this machine, to try it.
 #[derive(Debug, Parser)]
 #[command(name = "quorate demo")]
@@ -55,6 +66,9 @@ struct Arguments {
     /// Where to keep data and logs; without it they go when the demo stops
     #[arg(long)]
     data_dir: Option<PathBuf>,
+    /// Give each node a store, and serve TiKV's API too
+    #[arg(long)]
+    tikv: bool,
 }
 
 /// Its flags, for completion and the manual.
@@ -156,7 +170,7 @@ fn plans(arguments: &Arguments, home: &Path) -> anyhow::Result<Vec<Plan>> {
     let ports = (0..arguments.nodes).map(port).collect::<Option<Vec<_>>>().with_context(|| {
         format!("--port {}: there are no ports for {} nodes", arguments.port, arguments.nodes)
     })?;
-    Ok(Plan::all(home, &ports))
+    Ok(Plan::all(home, &ports, arguments.tikv))
 }
 
 /// The running nodes.
@@ -178,7 +192,7 @@ impl Demo {
 
     /// Waits for the cluster, says so, and looks after it until the end.
     fn serve(mut self, plans: &[Plan]) -> anyhow::Result<()> {
-        if !self.wait_ready()? {
+        if !self.wait_ready(plans.iter().filter(|plan| plan.has_store).count())? {
             return Ok(());
         }
         self.announce(plans)?;
@@ -192,10 +206,10 @@ impl Demo {
         Ok(())
     }
 
-    /// Whether the cluster serves; `false`: it is to stop.
-    fn wait_ready(&mut self) -> anyhow::Result<bool> {
+    /// Whether the cluster serves, with so many stores; `false`: it is to stop.
+    fn wait_ready(&mut self, stores: usize) -> anyhow::Result<bool> {
         let began = Instant::now();
-        let probes = probe::Probes::new()?;
+        let probes = probe::Probes::new(stores)?;
         loop {
             if self.is_told_to_stop() {
                 return Ok(false);
@@ -236,6 +250,9 @@ impl Demo {
         let endpoints: Vec<_> = plans.iter().map(Plan::endpoint).collect();
         if let Some(first) = endpoints.first() {
             output::line(format_args!("console http://{first}/ui"))?;
+            if plans.iter().any(|plan| plan.has_store) {
+                output::line(TIKV_SNIPPET.replace("ENDPOINT", first))?;
+            }
         }
         output::line(format_args!("ready endpoints={}", endpoints.join(",")))
     }

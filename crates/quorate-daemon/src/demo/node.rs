@@ -30,16 +30,25 @@ pub(super) struct Plan {
     log: PathBuf,
     client_port: u16,
     peer_port: u16,
+    /// It runs with `--tikv`.
+    pub(super) has_store: bool,
 }
 
 impl Plan {
     /// Nodes with these ports for clients and peers, all under `home`.
-    pub(super) fn all(home: &Path, ports: &[(u16, u16)]) -> Vec<Self> {
+    pub(super) fn all(home: &Path, ports: &[(u16, u16)], has_store: bool) -> Vec<Self> {
         let plan = |(number, (client_port, peer_port)): (usize, &(u16, u16))| {
             let name = format!("node{number}");
             let data_dir = home.join(&name);
             let log = home.join(format!("{name}.log"));
-            Self { name, data_dir, log, client_port: *client_port, peer_port: *peer_port }
+            Self {
+                name,
+                data_dir,
+                log,
+                client_port: *client_port,
+                peer_port: *peer_port,
+                has_store,
+            }
         };
         (1..).zip(ports).map(plan).collect()
     }
@@ -91,6 +100,7 @@ impl Plan {
             ("initial-advertise-peer-urls", self.peer_url()),
             ("initial-cluster", members.join(",")),
             ("initial-cluster-token", "quorate-demo".to_owned()),
+            ("tikv", self.has_store.to_string()),
         ]
         .map(|(flag, value)| format!("--{flag}={value}"))
         .into()

@@ -1,11 +1,18 @@
-//! Whether a node serves: it answers a linearizable read.
+//! Whether a node serves: it answers a linearizable read, and placement knows all stores.
 
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use http::uri::PathAndQuery;
+use quorate_kvproto::pdpb;
 use quorate_proto::{etcdserverpb::RangeRequest, grpc::kv_client::KvClient};
 use tokio::runtime::{Builder, Runtime};
-use tonic::transport::Endpoint;
+use tonic::{
+    Request,
+    client::Grpc,
+    transport::{Channel, Endpoint},
+};
+use tonic_prost::ProstCodec;
 
 /// An answer that takes longer is none.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -14,27 +21,44 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Probes {
     runtime: Runtime,
+    /// How many stores the cluster has.
+    stores: usize,
 }
 
 impl Probes {
     /// # Errors
     /// When there is no runtime to be had.
-    pub(super) fn new() -> anyhow::Result<Self> {
+    pub(super) fn new(stores: usize) -> anyhow::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build().context("a runtime")?;
-        Ok(Self { runtime })
+        Ok(Self { runtime, stores })
     }
 
     /// Whether the node at `endpoint` serves.
     pub(super) fn serves(&self, endpoint: &str) -> bool {
-        self.runtime.block_on(ask(endpoint)).is_ok()
+        self.runtime.block_on(ask(endpoint, self.stores)).is_ok()
     }
 }
 
-async fn ask(endpoint: &str) -> anyhow::Result<()> {
+async fn ask(endpoint: &str, stores: usize) -> anyhow::Result<()> {
     let endpoint = Endpoint::try_from(format!("http://{endpoint}"))?
         .connect_timeout(ANSWER_WAIT_MAX)
         .timeout(ANSWER_WAIT_MAX);
     let request = RangeRequest { key: "\0".into(), limit: 1, ..RangeRequest::default() };
-    KvClient::new(endpoint.connect().await?).range(request).await?;
+    let channel = endpoint.connect().await?;
+    KvClient::new(channel.clone()).range(request).await?;
+    if stores > 0 {
+        let members: pdpb::GetMembersResponse = call(&channel, "/pdpb.PD/GetMembers").await?;
+        ensure!(members.leader.is_some() && members.members.len() >= stores, "stores are missing");
+    }
     Ok(())
+}
+
+/// Calls a method with an empty request.
+async fn call<A: prost::Message + Default + 'static>(
+    channel: &Channel,
+    path: &'static str,
+) -> anyhow::Result<A> {
+    let (mut client, path) = (Grpc::new(channel.clone()), PathAndQuery::from_static(path));
+    client.ready().await?;
+    Ok(client.unary(Request::new(()), path, ProstCodec::default()).await?.into_inner())
 }

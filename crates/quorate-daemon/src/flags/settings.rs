@@ -13,7 +13,7 @@ use quorate_cli_common::{
 };
 use quorate_etcd::{HttpAccess, Limits, auth::AuthSettings};
 use quorate_net::Limits as PeerLimits;
-use quorate_server::{AutoCompaction, BackupSchedule, ServerConfig};
+use quorate_server::{AutoCompaction, BackupSchedule, ServerConfig, TikvSettings};
 use quorate_tls::Policy;
 
 use super::{Settings, effective::Origins, tls::TlsDraft, upkeep::UpkeepDraft};
@@ -58,6 +58,7 @@ pub(super) struct Draft {
     pub(super) compressed_round_trip_min: Duration,
     pub(super) speaks_http_to_peers: bool,
     pub(super) backups: BackupSchedule,
+    pub(super) tikv: TikvSettings,
     pub(super) learners_max: usize,
     pub(super) upkeep: UpkeepDraft,
     pub(super) discovery: Discovery,
@@ -127,6 +128,7 @@ impl Default for Draft {
             compressed_round_trip_min: server.compressed_round_trip_min,
             speaks_http_to_peers: server.speaks_http_to_peers,
             backups: server.backups,
+            tikv: server.tikv,
             learners_max: server.learners_max,
             upkeep: UpkeepDraft::default(),
             discovery: Discovery::default(),
@@ -185,6 +187,9 @@ impl Draft {
         let traces = otel.apply(&mut self.upkeep.reporting.traces, has_flag, &mut self.warnings);
         let data_dir = self.data_dir();
         let tls = self.tls(&data_dir)?;
+        self.warn_of_unused_tikv_flags();
+        self.tikv.requires_certificates =
+            tls.client.as_ref().is_some_and(|plan| plan.config.requires_client_cert);
         let was_used = holds_member(&data_dir);
         if !was_used && !self.first_start_errors.is_empty() {
             return Err(self.first_start_errors.join("\n"));
@@ -228,6 +233,7 @@ impl Draft {
             compressed_round_trip_min: self.compressed_round_trip_min,
             speaks_http_to_peers: self.speaks_http_to_peers,
             backups: self.backups,
+            tikv: self.tikv,
             learners_max: self.learners_max,
             changes_need_connections: self.upkeep.changes_need_connections,
             corruption_checks: self.upkeep.corruption_checks(),

@@ -8,6 +8,7 @@
 //! | `client-N` | connections of clients | requests, answers |
 //! | `peer-*` | connections of members | messages |
 //! | `tasks` | the clock's work of a leader | time |
+//! | `tikv`, `store*` | with `--tikv`: placement's and TiKV's timers; the store | time; peers, clients, the disk |
 //! | `names` | the log's names of members | time, the disk |
 //! | `backups` | backups on a schedule | time, the disk |
 //! | `traces` | the connection to a collector | time, the collector |
@@ -19,6 +20,7 @@ mod descriptors;
 mod peers;
 mod sd_notify;
 mod shutdown;
+mod tikv;
 mod vfs;
 
 use std::{
@@ -62,6 +64,7 @@ use signal_hook::{
 use self::{
     bootstrap::{join, replace},
     peers::{member_names, peer_counts::PeerCounts, peer_hints, sockets::PeerSockets},
+    tikv::Tikv,
     vfs::no_fsync::UnsyncedVfs,
 };
 use crate::{
@@ -109,6 +112,7 @@ pub(crate) fn run(
     etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
     warn_if_open_to_others(data_dir);
     let config = &ServerConfig { data_dir: member_dir::arrange(data_dir)?, ..config.clone() };
+    tikv::check_directory(config)?;
     let Ok(known_damage) = replace::make_up_for_noted(config, &news) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, console, export, &sender) {
@@ -162,6 +166,7 @@ struct Server {
     tasks: JoinHandle<()>,
     tasks_stop: Arc<AtomicBool>,
     names: mpsc::Sender<()>,
+    tikv: Option<(Tikv, JoinHandle<()>)>,
     traces: Option<Traces>,
 }
 
@@ -207,15 +212,21 @@ impl Server {
         })?;
         let hints = peer_hints::PeerHints::open(Arc::clone(&handle.host().vfs), &config.data_dir);
         let names = member_names::follow(handle.clone(), hints).context("start a thread")?;
-        peers.open(config, &handle).context("listen for peers")?;
+        let tikv = Tikv::new(config, &handle, &peers);
+        peers.open(config, &handle, tikv.as_ref().map(Tikv::inbox)).context("listen for peers")?;
         backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
         let traces =
             Traces::begin(config, export, &metrics).context("set up distributed tracing")?;
-        let front = open_front(config, &handle, metrics, console, traces.as_ref())?;
+        let front = open_front(config, &handle, metrics, console, traces.as_ref(), tikv.as_ref())?;
+        let tikv = tikv.map(|tikv| {
+            let driven = tikv.clone();
+            spawn(exit, "tikv", move || driven.drive()).map(|thread| (tikv, thread))
+        });
+        let tikv = tikv.transpose()?;
         // Not before clients are listened to, which may take longer.
         let (member, cluster) = (handle.membership().me.0, handle.membership().cluster_id);
         handle.announce_when_ready(move || tell_ready(member, cluster));
-        Ok(Self { handle, front, raft, apply, tasks, tasks_stop, names, traces })
+        Ok(Self { handle, front, raft, apply, tasks, tasks_stop, names, tikv, traces })
     }
 
     /// Clients first, so that what they began can end; then leadership, then the disk. Says before each step what it is to do.
@@ -223,10 +234,15 @@ impl Server {
         drop(self.names);
         step("answer the clients' open calls");
         self.front.stop();
+        step("close the store of regions");
+        let mut clean = self.tikv.is_none_or(|(tikv, thread)| {
+            tikv.stop();
+            thread.join().is_ok()
+        });
         self.tasks_stop.store(true, Relaxed);
         step("hand leadership over and end the log");
         self.handle.stop_raft();
-        let mut clean = self.raft.into_iter().all(|thread| thread.join().is_ok());
+        clean &= self.raft.into_iter().all(|thread| thread.join().is_ok());
         step("make the state durable, which the log can replay");
         self.handle.stop_apply();
         clean &= self.apply.join().is_ok() && self.tasks.join().is_ok();
@@ -357,6 +373,7 @@ fn open_front(
     metrics: Arc<Metrics>,
     console: Option<Arc<Console>>,
     traces: Option<&Traces>,
+    tikv: Option<&Tikv>,
 ) -> anyhow::Result<Running> {
     let serve_config = ServeConfig {
         listen: config.listen_client.clone(),
@@ -364,7 +381,8 @@ fn open_front(
         listen_metrics: config.listen_metrics.clone(),
         threads: config.client_threads,
         tls: config.client_tls.clone(),
-        settings: settings(config, console, traces),
+        settings: Settings { tikv: tikv.map(Tikv::side), ..settings(config, console, traces) },
+        services: tikv.map(Tikv::services).unwrap_or_default(),
         metrics,
         ..ServeConfig::default()
     };

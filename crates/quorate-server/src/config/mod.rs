@@ -15,4 +15,5 @@ pub use bugs::Bug;
 pub use lower_limits::LowerLimits;
 pub use settings::{
     AutoCompaction, BackupSchedule, CorruptionChecks, QUOTA_BYTES_DEFAULT, ServerConfig, TICK,
+    TikvSettings,
 };

@@ -64,6 +64,8 @@ pub struct ServerConfig {
     pub speaks_http_to_peers: bool,
     /// The member's scheduled backups. Read by the program.
     pub backups: BackupSchedule,
+    /// The store of regions and TiKV's API. Read by the program.
+    pub tikv: TikvSettings,
     /// The most members that were added as learners (etcd: `--max-learners`).
     pub learners_max: usize,
     /// Members are added and removed only while a majority has been connected for some seconds, as
@@ -183,6 +185,36 @@ impl Default for BackupSchedule {
     }
 }
 
+/// Whether a member has a store of regions, and how it serves TiKV's API.
+#[derive(Clone, Debug)]
+pub struct TikvSettings {
+    /// It has a store.
+    pub is_enabled: bool,
+    /// Any client may use TiKV's API, even while etcd's authentication is on.
+    pub ignores_auth: bool,
+    /// TLS clients must show a certificate.
+    pub requires_certificates: bool,
+    /// A larger region is split.
+    pub split_bytes: u64,
+    /// How many replicas a region should have.
+    pub replicas: usize,
+    /// How long old versions of transactions' keys are kept.
+    pub gc_life_time: Duration,
+}
+
+impl Default for TikvSettings {
+    fn default() -> Self {
+        Self {
+            is_enabled: false,
+            ignores_auth: false,
+            requires_certificates: false,
+            split_bytes: 96 << 20,
+            replicas: 3,
+            gc_life_time: Duration::from_mins(10),
+        }
+    }
+}
+
 /// When old revisions are compacted automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
@@ -225,6 +257,7 @@ impl Default for ServerConfig {
             compressed_round_trip_min: Duration::from_millis(10),
             speaks_http_to_peers: false,
             backups: BackupSchedule::default(),
+            tikv: TikvSettings::default(),
             learners_max: 1,
             changes_need_connections: false,
             corruption_checks: CorruptionChecks::default(),

@@ -14,6 +14,11 @@ impl Handle {
         self.0.propose(&command, Scope::Anywhere, Some(Waiter::Call(Box::new(|_| done()))));
     }
 
+    /// Whether etcd's authentication is on, as this member has applied it.
+    pub fn has_auth(&self) -> bool {
+        self.0.state.reader.load().auth().is_enabled()
+    }
+
     /// Warns, if the cluster has stores, that a backup which is being taken lacks their regions.
     pub fn warn_if_backup_lacks_regions(&self) {
         if self.0.state.reader.load().store_table().is_ok_and(|table| table.is_some()) {

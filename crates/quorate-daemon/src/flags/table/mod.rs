@@ -10,6 +10,7 @@ mod discovery;
 mod http;
 mod ignored;
 mod limits;
+mod tikv;
 mod tls;
 mod traces;
 mod upkeep;
@@ -81,6 +82,7 @@ pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
         auth::FLAGS,
         limits::FLAGS,
         backups::FLAGS,
+        tikv::FLAGS,
         traces::FLAGS,
         ignored::FLAGS,
     ]

@@ -7,12 +7,22 @@ use std::{
 
 use quorate_etcd::metrics::Metrics;
 use quorate_host::Peers;
-use quorate_net::{Config, Damaged, Limits, PeerEvent, Transport};
+use quorate_net::{Config, Damaged, Lane, Limits, PeerEvent, StorePacket, Transport};
 use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
 use quorate_server::{Handle, ServerConfig};
+use quorate_store::LinkEvent;
 
 use super::peer_counts::PeerCounts;
+
+/// Takes what the transport has for a member's store.
+pub(crate) trait StoreInbox: Send + Sync {
+    /// A packet of the store of member `from`.
+    fn packet(&self, from: NodeId, packet: StorePacket);
+
+    /// News of the connection to `member`.
+    fn link(&self, member: NodeId, event: LinkEvent);
+}
 
 /// The way to the other members; open from the moment that the server can take what they say.
 #[derive(Debug, Default)]
@@ -42,7 +52,12 @@ impl PeerSockets {
     ///
     /// # Errors
     /// The address can't be listened on.
-    pub(crate) fn open(&self, config: &ServerConfig, handle: &Handle) -> anyhow::Result<()> {
+    pub(crate) fn open(
+        &self,
+        config: &ServerConfig,
+        handle: &Handle,
+        store: Option<Arc<dyn StoreInbox>>,
+    ) -> anyhow::Result<()> {
         let identity = handle.membership();
         let mut limits = Limits {
             speaks_http: config.speaks_http_to_peers,
@@ -64,7 +79,7 @@ impl PeerSockets {
         };
         let (door, server) = (handle.clone(), handle.clone());
         let admits = move |peer, card| door.admits(peer, card);
-        let take = move |from, event| take_in(&server, from, event);
+        let take = move |from, event| take_in(&server, store.as_deref(), from, event);
         let transport = Transport::start(config, admits, take)?;
         let server = handle.clone();
         transport.serve_member_list(move |damaged| {
@@ -80,6 +95,11 @@ impl PeerSockets {
         Ok(())
     }
 
+    /// Sends a packet to the store of member `to`, and says whether it was taken.
+    pub(crate) fn send_packet(&self, to: NodeId, lane: Lane, packet: StorePacket) -> bool {
+        self.0.get().is_some_and(|transport| transport.send_packet(to, lane, packet).is_ok())
+    }
+
     /// Copies what was counted.
     pub(crate) fn count(&self, counts: &mut PeerCounts, metrics: &Metrics) {
         if let Some(transport) = self.0.get() {
@@ -88,18 +108,25 @@ impl PeerSockets {
     }
 }
 
-fn take_in(server: &Handle, from: NodeId, event: PeerEvent) {
+fn take_in(server: &Handle, store: Option<&dyn StoreInbox>, from: NodeId, event: PeerEvent) {
+    let link = |event| store.into_iter().for_each(|store| store.link(from, event));
     let peer = || format!("{:x}", from.0);
     match event {
         PeerEvent::Message(message) => server.take_peer_message(from, message),
-        PeerEvent::Store(_) => {}
+        PeerEvent::Store(packet) => {
+            if let Some(store) = store {
+                store.packet(from, packet);
+            }
+        }
         PeerEvent::Connected(lane) => {
             tracing::debug!(peer = peer(), %lane, "connected");
             server.peer_connected(from);
+            link(LinkEvent::Up);
         }
         PeerEvent::Gone => {
             tracing::info!(peer = peer(), "the member's process has ended");
             server.peer_gone(from);
+            link(LinkEvent::Gone);
         }
         PeerEvent::KnowsOtherDirectory => server.is_known_from_elsewhere(from),
         PeerEvent::Removed => server.is_removed(from),
@@ -107,6 +134,7 @@ fn take_in(server: &Handle, from: NodeId, event: PeerEvent) {
         PeerEvent::Disconnected(lane) => {
             tracing::debug!(peer = peer(), %lane, "disconnected");
             server.peer_disconnected(from);
+            link(LinkEvent::Down);
         }
     }
 }

@@ -1,0 +1,181 @@
+//! The one gate in front of PD's and TiKV's services, for gRPC and HTTP.
+//!
+//! TiKV's API has no users. While etcd's authentication is on, it is therefore served only to
+//! clients that had to show a certificate, unless the operator has opened it to all. The store opens
+//! after the member has caught up, so the check never sees a state older than the member's start.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use http::{Request, Response, StatusCode, header::ORIGIN};
+use quorate_etcd::TikvSide;
+use quorate_pd::PdAgent;
+use quorate_rpc::{
+    CallFuture, ClientConnection, ClientInfo, HttpFuture, ReplyBody, RequestBody, Service,
+    ServiceSpec, Status, grpc::GrpcCall, metrics::MetricsPage,
+};
+use quorate_server::{Handle, ServerConfig, TikvSettings};
+use quorate_store::StoreHandle;
+use tokio::sync::watch;
+
+use super::metrics;
+
+const REFUSAL: &str = "authentication is on, and TiKV's API has no users: it needs a required \
+                       client certificate (--client-cert-auth), or --tikv-without-auth";
+
+/// What stands behind the gate once the store runs.
+#[derive(Debug)]
+pub(super) struct Backends {
+    pub(super) store: StoreHandle,
+    pub(super) agent: Arc<PdAgent>,
+    pub(super) pd: Arc<dyn Service>,
+    pub(super) tikv: Arc<dyn Service>,
+}
+
+/// Decides which clients are served.
+#[derive(Debug)]
+pub(super) struct Gate {
+    handle: Handle,
+    settings: TikvSettings,
+    /// How long a request waits for the store to open.
+    wait_max: Duration,
+    backends: OnceLock<Backends>,
+    /// Why the store is not expected to open soon. Its receivers are also woken when it opens.
+    obstacle: watch::Sender<Option<String>>,
+}
+
+impl Gate {
+    pub(super) fn new(handle: Handle, config: &ServerConfig) -> Self {
+        Self {
+            handle,
+            settings: config.tikv.clone(),
+            wait_max: config.cluster_ready_wait,
+            backends: OnceLock::new(),
+            obstacle: watch::Sender::new(None),
+        }
+    }
+
+    /// PD's and TiKV's services.
+    pub(super) fn services(self: &Arc<Self>) -> Vec<Arc<dyn Service>> {
+        let gated = |spec, pick| Arc::new(Gated { gate: Arc::clone(self), spec, pick }) as _;
+        vec![
+            gated(quorate_pd::pd_service_spec(), (|backends| &backends.pd) as Pick),
+            gated(quorate_tikv::tikv_service_spec(), |backends| &backends.tikv),
+        ]
+    }
+
+    /// Has requests refused at once, for this reason, until the store opens.
+    pub(super) fn obstruct(&self, reason: String) {
+        self.obstacle.send_replace(Some(reason));
+    }
+
+    /// Lets requests through.
+    pub(super) fn open(&self, backends: Backends) {
+        self.backends.get_or_init(|| backends);
+        self.obstacle.send_replace(None);
+    }
+
+    /// Waits for the store, or says why it does not run.
+    async fn backends(&self) -> Result<&Backends, String> {
+        let mut changes = self.obstacle.subscribe();
+        let settled = changes.wait_for(|it| it.is_some() || self.backends.get().is_some());
+        let settled = tokio::time::timeout(self.wait_max, settled).await;
+        let obstacle = settled.ok().and_then(|obstacle| obstacle.ok()?.clone());
+        self.backends.get().ok_or_else(|| {
+            let reason = obstacle.as_deref().unwrap_or("this member is starting");
+            format!("TiKV's API is not served yet: {reason}")
+        })
+    }
+
+    /// Whether this client is served whatever becomes of etcd's authentication. The connection's
+    /// own certificate counts, since the member may listen without TLS too.
+    fn always_admits(&self, client: &ClientInfo) -> bool {
+        self.settings.ignores_auth
+            || (self.settings.requires_certificates && client.certificate.is_some())
+    }
+}
+
+impl TikvSide for Gate {
+    fn admits(&self, client: &ClientInfo) -> bool {
+        self.always_admits(client) || !self.handle.has_auth()
+    }
+
+    fn safe_point(&self) -> u64 {
+        self.backends.get().map_or(0, |backends| backends.agent.gc_safe_point())
+    }
+
+    fn write_metrics(&self, page: &mut MetricsPage) {
+        metrics::write(page, self.backends.get().map(|backends| &backends.store));
+    }
+}
+
+type Pick = fn(&Backends) -> &Arc<dyn Service>;
+
+/// One service behind the gate.
+#[derive(Debug)]
+struct Gated {
+    gate: Arc<Gate>,
+    spec: ServiceSpec,
+    pick: Pick,
+}
+
+impl Gated {
+    fn pass(&self, backends: &Backends, mut call: GrpcCall) -> CallFuture {
+        if !self.gate.always_admits(&call.connection().info) {
+            let handle = self.gate.handle.clone();
+            let check = move || {
+                if handle.has_auth() { Err(Status::permission_denied(REFUSAL)) } else { Ok(()) }
+            };
+            if let Err(refusal) = check() {
+                return Box::pin(std::future::ready(Err(refusal)));
+            }
+            call.check_each_message(check);
+        }
+        Arc::clone((self.pick)(backends)).call(call)
+    }
+}
+
+impl Service for Gated {
+    fn spec(&self) -> ServiceSpec {
+        self.spec.clone()
+    }
+
+    fn call(self: Arc<Self>, call: GrpcCall) -> CallFuture {
+        if let Some(backends) = self.gate.backends.get() {
+            return self.pass(backends, call);
+        }
+        Box::pin(async move {
+            let backends = self.gate.backends().await.map_err(Status::unavailable)?;
+            self.pass(backends, call).await
+        })
+    }
+
+    fn http(
+        self: Arc<Self>,
+        connection: Arc<ClientConnection>,
+        request: Request<RequestBody>,
+    ) -> HttpFuture {
+        Box::pin(async move {
+            let gate = &self.gate;
+            let backends = match gate.backends().await {
+                Ok(backends) => backends,
+                Err(reason) => return refusal(StatusCode::SERVICE_UNAVAILABLE, &reason),
+            };
+            // A browser shows its certificate for whichever page asks.
+            let is_page = request.headers().contains_key(ORIGIN);
+            let client = if is_page { ClientInfo::default() } else { connection.info.clone() };
+            if !gate.admits(&client) {
+                return refusal(StatusCode::FORBIDDEN, REFUSAL);
+            }
+            Arc::clone((self.pick)(backends)).http(connection, request).await
+        })
+    }
+}
+
+fn refusal(status: StatusCode, reason: &str) -> Response<ReplyBody> {
+    let mut response = Response::new(ReplyBody::Plain(format!("{reason}\n").into()));
+    *response.status_mut() = status;
+    response
+}

@@ -1,0 +1,113 @@
+//! The member's store of regions, and TiKV's and PD's APIs in front of it: `--tikv`.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `directory` | the store's directory, and which store it holds |
+//! | `plan` | the next step towards an open store, from the store table and the directory |
+//! | `driver` | the thread that takes those steps, and then runs the timers |
+//! | `links` | packets between stores, over the members' connections |
+//! | `gate` | which clients are served, and what they are told while the store is not open |
+//! | `metrics` | the store's part of `/metrics` |
+
+mod directory;
+mod driver;
+mod gate;
+mod links;
+mod metrics;
+mod plan;
+
+use std::sync::Arc;
+
+use anyhow::ensure;
+use quorate_etcd::TikvSide;
+use quorate_rpc::Service;
+use quorate_server::{Handle, ServerConfig};
+
+use self::{
+    directory::StoreDirectory,
+    driver::{Driver, Wakeups},
+    gate::Gate,
+    links::Links,
+};
+use super::peers::sockets::{PeerSockets, StoreInbox};
+
+/// Refuses settings under which the regions in the member's directory would be left behind.
+///
+/// # Errors
+/// The directory has a store, and `--tikv` is off or `--force-new-cluster` is on.
+pub(super) fn check_directory(config: &ServerConfig) -> anyhow::Result<()> {
+    let directory = StoreDirectory::of(&config.data_dir);
+    if !directory.is_used()? {
+        return Ok(());
+    }
+    let path = directory.path().display();
+    ensure!(
+        !config.forces_new_cluster,
+        "--force-new-cluster cannot restore the majorities of the regions in {path}. To recover \
+         etcd's keys alone, move that directory to a safe place, and start without --tikv"
+    );
+    ensure!(
+        config.tikv.is_enabled,
+        "{path} holds a store of regions, which would lack their replicas here: start this member \
+         with --tikv"
+    );
+    Ok(())
+}
+
+/// The store's side of a member.
+#[derive(Clone, Debug)]
+pub(super) struct Tikv(Arc<Driver>);
+
+impl Tikv {
+    /// `None` for a member that has no store.
+    pub(super) fn new(
+        config: &ServerConfig,
+        handle: &Handle,
+        sockets: &Arc<PeerSockets>,
+    ) -> Option<Self> {
+        if !config.tikv.is_enabled {
+            return None;
+        }
+        if handle.membership().me.is_witness() {
+            tracing::warn!("--tikv has no effect: a witness keeps no data");
+            return None;
+        }
+        Some(Self(Arc::new(Driver {
+            config: config.clone(),
+            handle: handle.clone(),
+            directory: StoreDirectory::of(&config.data_dir),
+            links: Arc::new(Links::new(Arc::clone(sockets))),
+            gate: Arc::new(Gate::new(handle.clone(), config)),
+            wakeups: Wakeups::new(),
+        })))
+    }
+
+    /// What the peer transport feeds.
+    pub(super) fn inbox(&self) -> Arc<dyn StoreInbox> {
+        Arc::clone(&self.0.links) as _
+    }
+
+    /// What etcd's API asks.
+    pub(super) fn side(&self) -> Arc<dyn TikvSide> {
+        Arc::clone(&self.0.gate) as _
+    }
+
+    /// PD's and TiKV's services, behind the gate.
+    pub(super) fn services(&self) -> Vec<Arc<dyn Service>> {
+        self.0.gate.services()
+    }
+
+    /// Opens the store when the cluster allows it, and runs its timers until [`Tikv::stop`].
+    ///
+    /// # Errors
+    /// The store cannot be opened, or has failed.
+    pub(super) fn drive(&self) -> anyhow::Result<()> {
+        // As text, so that damage in the store is not taken for damage in the member's own files.
+        self.0.run().map_err(|error| anyhow::anyhow!("the store of regions: {error:#}"))
+    }
+
+    /// Has [`Tikv::drive`] close the store and return.
+    pub(super) fn stop(&self) {
+        self.0.wakeups.stop();
+    }
+}
