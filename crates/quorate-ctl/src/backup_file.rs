@@ -8,6 +8,10 @@ use quorate_cli_common::progress::files::{self, Metered};
 use quorate_storage::vfs::{RealVfs, Vfs};
 use tempfile::NamedTempFile;
 
+/// What is said when a backup is taken of a cluster that has stores.
+pub(crate) const LACKS_REGIONS: &str =
+    "this backup holds etcd's keys only, and no data of TiKV's API";
+
 /// Checks the hash behind a backup. Whether there is one.
 pub(crate) fn check_hash(file: &Path) -> anyhow::Result<bool> {
     refuse_directory(file)?;

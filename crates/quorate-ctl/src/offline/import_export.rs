@@ -206,6 +206,9 @@ pub(super) fn export(
     };
     let provenance =
         Provenance { version: etcd_version.unwrap_or(provenance.version), ..provenance };
+    if store.reader().store_table()?.is_some() {
+        tracing::warn!("{}", backup_file::LACKS_REGIONS);
+    }
     let mut export = Export::new(store.reader(), provenance);
     let in_use_bytes = store.size()?.in_use;
     let size_bytes = stages::follow(|meter| export.measure(in_use_bytes, meter))?;

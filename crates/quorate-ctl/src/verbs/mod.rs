@@ -2,7 +2,7 @@
 //!
 //! It speaks to any etcd. What it prints is what etcdctl 3.7.1 prints for the same answers, so that scripts can't tell;
 //! errors say more where etcdctl's say little. Each verb has one file with its flags, requests and
-//! formats, in the folder of its topic: `keys`, `cluster`, `maintenance` or `auth`.
+//! formats, in the folder of its topic: `keys`, `cluster`, `maintenance`, `auth` or `tikv`.
 //!
 //! `docs/book/ctl.md` lists what differs.
 
@@ -11,6 +11,7 @@ pub(crate) mod cluster;
 pub(crate) mod hints;
 mod keys;
 pub(crate) mod maintenance;
+mod tikv;
 
 use std::ffi::OsString;
 
@@ -23,6 +24,7 @@ use self::{
     cluster::{endpoint, member, move_leader, upgrade},
     keys::{concurrency, kv, lease, mirror, txn, watch},
     maintenance::{alarm, check, snapshot},
+    tikv::{raw, region, store, transaction},
 };
 use crate::{
     ETCDCTL_VERSION, Program,
@@ -78,6 +80,8 @@ enum Verb {
     /// Remove the specified key or range of keys
     Del(kv::DelArgs),
     /// Process all the requests in one transaction
+    // The aliases keep abbreviations that the verbs of TiKV's API would make ambiguous.
+    #[command(alias = "t")]
     Txn(txn::TxnArgs),
     /// Watch events on keys or prefixes
     Watch(watch::WatchArgs),
@@ -101,7 +105,7 @@ enum Verb {
     /// Transfers leadership to another node in the cluster
     MoveLeader(move_leader::MoveLeaderArgs),
     /// Save a backup
-    #[command(subcommand)]
+    #[command(subcommand, alias = "s")]
     Snapshot(snapshot::SnapshotVerb),
     /// Have members give free space back
     Defrag(maintenance::DefragArgs),
@@ -118,13 +122,23 @@ enum Verb {
     #[command(subcommand)]
     User(user::UserVerb),
     /// Roles and their permissions
-    #[command(subcommand)]
+    #[command(subcommand, alias = "r")]
     Role(role::RoleVerb),
     /// Measure the cluster under load
     #[command(subcommand)]
     Check(check::CheckVerb),
     /// Copy keys and all their changes to another cluster
     MakeMirror(mirror::MirrorArgs),
+    /// Keys of TiKV's raw API
+    Raw(raw::RawArgs),
+    /// Show, split, merge and move the regions of TiKV's API
+    #[command(subcommand)]
+    Region(region::RegionVerb),
+    /// Show the stores of regions
+    #[command(subcommand)]
+    Store(store::StoreVerb),
+    /// Show a transaction of TiKV's API by its start timestamp
+    Transaction(transaction::TransactionArgs),
 }
 
 /// Runs one command. `whole_grammar` gives that of all of `quorate`, for `ctl completion`.
@@ -202,5 +216,9 @@ async fn dispatch(session: &Session, verb: Verb) -> Result<(), CliError> {
         Verb::Role(verb) => role::run(session, verb).await,
         Verb::Check(verb) => check::run(session, verb).await,
         Verb::MakeMirror(args) => mirror::run(session, args).await,
+        Verb::Raw(args) => raw::run(session, args).await,
+        Verb::Region(verb) => region::run(session, verb).await,
+        Verb::Store(verb) => store::run(session, verb).await,
+        Verb::Transaction(args) => transaction::run(session, args).await,
     }
 }

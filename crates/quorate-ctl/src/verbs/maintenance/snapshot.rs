@@ -14,9 +14,13 @@ use quorate_cli_common::{
 use quorate_proto::etcdserverpb::SnapshotRequest;
 
 use crate::{
+    Program,
     args::{bad_arguments, coded},
-    backup_file::{check_hash, draft_of, publish},
-    client::session::{self, CallError, Session},
+    backup_file::{LACKS_REGIONS, check_hash, draft_of, publish},
+    client::{
+        pd_http,
+        session::{self, CallError, Session},
+    },
     exit,
 };
 
@@ -43,6 +47,9 @@ pub(crate) async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), Cli
     output::line(format_args!("Snapshot saved at {}", path.display()))?;
     if !version.is_empty() {
         output::line(format_args!("Server version {version}"))?;
+    }
+    if session.program == Program::Quorate && pd_http::is_served(session).await {
+        output::complain(LACKS_REGIONS);
     }
     Ok(())
 }

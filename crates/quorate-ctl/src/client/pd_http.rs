@@ -1,0 +1,89 @@
+//! PD's HTTP routes, asked over the HTTP/2 connection that gRPC calls use.
+
+use std::{future::poll_fn, time::Duration};
+
+use anyhow::{Context, anyhow, bail};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{Method, Request, StatusCode, header::CONTENT_TYPE};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tonic::{body::Body, codegen::Service, transport::Channel as Connection};
+
+use super::session::Session;
+
+/// The largest answer: the list of some hundred thousand regions.
+const PD_ANSWER_BYTES_MAX: usize = 256 << 20;
+/// How long [`is_served`] waits.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A connection to one member.
+#[derive(Debug)]
+pub(crate) struct PdHttp {
+    connection: Connection,
+    timeout: Duration,
+}
+
+impl PdHttp {
+    /// Connects to the first endpoint that answers.
+    pub(crate) async fn connect(session: &Session) -> anyhow::Result<Self> {
+        let connection = session.dial_first(&mut session.endpoints().into()).await;
+        let connection = connection.map_err(|error| anyhow!(error.text))?;
+        Ok(Self { connection, timeout: session.global.command_timeout })
+    }
+
+    /// The JSON at `path`, which follows `/pd/api/v1/`.
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        let body = self.accepted(Method::GET, path, Bytes::new()).await?;
+        serde_json::from_slice(&body).with_context(|| format!("read PD's answer for {path}"))
+    }
+
+    /// Sends `request` to `path`.
+    pub(crate) async fn post(&self, path: &str, request: &Value) -> anyhow::Result<()> {
+        self.accepted(Method::POST, path, request.to_string().into()).await.map(drop)
+    }
+
+    async fn accepted(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Bytes> {
+        let (status, body) = self.exchange(method, path, body).await?;
+        if status.is_success() {
+            return Ok(body);
+        }
+        let text = serde_json::from_slice::<String>(&body);
+        let text = text.unwrap_or_else(|_| String::from_utf8_lossy(&body).trim().to_owned());
+        if status == StatusCode::NOT_FOUND && text.starts_with("404") {
+            bail!("this member does not serve TiKV's API: start it with --tikv");
+        }
+        bail!("{text} (HTTP status {})", status.as_u16())
+    }
+
+    async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
+        let request = Request::builder().method(method).uri(format!("/pd/api/v1/{path}"));
+        let request = request.header(CONTENT_TYPE, "application/json");
+        let request = request.body(Body::new(Full::new(body)))?;
+        let mut connection = self.connection.clone();
+        let exchange = async move {
+            poll_fn(|cx| connection.poll_ready(cx)).await?;
+            let (head, body) = connection.call(request).await?.into_parts();
+            let body = Limited::new(body, PD_ANSWER_BYTES_MAX).collect().await;
+            Ok((head.status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
+        };
+        let late = || format!("no answer within {:?} (--command-timeout)", self.timeout);
+        tokio::time::timeout(self.timeout, exchange).await.with_context(late)?
+    }
+}
+
+/// Whether the session's endpoint says that it runs with `--tikv`, also by refusing this client.
+pub(crate) async fn is_served(session: &Session) -> bool {
+    let Ok(pd) = PdHttp::connect(session).await else { return false };
+    let pd = PdHttp { timeout: PROBE_TIMEOUT, ..pd };
+    let Ok((status, body)) = pd.exchange(Method::GET, "stores", Bytes::new()).await else {
+        return false;
+    };
+    let text = String::from_utf8_lossy(&body);
+    (status.is_success() && text.contains("\"stores\"")) || text.contains("TiKV's API")
+}

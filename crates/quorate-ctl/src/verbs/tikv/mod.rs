@@ -1,0 +1,8 @@
+//! The verbs for TiKV's API, which etcdctl does not have. `docs/book/tikv.md` shows them.
+
+mod listing;
+pub(super) mod raw;
+pub(super) mod region;
+mod request;
+pub(super) mod store;
+pub(super) mod transaction;

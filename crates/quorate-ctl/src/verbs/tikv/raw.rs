@@ -1,0 +1,99 @@
+//! `raw get`, `raw put`, `raw delete` and `raw scan`.
+
+use std::ffi::OsString;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use quorate_cli_common::CliError;
+use serde::Serialize;
+use serde_json::json;
+
+use super::request;
+use crate::{
+    args::{bytes, no_end, prefix_end},
+    client::session::Session,
+    print::{Answer, Lines},
+};
+
+/// `raw`
+#[derive(Debug, Args)]
+pub(crate) struct RawArgs {
+    /// The version of TiKV's API; 2 means its keyspace DEFAULT. Each has its own keys
+    #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
+    api_version: u8,
+    #[command(subcommand)]
+    verb: RawVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum RawVerb {
+    /// Print a key and its value, or nothing if it does not exist
+    Get { key: OsString },
+    /// Set a key
+    Put { key: OsString, value: OsString },
+    /// Delete a key
+    Delete { key: OsString },
+    /// Print the keys of a range, with their values
+    Scan {
+        /// The first key
+        start: Option<OsString>,
+        /// The first key behind the range
+        #[arg(conflicts_with = "prefix")]
+        end: Option<OsString>,
+        /// Take the keys that begin with START
+        #[arg(long)]
+        prefix: bool,
+        /// The most keys; 0 is no limit
+        #[arg(long, default_value_t = 0)]
+        limit: usize,
+    },
+}
+
+/// Runs one of them.
+pub(crate) async fn run(session: &Session, args: RawArgs) -> Result<(), CliError> {
+    let pairs = request::run(session, args.api_version == 2, async |client| match args.verb {
+        RawVerb::Get { key } => {
+            let key = bytes(key);
+            let value = client.get(key.clone()).await?;
+            Ok(Some(value.map(|value| (key, value)).into_iter().collect()))
+        }
+        RawVerb::Put { key, value } => client.put(bytes(key), bytes(value)).await.map(|()| None),
+        RawVerb::Delete { key } => client.delete(bytes(key)).await.map(|()| None),
+        RawVerb::Scan { start, end, prefix, limit } => {
+            let start = start.map(bytes).unwrap_or_default();
+            let behind = || Some(prefix_end(&start)).filter(|end| prefix && *end != no_end());
+            let end = end.map(bytes).or_else(behind).unwrap_or_default();
+            client.scan(start, end, if limit == 0 { usize::MAX } else { limit }).await.map(Some)
+        }
+    });
+    session.show(&RawPairs(pairs.await?))
+}
+
+/// What was read; `None` after a write.
+struct RawPairs(Option<Vec<(Bytes, Bytes)>>);
+
+impl Answer for RawPairs {
+    fn simple(&self, out: &mut Lines) {
+        let Some(pairs) = &self.0 else { return out.line("OK") };
+        for (key, value) in pairs {
+            out.bytes(key);
+            out.bytes(value);
+        }
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        for (key, value) in self.0.iter().flatten() {
+            out.quoted("Key", key);
+            out.quoted("Value", value);
+        }
+    }
+
+    fn json(&self) -> impl Serialize {
+        let pair = |(key, value): &(Bytes, Bytes)| json!({ "key": STANDARD.encode(key), "value": STANDARD.encode(value) });
+        self.0.as_ref().map_or_else(
+            || json!({}),
+            |pairs| json!({ "kvs": pairs.iter().map(pair).collect::<Vec<_>>(), "count": pairs.len() }),
+        )
+    }
+}
