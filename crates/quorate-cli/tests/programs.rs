@@ -55,5 +55,11 @@ mod server;
 #[path = "programs/terminal.rs"]
 mod terminal;
 #[cfg(test)]
+#[path = "programs/tikv.rs"]
+mod tikv;
+#[cfg(test)]
+#[path = "programs/tikv_gate.rs"]
+mod tikv_gate;
+#[cfg(test)]
 #[path = "programs/watchers.rs"]
 mod watchers;

@@ -27,13 +27,13 @@ const CLIENT: &str = "unixs://@/localhost:1";
 const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
 
 /// A directory with one authority for clients and members. The certificate named `revoked` is on its list.
-struct Site {
+pub(crate) struct Site {
     home: TempDir,
     authority: Issuer<'static, KeyPair>,
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::signing_with(&PKCS_ECDSA_P256_SHA256)
     }
 
@@ -66,12 +66,17 @@ impl Site {
     }
 
     /// The words of a command line, in which `@` stands for the directory.
-    fn words(&self, line: &str) -> Vec<String> {
+    pub(crate) fn words(&self, line: &str) -> Vec<String> {
         line.split_whitespace().map(|word| word.replace('@', text(self.home.path()))).collect()
     }
 
     /// Writes a certificate and its key into the file `name`, and gives what its owner dials with.
-    fn issue(&self, name: &str, hosts: &[&str], usages: &[ExtendedKeyUsagePurpose]) -> TlsConfig {
+    pub(crate) fn issue(
+        &self,
+        name: &str,
+        hosts: &[&str],
+        usages: &[ExtendedKeyUsagePurpose],
+    ) -> TlsConfig {
         let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(hosts).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -96,7 +101,7 @@ impl Site {
     }
 
     /// A cluster of one that is ready, with its peer port at [`PEER`].
-    fn alone(&self, clients: &str, more: &str) -> Program {
+    pub(crate) fn alone(&self, clients: &str, more: &str) -> Program {
         let mut member = self.start("alone", clients, PEER, more);
         lines_until(&mut member.stderr, READY);
         member
@@ -109,7 +114,7 @@ impl Site {
     }
 
     /// The response to `request` under TLS; empty if there is none.
-    fn ask(&self, url: &str, caller: &TlsConfig, request: &str, body: &str) -> String {
+    pub(crate) fn ask(&self, url: &str, caller: &TlsConfig, request: &str, body: &str) -> String {
         let config = Tls::open(caller.clone()).unwrap().client();
         let tls = ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
         match self.words(url)[0].split_once("://").unwrap() {
@@ -121,18 +126,18 @@ impl Site {
     }
 }
 
-fn borrowed(words: &[String]) -> Vec<&str> {
+pub(crate) fn borrowed(words: &[String]) -> Vec<&str> {
     words.iter().map(String::as_str).collect()
 }
 
-fn connect(address: &str) -> TcpStream {
+pub(crate) fn connect(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream
 }
 
 /// The response to a request of HTTP/1.1; empty if the connection is closed before.
-fn exchange(mut stream: impl Read + Write, request: &str, body: &str) -> String {
+pub(crate) fn exchange(mut stream: impl Read + Write, request: &str, body: &str) -> String {
     let length = body.len();
     let request = format!(
         "{request} HTTP/1.1\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"

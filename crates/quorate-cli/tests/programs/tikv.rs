@@ -1,0 +1,303 @@
+//! Members with `--tikv`: regions that change under load, and stores whose directories are lost.
+
+use std::{
+    fs,
+    path::PathBuf,
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    thread,
+    time::{Duration, Instant},
+};
+
+use quorate_load::{Dial, Dialled, TikvClient};
+use rustix::process::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, text, wait_logged};
+
+/// A writer that has no answer for this long turns to a new connection.
+const ANSWER_WAIT: Duration = Duration::from_secs(5);
+/// The pause between two looks at something that must come true.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The directories and ports of a cluster's members.
+struct Members {
+    home: TempDir,
+    ports: Vec<u16>,
+}
+
+impl Members {
+    fn new(count: usize) -> Self {
+        Self {
+            home: tempfile::tempdir().unwrap(),
+            ports: (0..count).map(|_| free_ports()).collect(),
+        }
+    }
+
+    fn endpoints(&self) -> Vec<String> {
+        self.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect()
+    }
+
+    fn store_dir(&self, number: usize) -> PathBuf {
+        self.home.path().join(format!("m{number}/member/quorate/store"))
+    }
+
+    fn log(&self, number: usize) -> PathBuf {
+        self.home.path().join(format!("m{number}.log"))
+    }
+
+    /// Starts a member with a new log.
+    fn start(&self, number: usize, flags: &str) -> Program {
+        let peer = |number: usize| format!("http://127.0.0.1:{}", self.ports[number] + 1);
+        let cluster: Vec<_> =
+            (0..self.ports.len()).map(|it| format!("m{it}={}", peer(it))).collect();
+        let (client, peer, log) = (&self.endpoints()[number], peer(number), self.log(number));
+        fs::write(&log, "").unwrap();
+        let line = format!(
+            "server --name=m{number} --data-dir={}/m{number} --listen-client-urls=http://{client} \
+             --advertise-client-urls=http://{client} --listen-peer-urls={peer} \
+             --initial-advertise-peer-urls={peer} --initial-cluster={} --log-outputs={} {flags}",
+            text(self.home.path()),
+            cluster.join(","),
+            text(&log),
+        );
+        Program::start(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    fn start_all(&self) -> Vec<Program> {
+        (0..self.ports.len()).map(|number| self.start(number, "--tikv")).collect()
+    }
+
+    /// The log of a start that must fail.
+    fn refusal(&self, number: usize, flags: &str) -> String {
+        assert_eq!(self.start(number, flags).ended().0.code(), Some(1));
+        fs::read_to_string(self.log(number)).unwrap()
+    }
+
+    fn try_ctl(&self, line: &str) -> Result<String, String> {
+        ctl(&self.endpoints().join(","), &line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn ctl(&self, line: &str) -> String {
+        ctl_at_last(&self.endpoints().join(","), &line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn list(&self, what: &str) -> Vec<Value> {
+        let listed: Value =
+            serde_json::from_str(&self.ctl(&format!("{what} list -w json"))).unwrap();
+        listed[format!("{what}s")].as_array().unwrap().clone()
+    }
+
+    /// The region that starts at the key `letter`.
+    fn region_at(&self, letter: char) -> Option<Value> {
+        let start = format!("{:02X}00000000000000F8", u32::from(letter));
+        self.list("region").into_iter().find(|region| region["start_key"] == start)
+    }
+
+    /// The id of the store of a member that is running.
+    fn store_of(&self, number: usize) -> u64 {
+        wait_logged(&self.log(number), "serving TiKV's API");
+        let claim = fs::read_to_string(self.store_dir(number).join("claim")).unwrap();
+        claim.trim_end().rsplit(' ').next().unwrap().parse().unwrap()
+    }
+}
+
+fn stores_of(region: &Value) -> Vec<u64> {
+    let peers = region["peers"].as_array().unwrap().iter();
+    let mut stores: Vec<_> = peers.map(|peer| peer["store_id"].as_u64().unwrap()).collect();
+    stores.sort_unstable();
+    stores
+}
+
+fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_so() {
+        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+#[derive(Clone)]
+struct Plain;
+
+impl Dial for Plain {
+    async fn dial(&self, endpoint: &str, _: bool) -> anyhow::Result<Dialled> {
+        let address = endpoint.trim_start_matches("http://");
+        let socket = tokio::net::TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        Ok(Dialled {
+            socket: Box::new(socket),
+            uri: format!("http://{address}").parse()?,
+            token: None,
+        })
+    }
+}
+
+/// Clients that write new keys all over the letters, and read earlier ones back.
+#[derive(Default)]
+struct Load {
+    acknowledged: AtomicUsize,
+    is_over: AtomicBool,
+}
+
+/// Ends the load, also when the test fails.
+struct Ends<'a>(&'a Load);
+
+impl Drop for Ends<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, SeqCst);
+    }
+}
+
+impl Load {
+    /// Returns the acknowledged keys. Each is its own value.
+    async fn write(&self, endpoints: &[String], writer: usize) -> Vec<String> {
+        let mut keys = ('a'..='p').cycle().zip(0..).map(|(at, n)| format!("{at}/{writer}/{n}"));
+        let mut written: Vec<String> = Vec::new();
+        while !self.is_over.load(SeqCst) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let Some(client) = answer(TikvClient::connect(endpoints, &Plain, false)).await else {
+                continue;
+            };
+            for key in keys.by_ref().take_while(|_| !self.is_over.load(SeqCst)) {
+                let Some(()) = answer(client.put(key.clone().into(), key.clone().into())).await
+                else {
+                    break;
+                };
+                written.push(key);
+                self.acknowledged.fetch_add(1, SeqCst);
+                for key in [&written[written.len() - 1], &written[written.len() / 2]] {
+                    if let Some(value) = answer(client.get(key.clone().into())).await {
+                        assert_eq!(value.as_deref(), Some(key.as_bytes()), "{key}");
+                    }
+                }
+            }
+        }
+        written
+    }
+
+    /// Waits until more writes are acknowledged than there are letters and writers.
+    fn goes_on(&self) {
+        let before = self.acknowledged.load(SeqCst);
+        wait_until("writes go on", || self.acknowledged.load(SeqCst) >= before + 40);
+    }
+}
+
+async fn answer<T, E>(request: impl Future<Output = Result<T, E>>) -> Option<T> {
+    tokio::time::timeout(ANSWER_WAIT, Box::pin(request)).await.ok()?.ok()
+}
+
+#[test]
+fn acknowledged_writes_survive_splits_merges_moves_and_a_kill() {
+    let members = Members::new(4);
+    let mut programs = members.start_all();
+    wait_until("four stores", || members.list("store").len() == 4);
+    let (load, endpoints) = (&Load::default(), &members.endpoints());
+    let written: Vec<String> = thread::scope(|scope| {
+        let ends = Ends(load);
+        let writers = [0, 1].map(|writer| {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            scope.spawn(move || runtime.unwrap().block_on(load.write(endpoints, writer)))
+        });
+        load.goes_on();
+        members.ctl("region split d h l");
+        load.goes_on();
+
+        let id = members.region_at('h').unwrap()["id"].clone();
+        members.ctl(&format!("region move {id} 2 3 4"));
+        members.ctl(&format!("region transfer-leader {id} 4"));
+        load.goes_on();
+
+        let victim = (0..4).find(|number| members.store_of(*number) == 4).unwrap();
+        programs.remove(victim).end(Signal::KILL);
+        load.goes_on();
+        members.ctl("region split f j");
+        programs.push(members.start(victim, "--tikv"));
+        assert_eq!(members.store_of(victim), 4);
+        load.goes_on();
+
+        wait_until("the regions are merged", || {
+            let Some((source, target)) = members.region_at('h').zip(members.region_at('f')) else {
+                return true;
+            };
+            members.try_ctl(&format!("region merge {} {}", source["id"], target["id"])).is_ok()
+        });
+        assert_eq!(members.region_at('h'), None);
+        load.goes_on();
+        drop(ends);
+        writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
+    });
+    let found = members.ctl("raw scan --command-timeout=1m");
+    let found: Vec<_> = found.lines().collect();
+    for key in &written {
+        assert!(found.chunks(2).any(|pair| pair == [key, key]), "{key} is lost");
+    }
+    assert!(programs.into_iter().all(|program| program.end(Signal::TERM).success()));
+}
+
+#[test]
+fn member_that_lost_its_store_gets_a_new_id_and_the_regions() {
+    let members = Members::new(3);
+    let mut programs = members.start_all();
+    members.ctl("raw put kept value");
+    let ids = [0, 1, 2].map(|number| members.store_of(number));
+    assert!(programs.remove(0).end(Signal::TERM).success());
+    assert!(members.refusal(0, "").contains("start this member with --tikv"));
+    assert!(members.refusal(0, "--tikv --force-new-cluster").contains("cannot restore"));
+
+    fs::remove_dir_all(members.store_dir(0)).unwrap();
+    programs.push(members.start(0, "--tikv"));
+    assert_eq!(members.store_of(0), 4);
+    let mut now = [ids[1], ids[2], 4];
+    now.sort_unstable();
+    wait_until("the regions are on the new store", || {
+        members.list("region").iter().all(|region| stores_of(region) == now)
+    });
+    assert_eq!(members.ctl("raw get kept"), "kept\nvalue\n");
+}
+
+#[test]
+fn only_store_is_not_replaced_by_an_empty_one() {
+    let members = Members::new(1);
+    let program = members.start(0, "--tikv");
+    members.ctl("raw put kept value");
+    members.ctl("raw --api-version=2 put kept other");
+    let backup = members.home.path().join("backup");
+    members.ctl(&format!("snapshot save {}", text(&backup)));
+    wait_logged(&members.log(0), "no data of TiKV's API");
+    assert!(program.end(Signal::TERM).success());
+
+    let away = members.home.path().join("away");
+    fs::rename(members.store_dir(0), &away).unwrap();
+    assert!(members.refusal(0, "--tikv").contains("no other store has its regions"));
+    fs::rename(&away, members.store_dir(0)).unwrap();
+    let _program = members.start(0, "--tikv");
+    assert_eq!(members.ctl("raw scan"), "kept\nvalue\n");
+    assert_eq!(members.ctl("raw scan --api-version=2"), "kept\nother\n");
+    members.ctl("raw delete kept");
+    assert_eq!(members.ctl("raw get kept -w json"), "{\"count\":0,\"kvs\":[]}\n");
+}
+
+#[test]
+fn restored_cluster_serves_etcd_alone_until_its_level_is_raised() {
+    let members = Members::new(1);
+    let program = members.start(0, "");
+    let (home, peer) = (text(members.home.path()), members.ports[0] + 1);
+    members.ctl(&format!("snapshot save {home}/backup"));
+    assert!(members.try_ctl("store list").unwrap_err().contains("start it with --tikv"));
+    assert!(program.end(Signal::TERM).success() && !members.store_dir(0).exists());
+    fs::remove_dir_all(format!("{home}/m0")).unwrap();
+    let restore = format!(
+        "snapshot restore {home}/backup --data-dir={home}/m0 --name=m0 \
+         --initial-cluster=m0=http://127.0.0.1:{peer} \
+         --initial-advertise-peer-urls=http://127.0.0.1:{peer}"
+    );
+    assert!(Program::start(&restore.split_whitespace().collect::<Vec<_>>()).ended().0.success());
+
+    let _program = members.start(0, "--tikv");
+    members.ctl("put key value");
+    wait_logged(&members.log(0), "upgrade finalize 4");
+    assert!(members.try_ctl("raw get key").unwrap_err().contains("feature level 2"));
+    members.ctl("upgrade finalize 4");
+    assert_eq!(members.ctl("raw put key value"), "OK\n");
+}
