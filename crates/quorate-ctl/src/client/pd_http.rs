@@ -69,12 +69,16 @@ impl PdHttp {
         let exchange = async move {
             poll_fn(|cx| connection.poll_ready(cx)).await?;
             let (head, body) = connection.call(request).await?.into_parts();
-            let body = Limited::new(body, PD_ANSWER_BYTES_MAX).collect().await;
-            Ok((head.status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
+            Ok((head.status, read_body(body, PD_ANSWER_BYTES_MAX).await?))
         };
         let late = || format!("no answer within {:?} (--command-timeout)", self.timeout);
         tokio::time::timeout(self.timeout, exchange).await.with_context(late)?
     }
+}
+
+async fn read_body(body: Body, bytes_max: usize) -> anyhow::Result<Bytes> {
+    let whole = Limited::new(body, bytes_max).collect().await.map_err(anyhow::Error::from_boxed);
+    Ok(whole.with_context(|| format!("read an answer of up to {bytes_max} bytes"))?.to_bytes())
 }
 
 /// Whether the session's endpoint says that it runs with `--tikv`, also by refusing this client.
@@ -86,4 +90,16 @@ pub(crate) async fn is_served(session: &Session) -> bool {
     };
     let text = String::from_utf8_lossy(&body);
     (status.is_success() && text.contains("\"stores\"")) || text.contains("TiKV's API")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn answer_of_pd_over_the_limit_is_refused() {
+        let body = || Body::new(Full::new(Bytes::from_static(b"1234")));
+        assert_eq!(read_body(body(), 4).await.unwrap(), "1234");
+        assert!(read_body(body(), 3).await.is_err());
+    }
 }

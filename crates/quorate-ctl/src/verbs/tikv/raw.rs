@@ -26,14 +26,25 @@ pub(crate) struct RawArgs {
     verb: RawVerb,
 }
 
+// The id `key` belongs to the global flag `--key`.
 #[derive(Debug, Subcommand)]
 enum RawVerb {
     /// Print a key and its value, or nothing if it does not exist
-    Get { key: OsString },
+    Get {
+        #[arg(id = "KEY")]
+        key: OsString,
+    },
     /// Set a key
-    Put { key: OsString, value: OsString },
+    Put {
+        #[arg(id = "KEY")]
+        key: OsString,
+        value: OsString,
+    },
     /// Delete a key
-    Delete { key: OsString },
+    Delete {
+        #[arg(id = "KEY")]
+        key: OsString,
+    },
     /// Print the keys of a range, with their values
     Scan {
         /// The first key
