@@ -61,7 +61,7 @@ pub(crate) fn region_error(error: &RegionError, region: RegionId) -> errorpb::Er
     let (mut answer, region_id) = (described(format!("region {region}: {error}")), region.0);
     match error {
         RegionError::NotFound => {
-            answer.region_not_found = Some(errorpb::RegionNotFound { region_id })
+            answer.region_not_found = Some(errorpb::RegionNotFound { region_id });
         }
         RegionError::NotLeader(leader) => {
             let leader = leader.map(|leader| metapb::Peer {
@@ -73,7 +73,7 @@ pub(crate) fn region_error(error: &RegionError, region: RegionId) -> errorpb::Er
         }
         // A damaged leader hands over.
         RegionError::Damaged => {
-            answer.not_leader = Some(errorpb::NotLeader { region_id, leader: None })
+            answer.not_leader = Some(errorpb::NotLeader { region_id, leader: None });
         }
         RegionError::EpochChanged(current) => {
             let current_regions = current.iter().map(quorate_pd::region_meta).collect();

@@ -29,8 +29,10 @@ use crate::TikvStore;
 
 /// A lock wait ends by itself after this long, so a later answer is of no use.
 const DETECT_TIMEOUT_MS: u64 = 1_000;
+/// Long enough for an election. A pass of garbage collection waits so long for a lost message.
+const CALL_TIMEOUT_MS: u64 = 3_000;
 /// Long enough for deleting a region's range.
-const CALL_TIMEOUT_MS: u64 = 60_000;
+const DESTROY_TIMEOUT_MS: u64 = 60_000;
 /// The most calls that this store waits for, and the most that it serves. More get no answer.
 const PEER_CALLS_MAX: usize = 16_384;
 
@@ -77,6 +79,13 @@ impl fmt::Debug for Peers {
     }
 }
 
+impl Peers {
+    pub(crate) fn stop(&self) {
+        self.arrived.lock().clear();
+        self.serving.lock().clear();
+    }
+}
+
 impl TikvStore {
     /// The cycle that this wait closes. Without one it ends only when the wait has.
     pub(crate) async fn detect_deadlock(&self, edge: &WaitForEntry) -> Option<Deadlock> {
@@ -105,7 +114,8 @@ impl TikvStore {
             self.serve(method, request).await
         } else {
             let call = |id| PeerCall::Request { id, method: method.name().into(), request };
-            self.ask(leader, CALL_TIMEOUT_MS, call).await
+            let is_long = method == KvMethod::UnsafeDestroyRange;
+            self.ask(leader, if is_long { DESTROY_TIMEOUT_MS } else { CALL_TIMEOUT_MS }, call).await
         };
         Some((region, Response::decode(response?).ok()?))
     }

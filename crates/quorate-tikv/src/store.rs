@@ -80,6 +80,13 @@ impl TikvStore {
         self.tick_cleanup();
     }
 
+    /// Drops the background work, which keeps this store and its engine's views alive. Call it after
+    /// the last tick, once the store behind the handle has stopped.
+    pub fn stop(&self) {
+        self.peers.stop();
+        self.cleanup.stop();
+    }
+
     /// Answers a request. A long read's response is charged to `account` until this returns.
     pub async fn execute(
         &self,
@@ -104,6 +111,8 @@ impl TikvStore {
             Ok(route) => route,
             Err(error) => return Ok(method.region_error(*error)),
         };
+        let commit_ts =
+            if let KvRequest::Commit(commit) = &request { commit.commit_version } else { 0 };
         let (result, is_decisive) =
             match quorate_txn::check(request, self.agent.clock().unix_millis()) {
                 Err(response) => return Ok(*response),
@@ -116,6 +125,13 @@ impl TikvStore {
                 }
             };
         match result {
+            // An earlier copy of the request may have committed, and its record may be collected.
+            Ok(KvResponse::Commit(response))
+                if response.error.as_ref().is_some_and(|it| it.txn_lock_not_found.is_some())
+                    && commit_ts < self.agent.announced_safe_point() =>
+            {
+                Err(UnknownOutcome)
+            }
             Ok(response) => Ok(response),
             Err(Refusal::Region(RegionError::Undetermined)) if is_decisive => Err(UnknownOutcome),
             Err(refusal) => Ok(refusal.into_response(method, route.region)),

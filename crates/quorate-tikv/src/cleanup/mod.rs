@@ -5,7 +5,8 @@
 //! *collectable*, because an unresolved lock needs its primary's commit record.
 //!
 //! A pass remembers what it found in each region, and every write notes its region. So an idle
-//! region without garbage is read once a leadership, and is not woken again.
+//! region without garbage is read once a leadership. After that it is woken only to confirm its
+//! leader for a new safe point.
 
 mod destroy;
 mod ledger;
@@ -67,6 +68,12 @@ impl fmt::Debug for Cleanup {
     }
 }
 
+impl Cleanup {
+    pub(crate) fn stop(&self) {
+        self.schedule.lock().running = None;
+    }
+}
+
 impl TikvStore {
     pub(crate) fn tick_cleanup(self: &Arc<Self>) {
         let mut schedule = self.cleanup.schedule.lock();
@@ -124,7 +131,13 @@ impl TikvStore {
         let now_ms = self.agent.clock().unix_millis();
         let has_old_lock = |oldest: Option<u64>| oldest.is_some_and(|it| it < points.announced);
         let mut oldest_lock = match known.filter(|_| !written.has_transactions) {
-            Some(known) => known.oldest_lock,
+            Some(known) => {
+                // A deposed leader of an idle region may not know it, and has missed its locks.
+                if points.announced > points.collectable {
+                    self.view(route).await.ok()?;
+                }
+                known.oldest_lock
+            }
             None => self.oldest_lock(route).await.ok()?,
         };
         if has_old_lock(oldest_lock) {

@@ -27,7 +27,7 @@ use quorate_rpc::{
 };
 use quorate_txn::KvRequest;
 
-use super::{TikvService, check_field_count, not_served};
+use super::{REQUEST_FIELDS_MAX, TikvService, count_fields, not_served};
 
 /// A stream is not read while so many of its requests are unanswered.
 const IN_FLIGHT_MAX: usize = 4096;
@@ -52,9 +52,34 @@ pub(super) struct BatchStream {
 /// bytes however small it is, so they are counted first.
 #[derive(Debug, Default)]
 struct EncodedBatch {
-    /// One more than the limit at most.
+    /// One more than the limit at most, as are the ids.
     requests: Vec<Bytes>,
     request_ids: Vec<u64>,
+}
+
+impl EncodedBatch {
+    /// Refuses a batch that would take too much memory once decoded. Returns its requests' bytes.
+    fn check(&self) -> Result<usize, Status> {
+        let count = self.requests.len();
+        if count != self.request_ids.len() || count > BATCH_REQUESTS_MAX {
+            return Err(Status::invalid_argument(format!(
+                "a batch needs one id for each request, and at most {BATCH_REQUESTS_MAX} of them"
+            )));
+        }
+        let bytes = self.requests.iter().map(Bytes::len).sum();
+        if bytes > REQUEST_FIELDS_MAX {
+            let mut fields = 0;
+            for mut request in self.requests.iter().cloned() {
+                // The command is the request's one field.
+                if encoding::decode_key(&mut request).is_ok()
+                    && encoding::decode_varint(&mut request).is_ok()
+                {
+                    fields = count_fields(request, fields)?;
+                }
+            }
+        }
+        Ok(bytes)
+    }
 }
 
 impl Message for EncodedBatch {
@@ -74,7 +99,15 @@ impl Message for EncodedBatch {
             1 if self.requests.len() <= BATCH_REQUESTS_MAX => {
                 encoding::bytes::merge_repeated(wire_type, &mut self.requests, buffer, context)
             }
-            2 => {
+            2 if wire_type == WireType::LengthDelimited => {
+                let mut packed = Bytes::new();
+                encoding::bytes::merge(wire_type, &mut packed, buffer, context)?;
+                while packed.has_remaining() && self.request_ids.len() <= BATCH_REQUESTS_MAX {
+                    self.request_ids.push(encoding::decode_varint(&mut packed)?);
+                }
+                Ok(())
+            }
+            2 if self.request_ids.len() <= BATCH_REQUESTS_MAX => {
                 encoding::uint64::merge_repeated(wire_type, &mut self.request_ids, buffer, context)
             }
             _ => encoding::skip_field(wire_type, tag, buffer, context),
@@ -103,25 +136,11 @@ impl BatchStream {
     }
 
     fn take_in(&mut self, batch: EncodedBatch) -> Result<(), Status> {
-        let (count, ids) = (batch.requests.len(), batch.request_ids.len());
-        if count != ids || count > BATCH_REQUESTS_MAX {
-            return Err(Status::invalid_argument(format!(
-                "a batch needs one id for each request, and at most {BATCH_REQUESTS_MAX} of them"
-            )));
-        }
-        let bytes: usize = batch.requests.iter().map(Bytes::len).sum();
+        let (count, bytes) = (batch.requests.len(), batch.check()?);
         // All requests share the message's buffer, so it is held until the last one ends.
         let charge: Arc<Charge> =
             Arc::new(self.account.charge(bytes + count * REQUEST_OVERHEAD_BYTES));
         for (id, request) in batch.request_ids.into_iter().zip(batch.requests) {
-            // The command is the request's one field.
-            let mut command = request.clone();
-            if encoding::decode_key(&mut command)
-                .and_then(|_| encoding::decode_varint(&mut command))
-                .is_ok()
-            {
-                check_field_count(command)?;
-            }
             let request = Request::decode(request);
             let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
             match request.cmd.map(KvRequest::from_batch) {
@@ -209,5 +228,35 @@ impl ReplySource for BatchStream {
         } else {
             Poll::Pending
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn received(requests: Vec<Bytes>, ids: usize) -> EncodedBatch {
+        let sent = EncodedBatch { requests, request_ids: vec![1; ids] };
+        EncodedBatch::decode(Bytes::from(sent.encode_to_vec())).unwrap()
+    }
+
+    #[test]
+    fn batch_of_too_many_requests_or_ids_is_refused_undecoded() {
+        let of = |requests, ids| received(vec![Bytes::new(); requests], ids);
+        assert!(of(BATCH_REQUESTS_MAX, BATCH_REQUESTS_MAX).check().is_ok());
+        assert!(of(2, 1).check().is_err());
+        let batch = of(2 * BATCH_REQUESTS_MAX, 3 * BATCH_REQUESTS_MAX);
+        assert!(batch.check().is_err());
+        assert_eq!([batch.requests.len(), batch.request_ids.len()], [BATCH_REQUESTS_MAX + 1; 2]);
+    }
+
+    #[test]
+    fn keys_of_a_batch_are_counted_together() {
+        let mut prewrite = Vec::new();
+        // Empty mutations: field 2 with a length of 0.
+        encoding::bytes::encode(3, &[0x12, 0].repeat(REQUEST_FIELDS_MAX / 3), &mut prewrite);
+        let prewrite = Bytes::from(prewrite);
+        assert!(received(vec![prewrite.clone(); 3], 3).check().is_ok());
+        assert!(received(vec![prewrite; 4], 4).check().is_err());
     }
 }

@@ -25,8 +25,8 @@ use crate::{TikvStore, UnknownOutcome, errors::described};
 /// The largest request. Well above the largest entry, so that an oversized write gets TiKV's error,
 /// and a batch of several large ones does not end its stream.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
-/// The most keys, pairs or mutations in a request. Each takes about 100 bytes once decoded, however
-/// few it took on the wire.
+/// The most keys, pairs or mutations in a request, or in a batch of them. Each takes about 100 bytes
+/// once decoded, however few it took on the wire.
 const REQUEST_FIELDS_MAX: usize = 1 << 20;
 
 /// What a method of `tikvpb.Tikv` does here.
@@ -143,12 +143,16 @@ impl Service for TikvService {
 impl TikvService {
     async fn unary(&self, method: KvMethod, mut call: GrpcCall) -> Result<CallReply, Status> {
         let request = call.message_bytes().await?;
-        check_field_count(request.clone())?;
+        if request.len() > REQUEST_FIELDS_MAX {
+            count_fields(request.clone(), 0)?;
+        }
         let request = method.decode(request);
         let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
         let response = self.store.execute(request, Some(&call.connection().account)).await;
         let response = response.map_err(|UnknownOutcome| {
-            Status::unavailable("the region's leader changed: the write may or may not take effect")
+            Status::unavailable(
+                "the outcome is unknown: the write may have taken effect, or may yet",
+            )
         })?;
         let length = response.encoded_len();
         let mut encoded = Vec::with_capacity(PREFIX_BYTES + length);
@@ -201,20 +205,20 @@ impl TikvService {
     }
 }
 
-/// Refuses a message with too many fields before it is decoded.
-fn check_field_count(mut message: Bytes) -> Result<(), Status> {
+/// Adds the fields of a request to `count`, and refuses too many before they are decoded.
+fn count_fields(mut request: Bytes, mut count: usize) -> Result<usize, Status> {
     use prost::encoding::{DecodeContext, decode_key, skip_field};
-    if message.len() <= REQUEST_FIELDS_MAX {
-        return Ok(());
-    }
-    for _ in 0..=REQUEST_FIELDS_MAX {
-        // Decoding reports a malformed message.
-        let Ok((tag, wire_type)) = decode_key(&mut message) else { return Ok(()) };
-        if skip_field(wire_type, tag, &mut message, DecodeContext::default()).is_err() {
-            return Ok(());
+    // Decoding reports a malformed request.
+    while let Ok((tag, wire_type)) = decode_key(&mut request)
+        && skip_field(wire_type, tag, &mut request, DecodeContext::default()).is_ok()
+    {
+        count += 1;
+        if count > REQUEST_FIELDS_MAX {
+            let why = format!("a message has more than {REQUEST_FIELDS_MAX} keys");
+            return Err(Status::resource_exhausted(why));
         }
     }
-    Err(Status::resource_exhausted(format!("a request has more than {REQUEST_FIELDS_MAX} keys")))
+    Ok(count)
 }
 
 fn not_served(method: &str) -> String {

@@ -60,7 +60,7 @@ impl ConcurrencyManager {
 
     /// Whether `max_ts` covers the reads of earlier leaders.
     pub fn is_synced(&self) -> bool {
-        self.is_synced
+        self.is_synced || self.bugs.makes(TxnBug::StaleMaxTs)
     }
 
     /// Takes a timestamp that was requested after the election, or after the last
@@ -121,7 +121,7 @@ impl ConcurrencyManager {
         if !needs_max_ts {
             return Ok(None);
         }
-        if !self.is_synced && !self.bugs.makes(TxnBug::StaleMaxTs) {
+        if !self.is_synced() {
             return Err(Box::new(method.region_error(errorpb::Error {
                 message: "the new leader has no fresh timestamp yet".to_owned(),
                 max_timestamp_not_synced: Some(errorpb::MaxTimestampNotSynced {}),
