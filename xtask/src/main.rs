@@ -29,6 +29,7 @@ const USAGE: &str = "Usage: cargo xtask <task>
   check [NAME...]  Read only: walls, folders, purity, tidy, names, pages, locks, fmt, package, api, clippy, doc; with --codegen also whether generated code is current
   folders CRATE    Print the imports between the top-level modules of a crate, and refuse a cycle
   fix              Format, apply what clippy can, and list the libraries' public API in docs/api
+  api              Only list the libraries' public API in docs/api
   promise          For a release: add the libraries' public API to what later commits must keep, docs/api/released.txt
   test             All tests that need only Rust and a C compiler
   ci               All that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
@@ -77,6 +78,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "check" => check(rest),
         "folders" => folders::show(rest),
         "fix" => cargo::fix().and_then(|()| api::write()),
+        "api" => api::write(),
         "promise" => api::release(),
         "test" => cargo::test(rest),
         "ci" => cargo::ci(rest),
