@@ -120,6 +120,11 @@ impl Core {
         receiver.await.unwrap_or(Err(PdError::Stopped))
     }
 
+    #[cfg(test)]
+    pub(crate) fn pending_calls(&self) -> usize {
+        self.state.lock().calls.len()
+    }
+
     pub(super) fn end_call(&self, ticket: Ticket, outcome: Result<Outcome, PdError>) {
         let pending = self.state.lock().calls.remove(&ticket);
         if let Some(pending) = pending {

@@ -42,7 +42,7 @@ pub(super) struct Peers {
     started_at: Duration,
     /// The stores in group 0's table, once it has been read.
     live: Option<BTreeSet<StoreId>>,
-    /// The stores that have left that table during this run.
+    /// The stores that are known to have left that table.
     removed: BTreeSet<StoreId>,
     next_heartbeat: Duration,
 }
@@ -125,8 +125,12 @@ impl State {
     pub(super) fn adopt(&mut self, catalog: PlacementCatalog, now: Duration) -> bool {
         let is_newer = catalog.revision > self.catalog.revision;
         if is_newer {
-            for record in catalog.stores.values().filter(|record| !record.is_removed) {
-                self.peers.meet(record.info.id, now);
+            for (store, record) in &catalog.stores {
+                if !record.is_removed {
+                    self.peers.meet(*store, now);
+                } else if self.peers.live.as_ref().is_none_or(|live| !live.contains(store)) {
+                    self.peers.removed.insert(*store);
+                }
             }
             self.catalog = catalog;
         }

@@ -61,7 +61,6 @@ pub(crate) async fn get_members(
     Ok(pdpb::GetMembersResponse { header, members, etcd_leader: leader.clone(), leader })
 }
 
-#[expect(clippy::unused_async, reason = "all handlers have one signature")]
 pub(crate) async fn get_cluster_info(
     core: &Arc<Core>,
     _: pdpb::GetClusterInfoRequest,
@@ -73,7 +72,6 @@ pub(crate) async fn get_cluster_info(
     })
 }
 
-#[expect(clippy::unused_async, reason = "all handlers have one signature")]
 pub(crate) async fn is_bootstrapped(
     core: &Arc<Core>,
     request: pdpb::IsBootstrappedRequest,
@@ -105,7 +103,6 @@ pub(crate) async fn get_store(
     Ok(pdpb::GetStoreResponse { header, store: found.as_ref().map(store_meta) })
 }
 
-#[expect(clippy::unused_async, reason = "all handlers have one signature")]
 pub(crate) async fn get_all_stores(
     core: &Arc<Core>,
     request: pdpb::GetAllStoresRequest,

@@ -118,7 +118,6 @@ async fn split(core: &Arc<Core>, keys: &[Bytes]) -> Result<Vec<u64>, PdError> {
 }
 
 /// The moves go on after the reply. `GetOperator` shows them.
-#[expect(clippy::unused_async, reason = "all handlers have one signature")]
 pub(crate) async fn scatter_region(
     core: &Arc<Core>,
     request: pdpb::ScatterRegionRequest,
@@ -157,7 +156,6 @@ pub(crate) async fn split_and_scatter_regions(
     })
 }
 
-#[expect(clippy::unused_async, reason = "all handlers have one signature")]
 pub(crate) async fn get_operator(
     core: &Arc<Core>,
     request: pdpb::GetOperatorRequest,

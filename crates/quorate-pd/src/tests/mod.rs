@@ -1,1 +1,5 @@
-//! Tests.
+//! Agents on real stores, with disks in memory and a network and clocks that the test drives.
+
+mod agent;
+mod cluster;
+mod service;
