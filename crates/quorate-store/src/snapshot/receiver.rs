@@ -89,7 +89,7 @@ impl RegionStore {
         let tables = self.env.machine.tables(region.id);
         let write = move || write_chunk(writer, &region, tables, &chunk);
         self.spawn(JobKind::Snapshot, write, move |store, written| {
-            store.chunk_written(from, transfer, written)
+            store.chunk_written(from, transfer, number, written)
         });
     }
 
@@ -97,8 +97,14 @@ impl RegionStore {
         &mut self,
         from: StoreId,
         transfer: u64,
+        number: u64,
         written: Result<Written, String>,
     ) -> Result<(), StoreError> {
+        // A repeated offer may have opened the transfer anew while the job ran. The job's files hold
+        // the chunks up to `number`, so they fit only a transfer that waits for that chunk.
+        if self.transfers.incoming.get(&(from, transfer)).is_some_and(|it| it.next != number) {
+            return Ok(());
+        }
         let Some(mut incoming) = self.transfers.incoming.remove(&(from, transfer)) else {
             return Ok(());
         };
