@@ -52,6 +52,9 @@ pub struct NodeConfig {
     /// How many hibernated groups wake in a heartbeat interval when a node fails or returns. With a
     /// limit, a leader that keeps its quorum does not wake at all. `None`: all wake at once.
     pub wakes_per_heartbeat: Option<usize>,
+    /// The memory, in bytes, of the few flight recorders that active groups without one of their
+    /// own take turns with. A borrowed recorder does not keep its group from hibernating. 0: none.
+    pub shared_flight_bytes_max: usize,
 }
 
 /// The settings of one group, which depend on its state machine.
@@ -104,6 +107,7 @@ impl NodeConfig {
             log_hold_bytes_max: 128 << 20,
             node_of: |member| member,
             wakes_per_heartbeat: None,
+            shared_flight_bytes_max: 0,
         }
     }
 

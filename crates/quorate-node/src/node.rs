@@ -13,7 +13,7 @@ use crate::config::NodeConfig;
 use crate::group::{Group, GroupSlot, GroupStart, HibernatedGroup, Round};
 use crate::log::LogStore;
 use crate::peers::{Liveness, Pacer, PeerMessage, PeerNews};
-use crate::sharing::{Amounts, Budget, Scheduler};
+use crate::sharing::{Amounts, Budget, RecorderPool, Scheduler};
 
 /// Drives the groups of one node. Time, log and messages are arguments; it has no clock, disk or
 /// network.
@@ -28,6 +28,7 @@ pub struct Node {
     scheduler: Scheduler,
     liveness: Liveness,
     pacer: Pacer,
+    recorders: RecorderPool,
     /// Hibernated groups whose core was unpacked for inspection since the last round.
     unpacked: RefCell<Vec<GroupId>>,
     shared: NodeShared,
@@ -123,6 +124,7 @@ impl Node {
             scheduler: Scheduler::default(),
             liveness: Liveness::default(),
             pacer: Pacer::default(),
+            recorders: RecorderPool::default(),
             unpacked: RefCell::default(),
             shared,
         };
@@ -196,6 +198,7 @@ impl Node {
             }
         }
         self.pacer.take(group);
+        self.recorders.release(group);
         self.leaving.insert(group);
         out.io.push(NodeIo::Removed { group });
         true
@@ -257,7 +260,10 @@ impl Node {
                 self.scheduler.found_no_room(id);
             }
             self.scheduler.visited(id, &mut group.schedule, deadline, waits_for_log);
-            self.update_hibernation(id, now);
+            // The recording of a broken core must outlast the round.
+            if call.out.broken.is_none() {
+                self.update_hibernation(id, now);
+            }
         }
     }
 
@@ -280,6 +286,7 @@ impl Node {
         {
             self.shared.budget.count(&group.counted, &Amounts::default());
             *slot = GroupSlot::Hibernated(Box::new(hibernated));
+            self.recorders.release(id);
         }
     }
 
@@ -360,11 +367,16 @@ impl Node {
         call: &mut Call<'_>,
         act: impl FnOnce(&mut Group, &mut Round<'_>),
     ) {
+        let lend = || self.recorders.lend(id, call.now, &mut self.groups, &self.shared.config);
+        let recorder = call.out.broken.is_none().then(lend).flatten();
         let Some(slot) = self.groups.get_mut(&id) else { return };
         let Some(group) = slot.activate(id, &self.shared.config.raft) else {
             call.out.broken.get_or_insert((id, Broken("a quiet core can be read again")));
             return;
         };
+        if recorder.is_some() {
+            group.recorder = recorder;
+        }
         let deferred = self.pacer.take(id);
         self.shared.visit(group, call, |group, round| {
             for (member, news) in deferred {

@@ -179,6 +179,7 @@ fn config(rng: &mut StoreRng) -> StoreConfig {
         merge_timeout: ms(rng.one_of([60, 400])),
         move_timeout: ms(3_000),
         checksum_interval: rng.one_in(8).then_some(ms(500)),
+        flight_bytes_max: 256 << 10,
         bug: None,
     }
 }

@@ -14,7 +14,9 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::{Executor, JobKind, RegionStore, StoreError, StoreHandle, StoreJob, api::Inbox};
+use crate::{
+    Executor, JobKind, RegionStore, StoreError, StoreHandle, StoreJob, api::Inbox, disk::flight,
+};
 
 const JOB_THREADS: [(JobKind, &str); 5] = [
     (JobKind::Log, "store-log"),
@@ -101,7 +103,8 @@ pub struct StoreThreads {
 
 impl StoreThreads {
     /// Runs `store`, which was opened with `executor`. If the store fails, it stops and `failed` is
-    /// called on its thread.
+    /// called on its thread. After a broken invariant or a panic, the store's flight recordings are
+    /// written to `flight/` in its directory first.
     pub fn start(
         mut store: RegionStore,
         executor: Arc<ThreadExecutor>,
@@ -110,9 +113,16 @@ impl StoreThreads {
         let inbox = Arc::clone(&store.inbox);
         let coordinator = spawn("store", move || {
             let outcome = catch_unwind(AssertUnwindSafe(|| drive(&mut store, &executor)));
+            let outcome = outcome.unwrap_or_else(|_| Err(panicked()));
+            // Not after a disk's error: a disk that hangs must not delay `failed`.
+            let is_defect =
+                matches!(outcome, Err(StoreError::Region { .. } | StoreError::Thread(_)));
+            let recordings = if is_defect { store.recordings() } else { Vec::new() };
+            let (vfs, dir) = (Arc::clone(&store.env.vfs), store.dir.clone());
             drop(store);
             drop(executor);
-            if let Err(error) = outcome.unwrap_or_else(|_| Err(panicked())) {
+            flight::keep(&*vfs, &dir, &recordings);
+            if let Err(error) = outcome {
                 failed(error);
             }
         })?;

@@ -204,7 +204,7 @@ impl Group {
             && self.applied == self.committed
             && self.unwritten.is_empty()
             && self.holds.is_empty()
-            && self.recorder.is_none()
+            && self.config.flight_bytes_max == 0
     }
 
     /// Takes one event.

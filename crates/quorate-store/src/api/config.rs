@@ -62,6 +62,8 @@ pub struct StoreConfig {
     pub move_timeout: Duration,
     /// How often a store has one of the regions that it leads compare checksums. `None`: never.
     pub checksum_interval: Option<Duration>,
+    /// The memory of the flight recorders that active regions take turns with. 0: none.
+    pub flight_bytes_max: usize,
     /// The injected bug. It has no effect without the feature `mutants`.
     pub bug: Option<StoreBug>,
 }
@@ -90,6 +92,7 @@ impl Default for StoreConfig {
             merge_timeout: Duration::from_secs(2),
             move_timeout: Duration::from_secs(600),
             checksum_interval: Some(Duration::from_secs(60)),
+            flight_bytes_max: 8 << 20,
             bug: None,
         }
     }

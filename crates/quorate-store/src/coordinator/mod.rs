@@ -14,6 +14,7 @@ mod requests;
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
@@ -46,6 +47,7 @@ const ORIGIN: Mono = Mono(1 << 44);
 #[derive(Debug)]
 pub struct RegionStore {
     pub(crate) id: StoreId,
+    pub(crate) dir: PathBuf,
     pub(crate) config: StoreConfig,
     pub(crate) env: StoreEnv,
     pub(crate) inbox: Arc<Inbox>,
@@ -138,6 +140,13 @@ impl RegionStore {
     pub(crate) fn is_idle(&self, region: RegionId) -> bool {
         let view = self.node.view(region.group());
         view.is_some_and(|view| view.is_quiet || view.membership.members().len() == 1)
+    }
+
+    /// The flight recordings of the regions that have a recorder now, for `quorate-sim replay`. Also
+    /// works after a round has failed or panicked.
+    pub fn recordings(&self) -> Vec<(RegionId, Vec<u8>)> {
+        let recording = |group| Some((RegionId::from(group), self.node.recording(group)?));
+        self.node.groups().filter_map(recording).collect()
     }
 
     /// The engine as of the last round. For checks: a read of it is not linearizable.

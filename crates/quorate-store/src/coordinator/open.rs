@@ -106,6 +106,7 @@ impl RegionStore {
             requests: Requests::default(),
             committed: Vec::new(),
             is_unfinished: true,
+            dir: dir.to_owned(),
             config,
             env,
             engine,
@@ -134,6 +135,7 @@ fn node_config(config: &StoreConfig, identity: StoreIdentity, seed: u64) -> Node
         cache_bytes_max: 16 << 20,
         node_of: |member| ReplicaId::from(member).store().node(),
         wakes_per_heartbeat: Some(config.wakes_per_heartbeat),
+        shared_flight_bytes_max: config.flight_bytes_max,
         ..NodeConfig::new(raft, seed)
     }
 }

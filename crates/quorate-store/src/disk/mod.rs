@@ -4,6 +4,7 @@
 //! with the next flush; the log replays the rest after a crash.
 
 mod engine;
+pub(crate) mod flight;
 mod log;
 pub(crate) mod records;
 
