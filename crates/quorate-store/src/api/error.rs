@@ -20,7 +20,7 @@ pub enum RegionError {
     /// The route names another term than the one in which this replica leads.
     #[error("the region has had an election")]
     TermChanged,
-    /// A merge or another change of the region has to end first, or this order was replaced by one.
+    /// A merge or another change of the region has to end first.
     #[error("the region is being split, merged or moved")]
     Changing,
     /// The store has too many requests.
@@ -35,7 +35,8 @@ pub enum RegionError {
     /// This replica's data is damaged. It is being replaced if the region has others.
     #[error("this replica's data is damaged")]
     Damaged,
-    /// The request may have taken effect or may yet: leadership was lost, or the store stopped.
+    /// The request may have taken effect or may yet: leadership was lost, the store stopped, or a
+    /// move was replaced or took too long.
     #[error("the outcome is unknown")]
     Undetermined,
 }

@@ -10,7 +10,7 @@ use super::{
     Health, RegionReplica, RegionStore,
     requests::{Obstacle, Proposed},
 };
-use crate::{RegionError, RegionOrder, api::OrderResponder, wire::entry};
+use crate::{RegionError, RegionOrder, api::OrderResponder, disk::records, wire::entry};
 
 /// A replica that lacks more committed entries than this is not promoted and not relied on.
 const LAG_ENTRIES_MAX: u64 = 2_048;
@@ -29,6 +29,20 @@ impl RegionStore {
                 let is_applied = view.membership_index.is_none_or(|at| at <= replica.applied.index);
                 view.term == replica.term && is_applied && view.transferee.is_none()
             })
+    }
+
+    /// Whether the newest membership in this replica's log takes its vote away.
+    pub(super) fn is_leaving(&self, replica: &RegionReplica) -> bool {
+        let view = self.node.view(replica.region().group());
+        view.is_some_and(|view| !view.membership.voters.contains(&view.id))
+    }
+
+    /// Whether a committed entry has removed this replica, which may not have applied it yet.
+    pub(super) fn has_left(&self, region: RegionId) -> bool {
+        self.node.view(region.group()).is_some_and(|view| {
+            !view.membership.contains(view.id)
+                && view.membership_index.is_some_and(|at| at <= view.commit)
+        })
     }
 
     /// Whether `other` is reachable and keeps up with the log of this leader.
@@ -115,7 +129,12 @@ impl RegionStore {
     ) -> Result<AdminCommand, Obstacle> {
         let epoch = replica.descriptor.epoch;
         if let RegionOrder::Split(children) = order {
-            if children.iter().any(|(_, id)| self.replicas.get(*id).is_some()) {
+            // A child that has been here gets no replica, and its range is cleared.
+            let is_unused = |id: RegionId| {
+                self.replicas.get(id).is_none()
+                    && records::tombstone(&*self.engine.view, id).is_ok_and(|it| it.is_none())
+            };
+            if !children.iter().all(|(_, id)| is_unused(*id)) {
                 return Err(Obstacle::Final(RegionError::Invalid(
                     "a new region needs an unused id",
                 )));

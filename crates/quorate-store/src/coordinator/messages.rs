@@ -55,6 +55,9 @@ impl RegionStore {
         if let PeerMessage::Raft { group, message } = message {
             // An absorbed region's group lingers without a replica, and stays silent.
             if let Some(replica) = self.replicas.get(group.into()) {
+                if matches!(message, Message::TimeoutNow { .. }) {
+                    self.requests.successors.insert(replica.region(), to);
+                }
                 let message =
                     message.map_entries(|all| all.into_iter().map(WireEntry::from).collect());
                 let (region, from) = (replica.region(), replica.id);

@@ -227,6 +227,7 @@ impl RegionStore {
         for read in effects.reads {
             self.answer_read(read);
         }
+        self.requests.successors.clear();
         for order in effects.snapshots {
             self.want_snapshot(order.group.into(), order.to.into());
         }

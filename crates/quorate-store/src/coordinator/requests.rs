@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use quorate_node::{Answer, NodeEvent, Proposal, ProposeError, ReadAnswer, Scope};
 use quorate_raft::{Mono, Term};
-use quorate_region::{RegionDescriptor, RegionId};
+use quorate_region::{RegionDescriptor, RegionId, ReplicaId};
 
 use super::{Health, RegionReplica, RegionStore, nanos};
 use crate::{
@@ -59,6 +59,9 @@ pub(crate) struct Requests {
     held: BTreeMap<RegionId, Vec<(Mono, Request)>>,
     /// Regions with held requests that have changed.
     to_retry: BTreeSet<RegionId>,
+    /// The replicas that this store's leaders have asked to take over, while a round's effects are
+    /// carried out.
+    pub(super) successors: BTreeMap<RegionId, ReplicaId>,
     /// Writes that wait because compaction lags.
     throttled: VecDeque<(usize, Request)>,
     /// When the writes admitted so far are paid for.
@@ -222,8 +225,11 @@ impl RegionStore {
             Err(Obstacle::Passing(self.epoch_changed(&replica.descriptor)))
         } else if route.term.is_some_and(|term| term != replica.term) {
             Err(Obstacle::Final(RegionError::TermChanged))
-        } else if is_frozen || (replica.pending_admin.is_some() && !is_read) {
-            // A write behind a split or a freeze would only be refused when it is applied.
+        } else if is_frozen
+            || (!is_read && (replica.pending_admin.is_some() || self.is_leaving(replica)))
+        {
+            // A write behind a split or a freeze would only be refused when it is applied. A leader
+            // would never learn the outcome of one behind its own removal.
             Err(Obstacle::Passing(RegionError::Changing))
         } else {
             Ok(())
@@ -269,8 +275,8 @@ impl RegionStore {
     }
 
     pub(crate) fn not_leader(&self, region: RegionId) -> RegionError {
-        let replica = self.replicas.get(region);
-        replica.map_or(RegionError::NotFound, |replica| RegionError::NotLeader(replica.leader))
+        let Some(replica) = self.replicas.get(region) else { return RegionError::NotFound };
+        RegionError::NotLeader(replica.leader.or(self.requests.successors.get(&region).copied()))
     }
 
     /// Checks a confirmed read again and takes its view, in one step: between its admission and now
@@ -316,7 +322,15 @@ impl RegionStore {
         let deadline = self.hold_deadline();
         let keys = self.requests.proposed.range(keys_of(region)).map(|(key, _)| (deadline, *key));
         self.requests.orphaned.extend(keys);
-        self.upkeep.leadership_ended(region);
+        // A leader that has removed itself hears from no successor. It still applies the entry that
+        // ends its move.
+        let has_left = error != RegionError::NotFound && self.has_left(region);
+        if has_left {
+            for (_, request) in self.requests.held.remove(&region).unwrap_or_default() {
+                request.refuse(error.clone());
+            }
+        }
+        self.upkeep.leadership_ended(region, has_left);
     }
 
     /// A stalled replica will apply none of its proposals and confirm no read.

@@ -62,10 +62,13 @@ impl Upkeep {
         self.unmeasured.insert(region);
     }
 
-    /// The next leader takes over. Orders that wait here get `Undetermined`.
-    pub(crate) fn leadership_ended(&mut self, region: RegionId) {
+    /// The next leader takes over. Orders that wait here get `Undetermined`, except for a move that
+    /// is kept.
+    pub(crate) fn leadership_ended(&mut self, region: RegionId, keeps_move: bool) {
         self.merges.remove(&region);
-        self.moves.remove(&region);
+        if !keeps_move {
+            self.moves.remove(&region);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use quorate_region::{
     MergeState, PlacingStep, RegionDescriptor, RegionId, ReplicaId, StoreId, next_placing_step,
 };
 
-use crate::{RegionError, RegionStore, api::OrderResponder, coordinator::nanos};
+use crate::{RegionStore, api::OrderResponder, coordinator::nanos};
 
 /// A move, at its region's leader.
 #[derive(Debug)]
@@ -29,10 +29,8 @@ impl RegionStore {
     ) {
         let deadline = self.now.after(nanos(self.config.move_timeout));
         let earlier = self.upkeep.moves.remove(&region);
-        let discard = earlier.as_ref().and_then(|earlier| earlier.discard);
-        if let Some(responder) = earlier.and_then(|earlier| earlier.responder) {
-            responder.respond(Err(RegionError::Changing));
-        }
+        // The earlier order gets `Undetermined`: its last change may be in the log already.
+        let discard = earlier.and_then(|earlier| earlier.discard);
         self.upkeep.moves.insert(region, Move { stores, discard, deadline, responder });
         self.advance_move(region);
     }
@@ -63,6 +61,12 @@ impl RegionStore {
             next_placing_step(descriptor, &goal.stores, goal.discard, |it| {
                 self.is_current(replica, it)
             })
+        } else if descriptor.excludes(replica.id)
+            && descriptor.has_only_voters()
+            && descriptor.voter_stores() == goal.stores
+        {
+            // The move has ended with the removal of the leader that made it.
+            PlacingStep::Done
         } else {
             PlacingStep::Wait
         };
