@@ -3,7 +3,10 @@
 use std::{
     fs,
     path::PathBuf,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    sync::{
+        Condvar, Mutex,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -17,8 +20,6 @@ use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, text, wait
 
 /// A writer that has no answer for this long turns to a new connection.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
-/// The pause between two looks at something that must come true.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The directories and ports of a cluster's members.
 struct Members {
@@ -113,7 +114,6 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
         assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
-        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -136,7 +136,8 @@ impl Dial for Plain {
 /// Clients that write new keys all over the letters, and read earlier ones back.
 #[derive(Default)]
 struct Load {
-    acknowledged: AtomicUsize,
+    acknowledged: Mutex<usize>,
+    progressed: Condvar,
     is_over: AtomicBool,
 }
 
@@ -155,7 +156,6 @@ impl Load {
         let mut keys = ('a'..='p').cycle().zip(0..).map(|(at, n)| format!("{at}/{writer}/{n}"));
         let mut written: Vec<String> = Vec::new();
         while !self.is_over.load(SeqCst) {
-            tokio::time::sleep(POLL_INTERVAL).await;
             let Some(client) = answer(TikvClient::connect(endpoints, &Plain, false)).await else {
                 continue;
             };
@@ -165,7 +165,8 @@ impl Load {
                     break;
                 };
                 written.push(key);
-                self.acknowledged.fetch_add(1, SeqCst);
+                *self.acknowledged.lock().unwrap() += 1;
+                self.progressed.notify_all();
                 for key in [&written[written.len() - 1], &written[written.len() / 2]] {
                     if let Some(value) = answer(client.get(key.clone().into())).await {
                         assert_eq!(value.as_deref(), Some(key.as_bytes()), "{key}");
@@ -178,8 +179,11 @@ impl Load {
 
     /// Waits until more writes are acknowledged than there are letters and writers.
     fn goes_on(&self) {
-        let before = self.acknowledged.load(SeqCst);
-        wait_until("writes go on", || self.acknowledged.load(SeqCst) >= before + 40);
+        let count = self.acknowledged.lock().unwrap();
+        let wanted = *count + 40;
+        let waited = self.progressed.wait_timeout_while(count, PATIENCE, |count| *count < wanted);
+        let has_stalled = waited.unwrap().1.timed_out();
+        assert!(!has_stalled, "writes do not go on");
     }
 }
 

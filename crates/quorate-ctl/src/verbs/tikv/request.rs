@@ -12,7 +12,7 @@ pub(super) async fn run<T>(
     request: impl AsyncFnOnce(&TikvClient<Session>) -> Result<T, Error>,
 ) -> anyhow::Result<T> {
     let whole = async {
-        let client = TikvClient::connect(&session.endpoints(), session, is_v2).await?;
+        let client = Box::pin(TikvClient::connect(&session.endpoints(), session, is_v2)).await?;
         request(&client).await
     };
     let timeout = session.global.command_timeout;
