@@ -15,6 +15,11 @@ Jobs, all by default, in this order:
   members        members come, leave, move and are replaced under writes
   load           every kind of load of `quorate bench`, for a second each
   tikv           `quorate bench` on a stand-in for TiKV whose regions move: raw and in transactions, versions 1 and 2 of the API
+  tikv-rust      the 33 tests that the crate tikv-client ships, on few regions and on many; its bank while each store is killed
+  tikv-go        client-go, raw and in transactions; its bank while regions split, merge and move and stores are killed
+  tikv-python    PyPI's tikv-client and tikv-python
+  tikv-java      TiKV's Java client, raw, versions 1 and 2 of the API
+  ycsb           go-ycsb's workloads A, B, C and E, raw and in transactions; with --ycsb-etcd beside etcd 3.7.2
   moving         from etcd to Quorate and back, backups and restores, with equal HashKV
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
@@ -56,6 +61,7 @@ import members
 import moving
 import secured
 import syscalls
+import tikv_clients
 import version_before
 from shipping import chart, clean_root, monitoring, packages, traces
 from shipping.programs import passes
@@ -375,6 +381,8 @@ def quake(line, seconds, tail=None):
 
 
 JOBS = {"clients": job_clients, "secured": job_secured, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "syscalls": job_syscalls, "crowds": job_crowds, "load": job_load, "tikv": job_tikv, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
+JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
+         "ycsb": functools.partial(tikv_clients.job_ycsb, etcd=etcd)}
 
 
 def main():
@@ -400,6 +408,9 @@ def main():
     parser.add_argument("--suite-only", default="", metavar="REGEX", help="only the tests with such a name")
     parser.add_argument("--suite-all", action="store_true", help="run all that apply, and write the lists of those that pass")
     parser.add_argument("--suite-own-tools", action="store_true", help="the binary is etcdctl and etcdutl too")
+    parser.add_argument("--ycsb-operations", type=int, default=1000, help="how many records go-ycsb loads, and how many operations each workload has")
+    parser.add_argument("--ycsb-threads", type=int, default=16)
+    parser.add_argument("--ycsb-etcd", action="store_true", help="measure etcd 3.7.2 with the same workloads")
     parser.add_argument("--without", action="append", default=[], choices=JOBS, metavar="JOB", help="leave this job out; may be repeated")
     parser.add_argument("jobs", nargs="*", choices=[[], *JOBS], help="which jobs to run")
     options = parser.parse_args()

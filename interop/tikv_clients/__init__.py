@@ -1,0 +1,115 @@
+"""The jobs that run TiKV's clients against members started with `--tikv`."""
+import argparse
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from shipping.programs import passes, run
+
+from . import faults, ycsb
+from .cluster import RAW, TXN, Cluster, stores
+
+HERE = Path(__file__).resolve().parent
+BUILD = HERE.parent / ".build"
+BUILD_SECONDS = 1800
+# From `--port`.
+PORT_OFFSET = 200
+
+Results = Iterator[tuple[str, bool]]
+
+
+def build(folder: Path, *command: str | Path) -> str:
+    """Its standard output."""
+    return subprocess.run(command, cwd=folder, check=True, stdout=subprocess.PIPE, text=True, timeout=BUILD_SECONDS).stdout
+
+
+def rust_programs() -> dict[str, Path]:
+    """The two test programs of the crate tikv-client, and the bank."""
+    tests = BUILD / "crates" / "tikv-client" / "tests"
+    if not tests.exists():
+        packages = json.loads(build(HERE / "rust", "cargo", "metadata", "--locked", "--format-version", "1"))["packages"]
+        manifest = next(package["manifest_path"] for package in packages if package["name"] == "tikv-client")
+        shutil.copytree(Path(manifest).with_name("tests"), tests)
+    said = build(HERE / "rust", "cargo", "test", "--no-run", "--locked", "--target-dir", BUILD / "tikv-client", "--message-format", "json-render-diagnostics")
+    messages = [json.loads(line) for line in said.splitlines()]
+    return {message["target"]["name"]: Path(message["executable"]) for message in messages if message.get("executable")}
+
+
+def shipped_tests(cluster: Cluster, program: Path, *selection: str) -> int:
+    """How many ran, all of which have passed."""
+    said = run(program, "--test-threads", "1", *selection, env=os.environ | {"PD_ADDRS": cluster.address}, timeout=900)
+    return sum(int(count) for count in re.findall(r"test result: ok\. (\d+) passed", said))
+
+
+def split_keyspace(cluster: Cluster, prefix: bytes, parts: int) -> None:
+    """Where the tests have their keys: numbers of four bytes, the small ones and all."""
+    for part in range(1, parts + 1):
+        for number in (part * 1000 // parts, part * (2**32 - 1) // (parts + 1)):
+            cluster.split(prefix + number.to_bytes(4))
+
+
+def check_rust(binary: Path, programs: dict[str, Path], port: int, splits: bool) -> None:
+    # The client scans backwards through one region only, and this test does so over all raw keys.
+    whole = "raw_write_million"
+    with stores(binary, port) as cluster:
+        if splits:
+            split_keyspace(cluster, TXN, 20)
+        passed = shipped_tests(cluster, programs["integration_tests"], whole)
+        if splits:
+            split_keyspace(cluster, RAW, 4)
+        passed += shipped_tests(cluster, programs["integration_tests"], "--skip", whole) + shipped_tests(cluster, programs["failpoint_tests"])
+        regions = cluster.pd("regions")["count"]
+        print(f"tikv-client: {passed} tests passed on {regions} regions; the servers used {cluster.cpu_seconds():.0f} s of CPU", flush=True)
+        assert passed == 33, "the crate ships 33 tests"
+        assert regions >= 40 or not splits, "regions were merged under the tests"
+
+
+def check_script(binary: Path, port: int, *script: str | Path) -> None:
+    with stores(binary, port) as cluster:
+        for key in (b"\x40", RAW + b"\x40", RAW + b"\x80"):
+            cluster.split(key)
+        print(run(*script, cluster.address), flush=True)
+
+
+def job_rust(options: argparse.Namespace) -> Results:
+    programs, port = rust_programs(), options.port + PORT_OFFSET
+    yield "tikv-rust/founding regions", passes(check_rust, options.binary, programs, port, False)
+    yield "tikv-rust/split regions", passes(check_rust, options.binary, programs, port, True)
+    yield "tikv-rust/bank", passes(faults.check, options.binary, [programs["bank"]], port, False)
+
+
+def job_go(options: argparse.Namespace) -> Results:
+    program, port = BUILD / "bin" / "go-tikv", options.port + PORT_OFFSET
+    build(HERE.parent / "go", "go", "build", "-o", program, "./tikv")
+    yield "tikv-go/script", passes(check_script, options.binary, port, program, "script")
+    yield "tikv-go/bank", passes(faults.check, options.binary, [program, "bank"], port, True)
+
+
+def job_python(options: argparse.Namespace) -> Results:
+    """In an environment of its own: etcd3 needs an older protobuf than tikv-python."""
+    home = BUILD / "tikv-python"
+    if not (home / "bin" / "pip").exists():
+        build(HERE, sys.executable, "-m", "venv", home)
+    build(HERE, home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile", "-r", "python/requirements.txt")
+    yield "tikv-python", passes(check_script, options.binary, options.port + PORT_OFFSET, home / "bin" / "python", HERE / "python" / "clients.py")
+
+
+def job_java(options: argparse.Namespace) -> Results:
+    home = BUILD / "tikv-java"
+    if not home.exists():
+        build(HERE / "java", "mvn", "--batch-mode", "--quiet", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies", f"-DoutputDirectory={home}")
+    script = ["java", "-XX:TieredStopAtLevel=1", "-cp", home / "*", HERE / "java" / "Raw.java"]
+    yield "tikv-java", passes(check_script, options.binary, options.port + PORT_OFFSET, *script)
+
+
+def job_ycsb(options: argparse.Namespace, etcd: Callable[[], Path]) -> Results:
+    program = BUILD / "bin" / "ycsb"
+    build(HERE / "ycsb", "go", "build", "-o", program, ".")
+    source = Path(build(HERE / "ycsb", "go", "list", "-m", "-f", "{{.Dir}}", "github.com/pingcap/go-ycsb").strip())
+    tool = ycsb.Ycsb(program, source / "workloads", options.ycsb_operations, options.ycsb_threads)
+    yield "ycsb", passes(ycsb.check, tool, options.binary, options.port + PORT_OFFSET, etcd() if options.ycsb_etcd else None)
