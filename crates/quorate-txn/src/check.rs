@@ -162,7 +162,10 @@ impl Rules {
         if mutations == 0 {
             return Err("a prewrite needs at least one mutation".to_owned());
         }
-        if request.for_update_ts != 0 && actions != mutations {
+        // The Rust client sends the whole transaction's actions, all equal, with every batch.
+        let is_uniform = request.pessimistic_actions.is_sorted_by(|one, next| one == next);
+        let is_unambiguous = actions == mutations || (actions > mutations && is_uniform);
+        if request.for_update_ts != 0 && !is_unambiguous {
             return Err(format!("{actions} pessimistic actions for {mutations} mutations"));
         }
         for action in &request.pessimistic_actions {

@@ -308,6 +308,20 @@ fn lost_pessimistic_lock_is_replaced_only_if_the_key_is_unchanged() {
 }
 
 #[test]
+fn surplus_pessimistic_actions_are_accepted_only_if_all_are_equal() {
+    let mut region = Region::new();
+    region.call(lock("k", 10, 10));
+    let whole = pessimistic(10, prewrite(10, vec![put("k", "v"), put("elsewhere", "v")]));
+    let batch = PrewriteRequest { mutations: vec![put("k", "v")], ..whole };
+    let mut mixed = batch.clone();
+    mixed.pessimistic_actions.push(PessimisticAction::SkipPessimisticCheck.into());
+    assert!(region.refused(mixed).abort.contains("3 pessimistic actions for 1 mutations"));
+    region.prewritten(batch);
+    region.call(commit("k", 10, 11));
+    assert_eq!(region.get("k", 12), "v");
+}
+
+#[test]
 fn resent_key_without_a_pessimistic_lock_is_not_written_twice() {
     holds_and_detects(&[TxnBug::PrewriteForgetsCommit], |region| {
         let request = asynchronous(pessimistic(10, prewrite(10, vec![put("index", "v")])));
