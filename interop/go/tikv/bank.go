@@ -39,9 +39,11 @@ type teller struct {
 // runBank prints a line for each event; interop/tikv_clients/faults.py reads them.
 func runBank(endpoints []string) {
 	client := connect(endpoints, kvrpcpb.APIVersion_V2)
+	var keys [][]byte
 	for number := range accounts {
-		write(client, strconv.Itoa(opening), account(number))
+		keys = append(keys, account(number))
 	}
+	write(client, strconv.Itoa(opening), keys...)
 	var stop atomic.Bool
 	var running sync.WaitGroup
 	var all []*teller
