@@ -18,6 +18,8 @@ mod peers;
 mod scans;
 mod service;
 mod store;
+#[cfg(test)]
+mod tests;
 
 pub use errors::UnknownOutcome;
 pub use machine::{TikvMachine, founding_regions};

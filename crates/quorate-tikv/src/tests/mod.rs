@@ -1,0 +1,18 @@
+//! Deterministic tests on real stores and agents, with disks in memory and a virtual clock.
+//!
+//! | Module | Holds |
+//! |---|---|
+//! | `cluster` | the stores, their network and clocks, and the loop that polls all futures |
+//! | `client` | routing, reads and the resolution of locks |
+//! | `transaction` | a client's locks, prewrites and commit |
+//! | `simulation` | seeded runs of bank and list-append transactions under faults |
+//! | `history` | the checks of such a run |
+//! | `leader`, `cleanup` | directed tests |
+
+mod cleanup;
+mod client;
+mod cluster;
+mod history;
+mod leader;
+mod simulation;
+mod transaction;
