@@ -52,6 +52,8 @@ pub struct RegionStore {
     pub(crate) env: StoreEnv,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) now: Mono,
+    /// The time since the opening that `now` leaves out.
+    skipped_ns: u64,
     pub(crate) node: Node,
     pub(crate) effects: NodeEffects,
     pub(crate) engine: SharedEngine,
@@ -90,7 +92,7 @@ impl RegionStore {
     /// # Errors
     /// Any error is final: drop the store.
     pub fn round(&mut self, elapsed: Duration) -> Result<(), StoreError> {
-        self.now = self.now.max(ORIGIN.after(nanos(elapsed)));
+        self.advance_clock(elapsed);
         let mut inputs = Vec::new();
         self.inbox.take(&mut inputs);
         for input in inputs {
@@ -112,13 +114,27 @@ impl RegionStore {
 
     /// When the next round is due if no input comes, as time since the opening.
     pub fn next_deadline(&self) -> Duration {
+        Duration::from_nanos(self.due_at().since(ORIGIN).saturating_add(self.skipped_ns))
+    }
+
+    /// A round counts as one heartbeat interval late at most, as if ticks were dropped. Otherwise an
+    /// overloaded store's timeouts would start elections faster than it can end them, and its
+    /// regions would never fall quiet again. No lease depends on this clock.
+    fn advance_clock(&mut self, elapsed: Duration) {
+        let real = ORIGIN.after(nanos(elapsed).saturating_sub(self.skipped_ns));
+        let latest = self.due_at().max(self.now).after(nanos(self.config.heartbeat_interval));
+        self.skipped_ns += real.since(latest);
+        self.now = self.now.max(real.min(latest));
+    }
+
+    fn due_at(&self) -> Mono {
         let is_due = self.is_unfinished
             || !self.committed.is_empty()
             || !self.outbox.is_empty()
             || self.requests.has_retries();
         let timers = [self.node.next_deadline(), self.requests.gate_opens_at()];
         let due = timers.into_iter().flatten().fold(self.upkeep_deadline(), Mono::min);
-        Duration::from_nanos(if is_due { self.now } else { due }.since(ORIGIN))
+        if is_due { self.now } else { due }
     }
 
     /// Whether an input waits for a round.

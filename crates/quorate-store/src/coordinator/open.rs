@@ -93,6 +93,7 @@ impl RegionStore {
             id,
             inbox: Arc::new(Inbox::new(id, &config, seed)),
             now: ORIGIN,
+            skipped_ns: 0,
             node: node.map_err(|error| refuse(error.to_string()))?,
             effects: NodeEffects::default(),
             log: SharedLog::new(wal),
