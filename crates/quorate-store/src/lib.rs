@@ -35,6 +35,8 @@
 mod api;
 mod coordinator;
 mod disk;
+#[cfg(test)]
+mod fixture;
 mod snapshot;
 mod threads;
 mod upkeep;

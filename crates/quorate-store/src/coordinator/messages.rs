@@ -114,7 +114,11 @@ impl RegionStore {
             StoreMessage::Damaged { region, replica } if replica.store() == from => {
                 self.replace_damaged(region, replica);
             }
+            StoreMessage::Probe { region, replica } if replica.store() == self.id => {
+                self.tell_if_absent(from, region, replica)?;
+            }
             StoreMessage::Raft { .. }
+            | StoreMessage::Probe { .. }
             | StoreMessage::Absent { .. }
             | StoreMessage::Query { .. }
             | StoreMessage::Damaged { .. } => {
@@ -179,16 +183,42 @@ impl RegionStore {
             Some((id, _)) if id < to => self.remove(region, Removal::Excluded)?,
             Some(_) => {}
             None => {
-                let tombstone = records::tombstone(&*self.engine.view, region)?;
-                if !tombstone.is_some_and(|tombstone| tombstone.covers(to)) {
-                    self.outbox.push(from.store(), StoreMessage::Absent { region, replica: to });
-                    if is_vote {
-                        self.lifecycle.keep_vote(from, to, message);
-                    }
+                if self.tell_if_absent(from.store(), region, to)? && is_vote {
+                    self.lifecycle.keep_vote(from, to, message);
                 }
             }
         }
         Ok(())
+    }
+
+    /// Asks `other` for a snapshot if this store never had `replica`. Says whether it has asked.
+    fn tell_if_absent(
+        &mut self,
+        other: StoreId,
+        region: RegionId,
+        replica: ReplicaId,
+    ) -> Result<bool, StoreError> {
+        let is_absent = self.replicas.get(region).is_none()
+            && !records::tombstone(&*self.engine.view, region)?
+                .is_some_and(|it| it.covers(replica));
+        if is_absent {
+            self.outbox.push(other, StoreMessage::Absent { region, replica });
+        }
+        Ok(is_absent)
+    }
+
+    /// Asks for the members that a quiet leader has left behind. One that exists wakes the leader
+    /// by itself, but a store that missed a split or a snapshot knows nothing of the region.
+    pub(crate) fn probe_members(&mut self, region: RegionId) {
+        let Some(view) = self.node.view(region.group()).filter(|view| view.is_quiet) else {
+            return;
+        };
+        let behind = view.peers().filter(|peer| peer.match_index < view.last.index);
+        for replica in behind.map(|peer| ReplicaId::from(peer.node)) {
+            if !self.down.contains(&replica.store()) {
+                self.outbox.push(replica.store(), StoreMessage::Probe { region, replica });
+            }
+        }
     }
 
     /// Tells another store's replica that it is removed, if this store has proof. Says whether it has.

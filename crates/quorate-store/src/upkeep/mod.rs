@@ -154,7 +154,10 @@ impl RegionStore {
                 .view(region.group())
                 .is_some_and(|view| !view.membership.contains(view.id));
         match replica.leader.filter(|_| !is_in_doubt) {
-            Some(_) if replica.leads() => self.measure(region)?,
+            Some(_) if replica.leads() => {
+                self.measure(region)?;
+                self.probe_members(region);
+            }
             Some(leader) => {
                 self.outbox
                     .push(leader.store(), StoreMessage::Query { region, replica: replica.id });

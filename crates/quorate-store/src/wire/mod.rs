@@ -81,6 +81,11 @@ pub(crate) enum StoreMessage {
     },
     /// For the receiver's observer.
     Program(Bytes),
+    /// A quiet leader asks whether a member's replica exists. Only a "no" is answered, as `Absent`.
+    Probe {
+        region: RegionId,
+        replica: ReplicaId,
+    },
 }
 
 /// A log entry in a packet.
