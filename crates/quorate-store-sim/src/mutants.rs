@@ -10,7 +10,7 @@ use crate::{Breach, Scenario, StorePlan};
 pub const STORE_BUGS: [(StoreBug, Scenario); 9] = [
     (StoreBug::FrozenSourceReads, Scenario::Merges),
     (StoreBug::EpochCheckedOnAdmission, Scenario::Splits),
-    (StoreBug::ReadAfterRemoval, Scenario::Moves),
+    (StoreBug::ReadAfterRemoval, Scenario::Evictions),
     (StoreBug::OverlappingSnapshot, Scenario::Splits),
     (StoreBug::InstallInTwoSteps, Scenario::Snapshots),
     (StoreBug::SplitReportsParentOnly, Scenario::Splits),

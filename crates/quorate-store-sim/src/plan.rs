@@ -26,6 +26,8 @@ pub enum Scenario {
     Merges,
     /// Moves while stores are paused or cut off.
     Moves,
+    /// Leaders that sleep while their regions move away.
+    Evictions,
     /// Short logs, so that replicas catch up by snapshots, and power cuts during installs.
     Snapshots,
     /// Flipped bits on one store.
@@ -60,6 +62,8 @@ pub struct StorePlan {
     pub(crate) fault_gap: u64,
     /// One in so many changes of a region is followed by a fault at once. 0: none.
     pub(crate) ambush_odds: u64,
+    /// One in so many merges cuts off the source's leader before it hears of the commit.
+    pub(crate) strand_odds: u64,
     /// One in so many snapshot jobs is followed by a power cut.
     pub(crate) install_cut_odds: u64,
     pub(crate) loss_odds: u64,
@@ -78,6 +82,7 @@ impl StorePlan {
             (Scenario::Moves, 8),
             (Scenario::Snapshots, 6),
             (Scenario::Damage, 8),
+            (Scenario::Evictions, 2),
             (Scenario::Crowd, 1),
         ];
         Self::of(StoreRng::new(!seed).weighted(&scenarios).unwrap_or(Scenario::Mixed), seed)
@@ -103,6 +108,7 @@ impl StorePlan {
             faults: Fault::COMMON.map(|fault| (fault, rng.one_of([0, 1, 1, 3]))).into(),
             fault_gap: rng.one_of([120, 300, 800]) * MS,
             ambush_odds: rng.one_of([0, 15, 60]),
+            strand_odds: rng.one_of([0, 0, 4]),
             install_cut_odds: rng.one_of([0, 0, 30]),
             loss_odds: rng.one_of([0, 0, 100, 12]),
             repeat_odds: rng.one_of([0, 100, 12]),
@@ -110,6 +116,10 @@ impl StorePlan {
         };
         plan.aim(rng);
         plan
+    }
+
+    pub(crate) fn gives(&self, order: Order) -> bool {
+        self.orders.iter().any(|(given, weight)| *given == order && *weight > 0)
     }
 
     fn aim(&mut self, rng: &mut StoreRng) {
@@ -124,13 +134,22 @@ impl StorePlan {
                 self.orders =
                     vec![(Split, 3), (Merge, 5), (Transfer, 2), (Place, rng.between(0, 1))];
                 (self.keys, self.clients, self.order_gap) = (6, 5, 20 * MS);
-                (self.ambush_odds, self.fault_gap) = (rng.one_of([6, 15]), 1_000 * MS);
+                (self.ambush_odds, self.strand_odds) = rng.one_of([(8, 0), (15, 3), (0, 1)]);
+                self.faults.push((Fault::Crash, 4));
+                self.fault_gap = 1_000 * MS;
             }
             Scenario::Moves => {
                 self.orders = vec![(Place, 8), (Split, 1), (Merge, 2), (Transfer, 1)];
-                self.faults.extend([(Fault::Pause, 4), (Fault::Isolate, 4)]);
+                self.orders.push((Order::Learn, rng.one_of([0, 3])));
+                self.faults.extend([(Fault::Pause, 10), (Fault::Isolate, 4)]);
                 self.faults.push((Fault::Outage, rng.one_of([0, 12])));
                 (self.stores, self.order_gap) = (rng.one_of([5, 6]), 20 * MS);
+            }
+            Scenario::Evictions => {
+                self.orders = vec![(Place, 12), (Split, 1), (Merge, 1), (Order::Learn, 1)];
+                self.faults = vec![(Fault::PauseLeader, 1)];
+                (self.stores, self.first_regions, self.replicas_min) = (5, 2, 3);
+                (self.order_gap, self.fault_gap, self.ambush_odds) = (40 * MS, 200 * MS, 0);
             }
             Scenario::Snapshots => {
                 self.faults.push((Fault::Isolate, 10));

@@ -83,8 +83,9 @@ impl ThreadedStores {
         Self { vfs, dir, config, founding, running, shared }
     }
 
-    /// Starts a store. `seed` must differ at each start.
-    pub fn start(&mut self, id: StoreId, seed: u64) -> Result<(), StoreError> {
+    /// Starts a store, which campaigns at once in the `wanted` regions. `seed` must differ at each
+    /// start.
+    pub fn start(&mut self, id: StoreId, seed: u64, wanted: &[RegionId]) -> Result<(), StoreError> {
         let executor = Arc::new(ThreadExecutor::start(self.config.apply_workers)?);
         let port = Arc::new(Port(id, Arc::clone(&self.shared)));
         let env = StoreEnv {
@@ -99,6 +100,9 @@ impl ThreadedStores {
         let seed = quorate_random::mix(seed);
         let store =
             RegionStore::open(&dir, identity, &self.founding, self.config.clone(), env, seed)?;
+        for region in wanted {
+            store.handle().hurry(*region);
+        }
         self.tell_others(id, LinkEvent::Up);
         self.shared.handles.write().insert(id, store.handle());
         let shared = Arc::clone(&self.shared);
@@ -133,7 +137,7 @@ impl ThreadedStores {
         let mut leaders = self.shared.leaders.lock();
         if !leaders.contains_key(&region) {
             let deadline = Instant::now() + timeout;
-            self.handles().iter().for_each(|handle| handle.hurry(region));
+            self.running.values().next()?.handle().hurry(region);
             let is_missing = |leaders: &mut BTreeMap<_, _>| !leaders.contains_key(&region);
             self.shared.reported.wait_while_until(&mut leaders, is_missing, deadline);
         }

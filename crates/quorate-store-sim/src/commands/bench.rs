@@ -48,8 +48,10 @@ impl Bench {
         timed("found, and elect all leaders", || {
             self.start_all().and_then(|()| self.await_leaders())
         })?;
-        self.write(10 * self.regions, self.regions)?;
-        self.await_that(|stores| stores.handles().iter().all(|it| it.stats().log_bytes == 0))?;
+        timed("write 5 times to each region", || self.write(5 * self.regions, self.regions))?;
+        timed("cut all logs", || {
+            self.await_that(|stores| stores.handles().iter().all(|it| it.stats().log_bytes == 0))
+        })?;
         self.idle("idle after writes")?;
         let per_replica = resident_bytes()?.saturating_sub(before) / (3 * self.regions);
         println!("resident memory per replica, with data and caches: {per_replica} bytes");
@@ -59,22 +61,21 @@ impl Bench {
             let nanos = cpu_time()?.saturating_sub(cpu).as_nanos() / u128::from(writes);
             println!("CPU per write, {busy} busy regions: {nanos} ns");
         }
-        self.idle("idle again")?;
+        thread::sleep(IDLE_WINDOW);
         self.stores.stop(last);
         timed("lose a store, and elect all leaders", || self.await_leaders())?;
         self.idle("idle with a store down")?;
         for store in ThreadedStores::IDS {
             self.stores.stop(store);
         }
-        timed("restart all, and serve a write", || {
-            self.start_all().and_then(|()| self.put_last())
-        })?;
+        timed("open all stores, one after another", || self.start_all())?;
+        timed("then serve a write", || self.put_last())?;
         timed("then elect all leaders", || self.await_leaders())
     }
 
     fn start_all(&mut self) -> Outcome<()> {
         for store in ThreadedStores::IDS {
-            self.stores.start(store, self.rng.draw())?;
+            self.stores.start(store, self.rng.draw(), &[])?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use quorate_region::StoreId;
 use quorate_storage::vfs::Faults;
 use quorate_store::JobKind;
 
-use super::World;
+use super::{StoreCluster, World};
 use crate::plan::MS;
 
 /// The only store that gets flipped bits, so that every region keeps a sound replica.
@@ -26,6 +26,8 @@ pub(crate) enum Fault {
     FailSync,
     /// The coordinator does not run for a while.
     Pause,
+    /// A region's leader is paused for several election timeouts, unless another store is.
+    PauseLeader,
     /// One kind of job does not run for a while.
     Stall,
     /// One store hears nothing, and perhaps is not heard either.
@@ -90,6 +92,7 @@ impl World<'_> {
                 host.fault = Some(plan);
             }
             Fault::Pause => host.paused_until = until,
+            Fault::PauseLeader => self.pause_leader(),
             Fault::Stall => {
                 let kinds = [JobKind::Log, JobKind::Flush, JobKind::Compaction, JobKind::Snapshot];
                 host.stalled_until.extend(rng.pick(kinds).map(|kind| (kind, until)));
@@ -123,6 +126,16 @@ impl World<'_> {
                 let downtime = self.plan.faults_end.saturating_sub(self.cluster.now);
                 self.crash_for(OUTAGE_STORE, true, downtime);
             }
+        }
+    }
+
+    fn pause_leader(&mut self) {
+        let StoreCluster { hosts, rng, table, now, .. } = &mut self.cluster;
+        let leader = rng.pick(table.iter().filter_map(|location| location.leader));
+        if hosts.values().all(|host| host.paused_until < *now)
+            && let Some(host) = leader.and_then(|leader| hosts.get_mut(&leader))
+        {
+            host.paused_until = *now + 800 * MS;
         }
     }
 

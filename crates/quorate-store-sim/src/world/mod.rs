@@ -239,6 +239,11 @@ impl<'a> World<'a> {
         self.workload.observe(store, events);
         self.cluster.table.merge(events)?;
         let has_changed = self.invariants.observe(&mut self.cluster, store, events)?;
+        if let Some(leader) = self.cluster.table.replaced_leader.take()
+            && self.cluster.rng.one_in(self.odds(self.plan.strand_odds))
+        {
+            self.apply_fault(Fault::Isolate, leader);
+        }
         if has_changed && self.cluster.rng.one_in(self.odds(self.plan.ambush_odds)) {
             let is_here = self.cluster.rng.one_in(2);
             self.inject(is_here.then_some(store));

@@ -32,6 +32,8 @@ type Answer = (RegionId, RegionOrder, Result<Vec<RegionDescriptor>, RegionError>
 pub(super) struct Placement {
     boundaries: Vec<Bytes>,
     next_region: u64,
+    /// Whether all stores are shown the result of a move.
+    announces_moves: bool,
     /// The region of the last order. The next one often goes there too.
     last: RegionId,
     /// The region of the last move, and its stores before.
@@ -56,6 +58,7 @@ impl Placement {
         let placement = Self {
             boundaries,
             next_region: founding.len() as u64,
+            announces_moves: plan.gives(Order::Learn),
             last: RegionId(0),
             moved: None,
             unanswered: 0,
@@ -66,7 +69,13 @@ impl Placement {
     }
 
     pub(super) fn order(&mut self, plan: &StorePlan, cluster: &mut StoreCluster) {
-        let stores = cluster.stores();
+        let mut stores = cluster.stores();
+        if stores.len() > 3 && cluster.rng.one_in(2) {
+            let is_paused =
+                |store| cluster.hosts.get(&store).is_some_and(|it| it.paused_until > cluster.now);
+            let paused = stores.iter().copied().find(|store| is_paused(*store));
+            stores.retain(|store| Some(*store) != paused);
+        }
         let StoreCluster { rng, table, .. } = cluster;
         let again = table.get(self.last).filter(|_| rng.one_in(2));
         let Some(mut at) = again.or_else(|| rng.pick(table.iter())).cloned() else { return };
@@ -100,9 +109,7 @@ impl Placement {
             }
             Some(Order::Checksum) => Some(RegionOrder::Checksum),
             Some(Order::Learn) | None => {
-                for handle in stores.into_iter().filter_map(|store| cluster.handle(store)) {
-                    handle.learn(RegionDescriptor::clone(&at.region));
-                }
+                announce(cluster, &at.region);
                 None
             }
         };
@@ -110,9 +117,8 @@ impl Placement {
         let Some(order) = order else { return };
         let is_split = matches!(order, RegionOrder::Split(_));
         self.give(cluster, &at, order);
-        let transfers = plan.orders.iter().any(|it| it.0 == Order::Transfer && it.1 > 0);
         if is_split
-            && transfers
+            && plan.gives(Order::Transfer)
             && cluster.rng.one_in(2)
             && let Some(to) = cluster.rng.pick(at.region.voter_stores())
         {
@@ -167,6 +173,9 @@ impl Placement {
                 }
                 (RegionOrder::Place(stores), Ok(regions)) => {
                     cluster.coverage.add("moves", 1);
+                    if let Some(region) = regions.first().filter(|_| self.announces_moves) {
+                        announce(cluster, region);
+                    }
                     let is_there = |it: &RegionDescriptor| it.voter_stores() == stores;
                     StoreCheck::Answer.require(regions.iter().all(is_there), || {
                         format!("a move to {stores:?} ended with {regions:?}")
@@ -182,6 +191,12 @@ impl Placement {
 
     pub(super) fn unanswered(&self) -> Option<String> {
         (self.unanswered > 0).then(|| format!("{} orders have no answer", self.unanswered))
+    }
+}
+
+fn announce(cluster: &StoreCluster, region: &RegionDescriptor) {
+    for handle in cluster.stores().into_iter().filter_map(|store| cluster.handle(store)) {
+        handle.learn(region.clone());
     }
 }
 

@@ -22,6 +22,8 @@ pub struct RegionLocation {
 pub(crate) struct RegionTable {
     by_id: BTreeMap<RegionId, RegionLocation>,
     ranges: RangeIndex,
+    /// The leader of the last region that another has replaced, until the world takes it.
+    pub(super) replaced_leader: Option<StoreId>,
 }
 
 pub(super) fn is_same_range(one: &RegionDescriptor, other: &RegionDescriptor) -> bool {
@@ -81,7 +83,7 @@ impl RegionTable {
                 return false;
             }
             for other in others {
-                self.remove(other);
+                self.replaced_leader = self.remove(other).and_then(|old| old.leader);
             }
             let old = self.remove(region.id);
             has_new_range = old.as_ref().is_none_or(|old| !is_same_range(&old.region, region));

@@ -1,0 +1,11 @@
+//! Tests of the store: seeds of the simulator, scripted clusters, and real threads.
+
+#![cfg(test)]
+
+mod directories;
+mod limits;
+mod packets;
+mod rig;
+mod seeds;
+mod threads;
+mod upkeep;
