@@ -47,8 +47,9 @@ func runScript(endpoints []string) {
 		transactionSteps(endpoints, version)
 		rawSteps(endpoints, version)
 	}
-	// Last, since the safe point holds for the whole cluster.
+	// After the other transactions, since the safe point holds for the whole cluster.
 	step("garbage collection", func() { collectsGarbage(connect(endpoints, kvrpcpb.APIVersion_V1)) })
+	step("large values", func() { rawLargeValues(endpoints) })
 	fmt.Printf("client-go: %d steps passed, %d failed\n", passed, failed)
 }
 

@@ -22,7 +22,6 @@ func rawSteps(endpoints []string, version kvrpcpb.APIVersion) {
 	run("batches and scans", func(client *rawkv.Client) { rawRanges(client, version) })
 	run("time to live", rawTimeToLive)
 	run("compare and swap", rawSwaps)
-	run("large values", rawLargeValues)
 }
 
 func rawSingleKeys(client *rawkv.Client) {
@@ -110,7 +109,9 @@ func rawSwaps(client *rawkv.Client) {
 	check(client.Delete(ctx, key))
 }
 
-func rawLargeValues(client *rawkv.Client) {
+func rawLargeValues(endpoints []string) {
+	client := must(rawkv.NewClientWithOpts(ctx, endpoints))
+	defer client.Close()
 	key, value := []byte("large"), bytes.Repeat([]byte("12345"), 1<<20)
 	check(client.Put(ctx, key, value))
 	holds(client.Put(ctx, key, make([]byte, 12<<20)) != nil, "a value of 12 MiB is accepted")

@@ -1,3 +1,4 @@
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -76,12 +77,12 @@ public class Raw {
     equal("a deleted key", client.get(key), Optional.empty());
   }
 
-  /** The keys have every first byte, so that they cross all regions of the key space. */
+  /** The keys have every first byte, so that they cross all regions. The client sorts lists in place. */
   static void ranges(RawKVClient client) {
     List<ByteString> keys =
         IntStream.range(0, 255).mapToObj(first -> ByteString.copyFrom(new byte[] {(byte) first, 'j'})).toList();
     client.batchPut(keys.stream().collect(Collectors.toMap(key -> key, key -> key)));
-    equal("a batch get", client.batchGet(keys).stream().filter(pair -> pair.getKey().equals(pair.getValue())).count(), 255L);
+    equal("a batch get", client.batchGet(new ArrayList<>(keys)).stream().filter(pair -> pair.getKey().equals(pair.getValue())).count(), 255L);
     equal("a scan", keysOf(client.scan(ByteString.EMPTY, ByteString.EMPTY)), keys);
     equal("a scan with a limit", keysOf(client.scan(keys.get(100), keys.get(200), 30)), keys.subList(100, 130));
     equal("a prefix", keysOf(client.scanPrefix(bytes("a"))), List.of(bytes("aj")));
@@ -89,10 +90,10 @@ public class Raw {
         "a batch scan",
         client.batchScanKeys(List.of(Pair.create(keys.get(1), keys.get(9)), Pair.create(keys.get(110), keys.get(130))), 10),
         List.of(keys.subList(1, 9), keys.subList(110, 120)));
-    client.batchDelete(keys.subList(0, 10));
+    client.batchDelete(new ArrayList<>(keys.subList(0, 10)));
     client.deleteRange(keys.get(20), ByteString.EMPTY);
     equal("keys left", keysOf(client.scan(ByteString.EMPTY, ByteString.EMPTY)), keys.subList(10, 20));
-    client.batchDelete(keys);
+    client.batchDelete(new ArrayList<>(keys));
   }
 
   static void swaps(RawKVClient client) {

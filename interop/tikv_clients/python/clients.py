@@ -18,7 +18,9 @@ class TikvClient(unittest.TestCase):
     """The package tikv-client, which wraps an early Rust client."""
 
     def setUp(self) -> None:
-        asyncio.set_event_loop(asyncio.new_event_loop())
+        loop = asyncio.new_event_loop()
+        asyncio.set_event_loop(loop)
+        self.addCleanup(loop.close)
 
     def test_raw(self) -> None:
         client = tikv_client.RawClient.connect(ENDPOINTS)
