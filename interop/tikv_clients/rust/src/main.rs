@@ -105,9 +105,8 @@ async fn main() -> Result<()> {
     txn.commit().await?;
     println!("ready");
 
-    let tellers: Vec<_> = (0..TELLERS)
-        .map(|teller| tokio::spawn(work(client.clone(), teller)))
-        .collect();
+    let tellers: Vec<_> =
+        (0..TELLERS).map(|teller| tokio::spawn(work(client.clone(), teller))).collect();
     std::io::copy(&mut std::io::stdin(), &mut std::io::sink())?;
     STOP.store(true, Ordering::Relaxed);
     let counts = futures::future::try_join_all(tellers).await?;
