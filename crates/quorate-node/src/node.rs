@@ -10,10 +10,10 @@ use crate::api::{
     REMOVED, ReadAnswer,
 };
 use crate::config::NodeConfig;
-use crate::group::{Group, GroupSlot, GroupStart, HibernatedGroup, Round};
+use crate::group::{Group, GroupSlot, GroupStart, HibernatedGroup, RecorderPool, Round};
 use crate::log::LogStore;
 use crate::peers::{Liveness, Pacer, PeerMessage, PeerNews};
-use crate::sharing::{Amounts, Budget, RecorderPool, Scheduler};
+use crate::sharing::{Amounts, Budget, Scheduler};
 
 /// Drives the groups of one node. Time, log and messages are arguments; it has no clock, disk or
 /// network.

@@ -74,7 +74,7 @@ impl Default for CallReporting {
     }
 }
 
-/// See the [module](self). It needs no runtime, so a simulator can make calls without sockets.
+/// It needs no runtime, so a simulator can make calls without sockets.
 #[derive(Debug)]
 pub struct ClientTransport {
     pub(crate) limits: TransportLimits,

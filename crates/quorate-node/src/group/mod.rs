@@ -21,12 +21,14 @@ mod hibernation;
 mod log_compaction;
 mod membership;
 mod read_path;
+mod recorders;
 mod recovery;
 mod snapshot_holds;
 mod unwritten;
 mod write_path;
 
 pub(crate) use hibernation::{GroupSlot, HibernatedGroup};
+pub(crate) use recorders::RecorderPool;
 pub use recovery::{GroupStart, StateLogMismatch};
 
 use std::collections::VecDeque;

@@ -18,6 +18,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::outbox::Outbox;
 use crate::PacketLane;
 
+/// The program's messages up to this size, such as requests for timestamps, don't wait behind entries.
+const URGENT_PROGRAM_BYTES: usize = 4 << 10;
+
 /// One message between stores. The order of the variants is part of the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StoreMessage {
@@ -141,10 +144,8 @@ impl StoreMessage {
     fn lane(&self) -> PacketLane {
         let is_bulk = matches!(
             self,
-            Self::Raft { message: Message::AppendEntries { .. }, .. }
-                | Self::SnapshotChunk { .. }
-                | Self::Program(_)
-        );
+            Self::Raft { message: Message::AppendEntries { .. }, .. } | Self::SnapshotChunk { .. }
+        ) || matches!(self, Self::Program(body) if body.len() > URGENT_PROGRAM_BYTES);
         if is_bulk { PacketLane::Bulk } else { PacketLane::Urgent }
     }
 

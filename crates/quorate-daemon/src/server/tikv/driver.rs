@@ -248,7 +248,7 @@ impl Driver {
         self.follow(&agent, &table);
         let wakeups = Arc::clone(&self.wakeups);
         let failed = move |error| wakeups.change(|state| state.failure = Some(error));
-        let _threads = StoreThreads::start(store, executor, failed)?;
+        let threads = StoreThreads::start(store, executor, failed)?;
         tracing::info!(store = %handle.store(), "serving TiKV's API");
         self.gate.open(Backends {
             store: handle,
@@ -275,6 +275,8 @@ impl Driver {
                 warn_of_no_leader(&table);
             }
         }
+        drop(threads);
+        tikv.stop();
         Ok(())
     }
 

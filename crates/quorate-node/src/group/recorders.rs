@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_flight::Recorder;
 use quorate_raft::{GroupId, Mono};
 
+use super::GroupSlot;
 use crate::config::NodeConfig;
-use crate::group::GroupSlot;
 
 /// How many groups are recorded at a time.
 const RECORDERS: usize = 4;
