@@ -2,9 +2,11 @@
 
 #![cfg(test)]
 
+mod crossings;
 mod directories;
 mod limits;
 mod packets;
+mod recordings;
 mod rig;
 mod seeds;
 mod threads;

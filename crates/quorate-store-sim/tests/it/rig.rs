@@ -67,6 +67,8 @@ pub(crate) struct Rig {
     pub(crate) running: BTreeMap<u32, Running>,
     /// This store gets no packet, and the others get only `Alive` from it.
     pub(crate) muted: Option<u32>,
+    /// The packets of the last step.
+    pub(crate) delivered: Vec<Bytes>,
     founding: Vec<RegionDescriptor>,
     starts: u64,
 }
@@ -102,6 +104,7 @@ impl Rig {
             cluster: 1,
             disks: BTreeMap::new(),
             running: BTreeMap::new(),
+            delivered: Vec::new(),
             founding: RegionDescriptor::founding(
                 &(1..=founders).map(StoreId).collect(),
                 &boundaries,
@@ -154,10 +157,12 @@ impl Rig {
             running.store.round(running.elapsed).unwrap();
             running.ports.jobs.lock().drain(..).for_each(|job| job());
         }
+        self.delivered.clear();
         for (from, running) in &self.running {
             for (to, packet) in running.ports.packets.lock().drain(..) {
                 let is_muted = [Some(*from), Some(to.0)].contains(&self.muted);
                 if let Some(receiver) = self.running.get(&to.0).filter(|_| !is_muted) {
+                    self.delivered.push(packet.clone());
                     receiver.store.handle().receive(StoreId(*from), packet);
                 }
             }
@@ -207,10 +212,9 @@ impl Rig {
         self.until(|_| answer.try_recv().ok()).map(drop)
     }
 
-    /// Moves a region. A leader that removes itself does not learn the outcome.
+    /// Moves a region.
     pub(crate) fn move_to(&mut self, region: u64, stores: &[u32]) {
-        let result = self.order(region, place(stores));
-        assert!(matches!(result, Ok(()) | Err(RegionError::Undetermined)), "{result:?}");
+        self.order(region, place(stores)).unwrap();
         self.run(500);
         assert_eq!(
             RegionOrder::Place(self.leader(region).1.descriptor.voter_stores()),
