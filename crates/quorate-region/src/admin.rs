@@ -17,7 +17,7 @@
 //! The commit waits for every store, so each replica of the target finds the source's final data
 //! beside it and no entries pass between the logs. The price is that a merge is aborted while a
 //! store is down. The target keeps an abort on record until the source's epoch has changed, which
-//! bars a late `Freeze`. CockroachDB's range merges wait for all replicas in the same way.
+//! bars a late `Freeze`. `CockroachDB`'s range merges wait for all replicas in the same way.
 //!
 //! Membership entries take effect when they are appended and can't be refused here. A leader
 //! therefore appends none while a merge is on record or one of these commands is in flight.
@@ -166,7 +166,7 @@ impl RegionState {
     /// The outcome of `command` at `index`. Every replica comes to the same one.
     pub fn apply(&self, index: Index, command: &AdminCommand) -> Result<Transition, AdminRefusal> {
         let mut next = Transition { state: self.clone(), born: Vec::new(), absorbed: None };
-        let RegionState { descriptor, merge } = &mut next.state;
+        let Self { descriptor, merge } = &mut next.state;
         match (command, &self.merge) {
             (AdminCommand::Split { epoch, children }, _) => {
                 self.check_idle_at(*epoch)?;

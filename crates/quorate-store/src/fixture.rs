@@ -42,7 +42,9 @@ fn intent() -> MergeIntent {
 
 fn line(name: &str, bytes: &[u8]) -> String {
     let mut line = format!("{name} ");
-    bytes.iter().for_each(|byte| write!(line, "{byte:02x}").unwrap());
+    for byte in bytes {
+        write!(line, "{byte:02x}").unwrap();
+    }
     line
 }
 

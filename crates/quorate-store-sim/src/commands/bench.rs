@@ -20,7 +20,7 @@ use super::{Outcome, options::Options};
 const IN_FLIGHT: u64 = 1_000;
 const BUSY_REGIONS: u64 = 1_000;
 const IDLE_WINDOW: Duration = Duration::from_secs(5);
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_mins(3);
 
 struct Bench {
     stores: ThreadedStores,

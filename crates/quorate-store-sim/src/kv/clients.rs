@@ -36,7 +36,7 @@ pub struct PairWorkload {
     clients: Vec<Client>,
     calls: u64,
     open: BTreeMap<u64, Call>,
-    answers: Arc<Mutex<Vec<(u64, Result<Answer, RegionError>)>>>,
+    answers: Arc<Mutex<Vec<Answered>>>,
     /// Each operation with the id of its call.
     history: Vec<(u64, Operation)>,
     /// The last value that a client saw in each register, for compare-and-swaps.
@@ -70,6 +70,9 @@ enum Answer {
     Written(bool),
     Read(RegionView),
 }
+
+/// A call's id and its result.
+type Answered = (u64, Result<Answer, RegionError>);
 
 impl Call {
     fn register(&self, key: &str) -> String {
@@ -157,7 +160,7 @@ impl PairWorkload {
         match (cluster.handle(call.store), &call.write) {
             (None, _) => answer(Err(RegionError::NotFound)),
             (Some(handle), None) => {
-                handle.read(call.route, move |view| answer(view.map(Answer::Read)))
+                handle.read(call.route, move |view| answer(view.map(Answer::Read)));
             }
             (Some(handle), Some(write)) => {
                 let (value, expected) = match write {

@@ -68,7 +68,9 @@ pub fn simulate(plan: &StorePlan, workload: &mut dyn StoreWorkload) -> StoreRun 
     let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
     let outcome = outcome.unwrap_or_else(|_| Err(StoreCheck::Failure.breach("a panic")));
     let StoreCluster { hosts, mut coverage, trace, now, .. } = world.cluster;
-    hosts.values().for_each(|host| host.count(&mut coverage));
+    for host in hosts.values() {
+        host.count(&mut coverage);
+    }
     coverage.add("rounds", world.rounds);
     let dated = |it: Breach| it.check.breach(format!("at {} ms: {}", now / MS, it.detail));
     let breach = outcome.err().map(dated);

@@ -18,7 +18,7 @@ use quorate_store_sim::{PairMachine, ThreadedStores};
 use crate::rig::{Ports, config, put_command};
 
 /// Only a hang takes this long.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// No election starts by a timeout, so a loaded machine can't move a leader during a request.
 fn patient() -> StoreConfig {
@@ -56,7 +56,9 @@ fn threaded_store_splits_and_restarts_without_losing_a_write() {
         handle.write(route, &put_command(&key, &key), move |it| done.send(it.err()).unwrap());
     }
     keys().for_each(|_| assert_eq!(answers.recv_timeout(TIMEOUT), Ok(None)));
-    ThreadedStores::IDS.into_iter().for_each(|id| stores.stop(id));
+    for id in ThreadedStores::IDS {
+        stores.stop(id);
+    }
     start_all(&mut stores, 3);
     for (region, key) in keys() {
         let ((handle, route), (done, answer)) = (leader(&stores, region), mpsc::channel());

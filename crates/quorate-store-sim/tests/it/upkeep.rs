@@ -1,7 +1,8 @@
 //! What stores do by themselves: cutting logs, falling quiet, and removing stale replicas.
 
-use std::time::Duration;
+use std::{ops::ControlFlow, time::Duration};
 
+use quorate_engine::{ALL_KEYS, Direction, Table};
 use quorate_region::{RegionId, StoreId};
 use quorate_store::RegionOrder;
 
@@ -48,6 +49,35 @@ fn quiet_leader_finds_a_store_that_missed_its_split() {
     rig.muted = None;
     rig.until(|rig| (rig.regions_on(3) == [1, 2, 3]).then_some(()));
     assert_eq!(rig.handle(3).stats().splits, 0, "the region came by a snapshot");
+}
+
+#[test]
+fn damaged_block_that_spans_a_gap_between_replicas_is_cleared() {
+    let mut rig = Rig::new(3, &["g".into(), "p".into()]).started(4);
+    rig.move_to(3, &[1, 2, 4]);
+    rig.put(2, "a", "needle");
+    rig.put(4, "z", "2");
+    rig.run(1_000);
+    rig.stop(3);
+    let disk = &rig.disks[&3];
+    for (path, _) in disk.files().iter().filter(|(path, _)| path.starts_with("/s/engine")) {
+        if let Some(at) = disk.content(path).unwrap().windows(6).position(|it| it == b"needle") {
+            disk.flip(path, at as u64, 1);
+        }
+    }
+    rig.start(3).unwrap();
+    let count = |rig: &Rig| {
+        let mut pairs = 0;
+        let mut visit = |_: &[u8], _: &[u8]| {
+            pairs += 1;
+            ControlFlow::Continue(())
+        };
+        let view = rig.running[&3].store.view();
+        view.scan(Table("left"), ALL_KEYS, Direction::Forward, &mut visit).ok().map(|()| pairs)
+    };
+    assert_eq!(count(&rig), None);
+    rig.until(|rig| count(rig).filter(|pairs| *pairs == 2));
+    assert_eq!(rig.handle(3).stats().replicas_removed, 2);
 }
 
 #[test]

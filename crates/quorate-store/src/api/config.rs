@@ -90,8 +90,8 @@ impl Default for StoreConfig {
             chunk_bytes: 1 << 20,
             transfer_timeout: Duration::from_secs(30),
             merge_timeout: Duration::from_secs(2),
-            move_timeout: Duration::from_secs(600),
-            checksum_interval: Some(Duration::from_secs(60)),
+            move_timeout: Duration::from_mins(10),
+            checksum_interval: Some(Duration::from_mins(1)),
             flight_bytes_max: 8 << 20,
             bug: None,
         }

@@ -74,7 +74,9 @@ pub trait Executor: fmt::Debug + Send + Sync {
 
     /// Runs all `jobs`, side by side if it can, and returns when they are done.
     fn join(&self, jobs: Vec<StoreJob>) {
-        jobs.into_iter().for_each(|job| job());
+        for job in jobs {
+            job();
+        }
     }
 }
 

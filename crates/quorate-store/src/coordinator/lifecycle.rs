@@ -120,7 +120,9 @@ impl RegionStore {
             Phase::Dormant(start) => *start,
             Phase::Unborn { .. } => {
                 let (start, begin) = group_start(replica, GroupLog::default())?;
-                begin.into_iter().for_each(|begin| self.log.stage(begin));
+                if let Some(begin) = begin {
+                    self.log.stage(begin);
+                }
                 start
             }
         };

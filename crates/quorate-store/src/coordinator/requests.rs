@@ -169,7 +169,7 @@ impl RegionStore {
                 self.requests.held.entry(region).or_default().push((deadline, request));
             }
             (Err(Obstacle::Passing(error) | Obstacle::Final(error)), request) => {
-                request.refuse(error)
+                request.refuse(error);
             }
             (Ok((_, term)), Request::Write { sequence, entry, responder, .. }) => {
                 self.propose((region, sequence), term, entry, Proposed::Write(responder));

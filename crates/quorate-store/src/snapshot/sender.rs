@@ -133,7 +133,7 @@ impl RegionStore {
                         Ok((reader, chunk)) => store.send_chunk(transfer, number, reader, chunk),
                         Err(error) => {
                             store.transfers.outgoing.remove(&transfer);
-                            store.note_read_error(region, error)?;
+                            Self::note_read_error(region, error)?;
                         }
                     }
                     Ok(())

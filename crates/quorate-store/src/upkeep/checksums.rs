@@ -10,7 +10,7 @@ use quorate_region::{AdminCommand, RegionId, StoreId};
 
 use crate::{
     JobKind, RegionStore, StoreEvent,
-    coordinator::{nanos, push_bounded},
+    coordinator::{RegionReplica, nanos, push_bounded},
     disk::ranges_of,
     snapshot::RangeReader,
     wire::StoreMessage,
@@ -44,7 +44,7 @@ impl RegionStore {
             return;
         }
         let next = self.replicas.cycle_after(last).find(|replica| self.is_settled(replica));
-        let next = next.map(|replica| replica.region());
+        let next = next.map(RegionReplica::region);
         self.upkeep.checksums.last = (self.now, next.unwrap_or(last));
         if let Some(region) = next {
             self.propose_admin(region, &AdminCommand::Checksum, None);
@@ -79,7 +79,7 @@ impl RegionStore {
             store.upkeep.checksums.jobs -= 1;
             let checksum = match read {
                 Ok(checksum) => checksum,
-                Err(error) => return store.note_read_error(region, error),
+                Err(error) => return Self::note_read_error(region, error),
             };
             for replica in descriptor.replicas() {
                 store

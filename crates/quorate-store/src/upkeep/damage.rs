@@ -6,6 +6,8 @@
 
 use std::fmt::Display;
 
+use quorate_engine::Batch;
+use quorate_lsm::IngestFiles;
 use quorate_node::NodeEvent;
 use quorate_region::{PLACEMENT_REGION, RegionId};
 
@@ -31,7 +33,6 @@ impl RegionStore {
 
     /// Damage costs the replica. Any other error of the engine stops the store.
     pub(crate) fn note_read_error(
-        &mut self,
         region: RegionId,
         error: quorate_engine::Error,
     ) -> Result<(), StoreError> {
@@ -45,6 +46,7 @@ impl RegionStore {
 
     /// Marks the replicas in the ranges where reads or compactions have met damage.
     pub(super) fn find_damage(&mut self) -> Result<(), StoreError> {
+        let mut unowned = Vec::new();
         for range in self.engine.lsm.damaged() {
             let why = format!("a file of table {} fails its checksum", range.table.0);
             if records::TABLES.contains(&range.table) {
@@ -58,9 +60,17 @@ impl RegionStore {
                 let end = range.end.as_deref().unwrap_or_default();
                 self.replicas.ranges.overlapping(&range.start, end).collect()
             };
+            if regions.iter().all(|region| self.replicas.get(*region).is_none()) {
+                unowned.push(range);
+            }
             for region in regions {
                 self.note_damage(region, Health::Damaged, &why);
             }
+        }
+        // A damaged block can span a gap between replicas, which no replacement clears.
+        if !unowned.is_empty() {
+            self.engine.replace(&unowned, IngestFiles::default(), Batch::new())?;
+            self.became_durable()?;
         }
         let is_damaged = |region: &RegionId| {
             self.replicas.get(*region).is_some_and(|it| it.health != Health::Sound)

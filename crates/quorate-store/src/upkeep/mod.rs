@@ -20,7 +20,7 @@ use quorate_region::RegionId;
 use self::{checksums::Checksums, logs::UncutLogs, merges::Merge, moves::Move};
 use crate::{
     RegionStore, StoreError,
-    coordinator::{Health, nanos},
+    coordinator::{Health, RegionReplica, nanos},
     wire::StoreMessage,
 };
 
@@ -75,8 +75,10 @@ impl Upkeep {
 impl RegionStore {
     fn needs_ticks(&self) -> bool {
         let Upkeep { moves, unmeasured, .. } = &self.upkeep;
-        !(moves.is_empty() && unmeasured.is_empty())
-            || !(self.replicas.merging.is_empty() && self.lifecycle.dormant.is_empty())
+        !moves.is_empty()
+            || !unmeasured.is_empty()
+            || !self.replicas.merging.is_empty()
+            || !self.lifecycle.dormant.is_empty()
             || self.requests.needs_ticks()
             || self.transfers.needs_ticks()
     }
@@ -124,7 +126,7 @@ impl RegionStore {
         self.cut_logs();
         self.begin_checksum();
         let slice = self.replicas.cycle_after(self.upkeep.swept).take(SWEEP_REGIONS_MAX);
-        for region in slice.map(|replica| replica.region()).collect::<Vec<_>>() {
+        for region in slice.map(RegionReplica::region).collect::<Vec<_>>() {
             self.upkeep.swept = region;
             self.look_at(region)?;
         }

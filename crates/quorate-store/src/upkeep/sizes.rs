@@ -35,7 +35,7 @@ impl RegionStore {
         };
         let (size, split_key) = match self.estimate(&replica.descriptor) {
             Ok(estimate) => estimate,
-            Err(error) => return self.note_read_error(region, error),
+            Err(error) => return Self::note_read_error(region, error),
         };
         let Some(replica) = self.replicas.get_mut(region) else { return Ok(()) };
         replica.unmeasured_bytes = 0;
