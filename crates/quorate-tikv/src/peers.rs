@@ -133,7 +133,9 @@ impl TikvStore {
                 }
             }
             Ok(PeerCall::EndWait { edge }) => {
-                edge_of(edge).iter().for_each(|edge| self.peers.detector.lock().remove(edge));
+                if let Some(edge) = edge_of(edge) {
+                    self.peers.detector.lock().remove(&edge);
+                }
             }
             Ok(PeerCall::Request { id, method, request }) => {
                 let (Some(method), Some(store)) =
@@ -151,7 +153,9 @@ impl TikvStore {
             }
             Ok(PeerCall::Reply { id, body }) => {
                 let call = self.peers.calls.lock().1.remove(&(from, id));
-                call.into_iter().for_each(|(_, caller)| drop(caller.send(body.clone())));
+                if let Some((_, caller)) = call {
+                    drop(caller.send(body));
+                }
             }
             Err(error) => tracing::debug!(store = %from, %error, "a store's call can't be read"),
         }

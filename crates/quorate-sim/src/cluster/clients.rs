@@ -132,7 +132,7 @@ impl World {
         if slow_reader.next_at <= now && one.paused_until <= now {
             match one.served().filter(|_| !self.doors.is_wiped(member)) {
                 Some(running) if !slow_reader.asks() => {
-                    slow_reader.begin(&running.front, &running.handle)
+                    slow_reader.begin(&running.front, &running.handle);
                 }
                 Some(_) => {}
                 None => slow_reader.disconnect(now),

@@ -71,7 +71,9 @@ fn transfer_that_is_opened_anew_during_a_chunks_job_skips_no_chunk() {
     rig.config.chunk_bytes = 1;
     let mut rig = rig.started(2);
     let keys = ["a", "b", "c", "d"];
-    keys.iter().for_each(|key| rig.put(2, key, "1"));
+    for key in &keys {
+        rig.put(2, key, "1");
+    }
     let (handle, status) = rig.leader(2);
     handle.order(RegionId(2), status.descriptor.epoch, place(&[2]), drop);
     let repeated = ["SnapshotOffer", "SnapshotChunk"].map(|kind| {
@@ -80,7 +82,9 @@ fn transfer_that_is_opened_anew_during_a_chunks_job_skips_no_chunk() {
     // The first chunk waits in the inbox, so its job is running when these arrive.
     rig.handle(2).link(StoreId(1), LinkEvent::Down);
     rig.handle(2).link(StoreId(1), LinkEvent::Up);
-    repeated.into_iter().for_each(|packet| rig.handle(2).receive(StoreId(1), packet));
+    for packet in repeated {
+        rig.handle(2).receive(StoreId(1), packet);
+    }
     rig.step(STEP);
     rig.until(|rig| (rig.regions_on(1) == [1]).then_some(()));
     assert_eq!(keys.map(|key| rig.get(2, key).is_some()), [true; 4]);

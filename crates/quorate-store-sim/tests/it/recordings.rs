@@ -43,7 +43,9 @@ fn busy_regions_take_turns_with_four_recorders_and_idle_ones_have_none() {
     rig.run(20);
     let recordings = rig.running[&1].store.recordings();
     assert_eq!(recordings.len(), 4);
-    recordings.iter().for_each(|(_, file)| assert_replays(file));
+    for (_, file) in &recordings {
+        assert_replays(file);
+    }
     rig.until(|rig| rig.running[&1].store.recordings().is_empty().then_some(()));
     assert!(rig.is_quiet());
 }
@@ -59,7 +61,7 @@ impl StoreObserver for PanicsAtMessage {
 
 #[test]
 fn panic_replaces_the_recordings_in_the_stores_directory() {
-    let timeout = Duration::from_secs(120);
+    let timeout = Duration::from_mins(2);
     let (vfs, executor) = (MemoryVfs::new(), Arc::new(ThreadExecutor::start(1).unwrap()));
     vfs.put(Path::new("/s/flight/9.flight"), b"of an earlier failure");
     let env = StoreEnv {

@@ -150,7 +150,7 @@ impl Simulation {
                     let element = cluster.serial();
                     it.put(&key(name), [&old[..], &element.to_be_bytes()].concat().into());
                     self.edit(index, |it| {
-                        it.steps.push(Step::Append { key: name.into(), element })
+                        it.steps.push(Step::Append { key: name.into(), element });
                     });
                 }
             }
@@ -212,7 +212,9 @@ impl Simulation {
                     self.count(3, is_new && client.order(&key, RegionOrder::Place(stores)).await);
                 }
                 _ => {
-                    _ = client.order(&key, RegionOrder::TransferLeader(cluster.pick(&voters))).await
+                    _ = client
+                        .order(&key, RegionOrder::TransferLeader(cluster.pick(&voters)))
+                        .await;
                 }
             }
         }
@@ -237,7 +239,7 @@ impl Simulation {
                 }
                 2 => {
                     others().for_each(|other| {
-                        cluster.crash(other, Some(cluster.pick(&CrashStyle::ALL)))
+                        cluster.crash(other, Some(cluster.pick(&CrashStyle::ALL)));
                     });
                     self.count(0, true);
                     others().for_each(|other| cluster.start(other));

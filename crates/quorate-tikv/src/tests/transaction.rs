@@ -165,7 +165,7 @@ impl Transaction<'_> {
         context: Option<Context>,
     ) -> CommitRequest {
         let (start_version, keys) = (self.start_ts, vec![key.clone()]);
-        CommitRequest { context, start_version, keys, commit_version, ..Default::default() }
+        CommitRequest { context, start_version, keys, commit_version }
     }
 
     pub(super) async fn commit_primary(&self) -> Ending {
@@ -215,12 +215,8 @@ impl Transaction<'_> {
             }
             Ending::Failed => {
                 let (start_version, keys) = (self.start_ts, slice::from_ref(key));
-                let request = |context| BatchRollbackRequest {
-                    context,
-                    start_version,
-                    keys: keys.to_vec(),
-                    ..Default::default()
-                };
+                let request =
+                    |context| BatchRollbackRequest { context, start_version, keys: keys.to_vec() };
                 self.client.send::<_, BatchRollbackResponse>(key, request).await;
             }
             Ending::Unknown => {}
