@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_net::{Config, PeerEvent, PeerListener, inquire};
+use quorate_net::{Config, Lane, PeerEvent, PeerListener, inquire};
 use quorate_raft::NodeId;
 use quorate_tls::{Tls, TlsConfig};
 
@@ -171,6 +171,7 @@ fn messages_shrink_more_once_their_like_is_known_also_on_new_connections() {
         taught = true;
         drop(two);
         two = start(TWO, second.try_clone().unwrap(), (ONE, at_first), limits());
-        one.wait(|event| matches!(event, PeerEvent::Disconnected(_)).then_some(()));
+        // The other lane may notice first, while this one still counts as connected.
+        one.wait(|event| matches!(event, PeerEvent::Disconnected(Lane::Bulk)).then_some(()));
     }
 }

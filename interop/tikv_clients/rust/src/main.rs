@@ -6,7 +6,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use rand::Rng;
 use tikv_client::{
     CheckLevel, Config, Error, Result, Transaction, TransactionClient, TransactionOptions,
 };
@@ -55,11 +54,13 @@ async fn add(txn: &mut Transaction, teller: usize, key: String, amount: i64) -> 
 /// Tellers share no account: this client reports a contended lock and a lock that a fault left
 /// behind alike, and every error here has to be a fault's.
 async fn transfer(client: &TransactionClient, teller: usize) -> Result<()> {
-    let own = || account(rand::thread_rng().gen_range(0..ACCOUNTS / TELLERS) * TELLERS + teller);
+    // Two different accounts: this client's `get_for_update` does not see the transaction's own put.
+    let own = rand::seq::index::sample(&mut rand::thread_rng(), ACCOUNTS / TELLERS, 2);
+    let own = |nth| account(own.index(nth) * TELLERS + teller);
     let mut txn = client.begin_with_options(options(teller)).await?;
     let outcome = async {
-        add(&mut txn, teller, own(), -7).await?;
-        add(&mut txn, teller, own(), 7).await?;
+        add(&mut txn, teller, own(0), -7).await?;
+        add(&mut txn, teller, own(1), 7).await?;
         add(&mut txn, teller, counter(teller), 1).await
     };
     if let Err(error) = outcome.await {
