@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The newest version that [`Command::encode`] writes and [`Command::decode`] reads.
-pub const COMMAND_VERSION: u8 = 4;
+pub const COMMAND_VERSION: u8 = 5;
 
 /// The first version: every member of any version can apply what it has.
 pub const COMMAND_VERSION_FIRST: u8 = 1;

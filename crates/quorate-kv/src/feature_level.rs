@@ -19,6 +19,10 @@ pub const FEATURE_LEVEL_FIRST: u8 = 2;
 /// cannot read, are written and sent only from this level on.
 pub const FEATURE_LEVEL_STORES: u8 = 4;
 
+/// The first level that release 8b1d4e8c does not support. Commands, messages and files that that
+/// release cannot read are written only from this level on.
+pub const FEATURE_LEVEL_RECOVERY: u8 = 5;
+
 /// The level of a state.
 pub(crate) fn read(view: &dyn View) -> Result<u8, Error> {
     parse(view.get(META, SCHEMA_KEY)?)

@@ -60,7 +60,9 @@ pub use command::{COMMAND_VERSION, COMMAND_VERSION_FIRST, Command};
 pub use cost::{Cost, LongCost, is_costly};
 pub use deletion::Deletions;
 pub use error::{Error, ReadError, RequestError};
-pub use feature_level::{FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES, stored_feature_level};
+pub use feature_level::{
+    FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, stored_feature_level,
+};
 pub use key_range::KeyRange;
 pub use lessor::Lessor;
 pub use long_read::{LongHash, LongRange, LongTxn};

@@ -21,6 +21,8 @@ macro_rules! families {
             $(#[doc = $help] pub $field: $kind,)*
             /// Samples of the requests of all services.
             pub sampler: Arc<RequestSampler>,
+            /// The subsystems of this process, which answer for its health.
+            pub subsystems: quorate_duties::SubsystemRegistry,
             /// The suite that this member signs with; `None`: it signs nothing.
             pub evidence: Mutex<Option<&'static str>>,
             pub(super) peers: Mutex<BTreeMap<u64, Arc<PeerMetrics>>>,
@@ -39,6 +41,7 @@ macro_rules! families {
                 Self {
                     $($field: families!(@new $kind $(, $new)?),)*
                     sampler: Arc::default(),
+                    subsystems: quorate_duties::SubsystemRegistry::default(),
                     evidence: Mutex::default(),
                     peers: Mutex::default(),
                     tls_ports: Mutex::default(),

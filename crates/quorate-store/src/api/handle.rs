@@ -1,6 +1,6 @@
 //! The way into a store from any thread.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use quorate_region::{RegionDescriptor, RegionEpoch, RegionId, StoreId};
@@ -80,6 +80,17 @@ impl StoreHandle {
     /// This store.
     pub fn store(&self) -> StoreId {
         self.inbox.store
+    }
+
+    /// The cluster's feature level. A command or message that an earlier release cannot read waits
+    /// for its level. A store that was told no level has no earlier release beside it.
+    pub fn feature_level(&self) -> u8 {
+        self.inbox.feature_level.load(Relaxed)
+    }
+
+    /// Tells the store the cluster's feature level: before its first round, and when it rises.
+    pub fn set_feature_level(&self, level: u8) {
+        self.inbox.feature_level.store(level, Relaxed);
     }
 
     /// Replicates `command` and applies it, if the region then still has the route's version.

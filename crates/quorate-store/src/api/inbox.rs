@@ -5,7 +5,7 @@ use std::{
     fmt,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -88,6 +88,7 @@ struct Queue {
 pub(crate) struct Inbox {
     pub(crate) store: StoreId,
     pub(crate) stats: Mutex<StoreStats>,
+    pub(crate) feature_level: AtomicU8,
     /// Set if the store runs on threads.
     pub(crate) driver: OnceLock<Weak<Driver>>,
     queue: Mutex<Queue>,
@@ -129,6 +130,7 @@ impl Inbox {
         Self {
             store,
             stats: Mutex::default(),
+            feature_level: AtomicU8::new(u8::MAX),
             driver: OnceLock::new(),
             queue: Mutex::default(),
             filled: Condvar::new(),

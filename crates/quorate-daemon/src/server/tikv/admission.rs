@@ -77,7 +77,9 @@ impl StoreAdmission {
                 }
                 Need::View => {
                     let (members, is_auth_off) = (handle.members(), !handle.has_auth());
-                    let view = ClusterView { cluster_id, table, members, is_auth_off };
+                    let feature_level = handle.reader().feature_level()?.into();
+                    let view =
+                        ClusterView { cluster_id, table, members, is_auth_off, feature_level };
                     return Ok(StoreAnswer::View(view));
                 }
                 Need::Refusal(reason) => return Ok(StoreAnswer::Refused(reason)),

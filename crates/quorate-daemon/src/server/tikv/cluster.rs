@@ -26,6 +26,9 @@ pub(super) trait StoreCluster: Debug + Send + Sync {
     /// Runs at every call of a client.
     fn auth(&self) -> AuthState;
 
+    /// The cluster's feature level, as far as this process knows it. Runs at every tick.
+    fn feature_level(&self) -> u8;
+
     /// The id and the peer URLs under which PD's API lists this process, which runs `store`.
     fn own(&self, store: StoreId) -> (u64, Vec<String>);
 

@@ -156,6 +156,7 @@ impl Driver {
     pub(super) fn serve(&self, opened: Opened, mut table: StoreTable) -> anyhow::Result<()> {
         let Opened { store, executor, agent } = opened;
         let handle = store.handle();
+        handle.set_feature_level(self.cluster.feature_level());
         agent.attach(handle.clone());
         let tikv = TikvStore::new(handle.clone(), Arc::clone(&agent), TikvConfig::default());
         self.links.attach(handle.clone(), &agent);
@@ -165,7 +166,7 @@ impl Driver {
         let threads = StoreThreads::start(store, executor, failed)?;
         tracing::info!(store = %handle.store(), "serving TiKV's API");
         self.gate.open(Backends {
-            store: handle,
+            store: handle.clone(),
             agent: Arc::clone(&agent),
             pd: pd_service(Arc::clone(&agent)),
             tikv: tikv_service(Arc::clone(&tikv)),
@@ -185,6 +186,7 @@ impl Driver {
                 joined.filter(|it| retired.contains(it)).for_each(|it| self.cluster.remove(it));
                 (retired, looked_at) = (agent.retired_stores(), Instant::now());
             }
+            handle.set_feature_level(self.cluster.feature_level());
             let holds = self.cluster.holds_balancing(&mut trough);
             match (std::mem::replace(&mut held, holds), holds) {
                 (false, true) => tracing::info!("balancing waits for a trough of the load"),

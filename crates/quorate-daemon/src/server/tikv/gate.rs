@@ -257,6 +257,10 @@ mod tests {
             AuthState::OffWithoutLeader
         }
 
+        fn feature_level(&self) -> u8 {
+            quorate_kv::COMMAND_VERSION
+        }
+
         fn own(&self, _: StoreId) -> (u64, Vec<String>) {
             (1, Vec::new())
         }

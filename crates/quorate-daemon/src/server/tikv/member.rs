@@ -157,6 +157,10 @@ impl StoreCluster for AppliedState {
         }
     }
 
+    fn feature_level(&self) -> u8 {
+        self.handle.reader().feature_level().unwrap_or(quorate_kv::FEATURE_LEVEL_STORES)
+    }
+
     fn own(&self, _: StoreId) -> (u64, Vec<String>) {
         let me = self.handle.membership().me.0;
         let own = self.handle.members().into_iter().find(|member| member.id == me);

@@ -59,6 +59,9 @@ pub(super) struct ClusterView {
     /// Required to be true for open access, so that a missing field closes it.
     #[prost(bool, tag = "4")]
     pub(super) is_auth_off: bool,
+    /// The cluster's feature level; 0 from a member that knows only the stores' first.
+    #[prost(uint32, tag = "5")]
+    pub(super) feature_level: u32,
 }
 
 /// An answer on the wire.

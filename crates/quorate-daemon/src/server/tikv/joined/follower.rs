@@ -209,6 +209,12 @@ pub(super) fn meet_members(sockets: &PeerSockets, view: &ClusterView) {
 }
 
 impl StoreCluster for Follower {
+    fn feature_level(&self) -> u8 {
+        let told =
+            self.view.read().as_ref().and_then(|(view, _)| view.feature_level.try_into().ok());
+        told.unwrap_or(0).max(quorate_kv::FEATURE_LEVEL_STORES)
+    }
+
     fn auth(&self) -> AuthState {
         match &*self.view.read() {
             Some((view, _)) if !view.is_auth_off => AuthState::On,

@@ -1,0 +1,74 @@
+//! Findings, and the report that collects them.
+
+use serde::{Deserialize, Serialize};
+
+/// A kind of trouble. Its name is promised: alerts and scripts match it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct FindingCode {
+    /// The name that `quorate explain` takes, in kebab case.
+    pub name: &'static str,
+    /// What is wrong and what follows from it, in one or two sentences.
+    pub meaning: &'static str,
+    /// What the operator does about it, with the commands.
+    pub remedy: &'static str,
+}
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Worth knowing; nothing needs to be done now.
+    Note,
+    /// Service goes on, but will suffer unless the operator acts.
+    Warning,
+    /// Requests fail or data is at risk now, or after one more failure.
+    Critical,
+}
+
+/// One piece of trouble. It holds no value, password or key material.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthFinding {
+    /// The name of its [`FindingCode`].
+    pub code: String,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// What was seen, as a sentence with names and figures.
+    pub what: String,
+    /// What to do.
+    pub remedy: String,
+}
+
+impl FindingCode {
+    /// A finding of this kind, with the kind's remedy.
+    pub fn finding(&self, severity: Severity, what: impl Into<String>) -> HealthFinding {
+        let (code, remedy) = (self.name.to_owned(), self.remedy.to_owned());
+        HealthFinding { code, severity, what: what.into(), remedy }
+    }
+}
+
+impl HealthFinding {
+    /// Replaces the kind's remedy by one that fits this case.
+    #[must_use]
+    pub fn with_remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: remedy.into(), ..self }
+    }
+}
+
+/// What one process has examined, and what it found.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthReport {
+    /// The things that were examined, as short noun phrases: "majorities of regions".
+    pub checked: Vec<String>,
+    /// The trouble.
+    pub findings: Vec<HealthFinding>,
+}
+
+impl HealthReport {
+    /// Records that `subject` was examined, with what was found there, if anything.
+    pub fn check(&mut self, subject: &str, findings: impl IntoIterator<Item = HealthFinding>) {
+        if !self.checked.iter().any(|known| known == subject) {
+            self.checked.push(subject.to_owned());
+        }
+        self.findings.extend(findings);
+    }
+}

@@ -1,0 +1,71 @@
+//! The subsystems of one process.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use crate::{
+    BackupPart, ClusterSetting, HealthFinding, HealthReport, Severity, Subsystem, UnsafeStep, codes,
+};
+
+/// The one place that answers for all subsystems of a process.
+///
+/// It keeps them alive. A subsystem that holds the registry's owner must hold it weakly.
+#[derive(Default)]
+pub struct SubsystemRegistry(Mutex<Vec<Arc<dyn Subsystem>>>);
+
+impl SubsystemRegistry {
+    /// Adds a subsystem, in place of an earlier one of the same name.
+    pub fn register(&self, subsystem: Arc<dyn Subsystem>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|known| known.name() != subsystem.name());
+        all.push(subsystem);
+    }
+
+    /// The subsystems, in the order of their registration.
+    pub fn all(&self) -> Vec<Arc<dyn Subsystem>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The health of the process, with the most urgent findings first.
+    pub fn examine(&self) -> HealthReport {
+        let mut report = HealthReport::default();
+        self.all().iter().for_each(|subsystem| subsystem.examine(&mut report));
+        let settings = self.settings();
+        if !settings.is_empty() {
+            report.check("flags against settings", settings.iter().filter_map(overruled_flag));
+        }
+        report.findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+        report
+    }
+
+    /// Refuses to let `member` go if any subsystem needs it.
+    pub fn check_member_loss(&self, member: u64) -> Result<(), UnsafeStep> {
+        self.all().iter().try_for_each(|subsystem| subsystem.check_member_loss(member))
+    }
+
+    /// The parts that a whole backup must have.
+    pub fn backup_parts(&self) -> BTreeSet<BackupPart> {
+        self.all().iter().filter_map(|subsystem| subsystem.backup()).collect()
+    }
+
+    /// The replicated settings.
+    pub fn settings(&self) -> Vec<ClusterSetting> {
+        self.all().iter().flat_map(|subsystem| subsystem.settings()).collect()
+    }
+}
+
+fn overruled_flag(setting: &ClusterSetting) -> Option<HealthFinding> {
+    let ClusterSetting { name, value, flag } = setting;
+    let flag = flag.as_ref().filter(|flag| *flag != value)?;
+    let what = format!("--{name} is {flag}, but the cluster's setting is {value}, which holds.");
+    Some(codes::process::SETTING_DIFFERS.finding(Severity::Warning, what))
+}
+
+impl fmt::Debug for SubsystemRegistry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.all().iter().map(|subsystem| subsystem.name())).finish()
+    }
+}

@@ -1,0 +1,74 @@
+//! The interface that every subsystem implements whole.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{HealthReport, UnsafeStep};
+
+/// A part of a server process that keeps data, or works in the background.
+///
+/// Any thread may call these methods, also one that serves clients. They answer from memory, and
+/// wait for neither a disk nor a peer.
+pub trait Subsystem: Send + Sync {
+    /// The name under which reports list it: "regions".
+    fn name(&self) -> &'static str;
+
+    /// Health: adds what it has examined, and the trouble that holds now.
+    fn examine(&self, report: &mut HealthReport);
+
+    /// Safety: whether the member with this id may be removed or replaced together with its
+    /// directory. A subsystem with replicated data answers through [`check_step`].
+    ///
+    /// [`check_step`]: crate::check_step
+    fn check_member_loss(&self, member: u64) -> Result<(), UnsafeStep>;
+
+    /// Space: what its files take, and how to make that less. `None`: it writes no files.
+    fn space(&self) -> Option<SpaceUse>;
+
+    /// Damage: the files that it owns.
+    fn files(&self) -> &'static [OwnedFile];
+
+    /// Backup: the part of a whole backup that saves its data. `None`: it has nothing to save.
+    fn backup(&self) -> Option<BackupPart>;
+
+    /// Settings: those that belong to the cluster, and that a flag only seeds.
+    fn settings(&self) -> Vec<ClusterSetting>;
+}
+
+/// A subsystem's share of the disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpaceUse {
+    /// The bytes of its files.
+    pub used_bytes: u64,
+    /// How an operator frees some, as a sentence.
+    pub remedy: String,
+}
+
+/// A file or folder that a subsystem owns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OwnedFile {
+    /// The path below the member's directory. It covers every path that begins with it.
+    pub path: &'static str,
+    /// What happens by itself when the file is damaged, or else what the operator does.
+    pub when_damaged: &'static str,
+}
+
+/// A part of a whole backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BackupPart {
+    /// etcd's key space, with its leases, users and roles.
+    Keys,
+    /// The regions of TiKV's API.
+    Regions,
+}
+
+/// A replicated setting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterSetting {
+    /// The name of the flag that seeds it, without the dashes.
+    pub name: String,
+    /// The value in force.
+    pub value: String,
+    /// The value of this process's flag, in the same form. `None`: the flag is not given.
+    pub flag: Option<String>,
+}
