@@ -9,12 +9,14 @@
 //! | `load` | each region's moving averages, and the median of its requests |
 //! | `scheduler` | which plans to make |
 //! | `plan` | the next order of a stored plan, on its way forward or back |
+//! | `copies` | whether a replica may be added, removed or lost |
 //! | `coverage` | when every key has been checked for old locks |
 //!
 //! Only `state` is replicated. The rest is rebuilt from it and from the stores' reports.
 //!
 //! This crate has no network or clock. `quorate-pd` carries out its decisions.
 
+mod copies;
 mod coverage;
 mod load;
 mod operator;
@@ -26,6 +28,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use copies::CopyFacts;
 pub use coverage::KeyCoverage;
 pub use load::{
     KeySamples, LOAD_WINDOW, LoadRates, LoadTable, RegionLoad, RegionLoadReport, StoreLoadReport,

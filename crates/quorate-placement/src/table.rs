@@ -98,6 +98,8 @@ pub struct RegionTable {
     by_store: BTreeMap<StoreId, BTreeSet<RegionId>>,
     /// The regions with a split key.
     oversized: BTreeSet<RegionId>,
+    /// The regions whose replica each store has last reported as damaged.
+    damaged: BTreeMap<StoreId, BTreeSet<RegionId>>,
 }
 
 impl RegionTable {
@@ -154,6 +156,17 @@ impl RegionTable {
     /// Keeps the scheduler from balancing or merging a region for a while.
     pub fn mark_manual(&mut self, region: RegionId, until: Duration) {
         self.entries.entry(region).and_modify(|entry| entry.manual_until = until);
+    }
+
+    /// Replaces the list of a store's damaged replicas.
+    pub fn set_damaged(&mut self, store: StoreId, regions: BTreeSet<RegionId>) {
+        self.damaged.insert(store, regions);
+        self.damaged.retain(|_, regions| !regions.is_empty());
+    }
+
+    /// Whether the region's replica on `store` is known to be damaged.
+    pub fn is_damaged(&self, region: RegionId, store: StoreId) -> bool {
+        self.damaged.get(&store).is_some_and(|regions| regions.contains(&region))
     }
 
     /// A region by its id.
