@@ -2,13 +2,14 @@
 //!
 //! The founding members may run different builds, so every log begins at the first level. A member
 //! raises it if it started with an empty state, caught up before any member had served a client,
-//! and has met every founding member and no earlier build. A restart forgets these facts, which
-//! errs on the side of keeping the way back: the operator then raises the level.
+//! and has met every founding member and no build without stores. It stops at the highest level
+//! that all of them support. A restart forgets these facts, which errs on the side of keeping the
+//! way back: the operator then raises the level.
 
 use std::sync::Arc;
 
 use quorate_host::Waiter;
-use quorate_kv::Command;
+use quorate_kv::{Command, FEATURE_LEVEL_STORES};
 use quorate_node::{PeerInfo, Scope};
 use quorate_raft::NodeId;
 
@@ -21,6 +22,7 @@ pub(crate) fn begin(shared: &Shared) {
     *shared.founding.lock() = Founding {
         may_be_new: is_empty && !shared.config.joins && !identity.me.is_witness(),
         unmet: identity.members.keys().copied().filter(|node| *node != identity.me).collect(),
+        level_max: shared.config.new_cluster_level,
         ..Founding::default()
     };
 }
@@ -28,7 +30,9 @@ pub(crate) fn begin(shared: &Shared) {
 /// Notes an admitted peer's handshake.
 pub(crate) fn met(shared: &Shared, peer: NodeId, info: PeerInfo) {
     let mut founding = shared.founding.lock();
-    founding.may_be_new &= info.command_version >= shared.config.new_cluster_level;
+    let needed = shared.config.new_cluster_level.min(FEATURE_LEVEL_STORES);
+    founding.may_be_new &= info.command_version >= needed;
+    founding.level_max = founding.level_max.min(info.command_version);
     founding.unmet.remove(&peer);
 }
 
@@ -63,7 +67,8 @@ pub(crate) fn raise(shared: &Arc<Shared>, then: Box<dyn FnOnce(bool) + Send>) {
 }
 
 fn step(shared: &Arc<Shared>, level: u8, then: Box<dyn FnOnce(bool) + Send>) {
-    if level >= shared.config.new_cluster_level {
+    let level_max = shared.founding.lock().level_max;
+    if level >= level_max {
         *shared.founding.lock() = Founding::default();
         return then(true);
     }

@@ -268,6 +268,7 @@ fn share(
         lessor: Mutex::new(Lessor::new(leases, checkpoint_seconds)),
         readiness,
         founding: Mutex::default(),
+        joined_levels: Mutex::default(),
         account: crate::shared::account::AccountLink::default(),
         auth_index: AuthIndex::default(),
         metrics,

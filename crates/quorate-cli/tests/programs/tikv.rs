@@ -300,8 +300,8 @@ fn restored_cluster_serves_etcd_alone_until_its_level_is_raised() {
 
     let _program = members.start(0, "--tikv");
     members.ctl("put key value");
-    wait_logged(&members.log(0), "upgrade finalize 4");
+    wait_logged(&members.log(0), "upgrade finalize 5");
     assert!(members.try_ctl("raw get key").unwrap_err().contains("feature level 2"));
-    members.ctl("upgrade finalize 4");
+    members.ctl("upgrade finalize 5");
     assert_eq!(members.ctl("raw put key value"), "OK\n");
 }

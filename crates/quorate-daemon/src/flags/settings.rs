@@ -241,7 +241,7 @@ impl Draft {
             )?,
             initial_cluster,
             joins,
-            new_cluster_level: quorate_kv::FEATURE_LEVEL_STORES,
+            new_cluster_level: quorate_kv::COMMAND_VERSION,
             // Set with the mode's keys, in `run_mode`.
             is_accountable: false,
             forces_new_cluster: self.forces_new_cluster,

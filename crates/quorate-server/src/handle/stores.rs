@@ -14,6 +14,16 @@ impl Handle {
         self.0.propose(&command, Scope::Anywhere, Some(Waiter::Call(Box::new(|_| done()))));
     }
 
+    /// Notes the highest feature level that a joined store supports, from its handshake. `None`:
+    /// its connection has ended, and it may return with another build.
+    pub fn note_joined_level(&self, store: u32, level_max: Option<u8>) {
+        let mut levels = self.0.joined_levels.lock();
+        match level_max {
+            Some(level) => levels.insert(store, level),
+            None => levels.remove(&store),
+        };
+    }
+
     /// Whether etcd's authentication is on, as this member has applied it.
     pub fn has_auth(&self) -> bool {
         self.0.state.reader.load().auth().is_enabled()

@@ -13,6 +13,8 @@ pub(crate) struct Founding {
     pub(crate) saw_unused: bool,
     /// The founding members that have not connected yet.
     pub(crate) unmet: BTreeSet<NodeId>,
+    /// The highest level that all peers that have connected support.
+    pub(crate) level_max: u8,
     /// A raise is in flight.
     pub(crate) is_raising: bool,
 }

@@ -88,6 +88,8 @@ pub(crate) struct Shared {
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) readiness: Readiness,
     pub(crate) founding: Mutex<Founding>,
+    /// The highest feature level that each connected joined store supports, by the store's id.
+    pub(crate) joined_levels: Mutex<BTreeMap<u32, u8>>,
     pub(crate) account: account::AccountLink,
     pub(crate) auth_index: AuthIndex,
     pub(crate) metrics: Arc<Metrics>,

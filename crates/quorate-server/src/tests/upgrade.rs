@@ -2,6 +2,7 @@
 
 use prost::Message as _;
 use quorate_etcd::backend::Backend;
+use quorate_kv::{COMMAND_VERSION, Command, JoinedStore, StoreChange, StoreCommand, StoreFounding};
 use quorate_node::PeerInfo;
 
 use crate::config::ServerConfig;
@@ -50,7 +51,7 @@ fn a_member_that_is_away_or_too_old_keeps_the_level_down() {
     let leader = cluster.leader();
     let asked = cluster.handle(leader);
     let refusal = cluster.wait(asked.raise_level(None, 259)).unwrap_err().to_string();
-    assert!(refusal.contains("supports level 4 at most"), "{refusal}");
+    assert!(refusal.contains(&format!("supports level {COMMAND_VERSION} at most")), "{refusal}");
     cluster.cut.insert((leader + 1) % 3);
     let refusal = cluster.wait(asked.raise_level(None, 3)).unwrap_err().to_string();
     assert!(refusal.contains("does not answer"), "{refusal}");
@@ -58,7 +59,7 @@ fn a_member_that_is_away_or_too_old_keeps_the_level_down() {
 }
 
 fn new_cluster() -> Cluster {
-    Cluster::new(3, &ServerConfig { new_cluster_level: 4, ..ServerConfig::default() })
+    Cluster::new(3, &ServerConfig { new_cluster_level: COMMAND_VERSION, ..ServerConfig::default() })
 }
 
 #[test]
@@ -68,21 +69,48 @@ fn new_cluster_rises_once_all_founders_have_met() {
     cluster.pass_ms(1_000);
     assert_eq!(levels(&cluster), [2; 3]);
     shake_hands(&cluster);
-    cluster.run_until(|cluster| levels(cluster) == [4; 3]);
+    cluster.run_until(|cluster| levels(cluster) == [COMMAND_VERSION; 3]);
 }
 
 #[test]
-fn cluster_founded_with_an_earlier_build_keeps_its_level() {
-    let mut cluster = new_cluster();
-    cluster.leader();
-    for (one, other) in [(0, 1), (1, 2), (2, 0)] {
-        let other = cluster.handle(other);
-        let earlier = PeerInfo { command_version: 3, ..other.card() };
-        cluster.handle(one).admits(other.membership().me, earlier);
+fn cluster_founded_with_an_earlier_build_keeps_the_way_back() {
+    for (command_version, level) in [(3, 2), (4, 4)] {
+        let mut cluster = new_cluster();
+        cluster.leader();
+        for (one, other) in [(0, 1), (1, 2), (2, 0)] {
+            let other = cluster.handle(other);
+            let earlier = PeerInfo { command_version, ..other.card() };
+            cluster.handle(one).admits(other.membership().me, earlier);
+        }
+        shake_hands(&cluster);
+        cluster.pass_ms(2_000);
+        assert_eq!(levels(&cluster), [level; 3]);
     }
+}
+
+#[test]
+fn joined_store_that_is_away_or_too_old_keeps_the_level_down() {
+    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let leader = cluster.leader();
+    let asked = cluster.handle(leader);
     shake_hands(&cluster);
-    cluster.pass_ms(2_000);
-    assert_eq!(levels(&cluster), [2; 3]);
+    cluster.wait(asked.raise_level(None, 4)).unwrap();
+    let members = vec![asked.membership().me.0];
+    for change in [
+        StoreChange::Found(StoreFounding { cluster_id: 1, nonce: 1, members }),
+        StoreChange::Join(JoinedStore { id: 0, directory: 7, peer_url: "http://s:1".into() }),
+        StoreChange::Created(2),
+    ] {
+        cluster.propose(leader, &Command::Stores(StoreCommand { change: Some(change) })).unwrap();
+    }
+    for (level_max, words) in [(Some(4), "store 2 supports level 4"), (None, "is not connected")] {
+        asked.note_joined_level(2, level_max);
+        let refusal = cluster.wait(asked.raise_level(None, 5)).unwrap_err().to_string();
+        assert!(refusal.contains(words), "{refusal}");
+    }
+    asked.note_joined_level(2, Some(5));
+    cluster.wait(asked.raise_level(None, 5)).unwrap();
+    cluster.run_until(|cluster| levels(cluster) == [5; 3]);
 }
 
 #[test]

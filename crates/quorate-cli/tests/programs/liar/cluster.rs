@@ -56,7 +56,7 @@ impl Cluster {
         let servers = Vec::new();
         let mut cluster = Self { home, port, id, ids, servers, liar: None, calls: 0 };
         cluster.restart();
-        cluster.connect(4, Admission::Admitted, false);
+        cluster.connect(quorate_kv::COMMAND_VERSION, Admission::Admitted, false);
         for member in 0..2 {
             cluster.until("the mode is fixed", |it| {
                 it.metric(member, &["quorate_attested_index"]) > 0

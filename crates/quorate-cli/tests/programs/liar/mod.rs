@@ -137,15 +137,15 @@ fn lying_follower_neither_stops_nor_fills_honest_members() {
     let cluster = &mut Cluster::start();
     let ids = cluster.ids;
     for (kind, command_version, verdict, removes) in [
-        ("hearsay", 4, Admission::OtherDirectory, false),
-        ("hearsay", 4, Admission::Admitted, true),
+        ("hearsay", quorate_kv::COMMAND_VERSION, Admission::OtherDirectory, false),
+        ("hearsay", quorate_kv::COMMAND_VERSION, Admission::Admitted, true),
         ("old-build", 1, Admission::Admitted, false),
     ] {
         cluster.connect(command_version, verdict, removes);
         let before = cluster.counted(0, LIAR, kind);
         cluster.until(kind, |cluster| cluster.counted(0, LIAR, kind) > before);
     }
-    cluster.connect(4, Admission::Admitted, false);
+    cluster.connect(quorate_kv::COMMAND_VERSION, Admission::Admitted, false);
 
     let mut noise = Noise { random: SplitMix64::new(1), ids, term: 0 };
     let count = std::env::var("QUORATE_LIAR_MESSAGES").map_or(2_000, |it| it.parse().unwrap());

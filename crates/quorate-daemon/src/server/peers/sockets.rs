@@ -87,8 +87,14 @@ impl PeerSockets {
         };
         let (door, server) = (handle.clone(), handle.clone());
         let stores = store.clone();
-        let admits = move |peer, card| match &stores {
-            Some(stores) if is_store_node(peer) => stores.admits(peer, card),
+        let admits = move |peer, card: PeerInfo| match &stores {
+            Some(stores) if is_store_node(peer) => {
+                let admission = stores.admits(peer, card);
+                if admission == Admission::Admitted {
+                    door.note_joined_level(store_of_node(peer), Some(card.command_version));
+                }
+                admission
+            }
             Some(_) | None => door.admits(peer, card),
         };
         let inbox = store.clone();
@@ -184,7 +190,10 @@ pub(crate) fn pass_to_store(store: &dyn StoreInbox, from: NodeId, event: PeerEve
 fn take_in(server: &Handle, store: Option<&dyn StoreInbox>, from: NodeId, event: PeerEvent) {
     let peer = || format!("{:x}", from.0);
     match event {
-        // Nothing that a joined store says or does reaches the member.
+        PeerEvent::Disconnected(_) | PeerEvent::Gone if is_store_node(from) => {
+            server.note_joined_level(store_of_node(from), None);
+        }
+        // Nothing that a joined store says reaches the member.
         _ if is_store_node(from) => {}
         PeerEvent::Message(message) => return server.take_peer_message(from, message),
         PeerEvent::FoundAt(address) => return server.found_at(from, address),
@@ -207,4 +216,9 @@ fn take_in(server: &Handle, store: Option<&dyn StoreInbox>, from: NodeId, event:
     if let Some(store) = store {
         pass_to_store(store, from, event);
     }
+}
+
+/// The store's id in the lower half of a joined store's node id.
+fn store_of_node(node: NodeId) -> u32 {
+    u32::try_from(node.0 & u64::from(u32::MAX)).unwrap_or_default()
 }

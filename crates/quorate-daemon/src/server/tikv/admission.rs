@@ -69,6 +69,9 @@ impl StoreAdmission {
                 None if question.store != 0 => return Ok(StoreAnswer::Foreign(cluster_id)),
                 None => anyhow::bail!("the cluster has no stores yet: start members with --tikv"),
             };
+            if let Some(reason) = too_old(question, handle.reader().feature_level()?) {
+                return Ok(StoreAnswer::Refused(reason));
+            }
             match need(&table, question) {
                 Need::Change(change) => {
                     let (done, outcome) = oneshot::channel();
@@ -88,6 +91,16 @@ impl StoreAdmission {
             }
         }
     }
+}
+
+/// The refusal of a store whose build could not read what the others send at this `level`.
+fn too_old(question: &StoreQuestion, level: u8) -> Option<String> {
+    let most = question.feature_level_max.max(quorate_kv::FEATURE_LEVEL_STORES.into());
+    (most < level.into()).then(|| {
+        format!(
+            "it supports level {most} at most: start a build that supports feature level {level}"
+        )
+    })
 }
 
 fn need(table: &StoreTable, question: &StoreQuestion) -> Need {
@@ -180,6 +193,14 @@ mod tests {
         for foreign in [StoreQuestion { nonce: 7, ..question(20, 2) }, question(20, 4)] {
             assert_eq!(need(&table(), &foreign), Need::OtherCluster);
         }
+    }
+
+    #[test]
+    fn store_of_an_earlier_build_is_refused_once_the_level_has_risen() {
+        let earlier = question(20, 2);
+        assert_eq!(too_old(&earlier, 4), None);
+        assert!(too_old(&earlier, 5).unwrap().contains("supports feature level 5"));
+        assert_eq!(too_old(&StoreQuestion { feature_level_max: 5, ..earlier }, 5), None);
     }
 
     #[test]

@@ -59,7 +59,8 @@ impl MemberStore<'_> {
             if waited >= LEVEL_PATIENCE && !std::mem::replace(&mut has_warned, true) {
                 let reason = format!(
                     "the cluster is at feature level {level}. When all members run this version, \
-                     run `quorate ctl upgrade finalize {FEATURE_LEVEL_STORES}`"
+                     run `quorate ctl upgrade finalize {}`",
+                    quorate_kv::COMMAND_VERSION
                 );
                 tracing::warn!(reason, "--tikv waits; only etcd's API is served");
                 self.driver.gate.obstruct(reason);
@@ -158,7 +159,7 @@ impl StoreCluster for AppliedState {
     }
 
     fn feature_level(&self) -> u8 {
-        self.handle.reader().feature_level().unwrap_or(quorate_kv::FEATURE_LEVEL_STORES)
+        self.handle.reader().feature_level().unwrap_or(FEATURE_LEVEL_STORES)
     }
 
     fn own(&self, _: StoreId) -> (u64, Vec<String>) {

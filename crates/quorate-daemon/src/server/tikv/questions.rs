@@ -24,6 +24,9 @@ pub(super) struct StoreQuestion {
     /// Its files are complete.
     #[prost(bool, tag = "6")]
     pub(super) is_created: bool,
+    /// The highest feature level that it supports; 0 from a build that knows only the stores' first.
+    #[prost(uint32, tag = "15")]
+    pub(super) feature_level_max: u32,
 }
 
 /// A member's answer.

@@ -128,7 +128,15 @@ fn first_question(
         Contents::Store(claim) => (claim.nonce, claim.store),
     };
     let directory = directory.0;
-    Ok(StoreQuestion { directory, nonce, store, peer_url, is_starting: true, is_created: false })
+    Ok(StoreQuestion {
+        directory,
+        nonce,
+        store,
+        peer_url,
+        is_starting: true,
+        is_created: false,
+        feature_level_max: COMMAND_VERSION.into(),
+    })
 }
 
 fn open_front(
