@@ -53,7 +53,7 @@ pub use bugs::Breaks;
 pub use bugs::Bug;
 pub use datadir::{
     Bootstrap, DataDirError, Identity, MemberConfig, OpenEngine, OpenState, RecoveredIdentity,
-    SYSTEM_GROUP, address, dial_address, is_damage, log_unopened, owner,
+    SYSTEM_GROUP, address, awaits_successor, dial_address, is_damage, log_unopened, owner,
 };
 pub use env::{
     Activity, Clock, Env, Job, Jobs, NeverYield, NoObserver, Observed, Observer, PeerFault,

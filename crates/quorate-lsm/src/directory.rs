@@ -54,7 +54,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 pub(crate) fn io_error(path: &Path, what: &str, source: io::Error) -> Error {
-    Error::Io { location: path.display().to_string(), what: what.into(), source }
+    quorate_storage::vfs::file_error(path, what, source)
 }
 
 /// The number of the table file called `name`, if it is one.

@@ -10,6 +10,7 @@
 //!
 //! Left out: asynchronous I/O, memory maps, permissions, links, and files that grow under two writers.
 
+mod bad_sector;
 mod crash;
 mod faults;
 mod forward;
@@ -17,16 +18,19 @@ mod memory;
 mod overlay;
 mod real;
 mod recording;
+mod unreadable;
 
 use std::{fmt, io, path::Path};
 
 pub use self::{
+    bad_sector::BadSectorVfs,
     crash::CrashStyle,
     faults::{Call, Counts, Faults},
     memory::MemoryVfs,
     overlay::OverlayVfs,
     real::RealVfs,
     recording::{Recorded, RecordingVfs, Replay},
+    unreadable::{UNREADABLE_SECTOR, file_error, is_readable_again, unreadable_at},
 };
 
 /// How a file is opened.
@@ -107,7 +111,7 @@ pub trait VfsFile: fmt::Debug + Send + Sync {
     /// there: [`VfsFile::read_exact_at`] does not.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Those of the system. [`unreadable_at`] recognises a bad sector.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// Writes all of `bytes` at `offset`; the file grows when they end behind it.

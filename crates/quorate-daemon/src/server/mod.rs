@@ -214,6 +214,7 @@ impl Server {
         let kept = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &config.data_dir);
         logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
         try_addresses(config)?;
+        keys.map_or(Ok(()), |_| accountable::verify_journal(&config.data_dir))?;
         let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
         tell_breakable(config, &metrics);
         metrics.build.feed([&config.build], |gauge| gauge.set(1));

@@ -20,6 +20,7 @@ use std::{
 
 use quorate_raft::NodeId;
 use quorate_storage::vfs::{Open, Vfs};
+use quorate_storage::vfs::{UNREADABLE_SECTOR, unreadable_at};
 
 use super::{Bootstrap, DataDirError, Identity, MemberConfig, format_version, replacement};
 
@@ -115,7 +116,12 @@ impl DataDir {
     /// `identity` cannot be read.
     pub(crate) fn look(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<Self, DataDirError> {
         let path = dir.join(IDENTITY_FILE);
-        let found = read(&**vfs, &path).map_err(DataDirError::io("read", &path))?;
+        let found = read(&**vfs, &path).map_err(|error| match unreadable_at(&error) {
+            Some(_) => {
+                DataDirError::IdentityCorrupt { path: path.clone(), reason: UNREADABLE_SECTOR }
+            }
+            None => DataDirError::io("read", &path)(error),
+        })?;
         let version_1 = found.as_deref().and_then(decode_version_1);
         let found = found.filter(|_| version_1.is_none());
         let (remembered, note) = found.map(|bytes| decode(&path, &bytes)).transpose()?.unzip();
@@ -126,6 +132,11 @@ impl DataDir {
     /// The owning member, if the directory was used before.
     pub(crate) fn owner(&self) -> Option<NodeId> {
         self.remembered.as_ref().map(|identity| identity.me).or(self.version_1.map(|ids| ids.me))
+    }
+
+    /// Whether the directory was given to a successor that has not started yet.
+    pub(crate) fn is_given(&self) -> bool {
+        self.note == Some(Marker::Replacing)
     }
 
     /// Whether `identity` had version 1 when it was read. Such a directory may lack `members`.

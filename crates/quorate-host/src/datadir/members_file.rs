@@ -20,7 +20,7 @@ use std::{
 
 use quorate_node::{DirectoryId, PeerInfo, PeerRegistry};
 use quorate_raft::NodeId;
-use quorate_storage::vfs::{Open, Vfs};
+use quorate_storage::vfs::{Open, Vfs, unreadable_at};
 
 use super::{DataDirError, format_version};
 
@@ -56,7 +56,7 @@ pub(crate) fn open(
             write(vfs, dir, &roster)?;
             Ok(roster)
         }
-        Err(error) => Err(DataDirError::io("read", &path)(error)),
+        Err(error) => Err(unread(&path, error)),
     }
 }
 
@@ -70,8 +70,15 @@ pub(crate) fn own_directory(
     me: NodeId,
 ) -> Result<DirectoryId, DataDirError> {
     let path = dir.join(FILE);
-    let bytes = read(vfs, &path).map_err(DataDirError::io("read", &path))?;
+    let bytes = read(vfs, &path).map_err(|error| unread(&path, error))?;
     Ok(decode(&path, &bytes, me)?.own())
+}
+
+fn unread(path: &Path, error: io::Error) -> DataDirError {
+    if unreadable_at(&error).is_some() {
+        return DataDirError::MembersCorrupt { path: path.to_owned(), source: error.into() };
+    }
+    DataDirError::io("read", path)(error)
 }
 
 fn read(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {

@@ -30,7 +30,7 @@ pub use self::{
     error::DataDirError,
     group_files::SYSTEM_GROUP,
     identity::{Identity, MemberConfig, address, dial_address},
-    replacement::{RecoveredIdentity, is_damage, log_unopened, owner},
+    replacement::{RecoveredIdentity, awaits_successor, is_damage, log_unopened, owner},
     state::{OpenEngine, OpenState},
 };
 pub(crate) use self::{

@@ -41,6 +41,12 @@ pub fn owner(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Option<NodeId>, Data
     Ok(found.owner())
 }
 
+/// Whether `data_dir` belongs to a successor that has not started yet, so that every other file in
+/// it is the replaced member's.
+pub fn awaits_successor(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> bool {
+    DataDir::look(vfs, data_dir).is_ok_and(|found| found.is_given())
+}
+
 /// The identity of a data directory, read without opening its log or state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredIdentity {
@@ -150,7 +156,10 @@ mod tests {
 
     use quorate_node::PeerInfo;
     use quorate_raft::Term;
-    use quorate_storage::vfs::{CrashStyle, Faults, MemoryVfs};
+    use quorate_storage::{
+        Wal, WalConfig,
+        vfs::{BadSectorVfs, CrashStyle, Faults, MemoryVfs},
+    };
 
     use super::*;
     use crate::{
@@ -207,6 +216,27 @@ mod tests {
             LogError::Corrupt { location: "wal".into(), offset: 8, what: "checksum".into() };
         assert!(is_damaged(log_unopened(corrupt, Path::new("data"))));
         assert!(!is_damaged(DataDirError::InUse("data".into())));
+    }
+
+    #[test]
+    fn unreadable_sector_in_any_file_is_damage() {
+        let (vfs, _) = used();
+        let data = Path::new("data");
+        let spoilt = |path: &Path| -> Arc<dyn Vfs> {
+            let copy = vfs.crashed_copy(CrashStyle::KeepAll, 0);
+            Arc::new(BadSectorVfs::new(Arc::new(copy), path, 1))
+        };
+        for name in ["identity", "members"] {
+            let error = owner(&spoilt(&data.join(name)), data).unwrap_err();
+            assert!(error.to_string().contains("corrupt at offset"), "{error}");
+        }
+        let wal = data.join("wal");
+        let names = vfs.list(&wal).unwrap();
+        let first = names.iter().find(|name| name.contains(".wal")).unwrap();
+        for name in [first.as_str(), "marks"] {
+            let opened = Wal::open(spoilt(&wal.join(name)), &wal, WalConfig::default());
+            assert!(is_damage(&opened.map(drop).unwrap_err().into()), "{name}");
+        }
     }
 
     /// The new member inherits no vote or peer from the old one, and an interrupted start is

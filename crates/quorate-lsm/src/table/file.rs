@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_engine::{Direction, Error};
+use quorate_storage::vfs::{UNREADABLE_SECTOR, unreadable_at};
 
 use super::{
     BlockPointer, HEADER, Tally,
@@ -130,6 +131,9 @@ impl TableFile {
             }
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 Err(Fault::Damaged(offset, "the file is too short"))
+            }
+            Err(error) if unreadable_at(&error).is_some() => {
+                Err(Fault::Damaged(offset, UNREADABLE_SECTOR))
             }
             Err(error) => Err(Fault::Io(error)),
         }

@@ -1,11 +1,14 @@
 //! Flipped bits, and files that are missing or out of place.
 
-use std::ops::{Bound, ControlFlow};
+use std::{
+    ops::{Bound, ControlFlow},
+    sync::Arc,
+};
 
 use fastrand::Rng;
 use quorate_engine::{Batch, Direction, Durability, Engine, Error};
-use quorate_lsm::{IngestFiles, Lsm, TableRange};
-use quorate_storage::vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
+use quorate_lsm::{IngestFiles, Lsm, LsmConfig, TableRange};
+use quorate_storage::vfs::{BadSectorVfs, CrashStyle, Faults, MemoryVfs, Vfs};
 
 use crate::workload::{
     DATA, Model, Workload, contains, content, dir, number, numbers, open, probe, settle, shuffled,
@@ -71,6 +74,23 @@ fn flipped_bits_give_no_wrong_answer_and_replacing_the_range_heals() {
         assert!(content(&*engine.view().unwrap()).unwrap() == model);
     }
     assert!(noticed > 150, "{noticed}");
+}
+
+#[test]
+fn unreadable_sector_is_damage_of_its_range() {
+    let (original, model) = filled();
+    let open_without = |path: &std::path::Path, offset| {
+        let copy = Arc::new(original.crashed_copy(CrashStyle::KeepAll, 0));
+        Lsm::open(Arc::new(BadSectorVfs::new(copy, path, offset)), dir(), LsmConfig::tiny())
+    };
+    let mut errors = 0;
+    for (path, bytes) in table_files(&original) {
+        let mut engine = open_without(&path, bytes / 2).unwrap();
+        settle(&mut engine);
+        errors += check_all_keys(&engine, &model);
+    }
+    assert!(errors > 0);
+    assert!(matches!(open_without(&dir().join("manifest"), 20), Err(Error::Corrupt { .. })));
 }
 
 #[test]

@@ -13,6 +13,8 @@ use std::{
 
 use quorate_engine::Error;
 
+use crate::vfs::{UNREADABLE_SECTOR, unreadable_at};
+
 /// One fault of a block file.
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
@@ -108,8 +110,11 @@ impl Report {
         self.remember(Fault::Corrupt { location, offset, what }, io::ErrorKind::InvalidData)
     }
 
-    /// Remembers a refusal of the system and makes the error for redb.
+    /// Remembers a refusal of the system, or an unreadable sector, and makes the error for redb.
     pub(crate) fn io(&self, what: String, source: &io::Error) -> io::Error {
+        if let Some(offset) = unreadable_at(source) {
+            return self.corrupt(offset, UNREADABLE_SECTOR);
+        }
         let (location, kind) = (self.location.clone(), source.kind());
         self.remember(Fault::Io { location, what, kind, text: source.to_string() }, kind)
     }

@@ -306,5 +306,5 @@ fn check_complete(incoming: &IncomingSnapshot) -> Result<(), SnapshotError> {
 }
 
 pub(super) fn io_error<'a>(path: &'a Path, what: &'a str) -> impl FnOnce(io::Error) -> Error + 'a {
-    move |source| Error::Io { location: path.display().to_string(), what: what.to_owned(), source }
+    move |source| crate::vfs::file_error(path, what, source)
 }

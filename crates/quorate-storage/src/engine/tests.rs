@@ -20,7 +20,7 @@ use quorate_engine::{
 };
 
 use super::{EngineConfig, RedbEngine};
-use crate::vfs::{CrashStyle, Faults, MemoryVfs, RealVfs};
+use crate::vfs::{BadSectorVfs, CrashStyle, Faults, MemoryVfs, RealVfs, UNREADABLE_SECTOR};
 
 const T: Table = Table("t");
 const U: Table = Table("u");
@@ -349,6 +349,23 @@ fn a_flipped_bit_is_refused_or_harmless_and_never_wrong() {
         }
     }
     assert!(flips > 500 && refused > 100, "{refused} of {flips} flips were refused");
+}
+
+#[test]
+fn unreadable_sector_is_damage_or_harmless() {
+    let ((vfs, state), mut noticed) = (aged_store(), 0);
+    let size_bytes = vfs.content(&path()).unwrap().len() as u64;
+    for part in 0..16 {
+        let copy = Arc::new(vfs.crashed_copy(CrashStyle::KeepAll, 0));
+        let disk = Arc::new(BadSectorVfs::new(copy, &path(), part * size_bytes / 16));
+        let opened = RedbEngine::open(disk, Path::new("/d"), SMALL);
+        match opened.and_then(|engine| all(&*engine.view()?)) {
+            Ok(found) => assert!(found == state),
+            Err(Error::Corrupt { what, .. }) => noticed += usize::from(what == UNREADABLE_SECTOR),
+            Err(other) => panic!("{other}"),
+        }
+    }
+    assert!(noticed > 1, "{noticed}");
 }
 
 #[test]

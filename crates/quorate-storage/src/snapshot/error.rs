@@ -2,6 +2,8 @@
 
 use std::{io, path::Path};
 
+use crate::vfs::{UNREADABLE_SECTOR, unreadable_at};
+
 /// What a snapshot could not do.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -61,10 +63,12 @@ pub enum SnapshotError {
 impl SnapshotError {
     /// For `map_err`: doing `what` with `path` failed.
     pub(crate) fn io<'a>(path: &'a Path, what: &'a str) -> impl FnOnce(io::Error) -> Self + 'a {
-        move |source| Self::Io {
-            location: path.display().to_string(),
-            what: what.to_owned(),
-            source,
+        move |source| {
+            let location = path.display().to_string();
+            match unreadable_at(&source) {
+                Some(offset) => Self::Corrupt { location, offset, what: UNREADABLE_SECTOR.into() },
+                None => Self::Io { location, what: what.to_owned(), source },
+            }
         }
     }
 }

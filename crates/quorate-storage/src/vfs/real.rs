@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-use super::{Open, Vfs, VfsFile, VfsLock};
+use super::{Open, Vfs, VfsFile, VfsLock, unreadable::read_patiently};
 
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
@@ -90,7 +90,7 @@ impl Vfs for RealVfs {
 
 impl VfsFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(buffer, offset)
+        read_patiently(offset, || self.0.read_at(buffer, offset), std::thread::sleep)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

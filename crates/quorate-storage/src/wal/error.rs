@@ -5,9 +5,13 @@ use std::{io, path::Path};
 use quorate_node::LogError;
 
 use super::format::{self, Flaw, UNKNOWN_VERSION, VERSION, VERSION_LEAST, VERSION_OFFSET};
+use crate::vfs::{UNREADABLE_SECTOR, unreadable_at};
 
 /// `what` failed on the file or directory at `path`.
 pub(super) fn io(path: &Path, what: &str, source: io::Error) -> LogError {
+    if let Some(offset) = unreadable_at(&source) {
+        return corrupt(path, offset, UNREADABLE_SECTOR);
+    }
     LogError::Io { location: path.display().to_string(), what: what.to_owned(), source }
 }
 

@@ -91,7 +91,7 @@ fn read_at(file: &dyn VfsFile, path: &Path, room: &mut [u8], offset: u64) -> Res
         if source.kind() == io::ErrorKind::UnexpectedEof {
             return corrupt(path, offset, "the file ends too early");
         }
-        Error::Io { location: path.display().to_string(), what: "read".into(), source }
+        quorate_storage::vfs::file_error(path, "read", source)
     })
 }
 

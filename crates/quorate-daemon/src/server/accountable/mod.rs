@@ -7,6 +7,7 @@
 
 mod calls;
 mod cluster;
+mod duties;
 mod inbox;
 mod journal;
 
@@ -31,14 +32,21 @@ use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 use quorate_server::{ACCOUNTABLE_REQUEST_BYTES_MAX, Handle, SYSTEM_GROUP, ServerConfig};
 
-pub(crate) use self::inbox::AccountInbox;
-use self::{cluster::Cluster, inbox::Input, journal::Journal};
+use self::{
+    cluster::Cluster,
+    duties::{AccountDuties, AccountStanding},
+    inbox::Input,
+    journal::Journal,
+};
+pub(crate) use self::{inbox::AccountInbox, journal::verify_journal};
 use crate::consensus::AccountKeys;
 
 /// How often a leader signs a batch.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// Every so many batch intervals, waiting records are written and a registration is repeated.
 const UPKEEP_TICKS: u64 = 10;
+/// After so many batch intervals under a leader, a mode that is not fixed is reported.
+const UNFIXED_TICKS_MAX: u64 = 100;
 
 /// Refuses what this mode does not cover.
 pub(crate) fn check_settings(config: &ServerConfig, join_urls: &[String]) -> anyhow::Result<()> {
@@ -73,6 +81,7 @@ pub(crate) struct Accounting {
     /// Signalled after each round.
     progress: Condvar,
     stops: AtomicBool,
+    standing: Arc<Mutex<AccountStanding>>,
 }
 
 #[derive(Debug)]
@@ -84,6 +93,8 @@ struct Books {
     registry: Option<Arc<KeyRegistry>>,
     /// Whether every statement that was signed is durable.
     is_settled: bool,
+    /// The ticks under a leader without a registry.
+    unfixed_ticks: u64,
 }
 
 impl Books {
@@ -132,6 +143,7 @@ impl Accounting {
             keys: keys.clone(),
             registry: None,
             is_settled: true,
+            unfixed_ticks: 0,
         };
         books.follow(handle);
         ensure!(
@@ -139,7 +151,10 @@ impl Accounting {
             "--signing-cert-file {}: this key was revoked or replaced; `quorate pki issue` makes a new one",
             keys.cert_file.display()
         );
+        let standing = Arc::default();
+        metrics.subsystems.register(Arc::new(AccountDuties(Arc::clone(&standing))));
         Ok(Arc::new(Self {
+            standing,
             handle: handle.clone(),
             metrics: Arc::clone(metrics),
             me,
@@ -254,11 +269,20 @@ impl Accounting {
         }
     }
 
-    fn report(&self, books: &Books, cluster: &Cluster<'_>) {
+    fn report(&self, books: &mut Books, cluster: &Cluster<'_>) {
         let mut alarms: Vec<_> = cluster.accused(&books.accountant).map(calls::alarm).collect();
         self.metrics.proved_misdeeds.set((alarms.len() as u64).cast_signed());
         self.metrics.attested_index.set(books.accountant.attested_index().cast_signed());
-        if books.key_state() != KeyState::Current {
+        let is_unfixed = books.registry.is_none() && cluster.leadership().1.is_some();
+        books.unfixed_ticks = if is_unfixed { books.unfixed_ticks + 1 } else { 0 };
+        let is_key_revoked = books.key_state() != KeyState::Current;
+        *self.standing.lock() = AccountStanding {
+            misdeeds: alarms.clone(),
+            is_key_revoked,
+            is_mode_unfixed: books.unfixed_ticks > UNFIXED_TICKS_MAX,
+            journal_bytes: books.journal.size_bytes(),
+        };
+        if is_key_revoked {
             alarms.push("this member's signing key was revoked or replaced".to_owned());
         }
         self.handle.set_account_alarms(alarms);

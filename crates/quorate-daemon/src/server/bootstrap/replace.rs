@@ -21,7 +21,7 @@ use quorate_host::{Identity, RecoveredIdentity, address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
 use quorate_server::{ReplacementStatus, ServerConfig, fate_by};
-use quorate_storage::vfs::{RealVfs, Vfs};
+use quorate_storage::vfs::{RealVfs, Vfs, is_readable_again};
 use quorate_tls::Tls;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -76,7 +76,7 @@ pub(crate) fn make_up_for_noted(
     let remains = RecoveredIdentity::find(&disk(), &config.data_dir);
     // The one that was replaced may have been another one.
     let is_own = remains.is_some_and(|it| format!("{:x}", it.identity.me.0) == member);
-    if !config.replaces_damaged || !is_own {
+    if !config.replaces_damaged || !is_own || is_readable_again(&RealVfs, damage) {
         forget(&config.data_dir);
         return Ok(None);
     }

@@ -2,7 +2,9 @@
 //!
 //! A member whose log or state is damaged can't read the member list, and its flags and `identity`
 //! name only the members of its first start. This file tells it where else to ask. It is a hint:
-//! answers count only if they carry the cluster's id, so a stale or damaged line does no harm.
+//! answers count only if they carry the cluster's id, so a stale line does no harm. Each URL has a
+//! line with its checksum, so that damage costs that URL alone. Release 8b1d4e8c skips those lines,
+//! and writes none.
 
 use std::{
     collections::BTreeSet,
@@ -64,7 +66,8 @@ impl PeerHints {
         let draft = path.with_extension("new");
         let file = self.vfs.open(&draft, Open::Create)?;
         file.set_len(0)?;
-        file.write_all_at((self.urls.join("\n") + "\n").as_bytes(), 0)?;
+        let lines = self.urls.iter().flat_map(|url| [url.clone() + "\n", sum_line(url) + "\n"]);
+        file.write_all_at(lines.collect::<String>().as_bytes(), 0)?;
         file.sync_data()?;
         self.vfs.rename(&draft, &path)?;
         self.vfs.sync_dir(&self.data_dir)
@@ -82,7 +85,13 @@ pub(crate) fn read(vfs: &dyn Vfs, data_dir: &Path) -> Vec<String> {
     };
     let bytes = content().unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
-    text.lines().filter(|line| line.contains("://")).map(str::to_owned).collect()
+    let (urls, sums): (Vec<_>, Vec<_>) = text.lines().partition(|line| line.contains("://"));
+    let is_whole = |url: &&str| sums.is_empty() || sums.contains(&sum_line(url).as_str());
+    urls.into_iter().filter(is_whole).map(str::to_owned).collect()
+}
+
+fn sum_line(url: &str) -> String {
+    format!("sum {:08x}", crc32c::crc32c(url.as_bytes()))
 }
 
 /// Where to ask: at the URLs of the file, `latest`, and at `older` ones. Once all peers use TLS, an
@@ -100,6 +109,27 @@ pub(crate) fn addresses<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn damaged_url_is_left_out() {
+        let (vfs, dir) = (quorate_storage::vfs::MemoryVfs::new(), Path::new("data"));
+        vfs.create_dir_all(dir).unwrap();
+        let members = [(1, "http://a:1"), (2, "http://b:1")].map(|(id, url)| Member {
+            id,
+            peer_ur_ls: vec![url.into()],
+            ..Member::default()
+        });
+        PeerHints::open(Arc::new(vfs.clone()), dir).update(NodeId(3), &members);
+        assert_eq!(read(&vfs, dir), ["http://a:1", "http://b:1"]);
+        vfs.flip(&dir.join(FILE), 7, 2);
+        assert_eq!(read(&vfs, dir), ["http://b:1"]);
+        vfs.open(&dir.join("peers.old"), Open::Create)
+            .unwrap()
+            .write_all_at(b"http://c:1\n", 0)
+            .unwrap();
+        vfs.rename(&dir.join("peers.old"), &dir.join(FILE)).unwrap();
+        assert_eq!(read(&vfs, dir), ["http://c:1"], "as release 8b1d4e8c wrote it");
+    }
 
     #[test]
     fn plain_urls_are_not_asked_once_all_peers_use_tls() {

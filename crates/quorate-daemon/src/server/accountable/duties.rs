@@ -1,0 +1,96 @@
+//! The accountable mode's duties towards the operator.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_duties::{
+    BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
+    Subsystem, UnsafeStep, codes::damage,
+};
+
+/// What the accountant's thread saw at its last tick. The thread holds its own lock across syncs.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AccountStanding {
+    /// One sentence for each member whose misdeed is proved.
+    pub(super) misdeeds: Vec<String>,
+    pub(super) is_key_revoked: bool,
+    /// The cluster has a leader and has not fixed the mode, for longer than a start takes.
+    pub(super) is_mode_unfixed: bool,
+    pub(super) journal_bytes: u64,
+}
+
+/// The journal, the proofs and this member's key.
+#[derive(Debug)]
+pub(super) struct AccountDuties(pub(super) Arc<Mutex<AccountStanding>>);
+
+impl Subsystem for AccountDuties {
+    fn name(&self) -> &'static str {
+        "accountable"
+    }
+
+    fn examine(&self, report: &mut HealthReport) {
+        let standing = self.0.lock().clone();
+        let proved =
+            |what| -> HealthFinding { damage::MISDEED_PROVED.finding(Severity::Critical, what) };
+        report.check("proofs of misdeeds", standing.misdeeds.into_iter().map(proved));
+        let revoked = standing.is_key_revoked.then(|| {
+            let what = "This member's signing key was revoked or replaced.";
+            damage::SIGNING_KEY_REVOKED.finding(Severity::Critical, what)
+        });
+        let unfixed = standing.is_mode_unfixed.then(|| {
+            let what = "The cluster has a leader, but no registry of signing keys.";
+            damage::MODE_NOT_FIXED.finding(Severity::Warning, what)
+        });
+        report.check("the signing key and its registry", revoked.into_iter().chain(unfixed));
+    }
+
+    /// The peers keep a member's statements too, and no majority depends on a journal.
+    fn check_member_loss(&self, _: u64) -> Result<(), UnsafeStep> {
+        Ok(())
+    }
+
+    fn space(&self) -> Option<SpaceUse> {
+        let remedy = "The journal of statements shrinks by itself.".to_owned();
+        Some(SpaceUse { used_bytes: self.0.lock().journal_bytes, remedy })
+    }
+
+    fn files(&self) -> &'static [OwnedFile] {
+        &[OwnedFile {
+            path: "statements",
+            when_damaged: "The member is replaced, and the journal is kept as statements.damaged.",
+        }]
+    }
+
+    /// A restored cluster is a new one, and signs a new chain.
+    fn backup(&self) -> Option<BackupPart> {
+        None
+    }
+
+    fn settings(&self) -> Vec<ClusterSetting> {
+        Vec::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_trouble_is_a_finding_with_its_code() {
+        let duties = AccountDuties(Arc::default());
+        let codes = || {
+            let mut report = HealthReport::default();
+            duties.examine(&mut report);
+            assert_eq!(report.checked.len(), 2);
+            report.findings.into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(codes(), "");
+        *duties.0.lock() = AccountStanding {
+            misdeeds: vec!["m1 voted twice".into()],
+            is_key_revoked: true,
+            is_mode_unfixed: true,
+            journal_bytes: 0,
+        };
+        assert_eq!(codes(), "misdeed-proved signing-key-revoked mode-not-fixed");
+    }
+}
