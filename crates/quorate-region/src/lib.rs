@@ -5,6 +5,7 @@
 //! | `descriptor` | what a region is, and when a replica is known to be removed |
 //! | `admin` | what a split or a step of a merge does to a region when its entry is applied |
 //! | `placing` | the next membership on the way to a set of stores |
+//! | `recovery` | which survivor takes each range after a lost majority |
 //! | `range_index` | which regions overlap a range |
 //! | `codec` | the bytes of records and messages |
 //!
@@ -21,6 +22,7 @@ mod descriptor;
 mod ids;
 mod placing;
 mod range_index;
+mod recovery;
 
 pub use admin::{
     AdminCommand, AdminRefusal, MergeAttempt, MergeIntent, MergeState, RegionState, SPLIT_KEYS_MAX,
@@ -30,3 +32,7 @@ pub use descriptor::{BOUNDARY_BYTES_MAX, RegionDescriptor, RegionEpoch};
 pub use ids::{PLACEMENT_REGION, RegionId, ReplicaId, STORE_ID_MAX, StoreId};
 pub use placing::{PlacingStep, next_placing_step};
 pub use range_index::RangeIndex;
+pub use recovery::{
+    RecoveredRange, RecoveryFacts, RecoveryPlan, RecoverySource, RecoveryStep, SurvivingReplica,
+    plan_recovery,
+};

@@ -19,16 +19,18 @@
 //! |---|---|
 //! | `api` | the handle, requests and errors, and the ports that a program fills |
 //! | `disk` | the engine and the log as the coordinator uses them, and the records of regions |
-//! | `coordinator` | rounds: requests, messages, applying, and the life of a replica |
+//! | `coordinator` | rounds: requests, messages, applying, the life of a replica, and recovery |
 //! | `snapshot` | sending a region's range to a store, and installing it |
-//! | `upkeep` | merges, moves, log compaction, sizes, checksums and damage |
+//! | `upkeep` | merges, moves, log compaction, sizes, checksums, damage and its repair |
 //!
 //! Invariants:
 //! - The ranges of a store's replicas never overlap, and the engine holds no key outside them.
-//! - A replica comes only from founding, a split or a snapshot, never from a Raft message.
+//! - A replica comes only from founding, a split, a snapshot or a recovery, never from a Raft
+//!   message.
 //! - A replica takes part in Raft only once its record is durable in the engine, and leaves the log
 //!   only once its tombstone is. So a crash can't leave a vote without its replica.
-//! - A replica is removed only on proof that a committed change removed it or merged its region.
+//! - A replica is removed only on proof that a committed change removed it or merged its region,
+//!   or by a recovery. A leader proposes such a change only while a verified copy outlasts it.
 //!
 //! The store does not know what commands mean ([`RegionMachine`]), and does not decide where regions
 //! go: placement gives it an [`RegionOrder`].
@@ -51,5 +53,6 @@ pub use api::{
 };
 pub use coordinator::{RegionStore, ReplicaSummary};
 pub use threads::{StoreThreads, ThreadExecutor};
+pub use upkeep::RECOVERY_FEATURE_LEVEL;
 #[doc(hidden)]
 pub use wire::{describe_packet, is_packet};

@@ -4,10 +4,12 @@
 
 mod brief;
 mod crossings;
+mod damage;
 mod directories;
 mod limits;
 mod packets;
 mod recordings;
+mod recovery;
 mod rig;
 mod seeds;
 mod threads;

@@ -3,13 +3,16 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use quorate_region::{RegionDescriptor, RegionEpoch, RegionId, StoreId};
+use quorate_engine::{Batch, View};
+use quorate_region::{
+    RecoveryStep, RegionDescriptor, RegionEpoch, RegionId, StoreId, SurvivingReplica,
+};
 
 use super::{
     Inbox, Input, MachineReply, RegionError, RegionOrder, RegionRoute, RegionView, Request,
     Responder, StoreWaker,
 };
-use crate::wire::entry;
+use crate::{RegionStore, StoreError, wire::entry};
 
 /// The largest command: an entry of TiKV's 8 MiB, and room for what the leader adds.
 pub const COMMAND_BYTES_MAX: usize = 9 << 20;
@@ -54,6 +57,8 @@ pub struct StoreStats {
     pub snapshots_installed: u64,
     /// Replicas removed, other than by a merge's commit.
     pub replicas_removed: u64,
+    /// Unreadable ranges taken from another replica.
+    pub ranges_patched: u64,
     /// Checksums compared with another replica's.
     pub checksums_compared: u64,
     /// Those that differed.
@@ -134,6 +139,27 @@ impl StoreHandle {
         self.request(0, done, |responder| Request::Order { region, epoch, order, responder });
     }
 
+    /// Lists the next replicas behind the region `after`, for a recovery. An empty page is the last.
+    pub fn survey(
+        &self,
+        after: RegionId,
+        done: impl FnOnce(Result<Vec<SurvivingReplica>, RegionError>) + Send + 'static,
+    ) {
+        self.in_round(done, move |store| store.survey(after).map(Ok));
+    }
+
+    /// Takes a step of a recovery, which overrules Raft: every store that the plan counts as lost
+    /// must be cut off for good. `rows` sees the engine, and its writes are durable together with
+    /// the region's new members. A step that no longer fits is refused as `Changing`.
+    pub fn recover(
+        &self,
+        step: RecoveryStep,
+        rows: impl FnOnce(&dyn View) -> Result<Batch, quorate_engine::Error> + Send + 'static,
+        done: impl FnOnce(Result<(), RegionError>) + Send + 'static,
+    ) {
+        self.in_round(done, move |store| store.recover(step, Box::new(rows)));
+    }
+
     /// Runs `put`, whose requests and packets for this store wake no thread. Waking one costs more
     /// than a small round, so the caller can [run the round itself](StoreWaker::attend). There is
     /// no waker if `put` queued nothing, or if a round is already on its way.
@@ -170,6 +196,20 @@ impl StoreHandle {
     /// The store's gauges and counters.
     pub fn stats(&self) -> StoreStats {
         *self.inbox.stats.lock()
+    }
+
+    /// Runs `work` in a full round. Its outer error stops the store.
+    fn in_round<T: 'static>(
+        &self,
+        done: impl FnOnce(Result<T, RegionError>) + Send + 'static,
+        work: impl FnOnce(&mut RegionStore) -> Result<Result<T, RegionError>, StoreError>
+        + Send
+        + 'static,
+    ) {
+        let Some(permit) = self.inbox.permit(0) else { return done(Err(RegionError::Overloaded)) };
+        let responder = Responder::new(Box::new(done), permit);
+        let run = move |store: &mut RegionStore| work(store).map(|it| responder.respond(it));
+        self.inbox.push(Input::Completed(Box::new(run)));
     }
 
     fn request<T>(

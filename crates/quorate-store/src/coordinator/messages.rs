@@ -154,7 +154,7 @@ impl RegionStore {
                 self.tell_if_removed(region, replica)?;
             }
             StoreMessage::Damaged { region, replica } if replica.store() == from => {
-                self.replace_damaged(region, replica);
+                self.note_damage_report(region, replica);
             }
             StoreMessage::LogFull { region, replica } if replica.store() == from => {
                 self.note_full_log(region, replica);
@@ -195,6 +195,8 @@ impl RegionStore {
             StoreMessage::Checksum { region, index, checksum } => {
                 self.compare_checksum(from, region, index, checksum);
             }
+            StoreMessage::PatchWanted(span) => self.serve_patch(from, &span),
+            StoreMessage::Patch(patch) => self.receive_patch(from, &patch)?,
             StoreMessage::Program(message) => self.events.push(StoreEvent::Message(from, message)),
         }
         Ok(())

@@ -10,6 +10,7 @@ mod control;
 mod lifecycle;
 mod messages;
 mod open;
+mod recovery;
 mod replica;
 mod requests;
 mod spare_heartbeats;

@@ -65,6 +65,10 @@ pub(crate) struct RegionReplica {
     pub(crate) unapplied_bytes: u64,
     /// At a leader: a member whose log is full, and until when that report counts.
     pub(crate) full_member: Option<(ReplicaId, Mono)>,
+    /// At a damaged leader: until when it refuses writes, so that replicas can exchange patches.
+    pub(crate) paused_until: Mono,
+    /// During a salvage: when it clears what is still unreadable.
+    pub(crate) salvage_until: Option<Mono>,
 }
 
 /// A replica, for checks and inspection.
@@ -102,6 +106,8 @@ impl RegionReplica {
             changed_at: Mono(0),
             unapplied_bytes: 0,
             full_member: None,
+            paused_until: Mono(0),
+            salvage_until: None,
         }
     }
 

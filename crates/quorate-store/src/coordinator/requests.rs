@@ -251,7 +251,7 @@ impl RegionStore {
             // A write behind a split or a freeze would only be refused when it is applied. A leader
             // would never learn the outcome of one behind its own removal.
             Err(Obstacle::Passing(RegionError::Changing))
-        } else if !is_read && self.has_full_member(replica) {
+        } else if !is_read && (self.has_full_member(replica) || self.now < replica.paused_until) {
             Err(Obstacle::Final(RegionError::Overloaded))
         } else {
             Ok(())

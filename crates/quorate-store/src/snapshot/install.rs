@@ -129,7 +129,7 @@ impl RegionStore {
 
     /// Shows the snapshot to the replica's core. It declines one of an old term, or one whose last
     /// entry its log has.
-    fn core_installs(&mut self, offer: &SnapshotOffer) -> bool {
+    pub(crate) fn core_installs(&mut self, offer: &SnapshotOffer) -> bool {
         let Some(term) = offer.term else { return false };
         let descriptor = &offer.state.descriptor;
         let snapshot = SnapshotMeta { last: offer.applied, membership: descriptor.members.clone() };

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_raft::Mono;
 use quorate_region::{RegionId, ReplicaId, StoreId};
 
-pub(crate) use self::reader::RangeReader;
+pub(crate) use self::reader::{RangeReader, put_pair, take_pair};
 use self::{receiver::Incoming, sender::Outgoing};
 use crate::RegionStore;
 

@@ -39,10 +39,7 @@ impl RangeReader {
                     resume = Some(key.to_vec());
                     return ControlFlow::Break(());
                 }
-                for part in [key, value] {
-                    pairs.put_u32_le(u32::try_from(part.len()).unwrap_or(u32::MAX));
-                    pairs.put_slice(part);
-                }
+                put_pair(&mut pairs, key, value);
                 ControlFlow::Continue(())
             })?;
             table = self.table;
@@ -55,8 +52,16 @@ impl RangeReader {
     }
 }
 
+/// Adds a key and its value to a chunk's pairs.
+pub(crate) fn put_pair(pairs: &mut BytesMut, key: &[u8], value: &[u8]) {
+    for part in [key, value] {
+        pairs.put_u32_le(u32::try_from(part.len()).unwrap_or(u32::MAX));
+        pairs.put_slice(part);
+    }
+}
+
 /// Takes the first key and value off a chunk's pairs. `None`: they are cut short.
-pub(super) fn take_pair<'a>(pairs: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+pub(crate) fn take_pair<'a>(pairs: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let mut part = || {
         let (length, rest) = pairs.split_first_chunk()?;
         let (part, rest) =

@@ -97,6 +97,7 @@ impl RegionStore {
         index: Index,
         checksum: u32,
     ) {
+        self.note_verified(region, from, index, checksum);
         let recent = &mut self.upkeep.checksums.recent;
         let Some(&(_, first, expected)) = recent.iter().find(|(key, ..)| *key == (region, index))
         else {

@@ -1,14 +1,14 @@
 //! Damaged data costs only the replicas in its range, which are replaced by new ones.
 //!
-//! A damaged replica deletes nothing itself. It keeps voting and logging, and asks its leader to
-//! remove it. So damage on several stores can't cost a region its quorum, and a region's last
-//! replica is never deleted.
+//! A damaged replica deletes nothing itself. It keeps voting and logging, and tells the other
+//! members. The leader removes it only once `copies` has verified a whole one. While there is none,
+//! `patches` repairs the replicas from each other.
 //!
 //! A stalled replica can't cut its log: while another store is down, that log is the only second
 //! copy of new writes. So once it has filled the budget, the leader refuses the region's writes
 //! until it has removed the replica. Membership changes still go through.
 
-use std::fmt::Display;
+use std::{collections::BTreeSet, fmt::Display};
 
 use quorate_engine::Batch;
 use quorate_lsm::IngestFiles;
@@ -53,7 +53,7 @@ impl RegionStore {
 
     /// Marks the replicas in the ranges where reads or compactions have met damage.
     pub(super) fn find_damage(&mut self) -> Result<(), StoreError> {
-        let mut unowned = Vec::new();
+        let (mut unowned, mut unreadable) = (Vec::new(), BTreeSet::new());
         for range in self.engine.lsm.damaged() {
             let why = format!("a file of table {} fails its checksum", range.table.0);
             if records::TABLES.contains(&range.table) {
@@ -71,6 +71,7 @@ impl RegionStore {
                 unowned.push(range);
             }
             for region in regions {
+                unreadable.insert(region);
                 self.note_damage(region, Health::Damaged, &why);
             }
         }
@@ -79,6 +80,15 @@ impl RegionStore {
             self.engine.replace(&unowned, IngestFiles::default(), Batch::new())?;
             self.became_durable()?;
         }
+        for region in self.upkeep.damaged.difference(&unreadable) {
+            if let Some(it) =
+                self.replicas.get_mut(*region).filter(|it| it.health == Health::Damaged)
+            {
+                (it.health, it.paused_until) = (Health::Sound, it.paused_until.min(self.now));
+                tracing::info!(%region, "a replica's data is whole again");
+            }
+        }
+        self.upkeep.damage_reports.retain(|_, until| self.now < *until);
         let is_damaged = |region: &RegionId| {
             self.replicas.get(*region).is_some_and(|it| it.health != Health::Sound)
         };
@@ -86,6 +96,7 @@ impl RegionStore {
         for region in self.upkeep.damaged.clone() {
             self.wake(region, false)?;
             self.ask_for_replacement(region);
+            self.seek_patches(region)?;
             self.report_full_log(region);
             // A stalled replica does not apply its own removal.
             self.query_members(region);
@@ -122,25 +133,42 @@ impl RegionStore {
         })
     }
 
+    /// A report comes with every sweep, and outlasts the loss of one.
+    pub(crate) fn note_damage_report(&mut self, region: RegionId, member: ReplicaId) {
+        let own = self.replicas.get(region);
+        if own.is_some_and(|own| own.descriptor.members.contains(member.member())) {
+            let until = self.now.after(3 * nanos(self.config.election_timeout));
+            self.upkeep.damage_reports.insert((region, member), until);
+            self.replace_damaged(region, member);
+        }
+    }
+
+    /// Whether `member`, which may be `own` itself, is damaged by its own word.
+    pub(super) fn is_known_damaged(&self, own: &RegionReplica, member: ReplicaId) -> bool {
+        (member == own.id && own.health != Health::Sound)
+            || self.upkeep.damage_reports.contains_key(&(own.region(), member))
+    }
+
+    /// Tells the other members. A leader also hands over, unless that helps no client.
     fn ask_for_replacement(&mut self, region: RegionId) {
         let Some(replica) = self.replicas.get(region) else { return };
-        if replica.leads() {
-            let Some(view) = self.node.view(region.group()) else { return };
-            let others = view
-                .membership
-                .voters
-                .iter()
-                .copied()
-                .filter(|voter| *voter != view.id && self.is_current(replica, (*voter).into()));
-            // Another one each time, in case the first choice is damaged too.
-            let others: Vec<_> = others.collect();
-            let turn =
-                usize::try_from(replica.term.0).unwrap_or_default().checked_rem(others.len());
-            if let Some(&to) = turn.and_then(|turn| others.get(turn)) {
-                self.step(NodeEvent::TransferLeader { group: region.group(), to });
-            }
-        } else if let Some(leader) = replica.leader {
-            self.outbox.push(leader.store(), StoreMessage::Damaged { region, replica: replica.id });
+        let members = replica.descriptor.replicas().chain(replica.leader);
+        let stores: BTreeSet<_> = members.map(ReplicaId::store).collect();
+        for store in stores.into_iter().filter(|store| *store != self.id) {
+            self.outbox.push(store, StoreMessage::Damaged { region, replica: replica.id });
+        }
+        let Some(view) = self.node.view(region.group()).filter(|_| replica.leads()) else { return };
+        let voters = view.membership.voters.iter().copied();
+        let (damaged, mut others): (Vec<_>, Vec<_>) = voters
+            .filter(|voter| *voter != view.id && self.is_current(replica, (*voter).into()))
+            .partition(|voter| self.is_known_damaged(replica, (*voter).into()));
+        if others.is_empty() && replica.health == Health::Stalled {
+            others = damaged;
+        }
+        // Another one each time, in case the first choice is stalled too.
+        let turn = usize::try_from(replica.term.0).unwrap_or_default().checked_rem(others.len());
+        if let Some(&to) = turn.and_then(|turn| others.get(turn)) {
+            self.step(NodeEvent::TransferLeader { group: region.group(), to });
         }
     }
 }

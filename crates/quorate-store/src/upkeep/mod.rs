@@ -5,18 +5,21 @@
 //! slice of the regions. So an idle store's work does not grow with its regions.
 
 mod checksums;
+mod copies;
 mod damage;
 mod logs;
 mod merges;
 mod moves;
+mod patches;
 mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_engine::Engine;
 use quorate_raft::Mono;
-use quorate_region::RegionId;
+use quorate_region::{RegionId, ReplicaId};
 
+pub use self::patches::RECOVERY_FEATURE_LEVEL;
 use self::{checksums::Checksums, logs::UncutLogs, merges::Merge, moves::Move};
 use crate::{
     RegionStore, StoreError,
@@ -36,6 +39,9 @@ pub(crate) struct Upkeep {
     moves: BTreeMap<RegionId, Move>,
     unmeasured: BTreeSet<RegionId>,
     damaged: BTreeSet<RegionId>,
+    /// The other stores' replicas that have reported damage, and until when that counts.
+    damage_reports: BTreeMap<(RegionId, ReplicaId), Mono>,
+    patch_jobs: usize,
     checksums: Checksums,
     next_tick: Mono,
     next_sweep: Mono,
@@ -51,6 +57,8 @@ impl Upkeep {
             moves: BTreeMap::new(),
             unmeasured: BTreeSet::new(),
             damaged: BTreeSet::new(),
+            damage_reports: BTreeMap::new(),
+            patch_jobs: 0,
             checksums: Checksums::new(now),
             next_tick: now,
             next_sweep: now,

@@ -48,7 +48,7 @@ pub(crate) enum StoreMessage {
         replica: ReplicaId,
         is_merged: bool,
     },
-    /// The sender's replica is damaged and asks the leader to replace it.
+    /// The sender's replica is damaged. The leader replaces it once another is verified.
     Damaged {
         region: RegionId,
         replica: ReplicaId,
@@ -94,6 +94,30 @@ pub(crate) enum StoreMessage {
         region: RegionId,
         replica: ReplicaId,
     },
+    /// The sender can't read these keys, and knows of no whole replica. From feature level 5.
+    PatchWanted(RegionSpan),
+    /// The answer, for the first of those keys that the sender can read.
+    Patch(RangePatch),
+}
+
+/// A range of keys in one table of a region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RegionSpan {
+    pub(crate) region: RegionId,
+    /// The position in the machine's list of tables.
+    pub(crate) table: usize,
+    pub(crate) start: Bytes,
+    /// The first key after it; empty for none.
+    pub(crate) end: Bytes,
+}
+
+/// All pairs of a span, as a replica has them after an entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RangePatch {
+    pub(crate) span: RegionSpan,
+    pub(crate) applied: EntryId,
+    /// As in a [`Chunk`].
+    pub(crate) pairs: Bytes,
 }
 
 /// A log entry in a packet.
@@ -149,7 +173,9 @@ impl StoreMessage {
     fn lane(&self) -> PacketLane {
         let is_bulk = matches!(
             self,
-            Self::Raft { message: Message::AppendEntries { .. }, .. } | Self::SnapshotChunk { .. }
+            Self::Raft { message: Message::AppendEntries { .. }, .. }
+                | Self::SnapshotChunk { .. }
+                | Self::Patch(_)
         ) || matches!(self, Self::Program(body) if body.len() > URGENT_PROGRAM_BYTES);
         if is_bulk { PacketLane::Bulk } else { PacketLane::Urgent }
     }
@@ -160,6 +186,7 @@ impl StoreMessage {
         if let Self::Raft { message: Message::AppendEntries { entries, .. }, .. } = self {
             HEAD_BYTES + entries.iter().map(|entry| entry.1.len() + 16).sum::<usize>()
         } else if let Self::SnapshotChunk { chunk: Chunk { pairs: body, .. }, .. }
+        | Self::Patch(RangePatch { pairs: body, .. })
         | Self::Program(body) = self
         {
             HEAD_BYTES + body.len()

@@ -1,0 +1,138 @@
+use super::*;
+
+/// A replica on `store` of a region on stores 1 to 3, which has applied its log up to `index`.
+fn replica(store: u32, id: u64, range: &str, version: u64, index: u64) -> SurvivingReplica {
+    let (start, end) = range.split_once('-').unwrap();
+    let members = Membership::of_voters((1..=3).map(|it| ReplicaId::new(StoreId(it), 1).member()));
+    let last = EntryId { term: Term(2), index: Index(index) };
+    SurvivingReplica {
+        id: ReplicaId::new(StoreId(store), 1),
+        descriptor: RegionDescriptor {
+            id: RegionId(id),
+            start: start.to_owned().into(),
+            end: end.to_owned().into(),
+            epoch: RegionEpoch { version, conf_version: 1 },
+            members: members.clone(),
+        },
+        members,
+        term: Term(2),
+        applied: last,
+        last,
+        has_unapplied: false,
+        leads: false,
+        is_damaged: false,
+        is_stalled: false,
+    }
+}
+
+fn on_five(mut replica: SurvivingReplica) -> SurvivingReplica {
+    replica.members.voters.extend([4, 5].map(|it| ReplicaId::new(StoreId(it), 1).member()));
+    replica
+}
+
+fn facts(stores: &[u32], replicas: Vec<SurvivingReplica>) -> RecoveryFacts {
+    RecoveryFacts {
+        stores: stores.iter().copied().map(StoreId).collect(),
+        replicas,
+        known_epoch: RegionEpoch { version: 9, conf_version: 9 },
+        known_term: Term(9),
+        first_free_id: 100,
+        gives_up_damage: false,
+    }
+}
+
+/// The same beside a placement region that has its majority.
+fn with_placement(stores: &[u32], mut replicas: Vec<SurvivingReplica>) -> RecoveryFacts {
+    let placement = replica(1, 1, "-", 1, 5);
+    let members = Membership::of_voters([placement.id.member()]);
+    replicas.push(SurvivingReplica { members, ..placement });
+    facts(stores, replicas)
+}
+
+fn steps(facts: &RecoveryFacts) -> Vec<String> {
+    let text = |it: &RegionDescriptor| {
+        assert_eq!(it.problem(), None);
+        assert!(it.epoch.conf_version > 9 && (it.epoch.version > 9) == it.has_range());
+        format!("{} {}-{}", it.id, it.start.escape_ascii(), it.end.escape_ascii())
+    };
+    let describe = |(store, step): &(StoreId, RecoveryStep)| match step {
+        RecoveryStep::ApplyLog(region, _) => format!("{store}: apply {region}"),
+        RecoveryStep::Salvage(region, _) => format!("{store}: salvage {region}"),
+        RecoveryStep::Refound { region, .. } => format!("{store}: refound {}", text(region)),
+        RecoveryStep::Create { region, .. } => format!("{store}: create {}", text(region)),
+        RecoveryStep::Carve { from, parts } => {
+            format!("{store}: carve {} {:?}", from.id, parts.iter().map(text).collect::<Vec<_>>())
+        }
+    };
+    plan_recovery(facts).steps.iter().map(describe).collect()
+}
+
+#[test]
+fn regions_with_a_majority_are_left_alone() {
+    let replicas = vec![replica(1, 1, "-", 1, 5), replica(1, 2, "-", 1, 5)];
+    assert_eq!(plan_recovery(&facts(&[1, 2], replicas)), RecoveryPlan::default());
+}
+
+#[test]
+fn placement_comes_back_first() {
+    let ranges = replica(1, 2, "-", 1, 5);
+    let both = facts(&[1], vec![replica(1, 1, "-", 1, 5), ranges.clone()]);
+    assert_eq!(steps(&both), ["1: refound 1 -"]);
+    assert_eq!(plan_recovery(&both).ranges.len(), 2);
+    assert_eq!(steps(&facts(&[1], vec![ranges])), ["1: create 1 -"]);
+}
+
+#[test]
+fn newest_log_is_applied_and_then_taken() {
+    let (old, new) = (on_five(replica(1, 2, "-", 1, 7)), on_five(replica(2, 2, "-", 1, 9)));
+    let behind = SurvivingReplica { has_unapplied: true, applied: old.applied, ..new.clone() };
+    assert_eq!(steps(&with_placement(&[1, 2], vec![old.clone(), behind])), ["2: apply 2"]);
+    let plan = plan_recovery(&with_placement(&[1, 2], vec![old.clone(), new.clone()]));
+    let [(StoreId(2), RecoveryStep::Refound { region, base, .. })] = &plan.steps[..] else {
+        panic!("{plan:?}");
+    };
+    assert_eq!(region.members.voters, [new.id.member()].into());
+    assert_eq!(region.members.learners, [old.id.member()].into());
+    assert!(base.index == Index(10) && base.term > Term(9));
+}
+
+#[test]
+fn newer_ranges_win_and_holes_begin_empty() {
+    let replicas = vec![
+        replica(1, 2, "b-y", 1, 5),
+        replica(4, 3, "g-k", 2, 5),
+        replica(4, 4, "p-y", 3, 5),
+        replica(5, 5, "q-r", 2, 5),
+    ];
+    let expected = [
+        r#"1: carve 2 ["100 b-g", "101 k-p"]"#,
+        "4: refound 3 g-k",
+        "4: refound 4 p-y",
+        "1: create 102 -b",
+        "1: create 103 y-",
+        "5: carve 5 []",
+    ];
+    let facts = with_placement(&[1, 4, 5], replicas);
+    assert_eq!(steps(&facts), expected);
+    assert_eq!(plan_recovery(&facts).new_ids, 4);
+}
+
+#[test]
+fn lagging_replica_of_a_live_region_is_waited_for() {
+    let replicas = vec![replica(1, 2, "-", 1, 5), replica(2, 2, "m-", 2, 6)];
+    let plan = plan_recovery(&with_placement(&[1, 2], replicas));
+    assert_eq!((plan.steps, plan.waits_for), (Vec::new(), [RegionId(2)].into()));
+}
+
+#[test]
+fn damage_is_given_up_only_on_request_and_without_a_whole_voter() {
+    let damaged = |store| SurvivingReplica { is_damaged: true, ..replica(store, 2, "-", 1, 5) };
+    let mut facts = with_placement(&[1, 2, 3], vec![damaged(1), damaged(2), damaged(3)]);
+    assert!(plan_recovery(&facts).is_empty());
+    facts.gives_up_damage = true;
+    assert_eq!(steps(&facts), ["1: salvage 2"]);
+    facts.replicas[0].is_damaged = false;
+    assert!(plan_recovery(&facts).is_empty());
+    facts.replicas[0].is_stalled = true;
+    assert_eq!(steps(&facts), ["1: refound 2 -"]);
+}
