@@ -31,9 +31,9 @@ pub mod prediction;
 pub mod recovery;
 
 pub use frame::{
-    Advice, AdviceAnswer, AdviceCall, AdviceMode, Adviser, AdviserOutput, ClusterAction,
-    DoctorFinding, Family, FamilyContext, FamilyReport, FamilyStatus, FindingSeverity,
-    KnobEnvelope, KnobSpec, ReportTable,
+    Advice, AdviceAnswer, AdviceCall, AdviceMode, Adviser, AdviserOutput, ClusterAction, Family,
+    FamilyContext, FamilyReport, FamilyStatus, KnobEnvelope, KnobSpec, ReportTable,
 };
 pub use history::{LatencyBuckets, Resolution, Series, SeriesHistory, SeriesSample};
 pub use observe::{LinkVitals, MemberView, ObservedCluster, Symptom, SymptomKind, Vitals};
+pub use quorate_duties::{HealthFinding, Severity, codes};

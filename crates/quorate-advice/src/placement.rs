@@ -18,8 +18,8 @@ use quorate_locality::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AdviceMode, ClusterAction, DoctorFinding, Family, FamilyContext, FamilyReport, FindingSeverity,
-    LinkVitals, ObservedCluster, ReportTable, Series,
+    AdviceMode, ClusterAction, Family, FamilyContext, FamilyReport, HealthFinding, LinkVitals,
+    ObservedCluster, ReportTable, Series, Severity, codes,
 };
 
 /// A link's round trip is the least of so many, one a second.
@@ -216,8 +216,9 @@ impl Family for PlacementFamily {
             let figures = format!("{:.1} ms{}", link.least() * 1e3, rate.unwrap_or_default());
             (format!("link to {}", cluster.name(*peer)), figures)
         };
-        let finding = |why: &String| DoctorFinding {
-            severity: FindingSeverity::Note,
+        let finding = |why: &String| HealthFinding {
+            code: codes::members::LEADER_MISPLACED.name.to_owned(),
+            severity: Severity::Note,
             what: format!("{state}, but leadership stays: {why}"),
             remedy: "hand it over with `quorate ctl move-leader`".to_owned(),
         };

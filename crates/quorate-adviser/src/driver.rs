@@ -70,7 +70,7 @@ impl Driver {
             heard: BTreeMap::new(),
             asked: FuturesUnordered::new(),
             action: JoinSet::new(),
-            files: files::writer(config.data_dir.join("advice"))?,
+            files: files::writer(config.data_dir.join("advice"), Arc::clone(&this.write_error))?,
             saved: Vec::new(),
             save_at: Instant::now() + SAVE_EVERY,
         })
@@ -196,10 +196,16 @@ impl Driver {
                 let mut adviser = self.this.adviser.lock();
                 let answer = adviser.answer(self.this.now_ms(), &call);
                 self.set_knobs(adviser.take_knob_changes());
-                if !matches!(call, quorate_advice::AdviceCall::Status(_)) {
+                drop(adviser);
+                let is_status = matches!(call, quorate_advice::AdviceCall::Status(_));
+                if !is_status {
                     self.save_at = Instant::now();
                 }
-                serde_json::to_vec(&answer?).map_err(|error| error.to_string())
+                let mut answer = answer?;
+                if is_status {
+                    answer.findings = self.metrics.subsystems.examine().findings;
+                }
+                serde_json::to_vec(&answer).map_err(|error| error.to_string())
             }
             PeerQuestion::Rebuild { leader }
                 if self.this.handle.status().leader == Some(leader) =>

@@ -8,10 +8,14 @@ use std::{
     io::{self, Read},
     os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    sync::mpsc::{self, SyncSender},
+    sync::{
+        Arc,
+        mpsc::{self, SyncSender},
+    },
     thread::{self, JoinHandle},
 };
 
+use parking_lot::Mutex;
 use quorate_advice::{Adviser, SeriesHistory};
 
 /// The writes that wait for the disk. More are dropped.
@@ -61,17 +65,16 @@ fn read(path: &Path) -> Option<Vec<u8>> {
     }
 }
 
-/// Starts the thread that writes. It ends with its sender.
-pub(crate) fn writer(dir: PathBuf) -> io::Result<(SyncSender<FileWrite>, JoinHandle<()>)> {
+/// Starts the thread that writes. It ends with its sender, and keeps `failure` up to date.
+pub(crate) fn writer(
+    dir: PathBuf,
+    failure: Arc<Mutex<Option<String>>>,
+) -> io::Result<(SyncSender<FileWrite>, JoinHandle<()>)> {
     let (sender, writes) = mpsc::sync_channel(WRITES_WAITING_MAX);
     let work = move || {
-        let mut has_failed = false;
         for one in writes {
-            let outcome = write(&dir, &one);
-            if let (Err(error), false) = (&outcome, has_failed) {
-                tracing::warn!(%error, dir = %dir.display(), "the adviser can't write its files");
-            }
-            has_failed = outcome.is_err();
+            let error = write(&dir, &one).err();
+            *failure.lock() = error.map(|error| format!("{}: {error}", dir.display()));
         }
     };
     Ok((sender, thread::Builder::new().name("advice-files".into()).spawn(work)?))
@@ -116,7 +119,7 @@ mod tests {
     fn history_survives_a_restart_and_damaged_files_are_dropped() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("advice");
-        let (sender, thread) = writer(dir.clone()).unwrap();
+        let (sender, thread) = writer(dir.clone(), Arc::default()).unwrap();
         let (mut history, sample) =
             (SeriesHistory::default(), SeriesSample::default().with(Series::Writes, 7.0));
         for (offset, row) in (0..=10).flat_map(|second| history.record(second * 1000, &sample)) {
@@ -145,7 +148,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let made = std::process::Command::new("mkfifo").arg(home.path().join(HISTORY)).status();
         assert!(made.unwrap().success());
-        let (sender, _) = writer(home.path().to_owned()).unwrap();
+        let (sender, _) = writer(home.path().to_owned(), Arc::default()).unwrap();
         let taken =
             (0..1000).filter(|_| sender.try_send(FileWrite::Row(0, vec![])).is_ok()).count();
         assert!((WRITES_WAITING_MAX..=WRITES_WAITING_MAX + 1).contains(&taken), "{taken}");

@@ -11,10 +11,12 @@
 //! | `sampler` | this member's vitals, from its metrics |
 //! | `driver` | the loop; `actions`: what it carries out |
 //! | `service` | questions of clients, peers and the console |
+//! | `duties` | the adviser as a subsystem |
 //! | `files` | the history and the families' state on disk |
 
 mod actions;
 mod driver;
+mod duties;
 mod families;
 mod files;
 mod knobs;

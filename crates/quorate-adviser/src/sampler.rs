@@ -146,7 +146,8 @@ impl Counters {
             links,
             commit: status.commit_index,
             applied: status.applied_index,
-            faults: [status.errors, status.warnings, metrics.warnings()].concat(),
+            // Only an adviser of release 8b1d4e8c reads them.
+            faults: [status.errors, status.warnings].concat(),
             is_damaged: handle.is_damaged(),
             ..Vitals::default()
         };

@@ -24,6 +24,7 @@ use tonic::Status;
 use crate::{
     AdviserSettings,
     driver::{Driver, VITALS_AGE},
+    duties::AdviserDuties,
 };
 
 /// The longest call, as JSON. A question between members has room for it.
@@ -56,12 +57,14 @@ pub struct MemberAdviser {
     pub(crate) adviser: Mutex<Adviser>,
     /// The answer to [`PeerQuestion::Vitals`], and when it was made.
     pub(crate) vitals: Mutex<Option<(Instant, Bytes)>>,
+    /// Why the last write of a file failed.
+    pub(crate) write_error: Arc<Mutex<Option<String>>>,
     pub(crate) rebuild: RebuildHook,
     pub(crate) region_requests: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
     pub(crate) stopping: Notify,
     questions: mpsc::Sender<WaitingQuestion>,
     /// The system's clock is read once, so that time never goes back.
-    began: (Instant, Duration),
+    pub(crate) began: (Instant, Duration),
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -85,6 +88,7 @@ impl MemberAdviser {
             handle: handle.clone(),
             adviser: Mutex::new(adviser.map_err(io::Error::other)?),
             vitals: Mutex::default(),
+            write_error: Arc::default(),
             rebuild,
             region_requests: OnceLock::new(),
             stopping: Notify::new(),
@@ -97,6 +101,7 @@ impl MemberAdviser {
         let work = move || runtime.block_on(driver.run(inbox));
         *this.thread.lock() = Some(thread::Builder::new().name("advice".into()).spawn(work)?);
         handle.set_adviser(Arc::<Self>::downgrade(&this));
+        metrics.subsystems.register(AdviserDuties::new(&this));
         Ok(Some(this))
     }
 
@@ -114,7 +119,7 @@ impl MemberAdviser {
         }
     }
 
-    /// All reports and findings. It waits for a tick that is under way.
+    /// All reports. It waits for a tick that is under way.
     ///
     /// # Errors
     /// None so far.

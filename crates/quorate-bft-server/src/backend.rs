@@ -260,6 +260,10 @@ impl Backend for BftHandle {
         Ok(SnapshotStream { chunks: Box::new(std::iter::from_fn(next)) })
     }
 
+    async fn examine_peer(&self, member: u64, question: &'static [u8]) -> Option<bytes::Bytes> {
+        self.question(member, question.into(), Duration::from_secs(2)).await
+    }
+
     fn write_metrics(&self, page: &mut MetricsPage) {
         let report = self.report();
         page.gauge("quorate_bft_epoch", "Changes of the members so far.", report.epoch);

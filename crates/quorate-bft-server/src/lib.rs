@@ -19,6 +19,7 @@
 //! | `liar` | a member that lies, for tests |
 //! | `backend` | etcd's calls, and those that this mode refuses |
 //! | `node` | the loop |
+//! | `duties` | the member as a subsystem |
 //! | `shared` | the inbox, and what the loop publishes |
 //! | `transfer` | snapshots between members |
 //! | `founding` | how a member finds its genesis |
@@ -30,6 +31,7 @@
 
 mod backend;
 mod crypto;
+mod duties;
 mod founding;
 #[doc(hidden)]
 pub mod fuzz;

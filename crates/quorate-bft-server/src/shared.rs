@@ -16,6 +16,7 @@ use parking_lot::{Condvar, Mutex};
 use quorate_bft::BftMember;
 use quorate_etcd::{
     backend::{Admitted, ServerError},
+    examination,
     metrics::Metrics,
     open_views::OpenViews,
     watches::Watches,
@@ -291,6 +292,9 @@ impl BftHandle {
     }
 
     fn respond(&self, to: u64, number: u64, question: &[u8]) {
+        if let Some(answer) = examination::answer_peer(self, &self.0.metrics, question) {
+            return self.send_numbered(to, BftChannel::Answer, number, &answer);
+        }
         let Some(respondent) = self.0.respondent.get().and_then(Weak::upgrade) else { return };
         let handle = self.clone();
         let send =

@@ -148,7 +148,8 @@ pub(crate) fn report(
 ) -> Value {
     let status = handle.status();
     let catching_up = handle.catching_up();
-    let faults = [status.errors, status.warnings, metrics.warnings()].concat();
+    let faults = [status.errors, status.warnings].concat();
+    let health = metrics.subsystems.examine();
     let history = history.lock();
     json!({
         "version": build,
@@ -160,7 +161,9 @@ pub(crate) fn report(
         "data_bytes": status.db_size_bytes,
         "file_bytes": status.file_bytes,
         "quota_bytes": (quota_bytes < u64::MAX).then_some(quota_bytes),
+        // Only the pages of release 8b1d4e8c read `faults`.
         "faults": faults,
+        "health": health,
         "catching_up": catching_up,
         "backup_seconds": metrics.backup_seconds.get(),
         "links": metrics.peers().iter().map(|(id, peer)| link(*id, peer)).collect::<Value>(),

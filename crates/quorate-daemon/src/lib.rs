@@ -8,6 +8,7 @@ mod consensus;
 pub mod demo;
 mod discovery;
 mod flags;
+mod health;
 pub mod pki;
 pub mod qkd;
 mod quantum;

@@ -1,14 +1,29 @@
-//! Starts a server's quantum keys and entropy source, and writes their metrics and warnings.
+//! Starts a server's quantum keys and entropy source, and writes their metrics and findings.
 
-use std::{any::Any, sync::Arc};
+use std::{
+    any::Any,
+    sync::{Arc, OnceLock},
+};
 
 use anyhow::Context;
+use quorate_duties::{
+    BackgroundTask, Severity,
+    codes::process::{ENTROPY_FAILING, QUANTUM_KEYS_LACKING},
+};
 use quorate_entropy::{EntropyPool, EntropySource, EntropyStatus, MinEntropy};
 use quorate_etcd::metrics::Metrics;
 use quorate_qkd::{KmeClient, KmeUrl, QkdFigures, QkdLinks, QkdSettings, SIMULATED};
 use quorate_rpc::metrics::MetricsPage;
 use quorate_server::ServerConfig;
 use quorate_tls::{Tls, TlsConfig, TlsError};
+
+/// The TLS towards the key manager, of which a process has one.
+static KME_TLS: OnceLock<Arc<Tls>> = OnceLock::new();
+
+/// The TLS towards the key manager, once the links have started.
+pub(crate) fn kme_tls() -> Option<Arc<Tls>> {
+    KME_TLS.get().cloned()
+}
 
 /// How a member reaches its key manager, and uses its keys.
 #[derive(Clone, Debug)]
@@ -20,7 +35,9 @@ pub(crate) struct QkdPlan {
 
 impl QkdPlan {
     pub(crate) fn start(&self) -> Result<QkdLinks, TlsError> {
-        let kme = KmeClient::new(self.url.clone(), Tls::open(self.tls.clone())?);
+        let tls = Arc::new(Tls::open(self.tls.clone())?);
+        KME_TLS.get_or_init(|| Arc::clone(&tls));
+        let kme = KmeClient::new(self.url.clone(), tls);
         QkdLinks::start(kme, self.settings.clone())
             .map_err(|error| TlsError::Config(format!("--qkd-peers: {error}")))
     }
@@ -42,15 +59,22 @@ pub(crate) fn start_entropy(plan: Option<EntropyPlan>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds the families and the warnings of what is switched on.
+/// Adds the families and the findings of what is switched on.
 pub(crate) fn watch(metrics: &Metrics, config: &ServerConfig) {
     if let Some(pool) = quorate_entropy::installed() {
         metrics.add_section(move |page| write_entropy(page, &pool.status()));
-        metrics.add_warning_check(move || pool.status().warning().map(str::to_owned));
+        metrics.subsystems.register(BackgroundTask::new("entropy", move |report| {
+            let finding = |what| ENTROPY_FAILING.finding(Severity::Warning, what);
+            report.check("the entropy source", pool.status().warning().map(finding));
+        }));
     }
     if let Some(tls) = config.peer_tls.clone().filter(|tls| tls.link_layer().is_some()) {
         let checked = Arc::clone(&tls);
-        metrics.add_warning_check(move || qkd_figures(&checked)?.warning());
+        metrics.subsystems.register(BackgroundTask::new("quantum keys", move |report| {
+            let what = qkd_figures(&checked).and_then(|figures| figures.warning());
+            let finding = |what| QUANTUM_KEYS_LACKING.finding(Severity::Warning, what);
+            report.check("quantum keys", what.map(finding));
+        }));
         metrics.add_section(move |page| {
             if let Some(figures) = qkd_figures(&tls) {
                 write_qkd(page, &figures);

@@ -28,7 +28,8 @@ pub enum Severity {
 /// One piece of trouble. It holds no value, password or key material.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthFinding {
-    /// The name of its [`FindingCode`].
+    /// The name of its [`FindingCode`]. Release 8b1d4e8c sends none.
+    #[serde(default = "older_release")]
     pub code: String,
     /// How urgent it is.
     pub severity: Severity,
@@ -36,6 +37,21 @@ pub struct HealthFinding {
     pub what: String,
     /// What to do.
     pub remedy: String,
+}
+
+fn older_release() -> String {
+    crate::codes::process::OLDER_RELEASE.name.to_owned()
+}
+
+impl Severity {
+    /// Its name in output and in metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Note => "note",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
 }
 
 impl FindingCode {
@@ -70,5 +86,15 @@ impl HealthReport {
             self.checked.push(subject.to_owned());
         }
         self.findings.extend(findings);
+    }
+}
+
+/// A duration in the unit that suits it, for findings.
+pub fn span_text(seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", (seconds + 30) / 60),
+        7200..169_200 => format!("{} h", (seconds + 1800) / 3600),
+        _ => format!("{} days", seconds.saturating_add(43_200) / 86_400),
     }
 }

@@ -9,18 +9,32 @@
 //! | `subsystem` | the trait, and the types of its answers |
 //! | `registry` | the subsystems of one process, and the report made from them |
 //! | `finding` | one piece of trouble: code, severity, remedy |
+//! | `process` | [`ProcessHealth`], the report as a process serves it |
+//! | `quorum`, `clocks` | the findings about a majority and about wall clocks, in every mode |
+//! | `changes` | which findings are new, for the log |
+//! | `task` | [`BackgroundTask`], the subsystem of work that keeps no data |
 //! | [`codes`] | every code, by topic |
 //! | `safety` | [`check_step`], which decides whether a replica may be added, removed or lost |
 //!
 //! This crate observes nothing itself: it has no clock, disk or socket.
 
+mod changes;
+mod clocks;
 pub mod codes;
 mod finding;
+mod process;
+mod quorum;
 mod registry;
 mod safety;
 mod subsystem;
+mod task;
 
-pub use finding::{FindingCode, HealthFinding, HealthReport, Severity};
+pub use changes::{FindingChange, FindingChanges};
+pub use clocks::{ClockJumps, ClockOffset, clock_skew};
+pub use finding::{FindingCode, HealthFinding, HealthReport, Severity, span_text};
+pub use process::{HEALTH_CALL, HEALTH_CODES_CALL, ListedMember, ProcessHealth};
+pub use quorum::{QuorumMember, QuorumView};
 pub use registry::SubsystemRegistry;
 pub use safety::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, UnsafeStep, check_step};
 pub use subsystem::{BackupPart, ClusterSetting, OwnedFile, SpaceUse, Subsystem};
+pub use task::BackgroundTask;

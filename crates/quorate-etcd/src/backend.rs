@@ -230,6 +230,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// [`ServerError::Stopped`] when the member stops before.
     fn purged(&self, revision: i64) -> impl Future<Output = Result<(), ServerError>> + Send;
 
+    /// Puts a question of [`examination`](crate::examination) to a peer. `None`: no answer came.
+    fn examine_peer(
+        &self,
+        member: u64,
+        question: &'static [u8],
+    ) -> impl Future<Output = Option<Bytes>> + Send {
+        let _ = (member, question);
+        async { None }
+    }
+
     /// Asks every member what it runs.
     fn builds(&self) -> impl Future<Output = Vec<MemberBuild>> + Send {
         async { Vec::new() }

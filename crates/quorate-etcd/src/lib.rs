@@ -11,6 +11,7 @@
 //! - `admission`: [`Limits`], long reads in slices, and [`open_views`] that a server can end;
 //! - [`sites`]: the port to the layer of sites, and consistency levels as metadata;
 //! - [`watches`]: the hub that all watch streams share;
+//! - [`examination`]: a member's findings and its report of health;
 //! - [`errors`]: the table of codes and texts; [`metrics`] and [`trace`]: what is reported.
 
 mod admission;
@@ -18,6 +19,7 @@ pub mod auth;
 pub mod backend;
 mod bugs;
 pub mod errors;
+pub mod examination;
 mod front;
 mod grpc;
 pub mod handle;

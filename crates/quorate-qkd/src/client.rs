@@ -125,14 +125,14 @@ pub(crate) trait KeyDelivery: fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub struct KmeClient {
     url: KmeUrl,
-    tls: Tls,
+    tls: Arc<Tls>,
     is_simulated: AtomicBool,
 }
 
 impl KmeClient {
     /// `tls` has the SAE's certificate, and the authority of the KME's.
-    pub fn new(url: KmeUrl, tls: Tls) -> Self {
-        Self { url, tls, is_simulated: false.into() }
+    pub fn new(url: KmeUrl, tls: impl Into<Arc<Tls>>) -> Self {
+        Self { url, tls: tls.into(), is_simulated: false.into() }
     }
 
     /// The method "Get status", for keys that are shared with `slave`.

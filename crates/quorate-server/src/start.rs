@@ -159,6 +159,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
         apply: ApplyLoop::new(replica, machine),
         tasks: LeaderTasks::new(shared),
     };
+    started.handle.register_duties();
     Ok((started, further))
 }
 
@@ -257,6 +258,8 @@ fn share(
         calls: Calls::default(),
         advice: crate::shared::advice::AdviceHooks::default(),
         respondent: std::sync::OnceLock::new(),
+        health: std::sync::OnceLock::new(),
+        compaction_asked: Mutex::default(),
         space_alarm: Mutex::default(),
         defragments: Defragments::default(),
         trough_in_seconds: 0.into(),

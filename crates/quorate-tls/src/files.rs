@@ -11,6 +11,7 @@ use crate::{
     post_quantum::{chain_algorithm, is_post_quantum},
     revocation::Revocations,
     trust::{Trust, Trusted},
+    validity::{DatedItem, DatedKind, of_certificates},
     watched::{File, Watched},
 };
 
@@ -61,6 +62,22 @@ impl Files {
     pub(crate) fn problems(&self) -> impl Iterator<Item = &String> {
         let identities = self.identity.iter().chain(&self.client_identity).map(|it| &it.problem);
         identities.chain(self.trusted.iter().map(|it| &it.problem)).flatten()
+    }
+
+    /// The certificates and lists in use.
+    pub(crate) fn dated(&self, config: &TlsConfig) -> Vec<DatedItem> {
+        let mut items = Vec::new();
+        let own = self.identity.iter().zip(&config.identity);
+        for (own, files) in own.chain(self.client_identity.iter().zip(&config.client_identity)) {
+            items.extend(of_certificates(DatedKind::Shown, &files.cert_file, &own.value.cert));
+        }
+        if let (Some(trusted), Some(path)) = (&self.trusted, &config.trusted_ca_file) {
+            items.extend(of_certificates(DatedKind::Trusted, path, &trusted.value.certificates));
+        }
+        if let (Some(lists), Some(path)) = (&self.revocations, &config.crl_file) {
+            items.extend(lists.value.dated(path));
+        }
+        items
     }
 
     /// An older revocation list never stands in for one that cannot be read.

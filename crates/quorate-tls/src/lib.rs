@@ -22,6 +22,7 @@ mod revocation;
 mod self_signed;
 mod sides;
 mod trust;
+mod validity;
 mod verifier;
 mod watched;
 
@@ -45,6 +46,7 @@ pub use names::common_name;
 pub use policy::{Policy, TlsVersion, key_exchange};
 pub use post_quantum::{EndorsementCheck, certificate_algorithm, is_post_quantum};
 pub use self_signed::self_signed;
+pub use validity::{DatedItem, DatedKind, TlsFileReport};
 
 use crate::{
     binding::Binding,
@@ -162,6 +164,7 @@ pub struct Tls {
 struct State {
     files: Files,
     sides: Sides,
+    dated: Vec<DatedItem>,
     looked_at: Instant,
     /// The first name that each member was known by.
     member_names: BTreeMap<u64, String>,
@@ -181,8 +184,8 @@ impl Tls {
     pub fn open(config: TlsConfig) -> Result<Self, TlsError> {
         let (builder, files) = (SidesBuilder::new(&config)?, Files::open(&config)?);
         let sides = builder.build(&config, &files);
-        let state =
-            State { files, sides, looked_at: Instant::now(), member_names: BTreeMap::new() };
+        let (dated, looked_at) = (files.dated(&config), Instant::now());
+        let state = State { files, sides, dated, looked_at, member_names: BTreeMap::new() };
         state.log_problems();
         Ok(Self { config, builder, link_layer: None, state: Mutex::new(state) })
     }
@@ -279,6 +282,7 @@ impl Tls {
             state.looked_at = Instant::now();
             if state.files.refresh() {
                 state.sides = self.builder.build(&self.config, &state.files);
+                state.dated = state.files.dated(&self.config);
                 tracing::info!("certificates were read again");
                 state.log_problems();
             }

@@ -3,7 +3,10 @@
 //! Every list of the file counts, whatever its dates, number or scope: an entry can only refuse a
 //! certificate. A file is read whole or not at all, since a skipped part would let one in.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    path::Path,
+};
 
 use rustls::pki_types::{
     SubjectPublicKeyInfoDer,
@@ -19,6 +22,7 @@ use crate::{
     certificate::{Algorithms, signing_algorithms},
     der::SEQUENCE,
     keys,
+    validity::{DatedItem, DatedKind},
 };
 
 /// The attributes of a name, without what differs between two encodings of it.
@@ -58,6 +62,21 @@ impl Revocations {
         let serial = certificate.serial.to_bytes_be();
         let listed = self.by_issuer.get(&issuer(certificate.issuer()));
         self.indirect.contains(&serial) || listed.is_some_and(|listed| listed.contains(&serial))
+    }
+
+    /// The lists that name their next update.
+    pub(crate) fn dated(&self, path: &Path) -> Vec<DatedItem> {
+        let lists = self.lists.iter().filter_map(|list| parse_x509_crl(list).ok());
+        let dated = lists.filter_map(|(_, list)| {
+            Some(DatedItem {
+                kind: DatedKind::Revocations,
+                path: path.to_owned(),
+                name: list.issuer().to_string(),
+                not_before: list.last_update().timestamp(),
+                not_after: list.next_update()?.timestamp(),
+            })
+        });
+        dated.collect()
     }
 
     /// Finds damage that leaves a list well-formed: one that names a trusted authority as its

@@ -22,7 +22,7 @@ use crate::{
 /// The trusted certificates: authorities, and leaves that are pinned.
 #[derive(Debug, Default)]
 pub(crate) struct Trusted {
-    certificates: Vec<CertificateDer<'static>>,
+    pub(crate) certificates: Vec<CertificateDer<'static>>,
     /// One for each certificate, in the same order.
     anchors: Vec<TrustAnchor<'static>>,
     /// The issuers that a client is asked for.

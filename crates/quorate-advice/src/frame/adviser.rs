@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_duties::HealthFinding;
+
 use super::{
-    AdviceMode, ClusterAction, DoctorFinding, Family, FamilyContext, FamilyReport, FamilyStatus,
-    KnobEnvelope, KnobSpec, ReportTable,
+    AdviceMode, ClusterAction, Family, FamilyContext, FamilyReport, FamilyStatus, KnobEnvelope,
+    KnobSpec, ReportTable,
     action::{ActionSlot, throttle_in_force},
     doctor,
     family::AdviceGiven,
@@ -241,13 +243,16 @@ impl Adviser {
         ReportTable::new("Advice", &columns, rows.collect())
     }
 
-    /// What is wrong with the cluster or soon will be, the worst first.
-    pub fn doctor(&self) -> Vec<DoctorFinding> {
+    /// What is wrong or soon will be. Every adviser sees all members, so only one that `leads`, or
+    /// knows no leader, speaks of more than its own disk.
+    pub fn doctor(&self, leads: bool) -> Vec<HealthFinding> {
         let Common { now_ms, cluster, history, symptoms, .. } = &self.common;
-        let mut findings = doctor::examine(*now_ms, cluster, history, symptoms);
-        let advising = self.families.iter().filter(|it| it.mode >= AdviceMode::Advise);
-        findings.extend(advising.flat_map(|it| it.family.report(cluster).findings));
-        findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+        let mut findings = Vec::from_iter(doctor::filling_disk(*now_ms, cluster, history));
+        if leads {
+            findings.extend(doctor::of_cluster(*now_ms, cluster, history, symptoms));
+            let advising = self.families.iter().filter(|it| it.mode >= AdviceMode::Advise);
+            findings.extend(advising.flat_map(|it| it.family.report(cluster).findings));
+        }
         findings
     }
 
@@ -365,17 +370,6 @@ mod tests {
         assert_eq!(tick(&mut adviser, 71), (vec![], true));
         adviser.set_mode("all", AdviceMode::Off).unwrap();
         assert_eq!(tick(&mut adviser, 72), (vec![("batch", 16.0)], false));
-    }
-
-    #[test]
-    fn doctor_judges_the_newest_look_and_not_the_first_tick() {
-        let (mut adviser, mut alone) = (eager(0), ObservedCluster::healthy(3));
-        alone.members.iter_mut().skip(1).for_each(|member| member.vitals = None);
-        alone.vitals_mut(1).links.clear();
-        adviser.tick(0, alone);
-        assert!(adviser.doctor()[0].what.contains("no majority"), "{:?}", adviser.doctor());
-        adviser.look(ObservedCluster::healthy(3));
-        assert_eq!(adviser.doctor(), []);
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! What `ctl` asks a member's adviser, and the answer. Both travel as JSON.
 
+use quorate_duties::HealthFinding;
 use serde::{Deserialize, Serialize};
 
-use super::{AdviceMode, Adviser, DoctorFinding, FamilyReport, FamilyStatus};
+use super::{AdviceMode, Adviser, FamilyReport, FamilyStatus};
 
 /// A question or an order.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -23,8 +24,8 @@ pub struct AdviceAnswer {
     pub member: String,
     /// For `Status`.
     pub families: Vec<FamilyStatus>,
-    /// For `Status`: the worst first.
-    pub findings: Vec<DoctorFinding>,
+    /// For `Status`: those of the member's registry, which its loop adds.
+    pub findings: Vec<HealthFinding>,
     /// For `Command`.
     pub report: FamilyReport,
 }
@@ -42,7 +43,6 @@ impl Adviser {
                 family.as_deref().map_or(Ok(()), |family| self.require(family))?;
                 answer.families = self.reports();
                 answer.families.retain(|it| family.as_ref().is_none_or(|name| *name == it.name));
-                answer.findings = self.doctor();
             }
             AdviceCall::Mode(family, mode) => self.set_mode(family, *mode)?,
             AdviceCall::Command(family, words) => {

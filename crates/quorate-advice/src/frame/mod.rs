@@ -13,4 +13,4 @@ pub use adviser::{Adviser, AdviserOutput};
 pub use call::{AdviceAnswer, AdviceCall};
 pub use family::{AdviceMode, Family, FamilyContext};
 pub use knob::{Advice, KnobEnvelope, KnobSpec};
-pub use report::{DoctorFinding, FamilyReport, FamilyStatus, FindingSeverity, ReportTable};
+pub use report::{FamilyReport, FamilyStatus, ReportTable};

@@ -1,5 +1,6 @@
 //! What a family shows of itself. `ctl` and the console print it without knowing the family.
 
+use quorate_duties::HealthFinding;
 use serde::{Deserialize, Serialize};
 
 use super::AdviceMode;
@@ -16,7 +17,7 @@ pub struct FamilyReport {
     /// Anything longer.
     pub tables: Vec<ReportTable>,
     /// What `ctl doctor` says for it, unless it is in shadow.
-    pub findings: Vec<DoctorFinding>,
+    pub findings: Vec<HealthFinding>,
 }
 
 /// A report with its family.
@@ -47,27 +48,4 @@ impl ReportTable {
         let columns = columns.iter().map(|&column| column.to_owned()).collect();
         Self { title: title.to_owned(), columns, rows }
     }
-}
-
-/// Something that is wrong, or soon will be.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub struct DoctorFinding {
-    /// How much it matters.
-    pub severity: FindingSeverity,
-    /// What it is.
-    pub what: String,
-    /// What an operator can do.
-    pub remedy: String,
-}
-
-/// How much a finding matters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum FindingSeverity {
-    /// Good to know.
-    Note,
-    /// Clients suffer, or will.
-    Warning,
-    /// The cluster does not serve, or one more fault stops it.
-    Critical,
 }

@@ -23,8 +23,8 @@ use self::{
     score::{Ending, Prediction, Predictor, Tally},
 };
 use crate::{
-    AdviceMode, DoctorFinding, Family, FamilyContext, FamilyReport, FindingSeverity, MemberView,
-    ObservedCluster, ReportTable, Series, SymptomKind, observe::duration_text,
+    AdviceMode, Family, FamilyContext, FamilyReport, HealthFinding, MemberView, ObservedCluster,
+    ReportTable, Series, Severity, SymptomKind, codes, observe::duration_text,
 };
 
 /// How far ahead a prediction holds.
@@ -214,8 +214,9 @@ impl Family for FailurePrediction {
         let open = self.watched.values().flat_map(|watched| &watched.open);
         // The doctor names the symptoms by itself.
         let warnings = open.clone().filter(|it| trusts_model && it.predictor == Predictor::Model);
-        let findings = warnings.map(|it| DoctorFinding {
-            severity: FindingSeverity::Warning,
+        let findings = warnings.map(|it| HealthFinding {
+            code: codes::members::FAILURE_PREDICTED.name.to_owned(),
+            severity: Severity::Warning,
             what: format!(
                 "The model expects {} to fail within ten minutes: {}.",
                 it.name, it.features

@@ -8,8 +8,8 @@ use super::{
     remedy::Remedy,
 };
 use crate::{
-    AdviceMode, DoctorFinding, FamilyContext, FamilyReport, FindingSeverity, ReportTable,
-    SymptomKind, observe::duration_text,
+    AdviceMode, FamilyContext, FamilyReport, HealthFinding, ReportTable, Severity, SymptomKind,
+    codes, observe::duration_text,
 };
 
 pub(super) fn run(
@@ -169,8 +169,9 @@ pub(super) fn report(manager: &RecoveryManager) -> FamilyReport {
             format!("helped {helped} of {tried} times; mean time {took:.0} s, cost {cost:.1} s");
         (format!("{} for {}", remedy.name(), kind.name()), text)
     });
-    let proposals = open.clone().filter(|it| it.stage == Stage::Proposed).map(|it| DoctorFinding {
-        severity: FindingSeverity::Warning,
+    let proposals = open.clone().filter(|it| it.stage == Stage::Proposed).map(|it| HealthFinding {
+        code: codes::members::RECOVERY_PENDING.name.to_owned(),
+        severity: Severity::Warning,
         what: format!(
             "Recovery {} waits for approval: {} for {}.",
             it.id,
@@ -182,8 +183,9 @@ pub(super) fn report(manager: &RecoveryManager) -> FamilyReport {
             it.id
         ),
     });
-    let demoted = log.demoted().map(|it| DoctorFinding {
-        severity: FindingSeverity::Note,
+    let demoted = log.demoted().map(|it| HealthFinding {
+        code: codes::members::RECOVERY_PENDING.name.to_owned(),
+        severity: Severity::Note,
         what: format!("Recovery {} has made {} a learner.", it.id, it.name),
         remedy: "It gets its vote back after a minute without a symptom.".into(),
     });

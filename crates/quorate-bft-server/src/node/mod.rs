@@ -171,6 +171,7 @@ impl BftNode {
             questions: Mutex::default(),
             next_question: AtomicU64::new(0),
         });
+        crate::duties::register(&shared);
         let mut effects = Vec::new();
         Ok(Self {
             engine: start_engine(&shared, &certified, &mut log, &mut effects)?,

@@ -37,5 +37,5 @@ fn byzantine_safe_mode_says_that_it_has_no_adviser() {
              --signing-cert-file=pki/members/{name}/signing.crt"
         )
     });
-    wait_refused(&endpoint, "doctor", "--consensus bft has no adviser");
+    wait_refused(&endpoint, "advice status", "--consensus bft has no adviser");
 }

@@ -178,12 +178,20 @@ impl Global {
 /// quote endpoints, so those are dropped here.
 fn endpoint(given: &str) -> String {
     let given = given.trim().trim_matches('"');
-    match given.rsplit_once('@') {
+    let bare = match given.rsplit_once('@') {
         Some((before, address)) if !given.starts_with("unix") => match before.split_once("://") {
             Some((scheme, _)) => format!("{scheme}://{address}"),
             None => address.to_owned(),
         },
         _ => given.to_owned(),
+    };
+    // Go dials the local system for an address without a host.
+    match bare.split_once("://") {
+        None if bare.starts_with(':') => format!("localhost{bare}"),
+        Some((scheme @ ("http" | "https"), address)) if address.starts_with(':') => {
+            format!("{scheme}://localhost{address}")
+        }
+        _ => bare,
     }
 }
 
@@ -271,6 +279,8 @@ mod tests {
             (" \"a:1\"\r", "a:1"),
             ("https://ann:p@ss@a:1", "https://a:1"),
             ("ann:pass@a:1", "a:1"),
+            (":1", "localhost:1"),
+            ("https://:1", "https://localhost:1"),
             ("unix:///run/etcd@1.sock", "unix:///run/etcd@1.sock"),
         ] {
             assert_eq!(endpoint(given), read);

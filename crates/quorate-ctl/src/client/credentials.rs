@@ -48,6 +48,11 @@ impl Credentials {
         Ok(Self { login, token: Mutex::new(token), asking: tokio::sync::Mutex::new(()) })
     }
 
+    /// Those of nobody.
+    pub(crate) fn none() -> Self {
+        Self { login: None, token: Mutex::new(Token::Unknown), asking: tokio::sync::Mutex::new(()) }
+    }
+
     /// The token to show, if any; asked for on `connection` if none is known.
     pub(crate) async fn token(
         &self,

@@ -11,6 +11,7 @@ mod consistency;
 pub(crate) mod credentials;
 mod dial_error;
 pub(crate) mod discovery;
+pub(crate) mod health;
 pub(crate) mod metrics;
 pub(crate) mod pd_http;
 pub(crate) mod session;

@@ -97,7 +97,7 @@ impl PdHttp {
 }
 
 /// A store's address with the scheme of the session's endpoints.
-fn endpoint_of(session: &Session, address: &str) -> String {
+pub(crate) fn endpoint_of(session: &Session, address: &str) -> String {
     let endpoints = session.endpoints();
     let scheme = endpoints.first().and_then(|first| Some(first.split_once("://")?.0));
     scheme.map_or_else(|| address.to_owned(), |scheme| format!("{scheme}://{address}"))

@@ -133,6 +133,11 @@ impl Session {
         Ok(Self { program, global: Arc::new(global), credentials, format, tls })
     }
 
+    /// The same without password or token, for an address that the user has not named.
+    pub(crate) fn anonymous(&self) -> Self {
+        Self { credentials: Arc::new(Credentials::none()), ..self.clone() }
+    }
+
     /// Tells what goes on, under `--debug`.
     pub(crate) fn debug(&self, text: fmt::Arguments<'_>) {
         if self.global.debug {

@@ -1,16 +1,11 @@
-//! `advice`, `recovery` and `doctor`: what the members' advisers know and do.
+//! `advice` and `recovery`: what the members' advisers know and do.
 //!
 //! A family's report is printed without knowing the family, so a new one needs nothing here.
 
-use std::{
-    fmt::Write,
-    time::{Duration, Instant},
-};
+use std::fmt::Write;
 
 use clap::Subcommand;
-use quorate_advice::{
-    AdviceAnswer, AdviceCall, AdviceMode, FamilyReport, FindingSeverity, ReportTable,
-};
+use quorate_advice::{AdviceAnswer, AdviceCall, AdviceMode, FamilyReport, ReportTable};
 use quorate_cli_common::{CliError, output};
 use quorate_proto::{
     etcdserverpb::MemberListRequest, grpc_inspect::advice_client::AdviceClient,
@@ -26,10 +21,6 @@ use crate::{
     client::session::{self, Session},
     print::{Answer, Lines},
 };
-
-/// How long a critical finding must last: members that have just started connect and elect sooner.
-const CRITICAL_AFTER: Duration = Duration::from_secs(3);
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `advice`
 #[derive(Debug, Subcommand)]
@@ -113,30 +104,6 @@ pub(crate) async fn recovery(session: &Session, verb: RecoveryVerb) -> Result<()
         }
     };
     show_command(session, "recovery", words).await
-}
-
-/// `doctor`. It fails if a finding is critical.
-pub(crate) async fn doctor(session: &Session) -> Result<(), CliError> {
-    let began = Instant::now();
-    let (AdviceAnswer { member, findings, .. }, is_critical) = loop {
-        let answer = call(session, None, &AdviceCall::Status(None)).await?;
-        let is_critical = answer.findings.iter().any(|it| it.severity == FindingSeverity::Critical);
-        if !is_critical || began.elapsed() >= CRITICAL_AFTER {
-            break (answer, is_critical);
-        }
-        tokio::time::sleep(LOOK_INTERVAL).await;
-    };
-    let lines = findings.iter().map(|finding| {
-        let severity = format!("{:?}", finding.severity).to_lowercase();
-        format!("{severity}: {}\n  {}", plain(&finding.what), plain(&finding.remedy))
-    });
-    let text = if findings.is_empty() {
-        format!("Nothing is wrong, as far as {} can see.", plain(&member))
-    } else {
-        lines.collect::<Vec<_>>().join("\n")
-    };
-    session.show(&Shown(text, findings))?;
-    if is_critical { Err(CliError::Silent(1)) } else { Ok(()) }
 }
 
 /// Tries every member, and fails if one was not reached.

@@ -10,6 +10,7 @@ pub(crate) mod advice;
 pub(crate) mod audit;
 mod auth;
 pub(crate) mod cluster;
+mod doctor;
 mod forecast;
 pub(crate) mod hints;
 mod keys;
@@ -242,7 +243,7 @@ async fn dispatch(session: &Session, verb: Verb) -> Result<(), CliError> {
         Verb::Defrag(args) => maintenance::defrag(session, args).await,
         Verb::Upgrade(verb) => upgrade::run(session, verb).await,
         Verb::Downgrade(verb) => maintenance::downgrade(session, verb).await,
-        Verb::Doctor => advice::doctor(session).await,
+        Verb::Doctor => doctor::run(session).await,
         Verb::Advice(verb) => advice::run(session, verb).await,
         Verb::Tune(verb) => tune::run(session, verb).await,
         Verb::Forecast(verb) => forecast::run(session, verb).await,

@@ -12,6 +12,7 @@
 //! | `accountant` | in accountable mode: the signing key, the journal | votes, statements, time, the disk |
 //! | `names` | the log's names of members | time, the disk |
 //! | `advice`, `advice-files` | the adviser; its files | time, peers; the disk |
+//! | `health`, `clocks` | the log of findings; the comparison of clocks | time; peers |
 //! | `backups` | backups on a schedule | time, the disk |
 //! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
 //! | `traces` | the connection to a collector | time, the collector |
@@ -79,6 +80,7 @@ use crate::{
     consensus::AccountKeys,
     demo,
     flags::TlsPlans,
+    health,
     tls::TlsPlan,
     traces::{ExportOptions, Traces},
 };
@@ -197,6 +199,7 @@ struct Server {
     tasks: JoinHandle<()>,
     tasks_stop: Arc<AtomicBool>,
     names: mpsc::Sender<()>,
+    health: [health::HealthThread; 2],
     tikv: Option<(Tikv, JoinHandle<()>)>,
     traces: Option<Traces>,
 }
@@ -218,9 +221,8 @@ impl Server {
         let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
         tell_breakable(config, &metrics);
         metrics.build.feed([&config.build], |gauge| gauge.set(1));
-        metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());
         *metrics.evidence.lock() = config.reporting.evidence;
-        crate::quantum::watch(&metrics, config);
+        let findings = health::watch(&metrics, config)?;
         let env = Env {
             vfs: disk(config),
             clock: Clock::start(),
@@ -231,6 +233,7 @@ impl Server {
         };
         let Started { handle, raft, log, apply, tasks } =
             start(config.clone(), identity, env, Arc::clone(&metrics))?;
+        let health = [findings, health::compare_clocks(handle.clone(), &metrics)?];
         handle.declare_accountant(keys.is_some())?;
         let accounting = keys.map(|keys| Accounting::open(&handle, &metrics, keys)).transpose()?;
         let accounting = accounting.map(|accounting| {
@@ -301,6 +304,7 @@ impl Server {
             tasks,
             tasks_stop,
             names,
+            health,
             tikv,
             traces,
         })
@@ -308,7 +312,7 @@ impl Server {
 
     /// Clients first, so that what they began can end; then leadership, then the disk. Says before each step what it is to do.
     fn stop(self, step: &dyn Fn(&'static str)) {
-        drop(self.names);
+        drop((self.names, self.health));
         step("answer the clients' open calls");
         self.front.stop();
         step("save the adviser's state");

@@ -19,6 +19,8 @@ use std::{
 };
 
 use anyhow::Context;
+use parking_lot::Mutex;
+use quorate_duties::{BackgroundTask, Severity, codes::process::TRACES_DROPPED};
 use quorate_etcd::{
     metrics::Metrics,
     trace::{EndedSpan, Tracer},
@@ -86,8 +88,14 @@ impl Traces {
             collector: Endpoint::from_shared(format!("http://{}", settings.address))?,
             connection: None,
             retry: None,
-            is_failing: false,
+            failure: Arc::default(),
         };
+        let failure = Arc::clone(&exporter.failure);
+        metrics.subsystems.register(BackgroundTask::new("traces", move |report| {
+            let what = failure.lock().as_ref().map(|why| format!("Spans are dropped: {why}."));
+            let finding = |what| TRACES_DROPPED.finding(Severity::Warning, what);
+            report.check("the export of traces", what.map(finding));
+        }));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let ((running, stop), (alive, ended)) = (mpsc::channel(), mpsc::channel());
         let work = move || {
@@ -120,8 +128,8 @@ struct Exporter {
     connection: Option<Grpc<Channel>>,
     /// A batch that is to be sent again, and how often it has failed.
     retry: Option<(Vec<EndedSpan>, u32)>,
-    /// Whether the last batch was dropped.
-    is_failing: bool,
+    /// Why the last batch was dropped, if it was.
+    failure: Arc<Mutex<Option<String>>>,
 }
 
 impl Exporter {
@@ -145,7 +153,7 @@ impl Exporter {
             }
             self.report(spans.len() as u64, rejected);
             // Spans have queued up behind a batch that was retried.
-            if self.is_failing || (spans.len() < EXPORT_SPANS_MAX && failures == 0) {
+            if self.failure.lock().is_some() || (spans.len() < EXPORT_SPANS_MAX && failures == 0) {
                 return EXPORT_INTERVAL;
             }
         }
@@ -168,12 +176,14 @@ impl Exporter {
     }
 
     /// Counts a batch that is delivered or given up, and logs when drops begin and end.
-    fn report(&mut self, spans: u64, rejected: anyhow::Result<u64>) {
+    fn report(&self, spans: u64, rejected: anyhow::Result<u64>) {
         let dropped = rejected.as_ref().map_or(spans, |rejected| spans.min(*rejected));
         self.metrics.spans_exported.add(spans - dropped);
         self.metrics.spans_dropped.add(dropped);
         let collector = self.collector.uri();
-        match (std::mem::replace(&mut self.is_failing, rejected.is_err()), rejected) {
+        let failure = rejected.as_ref().err().map(|error| error.root_cause().to_string());
+        let was_failing = std::mem::replace(&mut *self.failure.lock(), failure).is_some();
+        match (was_failing, rejected) {
             (false, Err(error)) => tracing::warn!(
                 %collector,
                 error = %error.root_cause(),

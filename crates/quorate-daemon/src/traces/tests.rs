@@ -63,7 +63,7 @@ fn exporter(collector: SocketAddr, options: ExportOptions) -> Exporter {
         options,
         connection: None,
         retry: None,
-        is_failing: false,
+        failure: Arc::default(),
     }
 }
 

@@ -8,4 +8,104 @@ codes! {
     MEMBER_DOWN = "member-down",
         "A member does not answer.",
         "Start it. If its machine is lost, replace it with `quorate ctl member replace`.";
+
+    NO_LEADER = "no-leader",
+        "A majority is connected, but has no leader, so nothing is written.",
+        "If it lasts, look at `quorate ctl endpoint network --cluster`, and at the members' logs.";
+
+    EVEN_VOTERS = "even-voters",
+        "An even number of voters survives no more failures than one fewer would.",
+        "Add a voter or a witness, or remove one.";
+
+    CATCHING_UP = "catching-up",
+        "A member has not caught up since its start, and serves no clients.",
+        "Wait for it. If it knows no leader, start or reconnect a majority of the members.";
+
+    QUOTA_LOW = "quota-low",
+        "The keys take most of their quota; at 100 % writes stop.",
+        "Compact or delete keys, or raise --quota-backend-bytes.";
+
+    QUOTA_ALARM = "quota-alarm",
+        "The alarm NOSPACE is raised. Puts are refused; reads and deletions go on.",
+        "Delete keys, and run `quorate ctl compaction REVISION`; the alarm clears by itself at 90 % of the quota, unless it was raised by hand. Or raise --quota-backend-bytes, and run `quorate ctl alarm disarm`.";
+
+    CORRUPT_ALARM = "corrupt-alarm",
+        "The alarm CORRUPT is raised: the members' histories differ, and every change is refused.",
+        "Compare them with `quorate ctl endpoint hashkv --cluster`, replace the member that differs, and run `quorate ctl alarm disarm`. If no majority agrees, restore a backup.";
+
+    DISK_HANGS = "disk-hangs",
+        "A write or a read of a member's log does not end, so the member makes nothing durable.",
+        "Send clients to the other members. If the disk does not come back, kill the member.";
+
+    LOG_CONFLICT = "log-conflict",
+        "A member refuses another's messages, since their logs disagree.",
+        "Run `quorate ctl endpoint invariants --cluster`, and read the logs of both. Replace a member whose disk loses data.";
+
+    ENTRIES_LOST = "entries-lost",
+        "A member came back without entries that it had acknowledged.",
+        "Its disk does not keep what is synced, or an older copy of its directory was put back. Replace it with `quorate ctl member replace`.";
+
+    MEMBER_WIPED = "member-wiped",
+        "A member came back with another data directory than its own, and its peers refuse it.",
+        "Mount or put back its directory. If that is lost, run `quorate ctl member replace`.";
+
+    PEER_REFUSED = "peer-refused",
+        "A member's connections are refused.",
+        "The logs of both sides name the cause. Check its peer URL, its certificate and --initial-cluster-token.";
+
+    MISDEED_PROVED = "misdeed-proved",
+        "A proof shows that a member has cheated. Members may have committed different entries.",
+        "Save the proof with `quorate ctl audit`, and remove the member.";
+
+    SIGNING_KEY_REVOKED = "signing-key-revoked",
+        "A member's signing key was revoked or replaced, so its statements do not count.",
+        "Restart it with a current key and certificate.";
+
+    UPGRADE_UNFINISHED = "upgrade-unfinished",
+        "The cluster's feature level is below this release's, so newer features are off and a rollback is still possible.",
+        "When all members run this release and you will not go back, run `quorate ctl upgrade finalize`.";
+
+    COMPACTION_FAILING = "compaction-failing",
+        "Automatic compaction has no effect, so the history grows.",
+        "Remove the cause that the other findings name, or run `quorate ctl compaction REVISION` to see the error.";
+
+    DISK_SLOW = "disk-slow",
+        "A member's log takes long to sync.",
+        "Look for other users of that disk, or give the data directory a faster one.";
+
+    LINK_SLOW = "link-slow",
+        "The network to a member has become slow.",
+        "Look at its interface, and at `quorate ctl endpoint network`.";
+
+    DISK_FILLING = "disk-filling",
+        "A member's disk is nearly full, or will be soon at its present rate.",
+        "Find what fills it, and free space there.";
+
+    MEMORY_HIGH = "memory-high",
+        "A member takes much more memory than its peers.",
+        "Spread its clients, or restart it.";
+
+    MEMBER_BEHIND = "member-behind",
+        "A member is seconds behind the others in applying.",
+        "Give it more CPU, or fewer clients.";
+
+    OVERLOAD = "overload",
+        "The cluster takes in more requests than it can serve, or is forecast to.",
+        "Find the writers on the console's page Workload.";
+
+    FREQUENT_ELECTIONS = "frequent-elections",
+        "The leader changes often.",
+        "Unless you did that, look for slow disks, a lossy network or starved CPUs.";
+
+    FAILURE_PREDICTED = "failure-predicted",
+        "The adviser's model expects a member to fail soon.",
+        "Move the leader and the clients away from it, and look at its machine.";
+
+    RECOVERY_PENDING = "recovery-pending",
+        "A recovery waits for approval, or has taken a member's vote for a while.",
+        "Read `quorate ctl recovery log`.";
+
+    LEADER_MISPLACED = "leader-misplaced",
+        "Another leader would serve the clients sooner.",
+        "Hand leadership over with `quorate ctl move-leader`.";
 }

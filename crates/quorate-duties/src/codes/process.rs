@@ -16,4 +16,40 @@ codes! {
     CERTIFICATE_EXPIRING = "certificate-expiring",
         "A certificate expires soon.",
         "Replace the files; they are reloaded without a restart.";
+
+    CERTIFICATE_UNUSABLE = "certificate-unusable",
+        "A changed certificate, key or trusted file cannot be used, so the old one still is; or a certificate is not valid yet.",
+        "Correct the file, or the clock; files are reloaded without a restart.";
+
+    REVOCATIONS_UNUSABLE = "revocations-unusable",
+        "The revocation list cannot be used, so every certificate is refused.",
+        "Put a whole, signed list in its place; it is reloaded without a restart.";
+
+    REVOCATIONS_OUTDATED = "revocations-outdated",
+        "A revocation list is past its next update. It still counts, but may lack newer revocations.",
+        "Fetch the authority's current list; it is reloaded without a restart.";
+
+    QUANTUM_KEYS_LACKING = "quantum-keys-lacking",
+        "Peer links have no fresh quantum key. They go on under TLS and their last key, or are refused, as --qkd-policy says.",
+        "Read the member's log, and check its key manager and the peer's with `quorate qkd status`.";
+
+    ENTROPY_FAILING = "entropy-failing",
+        "The entropy source was dropped or is silent, so secrets come from the system's generator alone.",
+        "Read the log, and repair the source. One that was dropped is tried again at the next start.";
+
+    TRACES_DROPPED = "traces-dropped",
+        "Spans cannot be exported, and are dropped.",
+        "Start an OTLP/gRPC collector at --distributed-tracing-address, or correct the address.";
+
+    ADVISER_FAILING = "adviser-failing",
+        "The adviser has stopped, or cannot write its files. The member serves on.",
+        "Read the member's log, and check its disk. A restart starts the adviser again.";
+
+    NOT_EXAMINED = "not-examined",
+        "A process gave no report, or only its codes, so there may be trouble that is not listed.",
+        "Start or reconnect it, or read its log, which has its findings.";
+
+    OLDER_RELEASE = "older-release",
+        "A finding of a release that has no codes.",
+        "Follow the finding's own remedy.";
 }

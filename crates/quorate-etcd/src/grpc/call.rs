@@ -105,6 +105,14 @@ async fn answer<B: Backend>(
     credentials: Option<Credentials>,
     mut call: GrpcCall,
 ) -> Result<CallReply, Status> {
+    if method == Method::AdviceRead {
+        // Its message says whether it waits for the member, and whether it needs a user.
+        let read = async move {
+            let request = call.message().await?;
+            Ok(done(&advice::read(&front, credentials, needs_leader, request).await?))
+        };
+        return Box::pin(read).await;
+    }
     if !method.is_probe()
         && let Err(error) = front.ready().await
     {
@@ -278,7 +286,6 @@ impl<B: Backend> EtcdCall<'_, '_, B> {
                 let leaders = election::observe(front, &self.message().await?);
                 stream(front, method, leaders, guard)
             }
-            Method::AdviceRead => done(&advice::read(front, self.message().await?).await?),
             Method::AdviceChange => done(&advice::change(front, self.message().await?).await?),
             Method::Resign => done(&election::resign(front, self.message().await?).await?),
             Method::HealthCheck => {

@@ -28,6 +28,7 @@ macro_rules! families {
             pub(super) peers: Mutex<BTreeMap<u64, Arc<PeerMetrics>>>,
             pub(super) tls_ports: super::tls::Ports,
             pub(super) peer_refusals: super::tls::PeerRefusals,
+            pub(super) refused_peers: super::tls::RefusedPeers,
             pub(super) sections: super::sections::Sections,
             /// The calls of all services.
             pub(super) grpc: Arc<GrpcMetrics>,
@@ -46,6 +47,7 @@ macro_rules! families {
                     peers: Mutex::default(),
                     tls_ports: Mutex::default(),
                     peer_refusals: Mutex::default(),
+                    refused_peers: Mutex::default(),
                     sections: super::sections::Sections::default(),
                     methods: grpc.register(&Method::specs()),
                     grpc,

@@ -126,6 +126,7 @@ impl Metrics {
     pub fn write_process(&self, page: &mut MetricsPage) {
         tls::write(page, self);
         self.sections.write(page);
+        self.write_findings(page);
         self.grpc.write(page);
         process::write(page);
     }

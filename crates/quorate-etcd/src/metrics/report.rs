@@ -25,6 +25,7 @@ pub(crate) fn render<B: Backend>(front: &Front<B>) -> String {
     admission(&mut page, front);
     super::tls::write(&mut page, &front.metrics);
     front.metrics.sections.write(&mut page);
+    front.metrics.write_findings(&mut page);
     front.metrics.grpc.write(&mut page);
     if front.settings.reporting.is_extensive {
         front.metrics.grpc.write_times(&mut page);

@@ -1,19 +1,17 @@
-//! Families of optional features, which write themselves when the page is asked for, and their
-//! warnings.
+//! Families of optional features, which write themselves when the page is asked for, and the
+//! family of findings.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use parking_lot::Mutex;
 
 use super::{Metrics, MetricsPage};
 
 type Section = Box<dyn Fn(&mut MetricsPage) + Send>;
-type WarningCheck = Box<dyn Fn() -> Option<String> + Send>;
 
 #[derive(Default)]
 pub(super) struct Sections {
     writers: Mutex<Vec<Section>>,
-    checks: Mutex<Vec<WarningCheck>>,
 }
 
 impl Sections {
@@ -34,14 +32,16 @@ impl Metrics {
         self.sections.writers.lock().push(Box::new(write));
     }
 
-    /// Has `check` asked for [`warnings`](Self::warnings) from now on. It must not block, and its
-    /// words must tell no more than the page does.
-    pub fn add_warning_check(&self, check: impl Fn() -> Option<String> + Send + 'static) {
-        self.sections.checks.lock().push(Box::new(check));
-    }
-
-    /// What is wrong with optional features now, for the doctor and the console.
-    pub fn warnings(&self) -> Vec<String> {
-        self.sections.checks.lock().iter().filter_map(|check| check()).collect()
+    /// Writes how many findings there are of each code and severity.
+    pub(super) fn write_findings(&self, page: &mut MetricsPage) {
+        let mut counts = BTreeMap::<_, u64>::new();
+        for finding in self.subsystems.examine().findings {
+            *counts.entry((finding.code, finding.severity.name())).or_default() += 1;
+        }
+        let name = "quorate_health_findings";
+        page.family(name, "The findings of this process, as `ctl doctor` shows them.", "gauge");
+        for ((code, severity), count) in counts {
+            page.sample(name, &format!("code=\"{code}\",severity=\"{severity}\""), count);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Metrics of TLS: files that cannot be used, what protects each link, and refused peers.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use quorate_tls::{Tls, is_post_quantum};
@@ -12,6 +12,9 @@ pub(super) type Ports = Mutex<Vec<(&'static str, Arc<Tls>)>>;
 
 /// Refusals by kind and peer; `None`: the other side is no known peer.
 pub(super) type PeerRefusals = Mutex<Vec<(&'static str, Option<u64>, u64)>>;
+
+/// The peers that were refused and have not been connected since, each with the last cause.
+pub(super) type RefusedPeers = Mutex<BTreeMap<u64, &'static str>>;
 
 impl PeerMetrics {
     /// Each part of the link's protection, its algorithm or `none`, and whether that is
@@ -32,7 +35,17 @@ impl PeerMetrics {
 impl Metrics {
     /// Replaces the counts of refusals: the kind, the peer if it is a known one, and how many.
     pub fn set_peer_refusals(&self, counts: Vec<(&'static str, Option<u64>, u64)>) {
-        *self.peer_refusals.lock() = counts;
+        let peers = self.peers();
+        let (mut known, mut refused) = (self.peer_refusals.lock(), self.refused_peers.lock());
+        // A member answers "unavailable" while it starts.
+        let grown = counts.iter().filter(|it| !known.contains(it) && it.0 != "unavailable");
+        refused.extend(grown.filter_map(|(kind, peer, _)| Some(((*peer)?, *kind))));
+        refused.retain(|id, _| peers.iter().any(|(peer, it)| peer == id && it.active.get() == 0));
+        *known = counts;
+    }
+
+    pub(crate) fn refused_peers(&self) -> BTreeMap<u64, &'static str> {
+        self.refused_peers.lock().clone()
     }
 
     /// Reports the state of the TLS files of the ports that have any.

@@ -171,6 +171,10 @@ impl Backend for Handle {
         inspection::ask_witness(&self.0, NodeId(id)).await
     }
 
+    async fn examine_peer(&self, member: u64, question: &'static [u8]) -> Option<bytes::Bytes> {
+        self.question(NodeId(member), question.into(), Duration::from_secs(2)).await
+    }
+
     async fn builds(&self) -> Vec<MemberBuild> {
         upgrade::builds(&self.0).await
     }

@@ -10,6 +10,7 @@
 //! | `advice` | the adviser |
 //! | `sites` | the layer of sites |
 //! | `console` | the web console |
+//! | `duties` | the registry of subsystems |
 //! | `trough` | the load forecast, and the work that follows it |
 //! | `backlog` | tests that look for leaked requests |
 
@@ -18,6 +19,7 @@ mod advice;
 mod backend;
 mod backlog;
 mod console;
+mod duties;
 mod forwarding;
 mod peers;
 mod sites;

@@ -181,8 +181,11 @@ pub(crate) fn take_reply(shared: &Shared, from: NodeId, id: u64, body: Bytes) {
 }
 
 fn respond(shared: &Shared, question: &[u8], done: impl FnOnce(Answer) + Send + 'static) {
-    let is_advice = question.first() == Some(&0);
-    let respondent = if is_advice { &shared.advice.respondent } else { &shared.respondent };
+    let respondent = match question.first() {
+        Some(0) => &shared.advice.respondent,
+        Some(1) => &shared.health,
+        _ => &shared.respondent,
+    };
     match respondent.get().and_then(Weak::upgrade) {
         Some(respondent) => {
             respondent.respond(question, Box::new(|answer| done(Answer::Inspected(answer))));

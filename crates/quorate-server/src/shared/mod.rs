@@ -75,6 +75,11 @@ pub(crate) struct Shared {
     pub(crate) calls: Calls,
     pub(crate) advice: advice::AdviceHooks,
     pub(crate) respondent: OnceLock<Weak<dyn Respondent>>,
+    /// The handler of the questions that begin with the byte 1.
+    pub(crate) health: OnceLock<Weak<dyn Respondent>>,
+    /// The revision that automatic compaction last proposed, and how many proposals in a row had
+    /// no effect before.
+    pub(crate) compaction_asked: Mutex<(i64, u64)>,
     pub(crate) space_alarm: Mutex<SpaceAlarm>,
     pub(crate) defragments: Defragments,
     /// The forecast time until the load is low; 0 without a forecast.

@@ -6,8 +6,8 @@
 //! made from it by a model that members do not run. An adopted forecast spreads to the others.
 
 use quorate_advice::{
-    Advice, AdviceMode, DoctorFinding, Family, FamilyContext, FamilyReport, FindingSeverity,
-    ObservedCluster, ReportTable, Resolution, Series, SeriesHistory,
+    Advice, AdviceMode, Family, FamilyContext, FamilyReport, HealthFinding, ObservedCluster,
+    ReportTable, Resolution, Series, SeriesHistory, Severity, codes,
 };
 use serde::{Deserialize, Serialize};
 
@@ -191,14 +191,11 @@ impl ForecastFamily {
         }
     }
 
-    fn findings(&self) -> Vec<DoctorFinding> {
+    fn findings(&self) -> Vec<HealthFinding> {
         let quota = self.hours_to_full.filter(|hours| *hours < QUOTA_WARNING_HOURS);
-        let quota = quota.map(|hours| DoctorFinding {
-            severity: if hours < 24.0 {
-                FindingSeverity::Critical
-            } else {
-                FindingSeverity::Warning
-            },
+        let quota = quota.map(|hours| HealthFinding {
+            code: codes::members::QUOTA_LOW.name.to_owned(),
+            severity: if hours < 24.0 { Severity::Critical } else { Severity::Warning },
             what: format!("at its present growth the state fills its quota in {}", span(hours)),
             remedy: "compact old revisions (--auto-compaction-retention), delete keys, or raise \
                      --quota-backend-bytes"
@@ -207,8 +204,9 @@ impl ForecastFamily {
         let saturation = self.capacity.and_then(|(capacity, why)| {
             let (nth, hour) = self.hours.iter().enumerate().find(|(_, it)| it.high >= capacity)?;
             let when = if nth == 0 { "this hour".to_owned() } else { format!("in {nth} h") };
-            Some(DoctorFinding {
-                severity: FindingSeverity::Warning,
+            Some(HealthFinding {
+code: codes::members::OVERLOAD.name.to_owned(),
+                severity: Severity::Warning,
                 what: format!(
                     "the load may reach {:.0} requests a second {when}; from {capacity:.0} on, {why}",
                     hour.high

@@ -31,7 +31,7 @@ use super::{News, STOP_STEP_MAX, peers::peer_counts::PeerCounts, shutdown};
 use crate::{demo, flags::Settings, tls::TlsPlan, traces::Traces};
 
 const NO_ADVISER: &str = "--consensus bft has no adviser, since advisers trust their peers: look at \
-                          `quorate ctl endpoint status --cluster` and at the console";
+                          `quorate ctl doctor` and at the console";
 
 /// Refuses the directory of a Byzantine-safe member, for a server of another mode.
 pub(crate) fn refuse_directory(data_dir: &Path) -> Result<()> {
@@ -67,8 +67,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
     super::tell_breakable(config, &metrics);
     metrics.build.feed([&config.build], |gauge| gauge.set(1));
     *metrics.evidence.lock() = config.reporting.evidence;
-    metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());
-    crate::quantum::watch(&metrics, config);
+    let _findings = crate::health::watch(&metrics, config)?;
     let (peers, counted) = (Arc::clone(&sockets), Arc::clone(&metrics));
     #[cfg(feature = "mutants")]
     let peers = Arc::new(quorate_bft_server::BftLiar::new(peers));
@@ -80,6 +79,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
         peers.begin(&handle);
     }
     let identity = handle.identity();
+    let _clocks = crate::health::compare_clocks(handle.clone(), &metrics)?;
     sockets.open(config, &handle).context("listen for peers")?;
     let traces = Traces::begin(config, &settings.traces, &metrics).context("set up tracing")?;
     let open = |shown| BftConsole::open(&handle, &metrics, config, shown);

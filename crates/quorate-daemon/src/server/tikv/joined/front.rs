@@ -1,4 +1,4 @@
-//! What a joined store serves in place of etcd's API: probes, metrics, and the two calls that TiKV's
+//! What a joined store serves in place of etcd's API: probes, metrics, its health, and the two calls that TiKV's
 //! clients make for themselves. It refuses every other call of etcd by name.
 
 use std::sync::Arc;
@@ -8,10 +8,18 @@ use http::{
     header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS},
     request::Parts,
 };
-use quorate_etcd::{HttpAccess, SAFE_POINT_KEY, TikvSide, metrics::Metrics, serve::method_specs};
+use quorate_duties::{HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
+use quorate_etcd::{
+    HttpAccess, SAFE_POINT_KEY, TikvSide,
+    examination::{listed_members, wall_clock_ms},
+    handle::advice::health_response,
+    metrics::Metrics,
+    serve::method_specs,
+};
 use quorate_proto::{
     etcdserverpb::{MemberListResponse, RangeRequest, RangeResponse, ResponseHeader},
     health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus},
+    inspect::AdviceRequest,
     mvccpb::KeyValue,
 };
 use quorate_rpc::{
@@ -33,6 +41,7 @@ pub(super) struct StoreFront {
     pub(super) gate: Arc<Gate>,
     pub(super) follower: Arc<Follower>,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) _findings: crate::health::HealthThread,
     pub(super) access: HttpAccess,
     /// Whether every listener uses TLS, under which a browser checks the host's name itself.
     pub(super) is_secure: bool,
@@ -72,8 +81,33 @@ impl StoreFront {
                 let (header, count) = (Some(header(&view)), i64::from(point > 0));
                 Ok(CallReply::message(&RangeResponse { header, kvs, count, more: false }))
             }
+            "/quorate.Advice/Read" => {
+                let request: AdviceRequest = call.message().await?;
+                if request.member != 0
+                    || ![HEALTH_CALL, HEALTH_CODES_CALL].contains(&&*request.call)
+                {
+                    return Err(refusal());
+                }
+                // A store has no users. Whom its gate does not admit gets what `/metrics` tells.
+                let is_admitted = self.gate.check(&call.connection().info, true).is_ok();
+                let health = self.health();
+                let is_whole = is_admitted && request.call == HEALTH_CALL;
+                let health = if is_whole { health } else { health.codes_only() };
+                Ok(CallReply::message(&health_response(&health)?))
+            }
             _ => Err(refusal()),
         }
+    }
+
+    fn health(&self) -> ProcessHealth {
+        let mut health = ProcessHealth::of(&self.metrics.subsystems);
+        health.clock_ms = wall_clock_ms();
+        if let Some(view) = self.follower.view() {
+            health.members = listed_members(&view.members);
+            let joined = view.table.stores.iter().filter(|row| row.member == 0);
+            health.joined_stores = joined.map(|row| row.id).collect();
+        }
+        health
     }
 
     /// The view, for a client that may use TiKV's API.

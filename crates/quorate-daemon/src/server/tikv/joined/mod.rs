@@ -145,8 +145,7 @@ fn open_front(
     follower: &Arc<Follower>,
 ) -> anyhow::Result<Running> {
     let metrics = Arc::new(Metrics::default());
-    metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());
-    crate::quantum::watch(&metrics, config);
+    let findings = crate::health::watch(&metrics, config)?;
     let mut limits = config.limits.transport();
     limits.connections_max = descriptors::connections_max(limits.connections_max);
     let reporting =
@@ -158,6 +157,7 @@ fn open_front(
         gate: Arc::clone(gate),
         follower: Arc::clone(follower),
         metrics,
+        _findings: findings,
         access: config.http.clone(),
         is_secure: listeners
             .all(|it| matches!(it, ListenAddress::Tls(_) | ListenAddress::UnixTls(_))),

@@ -1,0 +1,242 @@
+//! Gathers the reports of all members and joined stores.
+//!
+//! The given endpoints are asked first. The other members are asked through one of those, and at
+//! their own URLs if that fails; passwords and tokens go to the given endpoints only.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_advice::AdviceCall;
+use quorate_cli_common::CliError;
+use quorate_duties::{ClockOffset, HealthReport, ListedMember, ProcessHealth};
+use serde_json::Value;
+
+use crate::{
+    client::{
+        health::{self, TimedHealth},
+        pd_http::{PdHttp, endpoint_of},
+        session::{CallError, Session},
+    },
+    verbs::advice,
+};
+
+/// What all processes have answered.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// The reports, each with its process's name.
+    pub(super) reports: Vec<(String, ProcessHealth)>,
+    /// The clocks of those processes against this machine's.
+    pub(super) clocks: Vec<(String, ClockOffset)>,
+    /// The names of the processes without a report, each with the reason.
+    pub(super) unanswered: Vec<(String, String)>,
+}
+
+type Answered = Result<TimedHealth, CallError>;
+
+impl Survey {
+    /// Asks everybody. It fails if the user is refused, or no endpoint is a server with a report.
+    pub(super) async fn take(session: &Session) -> Result<Self, CliError> {
+        let (mut given, mut failed) = (Vec::new(), Vec::new());
+        let asked = session.endpoints().into_iter().map(|endpoint| {
+            let session = session.clone();
+            async move { (ask_endpoint(&session, &endpoint).await, endpoint) }
+        });
+        for (answer, endpoint) in all_at_once(asked).await {
+            match answer {
+                Ok(timed) => given.push((endpoint, timed)),
+                Err(error) if is_refusal(&error) => return Err(error.into()),
+                Err(error) => failed.push((endpoint, error)),
+            }
+        }
+        let mut survey = Self::default();
+        if given.is_empty() {
+            return survey.without_reports(session, failed).await.map(|()| survey);
+        }
+        let known = survey.ask_members(session, &given).await;
+        survey.ask_stores(session, &given).await;
+        for (endpoint, timed) in given.into_iter().filter(|it| !known.contains(&it.1.0.member)) {
+            survey.note(endpoint, Ok(timed));
+        }
+        if known.is_empty() {
+            failed.into_iter().for_each(|(endpoint, error)| survey.note(endpoint, Err(error)));
+        }
+        survey.reports.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(survey)
+    }
+
+    fn note(&mut self, name: String, answer: Answered) {
+        match answer {
+            Ok((health, clock)) => {
+                self.clocks.push((name.clone(), clock));
+                self.reports.push((name, health));
+            }
+            Err(error) => self.unanswered.push((name, error.text)),
+        }
+    }
+
+    async fn without_reports(
+        &mut self,
+        session: &Session,
+        failed: Vec<(String, CallError)>,
+    ) -> Result<(), CliError> {
+        if failed.iter().any(|(_, error)| is_certificate_expired(&error.text)) {
+            failed.into_iter().for_each(|(endpoint, error)| self.note(endpoint, Err(error)));
+            return Ok(());
+        }
+        if failed.iter().any(|(_, it)| health::is_older_release(it) || !it.may_pass) {
+            return self.ask_adviser(session, None).await;
+        }
+        let texts: Vec<_> = failed.into_iter().map(|(_, error)| error.text).collect();
+        Err(CallError::unanswered(texts.join("; ")).into())
+    }
+
+    /// An adviser of release 8b1d4e8c speaks for all members.
+    async fn ask_adviser(&mut self, session: &Session, at: Option<u64>) -> Result<(), CliError> {
+        let answer = advice::call(session, at, &AdviceCall::Status(None)).await?;
+        let mut health = HealthReport::default();
+        health.check("what the adviser of an older release sees", answer.findings);
+        self.reports.push((answer.member, ProcessHealth { health, ..ProcessHealth::default() }));
+        Ok(())
+    }
+
+    /// Notes every member that the `given` reports list, and returns their ids.
+    async fn ask_members(
+        &mut self,
+        session: &Session,
+        given: &[(String, TimedHealth)],
+    ) -> BTreeSet<u64> {
+        let mut members = BTreeMap::new();
+        // Members before joined stores, which cannot pass a question on.
+        for (endpoint, (health, _)) in given.iter().rev() {
+            for member in &health.members {
+                let via = (health.member != 0).then(|| endpoint.clone());
+                let known = members.remove(&member.id).and_then(|(_, via)| via);
+                members.insert(member.id, (member.clone(), via.or(known)));
+            }
+        }
+        let ids = members.keys().copied().collect();
+        let asked = members.into_values().map(|(member, via)| {
+            let own = given.iter().map(|it| &it.1).find(|it| it.0.member == member.id).cloned();
+            let session = session.clone();
+            async move { (ask_member(&session, &member, via, own).await, member) }
+        });
+        let mut is_covered = false;
+        for (answer, member) in all_at_once(asked).await {
+            if answer.as_ref().is_err_and(|it| it.text.contains("not a call to the adviser")) {
+                is_covered = is_covered || self.ask_adviser(session, Some(member.id)).await.is_ok();
+                if is_covered {
+                    continue;
+                }
+            }
+            self.note(member.name, answer);
+        }
+        ids
+    }
+
+    async fn ask_stores(&mut self, session: &Session, given: &[(String, TimedHealth)]) {
+        let reports = self.reports.iter().map(|it| &it.1).chain(given.iter().map(|it| &it.1.0));
+        let ids: BTreeSet<u32> = reports.flat_map(|it| it.joined_stores.clone()).collect();
+        if ids.is_empty() {
+            return;
+        }
+        let listed = async { PdHttp::connect(session).await?.get::<Value>("stores").await }.await;
+        let address_of = |id: u32| {
+            let listed = listed.as_ref().map_err(|it| format!("its address is not known: {it}"))?;
+            let stores = listed.get("stores").and_then(Value::as_array).into_iter().flatten();
+            let mut stores = stores.filter_map(|it| it.get("store"));
+            let store = stores.find(|it| it.get("id") == Some(&id.into()));
+            let address = store.and_then(|it| it.get("address")?.as_str());
+            let address = address.filter(|it| !it.is_empty()).ok_or("it has no address yet")?;
+            Ok::<_, String>(endpoint_of(session, address))
+        };
+        let is_given = |endpoint: &String| {
+            given.iter().any(|(given, (health, _))| given == endpoint && health.member == 0)
+        };
+        let stores = ids.into_iter().map(|id| (id, address_of(id)));
+        let asked = stores.filter(|(_, it)| !it.as_ref().is_ok_and(is_given)).map(|(id, at)| {
+            let session = session.anonymous();
+            async move {
+                let answer = match at {
+                    Ok(endpoint) => ask_discovered(&session, &endpoint, 0).await,
+                    Err(why) => Err(CallError::unanswered(why)),
+                };
+                (format!("store {id}"), answer)
+            }
+        });
+        for (name, answer) in all_at_once(asked).await {
+            self.note(name, answer);
+        }
+    }
+}
+
+/// Whether TLS failed because one side's certificate has expired.
+pub(super) fn is_certificate_expired(error: &str) -> bool {
+    let error = error.to_lowercase();
+    error.contains("certificate") && error.contains("expired")
+}
+
+/// Whether the server has judged the user, so that other servers would say the same.
+fn is_refusal(error: &CallError) -> bool {
+    let texts = ["user name is empty", "invalid auth token", "permission denied"];
+    error.is_wrong_password() || texts.iter().any(|text| error.text.ends_with(text))
+}
+
+async fn ask_endpoint(session: &Session, endpoint: &str) -> Answered {
+    match health::report(session, session.connect_to(endpoint).await?, None).await {
+        // Nobody can log in without a majority, or at a joined store.
+        Err(error) if !is_refusal(&error) && !health::is_older_release(&error) => {
+            health::codes(session, endpoint).await.map_err(|_| error)
+        }
+        answer => answer,
+    }
+}
+
+/// `own` is the member's answer as a given endpoint, and `via` an endpoint that may reach it.
+async fn ask_member(
+    session: &Session,
+    member: &ListedMember,
+    via: Option<String>,
+    own: Option<TimedHealth>,
+) -> Answered {
+    if let Some(own) = own.clone().filter(|own| !own.0.is_codes_only) {
+        return Ok(own);
+    }
+    let mut answer = Err(CallError::unanswered("it has not started".into()));
+    if let Some(via) = via {
+        let relayed = async {
+            health::report(session, session.connect_to(&via).await?, Some(member.id)).await
+        };
+        answer = relayed.await;
+    }
+    if let (Err(_), Some(own)) = (&answer, own) {
+        return Ok(own);
+    }
+    for url in &member.client_urls {
+        if answer.is_err() {
+            answer = ask_discovered(&session.anonymous(), url, member.id).await;
+        }
+    }
+    answer
+}
+
+/// Asks an address that the cluster has named, where `member` is expected.
+async fn ask_discovered(session: &Session, endpoint: &str, member: u64) -> Answered {
+    let timed = match ask_endpoint(session, endpoint).await {
+        Err(error) if is_refusal(&error) => health::codes(session, endpoint).await?,
+        answer => answer?,
+    };
+    if timed.0.member != member {
+        return Err(CallError::unanswered(format!("another process answers at {endpoint}")));
+    }
+    Ok(timed)
+}
+
+/// Runs the calls side by side, and keeps their order.
+async fn all_at_once<T: Send + 'static>(
+    calls: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
+) -> Vec<T> {
+    let mut answers = Vec::new();
+    for task in calls.map(tokio::spawn).collect::<Vec<_>>() {
+        answers.push(task.await.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic())));
+    }
+    answers
+}

@@ -1,0 +1,105 @@
+//! The report that a server process serves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    BackupPart, ClusterSetting, HealthFinding, HealthReport, SpaceUse, SubsystemRegistry, codes,
+};
+
+/// The call of `quorate.Advice/Read` that asks for a [`ProcessHealth`].
+pub const HEALTH_CALL: &str = "\"health\"";
+/// The call that asks for [its codes only](ProcessHealth::codes_only), and needs no user.
+pub const HEALTH_CODES_CALL: &str = "\"health_codes\"";
+
+/// All that one process's registry knows. It travels as JSON, and fields are only added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProcessHealth {
+    /// The member's id; 0 for a store that is not a member.
+    pub member: u64,
+    /// The process's wall clock, in milliseconds since 1970.
+    pub clock_ms: u64,
+    /// The caller's permission could not be checked, so only codes and severities are given.
+    pub is_codes_only: bool,
+    /// What was examined and found.
+    pub health: HealthReport,
+    /// The parts that a whole backup must have.
+    pub backup_parts: BTreeSet<BackupPart>,
+    /// The replicated settings.
+    pub settings: Vec<ClusterSetting>,
+    /// Each subsystem's share of the disk.
+    pub space: BTreeMap<String, SpaceUse>,
+    /// Each subsystem's paths, with what happens when they are damaged.
+    pub files: BTreeMap<String, BTreeMap<String, String>>,
+    /// The cluster's members, as this process knows them.
+    pub members: Vec<ListedMember>,
+    /// The ids of the stores that are not members.
+    pub joined_stores: Vec<u32>,
+}
+
+/// A member that can be asked for its own report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedMember {
+    /// Its id.
+    pub id: u64,
+    /// Its name, or its id in hexadecimal before its first start.
+    pub name: String,
+    /// Where it serves clients.
+    pub client_urls: Vec<String>,
+}
+
+impl ProcessHealth {
+    /// The part that the registry knows.
+    pub fn of(registry: &SubsystemRegistry) -> Self {
+        let mut process = Self {
+            health: registry.examine(),
+            backup_parts: registry.backup_parts(),
+            settings: registry.settings(),
+            ..Self::default()
+        };
+        for subsystem in registry.all() {
+            let name = subsystem.name();
+            process.space.extend(subsystem.space().map(|space| (name.to_owned(), space)));
+            for file in subsystem.files() {
+                let files = process.files.entry(name.to_owned()).or_default();
+                files.insert(file.path.to_owned(), file.when_damaged.to_owned());
+            }
+        }
+        process
+    }
+
+    /// Keeps no more than `/metrics` tells anybody: each finding becomes its code's general text.
+    #[must_use]
+    pub fn codes_only(self) -> Self {
+        let general = |it: &HealthFinding| {
+            codes::find(&it.code).map(|code| code.finding(it.severity, code.meaning))
+        };
+        let findings = self.health.findings.iter().filter_map(general).collect();
+        let health = HealthReport { checked: self.health.checked, findings };
+        let (member, clock_ms) = (self.member, self.clock_ms);
+        Self { member, clock_ms, is_codes_only: true, health, ..Self::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{BackgroundTask, Severity, codes::members::MEMBER_DOWN};
+
+    #[test]
+    fn codes_only_drops_every_particular() {
+        let registry = SubsystemRegistry::default();
+        registry.register(BackgroundTask::new("task", |report| {
+            report.check("peers", [MEMBER_DOWN.finding(Severity::Note, "m7").with_remedy("m7")]);
+        }));
+        let members = vec![ListedMember { name: "m7".into(), ..ListedMember::default() }];
+        let told = ProcessHealth { members, ..ProcessHealth::of(&registry) }.codes_only();
+        assert!(!format!("{told:?}").contains("m7"));
+        assert_eq!(
+            told.health.findings,
+            [MEMBER_DOWN.finding(Severity::Note, MEMBER_DOWN.meaning)]
+        );
+    }
+}
