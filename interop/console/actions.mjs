@@ -76,6 +76,10 @@ export default {
   async "a member is added and replaced, its store is filled by plans and drained, and it is removed"({ tab, options }) {
     await tab.open("stores");
     await tab.press("Drain node3");
+    await tab.type("Type node3 to confirm", "node1");
+    await tab.press("Drain");
+    await tab.see("Nothing was changed");
+    await tab.type("Type node3 to confirm", "node3");
     await tab.press("Drain");
     await tab.front
       .getByRole("alert")
@@ -127,7 +131,7 @@ export default {
       await tab.open("stores");
       await tab.seeRow("Stores", /^node4 .* Up [1-9]/);
       await tab.audit("stores");
-      await act(tab, "Drain node4", "Drain");
+      await act(tab, "Drain node4", "Drain", { "Type node4 to confirm": "node4" });
       await tab.seeRow("Stores", /^node4 .* Retired/);
       await tab.open("members");
       await tab.press("Remove node4");

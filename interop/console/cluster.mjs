@@ -105,7 +105,9 @@ export const monitoring = {
       // A route that is taken away while it works fails, so another one first takes its place.
       await tab.page.route("**/ui/api", (route) => route.continue());
     }
-    await tab.see("Healthy");
+    // A busy machine may have findings of its own, so the page need not say "Healthy".
+    await tab.front.getByText(/^(node2 and node3|node3 and node2)\./).waitFor({ state: "detached" });
+    await tab.see(/majority and leader/);
     await tab.page.unroute("**/ui/api");
   },
 
@@ -180,7 +182,7 @@ export const monitoring = {
     await tab.audit("alarms");
     await tab.press("Disarm");
     await tab.press("Disarm");
-    await tab.see("No alarm is raised");
+    await tab.page.getByText("Raised for member node1").waitFor({ state: "detached" });
   },
 };
 

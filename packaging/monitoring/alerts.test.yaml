@@ -292,3 +292,12 @@ tests:
       - expr: count by (job) (ALERTS{alertname="QuorateSchedulerPaused", alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{job="quorate-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_health_findings{job="quorate",instance="bad",code="certificate-expired",severity="critical"}', values: 1x40}
+      - {series: 'quorate_health_findings{job="quorate",instance="good",code="even-voters",severity="note"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (instance, severity) (ALERTS{alertname="QuorateFinding", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad",severity="critical"}', value: 1}]

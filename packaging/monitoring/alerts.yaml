@@ -11,6 +11,13 @@ groups:
           summary: "{{ $labels.job }} has half or more of its members down"
           description: Start them again. Force a new cluster only if their disks are lost for good.
 
+      - alert: QuorateFinding
+        expr: quorate_health_findings{job=~".*quorate.*", severity!="note"} > 0
+        for: 3m
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }}"
+          description: "`quorate ctl doctor` has the details, and `quorate explain {{ $labels.code }}` the remedy."
+
       - alert: QuorateMemberDown
         expr: up{job=~".*quorate.*"} == 0
         for: 3m

@@ -2,7 +2,9 @@
 //!
 //! Each command reads its own line; this module only collects their grammars.
 
+use quorate_duties::codes;
 use std::{
+    collections::BTreeSet,
     ffi::OsString,
     fs,
     path::{Path, PathBuf},
@@ -25,9 +27,9 @@ enum Task {
     },
     /// Show what a leader that lies does to plain Raft, accountable Raft and the BFT mode
     Equivocate,
-    /// Say what an error code means and what to do; without a code, list them
+    /// Say what the code of an error or a finding means and what to do; without a code, list them
     Explain {
-        /// As it stands in `help[CODE]` below an error
+        /// As it stands in `help[CODE]` below an error, or in brackets after a finding of `ctl doctor`
         code: Option<String>,
     },
     /// Write manual pages for all commands
@@ -94,13 +96,23 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     }
 }
 
+/// An error and a finding about the same trouble share their code, and both are told.
 fn explain(code: Option<&str>) -> Result<(), CliError> {
-    let names = || ErrorCode::all().map(|known| known.name.to_owned());
-    let Some(code) = code else { return Ok(output::line(names().collect::<Vec<_>>().join("\n"))?) };
-    let known = ErrorCode::all().find(|known| known.name == code).ok_or_else(|| {
-        CliError::Usage(format!("unknown error code {code:?}{}", suggestion(code, names())))
-    })?;
-    Ok(output::line(known.page.trim_end())?)
+    let errors = ErrorCode::all().map(|known| known.name);
+    let names: BTreeSet<_> = errors.chain(codes::all().map(|known| known.name)).collect();
+    let Some(code) = code else { return Ok(output::line(Vec::from_iter(names).join("\n"))?) };
+    let error = ErrorCode::all().find(|known| known.name == code).map(|it| it.page.trim_end());
+    let finding = codes::find(code)
+        .map(|known| format!("{}\n\n**What to do.** {}", known.meaning, known.remedy));
+    Ok(output::line(match (error, finding) {
+        (Some(page), None) => page.to_owned(),
+        (Some(page), Some(finding)) => format!("{page}\n\n## As a finding of doctor\n\n{finding}"),
+        (None, Some(finding)) => format!("# {code}\n\n{finding}"),
+        (None, None) => {
+            let hint = suggestion(code, names.into_iter().map(str::to_owned));
+            return Err(CliError::Usage(format!("unknown error code {code:?}{hint}")));
+        }
+    })?)
 }
 
 fn write_manual(directory: &Path) -> std::io::Result<()> {
@@ -119,8 +131,6 @@ fn write_manual(directory: &Path) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     /// A line for each spelling of each command and flag below `command`, hidden ones too.

@@ -25,6 +25,9 @@ mod ctl_limits;
 #[path = "programs/demo.rs"]
 mod demo;
 #[cfg(test)]
+#[path = "programs/doctor.rs"]
+mod doctor;
+#[cfg(test)]
 #[path = "programs/error_codes.rs"]
 mod error_codes;
 #[cfg(test)]

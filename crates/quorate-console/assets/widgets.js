@@ -173,6 +173,14 @@ export function action(text, options, content) {
     return button(text, () => dialog({ verb: text, ...options }, content()), { "aria-label": label });
 }
 
+/** The field of a dialog in which the `name` of what is lost for good must be typed. */
+export const confirmation = (name) => field(`Type ${name} to confirm`, textInput("confirmed", "", { required: true }));
+
+/** Throws unless that field holds the `name`. */
+export function requireConfirmed(name, { confirmed }) {
+    if (confirmed !== name) throw new Error(`That is not ${name}. Nothing was changed.`);
+}
+
 export function download(name, content) {
     const href = URL.createObjectURL(new Blob([content], { type: "application/octet-stream" }));
     h("a", { href, download: name }).click();

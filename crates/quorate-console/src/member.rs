@@ -103,7 +103,10 @@ impl Console {
                 Ok(samples)
             }
             Question::Advice => {
-                Ok(json!(self.adviser.get().ok_or("this member runs with --advice off")?.status()?))
+                let adviser = self.adviser.get().ok_or("this member runs with --advice off")?;
+                let mut status = adviser.status()?;
+                status.findings = self.metrics.subsystems.examine().findings;
+                Ok(json!(status))
             }
             Question::Settings => Ok(json!(self.settings)),
             Question::Record => self.record(),

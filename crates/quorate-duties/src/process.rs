@@ -44,7 +44,7 @@ pub struct ProcessHealth {
 pub struct ListedMember {
     /// Its id.
     pub id: u64,
-    /// Its name, or its id in hexadecimal before its first start.
+    /// Its name, or its peer URLs before its first start.
     pub name: String,
     /// Where it serves clients.
     pub client_urls: Vec<String>,

@@ -53,7 +53,7 @@ pub fn member_health(backend: &impl Backend, metrics: &Metrics) -> ProcessHealth
 pub fn listed_members(members: &[Member]) -> Vec<ListedMember> {
     let listed = |it: &Member| ListedMember {
         id: it.id,
-        name: if it.name.is_empty() { format!("{:x}", it.id) } else { it.name.clone() },
+        name: if it.name.is_empty() { it.peer_ur_ls.join(",") } else { it.name.clone() },
         client_urls: it.client_ur_ls.clone(),
     };
     members.iter().map(listed).collect()

@@ -100,10 +100,12 @@ impl Core {
     /// How long a leader may be silent before a follower campaigns, in nanoseconds.
     pub(crate) fn timeout_ns(&self) -> u64 {
         let config = &self.config;
-        if config.adaptive_timeout {
-            self.tuned_timeout_ns().unwrap_or_else(|| self.adaptive.timeout_ns(config))
-        } else {
-            config.election_timeout_ns
+        match self.tuned_timeout_ns() {
+            Some(timeout_ns) => timeout_ns,
+            None if config.adaptive_timeout && !self.tuning().waits_full_timeout => {
+                self.adaptive.timeout_ns(config)
+            }
+            None => config.election_timeout_ns,
         }
     }
 

@@ -33,6 +33,10 @@ pub struct Tuning {
     /// 400. It waits at least two configured heartbeat intervals and at most the election timeout.
     /// Needs [`Config::adaptive_timeout`].
     pub timeout_margin_percent: Option<u64>,
+    /// A follower waits the whole election timeout for a silent leader, unless the margin applies.
+    /// It keeps the turns of [`Config::adaptive_timeout`], and still does not wait for a leader
+    /// whose process has ended. Rare long pauses then cost no elections.
+    pub waits_full_timeout: bool,
     /// Lowers [`Config::append_bytes_max`], to 16 KiB at least.
     pub append_bytes_max: Option<u64>,
     /// Lowers [`Config::inflight_appends_max`], to one at least.
@@ -55,6 +59,7 @@ impl Tuning {
         Self {
             heartbeat_interval_ns: within(self.heartbeat_interval_ns, least_ns, interval_ns),
             timeout_margin_percent: within(margin, MARGIN_PERCENT.0, MARGIN_PERCENT.1),
+            waits_full_timeout: self.waits_full_timeout && config.adaptive_timeout,
             append_bytes_max: within(self.append_bytes_max, APPEND_BYTES_MIN, append_bytes_max),
             inflight_appends_max: within(self.inflight_appends_max, 1, inflight_appends_max as u64),
             inflight_bytes_max: within(

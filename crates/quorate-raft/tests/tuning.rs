@@ -1,6 +1,6 @@
 //! Settings that change while a member runs.
 
-use quorate_raft::{Config, Index, Message, Role, Term, Tuning};
+use quorate_raft::{Config, Event, Index, Message, NodeId, Role, Term, Tuning};
 
 use crate::solo::{Solo, config};
 
@@ -43,6 +43,21 @@ fn margin_applies_only_to_a_leader_with_frequent_heartbeats() {
     assert!(!solo.core.tune(solo.now, tuning(20, 125)));
     assert!((200..215).contains(&wait_after(&mut solo, 5_000, 20)));
     assert!((400..415).contains(&wait_after(&mut solo, 20, 100)), "a leader that is not tuned");
+}
+
+#[test]
+fn full_timeout_outlasts_a_pause_until_a_margin_applies() {
+    let (mut solo, mut full) = (Solo::adaptive(), Tuning::default());
+    full.waits_full_timeout = true;
+    solo.core.tune(solo.now, full);
+    assert!((1000..1015).contains(&wait_after(&mut solo, 5_000, 100)));
+    let mut advised = tuning(20, 125);
+    advised.waits_full_timeout = true;
+    solo.core.tune(solo.now, advised);
+    assert!((200..215).contains(&wait_after(&mut solo, 5_000, 20)));
+    solo.core.tune(solo.now, full);
+    solo.give(Event::Gone { node: NodeId(2) });
+    assert!(solo.core.next_deadline().unwrap().since(solo.now) < 15 * MS, "its process has ended");
 }
 
 #[test]

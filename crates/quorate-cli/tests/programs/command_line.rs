@@ -117,6 +117,8 @@ fn explain_prints_the_page_of_a_code() {
     let page = String::from_utf8(explain(&["no-leader"]).stdout).unwrap();
     assert!(page.starts_with("# no-leader\n") && page.contains("What to do"), "{page}");
     assert!(String::from_utf8(explain(&[]).stdout).unwrap().contains("\nno-leader\n"));
+    let finding = String::from_utf8(explain(&["clock-skew"]).stdout).unwrap();
+    assert!(finding.starts_with("# clock-skew\n") && finding.contains("NTP"), "{finding}");
     let wrong = explain(&["no-leeder"]);
     assert_eq!(wrong.status.code(), Some(2));
     assert!(String::from_utf8(wrong.stderr).unwrap().contains("did you mean no-leader?"));

@@ -8,7 +8,7 @@ import { badge, card, empty, heading, memberChoice, polled, table } from "../wid
 /**
  * @typedef {{title: string, columns: string[], rows: string[][]}} ReportTable
  * @typedef {{state: string, evidence: string[][], record: string[][], tables: ReportTable[]}} Report
- * @typedef {{severity: string, what: string, remedy: string}} Finding
+ * @typedef {{code: string, severity: string, what: string, remedy: string}} Finding
  */
 
 const REFRESH_MS = 2000;

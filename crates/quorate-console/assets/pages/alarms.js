@@ -3,19 +3,14 @@
 import { etcd } from "../api.js";
 import { h } from "../dom.js";
 import { state } from "../state.js";
-import { ADVICE, troubles } from "../troubles.js";
-import { badge, button, card, dialog, heading, live, table } from "../widgets.js";
+import { checked, troubles } from "../troubles.js";
+import { badge, button, card, dialog, heading, live } from "../widgets.js";
 
 export default (_, signal) => {
-    const known = Object.values(ADVICE).map(({ title, effect, remedy }) => [
-        h("strong", title),
-        h("p.prose", effect),
-        h("p.prose", remedy),
-    ]);
     return [
-        heading("Alarms", "The cluster's alarms, and the faults that its members report."),
+        heading("Alarms", "The cluster's alarms, and the findings that its members report."),
         live(signal, () => (troubles().length ? troubles().map(raised) : h("p.notice.good", "No alarm is raised."))),
-        card("What is watched", table("What is watched", ["Alarm", "Effect", "What to do"], known)),
+        live(signal, () => card("What is checked", h("div.padded.stack", h("p", checked().join(", "))))),
     ];
 };
 

@@ -8,12 +8,14 @@ import {
     action,
     badge,
     card,
+    confirmation,
     dialog,
     field,
     heading,
     live,
     memberName,
     note,
+    requireConfirmed,
     roleOf,
     select,
     table,
@@ -82,12 +84,9 @@ function buttons(member) {
     ];
 }
 
-/** @type {(name: string) => Node} */
-const confirmation = (name) => field(`Type ${name} to confirm`, textInput("confirmed", "", { required: true }));
-
 /** @type {(member: Member, values: {confirmed: string}) => Promise<void>} */
-async function removeMember(member, { confirmed }) {
-    if (confirmed !== member.name) throw new Error(`That is not ${member.name}. Nothing was changed.`);
+async function removeMember(member, values) {
+    requireConfirmed(member.name, values);
     await etcd("cluster/member/remove", idOf(member));
 }
 

@@ -5,7 +5,7 @@ import { h } from "../dom.js";
 import { NONE, duration, figure, plural, size, whole } from "../format.js";
 import { obstacle, placement, stores } from "../regions/shared.js";
 import { state } from "../state.js";
-import { action, badge, card, heading, link, meter, note, polled, stat, table } from "../widgets.js";
+import { action, badge, card, confirmation, heading, link, meter, note, polled, requireConfirmed, stat, table } from "../widgets.js";
 
 /** @typedef {Record<string, any>} StoreLoad A store in placement's answer about load. */
 
@@ -101,8 +101,13 @@ function drainButton({ id, name, state: stage, regions }, refresh) {
         return action("Stop draining", { title: `Stop draining ${name}`, submit: post("undrain") }, () => h("p", text));
     }
     const text = `Its replicas of ${plural(regions, "region")} move to the other stores while clients are served. Once it is empty it is retired for good.`;
+    /** @type {(values: {confirmed: string}) => Promise<void>} */
+    const submit = async (values) => {
+        requireConfirmed(name, values);
+        await post("drain")();
+    };
     return (
         stage === "serving" &&
-        action("Drain", { title: `Drain ${name}`, tone: "danger", submit: post("drain") }, () => h("p", text))
+        action("Drain", { title: `Drain ${name}`, tone: "danger", submit }, () => [h("p", text), confirmation(name)])
     );
 }

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_duties::HealthFinding;
 use quorate_proto::{
     etcdserverpb::{Member, MemberListRequest, ResponseHeader, StatusRequest, StatusResponse},
     grpc_inspect::inspect_client::InspectClient,
@@ -13,6 +14,7 @@ use quorate_proto::{
 
 use crate::client::{
     channel::Channel,
+    health,
     metrics::Metrics,
     session::{self, CallError, Session},
 };
@@ -30,6 +32,8 @@ pub(super) struct Report {
     /// Empty if it does not tell, as a learner.
     pub(super) members: Vec<Member>,
     pub(super) links: Vec<PeerLink>,
+    /// Empty for etcd and older releases.
+    pub(super) findings: Vec<HealthFinding>,
     /// Quorate's own version. `None` for etcd, and without `/metrics`.
     pub(super) build: Option<String>,
     pub(super) memory_bytes: Option<u64>,
@@ -83,9 +87,10 @@ impl Probe {
             .into_inner();
         let mut cluster = session::cluster(channel.clone());
         let mut inspect = InspectClient::new(channel.clone());
-        let (list, network, page) = tokio::join!(
+        let (list, network, health, page) = tokio::join!(
             session.call(cluster.member_list(MemberListRequest { linearizable: false })),
             session.call(inspect.network(NetworkRequest {})),
+            health::report(session, channel.clone(), None),
             Metrics::fetch(session, endpoint, channel.clone()),
         );
         let page = page.unwrap_or_default();
@@ -95,6 +100,7 @@ impl Probe {
             status,
             members: list.unwrap_or_default().members,
             links: network.unwrap_or_default().peers,
+            findings: health.map(|(process, _)| process.health.findings).unwrap_or_default(),
             build: page.label("quorate_build_info"),
             memory_bytes: page.count("process_resident_memory_bytes", ""),
             file_bytes: page.count("quorate_state_file_bytes", ""),

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use quorate_duties::{Severity, codes::members::MEMBER_DOWN};
 use quorate_proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
 use ratatui::{buffer::Buffer, layout::Rect};
 
@@ -56,6 +57,16 @@ fn a_narrow_window_keeps_role_and_lag_and_the_highest_term_leads() {
                  n3    no answer     -    -\n";
     assert!(text.starts_with("n2 leads term 2") && text.contains(table), "{text}");
     assert!(text.contains("refused") && !text.contains('\x1b'), "{text:?}");
+}
+
+#[test]
+fn equal_findings_are_one_problem() {
+    let mut cluster = troubled();
+    for id in [1, 2] {
+        let findings = vec![MEMBER_DOWN.finding(Severity::Warning, "n3 is down.")];
+        cluster.note(&url(id), Ok(Report { findings, ..report(id, (2, 2), 100) }), Instant::now());
+    }
+    assert!(view::text(&cluster, 80).contains("\nn1, n2: n3 is down. [member-down]"));
 }
 
 #[test]

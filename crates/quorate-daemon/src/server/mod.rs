@@ -234,6 +234,7 @@ impl Server {
         let Started { handle, raft, log, apply, tasks } =
             start(config.clone(), identity, env, Arc::clone(&metrics))?;
         let health = [findings, health::compare_clocks(handle.clone(), &metrics)?];
+        handle.wait_out_pauses();
         handle.declare_accountant(keys.is_some())?;
         let accounting = keys.map(|keys| Accounting::open(&handle, &metrics, keys)).transpose()?;
         let accounting = accounting.map(|accounting| {

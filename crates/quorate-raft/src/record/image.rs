@@ -21,6 +21,8 @@ use crate::transfer::Transfer;
 use crate::tuning::Tuned;
 use crate::{Broken, Config, Index, Mono, Tuning};
 
+/// Added to the word of the timeout margin for [`Tuning::waits_full_timeout`].
+const WAITS_FULL_TIMEOUT: u64 = 1 << 16;
 /// Added to the word of `adaptive_timeout` when a tuning follows the settings.
 const IS_TUNED: u64 = 2;
 
@@ -131,10 +133,11 @@ fn read_core(
 }
 
 fn put_tuned(Tuned { tuning, beat_at, cadence_ns }: &Tuned, out: &mut impl Sink) {
+    let margin = tuning.timeout_margin_percent.unwrap_or_default();
     // No clamped value is zero.
     let values = [
         tuning.heartbeat_interval_ns,
-        tuning.timeout_margin_percent,
+        Some(margin + if tuning.waits_full_timeout { WAITS_FULL_TIMEOUT } else { 0 }),
         tuning.append_bytes_max,
         tuning.inflight_appends_max,
         tuning.inflight_bytes_max,
@@ -145,9 +148,11 @@ fn put_tuned(Tuned { tuning, beat_at, cadence_ns }: &Tuned, out: &mut impl Sink)
 
 fn read_tuned(config: &Config, reader: &mut Reader<'_>) -> Result<Tuned, RecordError> {
     let mut value = || reader.word().map(|word| (word > 0).then_some(word));
+    let (heartbeat_interval_ns, margin) = (value()?, value()?.unwrap_or_default());
     let tuning = Tuning {
-        heartbeat_interval_ns: value()?,
-        timeout_margin_percent: value()?,
+        heartbeat_interval_ns,
+        timeout_margin_percent: Some(margin % WAITS_FULL_TIMEOUT).filter(|percent| *percent > 0),
+        waits_full_timeout: margin >= WAITS_FULL_TIMEOUT,
         append_bytes_max: value()?,
         inflight_appends_max: value()?,
         inflight_bytes_max: value()?,

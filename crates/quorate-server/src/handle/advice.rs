@@ -21,6 +21,14 @@ impl Handle {
         self.0.advice.respondent.get_or_init(|| adviser);
     }
 
+    /// Has this member wait the whole election timeout for a silent leader, unless advice shortens
+    /// it. No past silence foretells a rare long pause, and each would cost an election.
+    pub fn wait_out_pauses(&self) {
+        let mut tuning = self.0.host.tuning();
+        tuning.node.raft.waits_full_timeout = true;
+        self.0.host.tune(tuning);
+    }
+
     /// Holds each write of this member's clients back by `delay`, from now on.
     pub fn throttle_writes(&self, delay: Duration) {
         self.0.advice.throttle_ms.store(delay.as_millis().try_into().unwrap_or(0), Relaxed);

@@ -3,9 +3,14 @@
 mod tables;
 mod units;
 
-use std::time::{Duration, Instant};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use quorate_cli_common::{go, terminal};
+use quorate_duties::Severity;
 use ratatui::{
     buffer::{Buffer, Cell},
     layout::{Constraint, Layout, Rect},
@@ -113,13 +118,21 @@ fn summary(cluster: &Cluster) -> Line<'static> {
     format!("{answering} of {asked} answer{revision}, cluster {id:x}").into()
 }
 
-/// Endpoints that fail, and what members say of themselves: alarms, a disk that hangs.
+/// Endpoints that fail, the members' findings, and the other errors of their status.
 fn problems(cluster: &Cluster, columns: u16) -> Vec<Line<'static>> {
-    let said = cluster.reports().flat_map(|report| {
+    let (mut found, mut said) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    for report in cluster.reports() {
         let name = cluster.name(report.header.member_id);
-        report.status.errors.iter().map(move |error| format!("{name}: {error}"))
-    });
-    let all = cluster.problems().map(str::to_owned).chain(said);
+        for it in report.findings.iter().filter(|it| it.severity > Severity::Note) {
+            found.entry((Reverse(it.severity), &it.code, &it.what)).or_default().push(name.clone());
+        }
+        let is_new = |error: &&String| report.findings.iter().all(|it| it.what != **error);
+        said.extend(report.status.errors.iter().filter(is_new).map(|it| format!("{name}: {it}")));
+    }
+    let found = found
+        .into_iter()
+        .map(|((_, code, what), names)| format!("{}: {what} [{code}]", names.join(", ")));
+    let all = cluster.problems().map(str::to_owned).chain(found).chain(said);
     all.flat_map(|text| terminal::wrap(&text, columns.into()))
         .map(|line| line.red().into())
         .collect()

@@ -57,7 +57,7 @@ impl Survey {
             survey.note(endpoint, Ok(timed));
         }
         if known.is_empty() {
-            failed.into_iter().for_each(|(endpoint, error)| survey.note(endpoint, Err(error)));
+            survey.unanswered.extend(failed.into_iter().map(|(at, error)| (at, error.text)));
         }
         survey.reports.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(survey)
@@ -79,7 +79,7 @@ impl Survey {
         failed: Vec<(String, CallError)>,
     ) -> Result<(), CliError> {
         if failed.iter().any(|(_, error)| is_certificate_expired(&error.text)) {
-            failed.into_iter().for_each(|(endpoint, error)| self.note(endpoint, Err(error)));
+            self.unanswered.extend(failed.into_iter().map(|(at, error)| (at, error.text)));
             return Ok(());
         }
         if failed.iter().any(|(_, it)| health::is_older_release(it) || !it.may_pass) {

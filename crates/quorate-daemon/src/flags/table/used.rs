@@ -116,7 +116,7 @@ pub(super) const FLAGS: &[Flag] = &[
         kind: Kind::Bool,
         effect: Effect::Set(
             adaptive_election_timeout,
-            "A silent leader is given up sooner than after --election-timeout while leaders are seldom silent, and at once when its process has ended (Quorate's own flag).",
+            "A leader is given up at once when its process has ended, and followers campaign in turn; --advice timing=act also shortens the wait for a silent one (Quorate's own flag).",
         ),
     },
     Flag {

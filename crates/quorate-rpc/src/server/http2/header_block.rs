@@ -1,11 +1,12 @@
 //! Header blocks in HPACK: where a client says whom it believes to talk to.
 //!
-//! A server of etcd's API never looks at `:authority`, and Go clients put there what is no authority by the letter of RFC
-//! 3986: a socket's path, `#initially=[HOST]`. The library resets such calls. So the value is replaced before the library
-//! sees it, by one of the *same decoded length*: what either side counts of the dynamic table stays the same, and a later
-//! block that names the entry by its index gets the replacement.
+//! Go clients put into `:authority` what is no authority by the letter of RFC 3986: a socket's
+//! path, `#initially=[HOST]`. The library resets such calls. So such a value is replaced before the
+//! library sees it, by one of the *same decoded length*: what either side counts of the dynamic
+//! table stays the same, and a later block that names the entry by its index gets the replacement.
+//! A valid authority stays, since `--host-whitelist` is checked against it.
 //!
-//! A block is walked, not decoded: no table is kept, nothing is allocated unless there is a value to replace. What can't be
+//! A block is walked, not decoded: no table is kept, and only an authority is copied. What can't be
 //! walked is left to the library, which knows what to say.
 //!
 //! Source: RFC 7541, 5 (representations), 6 (fields), appendix B (the code, which is canonical: lengths are enough to
@@ -27,7 +28,7 @@ const SYMBOLS: &[u8] =
 /// The shortest code.
 const CODE_BITS_MIN: u32 = 5;
 
-/// The block with a harmless `:authority`; `None` if it spells none out.
+/// The block with a harmless `:authority`; `None` if it spells out no invalid one.
 pub(super) fn without_authority(block: &[u8]) -> Option<Vec<u8>> {
     let mut rest = block;
     let mut replaced: Option<Vec<u8>> = None;
@@ -106,10 +107,11 @@ fn walk_field<'a>(first: u8, rest: &mut &'a [u8]) -> Option<Field<'a>> {
     })
 }
 
-/// The field with its value replaced; `None` if that is not possible, or the value is empty.
+/// The field with its value replaced; `None` if that is not possible, or not needed.
 fn stand_in(field: &[u8], value: &Value<'_>) -> Option<Vec<u8>> {
-    let len = if value.huffman { decode(value.letters)?.len() } else { value.letters.len() };
-    if len == 0 {
+    let text = if value.huffman { decode(value.letters)? } else { value.letters.to_vec() };
+    let len = text.len();
+    if len == 0 || http::uri::Authority::try_from(text).is_ok() {
         return None;
     }
     let mut out = field.get(..field.len().checked_sub(value.encoded_bytes)?)?.to_vec();
@@ -241,7 +243,7 @@ mod tests {
 
     #[test]
     fn an_authority_gives_way_to_one_of_its_length() {
-        for text in [&b"#initially=[db:2379]"[..], b"unix:/run/x", b"%2Frun", b"localhost"] {
+        for text in [&b"#initially=[db:2379]"[..], b"unix:/run/x", b"%2Frun"] {
             let expected = block(&plain(&vec![b'a'; text.len()]));
             assert_eq!(without_authority(&block(&plain(text))), Some(expected));
         }
@@ -253,7 +255,10 @@ mod tests {
     #[test]
     fn letters_in_the_code_are_counted() {
         let coded = b"\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";
-        assert_eq!(without_authority(&block(coded)), Some(block(&plain(&[b'a'; 15]))));
+        assert_eq!(without_authority(&block(coded)), None, "a valid authority stays");
+        // RFC 7541, C.6.1: `https://www.example.com`.
+        let url = b"\x91\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3";
+        assert_eq!(without_authority(&block(url)), Some(block(&plain(&[b'a'; 23]))));
         assert_eq!(decode(b"\xff\xff\xff\xff").map(|text| text.len()), None);
         assert_eq!(decode(&[0xff]).map(|text| text.len()), None);
         assert_eq!(decode(&[]).map(|text| text.len()), Some(0));

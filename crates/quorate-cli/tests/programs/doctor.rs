@@ -1,0 +1,143 @@
+//! `ctl doctor` against real processes in several modes.
+
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+
+use crate::process::{
+    PATIENCE, Program, cluster, ctl, ctl_at_last, free_ports, quorate, wait_logged,
+};
+
+/// Waits for a diagnosis that `is_wanted`; gives it with the exit code.
+fn diagnosis(endpoint: &str, flags: &[&str], is_wanted: impl Fn(&Value) -> bool) -> (Value, i32) {
+    let began = Instant::now();
+    loop {
+        let words = ["ctl", "--endpoints", endpoint, "doctor", "-w", "json"];
+        let output = quorate().args(words).args(flags).output().unwrap();
+        let found = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
+        if !found.is_null() && is_wanted(&found) {
+            return (found, output.status.code().unwrap());
+        }
+        assert!(began.elapsed() < PATIENCE, "{found} {}", String::from_utf8_lossy(&output.stderr));
+        std::thread::park_timeout(Duration::from_millis(100));
+    }
+}
+
+fn has(found: &Value, code: &str) -> bool {
+    found["findings"].as_array().unwrap().iter().any(|it| it["code"] == code)
+}
+
+fn whole_reports(found: &Value) -> usize {
+    let reports = found["processes"].as_object().unwrap().values();
+    reports.filter(|it| it["is_codes_only"] == false).count()
+}
+
+/// Fails if the member's directory holds something that none of its subsystems owns.
+fn assert_owned(directory: &Path, report: &Value) {
+    let subsystems = report["files"].as_object().unwrap().values();
+    let owned: Vec<_> = subsystems.flat_map(|it| it.as_object().unwrap().keys()).collect();
+    for entry in fs::read_dir(directory).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let is_owned = |path: &&String| name.starts_with(path.split('/').next().unwrap());
+        assert!(owned.iter().any(is_owned), "no subsystem owns {name}: {owned:?}");
+    }
+}
+
+fn signing_flags(home: &Path, mode: &'static str) -> impl Fn(&str) -> String + use<> {
+    let init = ["pki", "init", "pki", "--members=a,b,c,d"];
+    assert!(quorate().current_dir(home).args(init).output().unwrap().status.success());
+    move |name| {
+        format!(
+            "--data-dir={name} --consensus={mode} --trusted-root-file=pki/root.pub \
+             --signing-key-file=pki/members/{name}/signing.key \
+             --signing-cert-file=pki/members/{name}/signing.crt"
+        )
+    }
+}
+
+#[test]
+fn lost_majority_is_found_without_an_adviser() {
+    let home = tempfile::tempdir().unwrap();
+    let (mut members, endpoint) = cluster(home.path(), &["a", "b", "c"], |_| "--advice=off".into());
+    let (found, _) = diagnosis(&endpoint, &[], |it| whole_reports(it) == 3);
+    assert!(found["checked"].as_array().unwrap().contains(&"majority and leader".into()));
+    assert_eq!(found["processes"]["a"]["backup_parts"][0], "keys");
+    members.drain(..2);
+    let (found, exit) = diagnosis(&endpoint, &[], |it| has(it, "no-majority"));
+    assert_eq!((exit, found["unanswered"].as_object().unwrap().len()), (1, 2), "{found}");
+    wait_logged(&home.path().join("c.log"), r#""code":"no-majority""#);
+}
+
+#[test]
+fn member_that_is_catching_up_tells_only_codes() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let url = |offset: u16| format!("http://127.0.0.1:{}", port + offset);
+    let (client, peer, absent) = (url(0), url(1), url(101));
+    let line = format!(
+        "server --name=a --log-outputs=a.log --initial-cluster=a={peer},absent={absent} \
+         --listen-client-urls={client} --advertise-client-urls={client} \
+         --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}"
+    );
+    let _member = Program::spawn(quorate().current_dir(home.path()).args(line.split_whitespace()));
+    let (found, exit) = diagnosis(&client, &[], |it| has(it, "no-majority"));
+    assert!(has(&found, "catching-up") && !found.to_string().contains("absent"), "{found}");
+    assert_eq!((exit, whole_reports(&found)), (1, 0));
+}
+
+#[test]
+fn report_needs_a_user_once_authentication_is_on() {
+    let home = tempfile::tempdir().unwrap();
+    let (_members, endpoint) = cluster(home.path(), &["a", "b"], |_| "--bcrypt-cost=4".into());
+    ctl_at_last(&endpoint, &["put", "k", "v"]);
+    for line in ["user add root:pw", "user grant-role root root", "auth enable"] {
+        ctl_at_last(&endpoint, &line.split(' ').collect::<Vec<_>>());
+    }
+    diagnosis(&endpoint, &["--user=root:pw"], |it| whole_reports(it) == 2);
+    let refusal = ctl(&endpoint, &["doctor"]).unwrap_err();
+    assert!(refusal.contains("user name is empty"), "{refusal}");
+}
+
+#[test]
+fn joined_store_is_examined_and_every_file_has_an_owner() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let flags = "--tikv --data-dir=a --host-whitelist=127.0.0.1";
+    let (_members, endpoint) = cluster(home.path(), &["a"], |_| flags.into());
+    let listed: Value =
+        serde_json::from_str(&ctl_at_last(&endpoint, &["member", "list", "-w", "json"])).unwrap();
+    let seed = listed["members"][0]["peerURLs"][0].as_str().unwrap();
+    let [client, peer] = [port, port + 1].map(|port| format!("http://127.0.0.1:{port}"));
+    let line = format!(
+        "server --name=s --data-dir=s --log-outputs=s.log --tikv-join={seed} \
+         --listen-client-urls={client} --advertise-client-urls={client} \
+         --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}"
+    );
+    let _store = Program::spawn(quorate().current_dir(home.path()).args(line.split_whitespace()));
+    let (found, _) = diagnosis(&endpoint, &[], |it| whole_reports(it) == 2);
+    assert_owned(&home.path().join("a/member/quorate"), &found["processes"]["a"]);
+    diagnosis(&client, &[], |it| whole_reports(it) == 2);
+}
+
+#[test]
+fn every_file_of_an_accountable_member_has_an_owner() {
+    let home = tempfile::tempdir().unwrap();
+    let (_members, endpoint) =
+        cluster(home.path(), &["a"], signing_flags(home.path(), "accountable"));
+    ctl_at_last(&endpoint, &["put", "k", "v"]);
+    let (found, _) = diagnosis(&endpoint, &[], |it| whole_reports(it) == 1);
+    assert_owned(&home.path().join("a/member/quorate"), &found["processes"]["a"]);
+}
+
+#[test]
+fn byzantine_safe_members_are_examined() {
+    let home = tempfile::tempdir().unwrap();
+    let flags = signing_flags(home.path(), "bft");
+    let (mut members, endpoint) = cluster(home.path(), &["a", "b", "c", "d"], flags);
+    let (found, _) = diagnosis(&endpoint, &[], |it| whole_reports(it) == 4);
+    assert_owned(&home.path().join("a"), &found["processes"]["a"]);
+    members.drain(..2);
+    assert_eq!(diagnosis(&endpoint, &[], |it| has(it, "no-majority")).1, 1);
+}
