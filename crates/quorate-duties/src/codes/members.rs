@@ -53,14 +53,6 @@ codes! {
         "A member's connections are refused.",
         "The logs of both sides name the cause. Check its peer URL, its certificate and --initial-cluster-token.";
 
-    MISDEED_PROVED = "misdeed-proved",
-        "A proof shows that a member has cheated. Members may have committed different entries.",
-        "Save the proof with `quorate ctl audit`, and remove the member.";
-
-    SIGNING_KEY_REVOKED = "signing-key-revoked",
-        "A member's signing key was revoked or replaced, so its statements do not count.",
-        "Restart it with a current key and certificate.";
-
     UPGRADE_UNFINISHED = "upgrade-unfinished",
         "The cluster's feature level is below this release's, so newer features are off and a rollback is still possible.",
         "When all members run this release and you will not go back, run `quorate ctl upgrade finalize`.";

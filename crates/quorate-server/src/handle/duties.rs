@@ -9,10 +9,7 @@ use quorate_duties::{
     SpaceUse, Subsystem, UnsafeStep, check_step,
     codes::{
         damage::FILE_DAMAGED,
-        members::{
-            COMPACTION_FAILING, DISK_HANGS, ENTRIES_LOST, LOG_CONFLICT, MISDEED_PROVED,
-            SIGNING_KEY_REVOKED, UPGRADE_UNFINISHED,
-        },
+        members::{COMPACTION_FAILING, DISK_HANGS, ENTRIES_LOST, LOG_CONFLICT, UPGRADE_UNFINISHED},
     },
 };
 use quorate_etcd::{backend::Backend, examination};
@@ -80,7 +77,7 @@ impl Subsystem for KeySpace {
 
     fn examine(&self, report: &mut HealthReport) {
         let Some(handle) = self.0.upgrade().map(Handle) else { return };
-        let Shared { config, metrics, replica, account, .. } = &*handle.0;
+        let Shared { config, metrics, replica, .. } = &*handle.0;
         examination::examine_key_space(&handle, metrics, (config.quota_bytes(), None), report);
         let hangs = diagnostics::disk_error(&handle.0).map(|it| DISK_HANGS.finding(Critical, it));
         report.check("the log's disk", hangs);
@@ -92,14 +89,6 @@ impl Subsystem for KeySpace {
         report.check("feature level", handle.unfinished_upgrade());
         if !matches!(config.auto_compaction, AutoCompaction::Off) {
             report.check("automatic compaction", handle.failing_compaction());
-        }
-        if config.is_accountable {
-            let alarm = |alarm: &String| {
-                let is_proof = alarm.starts_with("misdeed proved");
-                if is_proof { &MISDEED_PROVED } else { &SIGNING_KEY_REVOKED }
-                    .finding(Critical, alarm)
-            };
-            report.check("misdeeds and signing keys", account.alarms.lock().iter().map(alarm));
         }
     }
 
