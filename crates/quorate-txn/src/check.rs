@@ -24,6 +24,17 @@ pub const KEY_BYTES_MAX: usize = 8 << 10;
 /// The largest write, as TiKV's limit on a Raft entry. The primary key counts once for each lock.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
+/// What a write of one pair may have beyond [`COMMAND_BYTES_MAX`]: two more copies of its key, and
+/// the other fields. So a pair that any write has stored can be written again, as a restore does.
+const SINGLE_PAIR_SLACK_BYTES: usize = 4 * KEY_BYTES_MAX;
+
+/// The most keys, secondaries and transactions that a transactional write names. Every replica
+/// looks each of them up. Clients send batches of 16 KiB.
+const WRITE_KEYS_MAX: usize = 1 << 17;
+
+/// The most ranges in a read.
+const READ_RANGES_MAX: usize = 1 << 14;
+
 /// The mode and the keyspace id that begin a key of API V2.
 const PREFIX_BYTES: usize = 4;
 
@@ -64,7 +75,8 @@ pub fn check(mut request: KvRequest, now_ms: u64) -> Result<CheckedRequest, Box<
         primary_copies_bytes = lock.mutations.len() * lock.primary_lock.len();
     }
     let bytes = request.encoded_len() + primary_copies_bytes;
-    if bytes > COMMAND_BYTES_MAX {
+    let is_one_pair = single_pair_bytes(&request).is_some_and(|bytes| bytes < COMMAND_BYTES_MAX);
+    if bytes > COMMAND_BYTES_MAX + if is_one_pair { SINGLE_PAIR_SLACK_BYTES } else { 0 } {
         return Err(Box::new(method.region_error(errorpb::Error {
             message: format!("raft entry is too large: {bytes} bytes, limit {COMMAND_BYTES_MAX}"),
             raft_entry_too_large: Some(errorpb::RaftEntryTooLarge {
@@ -74,8 +86,44 @@ pub fn check(mut request: KvRequest, now_ms: u64) -> Result<CheckedRequest, Box<
             ..errorpb::Error::default()
         })));
     }
+    let keys = named_keys(&request);
+    if keys > WRITE_KEYS_MAX {
+        return Err(refuse(format!(
+            "the request names {keys} keys, limit {WRITE_KEYS_MAX}: send it in smaller batches"
+        )));
+    }
     let now_ms = if method.is_raw() { now_ms } else { 0 };
     Ok(CheckedRequest::Write(TxnCommand::new(request, is_v2, now_ms)))
+}
+
+/// The bytes of key and value, if the request stores exactly one pair.
+#[expect(clippy::wildcard_enum_match_arm, reason = "a restore sends no other")]
+fn single_pair_bytes(request: &KvRequest) -> Option<usize> {
+    let (count, key, value) = match request {
+        KvRequest::Prewrite(it) => {
+            it.mutations.first().map(|first| (it.mutations.len(), &first.key, &first.value))?
+        }
+        KvRequest::RawBatchPut(it) => {
+            it.pairs.first().map(|first| (it.pairs.len(), &first.key, &first.value))?
+        }
+        KvRequest::RawPut(it) => (1, &it.key, &it.value),
+        _ => return None,
+    };
+    (count == 1).then_some(key.len() + value.len())
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others read one key at most")]
+fn named_keys(request: &KvRequest) -> usize {
+    match request {
+        KvRequest::Prewrite(it) => it.mutations.len().max(it.secondaries.len()),
+        KvRequest::PessimisticLock(it) => it.mutations.len(),
+        KvRequest::Commit(it) => it.keys.len(),
+        KvRequest::BatchRollback(it) => it.keys.len(),
+        KvRequest::PessimisticRollback(it) => it.keys.len(),
+        KvRequest::CheckSecondaryLocks(it) => it.keys.len(),
+        KvRequest::ResolveLock(it) => it.keys.len() + it.txn_infos.len(),
+        _ => 0,
+    }
 }
 
 /// The reason for a refusal.
@@ -114,11 +162,20 @@ impl Rules {
             KvRequest::CheckSecondaryLocks(status) => sizes(&status.keys),
             KvRequest::TxnHeartBeat(beat) => sizes([&beat.primary_lock]),
             KvRequest::MvccGetByKey(get) => sizes([&get.key]),
-            KvRequest::DeleteRange(delete) => self.range(&delete.start_key, &delete.end_key, false),
-            KvRequest::ScanLock(_)
-            | KvRequest::Gc(_)
-            | KvRequest::UnsafeDestroyRange(_)
-            | KvRequest::MvccGetByStartTs(_) => Ok(()),
+            KvRequest::DeleteRange(delete) => {
+                if delete.start_key.is_empty() && delete.end_key.is_empty() {
+                    return Err("DeleteRange needs a start key or an end key".to_owned());
+                }
+                ascending(&delete.start_key, &delete.end_key)?;
+                self.range(&delete.start_key, &delete.end_key, false)
+            }
+            KvRequest::UnsafeDestroyRange(destroy) => {
+                if destroy.start_key.is_empty() || destroy.end_key.is_empty() {
+                    return Err("UnsafeDestroyRange needs a start key and an end key".to_owned());
+                }
+                ascending(&destroy.start_key, &destroy.end_key)
+            }
+            KvRequest::ScanLock(_) | KvRequest::Gc(_) | KvRequest::MvccGetByStartTs(_) => Ok(()),
             KvRequest::RawGet(get) => self.raw_keys(&get.cf, [&get.key]),
             KvRequest::RawGetKeyTtl(get) => self.raw_keys(&get.cf, [&get.key]),
             KvRequest::RawBatchGet(get) => self.raw_keys(&get.cf, &get.keys),
@@ -139,15 +196,18 @@ impl Rules {
             }
             KvRequest::RawBatchScan(scan) => {
                 RawTable::of(self.is_v2, &scan.cf)?;
+                few_ranges(scan.ranges.len())?;
                 let mut ranges = scan.ranges.iter();
                 ranges.try_for_each(|each| self.range(&each.start_key, &each.end_key, scan.reverse))
             }
             KvRequest::RawDeleteRange(delete) => {
                 RawTable::of(self.is_v2, &delete.cf)?;
+                ascending(&delete.start_key, &delete.end_key)?;
                 self.range(&delete.start_key, &delete.end_key, false)
             }
             KvRequest::RawChecksum(sum) => {
                 known::<ChecksumAlgorithm>("checksum algorithm", sum.algorithm)?;
+                few_ranges(sum.ranges.len())?;
                 let mut ranges = sum.ranges.iter();
                 ranges.try_for_each(|each| self.range(&each.start_key, &each.end_key, false))
             }
@@ -264,6 +324,21 @@ fn sizes<'k>(keys: impl IntoIterator<Item = &'k Bytes>) -> Checked {
         Some(size) => Err(format!("KeyTooLarge {{ size: {size}, limit: {KEY_BYTES_MAX} }}")),
         None => Ok(()),
     }
+}
+
+/// The bounds of a deletion. Reversed ones are a mistake, not an empty range.
+fn ascending(start: &[u8], end: &[u8]) -> Checked {
+    if !end.is_empty() && start > end {
+        return Err("invalid range: the start key is above the end key".to_owned());
+    }
+    Ok(())
+}
+
+fn few_ranges(count: usize) -> Checked {
+    if count > READ_RANGES_MAX {
+        return Err(format!("the request names {count} ranges, limit {READ_RANGES_MAX}"));
+    }
+    Ok(())
 }
 
 fn start_ts(ts: u64) -> Checked {

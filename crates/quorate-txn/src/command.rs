@@ -3,6 +3,7 @@
 use bytes::{Buf, Bytes};
 use prost::Message;
 use quorate_engine::{Error, Staged, Table, View};
+use quorate_kvproto::kvrpcpb::{Mutation, Op};
 
 use crate::{
     Injection, KeySpan, KvMethod, KvRequest, KvResponse, LockWait,
@@ -21,6 +22,20 @@ pub(crate) const PART_ROWS_MAX: usize = 1024;
 
 /// The values and locks in the response to a write.
 pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// The largest response that a write gets before its leader has set memory aside for it.
+const UNRESERVED_REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// What a command does to the size of its region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// It removes data, or ends or keeps up a transaction that has begun.
+    Releases,
+    /// It takes locks or marks keys as deleted, as a transaction must before space is freed.
+    Marks,
+    /// It stores values.
+    Stores,
+}
 
 /// A checked request without its context, and what the leader adds to make it deterministic.
 #[derive(Clone, Debug, PartialEq)]
@@ -47,6 +62,9 @@ pub(crate) struct CommandHeader {
     /// A `KvGC` that removes expired raw keys in place of old versions.
     #[prost(bool, tag = "6")]
     pub(crate) expires_raw_keys: bool,
+    /// The leader has set memory aside for a large response. It changes nothing that is stored.
+    #[prost(bool, tag = "7")]
+    pub(crate) is_reply_reserved: bool,
 }
 
 /// Why bytes are no [`TxnCommand`].
@@ -78,6 +96,25 @@ pub struct TxnReply {
     pub blocked: Option<LockWait>,
     /// The rest of a command over a range, with its resume key.
     pub next: Option<TxnCommand>,
+    /// The size of a response that was [withheld](Self::withhold_if_large).
+    pub withheld_bytes: Option<usize>,
+}
+
+impl TxnReply {
+    /// Drops a large response for which no memory is set aside, so that a round of small commands
+    /// cannot hold gigabytes of stored values and locks. The leader then
+    /// [reserves](TxnCommand::reserve_reply) it, and proposes the command again.
+    ///
+    /// That is safe because clients may repeat these commands too. The one that they may not, a
+    /// swap that succeeded, answers with bytes of its own request.
+    pub fn withhold_if_large(&mut self, command: &TxnCommand) {
+        let has_swapped = matches!(&self.response, KvResponse::RawCas(swap) if swap.succeed);
+        let bytes = self.response.encoded_len();
+        if bytes > UNRESERVED_REPLY_BYTES_MAX && !command.header.is_reply_reserved && !has_swapped {
+            self.response = command.request.method().refusal("the response was withheld");
+            (self.blocked, self.withheld_bytes) = (None, Some(bytes));
+        }
+    }
 }
 
 impl TxnCommand {
@@ -104,6 +141,31 @@ impl TxnCommand {
             KvRequest::RawCas(swap) => swap.ttl != 0,
             KvRequest::RawBatchPut(put) => put.ttl != 0 || put.ttls.iter().any(|ttl| *ttl != 0),
             _ => false,
+        }
+    }
+
+    /// Lets the command have a response of any size.
+    pub fn reserve_reply(&mut self) {
+        self.header.is_reply_reserved = true;
+    }
+
+    /// Whether it writes without reading stored rows, so that its own size bounds its work.
+    pub fn is_blind(&self) -> bool {
+        use KvMethod::{RawBatchDelete, RawBatchPut, RawDelete, RawPut};
+        matches!(self.request.method(), RawPut | RawBatchPut | RawDelete | RawBatchDelete)
+    }
+
+    /// What it does to the size of its region.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other request stores values or locks")]
+    pub fn growth(&self) -> Growth {
+        let stores = |mutation: &Mutation| matches!(mutation.op(), Op::Put | Op::Insert);
+        match &self.request {
+            KvRequest::RawPut(_) | KvRequest::RawBatchPut(_) | KvRequest::RawCas(_) => {
+                Growth::Stores
+            }
+            KvRequest::Prewrite(it) if it.mutations.iter().any(stores) => Growth::Stores,
+            KvRequest::Prewrite(_) | KvRequest::PessimisticLock(_) => Growth::Marks,
+            _ => Growth::Releases,
         }
     }
 
@@ -197,7 +259,7 @@ pub fn apply_with(
         request: command.request.clone(),
     });
     let blocked = LockWait::of(&command.request, &response);
-    Ok(TxnReply { response, released: changes.released, blocked, next })
+    Ok(TxnReply { response, released: changes.released, blocked, next, withheld_bytes: None })
 }
 
 /// One command being evaluated. It reads the state before the command, never its own changes.

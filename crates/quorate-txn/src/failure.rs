@@ -22,6 +22,8 @@ pub(crate) enum Failure {
     Region(Box<errorpb::Error>),
     /// The response would exceed this many bytes.
     OverBudget(usize),
+    /// A read would pass over more than this many bytes.
+    OverWork(usize),
 }
 
 pub(crate) type Fallible<T> = Result<T, Failure>;
@@ -47,6 +49,9 @@ impl Failure {
             Self::Region(error) => method.region_error(*error),
             Self::OverBudget(bytes) => method.refusal(format_args!(
                 "the response exceeds the limit of {bytes} bytes: ask for fewer keys"
+            )),
+            Self::OverWork(bytes) => method.refusal(format_args!(
+                "the request reads more than the limit of {bytes} bytes: ask for fewer keys or ranges"
             )),
         })
     }
@@ -111,5 +116,21 @@ impl ResponseBudget {
             return Err(Failure::OverBudget(self.limit_bytes));
         }
         Ok(())
+    }
+}
+
+/// The stored bytes that a read of many keys or ranges may pass over. They may repeat or overlap,
+/// so the size of the region is no bound.
+#[derive(Debug)]
+pub(crate) struct WorkBudget(ResponseBudget);
+
+impl WorkBudget {
+    pub(crate) fn new(limit_bytes: usize) -> Self {
+        Self(ResponseBudget::new(limit_bytes))
+    }
+
+    /// Accounts for one more row.
+    pub(crate) fn charge(&mut self, bytes: usize) -> Fallible<()> {
+        self.0.charge(bytes).map_err(|_| Failure::OverWork(self.0.limit_bytes))
     }
 }

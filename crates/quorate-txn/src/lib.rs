@@ -36,7 +36,8 @@
 //! 6. In log order, [`LockWaitQueue::wake`] for [`TxnReply::released`], and [`LockWaitQueue::push`]
 //!    for [`TxnReply::blocked`]. Any other order can lose a wake-up.
 //! 7. If there is a [`TxnReply::next`], propose it (from step 3, under the same epoch) and answer
-//!    with the last part's response. Otherwise answer with [`TxnReply::response`].
+//!    with the last part's response. If the response was [withheld](TxnReply::withhold_if_large),
+//!    set memory aside and start again at step 1. Otherwise answer with [`TxnReply::response`].
 //!
 //! **A lock wait.** Keep the command and its response. Ask [`DeadlockDetector::detect`]; on a cycle
 //! answer [`LockWait::deadlock_response`]. A woken waiter starts again at step 1 with its first
@@ -76,7 +77,7 @@ mod tests;
 pub use bugs::{Injection, TxnBug};
 pub use check::{COMMAND_BYTES_MAX, CheckedRequest, KEY_BYTES_MAX, check};
 pub use cleanup::garbage::{GarbageReport, find_garbage, oldest_lock};
-pub use command::{CommandDecodeError, TxnCommand, TxnReply, apply, apply_with};
+pub use command::{CommandDecodeError, Growth, TxnCommand, TxnReply, apply, apply_with};
 pub use leader::{
     concurrency::{ConcurrencyManager, MemoryLockId},
     deadlock::DeadlockDetector,

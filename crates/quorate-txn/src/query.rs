@@ -6,10 +6,13 @@ use quorate_kvproto::kvrpcpb::{ApiVersion, Context};
 use crate::{
     Injection, KeySpan, KvRequest, KvResponse,
     cleanup::garbage,
-    failure::{Failure, Fallible, ResponseBudget, abort},
+    failure::{Failure, Fallible, ResponseBudget, WorkBudget, abort},
     mvcc::{inspect, snapshot},
     raw,
 };
+
+/// How many times the budget of its response a read may pass over.
+const WORK_PER_RESPONSE_BYTE: usize = 8;
 
 /// A checked request that changes nothing.
 #[derive(Clone, Debug)]
@@ -80,9 +83,10 @@ pub fn read_with(
     budget_bytes: usize,
 ) -> Result<QueryReply, Error> {
     let budget = ResponseBudget::new(budget_bytes);
-    let mut reading = Reading { view, range, context: &query.context, now_ms, bugs, budget };
+    let work = WorkBudget::new(budget_bytes.saturating_mul(WORK_PER_RESPONSE_BYTE));
+    let mut reading = Reading { view, range, context: &query.context, now_ms, bugs, budget, work };
     let result = reading.evaluate(&query.request);
-    let is_over_budget = matches!(result, Err(Failure::OverBudget(_)));
+    let is_over_budget = matches!(result, Err(Failure::OverBudget(_) | Failure::OverWork(_)));
     let response = result.or_else(|failure| failure.respond(query.request.method()))?;
     Ok(QueryReply { response, is_over_budget })
 }
@@ -95,6 +99,7 @@ pub(crate) struct Reading<'a> {
     pub(crate) now_ms: u64,
     pub(crate) bugs: Injection,
     pub(crate) budget: ResponseBudget,
+    pub(crate) work: WorkBudget,
 }
 
 impl Reading<'_> {

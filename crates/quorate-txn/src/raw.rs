@@ -91,8 +91,11 @@ impl RawTable {
 
     /// The expiry and the value of a key that has not expired.
     fn live(self, view: &dyn View, key: &[u8], now_ms: u64) -> Fallible<Option<LiveRow>> {
-        let Some(row) = view.get(self.rows, key)? else { return Ok(None) };
-        let (expiry_ms, value) = self.parse(&row)?;
+        view.get(self.rows, key)?.map_or(Ok(None), |row| self.if_live(&row, now_ms))
+    }
+
+    fn if_live(self, row: &Bytes, now_ms: u64) -> Fallible<Option<LiveRow>> {
+        let (expiry_ms, value) = self.parse(row)?;
         let value = row.slice(row.len() - value.len()..);
         Ok(is_live(expiry_ms, now_ms).then_some(LiveRow { expiry_ms, value }))
     }
@@ -153,6 +156,8 @@ pub(crate) fn compare_and_swap(
     let previous = table.live(step.view, &key, step.header.now_ms)?.map(|row| row.value);
     let expected = (!request.previous_not_exist).then_some(&request.previous_value);
     let succeed = previous.as_ref() == expected;
+    // The request's copy is in memory already.
+    let previous = if succeed { expected.cloned() } else { previous };
     if succeed {
         put(step, &request.cf, &request.key, &request.value, request.ttl)?;
     }
@@ -164,9 +169,11 @@ pub(crate) fn compare_and_swap(
     })
 }
 
-fn lookup(reading: &Reading<'_>, cf: &str, key: &Bytes) -> Fallible<Option<LiveRow>> {
+fn lookup(reading: &mut Reading<'_>, cf: &str, key: &Bytes) -> Fallible<Option<LiveRow>> {
     let table = RawTable::named(reading.is_v2(), cf)?;
-    table.live(reading.view, &table.stored_key(reading.range, key)?, reading.now_ms)
+    let row = reading.view.get(table.rows, &table.stored_key(reading.range, key)?)?;
+    reading.work.charge(row.as_ref().map_or(0, Bytes::len))?;
+    row.map_or(Ok(None), |row| table.if_live(&row, reading.now_ms))
 }
 
 pub(crate) fn get(reading: &mut Reading<'_>, request: &RawGetRequest) -> Fallible<RawGetResponse> {
@@ -192,7 +199,7 @@ pub(crate) fn batch_get(
 }
 
 pub(crate) fn ttl(
-    reading: &Reading<'_>,
+    reading: &mut Reading<'_>,
     request: &RawGetKeyTtlRequest,
 ) -> Fallible<RawGetKeyTtlResponse> {
     let row = lookup(reading, &request.cf, &request.key)?;
@@ -210,7 +217,7 @@ pub(crate) fn scan(
     let table = RawTable::named(reading.is_v2(), &request.cf)?;
     let RawScanRequest { limit, key_only, reverse, .. } = *request;
     let mut kvs = Vec::new();
-    let scan = RawScan { table, limit, key_only, reverse };
+    let scan = RawScan { table, limit, key_only, reverse, is_metered: false };
     scan.append(reading, &request.start_key, &request.end_key, &mut kvs)?;
     Ok(RawScanResponse { kvs, region_error: None })
 }
@@ -221,7 +228,7 @@ pub(crate) fn batch_scan(
 ) -> Fallible<RawBatchScanResponse> {
     let table = RawTable::named(reading.is_v2(), &request.cf)?;
     let RawBatchScanRequest { each_limit: limit, key_only, reverse, .. } = *request;
-    let scan = RawScan { table, limit, key_only, reverse };
+    let scan = RawScan { table, limit, key_only, reverse, is_metered: request.ranges.len() > 1 };
     let mut kvs = Vec::new();
     for (index, range) in request.ranges.iter().enumerate() {
         // As in TiKV, a range without an end stops where the next one starts.
@@ -237,6 +244,8 @@ struct RawScan {
     limit: u32,
     key_only: bool,
     reverse: bool,
+    /// It is one of several ranges, which may overlap.
+    is_metered: bool,
 }
 
 impl RawScan {
@@ -247,7 +256,7 @@ impl RawScan {
         end: &Bytes,
         pairs: &mut Vec<KvPair>,
     ) -> Fallible<()> {
-        let Self { table, limit: mut remaining, key_only, reverse } = *self;
+        let Self { table, limit: mut remaining, key_only, reverse, is_metered } = *self;
         if remaining == 0 {
             return Ok(());
         }
@@ -258,6 +267,9 @@ impl RawScan {
         };
         let span = span.intersection(reading.range);
         scan_while(reading.view, table.rows, span.bounds(), direction, |key, row| {
+            if is_metered {
+                reading.work.charge(key.len() + row.len())?;
+            }
             let (expiry_ms, value) = table.parse(row)?;
             if is_live(expiry_ms, reading.now_ms) {
                 let value = if key_only { &[] } else { value };
@@ -272,7 +284,7 @@ impl RawScan {
 }
 
 pub(crate) fn checksum(
-    reading: &Reading<'_>,
+    reading: &mut Reading<'_>,
     request: &RawChecksumRequest,
 ) -> Fallible<RawChecksumResponse> {
     let table = RawTable::named(reading.is_v2(), "")?;
@@ -280,6 +292,9 @@ pub(crate) fn checksum(
     for range in &request.ranges {
         let span = table.span(&range.start_key, &range.end_key).intersection(reading.range);
         scan_while(reading.view, table.rows, span.bounds(), Direction::Forward, |key, row| {
+            if request.ranges.len() > 1 {
+                reading.work.charge(key.len() + row.len())?;
+            }
             let (expiry_ms, value) = table.parse(row)?;
             if is_live(expiry_ms, reading.now_ms) {
                 let key = table.client_key(key)?;

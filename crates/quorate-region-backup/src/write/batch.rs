@@ -151,7 +151,8 @@ impl Writer<'_> {
         let request = |context, route: &Route| {
             Ok(pb::RawDeleteRangeRequest {
                 context: Some(context),
-                start_key: start.clone(),
+                // No key is empty, and a deletion without any bound is refused.
+                start_key: start.clone().max(Bytes::from_static(&[0])),
                 end_key: route.clip(scope, end)?,
                 cf: space.column_family(),
             })

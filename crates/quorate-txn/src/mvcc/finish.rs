@@ -9,7 +9,7 @@ use quorate_kvproto::kvrpcpb::{
 };
 
 use super::{
-    TxnKey, locks_of_part,
+    TxnKey, distinct, locks_of_part,
     records::{LockRecord, WriteRecord},
     versions::TxnStatus,
 };
@@ -60,7 +60,7 @@ fn commit_keys(
     start_ts: u64,
     commit_ts: u64,
 ) -> Fallible<()> {
-    for key in keys {
+    for key in distinct(keys) {
         let key = TxnKey::new(step.range, key)?;
         if let Some(lock) = key.lock_of(step.view, start_ts)? {
             commit_lock(step, &key, &lock, commit_ts)?;
@@ -97,7 +97,7 @@ fn commit_lock(
 }
 
 fn rollback_keys(step: &mut Evaluation<'_>, keys: &[Bytes], start_ts: u64) -> Fallible<()> {
-    for key in keys {
+    for key in distinct(keys) {
         let key = TxnKey::new(step.range, key)?;
         if let Some(lock) = key.lock_of(step.view, start_ts)? {
             rollback_lock(step, &key, &lock, false)?;

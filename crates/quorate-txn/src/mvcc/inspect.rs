@@ -10,7 +10,7 @@ use quorate_kvproto::kvrpcpb::{
 
 use super::{
     TxnKey,
-    records::{LockRecord, WriteRecord},
+    records::{LockRecord, WriteRecord, lock_bytes},
 };
 use crate::{
     KeySpan,
@@ -30,7 +30,7 @@ pub(crate) fn scan_locks(
         let lock = LockRecord::parse(row)?;
         if lock.start_ts <= request.max_version {
             let info = lock.info(&decode_key(LOCK, key)?);
-            reading.budget.charge(info.encoded_len())?;
+            reading.budget.charge(lock_bytes(&info, &info.secondaries))?;
             locks.push(info);
         }
         Ok::<_, Failure>(request.limit == 0 || locks.len() < request.limit as usize)

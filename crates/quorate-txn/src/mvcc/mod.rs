@@ -16,6 +16,8 @@ pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod versions;
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_engine::{Direction, View};
 
@@ -66,6 +68,13 @@ impl TxnKey {
         changes.delete(LOCK, self.stored.clone());
         changes.released.push(self.client.clone());
     }
+}
+
+/// `keys` without repetitions. A command reads only the state before it, so a repeated key would
+/// make the same changes again, and cost its lock and its versions each time.
+fn distinct(keys: &[Bytes]) -> impl Iterator<Item = &Bytes> {
+    let mut seen = BTreeSet::new();
+    keys.iter().filter(move |key| keys.len() == 1 || seen.insert(*key))
 }
 
 /// The `wanted` locks in this part of a command over the whole region. Sets the resume key.

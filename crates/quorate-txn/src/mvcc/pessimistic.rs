@@ -1,5 +1,7 @@
 //! Locks that a pessimistic transaction takes before its prewrite. They block writers only.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_kvproto::kvrpcpb::{
     Assertion, Mutation, Op, PessimisticLockKeyResult, PessimisticLockKeyResultType as ResultType,
@@ -8,7 +10,7 @@ use quorate_kvproto::kvrpcpb::{
 };
 
 use super::{
-    TxnKey, locks_of_part,
+    TxnKey, distinct, locks_of_part,
     records::{LockRecord, WriteRecord},
     versions::TxnStatus,
 };
@@ -23,8 +25,12 @@ pub(crate) fn lock(
 ) -> Fallible<PessimisticLockResponse> {
     let mut response = PessimisticLockResponse::default();
     let mut budget = ResponseBudget::new(REPLY_BYTES_MAX);
+    // A repeated mutation has the result of its first copy.
+    let mut known = BTreeMap::new();
     for mutation in &request.mutations {
-        let result = match lock_key(step, request, mutation) {
+        let id = (&mutation.key, mutation.assertion() == Assertion::NotExist);
+        let result = known.get(&id).cloned();
+        let result = match result.map_or_else(|| lock_key(step, request, mutation), Ok) {
             Err(Failure::Key(error)) if is_forced(request) => {
                 step.changes = Changes::default();
                 let r#type = ResultType::LockResultFailed.into();
@@ -34,6 +40,9 @@ pub(crate) fn lock(
             other => other?,
         };
         budget.charge(result.value.len())?;
+        if request.mutations.len() > 1 {
+            known.insert(id, result.clone());
+        }
         if is_forced(request) {
             response.results.push(result);
         } else if request.return_values || request.check_existence {
@@ -132,7 +141,7 @@ pub(crate) fn rollback(
             key.unlock(&mut step.changes);
         }
     }
-    for key in &request.keys {
+    for key in distinct(&request.keys) {
         let key = TxnKey::new(step.range, key)?;
         if key.lock(step.view)?.as_ref().is_some_and(is_meant) {
             key.unlock(&mut step.changes);

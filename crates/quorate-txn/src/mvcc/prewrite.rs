@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use prost::Message;
 use quorate_kvproto::kvrpcpb::{
     Assertion, AssertionFailed, AssertionLevel, KeyError, LockInfo, Mutation, Op, PrewriteRequest,
     PrewriteResponse, prewrite_request::PessimisticAction, write_conflict::Reason,
@@ -10,7 +9,7 @@ use quorate_kvproto::kvrpcpb::{
 
 use super::{
     TxnKey,
-    records::{LockRecord, SHORT_VALUE_BYTES, WriteRecord},
+    records::{LockRecord, SHORT_VALUE_BYTES, WriteRecord, lock_bytes},
     versions::{TxnStatus, Versions},
 };
 use crate::{
@@ -54,7 +53,7 @@ pub(crate) fn prewrite(
             }
             Ok(KeyState::Committed(commit_ts)) => return Ok(success(request, commit_ts)),
             Ok(KeyState::Locked(lock)) => {
-                if locks.is_empty() || budget.charge(lock.encoded_len()).is_ok() {
+                if locks.is_empty() || budget.charge(lock_bytes(&lock, &lock.secondaries)).is_ok() {
                     locks.push(locked(lock));
                 }
             }

@@ -42,6 +42,11 @@ pub(crate) struct LockRecord {
     pub(crate) secondaries: Vec<Bytes>,
 }
 
+/// About the memory of a lock that lists `secondaries`: short keys take far more than their bytes.
+pub(crate) fn lock_bytes(lock: &impl Message, secondaries: &[Bytes]) -> usize {
+    lock.encoded_len() + size_of_val(secondaries)
+}
+
 impl LockRecord {
     pub(crate) fn parse(row: impl Buf) -> Result<Self, Error> {
         let is_valid = |lock: &Self| {

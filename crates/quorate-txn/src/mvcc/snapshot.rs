@@ -15,7 +15,7 @@ use quorate_kvproto::kvrpcpb::{
 
 use super::{
     TxnKey,
-    records::{LockRecord, WriteRecord},
+    records::{LockRecord, WriteRecord, lock_bytes},
     versions::Versions,
 };
 use crate::{
@@ -85,6 +85,7 @@ fn point(
 ) -> Fallible<Option<KvPair>> {
     let key = TxnKey::new(reading.range, key)?;
     let (lock, versions) = (key.lock(reading.view)?, key.versions(reading.view)?);
+    reading.work.charge(lock.as_ref().map_or(0, |lock| lock_bytes(lock, &lock.secondaries)))?;
     let lookup = Lookup { ts, key_only: false, needs_commit_ts };
     let pair = lookup.pair(reading, key.client, lock, &versions)?;
     pair.iter().try_for_each(|pair| charge(reading, pair))?;
@@ -140,7 +141,9 @@ fn scan_span(request: &ScanRequest) -> (KeySpan, Direction) {
 
 fn charge(reading: &mut Reading<'_>, pair: &KvPair) -> Fallible<()> {
     let error_bytes = pair.error.as_ref().map_or(0, |it| size_of::<KeyError>() + it.encoded_len());
-    reading.budget.charge(pair.key.len() + pair.value.len() + error_bytes)
+    let lock = pair.error.as_ref().and_then(|error| error.locked.as_ref());
+    let listed_bytes = lock.map_or(0, |lock| size_of_val(&*lock.secondaries));
+    reading.budget.charge(pair.key.len() + pair.value.len() + error_bytes + listed_bytes)
 }
 
 struct Lookup {

@@ -11,7 +11,7 @@ use quorate_kvproto::kvrpcpb::{
 use super::{
     TxnKey,
     finish::{rollback_lock, rollback_unlocked},
-    records::LockRecord,
+    records::{LockRecord, lock_bytes},
     versions::TxnStatus,
 };
 use crate::{
@@ -110,12 +110,15 @@ pub(crate) fn secondaries(
     let keys = request.keys.iter().map(|key| TxnKey::new(step.range, key));
     let mut response = CheckSecondaryLocksResponse::default();
     let mut budget = ResponseBudget::new(REPLY_BYTES_MAX);
+    // Only `budget` may end the loop: replicas of every release must stop at the same key.
+    let (mut memory, mut fits) = (ResponseBudget::new(REPLY_BYTES_MAX), Ok(()));
     for key in keys.collect::<Fallible<Vec<_>>>()? {
         match key.lock_of(step.view, request.start_version)? {
             Some(lock) if !lock.is_pessimistic() => {
                 let info = lock.info(&key.client);
                 budget.charge(info.encoded_len())?;
-                response.locks.push(info);
+                fits = memory.charge(lock_bytes(&info, &info.secondaries));
+                response.locks.extend(fits.is_ok().then_some(info));
                 continue;
             }
             Some(lock) => rollback_lock(step, &key, &lock, true)?,
@@ -134,9 +137,9 @@ pub(crate) fn secondaries(
             }
         }
         response.locks.clear();
-        break;
+        return Ok(response);
     }
-    Ok(response)
+    fits.map(|()| response)
 }
 
 /// What older clients send in place of `CheckTxnStatus`.

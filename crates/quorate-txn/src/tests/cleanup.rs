@@ -107,6 +107,6 @@ fn delete_range_removes_whole_keys_in_bounded_parts() {
     }
     assert_eq!([WRITE, DEFAULT, LOCK, GARBAGE].map(|table| region.rows(table).len()), [1, 0, 1, 0]);
     region.range = KeySpan::default();
-    region.send(UnsafeDestroyRangeRequest::default());
+    region.send(UnsafeDestroyRangeRequest { context: None, start_key: b("\0"), end_key: b("~") });
     assert_eq!(region.dump(), []);
 }

@@ -1,5 +1,6 @@
 //! A region with its leader, driven as the crate's documentation says, and requests for it.
 
+mod bounds;
 mod cleanup;
 mod encoding;
 mod leader;
