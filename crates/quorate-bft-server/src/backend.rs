@@ -100,6 +100,10 @@ impl Backend for BftHandle {
                 "with --consensus bft, a key has at most {PUT_KEY_BYTES_MAX} bytes"
             )));
         }
+        let grows = crate::request::Traits::of(command).is_some_and(|traits| traits.grows);
+        if grows && !self.0.config.disk.keys.admit(|| command.record_len()) {
+            return Err(quorate_kv::RequestError::NoSpace.into());
+        }
         let request = Request::Command(command.encode());
         if request.operations() > BLOCK_OPERATIONS_MAX {
             return Err(ServerError::Refused(format!(

@@ -267,6 +267,18 @@ impl BftHandle {
         self.0.origin.card(&self.0.keys, started)
     }
 
+    /// Asks to raise or clear an alarm. The answer, whether that was applied, needs no runtime.
+    pub fn propose_alarm(
+        &self,
+        alarm: quorate_proto::etcdserverpb::AlarmRequest,
+    ) -> impl Future<Output = bool> + use<> {
+        let request = Request::Command(quorate_kv::Command::Alarm(alarm).encode());
+        let (answerer, answer) = oneshot::channel();
+        self.0
+            .tell(|inbox| inbox.submissions.push(Submission { request, answerer, admitted: None }));
+        async move { matches!(answer.await, Ok(Ok(_))) }
+    }
+
     /// Ends the loop.
     pub fn stop(&self) {
         self.0.tell(|inbox| inbox.stops = true);

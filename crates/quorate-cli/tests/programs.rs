@@ -25,6 +25,9 @@ mod ctl_limits;
 #[path = "programs/demo.rs"]
 mod demo;
 #[cfg(test)]
+#[path = "programs/disk.rs"]
+mod disk;
+#[cfg(test)]
 #[path = "programs/doctor.rs"]
 mod doctor;
 #[cfg(test)]

@@ -14,6 +14,7 @@
 //! | `changes` | which findings are new, for the log |
 //! | `task` | [`BackgroundTask`], the subsystem of work that keeps no data |
 //! | [`codes`] | every code, by topic |
+//! | `disk` | the reserve of a disk, and when growth stops |
 //! | `safety` | [`check_step`], which decides whether a replica may be added, removed or lost |
 //!
 //! This crate observes nothing itself: it has no clock, disk or socket.
@@ -21,6 +22,7 @@
 mod changes;
 mod clocks;
 pub mod codes;
+mod disk;
 mod finding;
 mod process;
 mod quorum;
@@ -31,6 +33,7 @@ mod task;
 
 pub use changes::{FindingChange, FindingChanges};
 pub use clocks::{ClockJumps, ClockOffset, clock_skew};
+pub use disk::{DiskLevel, DiskRoom, DiskUser, shrink_factor};
 pub use finding::{FindingCode, HealthFinding, HealthReport, Severity, span_text};
 pub use process::{HEALTH_CALL, HEALTH_CODES_CALL, ListedMember, ProcessHealth};
 pub use quorum::{QuorumMember, QuorumView};

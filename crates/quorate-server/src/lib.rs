@@ -65,8 +65,8 @@ pub use apply::{ApplyLoop, KvMachine};
 #[cfg(feature = "mutants")]
 pub use config::Breaks;
 pub use config::{
-    AutoCompaction, BackupSchedule, Bug, CorruptionChecks, LowerLimits, QUOTA_BYTES_DEFAULT,
-    ServerConfig, TICK, TikvSettings,
+    AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, LowerLimits,
+    QUOTA_BYTES_DEFAULT, ServerConfig, TICK, TikvSettings,
 };
 pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
 pub use leader_tasks::LeaderTasks;

@@ -10,6 +10,7 @@
 //! `service` and the default [`ScanExecutor`] need a runtime or threads: a simulator polls
 //! [`TikvStore::execute`] and calls [`TikvStore::tick`] itself.
 
+mod budget;
 mod cleanup;
 mod errors;
 mod inspect;
@@ -19,6 +20,7 @@ mod machine;
 mod peers;
 mod scans;
 mod service;
+mod space;
 mod store;
 #[cfg(test)]
 mod tests;

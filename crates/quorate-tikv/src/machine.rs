@@ -27,7 +27,9 @@ impl TikvMachine {
             location: "the log".into(),
             what: error.to_string(),
         })?;
-        Ok(Box::new(quorate_txn::apply_with(bugs, &command, &span_of(region), state)?))
+        let mut reply = quorate_txn::apply_with(bugs, &command, &span_of(region), state)?;
+        reply.withhold_if_large(&command);
+        Ok(Box::new(reply))
     }
 }
 

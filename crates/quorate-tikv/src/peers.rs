@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::{Stream, future::BoxFuture, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use prost::Message;
+use quorate_duties::DiskLevel;
 use quorate_kvproto::{
     deadlock::WaitForEntry,
     kvrpcpb::{self, Deadlock},
@@ -38,7 +39,7 @@ const PEER_CALLS_MAX: usize = 16_384;
 
 /// The order of the variants is part of the format.
 #[derive(Debug, Serialize, Deserialize)]
-enum PeerCall {
+pub(crate) enum PeerCall {
     /// Adds a `WaitForEntry`. Only a deadlock is answered.
     Detect {
         id: u64,
@@ -58,6 +59,8 @@ enum PeerCall {
         id: u64,
         body: Option<Bytes>,
     },
+    /// The sender's disk is full, or is so no longer. From feature level 5 on.
+    Disk(DiskLevel),
 }
 
 /// Each call's deadline and caller, by the store that was asked and the call's id.
@@ -157,6 +160,7 @@ impl TikvStore {
                     drop(caller.send(body));
                 }
             }
+            Ok(PeerCall::Disk(level)) => self.note_disk(from, level),
             Err(error) => tracing::debug!(store = %from, %error, "a store's call can't be read"),
         }
     }
@@ -205,7 +209,7 @@ impl TikvStore {
         reply.await.ok().flatten()
     }
 
-    fn tell(&self, to: StoreId, call: &PeerCall) {
+    pub(crate) fn tell(&self, to: StoreId, call: &PeerCall) {
         self.agent.send(to, codec::encode(call).into());
     }
 }

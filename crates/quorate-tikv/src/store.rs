@@ -14,11 +14,13 @@ use quorate_txn::{CheckedRequest, Injection, KvMethod, KvRequest, KvResponse, Qu
 
 use crate::{
     ScanExecutor, UnknownOutcome,
+    budget::ClientBudget,
     cleanup::Cleanup,
     errors::{Refusal, described, region_error},
     leader::{Leaderships, TimestampLimit},
     peers::Peers,
     scans::ScanThreads,
+    space::SharedDisks,
 };
 
 /// The settings of TiKV's API on a store.
@@ -58,6 +60,7 @@ pub struct TikvStore {
     pub(crate) timestamps: TimestampLimit,
     pub(crate) peers: Peers,
     pub(crate) cleanup: Cleanup,
+    pub(crate) disks: SharedDisks,
 }
 
 impl TikvStore {
@@ -72,6 +75,7 @@ impl TikvStore {
             timestamps: TimestampLimit::default(),
             peers: Peers::default(),
             cleanup: Cleanup::default(),
+            disks: SharedDisks::default(),
         });
         let listener: Weak<dyn PdListener> = store.this.clone();
         store.agent.listen(listener);
@@ -81,6 +85,7 @@ impl TikvStore {
     /// Ends the waits that are over and advances background work. Call it every 25 ms.
     pub fn tick(self: &Arc<Self>) {
         self.leaderships.tick(self.now_ms());
+        self.tick_disks();
         self.tick_peers();
         self.tick_cleanup();
     }
@@ -92,11 +97,19 @@ impl TikvStore {
         self.cleanup.stop();
     }
 
-    /// Answers a request. A long read's response is charged to `account` until this returns.
+    /// Answers a request. A large response is charged to `account` until this returns.
     pub async fn execute(
         &self,
         request: KvRequest,
         account: Option<&Arc<MemoryAccount>>,
+    ) -> Result<KvResponse, UnknownOutcome> {
+        self.execute_within(request, account.map(ClientBudget::of_call).as_ref()).await
+    }
+
+    pub(crate) async fn execute_within(
+        &self,
+        request: KvRequest,
+        budget: Option<&ClientBudget>,
     ) -> Result<KvResponse, UnknownOutcome> {
         let method = request.method();
         let has_region = request.context().is_some_and(|context| context.region_id != 0);
@@ -104,7 +117,7 @@ impl TikvStore {
             return Ok(Box::pin(self.destroy_range(destroy.clone())).await);
         }
         let cost = self.cost_of(&request);
-        self.metered(cost, std::pin::pin!(self.execute_in_region(method, request, account))).await
+        self.metered(cost, std::pin::pin!(self.execute_in_region(method, request, budget))).await
     }
 
     /// Checks the request at once. The future holds it in a box: a request has hundreds of bytes,
@@ -113,11 +126,11 @@ impl TikvStore {
         &self,
         method: KvMethod,
         request: KvRequest,
-        account: Option<&Arc<MemoryAccount>>,
+        budget: Option<&ClientBudget>,
     ) -> impl Future<Output = Result<KvResponse, UnknownOutcome>> {
         let commit_ts =
             if let KvRequest::Commit(commit) = &request { commit.commit_version } else { 0 };
-        self.carry_out(method, self.admit(request), commit_ts, account)
+        self.carry_out(method, self.admit(request), commit_ts, budget)
     }
 
     fn admit(&self, request: KvRequest) -> Result<(RegionRoute, Admitted), Box<KvResponse>> {
@@ -125,7 +138,10 @@ impl TikvStore {
         let route = route.map_err(|error| Box::new(request.method().region_error(*error)))?;
         Ok(match quorate_txn::check(request, self.agent.clock().unix_millis())? {
             CheckedRequest::Read(query) => (route, Admitted::Read(query.into())),
-            CheckedRequest::Write(command) => (route, Admitted::Write(command.into())),
+            CheckedRequest::Write(command) => {
+                self.check_room(route.region, &command)?;
+                (route, Admitted::Write(command.into()))
+            }
         })
     }
 
@@ -134,19 +150,21 @@ impl TikvStore {
         method: KvMethod,
         admitted: Result<(RegionRoute, Admitted), Box<KvResponse>>,
         commit_ts: u64,
-        account: Option<&Arc<MemoryAccount>>,
+        budget: Option<&ClientBudget>,
     ) -> Result<KvResponse, UnknownOutcome> {
         let (route, admitted) = match admitted {
             Ok(admitted) => admitted,
             Err(response) => return Ok(*response),
         };
         let (result, is_decisive) = match admitted {
-            Admitted::Read(query) => (self.read(route, query, account).await, false),
+            Admitted::Read(query) => {
+                (self.read(route, query, budget.map(|it| &it.account)).await, false)
+            }
             Admitted::Write(command) => {
                 // Any other write can be repeated, and its failure promises the program nothing.
                 let is_decisive =
                     command.needs_max_ts() || matches!(method, KvMethod::Commit | KvMethod::RawCas);
-                (self.write(route, command).await, is_decisive)
+                (self.write(route, command, budget).await, is_decisive)
             }
         };
         match result {

@@ -69,6 +69,7 @@ pub(super) struct Draft {
     pub(super) discovery: Discovery,
     pub(super) read_leases: bool,
     pub(super) snapshot_bytes_per_second: u64,
+    pub(super) disk_reserve_bytes: Option<u64>,
     pub(super) heartbeat_ms: u64,
     pub(super) election_ms: u64,
     pub(super) adaptive_timeout: bool,
@@ -143,6 +144,7 @@ impl Default for Draft {
             discovery: Discovery::default(),
             read_leases: server.read_leases,
             snapshot_bytes_per_second: server.snapshot_bytes_per_second,
+            disk_reserve_bytes: None,
             adaptive_timeout: server.adaptive_timeout,
             heartbeat_ms: 100,
             election_ms: 1000,
@@ -268,6 +270,10 @@ impl Draft {
             reporting: self.upkeep.reporting,
             read_leases: self.read_leases,
             snapshot_bytes_per_second: self.snapshot_bytes_per_second,
+            disk: quorate_server::DiskSettings {
+                reserve_bytes: self.disk_reserve_bytes,
+                ..Default::default()
+            },
             adaptive_timeout: self.adaptive_timeout,
             quiesces: false,
             initial_cluster_token: self.initial_cluster_token,

@@ -13,6 +13,7 @@
 //! | `names` | the log's names of members | time, the disk |
 //! | `advice`, `advice-files` | the adviser; its files | time, peers; the disk |
 //! | `health`, `clocks` | the log of findings; the comparison of clocks | time; peers |
+//! | `disk` | the measurements of free space, and their alarm | time, the disk |
 //! | `backups` | backups on a schedule | time, the disk |
 //! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
 //! | `traces` | the connection to a collector | time, the collector |
@@ -27,6 +28,7 @@ mod peers;
 mod rebuild;
 mod sd_notify;
 mod shutdown;
+mod space;
 mod tikv;
 mod vfs;
 
@@ -202,6 +204,7 @@ struct Server {
     health: [health::HealthThread; 2],
     tikv: Option<(Tikv, JoinHandle<()>)>,
     traces: Option<Traces>,
+    _disk: space::DiskWatch,
 }
 
 impl Server {
@@ -212,6 +215,7 @@ impl Server {
         export: &ExportOptions,
         exit: &mpsc::Sender<News>,
     ) -> anyhow::Result<Self> {
+        let config = &space::fit_keys(config);
         let identity = if config.joins { join::identity(config)? } else { identity(config)? };
         // After the first start the directory says who this is, whatever the flags do.
         let kept = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &config.data_dir);
@@ -277,6 +281,7 @@ impl Server {
             .open(config, &handle, tikv.as_ref().map(Tikv::inbox), answers)
             .context("listen for peers")?;
         backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
+        let disk = space::DiskWatch::of_member(config, &metrics, &handle)?;
         let traces =
             Traces::begin(config, export, &metrics).context("set up distributed tracing")?;
         let front = open_front(
@@ -308,6 +313,7 @@ impl Server {
             health,
             tikv,
             traces,
+            _disk: disk,
         })
     }
 

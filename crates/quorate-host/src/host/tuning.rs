@@ -43,6 +43,12 @@ impl Host {
         }
     }
 
+    /// Refuses snapshots that would leave less than `bytes` of the disk free once they are
+    /// installed. Their leader offers them again later.
+    pub fn keep_free_of_snapshots(&self, bytes: u64) {
+        self.snapshot_env.kept_free_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// The newest tuning. The node and its cores clamp their part further.
     pub fn tuning(&self) -> HostTuning {
         *self.tuning.lock()

@@ -106,6 +106,7 @@ impl HostBuilder {
             screen: OnceLock::new(),
             chunk_bytes: config.snapshot_chunk_bytes,
             bytes_per_second: config.snapshot_bytes_per_second,
+            kept_free_bytes: 0.into(),
             transferring: Mutex::default(),
             buffered_bytes: Arc::default(),
             send_rate: Mutex::default(),

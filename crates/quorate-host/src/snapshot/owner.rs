@@ -55,6 +55,8 @@ pub(crate) struct SnapshotEnv {
     pub(crate) chunk_bytes: usize,
     /// The send rate of all transfers together; zero is unlimited.
     pub(crate) bytes_per_second: u64,
+    /// The bytes of the disk that a received snapshot must leave free; zero is no limit.
+    pub(crate) kept_free_bytes: AtomicU64,
     /// The groups with a transfer in either direction.
     pub(crate) transferring: Mutex<BTreeSet<GroupId>>,
     /// Bytes of received chunks that are not written yet.

@@ -205,6 +205,10 @@ impl Receiver {
         if let Self::Receiving { heard_at, .. } = self {
             *heard_at = replica.env().clock.now();
         }
+        if let Err(error) = self.check_room(replica) {
+            self.discard();
+            return Err(error);
+        }
         let is_trusted = replica.makes(Bug::SnapshotUnchecked);
         let outcome = self.write(chunk).and_then(|progress| match self {
             Self::Ready { snapshot, arrived } if !is_trusted => {
@@ -224,15 +228,27 @@ impl Receiver {
         outcome.map(Some)
     }
 
+    /// Checks that the disk can take the state that the snapshot holds. A member that runs out of
+    /// space while it installs one ends, and does so again after each start.
+    fn check_room(&self, replica: &impl Owner) -> anyhow::Result<()> {
+        let kept = replica.env().kept_free_bytes.load(std::sync::atomic::Ordering::Relaxed);
+        let (Self::Receiving { file, .. }, 1..) = (self, kept) else { return Ok(()) };
+        let needed = stated_bytes(file).saturating_add(kept);
+        let free = replica.env().vfs.free_bytes(file.path()).unwrap_or(u64::MAX);
+        anyhow::ensure!(
+            free >= needed,
+            "installing it needs {needed} bytes, and the disk has {free}: give it more space"
+        );
+        Ok(())
+    }
+
     /// Checks the size so far, and a complete snapshot's content, if the sender is not trusted.
     fn screen(&self, replica: &impl Owner) -> anyhow::Result<()> {
         let Some(screen) = replica.env().screen.get() else { return Ok(()) };
         match self {
             Self::Receiving { file, .. } => {
-                let stated = file.head().and_then(|head| head.header.first_chunk());
-                let stated = stated.map_or(0, |held| u64::from_le_bytes(*held));
                 let (bytes, most) =
-                    (file.received_bytes().max(stated), screen.snapshot_bytes_max());
+                    (file.received_bytes().max(stated_bytes(file)), screen.snapshot_bytes_max());
                 anyhow::ensure!(bytes <= most, "it has {bytes} bytes, and the quota allows {most}");
                 Ok(())
             }
@@ -316,6 +332,12 @@ impl Receiver {
             }
         }
     }
+}
+
+/// The bytes of keys and values that the file's head announces; 0 before the head.
+fn stated_bytes(file: &IncomingSnapshot) -> u64 {
+    let stated = file.head().and_then(|head| head.header.first_chunk());
+    stated.map_or(0, |held| u64::from_le_bytes(*held))
 }
 
 /// Checks that the file has the last entry and the membership that its sender announced.

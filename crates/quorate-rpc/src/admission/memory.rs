@@ -187,7 +187,7 @@ impl MemoryAccount {
     }
 
     /// Whether its connection is to be closed. Nothing more is to be made for it.
-    pub(crate) fn is_evicted(&self) -> bool {
+    pub fn is_evicted(&self) -> bool {
         self.is_evicted.load(Relaxed)
     }
 

@@ -8,6 +8,7 @@
 use std::{fmt, sync::Arc};
 
 use anyhow::Context;
+use quorate_duties::DiskLevel;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd::backend::Admitted;
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
@@ -23,6 +24,9 @@ use crate::maintenance::{Defragmenter, Migrator, file_compaction};
 use crate::metrics;
 use crate::screen::commands::REFUSED;
 use crate::shared::{MachineInput, Shared, account::HAS_SITES, hashes, key_count};
+
+/// On a disk that is low, the log keeps one part in this many of the reserve.
+const LOW_DISK_LOG_PART: u64 = 16;
 
 /// The changes that one step of purging examines when idle, which takes some milliseconds.
 const PURGE_KEYS_MAX: usize = 500;
@@ -164,6 +168,16 @@ impl StateMachine for KvMachine {
         self.shared.metrics.checkpoint_seconds.observe(self.shared.host.clock.elapsed(begun));
         self.purged_durably = self.store.purged_versions();
         Ok(Index(self.store.applied().index))
+    }
+
+    /// A log is cut by its number of entries, and large ones would keep what a deletion frees.
+    fn log_bytes_max(&self) -> u64 {
+        let room = &self.shared.config.disk.keys;
+        if room.level() == DiskLevel::Ok {
+            u64::MAX
+        } else {
+            room.reserve_bytes() / LOW_DISK_LOG_PART
+        }
     }
 
     fn wants_checkpoint(&self) -> bool {

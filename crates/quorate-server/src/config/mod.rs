@@ -6,12 +6,14 @@
 #[cfg(feature = "mutants")]
 mod breaks;
 mod bugs;
+mod disk;
 mod lower_limits;
 mod settings;
 
 #[cfg(feature = "mutants")]
 pub use breaks::Breaks;
 pub use bugs::Bug;
+pub use disk::DiskSettings;
 pub use lower_limits::LowerLimits;
 pub use settings::{
     AutoCompaction, BackupSchedule, CorruptionChecks, QUOTA_BYTES_DEFAULT, ServerConfig, TICK,

@@ -118,6 +118,8 @@ pub struct ServerConfig {
     pub snapshot_catchup_entries: u64,
     /// State larger than this raises the NOSPACE alarm; 0 means [`QUOTA_BYTES_DEFAULT`].
     pub quota_backend_bytes: u64,
+    /// The reserve of the disk.
+    pub disk: super::DiskSettings,
     /// The largest request.
     pub max_request_bytes: u32,
     /// The most operations in one transaction.
@@ -312,6 +314,7 @@ impl Default for ServerConfig {
             snapshot_count: 10_000,
             snapshot_catchup_entries: 5_000,
             quota_backend_bytes: 0,
+            disk: super::DiskSettings::default(),
             max_request_bytes: 3 << 19,
             max_txn_ops: 128,
             client_threads: 0,

@@ -428,11 +428,16 @@ fn puts(txn: &TxnRequest) -> bool {
 impl Handle {
     /// Refuses a command that would grow the state beyond its quota, and raises the alarm that
     /// makes all members refuse such commands. `kept_bytes` are the bytes of old values that the
-    /// command rewrites.
+    /// command rewrites. Also refuses one that would use the disk's reserve; the program that
+    /// measures the disk raises the alarm for that.
     ///
     /// Source: etcd `server/etcdserver/api/v3rpc/quota.go`.
     pub(super) fn check_room(&self, command: &Command, kept_bytes: u64) -> Result<(), ServerError> {
         let shared = &self.0;
+        let bytes = || command.record_len().saturating_add(kept_bytes.try_into().unwrap_or(0));
+        if grows(command) && !shared.config.disk.keys.admit(bytes) {
+            return Err(RequestError::NoSpace.into());
+        }
         let live_bytes = shared.state.sizes.live.load(Relaxed);
         let quota_bytes = shared.config.quota_bytes();
         // Requests are measured only near the quota, since that traverses each one.

@@ -9,6 +9,7 @@
 //! | `stores` | the store of regions |
 //! | `advice` | the adviser |
 //! | `sites` | the layer of sites |
+//! | `space` | the watcher of the disk |
 //! | `console` | the web console |
 //! | `duties` | the registry of subsystems |
 //! | `trough` | the load forecast, and the work that follows it |
@@ -23,6 +24,7 @@ mod duties;
 mod forwarding;
 mod peers;
 mod sites;
+mod space;
 mod stores;
 mod trough;
 

@@ -162,7 +162,13 @@ impl Defragmenter {
             return self.end(shared, None);
         }
         let copy_bytes = if is_log_structured { COMPACTION_STEP_BYTES } else { 2 * live_bytes };
-        let needed_bytes = copy_bytes.min(file_bytes) + DISK_RESERVE_BYTES;
+        let needed_bytes = match shared.config.disk.keys.reserve_bytes() {
+            // Steps of compaction are what a reserve is kept for.
+            reserve_bytes @ 1.. if is_log_structured => {
+                (reserve_bytes / 2).min(copy_bytes.min(file_bytes) + DISK_RESERVE_BYTES)
+            }
+            _ => copy_bytes.min(file_bytes) + DISK_RESERVE_BYTES,
+        };
         if let Some(free_bytes) = shared.host.vfs.free_bytes(&shared.config.data_dir)
             && free_bytes < needed_bytes
         {

@@ -98,6 +98,12 @@ impl StoreHandle {
         self.inbox.feature_level.store(level, Relaxed);
     }
 
+    /// Tells the store how full its disk is. A full store takes no new replica, and hurries to give
+    /// back the space of deleted rows and of its log.
+    pub fn set_disk_level(&self, level: quorate_duties::DiskLevel) {
+        *self.inbox.disk_level.lock() = level;
+    }
+
     /// Replicates `command` and applies it, if the region then still has the route's version.
     ///
     /// While this store leads in the term of the proposal, there is no timeout and `done` is called

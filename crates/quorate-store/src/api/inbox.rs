@@ -89,6 +89,7 @@ pub(crate) struct Inbox {
     pub(crate) store: StoreId,
     pub(crate) stats: Mutex<StoreStats>,
     pub(crate) feature_level: AtomicU8,
+    pub(crate) disk_level: Mutex<quorate_duties::DiskLevel>,
     /// Set if the store runs on threads.
     pub(crate) driver: OnceLock<Weak<Driver>>,
     queue: Mutex<Queue>,
@@ -131,6 +132,7 @@ impl Inbox {
             store,
             stats: Mutex::default(),
             feature_level: AtomicU8::new(u8::MAX),
+            disk_level: Mutex::default(),
             driver: OnceLock::new(),
             queue: Mutex::default(),
             filled: Condvar::new(),

@@ -53,6 +53,7 @@ impl RegionStore {
             other.id == region.id || other.overlaps(region)
         });
         let has_room = !is_reserved && self.transfers.incoming.len() < self.config.transfers_max;
+        let has_room = has_room && self.has_room_for_snapshot(region.id);
         let reply = match self.admit_snapshot(&offer)? {
             Admission::Unneeded => SnapshotReply::Done,
             Admission::Replacing(_) if has_room => {
@@ -76,6 +77,10 @@ impl RegionStore {
         number: u64,
         chunk: Chunk,
     ) {
+        let known = self.transfers.incoming.get(&(from, transfer));
+        if known.is_some_and(|it| !self.has_room_for_snapshot(it.offer.state.descriptor.id)) {
+            self.transfers.incoming.remove(&(from, transfer));
+        }
         let Some(incoming) = self.transfers.incoming.get_mut(&(from, transfer)) else {
             return self.reply(from, transfer, SnapshotReply::Later);
         };

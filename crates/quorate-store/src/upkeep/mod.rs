@@ -12,6 +12,7 @@ mod merges;
 mod moves;
 mod patches;
 mod sizes;
+mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -132,6 +133,7 @@ impl RegionStore {
     }
 
     fn sweep(&mut self) -> Result<(), StoreError> {
+        self.reclaim_if_full();
         self.compact_engine()?;
         self.find_damage()?;
         self.flush_if_idle();

@@ -3,26 +3,32 @@
 use std::{pin::pin, sync::Arc};
 
 use futures_util::future::{Either, select};
+use quorate_rpc::admission::Charge;
 use quorate_store::{MachineReply, RegionError, RegionRoute};
 use quorate_txn::{KvMethod, KvResponse, LockWait, TxnCommand, TxnReply};
 use tokio::sync::oneshot;
 
 use super::{ELECTIONS_PER_REQUEST_MAX, Leadership};
-use crate::{TikvStore, errors::Refusal};
+use crate::{
+    TikvStore,
+    budget::{ClientBudget, CommandPermit},
+    errors::Refusal,
+};
 
-/// A command's reply, and the wake-up if it has joined the queue of a lock.
-type Applied = (Box<TxnReply>, Option<oneshot::Receiver<()>>);
+/// A command's reply, the wake-up if it has joined the queue of a lock, and the reply's memory.
+type Applied = (Box<TxnReply>, Option<oneshot::Receiver<()>>, Option<Charge>);
 
 impl TikvStore {
     pub(crate) async fn write(
         &self,
         route: RegionRoute,
         command: Box<TxnCommand>,
+        budget: Option<&ClientBudget>,
     ) -> Result<KvResponse, Refusal> {
         if command.request().method().is_raw() {
-            self.write_parts(route, command).await
+            self.write_lockless(route, command, budget).await
         } else {
-            Box::pin(self.write_transactional(route, command)).await
+            Box::pin(self.write_transactional(route, command, budget)).await
         }
     }
 
@@ -30,18 +36,33 @@ impl TikvStore {
     pub(crate) async fn write_parts(
         &self,
         route: RegionRoute,
-        mut command: Box<TxnCommand>,
+        command: Box<TxnCommand>,
     ) -> Result<KvResponse, Refusal> {
+        self.write_lockless(route, command, None).await
+    }
+
+    async fn write_lockless(
+        &self,
+        route: RegionRoute,
+        mut command: Box<TxnCommand>,
+        budget: Option<&ClientBudget>,
+    ) -> Result<KvResponse, Refusal> {
+        let mut withheld_bytes = None;
         loop {
+            let permit = CommandPermit::acquire(budget, &mut command, withheld_bytes).await?;
             let (sender, applied) = oneshot::channel();
             let change = command.sets_ttl().then(|| self.cleanup.writes.ttl(route.region));
             self.handle.write(route, &command.encode(), move |result| {
                 drop(change);
-                drop(sender.send(result));
+                drop(sender.send(txn_reply(result).map(|reply| (permit.applied(&reply), reply))));
             });
-            let reply = txn_reply(applied.await.unwrap_or(Err(RegionError::Undetermined)))?;
-            let Some(next) = reply.next else { return Ok(reply.response) };
-            *command = next;
+            let (_charge, reply) = applied.await.unwrap_or(Err(RegionError::Undetermined))?;
+            withheld_bytes = reply.withheld_bytes;
+            match reply.next {
+                Some(next) => *command = next,
+                None if withheld_bytes.is_none() => return Ok(reply.response),
+                None => {}
+            }
         }
     }
 
@@ -49,12 +70,15 @@ impl TikvStore {
         &self,
         route: RegionRoute,
         mut command: Box<TxnCommand>,
+        budget: Option<&ClientBudget>,
     ) -> Result<KvResponse, Refusal> {
         let began_ms = self.now_ms();
         let mut leadership = self.leadership(route, false).await?;
-        let mut elections = 0;
+        let (mut elections, mut withheld_bytes) = (0, None);
         loop {
-            let (reply, wake_up) = match self.propose(&leadership, &mut command, began_ms).await {
+            let permit = CommandPermit::acquire(budget, &mut command, withheld_bytes).await?;
+            let applied = self.propose(&leadership, &mut command, permit, began_ms).await;
+            let (reply, wake_up, _charge) = match applied {
                 Err(Refusal::Region(RegionError::TermChanged))
                     if elections < ELECTIONS_PER_REQUEST_MAX =>
                 {
@@ -64,6 +88,10 @@ impl TikvStore {
                 }
                 applied => applied?,
             };
+            if reply.withheld_bytes.is_some() {
+                withheld_bytes = reply.withheld_bytes;
+                continue;
+            }
             let TxnReply { response, blocked, next, .. } = *reply;
             match (next, blocked.zip(wake_up)) {
                 (Some(next), _) => *command = next,
@@ -84,6 +112,7 @@ impl TikvStore {
         &self,
         leadership: &Arc<Leadership>,
         command: &mut TxnCommand,
+        permit: CommandPermit,
         began_ms: u64,
     ) -> Result<Applied, Refusal> {
         let limit = self.limit_for(command.timestamp()).await?;
@@ -116,10 +145,11 @@ impl TikvStore {
                     let deadline_ms = began_ms + wait.timeout_ms;
                     state.lock_waits.push(wait, deadline_ms, waiter).ok().map(|()| wake_up)
                 });
-                (reply, wake_up)
+                let charge = permit.applied(&reply);
+                (reply, wake_up, charge)
             });
             drop(state);
-            if let (Ok((_, Some(_))), Some(store)) = (&result, store.upgrade()) {
+            if let (Ok((_, Some(_), _)), Some(store)) = (&result, store.upgrade()) {
                 store.leaderships.watch_waits(&leadership);
             }
             drop(sender.send(result));

@@ -28,6 +28,7 @@ use quorate_rpc::{
 use quorate_txn::KvRequest;
 
 use super::{REQUEST_FIELDS_MAX, TikvService, count_fields, not_served};
+use crate::budget::ClientBudget;
 
 /// A stream is not read while so many of its requests are unanswered.
 const IN_FLIGHT_MAX: usize = 4096;
@@ -41,6 +42,7 @@ const REQUEST_OVERHEAD_BYTES: usize = 2048;
 pub(super) struct BatchStream {
     service: Arc<TikvService>,
     connection: Arc<ClientConnection>,
+    budget: Arc<ClientBudget>,
     /// `None` once the client has closed its side.
     requests: Option<RequestStream<EncodedBatch>>,
     running: FuturesUnordered<BoxFuture<'static, (u64, Option<Answer>)>>,
@@ -129,6 +131,7 @@ impl BatchStream {
         Self {
             service,
             connection: Arc::clone(call.connection()),
+            budget: Arc::new(ClientBudget::of_stream(&call.connection().account)),
             requests: Some(call.messages()),
             running: FuturesUnordered::new(),
             ready: Vec::new(),
@@ -146,9 +149,11 @@ impl BatchStream {
             match request.cmd.map(KvRequest::from_batch) {
                 Some(Ok(request)) => {
                     let (service, charge) = (Arc::clone(&self.service), Arc::clone(&charge));
-                    let connection = Arc::clone(&self.connection);
+                    let (connection, budget) =
+                        (Arc::clone(&self.connection), Arc::clone(&self.budget));
                     self.running.push(Box::pin(async move {
-                        let response = service.execute(request, request_bytes, &connection).await;
+                        let response =
+                            service.execute(request, request_bytes, &connection, &budget).await;
                         drop(charge);
                         // The Go client takes an empty response for a failed call.
                         (id, response.ok().and_then(quorate_txn::KvResponse::into_batch))

@@ -22,7 +22,7 @@ use quorate_rpc::{
 };
 use quorate_txn::{KvMethod, memcomparable};
 
-use crate::{TikvStore, UnknownOutcome, errors::described};
+use crate::{TikvStore, UnknownOutcome, budget::ClientBudget, errors::described};
 
 /// The largest request. Well above the largest entry, so that an oversized write gets TiKV's error,
 /// and a batch of several large ones does not end its stream.
@@ -155,7 +155,8 @@ impl TikvService {
         }
         let (request_bytes, request) = (request.len(), method.decode(request));
         let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
-        let response = self.execute(request, request_bytes, call.connection()).await;
+        let budget = ClientBudget::of_call(&call.connection().account);
+        let response = self.execute(request, request_bytes, call.connection(), &budget).await;
         let response = response.map_err(|UnknownOutcome| {
             Status::unavailable(
                 "the outcome is unknown: the write may have taken effect, or may yet",

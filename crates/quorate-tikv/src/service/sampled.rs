@@ -8,7 +8,7 @@ use quorate_rpc::{ClientConnection, sampling::SampledApi};
 use quorate_txn::{KvRequest, KvResponse};
 
 use super::TikvService;
-use crate::UnknownOutcome;
+use crate::{UnknownOutcome, budget::ClientBudget};
 
 impl TikvService {
     /// A region error counts as a failure; a key error, such as a conflict, is an answer.
@@ -17,6 +17,7 @@ impl TikvService {
         request: KvRequest,
         request_bytes: usize,
         connection: &ClientConnection,
+        budget: &ClientBudget,
     ) -> Result<KvResponse, UnknownOutcome> {
         let method = request.method();
         let mut timed = connection.time_request(SampledApi::Tikv, method.name());
@@ -25,7 +26,7 @@ impl TikvService {
             (timed.is_write, timed.bytes) = (!method.is_read(), request_bytes);
         }
         let region = RegionId(request.context().map_or(0, |context| context.region_id));
-        let response = self.store.execute(request, Some(&connection.account)).await?;
+        let response = self.store.execute_within(request, Some(budget)).await?;
         if let Some(client) = connection.info.remote.filter(|_| response.region_error().is_none()) {
             self.store.agent.record_origin(region, client.ip(), || {
                 let none = LoadRates::default();

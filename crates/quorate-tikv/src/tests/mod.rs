@@ -7,7 +7,7 @@
 //! | `transaction` | a client's locks, prewrites and commit |
 //! | `simulation` | seeded runs of bank and list-append transactions under faults |
 //! | `history` | the checks of such a run |
-//! | `leader`, `cleanup`, `limits` | directed tests |
+//! | `leader`, `cleanup`, `limits`, `space` | directed tests |
 
 mod cleanup;
 mod client;
@@ -16,6 +16,7 @@ mod history;
 mod leader;
 mod limits;
 mod simulation;
+mod space;
 mod transaction;
 
 /// The simulation spends an eighth of its time in the system's allocator.

@@ -84,6 +84,8 @@ impl Member {
         if let Some(library) = &launch.library {
             command.env("LD_PRELOAD", library).env("QUAKE_FREEZE", self.freeze_path());
         }
+        // With a reserve, one full disk stops the writes of all; the fault is to reach the files.
+        command.env("ETCD_DISK_RESERVE_BYTES", "0");
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         command.stdin(std::process::Stdio::null()).stdout(output.try_clone()?).stderr(output);
         // SAFETY: `prctl` may be called between fork and exec; the member ends with the thread that started it.

@@ -38,6 +38,12 @@ pub(in super::super) const FLAGS: &[Flag] = &[
         "How fast snapshots are sent to other members; 0 is no limit (Quorate's own flag).",
     ),
     text(
+        "disk-reserve-bytes",
+        "by the disk's size",
+        |draft, value| values::number(value).map(|bytes| draft.disk_reserve_bytes = Some(bytes)),
+        "Growth is refused when less of the disk is free; 0 is never (Quorate's own flag).",
+    ),
+    text(
         "max-txn-keys",
         "'1000000'",
         |draft, value| set(&mut draft.limits.txn_keys_max, value),

@@ -25,6 +25,7 @@ use super::{
     gate::{Backends, Gate},
     links::Links,
 };
+use crate::server::space;
 
 /// How often the timers of placement and of TiKV's API run.
 const TICK: Duration = Duration::from_millis(25);
@@ -111,7 +112,7 @@ impl Driver {
             heartbeat_interval: self.config.heartbeat_interval,
             election_timeout: self.config.election_timeout,
             split_bytes: self.config.tikv.split_bytes,
-            ..StoreConfig::default()
+            ..space::fit_store(&self.config, self.directory.path())
         };
         let executor = Arc::new(ThreadExecutor::start(config.apply_workers)?);
         let env = StoreEnv {
@@ -148,7 +149,7 @@ impl Driver {
         pd.replicas = config.tikv.replicas;
         pd.split_bytes = config.tikv.split_bytes;
         pd.gc_life_time = config.tikv.gc_life_time;
-        super::placement::configure(&mut pd, &config.tikv, &self.vfs, self.directory.path());
+        super::placement::configure(&mut pd, config, &self.vfs, self.directory.path());
         pd
     }
 
@@ -159,6 +160,9 @@ impl Driver {
         handle.set_feature_level(self.cluster.feature_level());
         agent.attach(handle.clone());
         let tikv = TikvStore::new(handle.clone(), Arc::clone(&agent), TikvConfig::default());
+        let disk = space::DiskMeter::of_store(&self.config, self.directory.path());
+        disk.measure();
+        tikv.follow_disk(Arc::clone(&self.config.disk.regions));
         self.links.attach(handle.clone(), &agent);
         self.follow(&agent, &table);
         let wakeups = Arc::clone(&self.wakeups);
@@ -194,6 +198,7 @@ impl Driver {
                 (false, false) | (true, true) => {}
             }
             agent.hold_balancing(holds);
+            disk.measure();
             agent.tick();
             tikv.tick();
             if agent.leader().is_some() {

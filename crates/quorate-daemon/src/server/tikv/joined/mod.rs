@@ -146,6 +146,7 @@ fn open_front(
 ) -> anyhow::Result<Running> {
     let metrics = Arc::new(Metrics::default());
     let findings = crate::health::watch(&metrics, config)?;
+    crate::server::space::register(config, &metrics);
     let mut limits = config.limits.transport();
     limits.connections_max = descriptors::connections_max(limits.connections_max);
     let reporting =

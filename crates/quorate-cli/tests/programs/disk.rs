@@ -1,0 +1,44 @@
+//! The reserve of the disk. A reserve larger than any disk stands for a disk that is full.
+
+use std::path::Path;
+
+use rustix::process::Signal;
+
+use crate::process::{Program, ctl, ctl_at_last, free_ports, text, wait_logged};
+
+fn start(home: &Path, port: u16, reserve_bytes: u64) -> Program {
+    let (client, peer) =
+        (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
+    let line = format!(
+        "server --name=m --data-dir={home}/m --listen-client-urls={client} \
+         --advertise-client-urls={client} --listen-peer-urls={peer} \
+         --initial-advertise-peer-urls={peer} --initial-cluster=m={peer} \
+         --log-outputs={home}/log --disk-reserve-bytes={reserve_bytes}",
+        home = text(home),
+    );
+    std::fs::write(home.join("log"), "").unwrap();
+    Program::start(&line.split_whitespace().collect::<Vec<_>>())
+}
+
+#[test]
+fn member_at_its_reserve_refuses_puts_serves_the_rest_and_resumes_by_itself() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let endpoint = format!("127.0.0.1:{port}");
+    let member = start(home.path(), port, 1);
+    for key in ["kept", "deleted"] {
+        ctl_at_last(&endpoint, &["put", key, "value"]);
+    }
+    assert!(member.end(Signal::TERM).success());
+
+    let member = start(home.path(), port, 1 << 60);
+    wait_logged(&home.path().join("log"), "the alarm NOSPACE follows the disk");
+    assert!(ctl_at_last(&endpoint, &["get", "kept"]).contains("value"));
+    assert!(ctl(&endpoint, &["put", "new", "value"]).unwrap_err().contains("space exceeded"));
+    assert_eq!(ctl(&endpoint, &["del", "deleted"]).unwrap().trim(), "1");
+    assert!(ctl(&endpoint, &["alarm", "list"]).unwrap().contains("NOSPACE"));
+    member.end(Signal::KILL);
+
+    let _member = start(home.path(), port, 1);
+    ctl_at_last(&endpoint, &["put", "new", "value"]);
+    assert_eq!(ctl_at_last(&endpoint, &["alarm", "list"]).trim(), "");
+}
