@@ -1,13 +1,14 @@
 //! The agent's settings and its clock.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fmt::Debug,
     hash::{BuildHasher, RandomState},
     sync::{Arc, LazyLock},
     time::{Duration, Instant, SystemTime},
 };
 
-use quorate_placement::{SchedulerConfig, StoreInfo};
+use quorate_placement::{SchedulerConfig, SettingName, SettingSeed, StoreInfo};
 use quorate_store::StoreConfig;
 use quorate_txn::memcomparable;
 
@@ -45,8 +46,7 @@ pub trait DiskGauge: Debug + Send + Sync {
     fn free_bytes(&self) -> Option<u64>;
 }
 
-/// The settings of an agent. Those of the scheduler and the safe point count only on PD's leader,
-/// so all stores should have the same.
+/// The settings of an agent. Those that have a [`SettingName`] only seed the cluster's.
 #[derive(Clone, Debug)]
 pub struct PdConfig {
     /// The cluster. Clients refuse 0.
@@ -82,6 +82,10 @@ pub struct PdConfig {
     pub disk: Option<Arc<dyn DiskGauge>>,
     /// The most that this store's engine should take, however much of the disk is free.
     pub capacity_bytes: Option<u64>,
+    /// Whether this store is on a member. A joined store's values yield to the members'.
+    pub is_member: bool,
+    /// The settings whose flags were given.
+    pub given_flags: BTreeSet<SettingName>,
 }
 
 impl PdConfig {
@@ -105,16 +109,39 @@ impl PdConfig {
             manual_delay: Duration::from_mins(10),
             disk: None,
             capacity_bytes: None,
+            is_member: true,
+            given_flags: BTreeSet::new(),
         }
     }
 
-    pub(crate) fn scheduler(&self) -> SchedulerConfig {
+    /// This store's own value of a setting.
+    pub(crate) fn flag(&self, name: SettingName) -> u64 {
+        let millis = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
+        match name {
+            SettingName::Replicas => self.replicas as u64,
+            SettingName::SplitSize => self.split_bytes,
+            SettingName::GcLifeTime => millis(self.gc_life_time),
+            SettingName::StoreDownTime => millis(self.replace_delay),
+        }
+    }
+
+    pub(crate) fn seeds(&self) -> BTreeMap<SettingName, SettingSeed> {
+        let seed = |name| SettingSeed {
+            is_of_member: self.is_member,
+            is_given: self.given_flags.contains(&name),
+            value: self.flag(name),
+        };
+        SettingName::ALL.map(|name| (name, seed(name))).into()
+    }
+
+    pub(crate) fn scheduler(&self, setting: impl Fn(SettingName) -> u64) -> SchedulerConfig {
+        let split_bytes = setting(SettingName::SplitSize);
         SchedulerConfig {
-            replicas: self.replicas,
-            merge_size: (self.split_bytes / MERGE_DIVISOR, self.split_keys / MERGE_DIVISOR),
+            replicas: setting(SettingName::Replicas).try_into().unwrap_or(usize::MAX),
+            merge_size: (split_bytes / MERGE_DIVISOR, self.split_keys / MERGE_DIVISOR),
             merge_delay: self.merge_delay,
             requested_merge_delay: self.requested_merge_delay,
-            replace_delay: self.replace_delay,
+            replace_delay: Duration::from_millis(setting(SettingName::StoreDownTime)),
             steady_delay: self.steady_delay,
             is_fixed: is_fixed_boundary,
             ..SchedulerConfig::default()

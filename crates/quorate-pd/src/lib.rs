@@ -7,7 +7,7 @@
 //!
 //! | Folder | Holds |
 //! |---|---|
-//! | `agent` | reports, calls between stores, timestamps, routing, load, plans, operators, the leader's duties |
+//! | `agent` | reports, calls between stores, timestamps, routing, load, plans, operators, the leader's duties, time, settings, findings |
 //! | `service` | `pdpb.PD`, `keyspacepb.Keyspace` and PD's HTTP routes, as [`pd_service`] |
 //!
 //! The agent has no thread, runtime or clock of its own. It acts in the store's callbacks and in
@@ -24,5 +24,5 @@ pub use agent::overview::{RegionCensus, RegionHealth, RegionOverview, StoreOverv
 pub use agent::{PdAgent, PdListener};
 pub use config::{DiskGauge, PdClock, PdConfig, SystemPdClock};
 pub use error::PdError;
-pub use quorate_placement::{LoadRates, SchedulerChange, SchedulerMode, StoreInfo};
+pub use quorate_placement::{LoadRates, SchedulerChange, SchedulerMode, SettingName, StoreInfo};
 pub use service::{pd_service, pd_service_spec, peer_meta, region_meta};

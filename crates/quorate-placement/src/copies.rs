@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_duties::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, UnsafeStep, check_step};
 use quorate_region::{RegionDescriptor, RegionId, ReplicaId, StoreId};
 
-use crate::{RegionTable, StoreProfile, ZoneRule};
+use crate::{OperatorStep, RegionTable, StoreProfile, ZoneRule};
 
 /// What decides whether a replica may be added, removed or lost.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +64,19 @@ impl CopyFacts<'_> {
     /// Whether `store` may be given up with all its replicas, without a drain.
     pub fn check_store_loss(&self, store: StoreId) -> Result<(), UnsafeStep> {
         check_step(&self.groups_on(store)?, ReplicaStep::Lose(holder(store)))
+    }
+
+    /// Whether an operator's next order may be given.
+    pub fn check_order(&self, step: &OperatorStep) -> Result<(), UnsafeStep> {
+        match step {
+            OperatorStep::Place(region, goal) => self.check_move(*region, goal),
+            OperatorStep::Absorb(target, source) => self.check_merge(*target, *source),
+            OperatorStep::Done
+            | OperatorStep::Failed(_)
+            | OperatorStep::Wait
+            | OperatorStep::Split(..)
+            | OperatorStep::Lead(..) => Ok(()),
+        }
     }
 
     /// Whether a region may move to the voters `goal`: first the new replicas are filled, and then

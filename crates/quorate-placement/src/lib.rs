@@ -2,7 +2,8 @@
 //!
 //! | Module | Decides |
 //! |---|---|
-//! | `state` | what the placement region stores: ids, stores, the timestamp bound, safe points, keyspaces, plans |
+//! | `state` | what the placement region stores: ids, stores, the timestamp bound, safe points, settings, keyspaces, plans |
+//! | `clock` | which time to believe when a wall clock steps |
 //! | `oracle` | the next timestamps, and when their bound is raised |
 //! | `table` | where each region is and which replica leads, from reports in any order |
 //! | `operator` | the next order on the way to a split, a merge, a move or a new leader |
@@ -16,6 +17,7 @@
 //!
 //! This crate has no network or clock. `quorate-pd` carries out its decisions.
 
+mod clock;
 mod copies;
 mod coverage;
 mod load;
@@ -28,6 +30,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use clock::{ClockReport, PROOF_TIME, STEP_PROBATION, SafePointPace, SteadyClock};
 pub use copies::CopyFacts;
 pub use coverage::KeyCoverage;
 pub use load::{
@@ -35,7 +38,9 @@ pub use load::{
     WINDOW_SAMPLES_MAX,
 };
 pub use operator::{Operator, OperatorStep};
-pub use oracle::{ClockReading, LOGICAL_BITS, TIMESTAMP_COUNT_MAX, TimestampOracle};
+pub use oracle::{
+    ClockReading, LOGICAL_BITS, TIMESTAMP_COUNT_MAX, TIMESTAMP_FLOOR_MAX, TimestampOracle,
+};
 pub use plan::{PlanAction, PlanCause, PlanChange, PlanDraft, PlanState, RegionPlan, StepWatch};
 pub use scheduler::{
     ClusterFacts, DiskState, Scheduler, SchedulerConfig, StoreCondition, StoreLocation,
@@ -43,8 +48,8 @@ pub use scheduler::{
 };
 pub use state::{
     GC_WORKER, KeyspaceRecord, KeyspaceStatus, PlacementCatalog, PlacementCommand, PlacementQuery,
-    PlacementReply, SafePoints, SchedulerChange, SchedulerMode, SchedulerSettings,
-    ServiceSafePoint, StoreInfo, StoreRecord, StoreStage, TABLES, ZoneRule, apply, query,
-    timestamp_bound,
+    PlacementReply, ReplicatedSettings, SafePoints, SchedulerChange, SchedulerMode,
+    SchedulerSettings, ServiceSafePoint, SettingName, SettingSeed, StoreInfo, StoreRecord,
+    StoreStage, TABLES, ZoneRule, apply, duration_text, query, timestamp_bound,
 };
 pub use table::{LeaderReport, RegionEntry, RegionReport, RegionTable, StoreCounts};

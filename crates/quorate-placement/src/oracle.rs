@@ -22,7 +22,10 @@ const WINDOW_MS: u64 = 1_000;
 /// The bound is raised in advance for so long after a grant.
 const ACTIVE_TIME: Duration = Duration::from_secs(5);
 /// A wall clock beyond the year 2527 is read as that, so timestamps always fit 63 bits.
-const LATEST_MS: u64 = 1 << 44;
+pub(crate) const LATEST_MS: u64 = 1 << 44;
+
+/// The greatest timestamp to which an oracle [skips](TimestampOracle::skip_to).
+pub const TIMESTAMP_FLOOR_MAX: u64 = LATEST_MS << LOGICAL_BITS;
 
 /// Both clocks at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,6 +92,20 @@ impl TimestampOracle {
         }
     }
 
+    /// Gives out only timestamps above `floor`, a bound that was committed in `term`.
+    pub fn skip_to(&mut self, term: u64, floor: u64, now: ClockReading) {
+        if term == self.term && floor > self.last {
+            (self.last, self.bound) = (floor, self.bound.max(floor));
+            let unix_ms = self.physical_ms(now).max(floor >> LOGICAL_BITS);
+            self.anchor = ClockReading { elapsed: now.elapsed, unix_ms };
+        }
+    }
+
+    /// The Unix time of the last timestamp.
+    pub fn last_ms(&self) -> u64 {
+        self.last >> LOGICAL_BITS
+    }
+
     /// A safe point for versions older than `life_time`: all later timestamps are above it. It
     /// stops at the bound, so it comes to rest in an idle cluster.
     pub fn safe_point(&mut self, life_time: Duration, now: ClockReading) -> u64 {
@@ -100,7 +117,7 @@ impl TimestampOracle {
 
     /// The wall clock, unless timestamps are ahead of it. Then time passes at seven eighths of its
     /// speed, so that locks still expire and the wall clock catches up.
-    fn physical_ms(&mut self, now: ClockReading) -> u64 {
+    pub fn physical_ms(&mut self, now: ClockReading) -> u64 {
         let passed_ms = millis(now.elapsed.saturating_sub(self.anchor.elapsed));
         let drifting_ms = self.anchor.unix_ms + (passed_ms - passed_ms / 8);
         let unix_ms = now.unix_ms.min(LATEST_MS);

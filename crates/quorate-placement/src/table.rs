@@ -169,6 +169,11 @@ impl RegionTable {
         self.damaged.get(&store).is_some_and(|regions| regions.contains(&region))
     }
 
+    /// The replicas that were reported as damaged. Some may have been removed since.
+    pub fn damaged(&self) -> impl Iterator<Item = (StoreId, RegionId)> {
+        self.damaged.iter().flat_map(|(store, regions)| regions.iter().map(|it| (*store, *it)))
+    }
+
     /// A region by its id.
     pub fn get(&self, region: RegionId) -> Option<&RegionEntry> {
         self.entries.get(&region)

@@ -177,8 +177,8 @@ impl CheckedBackup {
     /// restored into it again. With `starts_over`, all keys of such a cluster are deleted first.
     ///
     /// # Errors
-    /// Before anything is written: the cluster has keys or other keyspaces, or its clock is behind
-    /// the backup. Afterwards: it does not answer, or does not hold what was written.
+    /// Before anything is written: the cluster has keys or other keyspaces. Afterwards: it does
+    /// not answer, or does not hold what was written.
     pub async fn restore(
         &mut self,
         cluster: &ClusterClient,

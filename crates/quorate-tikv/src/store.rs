@@ -136,7 +136,9 @@ impl TikvStore {
     fn admit(&self, request: KvRequest) -> Result<(RegionRoute, Admitted), Box<KvResponse>> {
         let route = self.route(request.context());
         let route = route.map_err(|error| Box::new(request.method().region_error(*error)))?;
-        Ok(match quorate_txn::check(request, self.agent.clock().unix_millis())? {
+        let is_swap = matches!(request, KvRequest::RawCas(_));
+        let now_ms = if is_swap { self.agent.steady_ms() } else { self.agent.ttl_start_ms() };
+        Ok(match quorate_txn::check(request, now_ms)? {
             CheckedRequest::Read(query) => (route, Admitted::Read(query.into())),
             CheckedRequest::Write(command) => {
                 self.check_room(route.region, &command)?;

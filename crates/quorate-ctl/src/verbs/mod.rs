@@ -31,7 +31,7 @@ use self::{
     cluster::{endpoint, member, move_leader, upgrade},
     keys::{concurrency, kv, lease, mirror, txn, watch},
     maintenance::{alarm, check, snapshot},
-    tikv::{backup, raw, store, transaction},
+    tikv::{backup, raw, settings, store, transaction},
 };
 use crate::{
     ETCDCTL_VERSION, Program,
@@ -169,6 +169,8 @@ enum Verb {
     /// Show and drain the stores of regions
     #[command(subcommand)]
     Store(store::StoreVerb),
+    /// Show or change the settings that all stores of regions share
+    Settings(settings::SettingsArgs),
     /// Show a transaction of TiKV's API by its start timestamp
     Transaction(transaction::TransactionArgs),
 }
@@ -259,6 +261,7 @@ async fn dispatch(session: &Session, verb: Verb) -> Result<(), CliError> {
         Verb::Device(args) => sites::device::run(session, args).await,
         Verb::Raw(args) => raw::run(session, args).await,
         Verb::Region(verb) => backup::run(session, verb).await,
+        Verb::Settings(args) => settings::run(session, args).await,
         Verb::Store(verb) => store::run(session, verb).await,
         Verb::Transaction(args) => transaction::run(session, args).await,
     }

@@ -204,7 +204,7 @@ impl Draft {
         let tls = self.tls(&data_dir)?;
         let entropy = self.entropy()?;
         self.check_backup_keys()?;
-        self.warn_of_unused_tikv_flags();
+        self.note_tikv_flags();
         let is_member =
             self.join_urls.is_empty() && !matches!(consensus, crate::consensus::Consensus::Bft(_));
         let uplink = self.site.open(is_member, self.tls_policy.clone())?;

@@ -469,6 +469,9 @@ fn open_front(
     traces: Option<&Traces>,
     tikv: Option<&Tikv>,
 ) -> anyhow::Result<Running> {
+    if let Some(tikv) = tikv {
+        tikv.register(&metrics.subsystems);
+    }
     if let Some((tikv, console)) = tikv.zip(console.as_ref()) {
         tikv.show_in(console);
     }

@@ -5,13 +5,45 @@ codes! {
         "Some regions have no majority of their replicas, and serve nothing.",
         "Start the missing stores. If they are lost for good, run `quorate ctl store recover`.";
 
+    REGION_AT_RISK = "region-at-risk",
+        "Some regions have a replica that does not answer, and lose their majority with one more.",
+        "Start the missing store. If it is lost for good, add a store, and run `quorate ctl store drain ID` for the lost one.";
+
+    REGION_SHORT_OF_REPLICAS = "region-short-of-replicas",
+        "Some regions have fewer replicas than tikv-replicas, although there are enough stores.",
+        "See whether `quorate ctl region plan` is adding them. If not, check `quorate ctl region scheduler`, the stores' free space and the rules for zones.";
+
+    REPLICAS_DIFFER = "replicas-differ",
+        "Two replicas of a region had different data at the same index of its log.",
+        "Save a backup and check both disks. Then replace the wrong replica with `quorate ctl region move`.";
+
+    PLACEMENT_NO_LEADER = "placement-no-leader",
+        "Placement has no leader, so there are no timestamps, transactions, splits or repairs.",
+        "Start a majority of the stores of region 1, with their directories. If they are lost for good, run `quorate ctl store recover`.";
+
+    STORE_NOT_OPEN = "store-not-open",
+        "This process does not serve TiKV's API, and knows nothing of the regions.",
+        "Remove the cause that the finding names. A store opens only while etcd's members have a majority.";
+
+    PLAN_STUCK = "plan-stuck",
+        "A move or a merge has made no progress for five minutes.",
+        "Remove the obstacle that the finding names, or take the plan back with `quorate ctl region plan cancel ID`.";
+
+    DRAIN_STUCK = "drain-stuck",
+        "A store that is being drained cannot give up its replicas.",
+        "Remove the obstacle that the finding names, or take the drain back with `quorate ctl store undrain ID`.";
+
+    GC_STALLED = "gc-stalled",
+        "Old versions of transactions' keys are not collected, so the stores grow.",
+        "Every region needs a leader and readable data: mend the regions that other findings name.";
+
     STORE_DOWN = "store-down",
         "A store does not answer.",
-        "Start it. If it is lost for good, remove it.";
+        "Start it. If it is lost for good, `quorate ctl store drain ID` rebuilds its replicas on the other stores.";
 
     SAFE_POINT_HELD = "safe-point-held",
         "A service safe point has stopped garbage collection.",
-        "Let that service finish, or release its safe point.";
+        "Let that service finish, or end its claim with `quorate ctl region safe-point release SERVICE`.";
 
     STORES_SHARE_ADDRESS = "stores-share-address",
         "Several stores advertise one client address, so clients cannot reach each region's leader.",

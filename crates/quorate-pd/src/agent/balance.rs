@@ -8,8 +8,8 @@ use std::{
 
 use quorate_placement::{
     DiskState, LoadRates, PlacementCommand, PlacementQuery, PlacementReply, RegionEntry,
-    SchedulerChange, SchedulerMode, SchedulerSettings, StoreLocation, StoreProfile, StoreStage,
-    ZoneRule,
+    SchedulerChange, SchedulerMode, SchedulerSettings, SettingName, StoreCondition, StoreLocation,
+    StoreProfile, StoreStage, ZoneRule,
 };
 use quorate_region::{RegionDescriptor, RegionId, ReplicaId, StoreId};
 
@@ -56,18 +56,31 @@ impl State {
 impl Core {
     /// The cluster's stores, once it is known which those are.
     pub(super) fn profiles(&self, state: &State) -> Option<BTreeMap<StoreId, StoreProfile>> {
+        Some(self.profiles_of(state, state.peers.conditions(self.now())?))
+    }
+
+    /// The stores as far as they are known now.
+    pub(super) fn known_profiles(&self, state: &State) -> BTreeMap<StoreId, StoreProfile> {
+        self.profiles_of(state, state.peers.known_conditions(self.now()))
+    }
+
+    fn profiles_of(
+        &self,
+        state: &State,
+        conditions: BTreeMap<StoreId, StoreCondition>,
+    ) -> BTreeMap<StoreId, StoreProfile> {
         let profile = |(store, condition)| {
             let record = state.catalog.stores.get(&store);
             let location = record.map(|it| StoreLocation::of(&it.info.labels)).unwrap_or_default();
             let (stage, disk) = (state.catalog.stage(store), self.disk_of(state, store));
             (store, StoreProfile { condition, stage, disk, location })
         };
-        Some(state.peers.conditions(self.now())?.into_iter().map(profile).collect())
+        conditions.into_iter().map(profile).collect()
     }
 
     pub(super) fn disk_of(&self, state: &State, store: StoreId) -> DiskState {
         let (used_bytes, free_bytes) = self.space_of(state, store);
-        DiskState::of(used_bytes, free_bytes, self.config.split_bytes)
+        DiskState::of(used_bytes, free_bytes, self.setting(state, SettingName::SplitSize))
     }
 
     pub(crate) fn store_loads(&self) -> BTreeMap<StoreId, LoadRates> {
@@ -131,8 +144,7 @@ impl Core {
         {
             return Err(PdError::Invalid(format!("store {store} can't be drained: {why}")));
         }
-        let command =
-            PlacementCommand::SetStoreStage { store, stage, replicas: self.config.replicas };
+        let command = PlacementCommand::SetStoreStage { store, stage, replicas: self.replicas() };
         self.take_catalog(self.write(command).await?)?;
         self.known_drain_status(store)
     }
@@ -153,14 +165,20 @@ impl Core {
         let stage =
             record.ok_or_else(|| PdError::Invalid(format!("store {store} not found")))?.stage;
         let replicas = state.table.replicas_on(store);
-        let obstacle = if stage != StoreStage::Draining || replicas == 0 {
+        let obstacle = self.stuck_drain(&state, store);
+        Ok(DrainStatus { stage, replicas, leaders: state.table.counts(store).leaders, obstacle })
+    }
+
+    /// What keeps a drain that has begun from finishing.
+    pub(super) fn stuck_drain(&self, state: &State, store: StoreId) -> Option<String> {
+        if state.catalog.stage(store) != StoreStage::Draining || state.table.replicas_on(store) == 0
+        {
             None
         } else if state.catalog.scheduler.mode == SchedulerMode::Paused {
             Some("the scheduler is paused".to_owned())
         } else {
-            self.drain_obstacle(&state, store)
-        };
-        Ok(DrainStatus { stage, replicas, leaders: state.table.counts(store).leaders, obstacle })
+            self.drain_obstacle(state, store)
+        }
     }
 
     fn drain_obstacle(&self, state: &State, store: StoreId) -> Option<String> {
@@ -169,7 +187,7 @@ impl Core {
             it.condition.is_up && it.stage == StoreStage::Serving && it.disk != DiskState::Full
         };
         let others = stores.iter().filter(|(id, profile)| **id != store && takes(profile)).count();
-        let replicas = self.config.replicas;
+        let replicas = self.replicas_in(state);
         if others < replicas {
             return Some(format!(
                 "too few stores: each region needs {replicas}, and {others} others are up, serving \

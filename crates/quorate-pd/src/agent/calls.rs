@@ -167,6 +167,9 @@ impl Core {
     async fn outcome_of(self: &Arc<Self>, call: Call) -> Result<Outcome, PdError> {
         Ok(Outcome::Placement(match call {
             Call::Timestamps(count) => PlacementReply::Number(self.grant(count).await?),
+            Call::Write(PlacementCommand::RaiseTimestampBound(floor)) => {
+                PlacementReply::Number(self.skip_here(floor).await?)
+            }
             Call::Write(command) => self.write_here(&command, None).await?,
             Call::Read(query) => {
                 let view = self.confirm().await?;

@@ -1,10 +1,11 @@
 //! The safe point's two steps: announcing it, and finding that no lock is left below it.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_placement::{
-    KeyCoverage, PlacementCommand, PlacementQuery, PlacementReply, SafePoints, ServiceSafePoint,
+    KeyCoverage, LOGICAL_BITS, PlacementCommand, PlacementQuery, PlacementReply, SafePoints,
+    ServiceSafePoint,
 };
 use quorate_region::PLACEMENT_REGION;
 
@@ -13,6 +14,8 @@ use crate::PdError;
 
 /// The safe point advances so many times in one life time.
 const STEPS_PER_LIFE_TIME: u32 = 10;
+/// It advances at least so often, so that restarts can't keep a long life time from passing.
+const STEP_INTERVAL_MAX: Duration = Duration::from_mins(1);
 /// A message of resolved ranges ends with the range that takes it over this size.
 const RESOLVED_BYTES_MAX: usize = 256 << 10;
 
@@ -51,7 +54,7 @@ impl Core {
     /// Announces a client's safe point. From now on it does not advance by itself.
     pub(crate) async fn announce(self: &Arc<Self>, point: u64) -> Result<SafePoints, PdError> {
         self.check_past("safe point", point).await?;
-        let now_s = self.unix_seconds();
+        let now_s = self.proven_seconds();
         let command = PlacementCommand::AnnounceSafePoint { point, is_by_client: true, now_s };
         safe_points(self.write(command).await?)
     }
@@ -63,8 +66,9 @@ impl Core {
         point: u64,
         ttl_s: u64,
     ) -> Result<SafePoints, PdError> {
-        let now_s = self.unix_seconds();
-        let point = ServiceSafePoint { point, expires_s: now_s.saturating_add(ttl_s) };
+        let start_s = self.steady.read().latest_ms(self.wall_clocks()) / 1_000;
+        let expires_s = if ttl_s == 0 { 0 } else { start_s.saturating_add(ttl_s) };
+        let (point, now_s) = (ServiceSafePoint { point, expires_s }, self.proven_seconds());
         let command = PlacementCommand::SetServiceSafePoint { service, point, now_s };
         safe_points(self.write(command).await?)
     }
@@ -101,6 +105,30 @@ impl Core {
         self.send(leader, Message::Resolved { point: *point, ranges });
     }
 
+    /// Tells the pace where the safe point would be by the time alone. Every store does so, since
+    /// any may lead next. After a start the pace begins at the point that was last announced.
+    pub(super) fn pace_safe_point(&self, state: &mut State) {
+        let life_time = self.gc_life_time(state).filter(|_| state.catalog.revision > 0);
+        let Some(life_time) = life_time else { return };
+        let (now, announced_ms) = (self.clocks(), state.catalog.gc.announced >> LOGICAL_BITS);
+        if !state.pace.has_begun() && announced_ms > 0 {
+            state.pace.note(announced_ms, life_time, now.elapsed);
+        }
+        let oracle = state.timestamps.oracle.as_mut();
+        let time_ms = oracle.map_or(now.unix_ms, |oracle| oracle.physical_ms(now));
+        state.pace.note(before(time_ms, life_time).max(announced_ms), life_time, now.elapsed);
+    }
+
+    /// While no point was ever announced, only the timestamps' bound tells of the time before.
+    pub(super) fn pace_from_bound(&self, state: &mut State, bound: u64) {
+        if let Some(life_time) = self.gc_life_time(state)
+            && state.catalog.gc.announced == 0
+            && bound > 0
+        {
+            state.pace.note(before(bound >> LOGICAL_BITS, life_time), life_time, self.now());
+        }
+    }
+
     /// The next step of the safe point, if one is due. A point is announced only when the one
     /// before is collectable, so that a slow region can't be outrun for ever.
     pub(super) fn gc_duty(&self, state: &mut State) -> Option<PlacementCommand> {
@@ -114,15 +142,21 @@ impl Core {
         {
             return None;
         }
-        let (life_time, now_s) = (self.config.gc_life_time, self.unix_seconds());
-        state.duties.next_announcement = now.elapsed + life_time / STEPS_PER_LIFE_TIME;
+        let (life_time, now_s) = (self.gc_life_time(state)?, self.proven_seconds());
+        let interval = STEP_INTERVAL_MAX.min(life_time / STEPS_PER_LIFE_TIME);
+        state.duties.next_announcement = now.elapsed + interval;
         let point = state.timestamps.oracle.as_mut()?.safe_point(life_time, now);
+        let point = point.min(state.pace.limit_ms(now.elapsed) << LOGICAL_BITS);
         (gc.allowed(point, now_s) > gc.announced).then_some(PlacementCommand::AnnounceSafePoint {
             point,
             is_by_client: false,
             now_s,
         })
     }
+}
+
+fn before(unix_ms: u64, time: Duration) -> u64 {
+    unix_ms.saturating_sub(time.as_millis().try_into().unwrap_or(u64::MAX))
 }
 
 fn safe_points(reply: PlacementReply) -> Result<SafePoints, PdError> {

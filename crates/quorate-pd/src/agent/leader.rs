@@ -46,11 +46,19 @@ impl Core {
         }
         let bound = quorate_placement::timestamp_bound(&*view.view).map_err(unreadable)?;
         let catalog = quorate_placement::query(&PlacementQuery::Catalog, &*view.view);
+        let settings = quorate_placement::query(&PlacementQuery::Settings, &*view.view);
         let mut state = self.state.lock();
+        if let PlacementReply::Settings(settings) = settings.map_err(unreadable)? {
+            self.publish_settings(&mut state, settings);
+        }
         if let PlacementReply::Catalog(catalog) = catalog.map_err(unreadable)? {
+            if catalog.revision == 0 && bound == 0 {
+                self.steady.write().found();
+            }
             self.publish(&mut state, catalog);
         }
         if is_new(&state) {
+            self.pace_from_bound(&mut state, bound);
             state.timestamps.oracle = Some(TimestampOracle::new(view.term.0, bound, self.clocks()));
         }
         drop(state);
@@ -73,6 +81,8 @@ impl Core {
         let reply = *reply?.downcast::<PlacementReply>().map_err(|_| unexpected_reply())?;
         if let PlacementReply::Catalog(catalog) = &reply {
             self.publish(&mut self.state.lock(), catalog.clone());
+        } else if let PlacementReply::Settings(settings) = &reply {
+            self.publish_settings(&mut self.state.lock(), settings.clone());
         }
         Ok(reply)
     }
@@ -93,7 +103,8 @@ impl Core {
         let is_loaded = state.timestamps.oracle.as_ref().is_some_and(|it| it.term() == term.0);
         let mut command = None;
         if is_loaded {
-            command = self.store_duty(&state).or_else(|| self.gc_duty(&mut state));
+            command = self.store_duty(&state).or_else(|| self.seed_duty(&state));
+            command = command.or_else(|| self.gc_duty(&mut state));
             if command.is_none() {
                 return;
             }

@@ -2,17 +2,18 @@
 //!
 //! The order of fields and variants is part of the format; a new variant goes last.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use quorate_placement::{
-    PlacementCatalog, PlacementCommand, PlacementQuery, PlacementReply, RegionReport, StoreInfo,
-    StoreLoadReport,
+    PlacementCatalog, PlacementCommand, PlacementQuery, PlacementReply, RegionReport,
+    ReplicatedSettings, StoreInfo, StoreLoadReport,
 };
 use quorate_region::{RegionDescriptor, RegionEpoch, RegionId, StoreId};
 use quorate_store::RegionOrder;
 use serde::{Deserialize, Serialize};
 
+use super::status::StoreStatusReport;
 use crate::PdError;
 
 /// A message with its sender's [`incarnation`](crate::PdConfig::incarnation).
@@ -59,6 +60,11 @@ pub(super) enum Message {
     Program(Bytes),
     /// What the sender has served in the last second.
     Load(StoreLoadReport),
+    /// Asks for a `Status`, with the sender's incarnation and monotonic time. From feature level 5.
+    Probe(u64, Duration),
+    Status(StoreStatusReport),
+    /// For all after a change.
+    Settings(ReplicatedSettings),
 }
 
 /// A request for a region's leader: the placement region's, unless it names another.

@@ -1,11 +1,12 @@
 //! The agent: its public face, its state, and the dispatch of events and ticks.
 //!
-//! One mutex guards all state but the meter's. It is never held across a wait, a request to the store, or anything
-//! that wakes a task.
+//! One mutex guards all state but the meter's and the clock's. It is never held across a wait, a
+//! request to the store, or anything that wakes a task.
 
 mod balance;
 mod calls;
 mod gc;
+mod health;
 mod leader;
 mod lookups;
 mod message;
@@ -20,7 +21,11 @@ mod probes;
 mod removal;
 mod reports;
 mod routing;
+mod safety;
+mod settings;
+mod status;
 mod task;
+mod time;
 mod timestamps;
 
 use std::{
@@ -32,8 +37,11 @@ use std::{
 
 use bytes::Bytes;
 use futures_channel::oneshot;
-use parking_lot::Mutex;
-use quorate_placement::{ClockReading, LoadTable, PlacementCatalog, RegionTable, Scheduler};
+use parking_lot::{Mutex, RwLock};
+use quorate_placement::{
+    ClockReading, LoadTable, PlacementCatalog, RegionTable, ReplicatedSettings, SafePointPace,
+    Scheduler, SteadyClock,
+};
 use quorate_region::{RegionDescriptor, RegionId, StoreId, codec};
 use quorate_store::{LinkEvent, RegionStatus, StoreEvent, StoreHandle, StoreObserver};
 
@@ -46,6 +54,7 @@ pub(crate) use self::{
 use self::{
     calls::PendingCall,
     gc::Resolved,
+    health::HealthWatch,
     leader::Duties,
     message::{Envelope, Message, Ticket},
     meter::Meter,
@@ -53,6 +62,7 @@ use self::{
     origins::Origins,
     peers::Peers,
     plans::OpenPlans,
+    status::StatusExchange,
     timestamps::Timestamps,
 };
 use crate::{PdClock, PdConfig, PdError};
@@ -78,8 +88,9 @@ impl PdAgent {
         let state = State::new(&config, clock.elapsed());
         let (store, listeners) = (OnceLock::new(), Mutex::default());
         let (meter, origins) = (Meter::default(), Origins::default());
-        let core =
-            Core { config, clock, store, listeners, meter, origins, state: Mutex::new(state) };
+        let now = ClockReading { elapsed: clock.elapsed(), unix_ms: clock.unix_millis() };
+        let (steady, state) = (RwLock::new(SteadyClock::new(now)), Mutex::new(state));
+        let core = Core { config, clock, steady, store, listeners, meter, origins, state };
         Arc::new(Self { core: Arc::new(core) })
     }
 
@@ -149,7 +160,12 @@ impl PdAgent {
         state.local.values().filter(|it| it.leads() && it.descriptor.has_range()).cloned().collect()
     }
 
-    /// Its clock.
+    /// The bytes of the store's engine and log.
+    pub fn used_bytes(&self) -> u64 {
+        self.core.store().map(StoreHandle::stats).map_or(0, |it| it.engine_bytes + it.log_bytes)
+    }
+
+    /// Its clock. Nothing is deleted by the wall time of this one.
     pub fn clock(&self) -> &Arc<dyn PdClock> {
         &self.core.clock
     }
@@ -188,6 +204,8 @@ impl Drop for PdAgent {
 pub(crate) struct Core {
     pub(crate) config: PdConfig,
     pub(crate) clock: Arc<dyn PdClock>,
+    /// Locked after `state`, if both are.
+    steady: RwLock<SteadyClock>,
     store: OnceLock<StoreHandle>,
     listeners: Mutex<Vec<Weak<dyn PdListener>>>,
     meter: Meter,
@@ -201,7 +219,11 @@ struct State {
     table: RegionTable,
     load: LoadTable,
     catalog: PlacementCatalog,
+    settings: ReplicatedSettings,
     peers: Peers,
+    status: StatusExchange,
+    watch: HealthWatch,
+    pace: SafePointPace,
     calls: BTreeMap<Ticket, PendingCall>,
     last_ticket: Ticket,
     /// Futures that wait for the next tick or report.
@@ -226,6 +248,10 @@ impl State {
             load: LoadTable::default(),
             catalog: PlacementCatalog::default(),
             peers: Peers::new(config.store.id, now),
+            settings: ReplicatedSettings::default(),
+            status: StatusExchange::default(),
+            watch: HealthWatch::new(now),
+            pace: SafePointPace::default(),
             calls: BTreeMap::new(),
             last_ticket: Ticket { incarnation: config.incarnation, sequence: 0 },
             waiters: Vec::new(),
@@ -233,7 +259,7 @@ impl State {
             timestamps: Timestamps::default(),
             resolved: Resolved::default(),
             duties: Duties::default(),
-            scheduler: Scheduler::new(config.scheduler()),
+            scheduler: Scheduler::new(config.scheduler(|name| config.flag(name))),
             plans: OpenPlans::default(),
             manual: ManualOperators::default(),
             next_pass: now,
@@ -250,14 +276,6 @@ impl State {
 impl Core {
     pub(crate) fn now(&self) -> Duration {
         self.clock.elapsed()
-    }
-
-    pub(crate) fn unix_seconds(&self) -> u64 {
-        self.clock.unix_millis() / 1_000
-    }
-
-    fn clocks(&self) -> ClockReading {
-        ClockReading { elapsed: self.now(), unix_ms: self.clock.unix_millis() }
     }
 
     fn store(&self) -> Result<&StoreHandle, PdError> {
@@ -317,11 +335,15 @@ impl Core {
         self.tick_load(now);
         let mut state = self.state.lock();
         self.tick_peers(&mut state, now);
+        self.tick_status(&mut state, now);
         self.send_reports(&mut state, now);
         let is_pass = state.next_pass <= now;
         if is_pass {
             state.next_pass = now + PASS_INTERVAL;
             state.hurried.clear();
+            state.tick_watch(now);
+            self.review_clock(&state);
+            self.pace_safe_point(&mut state);
         }
         drop(state);
         self.wake_waiters();
@@ -347,7 +369,10 @@ impl Core {
                     }
                     continue;
                 }
-                StoreEvent::Damaged(..) | StoreEvent::Diverged { .. } => {}
+                StoreEvent::Damaged(region, _) => state.note_damage(*region, now),
+                StoreEvent::Diverged { region, stores, .. } => {
+                    state.note_divergence(*region, *stores);
+                }
             }
             for_listeners.push(event);
         }
@@ -399,6 +424,9 @@ impl Core {
             Message::Manual { regions, holds } => self.mark_manual(&mut state(), &regions, holds),
             Message::Resolved { point, ranges } => state().note_resolved(point, ranges),
             Message::Load(report) => state().load.report(from, report, now),
+            Message::Probe(incarnation, at) => self.answer_probe(&state(), from, (incarnation, at)),
+            Message::Status(report) => self.take_status(&mut state(), from, report),
+            Message::Settings(settings) => _ = self.adopt_settings(&mut state(), settings),
             Message::Program(message) => return Some(StoreEvent::Message(from, message)),
         }
         None

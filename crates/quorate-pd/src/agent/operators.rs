@@ -122,6 +122,8 @@ impl Core {
         let entry = entry.ok_or_else(|| PdError::Invalid(format!("region {region} not found")))?;
         let voters = entry.descriptor.voter_stores();
         let mut stores = self.profiles(&state).unwrap_or_default();
+        let forbidden = self.with_copies(&state, |it| it.group(&entry.descriptor).forbidden);
+        stores.retain(|store, _| !forbidden.contains(&store.0.into()) || voters.contains(store));
         stores.retain(|store, it| {
             let has_room = it.disk == DiskState::Ok || voters.contains(store);
             it.condition.is_up && it.stage == StoreStage::Serving && has_room
@@ -138,7 +140,13 @@ impl Core {
         let lead = chosen.first().map(|store| Operator::Lead(region, *store));
         let (core, operators) = (Arc::clone(self), [place].into_iter().chain(lead).collect());
         task::spawn(async move {
-            if let Err(error) = core.run_reserved(reservation, operators).await {
+            // This store's copy of the rules may be behind.
+            let rules = core.rules(None).await;
+            let scattered = async {
+                rules?;
+                core.run_reserved(reservation, operators).await
+            };
+            if let Err(error) = scattered.await {
                 tracing::warn!(%region, %error, "a region was not scattered");
             }
         });
@@ -252,12 +260,13 @@ impl Core {
         step
     }
 
-    /// Gives a step's order to its region's leader, once.
+    /// Gives a step's order to its region's leader, once. Every order passes here.
     pub(super) async fn order_step(
         self: &Arc<Self>,
         step: OperatorStep,
         origin: Origin,
     ) -> Result<(), PdError> {
+        self.check_order(&step)?;
         match step {
             OperatorStep::Done | OperatorStep::Wait => Ok(()),
             OperatorStep::Failed(why) => Err(PdError::Invalid(why)),

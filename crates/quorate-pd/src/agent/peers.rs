@@ -6,7 +6,8 @@ use std::{
 };
 
 use quorate_placement::{
-    DiskState, PlacementCatalog, StoreCondition, StoreCounts, StoreInfo, StoreStage,
+    DiskState, PlacementCatalog, SettingName, SettingSeed, StoreCondition, StoreCounts, StoreInfo,
+    StoreStage,
 };
 use quorate_region::StoreId;
 use quorate_store::LinkEvent;
@@ -23,6 +24,8 @@ pub(super) struct Peer {
     pub(super) last_taken: u64,
     pub(super) condition: StoreCondition,
     pub(super) incarnation: Option<u64>,
+    /// Its flags, once it has answered a probe.
+    pub(super) seeds: Option<BTreeMap<SettingName, SettingSeed>>,
     info: Option<StoreInfo>,
     /// The bytes that its engine uses, and those that are left for it.
     space: (u64, Option<u64>),
@@ -73,6 +76,7 @@ impl Peers {
             last_taken: 0,
             condition: StoreCondition { is_up: false, since: now },
             incarnation: None,
+            seeds: None,
             info: None,
             space: (0, None),
             heard_at: None,
@@ -116,9 +120,14 @@ impl Peers {
 
     /// The conditions of the cluster's stores, once it is known which those are.
     pub(super) fn conditions(&self, now: Duration) -> Option<BTreeMap<StoreId, StoreCondition>> {
+        self.live.is_some().then(|| self.known_conditions(now))
+    }
+
+    /// The conditions of the stores that this one has heard of, and that are not known to be gone.
+    pub(super) fn known_conditions(&self, now: Duration) -> BTreeMap<StoreId, StoreCondition> {
         let own = (self.me, StoreCondition { is_up: true, since: self.started_at });
         let all = self.others.iter().map(|(store, peer)| (*store, peer.condition)).chain([own]);
-        self.live.is_some().then(|| all.filter(|(store, _)| !self.is_gone(*store, now)).collect())
+        all.filter(|(store, _)| !self.is_gone(*store, now)).collect()
     }
 }
 
@@ -230,6 +239,7 @@ impl Core {
         }
         if has_restarted || was_silent {
             self.send_heartbeat(state, from);
+            self.probe(from);
         }
     }
 
@@ -242,6 +252,7 @@ impl Core {
         for store in state.peers.others.keys().copied().collect::<Vec<_>>() {
             if state.peers.is_gone(store, now) && !state.peers.is_up(store) {
                 state.peers.others.remove(&store);
+                state.table.set_damaged(store, BTreeSet::new());
             } else {
                 self.send_heartbeat(state, store);
             }

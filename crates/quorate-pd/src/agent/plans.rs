@@ -9,10 +9,11 @@ use std::{
     time::Duration,
 };
 
+use quorate_duties::UnsafeStep;
 use quorate_placement::{
     ClusterFacts, DiskState, Operator, OperatorStep, PlacementCommand, PlacementQuery,
     PlacementReply, PlanAction, PlanCause, PlanChange, PlanDraft, PlanState, RegionPlan, StepWatch,
-    StoreLocation, StoreStage, ZoneRule,
+    StoreStage,
 };
 use quorate_raft::Term;
 use quorate_region::{RegionId, StoreId};
@@ -20,6 +21,7 @@ use quorate_region::{RegionId, StoreId};
 use super::{
     Core, PASS_INTERVAL, State,
     calls::unreadable,
+    health::STALL_GRACE,
     operators::{Origin, RETRY_DELAY},
     task, unexpected_reply,
 };
@@ -58,6 +60,18 @@ struct Decisions {
     retired: Option<StoreId>,
 }
 
+impl State {
+    /// The running plans whose step has long met an obstacle, while this store leads.
+    pub(super) fn stuck_plans(&self, now: Duration) -> impl Iterator<Item = String> {
+        let open = self.plans.open.iter().filter(|_| self.leading_term().is_some());
+        open.filter_map(move |plan| {
+            let step = &self.plans.watches.get(&plan.id)?.step;
+            let obstacle = step.obstacle.as_ref().filter(|_| now >= step.since + STALL_GRACE)?;
+            Some(format!("{} for region {} ({obstacle})", plan.id, plan.draft.region))
+        })
+    }
+}
+
 impl Core {
     /// Starts a pass over the plans, unless the last one is still waiting for the log.
     pub(super) fn schedule(self: &Arc<Self>) {
@@ -87,7 +101,7 @@ impl Core {
             self.read_plans(term).await?;
         }
         if let Some(store) = retired {
-            let (stage, replicas) = (StoreStage::Retired, self.config.replicas);
+            let (stage, replicas) = (StoreStage::Retired, self.replicas());
             let command = PlacementCommand::SetStoreStage { store, stage, replicas };
             if let PlacementReply::Catalog(_) = self.write_here(&command, Some(term)).await? {
                 tracing::info!(%store, "a store is drained and retired");
@@ -139,6 +153,7 @@ impl Core {
     fn decide(&self, state: &mut State) -> Decisions {
         let (now, now_s, mut decisions) = (self.now(), self.unix_seconds(), Decisions::default());
         let Some(stores) = self.profiles(state) else { return decisions };
+        self.configure_scheduler(state);
         let State { table, load, plans, scheduler, catalog, .. } = state;
         let (rules, settings) = (catalog.rules.as_slice(), catalog.scheduler);
         let cluster =
@@ -275,10 +290,9 @@ impl Core {
             if (is_new || is_merge) && !state.peers.is_up(*store) {
                 return Err(format!("store {store} is down"));
             }
-            let record = state.catalog.stores.get(store);
-            let location = record.map(|it| StoreLocation::of(&it.info.labels)).unwrap_or_default();
-            let rules = ZoneRule::covering(&state.catalog.rules, &entry.descriptor);
-            if is_new && !rules.iter().all(|rule| rule.permits(location.zone())) {
+            let added =
+                self.with_copies(state, |it| it.check_move(region, &(&voters | &[*store].into())));
+            if matches!(added, Err(UnsafeStep::Forbidden { .. })) {
                 return Err(format!("a rule forbids region {region} the zone of store {store}"));
             }
             let stage = state.catalog.stage(*store);
@@ -297,6 +311,8 @@ impl Core {
                 "region {region} would lose its quorum: too many of those stores are down"
             ));
         }
+        let first = operator.step(&state.table);
+        self.with_copies(state, |it| it.check_order(&first)).map_err(|why| why.to_string())?;
         let (reason, steps) = ("a client has asked for it".to_owned(), vec![operator.clone()]);
         let draft = PlanDraft::new(&state.table, entry, PlanCause::Request, reason, steps);
         let effect =

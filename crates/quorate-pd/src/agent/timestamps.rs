@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use futures_channel::oneshot;
-use quorate_placement::{PlacementCommand, TIMESTAMP_COUNT_MAX, TimestampOracle};
+use quorate_placement::{
+    PlacementCommand, TIMESTAMP_COUNT_MAX, TIMESTAMP_FLOOR_MAX, TimestampOracle,
+};
 use quorate_raft::Term;
 
 use super::{Core, number, task};
@@ -92,6 +94,29 @@ impl Core {
             oracle.raise(term.0, bound);
         }
         Ok(())
+    }
+
+    /// Makes all later timestamps greater than `floor`, for data that comes from another cluster.
+    pub(crate) async fn skip_timestamps(self: &Arc<Self>, floor: u64) -> Result<(), PdError> {
+        if floor > TIMESTAMP_FLOOR_MAX {
+            return Err(PdError::Invalid(format!("timestamp {floor} is beyond the year 2527")));
+        }
+        self.write(PlacementCommand::RaiseTimestampBound(floor)).await?;
+        if self.timestamps(1).await? <= floor {
+            let why = "placement's leader runs an earlier release: upgrade it, or restart it";
+            return Err(PdError::Invalid(why.into()));
+        }
+        Ok(())
+    }
+
+    /// The leader's part in that. A later leader starts from the bound anyway.
+    pub(super) async fn skip_here(&self, floor: u64) -> Result<u64, PdError> {
+        let term = self.confirm().await?.term;
+        self.raise_bound(term, floor).await?;
+        if let Some(oracle) = &mut self.state.lock().timestamps.oracle {
+            oracle.skip_to(term.0, floor, self.clocks());
+        }
+        Ok(floor)
     }
 
     /// Raises the bound before a request needs it, while timestamps are in demand.

@@ -141,8 +141,10 @@ pub(crate) async fn update_service_gc_safe_point(
     let header = checked(core, request.header.as_ref())?;
     let (ttl_s, now_s) = (request.ttl.try_into().unwrap_or(0), core.unix_seconds());
     let gc = core.hold_safe_point(request.service_id, request.safe_point, ttl_s).await?;
-    let (service_id, ttl_s, min_safe_point) = match gc.lowest_service(now_s) {
-        Some((service, claim)) => (service.clone(), claim.expires_s - now_s, claim.point),
+    let (service_id, ttl_s, min_safe_point) = match gc.lowest_service(core.proven_seconds()) {
+        Some((service, claim)) => {
+            (service.clone(), claim.expires_s.saturating_sub(now_s), claim.point)
+        }
         None => (Bytes::from_static(GC_WORKER), u64::MAX, gc.announced),
     };
     let ttl = ttl_s.try_into().unwrap_or(i64::MAX);

@@ -17,7 +17,9 @@ use quorate_rpc::{ReplyBody, RequestBody};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use super::{balance, cluster, json as shapes, keyspaces, locality, meta::TIKV_VERSION, operators};
+use super::{
+    admin, balance, cluster, json as shapes, keyspaces, locality, meta::TIKV_VERSION, operators,
+};
 use crate::{
     PdError,
     agent::{Core, Lookup, StoreView},
@@ -89,14 +91,14 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
             region(core, Lookup::Key(&key(head, text)?)).await?
         }
         ("GET", ["v1", "stores"]) => {
-            let describe = |store| shapes::store(store, core.config.replace_delay);
+            let describe = |store| shapes::store(store, core.store_down_time());
             let stores = present_stores(core);
             json!({ "count": stores.len(), "stores": stores.iter().map(describe).collect::<Value>() })
         }
         ("GET", ["v1", "store", id]) => {
             let store = cluster::store(core, StoreId(parse(id)?)).await?;
             let store = store.ok_or_else(|| not_found(format!("store {id} not found")))?;
-            shapes::store(&store, core.config.replace_delay)
+            shapes::store(&store, core.store_down_time())
         }
         ("GET", ["v1", "members"]) => {
             let (members, leader) = cluster::members(core).await?;
@@ -115,6 +117,14 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
         ("GET", ["v1", "version"]) => json!({ "version": format!("v{TIKV_VERSION}") }),
         ("GET", ["v1", "health"]) => present_stores(core).iter().map(health).collect(),
         ("GET", ["v1", "min-resolved-ts"]) => min_resolved_ts(core, parameter(head, "scope"))?,
+        ("GET", ["v1", "gc", "safepoint"]) => admin::safe_points(core, &core.safe_points().await?),
+        ("DELETE", ["v1", "gc", "safepoint", service]) => {
+            admin::release(core, &shapes::from_escaped(service)?).await?;
+            json!("Delete service GC safepoint successfully.")
+        }
+        ("POST", ["v1", "admin", "reset-ts"]) => {
+            admin::reset_ts(core, read_json(core, body).await?).await?
+        }
         ("POST", ["v1", "operators"]) => {
             operators::carry_out(core, read_json(core, body).await?).await?;
             json!("The operator is done.")
@@ -164,6 +174,12 @@ async fn own_route(
         ("GET", ["origins"]) => locality::origins(core),
         ("GET", ["rules"]) => locality::rules(core, None).await?,
         ("POST", ["rules"]) => locality::rules(core, Some(read_json(core, body).await?)).await?,
+        ("GET", ["settings"]) => admin::settings(core, None).await?,
+        ("POST", ["settings"]) => admin::settings(core, Some(read_json(core, body).await?)).await?,
+        ("POST", ["safe-points", "release"]) => {
+            let admin::ServiceName { service_id } = read_json(core, body).await?;
+            admin::release(core, service_id.as_bytes()).await?
+        }
         ("GET", ["scheduler"]) => balance::settings(core.settings().await?),
         ("POST", ["scheduler"]) => {
             balance::settings(core.set_settings(read_json(core, body).await?).await?)

@@ -44,7 +44,7 @@ pub(super) async fn rules(core: &Arc<Core>, new: Option<Vec<RuleShape>>) -> Resu
         })
     };
     let rules: Value = core.rules(new.transpose()?).await?.into_iter().map(shape).collect();
-    Ok(json!({ "replicas": core.config.replicas, "rules": rules }))
+    Ok(json!({ "replicas": core.replicas(), "rules": rules }))
 }
 
 fn bound(text: &str) -> Result<bytes::Bytes, PdError> {

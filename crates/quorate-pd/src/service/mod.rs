@@ -3,6 +3,7 @@
 //! The server answers a method that is not listed here with `UNIMPLEMENTED` and its name, which is
 //! what makes clients fall back to the older calls.
 
+mod admin;
 mod balance;
 pub(crate) mod cluster;
 pub(crate) mod http;

@@ -121,6 +121,7 @@ pub(super) struct Cluster {
     disks: BTreeMap<u32, Arc<MemoryVfs>>,
     founding: Vec<RegionDescriptor>,
     configure: fn(&mut PdConfig),
+    feature_level: u8,
     time_ms: Arc<AtomicU64>,
     random: fastrand::Rng,
 }
@@ -132,6 +133,10 @@ impl Cluster {
     }
 
     pub(super) fn with(count: u32, seed: u64, configure: fn(&mut PdConfig)) -> Self {
+        Self::at_level(u8::MAX, count, seed, configure)
+    }
+
+    pub(super) fn at_level(level: u8, count: u32, seed: u64, configure: fn(&mut PdConfig)) -> Self {
         let founders = (1..=count).map(StoreId).collect();
         let mut cluster = Self {
             running: BTreeMap::new(),
@@ -142,6 +147,7 @@ impl Cluster {
             disks: BTreeMap::new(),
             founding: RegionDescriptor::founding(&founders, &[boundary("m")]),
             configure,
+            feature_level: level,
             time_ms: Arc::default(),
             random: fastrand::Rng::with_seed(seed),
         };
@@ -156,9 +162,13 @@ impl Cluster {
 
     /// Starts a store. A new one joins the cluster.
     pub(super) fn start(&mut self, id: u32) {
+        self.start_skewed(id, 0);
+    }
+
+    pub(super) fn start_skewed(&mut self, id: u32, skew_ms: i64) {
         let ports = Arc::new(Ports {
             time_ms: Arc::clone(&self.time_ms),
-            skew_ms: AtomicI64::new(0),
+            skew_ms: AtomicI64::new(skew_ms),
             packets: Mutex::default(),
             jobs: Mutex::default(),
         });
@@ -189,6 +199,7 @@ impl Cluster {
         let dir = Path::new("/store");
         let store =
             RegionStore::open(dir, identity, &self.founding, store_config, env, seed).unwrap();
+        store.handle().set_feature_level(self.feature_level);
         agent.attach(store.handle());
         self.tell(id, LinkEvent::Up);
         self.running.insert(id, Process { store, agent, ports, opened_at: self.now() });

@@ -2,5 +2,6 @@
 
 mod agent;
 mod cluster;
+mod duties;
 mod plans;
 mod service;

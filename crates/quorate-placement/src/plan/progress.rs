@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use quorate_duties::UnsafeStep;
 use quorate_region::{RegionId, StoreId};
 
 use super::{PlanCause, PlanChange, PlanState, RegionPlan};
@@ -153,6 +154,7 @@ impl RegionPlan {
         let Some(entry) = cluster.table.get(*region) else { return self.finish_step() };
         let voters = entry.descriptor.voter_stores();
         let lost = origin.difference(&voters).find_map(|store| loss_of(*store, cluster));
+        let lost = lost.or_else(|| prohibition(*region, origin, cluster));
         let goal = if lost.is_some() { voters } else { origin.clone() };
         let is_there = is_placed(&entry.descriptor, &goal);
         let order = OperatorStep::Place(*region, goal.clone());
@@ -208,19 +210,30 @@ fn obstacle_to(order: &OperatorStep, cluster: &ClusterFacts<'_>) -> Option<Strin
     match order {
         OperatorStep::Failed(why) => Some(why.clone()),
         OperatorStep::Lead(_, store) => loss_of(*store, cluster),
-        OperatorStep::Place(region, stores) => {
-            new_stores(*region, stores, cluster).into_iter().find_map(|store| {
+        OperatorStep::Place(region, stores) => new_stores(*region, stores, cluster)
+            .into_iter()
+            .find_map(|store| {
                 let stage = cluster.stores.get(&store).map(|it| it.stage);
                 let is_leaving = stage.is_some_and(|stage| stage != StoreStage::Serving);
                 let leaving = is_leaving.then(|| format!("store {store} is being drained"));
                 loss_of(store, cluster).or(leaving)
             })
-        }
+            .or_else(|| prohibition(*region, stores, cluster)),
         OperatorStep::Done
         | OperatorStep::Wait
         | OperatorStep::Split(..)
         | OperatorStep::Absorb(..) => None,
     }
+}
+
+/// A rule may have come after the plan. Other unsafe steps may become safe, and are waited for.
+fn prohibition(
+    region: RegionId,
+    goal: &BTreeSet<StoreId>,
+    cluster: &ClusterFacts<'_>,
+) -> Option<String> {
+    let refusal = cluster.copies().check_move(region, goal).err();
+    refusal.filter(|it| matches!(it, UnsafeStep::Forbidden { .. })).map(|it| it.to_string())
 }
 
 fn new_stores(

@@ -31,7 +31,7 @@ use quorate_region::{PLACEMENT_REGION, RegionId, StoreId};
 use self::round::Round;
 pub use self::stores::{DiskState, StoreCondition, StoreLocation, StoreProfile};
 use crate::{
-    LoadTable, PlanCause, PlanDraft, PlanState, RegionPlan, RegionTable, SchedulerMode,
+    CopyFacts, LoadTable, PlanCause, PlanDraft, PlanState, RegionPlan, RegionTable, SchedulerMode,
     SchedulerSettings, ZoneRule,
 };
 
@@ -44,7 +44,7 @@ const CANCEL_PAUSE: Duration = Duration::from_mins(10);
 /// How long a region stays where it was put for its load.
 const LOAD_PAUSE: Duration = Duration::from_secs(30);
 
-/// The scheduler's settings that are fixed when a store starts.
+/// The scheduler's limits and delays.
 #[derive(Clone, Debug)]
 pub struct SchedulerConfig {
     /// How many voters a region has, if there are as many stores.
@@ -103,6 +103,10 @@ pub struct ClusterFacts<'a> {
 }
 
 impl ClusterFacts<'_> {
+    pub(crate) fn copies(&self) -> CopyFacts<'_> {
+        CopyFacts { table: self.table, stores: self.stores, rules: self.rules }
+    }
+
     /// Whether the store has been up, or down, for at least `time`.
     pub(crate) fn has_been(&self, store: StoreId, is_up: bool, time: Duration) -> bool {
         let condition = self.stores.get(&store).map(|it| it.condition);
@@ -155,6 +159,11 @@ impl Scheduler {
             holds_counts: false,
             last_plan: None,
         }
+    }
+
+    /// Replaces its limits and delays.
+    pub fn configure(&mut self, config: SchedulerConfig) {
+        self.config = config;
     }
 
     /// One round: the plans to add to the open ones.

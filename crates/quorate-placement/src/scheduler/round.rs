@@ -242,7 +242,7 @@ impl<'a> Round<'a> {
         lead.into_iter().chain([Operator::Place(region, goal)]).collect()
     }
 
-    /// Adds a plan. Without an `effect` it gets the changes to the stores' shares.
+    /// Adds a plan, if it is safe. Without an `effect` it gets the changes to the stores' shares.
     pub(super) fn propose(
         &mut self,
         entry: &RegionEntry,
@@ -250,6 +250,11 @@ impl<'a> Round<'a> {
         steps: Vec<Operator>,
         effect: Option<String>,
     ) {
+        // It would only hold one of the few slots until its time is over.
+        let (copies, table) = (self.cluster.copies(), self.cluster.table);
+        if steps.iter().any(|step| copies.check_order(&step.step(table)).is_err()) {
+            return;
+        }
         let mut draft = PlanDraft::new(self.cluster.table, entry, cause, reason, steps);
         let mut stores = entry.descriptor.voter_stores();
         for step in &draft.steps {

@@ -1,6 +1,7 @@
 //! The state machine of the placement region. `docs/formats/placement.md` lists its rows.
 
 mod catalog;
+mod cluster_settings;
 mod keyspaces;
 mod plans;
 mod rules;
@@ -18,6 +19,7 @@ pub use self::{
         GC_WORKER, PlacementCatalog, SafePoints, ServiceSafePoint, StoreInfo, StoreRecord,
         StoreStage,
     },
+    cluster_settings::{ReplicatedSettings, SettingName, SettingSeed, duration_text},
     keyspaces::{KeyspaceRecord, KeyspaceStatus},
     rules::ZoneRule,
     settings::{SchedulerChange, SchedulerMode, SchedulerSettings},
@@ -33,6 +35,7 @@ const NEXT_ID: &[u8] = b"next_id";
 const TIMESTAMP_BOUND: &[u8] = b"timestamp_bound";
 const EXTERNAL_TIMESTAMP: &[u8] = b"external_timestamp";
 const CATALOG: &[u8] = b"catalog";
+const SETTINGS: &[u8] = b"settings";
 
 /// An entry of the placement region's log. A new variant goes last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +113,13 @@ pub enum PlacementCommand {
     },
     /// Replaces all rules that tie ranges to zones.
     SetRules(Vec<ZoneRule>),
+    /// Sets some of the cluster's settings. It needs feature level 5.
+    SetSettings {
+        /// The new values.
+        values: BTreeMap<SettingName, u64>,
+        /// Whether they come from flags, and so count only where there is no value yet.
+        is_seed: bool,
+    },
 }
 
 /// A read of the placement region.
@@ -132,6 +142,8 @@ pub enum PlacementQuery {
     Plans,
     /// The plan with this id, or none.
     Plan(u64),
+    /// The cluster's settings.
+    Settings,
 }
 
 /// The result of a command or a query.
@@ -147,6 +159,8 @@ pub enum PlacementReply {
     Refused(String),
     /// Plans, after the command.
     Plans(Vec<RegionPlan>),
+    /// The cluster's settings, after the command.
+    Settings(ReplicatedSettings),
 }
 
 /// Applies an encoded [`PlacementCommand`].
@@ -212,6 +226,12 @@ pub fn apply(command: &Bytes, state: &mut Staged) -> Result<PlacementReply, Erro
         PlacementCommand::SetRules(rules) => {
             edit_catalog(state, |it| rules::checked(rules).map(|rules| it.rules = rules))
         }
+        PlacementCommand::SetSettings { values, is_seed } => {
+            let mut settings: ReplicatedSettings = get(state, SETTINGS)?.unwrap_or_default();
+            settings.change(values, is_seed);
+            put(state, SETTINGS, &settings);
+            Ok(PlacementReply::Settings(settings))
+        }
         PlacementCommand::SetStoreStage { store, stage, replicas } => {
             edit_catalog(state, |it| it.set_stage(store, stage, replicas))
         }
@@ -230,6 +250,9 @@ pub fn query(query: &PlacementQuery, view: &dyn View) -> Result<PlacementReply, 
         }
         PlacementQuery::Keyspaces { start, limit } => {
             PlacementReply::Keyspaces(keyspaces::list(view, *start, *limit)?)
+        }
+        PlacementQuery::Settings => {
+            PlacementReply::Settings(get(view, SETTINGS)?.unwrap_or_default())
         }
         PlacementQuery::Plans => PlacementReply::Plans(plans::list(view)?),
         PlacementQuery::Plan(id) => {

@@ -1,5 +1,6 @@
 //! Seeded tests of the rules, against models of the stores.
 
+mod clock;
 mod copies;
 mod load;
 mod oracle;

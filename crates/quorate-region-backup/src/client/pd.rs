@@ -153,6 +153,12 @@ impl ClusterClient {
         grpc::post(self.pd_leader().await?, "/pd/api/v2/keyspaces", json.to_string()).await
     }
 
+    /// One try of making all later timestamps greater than `floor`.
+    pub(crate) async fn raise_timestamps(&self, floor: u64) -> Result<()> {
+        let json = serde_json::json!({ "tso": floor.to_string(), "force-use-larger": true });
+        grpc::post(self.pd_leader().await?, "/pd/api/v1/admin/reset-ts", json.to_string()).await
+    }
+
     async fn ask_pd_patiently(&self, path: &str, request: Bytes) -> Result<Bytes> {
         let mut backoff = Backoff::new();
         loop {

@@ -1,7 +1,7 @@
 //! Writes records into an empty Quorate cluster, and verifies them.
 //!
 //! 1. Check that the cluster can take the data. Nothing is written before this is known.
-//! 2. Mark the cluster as holding an unfinished restore.
+//! 2. Raise its timestamps above the source's, and mark it as holding an unfinished restore.
 //! 3. Split at the source's boundaries, and spread the regions.
 //! 4. Write each batch, and read back the range from the batch before it. With the range behind the
 //!    last batch, these ranges cover each space, so a missing, changed or extra key is found.
@@ -13,7 +13,7 @@
 mod batch;
 mod keyspaces;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream::FuturesUnordered};
@@ -22,15 +22,13 @@ use quorate_kvproto::pdpb;
 use self::batch::Writer;
 use crate::{
     BackupContents, ClusterClient, DataSpace, Error, UnfinishedRestore,
-    client::{Backoff, ClusterClock, Scope, physical_ms},
+    client::{Backoff, ClusterClock, Scope},
     error::Result,
     record::{Record, Tally},
 };
 
 /// How many batches are written at a time.
 const BATCHES_AT_ONCE: usize = 4;
-/// How far a cluster's clock may be behind the source's timestamp. It is waited for.
-const CLOCK_LAG_MAX: Duration = Duration::from_secs(30);
 
 /// What is to be written.
 pub(crate) struct Plan<'p> {
@@ -104,8 +102,7 @@ async fn prepare<'c>(
     if !client.is_quorate().await? {
         return Err(Error::Refused("the cluster to write to is TiKV, and not Quorate".into()));
     }
-    let now = timestamp_above(client, plan.expected.timestamp).await?;
-    let writer = Writer { client, clock: ClusterClock::at(now) };
+    let writer = Writer { client, clock: ClusterClock::at(client.timestamp().await?) };
     let previous = client.unfinished_restore().await?;
     match &previous {
         None => writer.require_empty().await?,
@@ -115,6 +112,8 @@ async fn prepare<'c>(
         Some(_) => {}
     }
     keyspaces::check(&crate::read::keyspace_names(client).await?, &plan.expected.keyspaces)?;
+    let now = timestamp_above(client, plan.expected.timestamp).await?;
+    let writer = Writer { client, clock: ClusterClock::at(now) };
     let mark = UnfinishedRestore::new(&plan.origin, now);
     client.mark(previous.as_ref(), &mark).await?;
     if previous.is_some() && plan.starts_over {
@@ -128,40 +127,17 @@ async fn timestamp_above(client: &ClusterClient, floor: u64) -> Result<u64> {
     let mut backoff = Backoff::new();
     loop {
         let now = client.timestamp().await?;
-        match check_clock(now, floor) {
-            Ok(()) => return Ok(now),
-            Err(error) => backoff.after(error).await?,
+        if now > floor {
+            return Ok(now);
+        }
+        if let Err(error) = Box::pin(client.raise_timestamps(floor)).await {
+            backoff.after(error).await?;
         }
     }
-}
-
-fn check_clock(now: u64, floor: u64) -> Result<()> {
-    if now > floor {
-        return Ok(());
-    }
-    let lag = Duration::from_millis(physical_ms(floor) - physical_ms(now));
-    let why = format!(
-        "the cluster's clock is {lag:?} behind timestamp {floor} of the data: set it right, or wait"
-    );
-    Err(if lag <= CLOCK_LAG_MAX { Error::Unavailable(why) } else { Error::Refused(why) })
 }
 
 async fn split(client: &ClusterClient, split_keys: Vec<Bytes>) -> Result<()> {
     let header = client.header();
     let request = pdpb::SplitAndScatterRegionsRequest { header, split_keys, ..Default::default() };
     client.ask_pd::<()>("/pdpb.PD/SplitAndScatterRegions", &request).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clock_behind_a_region_backup_is_waited_for_or_refused() {
-        let limit = u64::try_from(CLOCK_LAG_MAX.as_millis()).unwrap();
-        assert!(check_clock(2, 1).is_ok());
-        assert!(matches!(check_clock(1, 1), Err(Error::Unavailable(_))));
-        assert!(matches!(check_clock(0, limit << 18), Err(Error::Unavailable(_))));
-        assert!(matches!(check_clock(0, (limit + 1) << 18), Err(Error::Refused(_))));
-    }
 }

@@ -230,6 +230,8 @@ pub struct TikvSettings {
     pub replicas: usize,
     /// How long old versions of transactions' keys are kept.
     pub gc_life_time: Duration,
+    /// The flags for these that were given, without their dashes.
+    pub given_flags: Vec<&'static str>,
 }
 
 impl Default for TikvSettings {
@@ -244,6 +246,7 @@ impl Default for TikvSettings {
             capacity_bytes: None,
             replicas: 3,
             gc_life_time: Duration::from_mins(10),
+            given_flags: Vec::new(),
         }
     }
 }

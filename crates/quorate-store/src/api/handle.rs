@@ -104,6 +104,11 @@ impl StoreHandle {
         *self.inbox.disk_level.lock() = level;
     }
 
+    /// Replaces [`StoreConfig::split_bytes`](crate::StoreConfig::split_bytes) from the next sweep on.
+    pub fn set_split_bytes(&self, bytes: u64) {
+        self.inbox.split_bytes.store(bytes, Relaxed);
+    }
+
     /// Replicates `command` and applies it, if the region then still has the route's version.
     ///
     /// While this store leads in the term of the proposal, there is no timeout and `done` is called
@@ -197,6 +202,11 @@ impl StoreHandle {
     /// Lets a region that a client is asking for elect a leader ahead of idle ones.
     pub fn hurry(&self, region: RegionId) {
         self.inbox.push(Input::Hurry(region));
+    }
+
+    /// The regions whose replica was damaged at the last sweep.
+    pub fn damaged_regions(&self) -> Vec<RegionId> {
+        self.inbox.damaged.lock().iter().copied().collect()
     }
 
     /// The store's gauges and counters.

@@ -88,8 +88,11 @@ struct Queue {
 pub(crate) struct Inbox {
     pub(crate) store: StoreId,
     pub(crate) stats: Mutex<StoreStats>,
+    pub(crate) damaged: Mutex<std::collections::BTreeSet<RegionId>>,
     pub(crate) feature_level: AtomicU8,
     pub(crate) disk_level: Mutex<quorate_duties::DiskLevel>,
+    /// The split size that replaces the configured one; 0: none.
+    pub(crate) split_bytes: AtomicU64,
     /// Set if the store runs on threads.
     pub(crate) driver: OnceLock<Weak<Driver>>,
     queue: Mutex<Queue>,
@@ -131,8 +134,10 @@ impl Inbox {
         Self {
             store,
             stats: Mutex::default(),
+            damaged: Mutex::default(),
             feature_level: AtomicU8::new(u8::MAX),
             disk_level: Mutex::default(),
+            split_bytes: AtomicU64::new(0),
             driver: OnceLock::new(),
             queue: Mutex::default(),
             filled: Condvar::new(),

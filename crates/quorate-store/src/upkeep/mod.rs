@@ -110,6 +110,8 @@ impl RegionStore {
         if self.upkeep.next_sweep <= self.now {
             self.upkeep.next_sweep = self.now.after(nanos(self.config.election_timeout));
             self.sweep()?;
+            self.follow_split_size();
+            self.inbox.damaged.lock().clone_from(&self.upkeep.damaged);
         }
         if self.upkeep.logs.has_news() {
             self.cut_logs();

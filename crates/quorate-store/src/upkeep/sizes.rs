@@ -1,5 +1,7 @@
 //! Estimating the sizes of the regions that this store leads, and finding their split keys.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use bytes::Bytes;
 use quorate_lsm::RangeSize;
 use quorate_region::{BOUNDARY_BYTES_MAX, RegionDescriptor, RegionId};
@@ -18,6 +20,17 @@ impl RegionStore {
         replica.unmeasured_bytes += bytes;
         if replica.unmeasured_bytes > self.config.split_bytes / PRECISION {
             self.upkeep.measure_soon(region);
+        }
+    }
+
+    /// Takes a new split size, by which every region is measured again.
+    pub(super) fn follow_split_size(&mut self) {
+        let split_bytes = self.inbox.split_bytes.load(Relaxed);
+        if ![0, self.config.split_bytes].contains(&split_bytes) {
+            self.config.split_bytes = split_bytes;
+            for replica in self.replicas.iter().filter(|it| it.leads()) {
+                self.upkeep.measure_soon(replica.region());
+            }
         }
     }
 

@@ -128,7 +128,7 @@ impl TikvStore {
         let (region, version) = (status.descriptor.id, status.descriptor.epoch.version);
         let route = RegionRoute { region, version, term: Some(status.term) };
         let known = known.filter(|known| known.route == route);
-        let now_ms = self.agent.clock().unix_millis();
+        let now_ms = self.agent.ttl_purge_ms();
         let has_old_lock = |oldest: Option<u64>| oldest.is_some_and(|it| it < points.announced);
         let mut oldest_lock = match known.filter(|_| !written.has_transactions) {
             Some(known) => {

@@ -31,7 +31,7 @@ impl TikvStore {
         } else {
             Box::pin(self.snapshot_view(route, &query)).await?
         };
-        let (now_ms, bugs) = (self.agent.clock().unix_millis(), self.config.bugs);
+        let (now_ms, bugs) = (self.agent.ttl_read_ms(), self.config.bugs);
         let evaluate = move |budget_bytes| {
             let span = span_of(&view.region);
             quorate_txn::read_with(bugs, &query, &span, &*view.view, now_ms, budget_bytes).map_err(

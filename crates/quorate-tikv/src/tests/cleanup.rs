@@ -184,6 +184,27 @@ fn expired_raw_key_goes_without_further_writes() {
 }
 
 #[test]
+fn raw_keys_outlive_steps_of_all_clocks() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        for (name, skew_ms) in [("a", -172_800_000), ("b", 172_800_000), ("c", 0)] {
+            for store in STORES {
+                cluster.set_skew(store, skew_ms);
+            }
+            let (key, value, ttl) = (key(name), key("value"), 3_600);
+            let put = RawPutRequest { key: key.clone(), value, ttl, ..Default::default() };
+            let put = |context| RawPutRequest { context, ..put.clone() };
+            assert_eq!(client.send(&key, put).await, Some(RawPutResponse::default()));
+            cluster.wait(4_000).await;
+        }
+        for name in ["a", "b", "c"] {
+            let get = |context| RawGetRequest { context, key: key(name), ..Default::default() };
+            let response: RawGetResponse = client.send(&key(name), get).await.unwrap();
+            assert_eq!(response.value, "value", "{name}");
+        }
+    });
+}
+
+#[test]
 fn destroyed_range_spans_regions_of_other_stores() {
     on_two_regions(Settings::default(), async |_, client| {
         for name in ["b", "n", "s", "t"] {

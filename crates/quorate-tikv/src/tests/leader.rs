@@ -153,8 +153,12 @@ fn absurd_timestamp_is_refused_and_delays_no_commit() {
 fn timestamp_after_a_clock_jump_is_accepted() {
     on_two_regions(Settings::default(), async |cluster, client| {
         let before = client.timestamp().await;
-        for store in STORES {
-            cluster.set_skew(store, 3_000);
+        // A greater step would not be followed at once.
+        for skew_ms in [750, 1_500, 2_250, 3_000] {
+            for store in STORES {
+                cluster.set_skew(store, skew_ms);
+            }
+            cluster.wait(200).await;
         }
         assert!(client.put("a", "new").await > before + (3_000 << 18));
     });

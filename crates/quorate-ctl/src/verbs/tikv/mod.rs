@@ -7,5 +7,6 @@ mod plan;
 pub(super) mod raw;
 pub(super) mod region;
 mod request;
+pub(super) mod settings;
 pub(super) mod store;
 pub(super) mod transaction;

@@ -13,6 +13,7 @@ use super::{
     listing::{PdListing, key_text},
     load,
     plan::{self, PlanArgs, SchedulerArgs},
+    settings::{self, SafePointArgs},
 };
 use crate::{
     args::{bad_arguments, bytes},
@@ -54,6 +55,8 @@ pub(crate) enum RegionVerb {
     Plan(PlanArgs),
     /// Show or set whether the scheduler runs by itself, asks first or pauses, and how fast
     Scheduler(SchedulerArgs),
+    /// Show the safe point of garbage collection and the services that hold it; release one
+    SafePoint(SafePointArgs),
 }
 
 /// Runs one of them.
@@ -74,6 +77,7 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
         RegionVerb::Load { limit } => return load::regions(session, &pd, limit).await,
         RegionVerb::Plan(args) => return plan::plan(session, &pd, args).await,
         RegionVerb::Scheduler(args) => return plan::scheduler(session, &pd, args).await,
+        RegionVerb::SafePoint(args) => return settings::safe_point(session, &pd, args).await,
         RegionVerb::Split { keys } => {
             if keys.iter().any(|key| key.is_empty()) {
                 return Err(bad_arguments("a region cannot be split at the empty key"));

@@ -68,10 +68,11 @@ pub(super) const FLAGS: &[Flag] = &[
 ];
 
 impl Draft {
-    /// Warns of these flags if `--tikv` is off.
-    pub(in crate::flags) fn warn_of_unused_tikv_flags(&mut self) {
-        let unused =
-            self.given.iter().filter(|it| it.starts_with("tikv-") && !self.tikv.is_enabled);
+    /// Notes which of these flags were given, and warns of them if `--tikv` is off.
+    pub(in crate::flags) fn note_tikv_flags(&mut self) {
+        self.tikv.given_flags =
+            self.given.iter().copied().filter(|it| it.starts_with("tikv-")).collect();
+        let unused = self.tikv.given_flags.iter().filter(|_| !self.tikv.is_enabled);
         self.warnings.extend(unused.map(|flag| format!("--{flag}: not used without --tikv")));
     }
 }

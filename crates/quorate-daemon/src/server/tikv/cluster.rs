@@ -35,6 +35,11 @@ pub(super) trait StoreCluster: Debug + Send + Sync {
     /// The store table, if it differs from `known`. Runs at every tick.
     fn newer_table(&self, known: &StoreTable) -> anyhow::Result<Option<StoreTable>>;
 
+    /// The store table as this process has it now. Any thread may ask.
+    fn current_table(&self) -> anyhow::Result<Option<StoreTable>> {
+        self.newer_table(&StoreTable::default())
+    }
+
     /// Takes a joined store that placement has retired out of the table, if this process can.
     fn remove(&self, _store: StoreId) {}
 

@@ -146,6 +146,7 @@ impl Driver {
         };
         let last_region = founding.iter().map(|region| region.id.0).max().unwrap_or_default();
         let mut pd = PdConfig::new(table.cluster_id, store, last_region + 1);
+        pd.is_member = table.joined.iter().all(|joined| joined.id != id.0);
         pd.replicas = config.tikv.replicas;
         pd.split_bytes = config.tikv.split_bytes;
         pd.gc_life_time = config.tikv.gc_life_time;

@@ -177,6 +177,10 @@ impl StoreCluster for AppliedState {
     }
 
     /// Also prompts the joined stores to ask, if the table or the authentication has changed.
+    fn current_table(&self) -> anyhow::Result<Option<StoreTable>> {
+        Ok(self.handle.reader().store_table()?)
+    }
+
     fn newer_table(&self, known: &StoreTable) -> anyhow::Result<Option<StoreTable>> {
         let reader = self.handle.reader();
         let now = (reader.applied().index, reader.auth().is_enabled());

@@ -12,12 +12,14 @@
 //! | `placement` | the store's labels and disk, for the scheduler |
 //! | `links` | packets between stores, over the peer connections |
 //! | `gate` | which clients are served, and what they are told while the store is not open |
+//! | `duties` | the store as a subsystem: findings, safe removals, space, settings |
 //! | `metrics` | the store's part of `/metrics` |
 
 mod admission;
 mod cluster;
 mod directory;
 mod driver;
+mod duties;
 mod gate;
 pub(super) mod joined;
 mod links;
@@ -96,6 +98,11 @@ impl Tikv {
             wakeups: Wakeups::new(),
         };
         Some(Self(Arc::new(driver), handle.clone()))
+    }
+
+    /// Has the registry answer for the store.
+    pub(super) fn register(&self, registry: &quorate_duties::SubsystemRegistry) {
+        duties::register(registry, &self.0);
     }
 
     /// What the peer transport feeds.

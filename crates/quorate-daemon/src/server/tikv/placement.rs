@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorate_duties::DiskRoom;
-use quorate_pd::{DiskGauge, PdConfig};
+use quorate_pd::{DiskGauge, PdConfig, SettingName};
 use quorate_server::ServerConfig;
 use quorate_storage::vfs::Vfs;
 
@@ -30,6 +30,8 @@ impl DiskGauge for StoreDisk {
 pub(super) fn configure(pd: &mut PdConfig, config: &ServerConfig, vfs: &Arc<dyn Vfs>, dir: &Path) {
     let (settings, room) = (&config.tikv, Arc::clone(&config.disk.regions));
     pd.store.labels.clone_from(&settings.labels);
+    let is_given = |name: &SettingName| settings.given_flags.contains(&name.flag());
+    pd.given_flags = SettingName::ALL.into_iter().filter(is_given).collect();
     pd.replace_delay = settings.store_down_time;
     pd.capacity_bytes = settings.capacity_bytes;
     pd.disk = Some(Arc::new(StoreDisk { vfs: Arc::clone(vfs), dir: dir.to_owned(), room }));

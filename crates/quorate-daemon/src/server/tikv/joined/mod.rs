@@ -82,7 +82,7 @@ pub(in crate::server) fn run(
         gate: Arc::new(Gate::new(Arc::clone(&follower) as _, config)),
         wakeups: Wakeups::new(),
     });
-    let front = open_front(config, &driver.gate, &follower).context("listen for clients")?;
+    let front = open_front(config, &driver, &follower).context("listen for clients")?;
     let hints = PeerHints::open(Arc::clone(&driver.vfs), &home.path);
     let store =
         Arc::new(Joined { driver: Arc::clone(&driver), follower, sockets, directory: home.id });
@@ -141,10 +141,11 @@ fn first_question(
 
 fn open_front(
     config: &ServerConfig,
-    gate: &Arc<Gate>,
+    driver: &Arc<Driver>,
     follower: &Arc<Follower>,
 ) -> anyhow::Result<Running> {
-    let metrics = Arc::new(Metrics::default());
+    let (metrics, gate) = (Arc::new(Metrics::default()), &driver.gate);
+    super::duties::register(&metrics.subsystems, driver);
     let findings = crate::health::watch(&metrics, config)?;
     crate::server::space::register(config, &metrics);
     let mut limits = config.limits.transport();
