@@ -34,7 +34,7 @@ Jobs, all by default, in this order:
   syscalls       strace on real members, a backup and a restore: every sync comes where docs/formats says
   crowds         one Go client with 20,000 leases, 100,000 watches, 20,000 streams: all of them served
   book           the commands of docs/book and the README's first ones, beside a demo on the default ports, and what they print
-  upgrade        from the version before to this one and back, member by member, under load; then the feature level is raised
+  upgrade        from an earlier release to this build and back, member by member, under load, also with regions; then the feature level is raised
   kill           kill -9 of leader, followers and all members under load
   quake          kill, pause, cut, slow, damage, fill and turn bits under load
   broken         the same on five members whose disks forget what was not synced; and three broken servers that must be convicted
@@ -300,14 +300,18 @@ def job_book(options):
 
 
 def job_upgrade(options):
-    """Under quake's clients and judges; then under etcd's Go client, up to the point of no return."""
-    before = (options.before or version_before.build(BUILD, TARGET)).resolve()
-    line = [rust_program("quake"), "--binary", options.binary, "--upgrade-from", before, "--seed", options.quake_seed,
-            "--seconds", 30, "--faults", 6, "--ops", 2000, "--port", options.port + 60, "--report", BUILD / "quake" / "upgrade"]
-    yield "upgrade/quake", quake(line, 120)[0] == 0
-    with members.scratch("quorate-upgrade-") as home:
-        line = [go_program("upgrade", "go", "./upgrade"), "-before", before, "-binary", options.binary, "-dir", home, "-port", options.port + 20]
-        yield "upgrade/go", subprocess.run([str(part) for part in line], timeout=300).returncode == 0
+    """Under quake's clients and judges; then under etcd's Go client, up to the point of no return; then with regions."""
+    for name, before in version_before.binaries(options.before, options.seed, BUILD, TARGET):
+        has_stores = version_before.has_stores(before)
+        line = [rust_program("quake"), "--binary", options.binary, "--upgrade-from", before, "--seed", options.quake_seed,
+                "--seconds", 30, "--faults", 6, "--ops", 2000, "--port", options.port + 60, "--report", BUILD / "quake" / "upgrade"]
+        yield f"upgrade/{name}/quake", quake(line, 120)[0] == 0
+        with members.scratch("quorate-upgrade-") as home:
+            line = [go_program("upgrade", "go", "./upgrade"), "-before", before, "-level", 4 if has_stores else 2,
+                    "-binary", options.binary, "-dir", home, "-port", options.port + 20]
+            yield f"upgrade/{name}/go", subprocess.run([str(part) for part in line], timeout=300).returncode == 0
+        if has_stores:
+            yield f"upgrade/{name}/regions", tikv_clients.upgrades(before, options)
 
 
 def job_packages(options):
@@ -422,7 +426,7 @@ def main():
     parser.add_argument("--quake-seed", type=int, default=1, help="chooses the faults of the quake job, and what its clients do")
     parser.add_argument("--breakable", type=Path, help="a quorate binary with the feature `mutants`; built when not given")
     parser.add_argument("--moving-etcd", type=Path, help="an earlier etcd for the moving job")
-    parser.add_argument("--before", type=Path, help="the quorate binary to upgrade from; built from version-before.txt when not given")
+    parser.add_argument("--before", action="append", metavar="RELEASE", help="a commit of version-before.txt, or a quorate binary, to upgrade from; may be repeated; --seed picks a commit when not given")
     parser.add_argument("--simulator", type=Path, help="quorate-sim, for the book; built when not given")
     parser.add_argument("--counter", type=Path, help="the library's example of that name, for the book; built when not given")
     parser.add_argument("--book-only", default="", metavar="REGEX", help="only the pages with such a path")

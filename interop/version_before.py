@@ -1,4 +1,4 @@
-"""Builds the commit that version-before.txt names, for the upgrade job."""
+"""Builds the releases that version-before.txt names, for the upgrade job."""
 import os
 import shutil
 import subprocess
@@ -8,13 +8,26 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 
 
-def build(home, shared):
+def binaries(wanted, seed, home, shared):
+    """The name and the `quorate` of each release or binary that is wanted. Without any, `seed` picks one release: a build takes minutes."""
+    commits = (HERE / "version-before.txt").read_text().split()
+    for name in wanted or [commits[seed % len(commits)][:8]]:
+        commit = next((commit for commit in commits if commit.startswith(name)), None)
+        if not commit and not Path(name).is_file():
+            raise SystemExit(f"--before {name} is no file, and no commit of version-before.txt")
+        yield Path(name).name, (build(commit, home, shared) if commit else Path(name)).resolve()
+
+
+def has_stores(binary):
+    return "--tikv" in subprocess.run([binary, "server", "--help"], capture_output=True, text=True).stdout
+
+
+def build(commit, home, shared):
     """Its `quorate`, below `home`.
 
     Compiled dependencies are shared with this tree's, in the target directory `shared`. Its own crates are not optimised: that is quick, and gives their
     files other names than those of this tree's crates.
     """
-    commit = (HERE / "version-before.txt").read_text().strip()
     tree = home / f"before-{commit[:12]}"
     binary = tree / "target" / "ci" / "quorate"
     if binary.exists():

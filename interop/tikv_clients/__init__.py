@@ -11,7 +11,7 @@ from pathlib import Path
 
 from shipping.programs import passes, run
 
-from . import balance, bench, faults, ycsb
+from . import balance, bench, faults, upgrade, ycsb
 from .cluster import RAW, TXN, Cluster, stores
 
 HERE = Path(__file__).resolve().parent
@@ -114,6 +114,10 @@ def job_go(options: argparse.Namespace) -> Results:
     yield "tikv-go/book", passes(check_hello, options.binary, port, "Go", go_program("hello-tikv"))
     yield "tikv-go/script", passes(check_script, options.binary, port, program, "script")
     yield "tikv-go/bank", passes(faults.check, options.binary, [program, "bank"], port, True)
+
+
+def upgrades(before: Path, options: argparse.Namespace) -> bool:
+    return passes(upgrade.check, before, options.binary, [go_program(), "bank"], options.port + PORT_OFFSET)
 
 
 def job_python(options: argparse.Namespace) -> Results:

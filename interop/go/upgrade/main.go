@@ -31,6 +31,7 @@ const (
 
 var (
 	before = flag.String("before", "", "the earlier quorate binary, by its absolute path")
+	level  = flag.Int("level", 2, "the feature level at which the earlier build founds a cluster")
 	binary = flag.String("binary", "", "the later one")
 	dir    = flag.String("dir", "", "an empty directory")
 	port   = flag.Int("port", 24720, "the first of six ports")
@@ -56,17 +57,21 @@ func main() {
 		load.Go(func() { t.write(fmt.Sprint(number)) })
 	}
 
+	founded := fmt.Sprintf("feature level %d\n", *level)
+	t.expect(founded, "upgrade", "status")
 	t.roll(*binary, t.Members[:1])
-	t.expect("feature level 2\n", "upgrade", "status")
+	t.expect(founded, "upgrade", "status")
 	t.roll(*binary, t.Members[1:])
-	t.expect("feature level 2\n", "upgrade", "status")
+	t.expect(founded, "upgrade", "status")
 	t.roll(*before, t.Members)
 	t.roll(*binary, t.Members)
-	t.expect("feature level 3\n", "upgrade", "finalize", "3")
-	// The earlier build supports that level too.
-	t.roll(*before, t.Members[:1])
-	t.roll(*binary, t.Members[:1])
-	t.expect("feature level 4\n", "upgrade", "finalize", "4")
+	if *level < 3 {
+		t.expect("feature level 3\n", "upgrade", "finalize", "3")
+		// The earlier build supports that level too.
+		t.roll(*before, t.Members[:1])
+		t.roll(*binary, t.Members[:1])
+	}
+	t.expect("feature level 5\n", "upgrade", "finalize", "5")
 	t.roll(*binary, t.Members[:1])
 
 	t.over.Store(true)
