@@ -67,6 +67,9 @@ mod quantum;
 #[path = "programs/region_backup/mod.rs"]
 mod region_backup;
 #[cfg(test)]
+#[path = "programs/release_modes.rs"]
+mod release_modes;
+#[cfg(test)]
 #[path = "programs/releases.rs"]
 mod releases;
 #[cfg(test)]

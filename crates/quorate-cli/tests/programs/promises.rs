@@ -3,6 +3,7 @@
 use std::{
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use tonic::{
 
 use crate::{
     demo::Demo,
-    process::{PATIENCE, ctl_at_last, free_ports},
+    process::{PATIENCE, cluster, ctl_at_last, free_ports},
 };
 
 /// Sends `METHOD PATH` with a body that is no JSON, so that nothing is carried out.
@@ -44,27 +45,55 @@ async fn is_served(channel: &mut Channel, path: &str) -> bool {
     response.status() == 200 && status.is_none_or(|status| status.code() != Code::Unimplemented)
 }
 
-#[tokio::test]
-async fn released_routes_rpcs_and_metrics_are_served() {
-    let demo = Demo::start(free_ports(), &[]);
-    let endpoint = demo.endpoint(0);
-    ctl_at_last(&endpoint, &["put", "k", "v"]);
+/// Waits until the member has each of these metric families, one on each line.
+pub(crate) fn assert_metrics(endpoint: &str, families: &str) {
+    let began = Instant::now();
+    loop {
+        let mut page = String::new();
+        send(endpoint, "GET /metrics").read_to_string(&mut page).unwrap();
+        let is_missing = |family: &&str| !page.contains(&format!("# TYPE {family}\n"));
+        let Some(missing) = families.lines().find(is_missing) else { return };
+        assert!(began.elapsed() < PATIENCE, "{missing}");
+        std::thread::park_timeout(Duration::from_millis(50));
+    }
+}
 
-    assert!(!is_routed(&endpoint, "POST /v3/kv/none"));
-    for route in include_str!("../../testdata/released/routes.txt").lines() {
-        assert!(is_routed(&endpoint, route), "{route}");
+async fn assert_served(endpoint: &str, routes: &str, rpcs: &str) {
+    assert!(!is_routed(endpoint, "POST /v3/kv/none"));
+    for route in routes.lines() {
+        assert!(is_routed(endpoint, route), "{route}");
     }
 
     let address = Endpoint::from_shared(format!("http://{endpoint}")).unwrap();
     let mut channel = address.timeout(PATIENCE).connect().await.unwrap();
     assert!(!is_served(&mut channel, "/etcdserverpb.KV/None").await);
-    for path in include_str!("../../testdata/released/rpcs.txt").lines() {
+    for path in rpcs.lines() {
         assert!(is_served(&mut channel, path).await, "{path}");
     }
+}
 
-    let mut page = String::new();
-    send(&endpoint, "GET /metrics").read_to_string(&mut page).unwrap();
-    for family in include_str!("../../testdata/released/metrics.txt").lines() {
-        assert!(page.contains(&format!("# TYPE {family}\n")), "{family}");
+#[tokio::test]
+async fn released_routes_rpcs_and_metrics_are_served() {
+    let demo = Demo::start(free_ports(), &[]);
+    let endpoint = demo.endpoint(0);
+    ctl_at_last(&endpoint, &["put", "k", "v"]);
+    let routes = include_str!("../../testdata/released/routes.txt");
+    assert_served(&endpoint, routes, include_str!("../../testdata/released/rpcs.txt")).await;
+    assert_metrics(&endpoint, include_str!("../../testdata/released/metrics.txt"));
+}
+
+#[tokio::test]
+async fn released_routes_rpcs_and_metrics_of_stores_are_served() {
+    let home = tempfile::tempdir().unwrap();
+    let (_member, url) = cluster(home.path(), &["m0"], |_| "--tikv".to_owned());
+    let endpoint = url.replace("http://", "");
+    ctl_at_last(&endpoint, &["raw", "put", "k", "v"]);
+    // A route answers 404 for a region or a store that this member has not heard of yet.
+    let routes = include_str!("../../testdata/released/tikv-routes.txt");
+    let began = Instant::now();
+    while let Some(route) = routes.lines().find(|route| !is_routed(&endpoint, route)) {
+        assert!(began.elapsed() < PATIENCE, "{route}");
     }
+    assert_served(&endpoint, "", include_str!("../../testdata/released/tikv-rpcs.txt")).await;
+    assert_metrics(&endpoint, include_str!("../../testdata/released/tikv-metrics.txt"));
 }

@@ -2,6 +2,9 @@
 //!
 //! `testdata/91dd2a3` is the lone member 1 of a [`Journal`] with `snapshot_count(8)`. It was killed
 //! after the commands `0` to `22`, of which the last are in its log only.
+//!
+//! `testdata/8b1d4e8c` is the lone member 1 of `Numbers`. Its snapshot file holds the numbers 0 to
+//! 9, and the session of the request in the file `request`, which brought 0. 10 is in its log only.
 
 use std::fs;
 
@@ -45,4 +48,16 @@ async fn a_directory_of_a_release_takes_a_new_member() {
     member.add_voter(2, address(193)).await.unwrap();
     let second = Config::join(&dirs[1], 2, address(193), [address(192)]).start(Journal::default());
     assert_eq!(second.unwrap().read(|journal| journal.0.len()).await, Ok(23));
+}
+
+#[tokio::test]
+async fn snapshot_file_and_session_of_a_release_are_served() {
+    let home = tempfile::tempdir().unwrap();
+    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/8b1d4e8c"), home.path());
+    let request = fs::read_to_string(home.path().join("request")).unwrap();
+    let request: quorate::RequestId = request.parse().unwrap();
+    let member = cluster::started(Config::new(home.path().join("1"), 1, [(1, address(194))]));
+    assert_eq!(member.propose_typed_once(request, &0).await, Ok(1));
+    assert_eq!(member.propose_typed_once(request.next(), &11).await, Ok(12));
+    cluster::has(&member, 12).await;
 }

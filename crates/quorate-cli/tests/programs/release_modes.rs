@@ -1,0 +1,242 @@
+//! Servers of this build start on the directories that release 8b1d4e8c wrote in each mode, and
+//! its backups are restored. `testdata/modes/write_modes.py` says what they hold.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::{
+    process::{PATIENCE, Program, free_ports, quorate},
+    promises::assert_metrics,
+};
+
+/// The unpacked archive of one mode, and the servers that run in it.
+struct ModeFixture {
+    /// Each server's name and client address. They end before their directories are removed.
+    servers: Vec<(String, String, Program)>,
+    home: TempDir,
+}
+
+impl ModeFixture {
+    fn unpack(mode: &str) -> Self {
+        let archive = format!("testdata/modes/8b1d4e8c/{mode}.tar.gz");
+        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(archive);
+        let home = tempfile::tempdir().unwrap();
+        let status = Command::new("tar").arg("-xzf").arg(archive).current_dir(&home).status();
+        assert!(status.unwrap().success());
+        Self { servers: Vec::new(), home }
+    }
+
+    /// Starts every server with the flags that it had.
+    fn serve(mode: &str) -> Self {
+        let mut fixture = Self::unpack(mode);
+        for line in fixture.read("servers").lines() {
+            let (name, flags) = line.split_once(' ').unwrap();
+            fixture.start(name, flags);
+        }
+        fixture
+    }
+
+    /// In `flags`, `@NAME` stands for the client address of an earlier server.
+    fn start(&mut self, name: &str, flags: &str) {
+        let address = format!("127.0.0.1:{}", free_ports());
+        let line = format!(
+            "server --log-outputs={name}.log --listen-client-urls=http://{address} \
+             --advertise-client-urls=http://{address} {}",
+            self.with_addresses(flags)
+        );
+        let server = Program::spawn(quorate().current_dir(&self.home).args(line.split(' ')));
+        self.servers.push((name.to_owned(), address, server));
+    }
+
+    /// Starts the only member of a cluster, in the directory `name`.
+    fn start_alone(&mut self, name: &str, flags: &str) {
+        let line =
+            format!("--listen-peer-urls=unix://{name}:2380 {} {flags}", lone_member_flags(name));
+        self.start(name, line.trim_end());
+    }
+
+    fn with_addresses(&self, text: &str) -> String {
+        let replace = |text: String, (name, address, _): &(String, String, Program)| {
+            text.replace(&format!("@{name}"), address)
+        };
+        self.servers.iter().fold(text.to_owned(), replace)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// Runs a command until it succeeds and prints `wanted`, and returns all that it printed.
+    fn expect(&self, line: &str, wanted: &str) -> String {
+        let (line, began) = (self.with_addresses(line), Instant::now());
+        loop {
+            let output = quorate().current_dir(&self.home).args(line.split(' ')).output().unwrap();
+            let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+            if output.status.success() && printed.contains(wanted) {
+                return printed;
+            }
+            let errors = String::from_utf8_lossy(&output.stderr);
+            assert!(began.elapsed() < PATIENCE, "{line}: no {wanted:?} in {printed}{errors}");
+            std::thread::park_timeout(Duration::from_millis(50));
+        }
+    }
+
+    fn ctl(&self, server: &str, line: &str, wanted: &str) -> String {
+        self.expect(&format!("ctl --endpoints=@{server} {line}"), wanted)
+    }
+
+    /// Both keys are there, and the cluster takes a write.
+    fn assert_keys(&self, servers: &[&str]) {
+        for server in servers {
+            self.ctl(server, "get /early", "/early\n1\n");
+            self.ctl(server, "get /late", "/late\n2\n");
+            self.ctl(server, "put /new 3", "OK");
+        }
+    }
+
+    fn finalize(&self, server: &str) {
+        self.ctl(server, "upgrade status", "feature level 4\n");
+        self.ctl(server, "upgrade finalize 5", "feature level 5\n");
+    }
+
+    /// No server has given up a file or its identity to get there.
+    fn assert_nothing_was_repaired(&self) {
+        for (name, ..) in &self.servers {
+            let log = self.read(&format!("{name}.log"));
+            for words in ["is damaged", "are damaged", "was replaced", "is retired"] {
+                assert!(!log.contains(words), "{name}: {words}: {log}");
+            }
+        }
+    }
+
+    /// The raw keys are there, and a new backup holds as much of every space as the release's.
+    fn assert_regions(&self, server: &str) {
+        for (version, key) in [(1, "early"), (1, "late"), (2, "early"), (2, "late")] {
+            let line = format!("raw --api-version={version} get {key}");
+            self.ctl(server, &line, &format!("{key}\nraw-{version}\n"));
+        }
+        let spaces = |text: &str| serde_json::from_str::<Value>(text).unwrap()["spaces"].take();
+        let saved = self.ctl(server, &format!("region backup save {server}.regions -w json"), "");
+        assert_eq!(spaces(&saved), spaces(&self.read("regions.json")));
+    }
+}
+
+fn lone_member_flags(name: &str) -> String {
+    format!(
+        "--name={name} --data-dir={name} --initial-advertise-peer-urls=unix://{name}:2380 \
+         --initial-cluster={name}=unix://{name}:2380"
+    )
+}
+
+#[test]
+fn plain_member_keeps_its_keys_lease_users_and_history() {
+    let fixture = ModeFixture::serve("plain");
+    let hash = fixture.read("hashkv.txt");
+    fixture.ctl("m0", "endpoint hashkv", hash.split(',').next().unwrap());
+    fixture.finalize("m0");
+    fixture.assert_keys(&["m0"]);
+    fixture.ctl("m0", "lease list", "found 1 leases");
+    fixture.ctl("m0", "user list", "alice");
+    fixture.ctl("m0", "role list", "reader");
+    fixture.ctl("m0", "advice status", "");
+    fixture.assert_nothing_was_repaired();
+}
+
+#[test]
+fn plain_and_encrypted_backups_are_restored() {
+    let mut fixture = ModeFixture::unpack("plain");
+    fixture.expect("hashkv backup.db", &fixture.read("hashkv.txt"));
+    for (name, file) in [("a", "backup.db"), ("b", "backup.db.age --decrypt-with=backup.key")] {
+        fixture.expect(&format!("snapshot restore {file} {}", lone_member_flags(name)), "");
+        fixture.start_alone(name, "");
+        fixture.assert_keys(&[name]);
+        fixture.ctl(name, "user list", "alice");
+    }
+}
+
+#[test]
+fn witness_still_votes() {
+    let mut fixture = ModeFixture::serve("witness");
+    fixture.assert_keys(&["m0", "m1"]);
+    fixture.finalize("m0");
+    fixture.assert_nothing_was_repaired();
+    // A follower might lack the leader's last entry, and then not get the witness's vote.
+    fixture.expect("ctl --endpoints=@m0,@m1 move-leader m1", "");
+    fixture.servers.remove(0);
+    fixture.assert_keys(&["m1"]);
+}
+
+#[test]
+fn stores_of_members_and_a_joined_store_keep_their_regions() {
+    let mut fixture = ModeFixture::serve("stores");
+    fixture.assert_keys(&["m0"]);
+    fixture.assert_regions("m0");
+    fixture.ctl("m0", "upgrade status", "store-4, a joined store");
+    fixture.finalize("m0");
+    fixture.ctl("s", "raw get late", "raw-1");
+    fixture.assert_nothing_was_repaired();
+    fixture.servers.remove(0);
+    fixture.assert_regions("s");
+}
+
+#[test]
+fn plain_and_encrypted_backups_of_regions_are_restored() {
+    let mut fixture = ModeFixture::unpack("stores");
+    let encrypted = "backup.regions.age --decrypt-with=backup.key";
+    for (name, file) in [("a", "backup.regions"), ("b", encrypted)] {
+        fixture.start_alone(name, "--tikv");
+        fixture.ctl(name, "raw get none", "");
+        fixture.ctl(name, &format!("region backup restore {file} --start-over"), "");
+        fixture.assert_regions(name);
+    }
+}
+
+#[test]
+fn accountable_members_keep_their_evidence_and_the_root_issues_keys() {
+    let root = "--trusted-root-file=pki/root.pub";
+    let fixture = ModeFixture::serve("accountable");
+    fixture.expect(&format!("audit verify signed.receipt {root}"), "");
+    fixture.assert_keys(&["m0", "m1", "m2"]);
+    fixture.finalize("m0");
+    fixture.ctl("m0", "audit put signed 4 --receipt=new.receipt", "");
+    fixture.expect(&format!("audit verify new.receipt {root}"), "");
+    fixture.ctl("m0", &format!("audit {root}"), "");
+    fixture.expect("pki issue pki --signing-key=m0", "");
+    assert!(fixture.path("pki/members/m0/signing-2.crt").exists());
+    fixture.assert_nothing_was_repaired();
+}
+
+#[test]
+fn byzantine_safe_members_keep_their_keys_and_metrics() {
+    let fixture = ModeFixture::serve("bft");
+    fixture.assert_keys(&["m0", "m3"]);
+    fixture.expect("ctl --endpoints=@m0,@m1,@m2,@m3 get /late --verify", "/late\n2\n");
+    let released = include_str!("../../testdata/released/bft-metrics.txt");
+    assert_metrics(&fixture.with_addresses("@m0"), released);
+    fixture.assert_nothing_was_repaired();
+}
+
+#[test]
+fn site_and_device_deliver_what_they_had_kept() {
+    let fixture = ModeFixture::serve("sites");
+    fixture.assert_keys(&["parent"]);
+    fixture.ctl("shop", "get /config/currency --consistency-level=local", "EUR");
+    fixture.ctl("parent", "get /shop/backlog --consistency=s", "/shop/backlog\n3\n");
+    fixture.ctl("shop", "device sync", "");
+    fixture.ctl("parent", "get /shop/till/total --consistency=s", "17.69");
+    fixture.finalize("parent");
+    fixture.finalize("shop");
+    fixture.ctl("shop", "put /shop/new 4 --consistency-level=global", "OK");
+    fixture.assert_nothing_was_repaired();
+}
