@@ -134,12 +134,12 @@ impl DiskRoom {
     /// Whether a write may add `bytes`. Writes count until the next measurement, so a burst cannot
     /// outrun it, and the first that is refused makes the disk full.
     pub fn admit(&self, bytes: impl FnOnce() -> usize) -> bool {
+        if self.level().is_full() {
+            return false;
+        }
         let spare_bytes = self.spare_bytes();
         if self.reserve_bytes() == 0 || spare_bytes >= UNCOUNTED_ROOM_BYTES {
             return true;
-        }
-        if self.level().is_full() {
-            return false;
         }
         let bytes = bytes() as u64 * COPIES_PER_WRITE;
         let fits = self.taken_bytes.fetch_add(bytes, Relaxed) + bytes <= spare_bytes;

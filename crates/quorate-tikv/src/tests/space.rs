@@ -47,7 +47,7 @@ fn growth_is_refused_while_any_replica_has_a_full_disk() {
             assert!(
                 client.get(&key("b"), client.timestamp().await).await.is_none_or(|it| it != "new")
             );
-            room.observe(125, 100);
+            room.observe(10_000, 100);
             cluster.wait(100).await;
             assert_eq!(refusals(client).await, [[0; 0]; 2]);
         }
