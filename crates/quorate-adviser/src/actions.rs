@@ -23,10 +23,8 @@ pub(crate) async fn carry_out(handle: Handle, action: ClusterAction) -> Result<(
             }
         }
         if let ClusterAction::Remove { member } | ClusterAction::Rebuild { member } = action {
-            let stores = handle.reader().store_table().map_err(|error| error.to_string())?;
-            if stores.is_some_and(|it| it.of_member(member).is_some_and(|row| row.is_created)) {
-                return Err("regions may need its store: use `quorate ctl store drain`".into());
-            }
+            let is_rebuilt = matches!(action, ClusterAction::Rebuild { .. });
+            handle.check_member_loss(member, is_rebuilt).map_err(|error| error.to_string())?;
         }
         let outcome = match action {
             ClusterAction::MoveLeader { to } => handle.move_leader(to).await,

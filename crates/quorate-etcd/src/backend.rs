@@ -469,7 +469,8 @@ pub enum ServerError {
     /// The member stays, since regions may need its store, which has this id.
     #[error(
         "store {0} of that member can't be retired: {1}. Drain it first, with `quorate ctl store \
-         drain {0}`"
+         drain {0}`. If it is lost for good, repeat this with `quorate ctl member remove --force` \
+         or `replace --force`, and bring its regions back with `quorate ctl store recover`"
     )]
     StoreNeeded(u32, String),
     /// The cluster is not in the state that the request needs; the text says why.

@@ -126,7 +126,7 @@ impl Command {
             Self::Accountable(_) => FEATURE_LEVEL_STORES,
             Self::MemberDirectories(_) => 2,
             Self::RaiseLevel(level) => *level,
-            Self::Stores(_) => FEATURE_LEVEL_STORES,
+            Self::Stores(command) => command.version(),
             Self::Sites(_) => FEATURE_LEVEL_STORES,
             Self::By(_, inner) => inner.version(),
         }

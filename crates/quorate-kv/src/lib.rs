@@ -77,7 +77,8 @@ pub use sites::txn_spans;
 pub use state_check::StateCheck;
 pub use store::{Rewritten, Store, StoreLimits};
 pub use store_table::{
-    JOINED_STORES_MAX, JoinedStore, StoreChange, StoreCommand, StoreFounding, StoreRow, StoreTable,
+    JOINED_STORES_MAX, JoinedStore, StoreAdoption, StoreChange, StoreCommand, StoreFounding,
+    StoreRow, StoreStart, StoreTable,
 };
 pub use stream::{RangeStream, StreamStep};
 pub use watch::{WatchHub, WatchStream};

@@ -9,7 +9,7 @@ use prost::Message as _;
 use quorate_engine::{Staged, View};
 
 use crate::{
-    Error, member_info,
+    Error, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, member_info,
     schema::{self, META},
 };
 
@@ -17,6 +17,9 @@ const KEY: &[u8] = b"stores";
 
 /// The most stores that are not members. Every store has connections and threads for every other.
 pub const JOINED_STORES_MAX: usize = 64;
+
+/// The most retired stores whose last start is remembered. The lowest ids are forgotten first.
+const RETIRED_STARTS_MAX: usize = 256;
 
 /// The stores of a cluster.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -31,7 +34,7 @@ pub struct StoreTable {
     /// The stores that begin with the first regions. Some may be retired by now.
     #[prost(uint32, repeated, tag = "3")]
     pub founders: Vec<u32>,
-    /// The highest id that was given out. A lower one that is not in `stores` is retired for good.
+    /// The highest id that was given out. A lower one that is not in `stores` is retired.
     #[prost(uint32, tag = "4")]
     pub last_id: u32,
     /// The stores that are not retired, by ascending id. A member has one at most.
@@ -40,6 +43,42 @@ pub struct StoreTable {
     /// Those of them that are not members.
     #[prost(message, repeated, tag = "6")]
     pub joined: Vec<JoinedStore>,
+    /// The last start of each store, retired ones too, by ascending id. From feature level 5 on.
+    #[prost(message, repeated, tag = "7")]
+    pub starts: Vec<StoreStart>,
+}
+
+/// A start of a store. Its directory has the same number, unless that is an old copy.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct StoreStart {
+    /// The store's id.
+    #[prost(uint32, tag = "1")]
+    pub store: u32,
+    /// Higher than that of any earlier start.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+}
+
+impl StoreStart {
+    /// The mark of a store that was drained, or given up by a recovery. It makes every copy of the
+    /// store's files an old one, so that the store does not return.
+    pub fn written_off(store: u32) -> Self {
+        Self { store, number: u64::MAX }
+    }
+}
+
+/// The passing of a store to the member that has its files.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct StoreAdoption {
+    /// The store's id.
+    #[prost(uint32, tag = "1")]
+    pub store: u32,
+    /// The member that gets it.
+    #[prost(uint64, tag = "2")]
+    pub member: u64,
+    /// The member that has it now; 0 if it is retired. A late repetition thus has no effect.
+    #[prost(uint64, tag = "3")]
+    pub from: u64,
 }
 
 /// A store that is not a member.
@@ -74,7 +113,7 @@ pub struct StoreRow {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StoreCommand {
     /// What it does.
-    #[prost(oneof = "StoreChange", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "StoreChange", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub change: Option<StoreChange>,
 }
 
@@ -96,6 +135,20 @@ pub enum StoreChange {
     /// Gives this directory a store, unless the table is full. One that has a store gets this URL.
     #[prost(message, tag = "5")]
     Join(JoinedStore),
+    /// Gives a store to a member that was not removed, and retires the one that it had.
+    #[prost(message, tag = "6")]
+    Adopt(StoreAdoption),
+    /// Records a store's start, unless a later one is known.
+    #[prost(message, tag = "7")]
+    Started(StoreStart),
+}
+
+impl StoreCommand {
+    /// The first feature level that has this command.
+    pub(crate) fn version(&self) -> u8 {
+        let is_later = matches!(self.change, Some(StoreChange::Adopt(_) | StoreChange::Started(_)));
+        if is_later { FEATURE_LEVEL_RECOVERY } else { FEATURE_LEVEL_STORES }
+    }
 }
 
 /// The beginning of a store table.
@@ -133,6 +186,95 @@ impl StoreTable {
         self.joined.iter().find(|store| store.directory == directory)
     }
 
+    /// The number of the store's last start; 0 if none is known.
+    pub fn last_start(&self, store: u32) -> u64 {
+        self.starts.iter().find(|start| start.store == store).map_or(0, |start| start.number)
+    }
+
+    /// The change that must be committed before `successor` replaces `member` in its directory, so
+    /// that the store there is not retired with it. `None`: it has no store, or `level` is too low.
+    pub fn handover(&self, level: u8, member: u64, successor: u64) -> Option<StoreChange> {
+        let row = self.of_member(member).filter(|_| level >= FEATURE_LEVEL_RECOVERY)?;
+        Some(StoreChange::Adopt(StoreAdoption { store: row.id, member: successor, from: member }))
+    }
+
+    /// The table after `change`; `None` if that no longer fits, and has no effect. `is_gone` says
+    /// whether a member was removed.
+    pub fn changed<E>(
+        table: Option<Self>,
+        change: &StoreChange,
+        is_gone: impl Fn(u64) -> Result<bool, E>,
+    ) -> Result<Option<Self>, E> {
+        Ok(match (table, change) {
+            (None, StoreChange::Found(StoreFounding { cluster_id, nonce, members })) => {
+                let mut table = Self { cluster_id: *cluster_id, nonce: *nonce, ..Self::default() };
+                for member in members {
+                    if !is_gone(*member)? {
+                        table.register(*member);
+                    }
+                }
+                table.founders = table.stores.iter().map(|row| row.id).collect();
+                (!table.founders.is_empty()).then_some(table)
+            }
+            (Some(mut table), StoreChange::Register(member)) => {
+                table.register(*member);
+                (!is_gone(*member)?).then_some(table)
+            }
+            (Some(mut table), StoreChange::Created(id)) => {
+                table.stores.iter_mut().for_each(|row| row.is_created |= row.id == *id);
+                Some(table)
+            }
+            (Some(mut table), StoreChange::Lost(id)) => {
+                table.stores.retain(|row| row.id != *id);
+                table.joined.retain(|store| store.id != *id);
+                table.has_data_beside(*id).then_some(table)
+            }
+            (Some(mut table), StoreChange::Join(store)) => {
+                table.join(store);
+                Some(table)
+            }
+            (Some(mut table), StoreChange::Adopt(adoption)) => {
+                table.adopt(*adoption);
+                (!is_gone(adoption.member)?).then_some(table)
+            }
+            (Some(mut table), StoreChange::Started(start)) => {
+                table.note_start(*start);
+                Some(table)
+            }
+            (Some(_), StoreChange::Found(_)) | (None, _) => None,
+        })
+    }
+
+    /// Retires the store of a removed member.
+    pub fn retire_with(&mut self, member: u64) {
+        self.stores.retain(|row| row.member != member);
+    }
+
+    fn adopt(&mut self, StoreAdoption { store, member, from }: StoreAdoption) {
+        let row = self.store(store).copied();
+        let fits = row.map_or(from == 0, |row| from != 0 && row.member == from);
+        if fits && member != 0 && (1..=self.last_id).contains(&store) {
+            self.stores.retain(|row| row.id != store && row.member != member);
+            let is_created = row.is_none_or(|row| row.is_created);
+            self.stores.push(StoreRow { id: store, member, is_created });
+            self.stores.sort_unstable_by_key(|row| row.id);
+        }
+    }
+
+    fn note_start(&mut self, start: StoreStart) {
+        if start.store > self.last_id || start.number <= self.last_start(start.store) {
+            return;
+        }
+        self.starts.retain(|known| known.store != start.store);
+        self.starts.push(start);
+        self.starts.sort_unstable_by_key(|known| known.store);
+        let is_retired = |known: &StoreStart| self.stores.iter().all(|row| row.id != known.store);
+        let retired = self.starts.iter().filter(|known| is_retired(known));
+        if let Some(last) = retired.rev().nth(RETIRED_STARTS_MAX).map(|known| known.store) {
+            self.starts.retain(|known| known.store > last || !is_retired(known));
+        }
+    }
+
     fn join(&mut self, store: &JoinedStore) {
         if let Some(known) = self.joined.iter_mut().find(|it| it.directory == store.directory) {
             known.peer_url.clone_from(&store.peer_url);
@@ -161,37 +303,7 @@ pub(crate) fn read(view: &dyn View) -> Result<Option<StoreTable>, Error> {
 /// Applies a change. One that no longer fits the table has no effect.
 pub(crate) fn apply(staged: &mut Staged, change: &StoreChange) -> Result<(), Error> {
     let found = parse(staged.get(META, KEY)?)?;
-    let table = match (found, change) {
-        (None, StoreChange::Found(StoreFounding { cluster_id, nonce, members })) => {
-            let mut table =
-                StoreTable { cluster_id: *cluster_id, nonce: *nonce, ..StoreTable::default() };
-            for member in members {
-                if !member_info::is_gone(staged, *member)? {
-                    table.register(*member);
-                }
-            }
-            table.founders = table.stores.iter().map(|row| row.id).collect();
-            (!table.founders.is_empty()).then_some(table)
-        }
-        (Some(mut table), StoreChange::Register(member)) => {
-            table.register(*member);
-            (!member_info::is_gone(staged, *member)?).then_some(table)
-        }
-        (Some(mut table), StoreChange::Created(id)) => {
-            table.stores.iter_mut().for_each(|row| row.is_created |= row.id == *id);
-            Some(table)
-        }
-        (Some(mut table), StoreChange::Lost(id)) => {
-            table.stores.retain(|row| row.id != *id);
-            table.joined.retain(|store| store.id != *id);
-            table.has_data_beside(*id).then_some(table)
-        }
-        (Some(mut table), StoreChange::Join(store)) => {
-            table.join(store);
-            Some(table)
-        }
-        (Some(_), StoreChange::Found(_)) | (None, _) => None,
-    };
+    let table = StoreTable::changed(found, change, |id| member_info::is_gone(staged, id))?;
     if let Some(table) = table {
         staged.put(META, KEY, table.encode_to_vec());
     }
@@ -201,7 +313,7 @@ pub(crate) fn apply(staged: &mut Staged, change: &StoreChange) -> Result<(), Err
 /// Retires the store of a removed member.
 pub(crate) fn retire(staged: &mut Staged, member: u64) -> Result<(), Error> {
     if let Some(mut table) = parse(staged.get(META, KEY)?)? {
-        table.stores.retain(|row| row.member != member);
+        table.retire_with(member);
         staged.put(META, KEY, table.encode_to_vec());
     }
     Ok(())
@@ -265,12 +377,43 @@ mod tests {
     }
 
     #[test]
-    fn removed_member_loses_its_store_for_good() {
+    fn removed_member_loses_its_store() {
         let mut store = empty();
         change(&mut store, &[found(&[70, 80])]);
         let gone = MemberInfo { id: 80, is_gone: true, ..MemberInfo::default() };
         run(&mut store, &Command::MemberInfo(gone));
         assert_eq!(change(&mut store, &[Register(80), Register(90)]), [(1, 70), (3, 90)]);
+    }
+
+    #[test]
+    fn store_passes_to_a_successor_and_returns_from_retirement() {
+        let adopt = |store, member, from| Adopt(StoreAdoption { store, member, from });
+        let mut store = empty();
+        change(&mut store, &[found(&[70, 80]), Created(1), Created(2)]);
+        let table = store.reader().store_table().unwrap().unwrap();
+        assert_eq!([table.handover(4, 80, 81), table.handover(5, 90, 91)], [None, None]);
+        change(&mut store, &[table.handover(5, 80, 81).unwrap()]);
+        let gone = MemberInfo { id: 80, is_gone: true, ..MemberInfo::default() };
+        run(&mut store, &Command::MemberInfo(gone));
+        let unfit = [adopt(2, 80, 81), adopt(2, 90, 0), adopt(1, 90, 81), adopt(3, 90, 0)];
+        assert_eq!(change(&mut store, &unfit), [(1, 70), (2, 81)]);
+        assert_eq!(change(&mut store, &[Lost(1), Register(70)]), [(2, 81), (3, 70)]);
+        assert_eq!(change(&mut store, &[adopt(1, 70, 0)]), [(1, 70), (2, 81)]);
+        assert_eq!(Command::Stores(StoreCommand { change: Some(adopt(1, 70, 0)) }).version(), 5);
+    }
+
+    #[test]
+    fn starts_only_rise_and_those_of_retired_stores_are_limited() {
+        let mut table = StoreTable::default();
+        for store in 1..=300 {
+            table.register(store.into());
+            [2, 1].into_iter().for_each(|number| table.note_start(StoreStart { store, number }));
+            if store > 1 {
+                table.retire_with(store.into());
+            }
+        }
+        assert_eq!(table.starts.len(), 2 + RETIRED_STARTS_MAX);
+        assert_eq!([1, 2, 299].map(|store| table.last_start(store)), [2, 0, 2]);
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! Members with `--tikv`: regions that change under load, and stores whose directories are lost.
 
+#[path = "tikv/directories.rs"]
+mod directories;
+
 use std::{
     fs,
     path::PathBuf,
@@ -273,8 +276,12 @@ fn only_store_is_not_replaced_by_an_empty_one() {
 
     let away = members.home.path().join("away");
     fs::rename(members.store_dir(0), &away).unwrap();
-    assert!(members.refusal(0, "--tikv").contains("no other store has its regions"));
+    let program = members.start(0, "--tikv");
+    wait_logged(&members.log(0), "no other store has its regions");
+    members.ctl("put etcd serves");
     fs::rename(&away, members.store_dir(0)).unwrap();
+    wait_logged(&members.log(0), "put in place while the member ran");
+    assert!(program.end(Signal::TERM).success());
     let _program = members.start(0, "--tikv");
     assert_eq!(members.ctl("raw scan"), "kept\nvalue\n");
     assert_eq!(members.ctl("raw scan --api-version=2"), "kept\nother\n");

@@ -11,6 +11,7 @@
 //! | `tikv`, `store*` | with `--tikv`: placement's and TiKV's timers; the store | time; peers, clients, the disk |
 //! | `accountant` | in accountable mode: the signing key, the journal | votes, statements, time, the disk |
 //! | `names` | the log's names of members | time, the disk |
+//! | `directories` | the data that is set aside | time, the disk |
 //! | `advice`, `advice-files` | the adviser; its files | time, peers; the disk |
 //! | `health`, `clocks` | the log of findings; the comparison of clocks | time; peers |
 //! | `disk` | the measurements of free space, and their alarm | time, the disk |
@@ -24,6 +25,7 @@ mod backups;
 pub(crate) mod bft;
 pub(crate) mod bootstrap;
 mod descriptors;
+mod directories;
 mod peers;
 mod rebuild;
 mod sd_notify;
@@ -74,6 +76,7 @@ use signal_hook::{
 use self::{
     accountable::Accounting,
     bootstrap::{join, replace},
+    directories::Directories,
     peers::{member_names, peer_counts::PeerCounts, peer_hints, sockets::PeerSockets},
     tikv::{StoreAdmission, Tikv},
     vfs::no_fsync::UnsyncedVfs,
@@ -200,7 +203,8 @@ struct Server {
     apply: JoinHandle<()>,
     tasks: JoinHandle<()>,
     tasks_stop: Arc<AtomicBool>,
-    names: mpsc::Sender<()>,
+    /// Threads that end when their sender is dropped.
+    followers: [mpsc::Sender<()>; 2],
     health: [health::HealthThread; 2],
     tikv: Option<(Tikv, JoinHandle<()>)>,
     traces: Option<Traces>,
@@ -274,8 +278,11 @@ impl Server {
         let hints = peer_hints::PeerHints::open(Arc::clone(&handle.host().vfs), &config.data_dir);
         let names = member_names::follow(handle.clone(), hints, config.peer_tls.clone())
             .context("start a thread")?;
+        let directories = Directories::register(&config.data_dir, &metrics.subsystems);
+        let aside = Arc::clone(&directories).follow(handle.clone()).context("start a thread")?;
+        let followers = [names, aside];
         let tikv = Tikv::new(config, &handle, &peers);
-        let admission = StoreAdmission::new(handle.clone());
+        let admission = StoreAdmission::new(handle.clone(), tikv.as_ref());
         let answers = move |question: &[u8]| admission.answer(question);
         peers
             .open(config, &handle, tikv.as_ref().map(Tikv::inbox), answers)
@@ -294,7 +301,7 @@ impl Server {
         )?;
         let tikv = tikv.map(|tikv| {
             let driven = tikv.clone();
-            spawn(exit, "tikv", move || driven.drive()).map(|thread| (tikv, thread))
+            spawn(exit, "tikv", move || driven.drive(&directories)).map(|thread| (tikv, thread))
         });
         let tikv = tikv.transpose()?;
         // Not before clients are listened to, which may take longer.
@@ -309,7 +316,7 @@ impl Server {
             apply,
             tasks,
             tasks_stop,
-            names,
+            followers,
             health,
             tikv,
             traces,
@@ -319,7 +326,7 @@ impl Server {
 
     /// Clients first, so that what they began can end; then leadership, then the disk. Says before each step what it is to do.
     fn stop(self, step: &dyn Fn(&'static str)) {
-        drop((self.names, self.health));
+        drop((self.followers, self.health));
         step("answer the clients' open calls");
         self.front.stop();
         step("save the adviser's state");

@@ -82,6 +82,9 @@ pub(crate) fn start<B: Backend>(
         front = Arc::new(traced);
     }
     let needs_leader = leader::is_required(&metadata);
+    if method == Method::MemberRemove {
+        call.metadata.clone_from(&metadata);
+    }
     let credentials = Credentials::of(&metadata, common_name);
     let wish = match ConsistencyWish::of(&metadata, method) {
         Ok(None) => {
@@ -249,7 +252,9 @@ impl<B: Backend> EtcdCall<'_, '_, B> {
             Method::MemberList => done(&cluster::member_list(front, self.message().await?).await?),
             Method::MemberAdd => done(&cluster::member_add(front, self.message().await?).await?),
             Method::MemberRemove => {
-                done(&cluster::member_remove(front, self.message().await?).await?)
+                let force = self.call.metadata.get(cluster::FORCE_METADATA);
+                let is_forced = force.is_some_and(|value| value == "true");
+                done(&cluster::member_remove_as(front, self.message().await?, is_forced).await?)
             }
             Method::MemberUpdate => {
                 done(&cluster::member_update(front, self.message().await?).await?)

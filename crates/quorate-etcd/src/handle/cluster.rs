@@ -1,5 +1,7 @@
 //! Cluster requests: the members, and changing who they are. Their headers have no revision, as in etcd.
 
+use quorate_duties::{SubsystemRegistry, UnsafeStep};
+use quorate_kv::StoreTable;
 use quorate_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -12,6 +14,12 @@ use crate::{
     front::Front,
     metrics::Counter,
 };
+
+/// The metadata that, with the value `true`, has a member removed although regions need its store.
+pub const FORCE_METADATA: &str = "quorate-force";
+
+/// The subsystem that answers for the regions. A member has it only while it has a store.
+const REGIONS_SUBSYSTEM: &str = "regions";
 
 /// Lists the members.
 ///
@@ -52,8 +60,64 @@ pub async fn member_remove<B: Backend>(
     front: &Front<B>,
     request: MemberRemoveRequest,
 ) -> Result<MemberRemoveResponse, ServerError> {
-    let (_, members) = change(front, MembersChange::Remove(request.id)).await?;
+    member_remove_as(front, request, false).await
+}
+
+/// The same. With `is_forced`, only etcd's own group can refuse it.
+pub(crate) async fn member_remove_as<B: Backend>(
+    front: &Front<B>,
+    request: MemberRemoveRequest,
+    is_forced: bool,
+) -> Result<MemberRemoveResponse, ServerError> {
+    front.ready().await?;
+    let force = if is_forced { " --force" } else { "" };
+    let change = MembersChange::Remove(request.id);
+    front.audit(format_args!("member {}{force}", words(&change)));
+    if !is_forced {
+        if front.backend.reader().store_table()?.is_some() {
+            // The table must show an earlier removal that another member has answered.
+            front.backend.read_barrier().await?;
+        }
+        let table = front.backend.reader().store_table()?;
+        check_member_loss(&front.metrics.subsystems, table.as_ref(), request.id)?;
+    }
+    let (_, members) = make(front, change).await?;
     Ok(MemberRemoveResponse { header: Some(header(front)), members })
+}
+
+/// Refuses to let `member` go with its directory if a subsystem needs it. Every removal and
+/// replacement asks this, be it an operator's, the adviser's or a damaged member's own.
+///
+/// # Errors
+/// [`ServerError::StoreNeeded`], or [`ServerError::Refused`] for a member without a store.
+pub fn check_member_loss(
+    subsystems: &SubsystemRegistry,
+    table: Option<&StoreTable>,
+    member: u64,
+) -> Result<(), ServerError> {
+    let verdict = subsystems.check_member_loss(member);
+    let Some(row) = table.and_then(|table| table.of_member(member)).filter(|row| row.is_created)
+    else {
+        return verdict.map_err(|why| {
+            ServerError::Refused(format!(
+                "member {member:x} is needed: {why}. `quorate ctl member remove --force` removes \
+                 it all the same"
+            ))
+        });
+    };
+    let knows_regions = subsystems.all().iter().any(|it| it.name() == REGIONS_SUBSYSTEM);
+    let reason = match verdict {
+        Ok(()) if knows_regions => return Ok(()),
+        Ok(()) => {
+            "only a member with --tikv, whose store is open, can tell whether regions need it"
+                .to_owned()
+        }
+        Err(why @ (UnsafeStep::Majority { .. } | UnsafeStep::LastCopy { .. })) => {
+            format!("regions would lose their majority or their data ({why})")
+        }
+        Err(why @ (UnsafeStep::Forbidden { .. } | UnsafeStep::Unknown { .. })) => why.to_string(),
+    };
+    Err(ServerError::StoreNeeded(row.id, reason))
 }
 
 /// Notes where one is found from now on.
@@ -99,29 +163,17 @@ async fn change<B: Backend>(
         return Err(ServerError::Members(MembersError::BadUrls));
     }
     front.audit(format_args!("member {}", words(&change)));
-    if let MembersChange::Remove(member) = change {
-        check_store(front, member).await?;
-    }
+    make(front, change).await
+}
+
+async fn make<B: Backend>(
+    front: &Front<B>,
+    change: MembersChange,
+) -> Result<(u64, Vec<Member>), ServerError> {
     let id = front.backend.change_members_for(front.caller.as_ref(), change).await?;
     // A member that removed itself can't ask anybody any more, and shows what it has.
     let _ = front.backend.read_barrier().await;
     Ok((id, front.backend.members()))
-}
-
-/// Refuses the removal of a member whose store a region needs for its majority.
-async fn check_store<B: Backend>(front: &Front<B>, member: u64) -> Result<(), ServerError> {
-    if front.backend.reader().store_table()?.is_none() {
-        return Ok(());
-    }
-    // The table must show an earlier removal that another member has answered.
-    front.backend.read_barrier().await?;
-    let table = front.backend.reader().store_table()?.unwrap_or_default();
-    let Some(row) = table.of_member(member).filter(|row| row.is_created) else { return Ok(()) };
-    let verdict = match &front.settings.tikv {
-        Some(tikv) => tikv.check_removal(&table, row.id),
-        None => Err("only a member with --tikv can tell whether regions need it".to_owned()),
-    };
-    verdict.map_err(|reason| ServerError::StoreNeeded(row.id, reason))
 }
 
 /// Whether a peer URL is free of control characters and credentials. Logs and member lists show it.

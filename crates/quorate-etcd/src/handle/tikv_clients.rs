@@ -7,10 +7,7 @@
 
 use std::fmt;
 
-use quorate_kv::{
-    StoreTable,
-    auth::{Caller, ROOT},
-};
+use quorate_kv::auth::{Caller, ROOT};
 use quorate_proto::{
     etcdserverpb::{RangeRequest, RangeResponse},
     mvccpb::KeyValue,
@@ -36,12 +33,6 @@ pub trait TikvSide: fmt::Debug + Send + Sync {
 
     /// Adds its metrics to the member's page.
     fn write_metrics(&self, page: &mut MetricsPage);
-
-    /// Whether this store of the table can be retired at once.
-    ///
-    /// # Errors
-    /// The reason why not.
-    fn check_removal(&self, table: &StoreTable, store: u32) -> Result<(), String>;
 }
 
 /// The front for one of the two calls, if this gRPC client may use TiKV's API.

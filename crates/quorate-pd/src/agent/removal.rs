@@ -2,36 +2,32 @@
 
 use std::collections::BTreeSet;
 
-use quorate_raft::NodeId;
-use quorate_region::{PLACEMENT_REGION, RegionDescriptor, ReplicaId, StoreId};
+use quorate_duties::{GroupCopies, UnsafeStep};
+use quorate_placement::CopyFacts;
+use quorate_region::{RegionId, StoreId};
 
 use super::PdAgent;
 
 impl PdAgent {
-    /// Refuses, with the reason, if retiring `store` would cost a region its majority: among the
-    /// `live` stores, or among those that are up. It judges by this store's region table.
-    pub fn check_removal(&self, store: StoreId, live: &BTreeSet<StoreId>) -> Result<(), String> {
+    /// Refuses if retiring `store` would cost a region its majority or its last whole copy. Only
+    /// the `live` stores count. It judges by this store's region table.
+    pub fn check_removal(
+        &self,
+        store: StoreId,
+        live: &BTreeSet<StoreId>,
+    ) -> Result<(), UnsafeStep> {
         let state = self.core.state.lock();
-        let known = state.table.get(PLACEMENT_REGION).zip(state.table.scan(b"", b"", usize::MAX));
-        let (placement, ranges) = known.ok_or("not all regions are known here yet")?;
-        let is_live = |store| live.contains(&store);
-        let is_up = |store| is_live(store) && state.peers.is_up(store);
-        let regions = ranges.into_iter().chain([placement]).map(|entry| &*entry.descriptor);
-        let mut lost = regions.filter(|it| needs(it, store, is_live) || needs(it, store, is_up));
-        let Some(first) = lost.next() else { return Ok(()) };
-        Err(format!("region {} and {} others would lose their majority", first.id, lost.count()))
+        let mut stores = self.core.profiles(&state).unwrap_or_default();
+        stores.retain(|store, _| live.contains(store));
+        CopyFacts { table: &state.table, stores: &stores, rules: &[] }.check_store_loss(store)
     }
-}
 
-/// Whether the stores that count are a majority of the region with `store`, and none without it.
-fn needs(region: &RegionDescriptor, store: StoreId, counts: impl Fn(StoreId) -> bool) -> bool {
-    let has_majority = |without: Option<StoreId>| {
-        let votes = |voter: &&NodeId| {
-            let home = ReplicaId::from(**voter).store();
-            Some(home) != without && counts(home)
-        };
-        let sets = [&region.members.voters, &region.members.voters_outgoing];
-        sets.iter().all(|set| set.is_empty() || set.iter().filter(votes).count() * 2 > set.len())
-    };
-    has_majority(None) && !has_majority(Some(store))
+    /// The known regions that have a replica on `store`, and whether all regions are known.
+    pub fn copies_on(&self, store: StoreId) -> (Vec<GroupCopies>, bool) {
+        let state = self.core.state.lock();
+        let stores = self.core.profiles(&state).unwrap_or_default();
+        let facts = CopyFacts { table: &state.table, stores: &stores, rules: &[] };
+        let regions = state.table.on_store_after(store, RegionId(0));
+        (regions.map(|entry| facts.group(&entry.descriptor)).collect(), state.table.is_complete())
+    }
 }

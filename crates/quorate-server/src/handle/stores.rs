@@ -1,5 +1,6 @@
 //! The entry points for the program's store of regions.
 
+use quorate_etcd::{backend::ServerError, handle::cluster::check_member_loss};
 use quorate_host::Waiter;
 use quorate_kv::{Command, StoreChange, StoreCommand};
 use quorate_node::Scope;
@@ -27,6 +28,17 @@ impl Handle {
     /// Whether etcd's authentication is on, as this member has applied it.
     pub fn has_auth(&self) -> bool {
         self.0.state.reader.load().auth().is_enabled()
+    }
+
+    /// Refuses to let `member` go if a subsystem needs it. `is_rebuilt`: a successor goes on in its
+    /// directory, and so keeps its store if the feature level allows.
+    pub fn check_member_loss(&self, member: u64, is_rebuilt: bool) -> Result<(), ServerError> {
+        let reader = self.0.state.reader.load();
+        let (table, level) = (reader.store_table()?, reader.feature_level()?);
+        if is_rebuilt && table.as_ref().is_some_and(|it| it.handover(level, member, 0).is_some()) {
+            return Ok(());
+        }
+        check_member_loss(&self.0.metrics.subsystems, table.as_ref(), member)
     }
 
     /// Warns, if the cluster has stores, that a backup which is being taken lacks their regions.

@@ -298,7 +298,7 @@ fn plan(
             }
             target.learners.remove(&node);
             if target.voters.remove(&node) {
-                requirement = quorum_of(&target)?;
+                requirement = Requirement { leaving: Some(node), ..quorum_of(&target)? };
             }
             removed = Some(node);
         }
@@ -308,7 +308,7 @@ fn plan(
             }
             if target.voters.remove(&node) {
                 target.learners.insert(node);
-                requirement = quorum_of(&target)?;
+                requirement = Requirement { leaving: Some(node), ..quorum_of(&target)? };
                 target.voters_outgoing.clone_from(&membership.voters);
             }
         }
@@ -333,7 +333,7 @@ fn plan(
             let peer_urls = listed.ok_or(MembersError::NotFound)?.peer_ur_ls.clone();
             let had_vote = target.voters.remove(&NodeId(old));
             if had_vote {
-                requirement = quorum_of(&target)?;
+                requirement = Requirement { leaving: Some(NodeId(old)), ..quorum_of(&target)? };
             }
             target.learners.remove(&NodeId(old));
             target.learners.insert(node);

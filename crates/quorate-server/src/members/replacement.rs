@@ -5,18 +5,22 @@
 //! 2. It requests the replacement ([`Handle::replace`](crate::Handle::replace)), and its
 //!    directory's id proves its identity. A member that is connected to the leader is never
 //!    replaced, so a copy of its directory cannot harm it.
-//! 3. The leader replaces it in one change. The new id derives from the old id and the directory's,
+//! 3. The leader gives the member's store of regions to the new member, which will find it in the
+//!    same directory. Below feature level 5 it cannot, and goes on only if the regions can spare it.
+//! 4. The leader replaces it in one change. The new id derives from the old id and the directory's,
 //!    so retries give the same id.
-//! 4. The process sees that it was replaced and continues as the new member.
+//! 5. The process sees that it was replaced and continues as the new member.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use quorate_etcd::backend::MembersChange;
+use quorate_etcd::backend::{MembersChange, ServerError};
+use quorate_etcd::handle::cluster::check_member_loss;
 use quorate_host::{Identity, RecoveredIdentity};
-use quorate_node::DirectoryId;
+use quorate_kv::{Command, StoreChange, StoreCommand};
+use quorate_node::{DirectoryId, Scope};
 use quorate_proto::etcdserverpb::Member;
 use quorate_raft::NodeId;
 
@@ -126,6 +130,20 @@ pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: Director
         }
         return;
     }
+    match prepare(shared, damaged, new) {
+        Ok(None) => {}
+        // The member asks again, and has no store to lose by then.
+        Ok(change) => {
+            shared.propose(&Command::Stores(StoreCommand { change }), Scope::Anywhere, None);
+            return;
+        }
+        Err(error) => {
+            if shared.impostors.lock().is_due(shared.host.clock.now()) {
+                tracing::warn!(member, %error, "a member with damaged files is not replaced");
+            }
+            return;
+        }
+    }
     let then = move |changed| {
         let new_member = format!("{:x}", new.0);
         let outcome = match changed {
@@ -138,6 +156,17 @@ pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: Director
     };
     let change = MembersChange::Replace(damaged.0);
     changes::make(shared, new.0, change, Requester::Member(damaged), then);
+}
+
+/// The handover of the store, if that is still to be made.
+fn prepare(shared: &Shared, old: NodeId, new: NodeId) -> Result<Option<StoreChange>, ServerError> {
+    let reader = shared.state.reader.load();
+    let (table, level) = (reader.store_table()?, reader.feature_level()?);
+    let handover = table.as_ref().and_then(|table| table.handover(level, old.0, new.0));
+    if handover.is_none() {
+        check_member_loss(&shared.metrics.subsystems, table.as_ref(), old.0)?;
+    }
+    Ok(handover)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_duties::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, check_step};
 use quorate_raft::{Index, Mono, NodeId, Term};
 
 use super::Shared;
@@ -20,6 +21,8 @@ pub(crate) struct Requirement {
     pub(crate) voters: BTreeSet<NodeId>,
     /// One of `voters` that counts as down.
     pub(crate) without: Option<NodeId>,
+    /// The voter that leaves, which is not among `voters` any more.
+    pub(crate) leaving: Option<NodeId>,
 }
 
 /// Why a check did not pass.
@@ -75,10 +78,23 @@ impl Requirement {
         if self.candidate.is_some_and(|node| !is_healthy(node)) {
             return Err(Failure::Candidate);
         }
-        let counts = |node: &&NodeId| Some(**node) != self.without && is_healthy(**node);
-        let healthy = || self.voters.iter().filter(counts);
-        let has_quorum =
-            2 * healthy().count() > self.voters.len() && healthy().any(|node| !node.is_witness());
+        let voters = || self.voters.iter().copied().chain(self.leaving);
+        let copy = |node: NodeId| ReplicaCopy {
+            holder: node.0,
+            is_up: is_healthy(node),
+            state: if node.is_witness() { CopyState::Empty } else { CopyState::Whole },
+        };
+        let group = GroupCopies {
+            voters: vec![voters().map(|node| node.0).collect()],
+            replicas: voters().map(copy).collect(),
+            ..GroupCopies::default()
+        };
+        let step = self.leaving.map(|node| ReplicaStep::Remove(node.0));
+        let step = step.or(self.without.map(|node| ReplicaStep::Lose(node.0)));
+        let is_safe = step.map_or(group.has_majority(), |step| check_step([&group], step).is_ok());
+        // Witnesses alone elect no leader.
+        let may_lead = |node: &NodeId| !node.is_witness() && Some(*node) != self.without;
+        let has_quorum = is_safe && self.voters.iter().any(|it| may_lead(it) && is_healthy(*it));
         if self.voters.is_empty() || has_quorum { Ok(()) } else { Err(Failure::Quorum) }
     }
 }

@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse}
 use quorate_raft::NodeId;
 use serde::Serialize;
 
-use super::member_change::{self, AddArgs, IdArgs, ReplaceArgs, UpdateArgs};
+use super::member_change::{self, AddArgs, IdArgs, RemoveArgs, ReplaceArgs, UpdateArgs};
 use crate::{
     client::session::{self, Session},
     print::{Answer, Lines, Table, json},
@@ -22,7 +22,7 @@ pub(crate) enum MemberVerb {
     /// Add a member into the cluster
     Add(AddArgs),
     /// Remove a member from the cluster
-    Remove(IdArgs),
+    Remove(RemoveArgs),
     /// Update a member in the cluster
     Update(UpdateArgs),
     /// Promote a non-voting member in the cluster

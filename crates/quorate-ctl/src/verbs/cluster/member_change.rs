@@ -15,7 +15,7 @@ use quorate_proto::{
 };
 use quorate_raft::NodeId;
 use serde::Serialize;
-use tonic::{Code, Response};
+use tonic::{Code, Request, Response, metadata::MetadataValue};
 
 use super::{approvals, member::MemberJson, member_id, member_wait};
 use crate::{
@@ -53,7 +53,17 @@ pub(crate) struct UpdateArgs {
     peer_urls: String,
 }
 
-/// `member remove`, `promote` and `wait`
+/// `member remove`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RemoveArgs {
+    /// Member ID in hexadecimal, or the name of the member
+    arguments: Vec<String>,
+    /// Remove it although regions need its store; see `store recover` (not in etcdctl)
+    #[arg(long)]
+    force: bool,
+}
+
+/// `member promote` and `wait`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct IdArgs {
     /// Member ID in hexadecimal, or the name of the member
@@ -71,6 +81,9 @@ pub(crate) struct ReplaceArgs {
     /// Then follow the new member until it has been started, has all data and, unless it is a learner, votes
     #[arg(long)]
     wait: bool,
+    /// Replace it although regions need its store; see `store recover`
+    #[arg(long)]
+    force: bool,
 }
 
 /// One more member. What it prints for people is what the new one has to be started with.
@@ -88,10 +101,10 @@ pub(crate) async fn add(session: &Session, args: &AddArgs) -> Result<(), CliErro
 }
 
 /// One less.
-pub(crate) async fn remove(session: &Session, args: &IdArgs) -> Result<(), CliError> {
+pub(crate) async fn remove(session: &Session, args: &RemoveArgs) -> Result<(), CliError> {
     let id = id_of(session, &args.arguments).await?;
-    let request = MemberRemoveRequest { id };
-    let answer = approvals::ask(session, async |mut at| at.member_remove(request).await).await?;
+    let remove = async |mut at: ClusterClient<_>| at.member_remove(removal(id, args.force)).await;
+    let answer = approvals::ask(session, remove).await?;
     session.show(&Changed {
         id,
         what: "removed from",
@@ -99,6 +112,14 @@ pub(crate) async fn remove(session: &Session, args: &IdArgs) -> Result<(), CliEr
         members: answer.members,
         hex: session.global.hex,
     })
+}
+
+fn removal(id: u64, is_forced: bool) -> Request<MemberRemoveRequest> {
+    let mut request = Request::new(MemberRemoveRequest { id });
+    if is_forced {
+        request.metadata_mut().insert("quorate-force", MetadataValue::from_static("true"));
+    }
+    request
 }
 
 /// One is found elsewhere.
@@ -154,7 +175,7 @@ pub(crate) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(),
         return Err(coded(1, format!("member {other:x} is found at {urls}: nothing is changed")));
     }
     let is_learner = is_learner && !is_to_vote(session, channel, id).await?;
-    session.call(client.member_remove(MemberRemoveRequest { id })).await?;
+    session.call(client.member_remove(removal(id, args.force))).await?;
     let is_witness = NodeId(id).is_witness();
     let request = MemberAddRequest { peer_ur_ls, is_learner, is_witness };
     let added = session.call(client.member_add(request)).await;

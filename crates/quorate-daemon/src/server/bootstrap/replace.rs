@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `damaged` | a member, and which file of it a process has found damaged: the next one has it replaced, or goes on without that note |
 //! | `replaced` | who was replaced last, and why |
+//! | `replaced-files/` | that member's files, until its successor has caught up |
 //!
 //! Not twice within a day: then it is the disk that has to be replaced.
 
@@ -18,6 +19,7 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use quorate_cli_common::{flags::peer_urls::are_equivalent, logging::names};
 use quorate_host::{Identity, RecoveredIdentity, address};
+use quorate_lifecycle::may_replace_again;
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
 use quorate_server::{ReplacementStatus, ServerConfig, fate_by};
@@ -25,7 +27,7 @@ use quorate_storage::vfs::{RealVfs, Vfs, is_readable_again};
 use quorate_tls::Tls;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::server::{News, peers::peer_hints};
+use crate::server::{News, directories::keep_replaced_files, peers::peer_hints};
 
 const DAMAGED_FILE: &str = "damaged";
 const REPLACED_FILE: &str = "replaced";
@@ -37,8 +39,6 @@ const STUCK_MAX: Duration = Duration::from_secs(3);
 const WAIT_MAX: Duration = Duration::from_secs(15);
 /// The pause between.
 const PAUSE: Duration = Duration::from_millis(300);
-/// How long a disk has to keep what it was given.
-const KEEPS_AT_LEAST: Duration = Duration::from_hours(24);
 
 /// The process was told to stop while it asked. Its note stays, so the next one goes on asking.
 #[derive(Debug)]
@@ -112,6 +112,7 @@ pub(crate) fn replace(
     let given = replaced.and_then(|new| {
         names::learn_own(&new, &config.name);
         let new_member = format!("{:x}", new.me.0);
+        keep_replaced_files(data_dir);
         remains.leave_to(new, &disk(), data_dir)?;
         tracing::warn!(member, new_member, "this member was replaced: its process goes on as the new one, and gets all data from the others");
         let said = format!("member {member} by {new_member}: {damage}\n");
@@ -142,7 +143,7 @@ pub(crate) fn check_disk(data_dir: &Path) -> anyhow::Result<()> {
     let age = fs::metadata(&path).and_then(|found| found.modified()).ok();
     let age = age.map(|last| last.elapsed().unwrap_or_default());
     ensure!(
-        age.is_none_or(|age| age >= KEEPS_AT_LEAST),
+        may_replace_again(age),
         "the member was replaced less than a day ago, so the disk can't be trusted; remove {} to have it replaced once more",
         path.display()
     );
@@ -162,6 +163,7 @@ pub(crate) fn was_replaced(config: &ServerConfig) -> anyhow::Result<bool> {
     else {
         return Ok(false);
     };
+    keep_replaced_files(&config.data_dir);
     remains.leave_to(successor, &disk(), &config.data_dir)?;
     Ok(true)
 }

@@ -13,9 +13,7 @@ use std::{
 use http::{Method, Request, Response, StatusCode, header::ORIGIN};
 use quorate_console::{ConsoleStore, ConsoleStoreSource};
 use quorate_etcd::TikvSide;
-use quorate_kv::StoreTable;
 use quorate_pd::PdAgent;
-use quorate_region::StoreId;
 use quorate_rpc::{
     CallFuture, ClientConnection, ClientInfo, HttpFuture, ReplyBody, RequestBody, Service,
     ServiceSpec, Status, grpc::GrpcCall, metrics::MetricsPage,
@@ -145,12 +143,6 @@ impl TikvSide for Gate {
         self.check(client, true).is_ok()
     }
 
-    fn check_removal(&self, table: &StoreTable, store: u32) -> Result<(), String> {
-        let agent = self.agent().ok_or("this member's store is not open, and can't tell")?;
-        let live = table.stores.iter().map(|row| StoreId(row.id)).collect();
-        agent.check_removal(StoreId(store), &live)
-    }
-
     fn safe_point(&self) -> u64 {
         self.backends.get().map_or(0, |backends| backends.agent.gc_safe_point())
     }
@@ -247,6 +239,9 @@ fn refusal(status: StatusCode, reason: &str) -> Response<ReplyBody> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_kv::StoreTable;
+    use quorate_region::StoreId;
+
     use super::*;
 
     #[derive(Debug)]

@@ -57,7 +57,7 @@ impl Links {
             self.tell(*store, LinkEvent::Gone);
             tracing::info!(%store, member = format!("{:x}", member.0), "a store is retired");
         }
-        for (store, member) in now.iter().filter(|(store, _)| !before.contains_key(store)) {
+        for (store, member) in now.iter().filter(|(store, it)| before.get(store) != Some(it)) {
             self.tell(*store, *states.entry(*member).or_insert(LinkEvent::Down));
             // That member has been connected for longer, while this store dropped its packets.
             self.send(*store, PacketLane::Urgent, Bytes::new());

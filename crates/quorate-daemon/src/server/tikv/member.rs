@@ -5,10 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_etcd::backend::Backend;
-use quorate_kv::{FEATURE_LEVEL_STORES, StoreChange, StoreFounding, StoreTable};
+use quorate_host::is_damage;
+use quorate_kv::{
+    FEATURE_LEVEL_STORES, StoreAdoption, StoreChange, StoreFounding, StoreStart, StoreTable,
+};
+use quorate_lifecycle::{MemberStart, StartStep, StoreObstacle, founders};
 use quorate_net::{Lane, StorePacket, store_node};
 use quorate_raft::NodeId;
 use quorate_region::StoreId;
@@ -16,20 +20,35 @@ use quorate_server::Handle;
 
 use super::{
     cluster::{AUTH_STATE_AGE_MAX, AuthState, StoreCluster},
-    directory::Contents,
     driver::{Driver, Opened},
-    plan::{self, Step},
+    need,
 };
-use crate::server::peers::sockets::PeerSockets;
+use crate::server::{directories::Directories, peers::sockets::PeerSockets};
 
 /// A new cluster raises its feature level within this time, if its members are all running.
 const LEVEL_PATIENCE: Duration = Duration::from_secs(3);
+/// The pause before a closed store is decided on again.
+const HOLD_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause before files are opened again after an error of the system, such as a full disk.
+const REOPEN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Opens and runs a member's store.
 #[derive(Debug)]
 pub(super) struct MemberStore<'a> {
     pub(super) driver: &'a Driver,
     pub(super) handle: &'a Handle,
+    pub(super) directories: &'a Directories,
+}
+
+/// What this process has done towards opening its store.
+#[derive(Default)]
+struct Progress {
+    files: Option<Opened>,
+    counted: Option<u64>,
+    /// The store was reported missing, and this process has made no other since.
+    was_missing: bool,
+    /// The files are damaged or incomplete, and are not opened again until they have been moved.
+    broken: Option<StoreObstacle>,
 }
 
 impl MemberStore<'_> {
@@ -52,7 +71,9 @@ impl MemberStore<'_> {
                 continue;
             }
             let level = self.handle.reader().feature_level()?;
-            if level >= FEATURE_LEVEL_STORES || (!has_warned && self.driver.directory.is_used()?) {
+            if level >= FEATURE_LEVEL_STORES
+                || (!has_warned && self.driver.directory.is_used().unwrap_or(true))
+            {
                 return Ok(true);
             }
             let waited = serves_since.get_or_insert_with(Instant::now).elapsed();
@@ -69,50 +90,123 @@ impl MemberStore<'_> {
         Ok(false)
     }
 
-    /// Takes the steps of [`plan::next`]. `None`: the process stops.
+    /// Takes the steps of [`MemberStart::next`]. `None`: the process stops.
     fn open(&self) -> anyhow::Result<Option<(Opened, StoreTable)>> {
-        let (me, mut created) = (self.handle.membership().me.0, None);
+        let (driver, mut progress) = (self.driver, Progress::default());
         loop {
-            let (table, contents) =
-                (self.handle.reader().store_table()?, self.driver.directory.contents()?);
-            let step = plan::next(table.as_ref(), me, contents)?;
-            let table = table.unwrap_or_default();
-            match step {
-                Step::Found => self.propose(StoreChange::Found(self.founding()?)),
-                Step::Propose(change) => {
-                    if let StoreChange::Lost(store) = change {
-                        plan::check_loss(&table, store, self.driver.config.tikv.replicas)?;
-                        tracing::warn!(store, "the store's directory is lost; a new store begins");
-                    }
-                    self.propose(change);
+            // Not held any longer: a reader keeps its state's files.
+            let level = self.handle.reader().feature_level()?;
+            let table = self.handle.reader().store_table()?;
+            let step = self.decide(table.as_ref(), level, &mut progress)?;
+            let (table, is_last) = (table.unwrap_or_default(), matches!(step, StartStep::Open(_)));
+            let pause = self.take(step, &table, &mut progress).unwrap_or_else(|error| {
+                let obstacle = StoreObstacle::Unopened(format!("{error:#}"));
+                let may_pass = error.chain().any(<dyn std::error::Error>::is::<std::io::Error>);
+                self.hold(&obstacle);
+                if may_pass && !is_damage(&error) {
+                    return REOPEN_INTERVAL;
                 }
-                Step::SetAside(store) => {
-                    let path = self.driver.directory.set_aside(store)?;
-                    let path = path.display();
-                    tracing::warn!(store, %path, "this store is retired; a new one begins");
+                progress.broken = Some(obstacle);
+                HOLD_INTERVAL
+            });
+            if let Some(opened) = progress.files.take_if(|_| is_last) {
+                self.directories.report_store(None);
+                return Ok(Some((opened, table)));
+            }
+            let began = Instant::now();
+            loop {
+                if !driver.wakeups.pause()? {
+                    return Ok(None);
                 }
-                Step::AwaitRemoval(owner) => ensure!(
-                    self.handle.members().iter().all(|member| member.id != owner),
-                    "it holds the store of member {owner:x}, which is still in the cluster"
-                ),
-                Step::Create(claim) => {
-                    if contents == Contents::Empty {
-                        self.driver.directory.claim(claim)?;
-                    }
-                    if created.is_none() {
-                        created = Some(self.driver.open_files(&table, claim)?);
-                    }
-                    self.propose(StoreChange::Created(claim.store));
-                }
-                Step::Open(claim) => {
-                    let opened =
-                        created.map_or_else(|| self.driver.open_files(&table, claim), Ok)?;
-                    return Ok(Some((opened, table)));
+                if began.elapsed() >= pause {
+                    break;
                 }
             }
-            if !self.driver.wakeups.pause()? {
-                return Ok(None);
+        }
+    }
+
+    fn decide(
+        &self,
+        table: Option<&StoreTable>,
+        level: u8,
+        progress: &mut Progress,
+    ) -> anyhow::Result<StartStep> {
+        let found = match self.driver.directory.contents() {
+            Ok(found) => found,
+            Err(error) => {
+                return Ok(StartStep::Hold(StoreObstacle::Unopened(format!("{error:#}"))));
             }
+        };
+        if found.is_none() {
+            (progress.broken, progress.counted, progress.files) = (None, None, None);
+        } else if progress.was_missing {
+            return Ok(StartStep::Hold(StoreObstacle::PutBack));
+        } else if let Some(obstacle) = &progress.broken {
+            return Ok(StartStep::Hold(obstacle.clone()));
+        }
+        let members: Vec<_> = self.handle.members().iter().map(|member| member.id).collect();
+        let (member, counted) = (self.handle.membership().me.0, progress.counted);
+        let (tls, known) =
+            (self.driver.config.peer_tls.as_deref(), table.cloned().unwrap_or_default());
+        let start = MemberStart { table, level, member, members: &members, found, counted };
+        let step = start.next(|store| need::ask(self.handle, tls, &known, store))?;
+        progress.was_missing = found.is_none() && matches!(step, StartStep::Hold(_));
+        Ok(step)
+    }
+
+    /// Carries out a step, and returns the pause before the next.
+    fn take(
+        &self,
+        step: StartStep,
+        table: &StoreTable,
+        progress: &mut Progress,
+    ) -> anyhow::Result<Duration> {
+        let directory = &self.driver.directory;
+        match step {
+            StartStep::Found => self.propose(StoreChange::Found(self.founding()?)),
+            StartStep::Propose(change) => {
+                if let StoreChange::Lost(store) = change {
+                    tracing::warn!(store, "the store's directory is lost; a new store begins");
+                } else if let StoreChange::Adopt(StoreAdoption { store, .. }) = change {
+                    tracing::warn!(store, "this member takes the store in its directory");
+                }
+                self.propose(change);
+            }
+            StartStep::SetAside(store) => {
+                let path = directory.set_aside(store)?;
+                let path = path.display();
+                tracing::warn!(store, %path, "this store is retired; a new one begins");
+            }
+            StartStep::Wait => {}
+            StartStep::Count(number) => progress.counted = Some(directory.count_start(number)),
+            StartStep::Create(claim) => {
+                if !directory.is_used()? {
+                    directory.claim(claim)?;
+                }
+                if progress.files.is_none() {
+                    progress.files = Some(self.driver.open_files(table, claim)?);
+                }
+                self.propose(StoreChange::Created(claim.store));
+            }
+            StartStep::Open(claim) if progress.files.is_none() => {
+                progress.files = Some(self.driver.open_files(table, claim)?);
+            }
+            StartStep::Open(_) => {}
+            StartStep::Hold(obstacle) => {
+                self.hold(&obstacle);
+                return Ok(HOLD_INTERVAL);
+            }
+        }
+        Ok(Duration::ZERO)
+    }
+
+    /// Tells the log, the registry and TiKV's clients why the store stays closed.
+    fn hold(&self, obstacle: &StoreObstacle) {
+        let finding = obstacle.finding(&self.driver.directory.path().display().to_string());
+        let remedy = finding.remedy.clone();
+        if self.directories.report_store(Some(finding)) {
+            tracing::error!(reason = %obstacle, remedy, "only etcd's API is served");
+            self.driver.gate.obstruct(format!("{obstacle}; see `quorate ctl doctor`"));
         }
     }
 
@@ -121,7 +215,7 @@ impl MemberStore<'_> {
         let voters = members.filter(|it| !it.is_learner && !NodeId(it.id).is_witness());
         let identity = self.handle.membership();
         let voters = voters.map(|member| member.id).collect();
-        let members = plan::founders(identity.me.0, voters, self.driver.config.tikv.replicas);
+        let members = founders(identity.me.0, voters, self.driver.config.tikv.replicas);
         tracing::info!("this cluster has no stores; founding them with empty regions");
         Ok(StoreFounding { cluster_id: identity.cluster_id, nonce: self.driver.random()?, members })
     }
@@ -174,6 +268,8 @@ impl StoreCluster for AppliedState {
 
     fn remove(&self, store: StoreId) {
         self.handle.change_stores(StoreChange::Lost(store.0), || {});
+        // Refused below feature level 5, where no store returns.
+        self.handle.change_stores(StoreChange::Started(StoreStart::written_off(store.0)), || {});
     }
 
     /// Also prompts the joined stores to ask, if the table or the authentication has changed.
@@ -183,12 +279,25 @@ impl StoreCluster for AppliedState {
 
     fn newer_table(&self, known: &StoreTable) -> anyhow::Result<Option<StoreTable>> {
         let reader = self.handle.reader();
+        // A caller that knows no table is not the driver, whose last look `seen` is.
+        if *known == StoreTable::default() {
+            return Ok(reader.store_table()?);
+        }
         let now = (reader.applied().index, reader.auth().is_enabled());
         let before = std::mem::replace(&mut *self.seen.lock(), now);
         if before == now {
             return Ok(None);
         }
         let newer = reader.store_table()?.filter(|table| table != known);
+        // A replacement was begun while this member was cut off, and has not happened.
+        let member = self.handle.membership().me.0;
+        let own = known.of_member(member).zip(newer.as_ref());
+        if let Some(row) = own.and_then(|(row, newer)| newer.store(row.id))
+            && row.member != member
+        {
+            let adoption = StoreAdoption { store: row.id, member, from: row.member };
+            self.handle.change_stores(StoreChange::Adopt(adoption), || {});
+        }
         if newer.is_some() || before.1 != now.1 {
             for store in &known.joined {
                 let prompt = StorePacket { from: 0, to: 0, body: bytes::Bytes::new() };

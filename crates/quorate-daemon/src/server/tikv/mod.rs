@@ -3,8 +3,8 @@
 //! | File | Job |
 //! |---|---|
 //! | `directory` | the store's directory, and which store it holds |
-//! | `plan` | the next step towards an open store, from the store table and the directory |
-//! | `member` | those steps on a member |
+//! | `member` | on a member, the steps towards an open store that `quorate-lifecycle` decides |
+//! | `need` | asks the running stores whether the regions need a store, and answers that |
 //! | `joined` | the process of a store that is not a member |
 //! | `questions`, `admission` | what such a store asks, and how a member answers |
 //! | `cluster` | what both kinds of store need of etcd's group |
@@ -25,8 +25,8 @@ pub(super) mod joined;
 mod links;
 mod member;
 mod metrics;
+mod need;
 mod placement;
-mod plan;
 mod questions;
 
 use std::sync::Arc;
@@ -135,9 +135,9 @@ impl Tikv {
     /// Opens the store when the cluster allows it, and runs its timers until [`Tikv::stop`].
     ///
     /// # Errors
-    /// The store cannot be opened, or has failed.
-    pub(super) fn drive(&self) -> anyhow::Result<()> {
-        let store = MemberStore { driver: &self.0, handle: &self.1 };
+    /// The directory is another cluster's or member's, or the open store has failed.
+    pub(super) fn drive(&self, directories: &super::Directories) -> anyhow::Result<()> {
+        let store = MemberStore { driver: &self.0, handle: &self.1, directories };
         // As text, so that damage in the store is not taken for damage in the member's own files.
         store.run().map_err(|error| anyhow::anyhow!("the store of regions: {error:#}"))
     }

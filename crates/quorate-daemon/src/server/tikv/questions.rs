@@ -24,6 +24,12 @@ pub(super) struct StoreQuestion {
     /// Its files are complete.
     #[prost(bool, tag = "6")]
     pub(super) is_created: bool,
+    /// The number that this process has given its start; 0 if none.
+    #[prost(uint64, tag = "7")]
+    pub(super) start: u64,
+    /// If not 0, a member asks whether the regions need this store, and only `nonce` counts besides.
+    #[prost(uint32, tag = "8")]
+    pub(super) about: u32,
     /// The highest feature level that it supports; 0 from a build that knows only the stores' first.
     #[prost(uint32, tag = "15")]
     pub(super) feature_level_max: u32,
@@ -47,6 +53,19 @@ pub(super) enum StoreAnswer {
     /// The store, which had this id, has left the table for good.
     #[prost(uint32, tag = "5")]
     Retired(u32),
+    /// The answer to a question about a store.
+    #[prost(message, tag = "6")]
+    Need(NeedAnswer),
+}
+
+/// Whether the regions need a store.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct NeedAnswer {
+    /// 1: none lists it; 2: all can spare it; 3: one needs it; else: unknown.
+    #[prost(uint32, tag = "1")]
+    pub(super) kind: u32,
+    #[prost(string, tag = "2")]
+    pub(super) reason: String,
 }
 
 /// Group 0's state, read linearizably after the question arrived.
@@ -70,6 +89,6 @@ pub(super) struct ClusterView {
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct StoreAnswerFrame {
-    #[prost(oneof = "StoreAnswer", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "StoreAnswer", tags = "1, 2, 3, 4, 5, 6")]
     pub(super) answer: Option<StoreAnswer>,
 }

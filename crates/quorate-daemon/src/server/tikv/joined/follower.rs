@@ -49,7 +49,9 @@ pub(super) struct Retired;
 
 impl fmt::Display for Retired {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("this store is retired. To join as a new one, empty the data directory")
+        f.write_str(
+            "this store is retired. To join as a new one, start with an empty data directory",
+        )
     }
 }
 
@@ -84,9 +86,11 @@ impl Follower {
         self.view.read().as_ref().map(|(_, asked_at)| asked_at.elapsed())
     }
 
-    /// Has the members record that the store's files are complete.
-    pub(super) fn report_created(&self) {
-        self.question.lock().is_created = true;
+    /// Has the members record that the store's files are complete, and the number of this start.
+    pub(super) fn report_created(&self, start: u64) {
+        let mut question = self.question.lock();
+        (question.is_created, question.start) = (true, start);
+        drop(question);
         self.hurry();
     }
 
@@ -169,6 +173,7 @@ impl Follower {
                 }
                 Ok(StoreAnswer::Foreign(cluster)) => format!("it belongs to cluster {cluster:x}"),
                 Ok(StoreAnswer::Later(reason)) => reason,
+                Ok(StoreAnswer::Need(_)) => "it has answered another question".to_owned(),
                 Err(error) => error.root_cause().to_string(),
             };
             reasons.push(format!("{address}: {reason}"));

@@ -15,10 +15,13 @@ mod home;
 
 use std::sync::{Arc, mpsc};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail};
+use prost::Message;
+use quorate_cli_common::datadir::JOINED_STORE_DIR;
 use quorate_etcd::metrics::Metrics;
 use quorate_host::dial_address;
-use quorate_kv::COMMAND_VERSION;
+use quorate_kv::{COMMAND_VERSION, FEATURE_LEVEL_RECOVERY};
+use quorate_lifecycle::{FoundStore, JoinedStart, USE_ANYWAY_FILE, joined_start};
 use quorate_net::{PeerEvent, PeerListener, Transport, store_node};
 use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
@@ -35,16 +38,19 @@ use self::{
     home::Home,
 };
 use super::{
-    directory::{Claim, Contents, StoreDirectory},
+    directory::{Claim, StoreDirectory},
     driver::{Driver, Wakeups},
     gate::Gate,
     links::Links,
-    questions::{ClusterView, StoreQuestion},
+    need,
+    questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
 };
 use crate::{
     demo,
     server::{
-        News, STOP_STEP_MAX, descriptors, disk,
+        News, STOP_STEP_MAX, descriptors,
+        directories::Directories,
+        disk,
         peers::{
             peer_hints::PeerHints,
             sockets::{self, PeerSockets, StoreInbox},
@@ -119,14 +125,11 @@ pub(in crate::server) fn run(
 fn first_question(
     config: &ServerConfig,
     directory: DirectoryId,
-    contents: Contents,
+    found: Option<FoundStore>,
 ) -> anyhow::Result<StoreQuestion> {
     let advertised = config.initial_cluster.get(&config.name).and_then(|urls| urls.first());
     let peer_url = advertised.context("--initial-advertise-peer-urls is empty")?.clone();
-    let (nonce, store) = match contents {
-        Contents::Empty => (0, 0),
-        Contents::Store(claim) => (claim.nonce, claim.store),
-    };
+    let (nonce, store) = found.map_or((0, 0), |found| (found.claim.nonce, found.claim.store));
     let directory = directory.0;
     Ok(StoreQuestion {
         directory,
@@ -134,8 +137,8 @@ fn first_question(
         store,
         peer_url,
         is_starting: true,
-        is_created: false,
         feature_level_max: COMMAND_VERSION.into(),
+        ..StoreQuestion::default()
     })
 }
 
@@ -148,6 +151,7 @@ fn open_front(
     super::duties::register(&metrics.subsystems, driver);
     let findings = crate::health::watch(&metrics, config)?;
     crate::server::space::register(config, &metrics);
+    Directories::register(&config.data_dir.join(JOINED_STORE_DIR), &metrics.subsystems);
     let mut limits = config.limits.transport();
     limits.connections_max = descriptors::connections_max(limits.connections_max);
     let reporting =
@@ -189,26 +193,34 @@ impl Joined {
     /// Opens the store, and runs it until it is stopped. As on a member, it votes only after the
     /// table says that its files exist.
     fn drive(&self, listeners: Vec<PeerListener>) -> anyhow::Result<()> {
-        let (driver, place) = (&self.driver, || self.driver.directory.path().display().to_string());
+        let driver = &self.driver;
         let Some(view) = self.await_view(|_| true)? else { return Ok(()) };
         let own =
             view.table.of_directory(self.directory.0).context("the table lacks this store")?;
         let claim = Claim { nonce: view.table.nonce, store: own.id };
-        let is_created =
-            |view: &ClusterView| view.table.store(claim.store).is_some_and(|row| row.is_created);
-        if driver.directory.contents()? == Contents::Empty {
-            ensure!(
-                !is_created(&view),
-                "the files of store {} are missing from {}: put them back, or empty the data \
-                 directory to join as a new store",
-                claim.store,
-                place()
-            );
-            driver.directory.claim(claim)?;
-        }
-        let opened = driver.open_files(&view.table, claim).with_context(place)?;
-        self.follower.report_created();
-        let Some(view) = self.await_view(is_created)? else { return Ok(()) };
+        let (store, place) = (claim.store, driver.directory.path().display().to_string());
+        let number = match joined_start(&view.table, claim, driver.directory.contents()?) {
+            JoinedStart::Create => driver.directory.claim(claim).map(|()| 1)?,
+            JoinedStart::Open(number) => number,
+            JoinedStart::Missing => bail!(
+                "the files of store {store} are missing from {place}: put them back, or start \
+                 with an empty data directory to join as a new store"
+            ),
+            JoinedStart::OldCopy => bail!(
+                "the files of store {store} in {place} are an old copy: put the newest ones back, \
+                 or start with an empty data directory to join as a new store. If no newer copy is \
+                 left on any store, create the file {USE_ANYWAY_FILE} there; later writes are lost"
+            ),
+        };
+        let counts = view.feature_level >= FEATURE_LEVEL_RECOVERY.into();
+        let number = if counts { driver.directory.count_start(number) } else { 0 };
+        let opened = driver.open_files(&view.table, claim).context(place)?;
+        self.follower.report_created(number);
+        let is_recorded = |view: &ClusterView| {
+            let is_created = view.table.store(store).is_some_and(|row| row.is_created);
+            is_created && view.table.last_start(store) >= number
+        };
+        let Some(view) = self.await_view(is_recorded)? else { return Ok(()) };
         self.connect(listeners, &view, store_node(claim.store), &own.peer_url)?;
         driver.serve(opened, view.table.clone())
     }
@@ -261,6 +273,15 @@ impl Joined {
         let transport = Transport::start_on(listeners, config, admits, take)?;
         let links = Arc::clone(&self.driver.links);
         transport.deliver_within(move |deliver| links.deliver_within(deliver));
+        let (gate, nonce) = (Arc::clone(&self.driver.gate), view.table.nonce);
+        transport.answer_stores(move |question: &[u8]| {
+            let question = StoreQuestion::decode(question).ok().filter(|it| it.about != 0);
+            let answer = match question {
+                Some(question) => need::answer(Some(&gate), nonce, &question),
+                None => StoreAnswer::Later("it is a joined store, and no member".to_owned()),
+            };
+            StoreAnswerFrame { answer: Some(answer) }.encode_to_vec()
+        });
         self.sockets.set(transport);
         follower::meet_members(&self.sockets, view);
         Ok(())

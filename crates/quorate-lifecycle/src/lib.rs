@@ -1,0 +1,29 @@
+//! The decisions about starting, joining, retiring and replacing members and their stores.
+//!
+//! A store belongs to its directory, and not to its member: it stays when the member replaces
+//! itself, it is retired only if its regions can spare it, and a retired one returns while a region
+//! still lists it. The server process observes, calls these functions, and carries out the answer.
+//! The simulator in `tests/` does the same under faults.
+//!
+//! | Module | Decides |
+//! |---|---|
+//! | `directory` | whether a store's directory is an old copy |
+//! | `need` | whether the regions need a store, through [`quorate_duties::check_step`] |
+//! | `start` | a member's next step towards an open store |
+//! | `obstacle` | what the operator is told while that store stays closed |
+//! | `join` | a member's answer to a store that is not a member, and that store's start |
+//! | `replacement` | when a damaged member may be replaced, and what becomes of its files |
+
+mod directory;
+mod join;
+mod need;
+mod obstacle;
+mod replacement;
+mod start;
+
+pub use directory::{FoundStore, StoreClaim, USE_ANYWAY_FILE};
+pub use join::{JoinDecision, JoinRequest, JoinedStart, decide_join, joined_start};
+pub use need::StoreNeed;
+pub use obstacle::StoreObstacle;
+pub use replacement::{keeps_replaced_files, may_replace_again};
+pub use start::{MemberStart, StartRefusal, StartStep, founders};

@@ -1,0 +1,52 @@
+//! Whether the regions need a store that is not running.
+
+use quorate_duties::{GroupCopies, ReplicaStep, check_step};
+
+/// What a running store says of one that is not, from its region table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreNeed {
+    /// No region has a replica on it.
+    Unused,
+    /// Each region that has a replica on it keeps a majority and a whole copy without it.
+    Spare,
+    /// A region that has a replica on it may not do without it, for this reason.
+    Needed(String),
+    /// It can't be told, for this reason.
+    Unknown(String),
+}
+
+impl StoreNeed {
+    /// Judges by the known `groups` that have a replica on `store`. `is_complete`: the region table
+    /// has no hole.
+    pub fn of(store: u32, groups: &[GroupCopies], is_complete: bool) -> Self {
+        let hole = || "not all regions are known".to_owned();
+        match (check_step(groups, ReplicaStep::Lose(store.into())), groups.is_empty()) {
+            (Err(refusal), _) => Self::Needed(refusal.to_string()),
+            (Ok(()), true) if is_complete => Self::Unused,
+            (Ok(()), true) => Self::Unknown(hole()),
+            (Ok(()), false) if is_complete => Self::Spare,
+            (Ok(()), false) => Self::Needed(hole()),
+        }
+    }
+
+    /// The verdict of several stores. One that can do without the store outranks one that cannot:
+    /// it has heard from a majority of each region, while the other may be cut off or starting.
+    pub fn combine(answers: impl IntoIterator<Item = Self>) -> Self {
+        let rank = |need: &Self| match need {
+            Self::Unused => 0,
+            Self::Spare => 1,
+            Self::Needed(_) => 2,
+            Self::Unknown(_) => 3,
+        };
+        let best = answers.into_iter().min_by_key(rank);
+        best.unwrap_or_else(|| Self::Unknown("no other running store answers".to_owned()))
+    }
+
+    /// Allows the store's retirement, or gives the reason against it.
+    pub fn check_loss(self) -> Result<(), String> {
+        match self {
+            Self::Unused | Self::Spare => Ok(()),
+            Self::Needed(why) | Self::Unknown(why) => Err(why),
+        }
+    }
+}
