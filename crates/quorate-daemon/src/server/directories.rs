@@ -2,7 +2,7 @@
 //!
 //! | In the member's directory | Kept until |
 //! |---|---|
-//! | `store.retired-N/` | the operator deletes it |
+//! | `store.retired-N/`, and a store in `superseded-N/` above | the operator deletes it |
 //! | `replaced-files/`: the log and state of the member that this one has replaced | this one has caught up |
 
 use std::{
@@ -18,6 +18,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_cli_common::datadir::{STORE_DIR, member_dir};
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
     Subsystem, SubsystemRegistry, UnsafeStep, codes::lifecycle::DATA_SET_ASIDE,
@@ -52,8 +53,8 @@ const FILES: &[OwnedFile] = &[
 pub(super) struct Directories {
     dir: PathBuf,
     closed_store: Mutex<Option<HealthFinding>>,
-    /// The names of the folders that are set aside, with their bytes.
-    aside: Mutex<BTreeMap<String, u64>>,
+    /// The folders that are set aside, with their bytes.
+    aside: Mutex<BTreeMap<PathBuf, u64>>,
 }
 
 impl Directories {
@@ -79,13 +80,13 @@ impl Directories {
     pub(super) fn follow(self: Arc<Self>, handle: Handle) -> io::Result<mpsc::Sender<()>> {
         let (sender, stop) = mpsc::channel();
         let follow = move || {
-            let mut serves_since = None;
+            let (mut serves_since, replaced) = (None, self.dir.join(REPLACED_FILES));
             while stop.recv_timeout(SCAN_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if handle.serves() && self.aside.lock().contains_key(REPLACED_FILES) {
+                if handle.serves() && self.aside.lock().contains_key(&replaced) {
                     let served = serves_since.get_or_insert_with(Instant::now).elapsed();
                     if !handle.status().is_learner || served >= LEARNER_TRIAL {
                         // What stays behind stays a finding.
-                        _ = fs::remove_dir_all(self.dir.join(REPLACED_FILES));
+                        _ = fs::remove_dir_all(&replaced);
                     }
                 }
                 self.scan();
@@ -97,20 +98,22 @@ impl Directories {
 
     fn scan(&self) {
         let known = self.aside.lock().clone();
-        let names = RealVfs.list(&self.dir).unwrap_or_default().into_iter();
-        let names = names.filter(|it| it == REPLACED_FILES || it.starts_with(RETIRED_STORE));
-        let measure = |name: String| {
-            let bytes = known.get(&name).copied();
-            let bytes = bytes.unwrap_or_else(|| bytes_in(&self.dir.join(&name)));
-            (name, bytes)
+        let is_aside = |name: &str| name == REPLACED_FILES || name.starts_with(RETIRED_STORE);
+        let mut paths = entries(&self.dir, is_aside);
+        if self.dir.ends_with("member/quorate") {
+            paths.extend(self.dir.ancestors().nth(2).into_iter().flat_map(superseded_stores));
+        }
+        let measure = |path: PathBuf| {
+            let bytes = known.get(&path).copied().unwrap_or_else(|| bytes_in(&path));
+            (path, bytes)
         };
-        let found = names.map(measure).collect();
+        let found = paths.into_iter().map(measure).collect();
         *self.aside.lock() = found;
     }
 
-    fn finding(&self, name: &str, bytes: u64) -> HealthFinding {
-        let (path, mib) = (self.dir.join(name), bytes.div_ceil(1 << 20));
-        let (holds, remedy) = if name == REPLACED_FILES {
+    fn finding(path: &Path, bytes: u64) -> HealthFinding {
+        let mib = bytes.div_ceil(1 << 20);
+        let (holds, remedy) = if path.ends_with(REPLACED_FILES) {
             (
                 "the files of the member that this one has replaced",
                 "The member deletes them when it has caught up. Until then, `quorate export` reads \
@@ -120,7 +123,7 @@ impl Directories {
             (
                 "a retired store",
                 "Delete it when no region lacks a replica. To bring it back while a region still \
-                 lists it, stop the member, move `store` away, and rename it to `store`.",
+                 lists it, stop the member, move member/quorate/store away, and put it in that place.",
             )
         };
         let what = format!("{} ({mib} MiB) holds {holds}.", path.display());
@@ -136,7 +139,7 @@ impl Subsystem for Directories {
     fn examine(&self, report: &mut HealthReport) {
         report.check("directories", self.closed_store.lock().clone());
         let aside = self.aside.lock();
-        report.check("directories", aside.iter().map(|(name, bytes)| self.finding(name, *bytes)));
+        report.check("directories", aside.iter().map(|(path, bytes)| Self::finding(path, *bytes)));
     }
 
     /// The groups whose files are here answer for them.
@@ -160,6 +163,34 @@ impl Subsystem for Directories {
     fn settings(&self) -> Vec<ClusterSetting> {
         Vec::new()
     }
+}
+
+/// Arranges the data directory `top`. Deleting etcd's two folders wipes a member, which supersedes
+/// all its files. With `keeps_store`, for a member that joins, the store comes back from there.
+pub(super) fn arrange(top: &Path, keeps_store: bool) -> anyhow::Result<PathBuf> {
+    let before = superseded_stores(top);
+    let home = member_dir::arrange(top)?;
+    let wiped = superseded_stores(top).into_iter().find(|store| !before.contains(store));
+    if let Some(store) = wiped.filter(|_| keeps_store) {
+        let moved = fs::rename(&store, home.join(STORE_DIR)).and_then(|()| RealVfs.sync_dir(&home));
+        if let Err(error) = moved {
+            tracing::warn!(%error, path = %store.display(), "the former member's store stays aside");
+        }
+    }
+    Ok(home)
+}
+
+fn superseded_stores(top: &Path) -> Vec<PathBuf> {
+    // The parent of a relative `member/quorate` is the empty path.
+    let top = if top.as_os_str().is_empty() { Path::new(".") } else { top };
+    let folders = entries(top, |name| name.starts_with("superseded-")).into_iter();
+    folders.map(|it| it.join("quorate").join(STORE_DIR)).filter(|it| it.is_dir()).collect()
+}
+
+/// The paths in `dir` whose names are wanted.
+fn entries(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
+    let all = fs::read_dir(dir).into_iter().flatten().flatten();
+    all.filter(|it| it.file_name().to_str().is_some_and(&is_wanted)).map(|it| it.path()).collect()
 }
 
 /// Keeps the files of the member in `dir`, which is about to go to its successor. They get second

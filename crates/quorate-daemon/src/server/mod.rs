@@ -51,7 +51,7 @@ use std::{
 use anyhow::{Context, ensure};
 use quorate_adviser::MemberAdviser;
 use quorate_cli_common::{
-    datadir::{JOINED_STORE_DIR, etcd_dir, member_dir},
+    datadir::{JOINED_STORE_DIR, etcd_dir},
     logging,
     output::listed,
 };
@@ -140,7 +140,8 @@ pub(crate) fn run(
     );
     etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
     warn_if_open_to_others(data_dir);
-    let config = &ServerConfig { data_dir: member_dir::arrange(data_dir)?, ..config.clone() };
+    let home = directories::arrange(data_dir, config.joins && config.tikv.is_enabled)?;
+    let config = &ServerConfig { data_dir: home, ..config.clone() };
     tikv::check_directory(config)?;
     let Ok(known_damage) = replace::make_up_for_noted(config, &news) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };

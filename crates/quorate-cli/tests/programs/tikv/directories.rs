@@ -101,11 +101,9 @@ fn store_that_was_retired_by_force_returns_with_its_directory() {
     members.ctl("member remove m0 --force");
     members.ctl(&format!("member add m0 --peer-urls=http://127.0.0.1:{}", members.ports[0] + 1));
 
-    let store = members.home.path().join("store");
-    fs::rename(members.store_dir(0), &store).unwrap();
-    fs::remove_dir_all(members.home.path().join("m0")).unwrap();
-    fs::create_dir_all(members.store_dir(0).parent().unwrap()).unwrap();
-    fs::rename(&store, members.store_dir(0)).unwrap();
+    for wiped in ["m0/member/snap", "m0/member/wal"] {
+        fs::remove_file(members.home.path().join(wiped)).unwrap();
+    }
     let _successor = members.start(0, "--tikv --initial-cluster-state=existing");
     assert_eq!(members.store_of(0), ids[0]);
     assert_eq!(members.ctl("raw get kept"), "kept\nvalue\n");
