@@ -59,7 +59,9 @@ impl World {
             let row = self.table.of_member(machine.member);
             machine.directory = row.and_then(|row| stores.remove(&row.id));
         }
-        stores.into_values().for_each(|directory| self.add_machine(Some(directory)));
+        for directory in stores.into_values() {
+            self.add_machine(Some(directory));
+        }
         self.settle()?;
         if !self.machines.iter().any(|machine| machine.is_open) {
             let directories = self.machines.iter_mut().filter_map(|it| it.directory.as_mut());
@@ -79,9 +81,10 @@ impl World {
         for _ in 0..2 {
             let mut replicas = Vec::new();
             for (region, descriptor) in descriptors.iter().enumerate() {
-                let mut found = Vec::from_iter(stores.iter().filter_map(|store| {
+                let on = |store: &StoreId| {
                     Some(survivor(*store, descriptor, self.open_replica(store.0, region)?))
-                }));
+                };
+                let mut found: Vec<_> = stores.iter().filter_map(on).collect();
                 if let Some(now) = refounded.get(&region) {
                     let empty = self.regions[region].replica();
                     let id = ReplicaId::from(*now.members.voters.first().unwrap());

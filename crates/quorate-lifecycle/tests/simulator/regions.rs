@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_duties::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, check_step};
 
-use crate::world::{Bug, Violation, World};
+use crate::world::{Bug, Directory, Violation, World};
 
 /// The first is placement's.
 pub(crate) const REGIONS: usize = 3;
@@ -49,7 +49,7 @@ impl Replica {
 impl World {
     /// The machine on which a store is open.
     pub(crate) fn host(&self, store: u32) -> Option<usize> {
-        let store_of = |at: usize| self.machines[at].directory.as_ref().map(|it| it.store());
+        let store_of = |at: usize| self.machines[at].directory.as_ref().map(Directory::store);
         (0..self.machines.len())
             .find(|at| self.machines[*at].is_open && store_of(*at) == Some(store))
     }
@@ -145,9 +145,15 @@ impl World {
         if !self.replicate(region)? {
             return Ok(());
         }
-        let (before, group) = (self.good_keys(region), self.group(region));
+        let (before, mut group) = (self.good_keys(region), self.group(region));
         let Region { voters, index, .. } = self.regions[region].clone();
         let replica = |store: &u32| self.open_replica(*store, region);
+        // A leader verifies a copy through the log, so one that lags on a full disk is not whole.
+        for copy in &mut group.replicas {
+            if replica(&copy.holder.try_into().unwrap()).is_some_and(|it| it.index < index) {
+                copy.state = CopyState::Damaged;
+            }
+        }
         let is_bad = |store: &&u32| {
             self.table.store(**store).is_none() || replica(store).is_some_and(Replica::is_damaged)
         };

@@ -136,7 +136,9 @@ impl World {
             80..85 => {
                 let replica =
                     machine.directory.as_mut().and_then(|it| it.replicas.get_mut(&region));
-                replica.into_iter().for_each(|replica| replica.keys[key] = None);
+                if let Some(replica) = replica {
+                    replica.keys[key] = None;
+                }
             }
             85..88 => return self.replace_itself(at),
             88 => self.replace_by_hand(at, other % 2 == 0),
@@ -185,7 +187,9 @@ impl World {
             return Ok(());
         };
         let mut found = self.machines[at].directory.as_ref().map(|it| it.found);
-        found.iter_mut().for_each(|it| it.is_forced |= self.bug == Some(Bug::OldCopyRuns));
+        if let Some(found) = &mut found {
+            found.is_forced |= self.bug == Some(Bug::OldCopyRuns);
+        }
         let members: Vec<_> = self.machines.iter().map(|it| it.member).collect();
         let (table, level) = (self.table.clone(), FEATURE_LEVEL_RECOVERY);
         let start =
