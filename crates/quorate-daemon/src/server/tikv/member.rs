@@ -272,17 +272,13 @@ impl StoreCluster for AppliedState {
         self.handle.change_stores(StoreChange::Started(StoreStart::written_off(store.0)), || {});
     }
 
-    /// Also prompts the joined stores to ask, if the table or the authentication has changed.
     fn current_table(&self) -> anyhow::Result<Option<StoreTable>> {
         Ok(self.handle.reader().store_table()?)
     }
 
+    /// Also prompts the joined stores to ask, if the table or the authentication has changed.
     fn newer_table(&self, known: &StoreTable) -> anyhow::Result<Option<StoreTable>> {
         let reader = self.handle.reader();
-        // A caller that knows no table is not the driver, whose last look `seen` is.
-        if *known == StoreTable::default() {
-            return Ok(reader.store_table()?);
-        }
         let now = (reader.applied().index, reader.auth().is_enabled());
         let before = std::mem::replace(&mut *self.seen.lock(), now);
         if before == now {
