@@ -312,7 +312,75 @@ def killed_at_every_sync(site):
     make_member("snapshot", "restore", file, "--bump-revision", 0, *site.who(site.first), prepare=lambda: shutil.rmtree(data))
 
 
+def members_after_every_change(site: Site, *flags: object) -> None:
+    """After each kind of change, a copy of etcd's directory is exported, and a copy is imported."""
+    first, second, third = site.members
+    listed = {}
+
+    def start(member: Member, state: str) -> None:
+        cluster = ",".join(f"{one.name}={one.peer}" for one in site.members if one.name in listed or one is member)
+        line = [site.etcd, *site.flags(member), "--initial-cluster", cluster, "--initial-cluster-state", state, *flags]
+        with open(member.log, "ab") as log:
+            member.process = subprocess.Popen([str(part) for part in line], stdout=log, stderr=log)
+
+    def change(*line: object) -> None:
+        until(lambda: call(site.etcdctl, "--endpoints", first.client, *line).returncode == 0, f"etcd refuses {line}")
+
+    def rows(answer: dict) -> list:
+        return sorted((one["ID"], one["peerURLs"], one.get("isLearner", False)) for one in answer["members"])
+
+    def add(member: Member, *kind: str) -> None:
+        change("member", "add", member.name, "--peer-urls", member.peer, *kind)
+        listed[member.name] = next(f"{row[0]:x}" for row in rows(site.answer("member", "list")) if row[1] == [member.peer])
+        shutil.rmtree(member.dir, ignore_errors=True)
+        start(member, "existing")
+
+    def check(step: str) -> None:
+        for _ in range(4):
+            change("put", "step", step)
+        expected, copy, file = rows(site.answer("member", "list")), site.home / "copy", site.home / "step.db"
+        first.stop()
+        subprocess.run(["cp", "-a", "--sparse=always", first.dir, copy], check=True)
+        start(first, "existing")
+        ok(site.quorate, "export", "--data-dir", copy, file)
+        imported = call(site.quorate, "import", file, "--data-dir", copy)
+        assert imported.returncode == 0, f"{step}: {imported.stderr}"
+        found = re.findall(r'"added-peer-id":"(\w+)".*"added-peer-peer-urls":"([^"]*)"', imported.stderr)
+        voters = [(f"{number:x}", ",".join(urls)) for number, urls, is_learner in expected if not is_learner]
+        assert sorted(found) == sorted(voters), f"{step}: {found} in place of {voters}: {imported.stderr}"
+        shutil.rmtree(copy)
+        change("put", "step", "restarted")
+
+    listed[first.name] = ""
+    start(first, "new")
+    change("put", "step", "first")
+    add(second, "--learner")
+    check("add a learner")
+    change("member", "promote", listed[second.name])
+    check("promote")
+    add(third)
+    check("add")
+    change("member", "update", listed[third.name], "--peer-urls", f"{third.peer},{third.peer.replace('127.0.0.1', 'localhost')}")
+    check("update")
+    change("member", "remove", listed.pop(third.name))
+    third.stop(signal.SIGKILL)
+    check("remove")
+    add(third, "--learner")
+    change("member", "promote", listed[third.name])
+    check("add again")
+
+
+def members_change_in_the_log(site: Site) -> None:
+    members_after_every_change(site, "--strict-reconfig-check=false")
+
+
+def members_change_between_snapshots(site: Site) -> None:
+    members_after_every_change(site, "--strict-reconfig-check=false", "--snapshot-count", 3)
+
+
 STORIES = {
+    members_change_in_the_log: 3,
+    members_change_between_snapshots: 3,
     three_members_there_and_back: 3,
     one_member_killed_there_and_back: 1,
     backups_restore_as_in_etcd: 1,

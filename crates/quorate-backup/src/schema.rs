@@ -28,13 +28,18 @@ pub(crate) const VERSION_NEWEST: (u32, u32) = (3, 7);
 #[serde(default)]
 pub(crate) struct MemberRow {
     pub(crate) id: u64,
-    #[serde(rename = "peerURLs")]
+    #[serde(rename = "peerURLs", deserialize_with = "or_default")]
     pub(crate) peer_urls: Vec<String>,
     #[serde(rename = "isLearner")]
     pub(crate) is_learner: bool,
     pub(crate) name: String,
-    #[serde(rename = "clientURLs")]
+    #[serde(rename = "clientURLs", deserialize_with = "or_default")]
     pub(crate) client_urls: Vec<String>,
+}
+
+/// Go writes `null` for an empty list, as in the promotion of a learner.
+fn or_default<'de, D: serde::Deserializer<'de>>(json: D) -> Result<Vec<String>, D::Error> {
+    Ok(Option::deserialize(json)?.unwrap_or_default())
 }
 
 impl MemberRow {

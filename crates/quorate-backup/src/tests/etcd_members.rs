@@ -17,7 +17,8 @@ const SNAPSHOT_FILE: &str = "snap/0000000000000002-0000000000000004.snap";
 
 fn change(index: u64, kind: i32, member: u64, url: &str) -> Record {
     let context = json!({
-        "id": member, "peerURLs": [url], "isLearner": kind == ADD_LEARNER, "isPromote": url.is_empty()
+        "id": member, "peerURLs": (!url.is_empty()).then_some([url]), "clientURLs": null,
+        "isLearner": kind == ADD_LEARNER, "isPromote": url.is_empty()
     });
     let data = ConfChange { kind, member, context: context.to_string().into() }.encode_to_vec();
     (ENTRY, EtcdEntry { kind: 1, term: 2, index, data }.encode_to_vec())
