@@ -23,6 +23,20 @@ pub enum Error {
     /// The header breaks the format's rules.
     #[error("the header of the encrypted file is damaged: {0}")]
     Header(&'static str),
+    /// The ASCII armor breaks its rules.
+    #[error("the armor of the encrypted file is damaged in line {line}: {what}")]
+    Armor {
+        /// The line's number.
+        line: u64,
+        /// What is wrong with it.
+        what: &'static str,
+    },
+    /// The file has only recipients that are not supported.
+    #[error(
+        "the file was encrypted to a passphrase or to a key that is not post-quantum: decrypt it \
+         with `age --decrypt` first"
+    )]
+    ClassicalRecipient,
     /// No private key opens a stanza.
     #[error("wrong key: the file was encrypted to another one, or its header was altered")]
     WrongKey,

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// What an age file of any version begins with.
-pub const AGE_MAGIC: &[u8] = b"age-encryption.org/";
+const AGE_MAGIC: &[u8] = b"age-encryption.org/";
 const VERSION_LINE: &str = "age-encryption.org/v1";
 const BODY_COLUMNS: usize = 64;
 /// The size of a header that is read.

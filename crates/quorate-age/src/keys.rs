@@ -4,6 +4,7 @@ use std::{fmt, fs::File, io::Read, path::Path};
 
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD as BASE64};
 use bech32::{Bech32, Checksum, Hrp, primitives::decode::CheckedHrpstring};
+use quorate_text::FileKind;
 use sha3::{Digest, Sha3_256};
 use zeroize::Zeroizing;
 
@@ -24,6 +25,9 @@ const PUBLIC_HRP: &str = "age1pq";
 const PRIVATE_HRP: &str = "AGE-SECRET-KEY-PQ-";
 const MCELIECE_PUBLIC: &str = "quorate-mceliece-v1:";
 const MCELIECE_PRIVATE: &str = "QUORATE-MCELIECE-SECRET-KEY-V1:";
+/// The private keys of age that are skipped, so that one key file serves both programs.
+const OTHER_IDENTITIES: [&str; 2] = ["AGE-SECRET-KEY-1", "AGE-PLUGIN-"];
+const CLASSICAL_STANZAS: [&str; 4] = ["X25519", "scrypt", "ssh-ed25519", "ssh-rsa"];
 
 /// Which KEMs protect a backup. All of them have to be broken to read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +106,7 @@ impl BackupRecipients {
 
     /// One key on each line; empty lines and those that begin with `#` are skipped.
     pub fn parse(text: &str) -> Result<Self> {
-        let keys = parse_lines(text, Recipient::parse)?;
+        let keys = parse_lines(text, &[], Recipient::parse)?;
         let with_mceliece = keys.iter().filter(|key| key.mceliece.is_some()).count();
         if with_mceliece != 0 && with_mceliece != keys.len() {
             let why = "keys with and without McEliece are mixed, and the weaker would decide";
@@ -168,9 +172,10 @@ impl BackupIdentities {
         read_key_file(path, Self::parse)
     }
 
-    /// One key on each line; empty lines and those that begin with `#` are skipped.
+    /// One key on each line; empty lines and those that begin with `#` are skipped, and so are
+    /// age's classical keys.
     pub fn parse(text: &str) -> Result<Self> {
-        parse_lines(text, Identity::parse).map(Self)
+        parse_lines(text, &OTHER_IDENTITIES, Identity::parse).map(Self)
     }
 
     pub(crate) fn open(&self, stanzas: &[Stanza]) -> Result<FileKey> {
@@ -181,7 +186,11 @@ impl BackupIdentities {
                 }
             }
         }
-        Err(Error::WrongKey)
+        let is_classical = |stanza: &Stanza| {
+            stanza.words.first().is_some_and(|kind| CLASSICAL_STANZAS.contains(&kind.as_str()))
+        };
+        let is_foreign = !stanzas.is_empty() && stanzas.iter().all(is_classical);
+        Err(if is_foreign { Error::ClassicalRecipient } else { Error::WrongKey })
     }
 }
 
@@ -228,15 +237,36 @@ fn read_key_file<T>(path: &Path, parse: fn(&str) -> Result<T>) -> Result<T> {
         if bytes.len() as u64 > KEY_FILE_BYTES_MAX {
             return Err(Error::Key(format!("it has more than {KEY_FILE_BYTES_MAX} bytes")));
         }
-        parse(str::from_utf8(&bytes).map_err(|_| Error::Key("it is no text".to_owned()))?)
+        if let Some(kind @ (FileKind::Age | FileKind::ArmoredAge)) = FileKind::of(&bytes) {
+            let why = format!("it is {kind}; a key under a passphrase needs `age --decrypt` first");
+            return Err(Error::Key(why));
+        }
+        let text = quorate_text::decode(&bytes).map_err(|error| Error::Key(error.to_string()))?;
+        parse(&Zeroizing::new(text))
     };
+    let named = FileKind::of(path.as_os_str().as_encoded_bytes());
+    if let Some(kind @ (FileKind::PublicKey | FileKind::PrivateKey)) =
+        named.filter(|_| !path.exists())
+    {
+        return Err(Error::Key(format!(
+            "give the path of a key file, and not what looks like {kind}"
+        )));
+    }
     read().map_err(|error| Error::Key(format!("key file {}: {error}", path.display())))
 }
 
-fn parse_lines<T>(text: &str, parse: fn(&str) -> Result<T, &'static str>) -> Result<Vec<T>> {
-    let mut keys = Vec::new();
+fn parse_lines<T>(
+    text: &str,
+    skipped: &[&str],
+    parse: fn(&str) -> Result<T, &'static str>,
+) -> Result<Vec<T>> {
+    let (mut keys, mut nothing) = (Vec::new(), "it holds no key");
     for (number, line) in (1_u64..).zip(text.lines().map(str::trim)) {
         if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        if skipped.iter().any(|prefix| line.starts_with(prefix)) {
+            nothing = "it holds no post-quantum private key";
             continue;
         }
         if keys.len() == FILE_KEYS_MAX {
@@ -244,7 +274,7 @@ fn parse_lines<T>(text: &str, parse: fn(&str) -> Result<T, &'static str>) -> Res
         }
         keys.push(parse(line).map_err(|why| Error::Key(format!("line {number}: {why}")))?);
     }
-    if keys.is_empty() { Err(Error::Key("it holds no key".to_owned())) } else { Ok(keys) }
+    if keys.is_empty() { Err(Error::Key(nothing.to_owned())) } else { Ok(keys) }
 }
 
 fn decode_bech32(line: &str, hrp: &str, bytes: usize) -> Result<Zeroizing<Vec<u8>>, &'static str> {

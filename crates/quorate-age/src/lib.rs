@@ -5,14 +5,15 @@
 //! 64 KiB, whatever the file's size, and no byte is given out before its chunk is authenticated.
 //!
 //! The default recipient is age's `mlkem768x25519`, and `age` 1.3 reads such files. A second one,
-//! of our own, needs a Classic `McEliece` key in addition. Classical recipients, passphrases and
-//! ASCII armor are left out. A file is not signed: the public key is enough to make one.
+//! of our own, needs a Classic `McEliece` key in addition. Classical recipients and passphrases are
+//! left out, and armor is only read. A file is not signed: the public key is enough to make one.
 //!
 //! Primitives are those of AWS-LC, except ML-KEM's key expansion, SHAKE256 and `McEliece`, which it
 //! does not offer. The crate does not know what a backup holds.
 //!
 //! Sources: c2sp.org/age; RFC 9180; `docs/formats/encrypted-backup.md`.
 
+mod armor;
 mod disk;
 mod error;
 #[doc(hidden)]
@@ -29,9 +30,9 @@ mod tests;
 mod writer;
 
 pub use crate::{
+    armor::dearmor,
     disk::DecryptingVfs,
     error::Error,
-    header::AGE_MAGIC,
     keys::{BackupIdentities, BackupKeyPair, BackupKeySuite, BackupRecipients},
     reader::{AgeFile, AgeInput},
     writer::{AgeWriter, ReadBackKey},

@@ -218,3 +218,23 @@ fn fuzz_target_holds_for_seeded_inputs() {
         fuzz::encrypted_backup(&noise(seed, usize::try_from(seed % 16).unwrap()));
     }
 }
+
+#[test]
+fn key_file_is_read_as_people_save_it() {
+    let key = include_str!("../testdata/go.key");
+    let wide: Vec<u8> =
+        format!("\u{feff}{key}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let read = |content: &[u8]| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, content).unwrap();
+        BackupIdentities::read(file.path()).map(|keys| keys.0.len()).map_err(|it| it.to_string())
+    };
+    for before in [&b"# cl\xe9\r\n"[..], b"\xef\xbb\xbf", b"AGE-SECRET-KEY-1QQ\nAGE-PLUGIN-X-1\n"] {
+        assert_eq!(read(&[before, key.as_bytes()].concat()), Ok(1));
+    }
+    assert_eq!(read(&wide), Ok(1));
+    assert!(read(b"AGE-SECRET-KEY-1QQ").unwrap_err().contains("no post-quantum private key"));
+    assert!(read(include_bytes!("../testdata/go.age")).unwrap_err().contains("passphrase"));
+    let typed = BackupRecipients::read(Path::new(key.trim())).unwrap_err().to_string();
+    assert!(typed.contains("give the path") && !typed.contains("AGE-SECRET"), "{typed}");
+}

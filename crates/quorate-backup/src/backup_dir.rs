@@ -7,7 +7,8 @@
 //! | `.SERIES.part` | one that is being written or verified |
 //! | `.SERIES.verify/` | the state that it is restored into |
 //!
-//! An old backup goes only when a new one is durable, and only one of the same series.
+//! An old backup goes only when a new one is durable, and only one of the same series. A name's time
+//! is above all earlier ones, so names sort in the order of taking whatever the clock does.
 
 use std::{
     fmt,
@@ -155,8 +156,10 @@ impl BackupDir {
     ) -> Result<(PathBuf, u64)> {
         let Self { vfs, dir, series, keep } = self;
         let older = self.list()?;
+        let seconds =
+            older.last().map_or(0, |(newest, _)| newest.saturating_add(1)).max(now_seconds);
         let suffix = if cipher.is_some() { "db.age" } else { "db" };
-        let path = dir.join(format!("{series:016x}-{now_seconds}-{}.{suffix}", source.revision));
+        let path = dir.join(format!("{series:016x}-{seconds}-{}.{suffix}", source.revision));
         let draft = dir.join(format!(".{series:016x}.part"));
         let size_bytes = self.write_verified(cipher, source, &draft).inspect_err(|_| {
             // The disk may be full. What stays, the next one writes over.

@@ -4,6 +4,7 @@
 //! applied to a copy, since the member's cluster may still decide otherwise.
 
 use std::{
+    collections::BTreeSet,
     ops::{Bound, ControlFlow},
     path::Path,
     sync::Arc,
@@ -11,9 +12,9 @@ use std::{
 
 use quorate_engine::{Batch, Direction, Durability, Engine, SizeBytes, View};
 use quorate_host::{Bootstrap, SYSTEM_GROUP, log_unopened, owner};
-use quorate_kv::{Committed, Rewritten, Store, TABLES};
-use quorate_node::{Envelope, LogStore};
-use quorate_raft::{EntryKind, EntryRange, Index, Term};
+use quorate_kv::{Committed, Reader, Rewritten, Store, TABLES};
+use quorate_node::{Envelope, GroupLog, LogStore};
+use quorate_raft::{EntryId, EntryKind, EntryMeta, EntryRange, Index, Membership, Term};
 use quorate_storage::{
     EngineConfig, StateDir, Wal, WalConfig,
     vfs::{Open, OverlayVfs, Vfs},
@@ -32,7 +33,9 @@ pub(crate) const COPIED_BYTES_MAX: usize = 4 << 20;
 pub struct StoppedMember {
     log: Wal,
     store: Store,
-    last: Index,
+    last: EntryId,
+    /// The voters after `last`.
+    membership: Option<Membership>,
 }
 
 impl StoppedMember {
@@ -61,7 +64,7 @@ impl StoppedMember {
         for part in ["state/state", "wal/marks"] {
             vfs.open(&data_dir.join(part), Open::Read).during(|| format!("open {shown}/{part}"))?;
         }
-        let (log, mut logs) =
+        let (mut log, mut logs) =
             Wal::open(Arc::clone(vfs), &data_dir.join("wal"), WalConfig::default())
                 .map_err(|error| log_unopened(error, data_dir))?;
         let dir =
@@ -71,7 +74,8 @@ impl StoppedMember {
         let (entries, applied) = (logs.remove(&SYSTEM_GROUP).unwrap_or_default(), store.applied());
         let index = Index(applied.index);
         if entries.term_at(index) == Some(Term(applied.term)) {
-            return Ok(Self { log, store, last: entries.last_index() });
+            let membership = last_membership(&mut log, &entries)?;
+            return Ok(Self { log, store, last: entries.last(), membership });
         }
         // A crash came before the log heard of a snapshot.
         let is_ahead = installed.is_some_and(|head| head.index == index.0)
@@ -79,7 +83,28 @@ impl StoppedMember {
         if !is_ahead {
             return Err(Error::StateAndLogDiffer(data_dir.to_owned()));
         }
-        Ok(Self { log, store, last: index })
+        Ok(Self { log, store, last: EntryId { term: Term(applied.term), index }, membership: None })
+    }
+
+    /// The last entry of its log. The member with the highest term, and then index, is the newest.
+    pub fn last(&self) -> EntryId {
+        self.last
+    }
+
+    /// Its state, without the entries that only the log has.
+    pub fn applied_state(&self) -> Reader {
+        self.store.reader()
+    }
+
+    /// The voters with data that are not among `given`, if those absent could have committed a
+    /// write that no given member has.
+    pub fn absent_majority(&self, given: &BTreeSet<u64>) -> Vec<u64> {
+        let sets = self.membership.iter().flat_map(|it| [&it.voters, &it.voters_outgoing]);
+        let absent = sets.flat_map(|voters| {
+            let absent: Vec<_> = voters.iter().filter(|it| !given.contains(&it.0)).collect();
+            if 2 * absent.len() > voters.len() { absent } else { Vec::new() }
+        });
+        absent.filter(|it| !it.is_witness()).map(|it| it.0).collect()
     }
 
     /// Rewrites the state without its free space. Its size before and after, in bytes.
@@ -116,7 +141,7 @@ impl StoppedMember {
     /// # Errors
     /// An entry can't be applied; those of the disk.
     pub fn newest(self, mut scratch: Box<dyn Engine>, meter: Meter<'_>) -> Result<Store> {
-        let Self { mut log, store, last } = self;
+        let Self { mut log, store, last: EntryId { index: last, .. }, .. } = self;
         if store.applied().index == last.0 {
             return Ok(store);
         }
@@ -143,6 +168,16 @@ impl StoppedMember {
         }
         Ok(store)
     }
+}
+
+fn last_membership(log: &mut Wal, entries: &GroupLog<EntryMeta>) -> Result<Option<Membership>> {
+    let Some(offset) = entries.entries.iter().rposition(|it| it.kind == EntryKind::Membership)
+    else {
+        return Ok(entries.base.as_ref().map(|base| base.membership.clone()));
+    };
+    let index = Index(entries.base().index.0 + 1 + offset as u64);
+    let read = log.read(SYSTEM_GROUP, EntryRange { first: index, last: index }, u64::MAX)?;
+    Ok(read.first().and_then(|entry| Membership::from_bytes(&entry.payload)))
 }
 
 fn copy(from: &dyn View, to: &mut dyn Engine, mut tell: impl FnMut(u64)) -> Result<()> {

@@ -39,8 +39,10 @@ pub fn advise(text: &str) {
     }
 }
 
-/// Writes one line to standard error, if anybody listens there.
+/// Writes one line to standard error, if anybody listens there. Private keys are hidden: a message
+/// may quote one that was typed in place of a file's name.
 pub fn complain(text: impl fmt::Display) {
+    let text = text.to_string();
     // There is nowhere left to say that nobody listens.
-    let _ = writeln!(io::stderr().lock(), "{text}");
+    let _ = writeln!(io::stderr().lock(), "{}", quorate_text::hide_private_keys(&text));
 }

@@ -13,5 +13,9 @@ pub fn read(path: &Path) -> anyhow::Result<Topology> {
     let (mut bytes, name) = (Vec::new(), || format!("topology {}", path.display()));
     let file = File::open(path).with_context(name)?;
     file.take(TOPOLOGY_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).with_context(name)?;
+    // The parser refuses a file that is too large.
+    if bytes.len() <= TOPOLOGY_BYTES_MAX {
+        bytes = quorate_text::decode(&bytes).with_context(name)?.into();
+    }
     Topology::parse(&bytes).with_context(name)
 }

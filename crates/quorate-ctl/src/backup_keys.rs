@@ -2,26 +2,28 @@
 
 use std::{
     fs::File,
-    io::{Read, Seek},
+    io::{self, BufReader, BufWriter, Read, Seek, Write},
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use quorate_age::{AGE_MAGIC, AgeFile, BackupIdentities, BackupRecipients, DecryptingVfs};
+use quorate_age::{
+    AgeFile, AgeWriter, BackupIdentities, BackupRecipients, DecryptingVfs, ReadBackKey,
+};
 use quorate_cli_common::progress::{
     ProgressReporter, ProgressUnit,
     files::{self, Metered},
 };
-use quorate_region_backup::REGION_BACKUP_MAGIC;
 use quorate_storage::vfs::{RealVfs, Vfs};
+use quorate_text::FileKind;
 use sha2::{Digest, Sha256};
 
 use crate::backup_file::refuse_directory;
 
 const HASH_BYTES: usize = 32;
 
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct EncryptionArgs {
     /// Encrypt the backup to the public keys in this file, which `quorate snapshot keygen` makes
     #[arg(long, value_name = "FILE")]
@@ -46,11 +48,23 @@ pub(crate) struct DecryptionArgs {
 }
 
 impl DecryptionArgs {
+    pub(crate) fn is_given(&self) -> bool {
+        self.decrypt_with.is_some()
+    }
+
     /// The plaintext of an encrypted file, all of which is authentic; `None` for a plain file.
-    pub(crate) fn open(&self, path: &Path) -> anyhow::Result<Option<AgeFile>> {
-        let shown = path.display();
+    /// A file that is known to be of another kind than `wanted` is refused as what it is.
+    pub(crate) fn open(&self, path: &Path, wanted: FileKind) -> anyhow::Result<Option<AgeFile>> {
+        let (shown, kind) = (path.display(), kind_of(path));
+        let refuse_other = |kind: Option<FileKind>| match kind.filter(|kind| *kind != wanted) {
+            Some(kind) => Err(anyhow!("{shown} is {kind}")),
+            None => Ok(()),
+        };
+        let is_encrypted = matches!(kind, Some(FileKind::Age | FileKind::ArmoredAge));
+        if !is_encrypted {
+            refuse_other(kind)?;
+        }
         let Some(key_file) = &self.decrypt_with else {
-            let is_encrypted = path_begins_with(path, AGE_MAGIC);
             ensure!(
                 !is_encrypted,
                 "{shown} is encrypted: give its private key with --decrypt-with FILE"
@@ -58,42 +72,85 @@ impl DecryptionArgs {
             return Ok(None);
         };
         let identities = BackupIdentities::read(key_file)?;
-        let file = File::open(path).with_context(|| format!("read {shown}"))?;
+        let mut file = File::open(path).with_context(|| format!("read {shown}"))?;
+        if kind == Some(FileKind::ArmoredAge) {
+            // Decryption needs any offset. The copy is as encrypted as the original.
+            let binary = tempfile::tempfile().context("make a temporary file")?;
+            quorate_age::dearmor(&mut BufReader::new(file), &mut BufWriter::new(&binary))
+                .with_context(|| format!("read {shown}"))?;
+            file = binary;
+        }
         let progress =
             ProgressReporter::begin("authenticate", ProgressUnit::Bytes, files::size_bytes(path));
         let opened = AgeFile::open(Box::new(file), &identities, &|bytes| progress.add(bytes));
-        Ok(Some(progress.end(opened).with_context(|| format!("decrypt {shown}"))?))
+        let mut file = progress.end(opened).with_context(|| format!("decrypt {shown}"))?;
+        refuse_other(kind_at_start(&mut file)).context("after decryption")?;
+        file.rewind()?;
+        Ok(Some(file))
     }
 
     /// A metered disk on which `path`, a backup of etcd's keys, reads as its plaintext.
     pub(crate) fn disk_of_keys(&self, path: &Path) -> anyhow::Result<Box<dyn Vfs>> {
         refuse_directory(path)?;
-        let (holds_regions, disk): (_, Box<dyn Vfs>) = if let Some(mut file) = self.open(path)? {
-            let holds_regions = begins_with(&mut file, REGION_BACKUP_MAGIC);
-            file.rewind()?;
-            (holds_regions, Box::new(Metered(DecryptingVfs::new(path, file))))
-        } else {
-            (path_begins_with(path, REGION_BACKUP_MAGIC), Box::new(Metered(RealVfs)))
-        };
-        if holds_regions {
-            bail!(
-                "{} is a backup of regions, and not of etcd's keys: `quorate ctl region backup` \
-                 checks and restores it",
-                path.display()
-            );
-        }
-        Ok(disk)
+        Ok(match self.open(path, FileKind::KeysBackup)? {
+            Some(file) => Box::new(Metered(DecryptingVfs::new(path, file))),
+            None => Box::new(Metered(RealVfs)),
+        })
     }
 }
 
 /// The file's reader says why it cannot be read. A pipe is left alone, since reading uses it up.
-fn path_begins_with(path: &Path, magic: &[u8]) -> bool {
-    path.is_file() && File::open(path).is_ok_and(|mut file| begins_with(&mut file, magic))
+pub(crate) fn kind_of(path: &Path) -> Option<FileKind> {
+    kind_at_start(&mut path.is_file().then(|| File::open(path))?.ok()?)
 }
 
-fn begins_with(file: &mut dyn Read, magic: &[u8]) -> bool {
-    let mut start = vec![0; magic.len()];
-    file.read_exact(&mut start).is_ok() && start == magic
+fn kind_at_start(file: &mut dyn Read) -> Option<FileKind> {
+    let mut start = Vec::new();
+    file.take(FileKind::START_BYTES as u64).read_to_end(&mut start).ok()?;
+    FileKind::of(&start)
+}
+
+/// Where a backup's bytes go: into its file, encrypted or not.
+pub(crate) enum BackupSink<'f> {
+    Plain(BufWriter<&'f File>),
+    Encrypted(Box<AgeWriter<&'f File>>),
+}
+
+impl<'f> BackupSink<'f> {
+    pub(crate) fn begin(
+        file: &'f File,
+        recipients: Option<&BackupRecipients>,
+    ) -> anyhow::Result<Self> {
+        Ok(match recipients {
+            Some(recipients) => Self::Encrypted(AgeWriter::begin(file, recipients)?.into()),
+            None => Self::Plain(BufWriter::new(file)),
+        })
+    }
+
+    /// Ends the file. An encrypted one can be read back with the key.
+    pub(crate) fn finish(self) -> anyhow::Result<Option<ReadBackKey>> {
+        match self {
+            Self::Plain(mut out) => Ok(out.flush().map(|()| None)?),
+            Self::Encrypted(out) => Ok(Some(out.finish()?)),
+        }
+    }
+
+    fn out(&mut self) -> &mut dyn Write {
+        match self {
+            Self::Plain(out) => out,
+            Self::Encrypted(out) => out,
+        }
+    }
+}
+
+impl Write for BackupSink<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out().flush()
+    }
 }
 
 /// Checks the SHA-256 at the end of a backup while it streams by.

@@ -8,12 +8,14 @@
 //! | `args` | the flags of all commands, and etcdctl's command-line syntax |
 //! | `backup_file` | checking backup files, and writing them atomically |
 //! | `backup_keys` | the flags that encrypt and decrypt backups, and opening one by them |
+//! | `backup_manifest` | the directory of a whole backup |
 //! | `client` | connections, credentials and calls |
 //! | `print` | output formats |
 
 mod args;
 mod backup_file;
 mod backup_keys;
+mod backup_manifest;
 pub mod bench;
 mod client;
 pub mod log;

@@ -25,4 +25,4 @@ pub use agent::{PdAgent, PdListener};
 pub use config::{DiskGauge, PdClock, PdConfig, SystemPdClock};
 pub use error::PdError;
 pub use quorate_placement::{LoadRates, SchedulerChange, SchedulerMode, SettingName, StoreInfo};
-pub use service::{pd_service, pd_service_spec, peer_meta, region_meta};
+pub use service::{keyspaces::keyspace_meta, pd_service, pd_service_spec, peer_meta, region_meta};

@@ -35,8 +35,8 @@ pub fn read_key_file<T, E: Display>(
     if bytes.len() > KEY_FILE_BYTES_MAX {
         return Err(content(format!("it has more than {KEY_FILE_BYTES_MAX} bytes")));
     }
-    let text = str::from_utf8(&bytes).map_err(|_| content("it is not PEM text".to_owned()))?;
-    parse(text).map_err(|error| content(error.to_string()))
+    parse(&Zeroizing::new(quorate_text::decode_lossy(&bytes)))
+        .map_err(|error| content(error.to_string()))
 }
 
 pub(crate) fn create_file(path: &Path, text: &str, access: Access) -> Result<(), PkiError> {

@@ -78,7 +78,7 @@ pub enum Error {
     #[error("the cluster holds only a part of its data: {0}")]
     Unfinished(UnfinishedRestore),
     /// The cluster to write holds a part of another restore.
-    #[error("{0}; run that again, or delete all keys of the cluster with --start-over")]
+    #[error("{0}; run that again, or set all keys of the cluster aside with --start-over")]
     OtherRestore(UnfinishedRestore),
     /// The cluster to write has keys.
     #[error("the cluster is not empty: it has the {space} key \"{}\"", key.escape_ascii())]

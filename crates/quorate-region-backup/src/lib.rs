@@ -4,6 +4,7 @@
 //! cluster --read--> records --file--> backup      save
 //! backup  --file--> records --write-> cluster     CheckedBackup::restore
 //! cluster --read--> records --write-> cluster     import
+//! pairs ----------> records --file--> backup      RegionBackupWriter
 //! ```
 //!
 //! Records stream, so memory does not grow with the data. The crate knows nothing of stores' files,
@@ -21,6 +22,7 @@ mod error;
 mod file;
 #[doc(hidden)]
 pub mod fuzz;
+mod pairs;
 mod read;
 mod record;
 mod series;
@@ -35,20 +37,23 @@ use std::{
 
 use quorate_age::{AgeFile, AgeInput, AgeWriter, BackupRecipients, ReadBackKey};
 
+use crate::{
+    client::is_marker,
+    error::{Result, during},
+    file::{FileReader, FileWriter},
+    read::ClusterReader,
+    record::Record,
+    write::Plan,
+};
 pub use crate::{
     client::{ClusterClient, ClusterDialer, DirectDialer, UnfinishedRestore},
     error::Error,
-    file::{BackupFileInfo, frame::MAGIC as REGION_BACKUP_MAGIC},
+    file::BackupFileInfo,
+    pairs::RegionBackupWriter,
     read::{ImportSelection, TikvApiVersion},
     record::{BackupContents, DataSpace, SpaceTotals},
     series::RegionBackupSeries,
     write::RestoreOutcome,
-};
-use crate::{
-    error::{Result, during},
-    file::{FileReader, FileWriter},
-    read::ClusterReader,
-    write::Plan,
 };
 
 /// Writes a backup of all regions of a Quorate cluster to `out`. `progress` is told the bytes of
@@ -64,10 +69,37 @@ pub async fn save(
     out: &mut dyn Write,
     progress: &dyn Fn(u64),
 ) -> Result<BackupFileInfo> {
+    save_from(cluster, ClusterReader::everything(cluster), out, progress).await
+}
+
+/// As [`save`], for a cluster with an [`UnfinishedRestore`], before its keys are deleted.
+///
+/// # Errors
+/// The cluster does not answer; those of `out`.
+pub async fn save_unfinished(
+    cluster: &ClusterClient,
+    out: &mut dyn Write,
+    progress: &dyn Fn(u64),
+) -> Result<BackupFileInfo> {
+    save_from(cluster, ClusterReader::leftovers(cluster), out, progress).await
+}
+
+async fn save_from<'c>(
+    cluster: &'c ClusterClient,
+    reader: impl Future<Output = Result<ClusterReader<'c>>>,
+    out: &mut dyn Write,
+    progress: &dyn Fn(u64),
+) -> Result<BackupFileInfo> {
     let saved = Box::pin(async {
-        let mut reader = ClusterReader::everything(cluster).await?;
+        let mut reader = reader.await?;
         let mut writer = FileWriter::begin(out, reader.timestamp(), cluster.cluster_id())?;
-        while let Some(record) = reader.next().await? {
+        while let Some(mut record) = reader.next().await? {
+            if let Record::Pairs(space, pairs) = &mut record {
+                pairs.retain(|pair| !is_marker(*space, &pair.key));
+                if pairs.is_empty() {
+                    continue;
+                }
+            }
             writer.push(&record)?;
             progress(record.data_bytes());
         }
@@ -168,6 +200,15 @@ impl CheckedBackup {
     /// What it holds.
     pub fn info(&self) -> &BackupFileInfo {
         &self.info
+    }
+
+    /// The file from its start, decrypted.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn into_plaintext(mut self) -> Result<Box<dyn AgeInput>> {
+        self.file.rewind().map_err(during("read the file again"))?;
+        Ok(self.file)
     }
 
     /// Writes the backup into an empty Quorate cluster, and reads every range back. `progress` is

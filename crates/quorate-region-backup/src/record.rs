@@ -10,7 +10,7 @@ use quorate_txn::memcomparable;
 /// The most pairs or boundaries in a record.
 pub(crate) const RECORD_ITEMS_MAX: usize = 1024;
 /// The bytes of keys and values in a record, unless it has a single pair.
-const BATCH_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const BATCH_BYTES_MAX: u64 = 1 << 20;
 /// The highest id that Quorate gives a keyspace.
 pub(crate) const KEYSPACE_ID_MAX: u32 = 4096;
 /// The size of a keyspace's record.
@@ -37,7 +37,7 @@ impl DataSpace {
         [Self::Txn, Self::RawV1, Self::RawV1Lock, Self::RawV1Write, Self::RawV2];
 
     /// The column family that raw requests name.
-    pub(crate) fn column_family(self) -> String {
+    pub fn column_family(self) -> String {
         match self {
             Self::RawV1Lock => "lock".to_owned(),
             Self::RawV1Write => "write".to_owned(),

@@ -6,7 +6,8 @@
 //! | `SERIES-SECONDS.regions.age` | the same, encrypted |
 //! | `.SERIES.regions.part` | one that is being written or checked |
 //!
-//! An old backup goes only when a new one is durable, and only one of the same series.
+//! An old backup goes only when a new one is durable, and only one of the same series. A name's time
+//! is above all earlier ones, so names sort in the order of taking whatever the clock does.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -57,8 +58,10 @@ impl RegionBackupSeries {
     ) -> Result<(PathBuf, BackupFileInfo)> {
         let Self { dir, series, keep, recipients } = self;
         let older = self.list()?;
+        let seconds =
+            older.last().map_or(0, |(newest, _)| newest.saturating_add(1)).max(now_seconds);
         let suffix = if recipients.is_some() { "regions.age" } else { "regions" };
-        let path = dir.join(format!("{series:016x}-{now_seconds}.{suffix}"));
+        let path = dir.join(format!("{series:016x}-{seconds}.{suffix}"));
         let draft = dir.join(format!(".{series:016x}.regions.part"));
         let info =
             write_checked(cluster, recipients.as_deref(), &draft).await.inspect_err(|_| {

@@ -21,6 +21,7 @@
 //! | `disk` | the engine and the log as the coordinator uses them, and the records of regions |
 //! | `coordinator` | rounds: requests, messages, applying, the life of a replica, and recovery |
 //! | `snapshot` | sending a region's range to a store, and installing it |
+//! | `stopped` | reading a stopped store, with its log replayed, for a backup |
 //! | `upkeep` | merges, moves, log compaction, sizes, checksums, damage and its repair |
 //!
 //! Invariants:
@@ -41,6 +42,7 @@ mod disk;
 #[cfg(test)]
 mod fixture;
 mod snapshot;
+mod stopped;
 mod threads;
 mod upkeep;
 mod wire;
@@ -52,6 +54,7 @@ pub use api::{
     StoreObserver, StoreStats, StoreWaker,
 };
 pub use coordinator::{RegionStore, ReplicaSummary};
+pub use stopped::{ReplayedStore, StoppedStore};
 pub use threads::{StoreThreads, ThreadExecutor};
 pub use upkeep::RECOVERY_FEATURE_LEVEL;
 #[doc(hidden)]

@@ -21,6 +21,7 @@ mod peers;
 mod scans;
 mod service;
 mod space;
+mod stopped;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -29,4 +30,5 @@ pub use errors::UnknownOutcome;
 pub use machine::{TikvMachine, founding_regions};
 pub use scans::{InlineScans, ScanExecutor};
 pub use service::{tikv_service, tikv_service_spec};
+pub use stopped::{RangeReport, RangeShortfall, StoppedRegions};
 pub use store::{TikvConfig, TikvStore};

@@ -64,6 +64,7 @@ mod cleanup;
 mod command;
 mod crc64;
 mod failure;
+mod latest;
 mod leader;
 pub mod memcomparable;
 mod methods;
@@ -78,6 +79,7 @@ pub use bugs::{Injection, TxnBug};
 pub use check::{COMMAND_BYTES_MAX, CheckedRequest, KEY_BYTES_MAX, check};
 pub use cleanup::garbage::{GarbageReport, find_garbage, oldest_lock};
 pub use command::{CommandDecodeError, Growth, TxnCommand, TxnReply, apply, apply_with};
+pub use latest::{FinalState, LockOutcomes, PairVisitor};
 pub use leader::{
     concurrency::{ConcurrencyManager, MemoryLockId},
     deadlock::DeadlockDetector,

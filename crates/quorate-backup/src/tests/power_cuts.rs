@@ -21,7 +21,7 @@ fn paths(vfs: &MemoryVfs) -> Vec<PathBuf> {
 fn the_newest_of_each_series_are_kept_even_if_the_clock_goes_back() {
     let vfs = MemoryVfs::new();
     let other = take(&vfs, (2, 2), 1).unwrap();
-    let [_, _, later, last] = [8, 9, 10, 5].map(|seconds| take(&vfs, (1, 2), seconds).unwrap());
+    let [_, _, later, last] = [8, 99, 9, 5].map(|seconds| take(&vfs, (1, 2), seconds).unwrap());
     assert_eq!(paths(&vfs), [later, last, other]);
 }
 

@@ -16,6 +16,9 @@ pub const STORE_DIR: &str = "store";
 /// The folder of the data directory that holds a store which is not a member.
 pub const JOINED_STORE_DIR: &str = "joined-store";
 
+/// Among a member's files, the regions that a restore has left for the server to load.
+pub const PENDING_REGIONS: &str = "restore.regions";
+
 /// Whether `data_dir` holds a member of Quorate or of etcd. Other files do not count: a new file
 /// system has some, and a first start may have been interrupted.
 pub fn holds_member(data_dir: &Path) -> bool {

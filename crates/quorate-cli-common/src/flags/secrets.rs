@@ -13,12 +13,12 @@ pub fn is_secret(flag: &str, value: &str) -> bool {
     SECRET_ENDINGS.iter().any(|ending| flag.ends_with(ending))
         || value.contains('@')
         || (value.contains("://") && value.contains('?'))
-        || is_pem(value)
+        || is_key_material(value)
 }
 
 /// Whether `value` is the content of a certificate or key file.
-pub fn is_pem(value: &str) -> bool {
-    value.contains("-----BEGIN")
+pub fn is_key_material(value: &str) -> bool {
+    value.contains("-----BEGIN") || quorate_text::has_private_key(value)
 }
 
 /// `value` for a message.

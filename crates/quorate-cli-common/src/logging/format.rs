@@ -70,7 +70,10 @@ struct Parts {
 }
 
 impl Parts {
-    fn add(&mut self, field: &Field, value: Value) {
+    fn add(&mut self, field: &Field, mut value: Value) {
+        if let Some(text) = value.as_str().filter(|text| quorate_text::has_private_key(text)) {
+            value = quorate_text::hide_private_keys(text).into();
+        }
         if field.name() == "message" {
             self.message = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         } else if value != "" {

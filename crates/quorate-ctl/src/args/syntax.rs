@@ -1,8 +1,11 @@
 //! Command lines as etcdctl's parser reads them, where clap's habits are others.
 
-use std::{any::TypeId, ffi::OsString};
+use std::{any::TypeId, ffi::OsString, path::PathBuf};
 
-use clap::{Arg, ArgAction, Command, Parser, builder::BoolishValueParser};
+use clap::{
+    Arg, ArgAction, Command, Parser,
+    builder::{BoolishValueParser, PathBufValueParser, TypedValueParser},
+};
 use quorate_cli_common::{flags, terminal};
 
 /// The grammar of `T`: verbs may be cut short, the last of two equal flags counts, and switches take `=true` and `=false`.
@@ -41,8 +44,17 @@ fn flag(mut flag: Arg) -> Arg {
     if !flag.is_positional() {
         flag = value(flag);
     }
+    if flag.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
+        flag = flag.value_parser(PathBufValueParser::new().try_map(path));
+    }
     // Some variables hold passwords.
     flag.hide_env_values(true).allow_negative_numbers(true)
+}
+
+/// Refuses a private key, which would otherwise become the name of a file.
+fn path(path: PathBuf) -> Result<PathBuf, &'static str> {
+    let is_key = quorate_text::has_private_key(&path.to_string_lossy());
+    if is_key { Err("give the path of a file, not its content") } else { Ok(path) }
 }
 
 /// Reads the value of a flag as Go does.

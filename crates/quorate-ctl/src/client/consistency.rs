@@ -18,8 +18,8 @@ pub(super) fn ask(global: &Global, headers: &mut HeaderMap) -> Result<(), Status
     let Some(levels) = levels.or(global.session_file.as_ref().map(|_| "session")) else {
         return Ok(());
     };
-    let token = match global.session_file.as_ref().map(fs::read_to_string) {
-        Some(Ok(token)) => token,
+    let token = match global.session_file.as_ref().map(fs::read) {
+        Some(Ok(file)) => quorate_text::decode(&file).map_err(|error| wrong(error.to_string()))?,
         Some(Err(error)) if error.kind() != ErrorKind::NotFound => {
             return Err(wrong(error.to_string()));
         }

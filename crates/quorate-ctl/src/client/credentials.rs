@@ -8,6 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use quorate_cli_common::CliError;
 use quorate_proto::{etcdserverpb::AuthenticateRequest, grpc::auth_client::AuthClient};
+use quorate_text::LineDecoder;
 use tonic::{Status, codegen::http::HeaderValue, transport::Channel as Connection};
 
 use super::channel::is_wrong_member;
@@ -121,5 +122,7 @@ pub(crate) fn ask_password(prompt: &str) -> io::Result<String> {
 
 /// One line of standard input, without its end.
 pub(crate) fn input_line() -> io::Result<String> {
-    io::stdin().lines().next().unwrap_or_else(|| Ok(String::new()))
+    static DECODER: Mutex<LineDecoder> = Mutex::new(LineDecoder::new());
+    let line = DECODER.lock().next_line(&mut io::stdin().lock())?.unwrap_or_default();
+    String::from_utf8(line).map_err(|_| io::Error::other("standard input is not UTF-8"))
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use quorate_age::AgeWriter;
+use quorate_age::{AgeWriter, BackupRecipients};
 use quorate_backup::{Database, Export, Provenance, Restored, hash_kv};
 use quorate_cli_common::{
     CliError,
@@ -27,6 +27,7 @@ use crate::{
     args::Global,
     backup_file,
     backup_keys::EncryptionArgs,
+    backup_manifest::WholeBackup,
     client::session::{self, Session},
     verbs::{maintenance::snapshot, tikv::backup::import::TikvImportArgs},
 };
@@ -113,7 +114,7 @@ async fn cluster_revision(session: &Session) -> Result<i64, CliError> {
 /// The revision that it came to.
 fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Result<i64> {
     let shown = path.display();
-    let source = if path.is_dir() {
+    let source = if path.is_dir() && !WholeBackup::is_in(path) {
         let etcd = open_etcd(path, wal_dir)?;
         Source::Directory(etcd.with_context(|| {
             format!("{shown} holds no member of etcd; one of Quorate is copied by quorate export, and import of that file")
@@ -206,11 +207,8 @@ pub(super) fn export(
     ExportArgs { file, data_dir, etcd_wal_dir, etcd_version, encryption }: ExportArgs,
 ) -> Result<()> {
     let recipients = encryption.recipients()?;
-    let draft = backup_file::draft_of(&file)?;
-    // The copy of the state is plain, so it stays away from an encrypted backup's disk.
-    let beside = || backup_file::directory_of(&file).to_owned();
-    let scratch = if recipients.is_some() { std::env::temp_dir() } else { beside() };
-    let (_home, engine) = super::scratch(&scratch)?;
+    backup_file::check_target(&file)?;
+    let (_home, engine) = scratch_for(&file, recipients.as_ref())?;
     let (store, provenance) = if let Some(etcd) = open_etcd(&data_dir, etcd_wal_dir.as_deref())? {
         (etcd.load(engine)?, etcd.member.provenance())
     } else {
@@ -222,11 +220,35 @@ pub(super) fn export(
     if store.reader().store_table()?.is_some() {
         tracing::warn!("{}", backup_file::LACKS_REGIONS);
     }
+    write_backup(&store, provenance, &file, recipients.as_ref())?;
+    let Applied { index, term } = store.applied();
+    let hash = stages::follow(|meter| hash_kv(&store, 0, meter))?;
+    tell(&format!("Exported term {term}, index {index} to"), &file, hash)
+}
+
+/// An empty engine for a copy of the state that `file` is to hold.
+pub(super) fn scratch_for(
+    file: &Path,
+    recipients: Option<&BackupRecipients>,
+) -> Result<(TempDir, Box<dyn Engine>)> {
+    // The copy is plain, so it stays away from an encrypted backup's disk.
+    let beside = || backup_file::directory_of(file).to_owned();
+    super::scratch(&if recipients.is_some() { std::env::temp_dir() } else { beside() })
+}
+
+/// Writes a backup of etcd's keys, which gets its name when it is whole and durable.
+pub(super) fn write_backup(
+    store: &Store,
+    provenance: Provenance,
+    file: &Path,
+    recipients: Option<&BackupRecipients>,
+) -> Result<()> {
+    let draft = backup_file::draft_of(file)?;
     let mut export = Export::new(store.reader(), provenance);
     let in_use_bytes = store.size()?.in_use;
     let size_bytes = stages::follow(|meter| export.measure(in_use_bytes, meter))?;
     files::measure_by(Traffic::Writes, "write backup", Some(size_bytes), || {
-        if let Some(recipients) = &recipients {
+        if let Some(recipients) = recipients {
             let mut out = AgeWriter::begin(draft.as_file(), recipients)?;
             export.write_to(&mut out)?;
             out.finish()?;
@@ -235,10 +257,7 @@ pub(super) fn export(
         }
         anyhow::Ok(())
     })?;
-    backup_file::publish(draft, &file)?;
-    let Applied { index, term } = store.applied();
-    let hash = stages::follow(|meter| hash_kv(&store, 0, meter))?;
-    tell(&format!("Exported term {term}, index {index} to"), &file, hash)
+    backup_file::publish(draft, file)
 }
 
 fn open_etcd(dir: &Path, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>> {

@@ -1,4 +1,4 @@
-//! The verbs that work on files: etcdutl's, with its flags and formats, and `import` and `export`.
+//! The verbs that work on files: etcdutl's, with its flags and formats, and `import`, `export` and `backup`.
 //!
 //! They are verbs of `quorate` itself, and of the binary under the name `etcdutl`. Left out: `migrate`, which changes etcd's schema.
 
@@ -6,6 +6,7 @@ mod import_export;
 mod inspect;
 mod keygen;
 mod restore;
+mod whole_backup;
 
 use std::{
     ffi::OsString,
@@ -43,7 +44,7 @@ use crate::{
 };
 
 /// The verbs that are commands of `quorate` too.
-pub const VERBS: [&str; 5] = ["snapshot", "hashkv", "defrag", "import", "export"];
+pub const VERBS: [&str; 6] = ["backup", "snapshot", "hashkv", "defrag", "import", "export"];
 
 /// Backups and data directories, of Quorate and of etcd.
 #[derive(Debug, Parser)]
@@ -60,7 +61,10 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Check and restore backups
+    /// Save from stopped members, check and restore everything that a cluster holds
+    #[command(subcommand)]
+    Backup(whole_backup::OfflineBackupVerb),
+    /// Check and restore backups of etcd's keys
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
     /// Print the hash of a backup's history, as a member would
@@ -116,6 +120,7 @@ pub fn run(name: &'static str, arguments: Vec<OsString>) -> Result<(), CliError>
     let format = print::format_named(&write_out)?;
     logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
     match verb {
+        Verb::Backup(verb) => whole_backup::run(verb, format),
         Verb::Snapshot(SnapshotVerb::Restore(args)) => restore::run(&args),
         Verb::Snapshot(SnapshotVerb::Status { file, decryption }) => {
             print::show(format, false, &inspect::status(only(&file, "status")?, &decryption)?)

@@ -11,6 +11,8 @@ use quorate_cli_common::{
     flags, logging,
     progress::{files, stages},
 };
+use quorate_engine::Engine;
+use quorate_kv::Store;
 use quorate_server::{ServerConfig, identity};
 
 use crate::{args::bad_arguments, backup_keys::DecryptionArgs};
@@ -22,9 +24,9 @@ const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
     /// The backup
-    file: Vec<PathBuf>,
+    pub(super) file: Vec<PathBuf>,
     #[command(flatten)]
-    member: MemberArgs,
+    pub(super) member: MemberArgs,
     /// Skip this many revisions and compact there, so that clients that saw later data start over; 0 keeps revisions and history
     #[arg(long, default_value_t = BUMP_REVISIONS_DEFAULT)]
     bump_revision: u64,
@@ -61,34 +63,51 @@ pub(super) struct MemberArgs {
     #[arg(long)]
     skip_hash_check: bool,
     #[command(flatten)]
-    decryption: DecryptionArgs,
+    pub(super) decryption: DecryptionArgs,
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let (file, data_dir) = (super::only(&args.file, "restore")?, args.member.data_dir());
-    if args.mark_compacted && args.bump_revision == 0 {
-        return Err(bad_arguments("--mark-compacted needs --bump-revision above 0"));
-    }
-    if !args.wal_dir.is_empty() {
-        tracing::warn!("--wal-dir has no effect: the log is in --data-dir");
-    }
-    let member = args.member.new_member(args.bump_revision)?;
+    let member = args.new_member()?;
     tracing::info!(path = %file.display(), "data-dir" = %data_dir.display(), "restoring snapshot");
     let database = args.member.open(file)?;
-    let load = |engine| super::load(&database, engine);
-    let restored = stages::follow(|meter| restore(&data_dir, member, load, meter))?;
-    let revision = restored.hash.hash_revision;
-    if args.bump_revision > 0 {
-        tracing::info!(
-            "bump-amount" = args.bump_revision,
-            "new-latest-revision" = revision,
-            "bumping latest revision"
-        );
-        tracing::info!(revision, "marking revision compacted");
+    Ok(args.make_member(file, member, |engine| super::load(&database, engine))?)
+}
+
+impl RestoreArgs {
+    /// Checks the flags, and returns the member that they name.
+    pub(super) fn new_member(&self) -> Result<NewMember, CliError> {
+        if self.mark_compacted && self.bump_revision == 0 {
+            return Err(bad_arguments("--mark-compacted needs --bump-revision above 0"));
+        }
+        if !self.wal_dir.is_empty() {
+            tracing::warn!("--wal-dir has no effect: the log is in --data-dir");
+        }
+        Ok(self.member.new_member(self.bump_revision)?)
     }
-    tell_members(&restored);
-    tracing::info!(path = %file.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
-    Ok(())
+
+    /// Makes the directory of `member`, with what `load` reads from the backup at `path`.
+    pub(super) fn make_member(
+        &self,
+        path: &Path,
+        member: NewMember,
+        load: impl FnOnce(Box<dyn Engine>) -> anyhow::Result<Store>,
+    ) -> anyhow::Result<()> {
+        let data_dir = self.member.data_dir();
+        let restored = stages::follow(|meter| restore(&data_dir, member, load, meter))?;
+        let revision = restored.hash.hash_revision;
+        if self.bump_revision > 0 {
+            tracing::info!(
+                "bump-amount" = self.bump_revision,
+                "new-latest-revision" = revision,
+                "bumping latest revision"
+            );
+            tracing::info!(revision, "marking revision compacted");
+        }
+        tell_members(&restored);
+        tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
+        Ok(())
+    }
 }
 
 pub(super) fn tell_members(Restored { identity, .. }: &Restored) {

@@ -70,10 +70,10 @@ pub(crate) async fn run(session: &Session, verb: ForecastVerb) -> Result<(), Cli
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<f64>> {
-    let mut text = String::new();
-    File::open(path)?.take(TRACE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    ensure!(text.len() as u64 <= TRACE_BYTES_MAX, "it is larger than {TRACE_BYTES_MAX} bytes");
-    parse(text.lines())
+    let mut bytes = Vec::new();
+    File::open(path)?.take(TRACE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() as u64 <= TRACE_BYTES_MAX, "it is larger than {TRACE_BYTES_MAX} bytes");
+    parse(quorate_text::decode(&bytes)?.lines())
 }
 
 fn parse<'a>(values: impl Iterator<Item = &'a str>) -> anyhow::Result<Vec<f64>> {

@@ -19,6 +19,7 @@ mod place;
 pub(crate) mod sites;
 pub(crate) mod tikv;
 mod tune;
+mod whole_backup;
 
 use std::ffi::OsString;
 
@@ -112,7 +113,10 @@ enum Verb {
     Member(member::MemberVerb),
     /// Transfers leadership to another node in the cluster
     MoveLeader(move_leader::MoveLeaderArgs),
-    /// Save a backup
+    /// Save everything that the cluster holds: etcd's keys and the regions
+    #[command(subcommand)]
+    Backup(whole_backup::WholeBackupVerb),
+    /// Save a backup of etcd's keys
     #[command(subcommand, alias = "s")]
     Snapshot(snapshot::SnapshotVerb),
     /// Have members give free space back
@@ -241,6 +245,7 @@ async fn dispatch(session: &Session, verb: Verb) -> Result<(), CliError> {
         Verb::Alarm(verb) => alarm::run(session, verb).await,
         Verb::Member(verb) => member::run(session, verb).await,
         Verb::MoveLeader(args) => move_leader::run(session, &args).await,
+        Verb::Backup(verb) => Box::pin(whole_backup::run(session, verb)).await,
         Verb::Snapshot(verb) => snapshot::run(session, verb).await,
         Verb::Defrag(args) => maintenance::defrag(session, args).await,
         Verb::Upgrade(verb) => upgrade::run(session, verb).await,

@@ -304,7 +304,7 @@ fn apply(draft: &mut Draft, flag: &Flag, value: &str, place: &str) -> Result<(),
 /// Refuses what a flag's own parser would take for something else.
 fn check(draft: &mut Draft, flag: &str, value: &str) -> Result<(), values::ValueError> {
     // Later errors would quote it as a path.
-    if secrets::is_pem(value) {
+    if secrets::is_key_material(value) {
         return Err("give the path of a file, not its content".to_owned());
     }
     let restricts = flag == "host-whitelist" || allowed_names(draft, flag).is_some();

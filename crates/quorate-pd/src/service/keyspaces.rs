@@ -7,7 +7,9 @@ use quorate_kvproto::{
     keyspacepb::{self, KeyspaceMeta, KeyspaceState},
     pdpb::{ErrorType, ResponseHeader},
 };
-use quorate_placement::{KeyspaceStatus, PlacementCommand, PlacementQuery, PlacementReply};
+use quorate_placement::{
+    KeyspaceRecord, KeyspaceStatus, PlacementCommand, PlacementQuery, PlacementReply,
+};
 use quorate_rpc::Status;
 
 use super::{checked, failed};
@@ -21,7 +23,12 @@ pub(super) const NOT_FOUND: &str = "keyspace does not exist";
 
 fn metas(reply: PlacementReply) -> Result<Vec<KeyspaceMeta>, PdError> {
     let PlacementReply::Keyspaces(keyspaces) = reply else { return Err(unexpected_reply()) };
-    let metas = keyspaces.into_iter().map(|keyspace| KeyspaceMeta {
+    Ok(keyspaces.into_iter().map(keyspace_meta).collect())
+}
+
+/// A keyspace as PD's clients see it.
+pub fn keyspace_meta(keyspace: KeyspaceRecord) -> KeyspaceMeta {
+    KeyspaceMeta {
         id: keyspace.id,
         name: keyspace.name,
         state: i32::from(match keyspace.status {
@@ -33,8 +40,7 @@ fn metas(reply: PlacementReply) -> Result<Vec<KeyspaceMeta>, PdError> {
         created_at: keyspace.created_s.cast_signed(),
         state_changed_at: keyspace.changed_s.cast_signed(),
         config: keyspace.config,
-    });
-    Ok(metas.collect())
+    }
 }
 
 pub(super) async fn load(core: &Arc<Core>, name: String) -> Result<Option<KeyspaceMeta>, PdError> {

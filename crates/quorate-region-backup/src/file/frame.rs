@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// What a backup of regions begins with.
-pub const MAGIC: &[u8; 8] = b"QREGIONS";
+const MAGIC: &[u8; 8] = b"QREGIONS";
 const VERSION: u32 = 1;
 /// Number, kind, the body's size, its compressed size, and the CRC-32C of those.
 pub(super) const HEADER_BYTES: usize = 8 + 1 + 4 + 4 + 4;

@@ -89,6 +89,11 @@ impl<'c> ClusterReader<'c> {
         Self::begin(client, scopes, TikvApiVersion::V2, true).await
     }
 
+    /// The same, also if it has an unfinished restore, whose mark is among the pairs.
+    pub(crate) async fn leftovers(client: &'c ClusterClient) -> Result<Self> {
+        Self::begin(client, DataSpace::ALL.map(Scope::from).into(), TikvApiVersion::V2, false).await
+    }
+
     pub(crate) async fn selected(
         client: &'c ClusterClient,
         ImportSelection { version, raw, txn }: ImportSelection,
@@ -269,7 +274,7 @@ pub(crate) async fn keyspace_names(client: &ClusterClient) -> Result<BTreeMap<u3
 }
 
 /// A boundary that Quorate takes. TiKV bounds the regions of API V1's raw keys by plain keys.
-fn boundary_near(bound: &[u8]) -> Bytes {
+pub(crate) fn boundary_near(bound: &[u8]) -> Bytes {
     let (mut key, length) = match memcomparable::decode(bound) {
         Some(key) => (key, KEY_BYTES_MAX),
         None => (bound.to_vec(), PLAIN_BOUNDARY_BYTES),

@@ -25,6 +25,12 @@ impl Handle {
         };
     }
 
+    /// Raises the feature level of a cluster that was restored with regions, as `upgrade finalize`
+    /// does. No caller is checked: the operator who wrote the data directory has asked for it.
+    pub async fn raise_level_after_restore(&self, level: u8) -> Result<(), ServerError> {
+        crate::upgrade::raise_level(&self.0, level.into(), async { Ok(()) }).await
+    }
+
     /// Whether etcd's authentication is on, as this member has applied it.
     pub fn has_auth(&self) -> bool {
         self.0.state.reader.load().auth().is_enabled()

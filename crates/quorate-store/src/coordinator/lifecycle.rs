@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The entry behind which a new region's log begins. Not 0, so a new replica always needs a snapshot.
-pub(super) const BIRTH: EntryId = EntryId { term: Term(1), index: Index(1) };
+pub(crate) const BIRTH: EntryId = EntryId { term: Term(1), index: Index(1) };
 
 /// The most vote requests that wait for their region's split.
 const EARLY_VOTES_MAX: usize = 1024;

@@ -30,7 +30,7 @@ use quorate_region::{RegionId, ReplicaId, StoreId};
 pub use self::replica::ReplicaSummary;
 use self::{lifecycle::Lifecycle, requests::Requests, spare_heartbeats::SpareHeartbeats};
 pub(crate) use self::{
-    lifecycle::{Removal, tombstone_of},
+    lifecycle::{BIRTH, Removal, tombstone_of},
     replica::{Health, Phase, RegionReplica, Replicas},
 };
 use crate::{

@@ -3,6 +3,7 @@
 mod bounds;
 mod cleanup;
 mod encoding;
+mod latest;
 mod leader;
 mod model;
 mod raw;

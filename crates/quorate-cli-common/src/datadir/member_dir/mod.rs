@@ -30,6 +30,8 @@ use quorate_engine::Engine;
 use quorate_kv::Store;
 use quorate_storage::vfs::{Open, RealVfs, Vfs, VfsLock};
 
+use super::PENDING_REGIONS;
+
 /// The folder of the data directory that holds the member.
 pub const MEMBER: &str = "member";
 const HOME: &str = "member/quorate";
@@ -47,8 +49,18 @@ pub const GUARDS: [&str; 2] = ["member/snap", "member/wal"];
 const GUARD_NOTE: &str = "This member is Quorate's: its files are in quorate/. etcd does not start while this file is here.\n";
 
 /// All that a member keeps. `identity` moves last, so it marks a move that is not finished.
-const ENTRIES: [&str; 9] =
-    ["damaged", "replaced", "peers", "groups", "flight", "wal", "state", "members", IDENTITY];
+const ENTRIES: [&str; 10] = [
+    PENDING_REGIONS,
+    "damaged",
+    "replaced",
+    "peers",
+    "groups",
+    "flight",
+    "wal",
+    "state",
+    "members",
+    IDENTITY,
+];
 const LINKED_DIRS: [&str; 3] = ["flight", "wal", "state"];
 const LINKED_FILES: [&str; 2] = ["members", IDENTITY];
 
@@ -128,6 +140,13 @@ pub fn restore(
     if has_home || layout.has_links() {
         layout.vacate(&[])?;
     }
+    let load = |engine| {
+        // An interrupted restore may have left its copy of another backup's regions.
+        if layout.has(PENDING_REGIONS) {
+            layout.step("remove", PENDING_REGIONS, |path| fs::remove_file(path))?;
+        }
+        load(engine)
+    };
     let restored = quorate_backup::restore(&(Arc::new(RealVfs) as _), dir, member, load, meter)?;
     layout.arrange()?;
     Ok(restored)

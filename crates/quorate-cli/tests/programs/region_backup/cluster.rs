@@ -25,17 +25,25 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Returns when TiKV's API is served. `@` in `flags` stands for the cluster's directory.
     pub(super) fn start(size: usize, flags: &str) -> Self {
+        Self::start_on(size, flags, |_| {})
+    }
+
+    /// The same, after `prepare` was given the flags that say who each member is.
+    pub(super) fn start_on(size: usize, flags: &str, prepare: impl Fn(&str)) -> Self {
         let home = tempfile::tempdir().unwrap();
         let ports: Vec<_> = (0..size).map(|_| free_ports()).collect();
         let peers = ports.iter().map(|port| format!("m{port}=http://127.0.0.1:{}", port + 1));
         let peers = peers.collect::<Vec<_>>().join(",");
         let start = |port: &u16| {
             let (client, peer) = (format!("http://127.0.0.1:{port}"), port + 1);
+            let member = format!(
+                "--name=m{port} --data-dir=@/m{port} --initial-cluster={peers} \
+                 --initial-advertise-peer-urls=http://127.0.0.1:{peer}"
+            );
+            prepare(&member.replace('@', text(home.path())));
             let line = format!(
-                "server --tikv --name=m{port} --data-dir=@/m{port} --log-outputs=@/log \
-                 --listen-client-urls={client} --advertise-client-urls={client} \
-                 --listen-peer-urls=http://127.0.0.1:{peer} --initial-cluster={peers} \
-                 --initial-advertise-peer-urls=http://127.0.0.1:{peer} {flags}"
+                "server --tikv {member} --log-outputs=@/log --listen-client-urls={client} \
+                 --advertise-client-urls={client} --listen-peer-urls=http://127.0.0.1:{peer} {flags}"
             );
             let line = line.replace('@', text(home.path()));
             Program::start(&line.split_whitespace().collect::<Vec<_>>())
@@ -50,6 +58,11 @@ impl Cluster {
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
+    }
+
+    pub(super) fn data_dirs(&self) -> Vec<PathBuf> {
+        let ports = self.endpoints.iter().filter_map(|url| url.rsplit(':').next());
+        ports.map(|port| self.path(&format!("m{port}"))).collect()
     }
 
     /// Runs a command once.

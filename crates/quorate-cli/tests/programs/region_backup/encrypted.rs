@@ -6,7 +6,7 @@ use super::cluster::{Cluster, wait_until};
 use crate::process::{quorate, text};
 
 /// Standard output, or the error.
-fn run(home: &Path, line: &str) -> Result<String, String> {
+pub(super) fn run(home: &Path, line: &str) -> Result<String, String> {
     let output = quorate().current_dir(home).args(line.split(' ')).output().unwrap();
     let said = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(said(output.stdout)) } else { Err(said(output.stderr)) }

@@ -3,6 +3,7 @@
 mod bank;
 mod cluster;
 mod encrypted;
+mod whole;
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -220,7 +221,11 @@ fn interrupted_restore_is_marked_and_can_be_run_again() {
             client.raw_put(DataSpace::RawV1, "!", "stray", 0);
             refused(&restore_first, "is not in the source");
             refused("region backup status", "is not finished");
-            target.ctl(&format!("{restore_second} --start-over")).unwrap();
+            let aside = target.path("aside");
+            let start_over = format!("{restore_second} --start-over --set-aside {}", text(&aside));
+            target.ctl(&start_over).unwrap();
+            let aside = CheckedBackup::open(&aside, &|_| {}).unwrap();
+            assert!(aside.info().contents.of(DataSpace::RawV1).keys > 0);
             assert_eq!(client.get("zebra", client.now()).unwrap(), None);
         } else {
             target.ctl(&restore_first).unwrap();

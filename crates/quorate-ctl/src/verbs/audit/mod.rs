@@ -106,7 +106,7 @@ pub(crate) async fn run(session: &Session, mut args: AuditArgs) -> Result<(), Cl
         AuditVerb::Status => json!("status"),
         AuditVerb::RotateKey => json!("rotate_key"),
         AuditVerb::RevokeKey { file } => {
-            json!({ "revoke_key": String::from_utf8_lossy(&read_file(&file)?) })
+            json!({ "revoke_key": quorate_text::decode_lossy(&read_file(&file)?) })
         }
         AuditVerb::Confirm { member } => return confirm(session, channel, &member).await,
         AuditVerb::Receipt { revision, receipt } => {

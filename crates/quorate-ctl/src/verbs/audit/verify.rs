@@ -61,7 +61,7 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 }
 
 pub(super) fn root(path: &Path) -> anyhow::Result<Arc<dyn StatementVerifier>> {
-    let root = RootPublicKey::from_pem(&String::from_utf8_lossy(&read_file(path)?));
+    let root = RootPublicKey::from_pem(&quorate_text::decode_lossy(&read_file(path)?));
     let root = root.with_context(|| format!("--trusted-root-file {}", path.display()))?;
     Ok(Arc::new(RootVerifier::Offline(root)))
 }

@@ -3,13 +3,7 @@
 //! A watch whose server goes away, or has lost its cluster, goes on at the next endpoint, with the first change that it has
 //! not shown. [`Position`] knows which that is.
 
-use std::{
-    ffi::OsString,
-    io::{self, BufRead},
-    process::Command,
-    sync::Arc,
-    thread,
-};
+use std::{ffi::OsString, io, process::Command, sync::Arc, thread};
 
 use clap::{Args, Parser};
 use prost::Message;
@@ -200,7 +194,8 @@ fn line_watch(line: &[u8]) -> Result<Line, CliError> {
 fn input_lines() -> io::Result<mpsc::Receiver<Vec<u8>>> {
     let (sender, lines) = mpsc::channel(1);
     let read = move || {
-        for line in io::stdin().lock().split(b'\n').map_while(Result::ok) {
+        let (mut decoder, mut input) = (quorate_text::LineDecoder::new(), io::stdin().lock());
+        while let Ok(Some(line)) = decoder.next_line(&mut input) {
             if sender.blocking_send(line).is_err() {
                 return;
             }

@@ -85,7 +85,7 @@ pub(super) fn read(path: &Path) -> Result<File, String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(problem(&format_args!("too large, at most {FILE_BYTES_MAX} bytes are read")));
     }
-    let text = yaml::decode(bytes).ok_or_else(|| problem(&"it is not UTF-8"))?;
+    let text = quorate_text::decode(&bytes).map_err(|error| problem(&error))?;
     parse(&text, &path.display().to_string())
 }
 

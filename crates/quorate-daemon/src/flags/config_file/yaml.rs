@@ -50,17 +50,6 @@ pub(super) struct Entry {
     pub(super) is_replaced: bool,
 }
 
-/// The text of a file in UTF-8, or in UTF-16 with a byte order mark.
-pub(super) fn decode(bytes: Vec<u8>) -> Option<String> {
-    let (unit, rest): (fn([u8; 2]) -> u16, _) = match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        _ => return String::from_utf8(bytes).ok(),
-    };
-    let (pairs, []) = rest.as_chunks() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
-}
-
 /// The documents in `text`. They end before a broken one that is not the first, since etcd reads
 /// no further than the first.
 pub(super) fn documents(text: &str) -> Result<Vec<Rc<Node>>, Flaw> {

@@ -3,9 +3,12 @@
 //!
 //! etcd's keys and the [`regions`] have a thread each, so that neither delays the other or ages out
 //! its files. They share the metrics, so that a member's backups look fresh only if both are.
+//! [`health`] reports their failures, and [`restore`] loads the regions of a restored backup.
 
 mod cipher;
+mod health;
 mod regions;
+mod restore;
 
 use std::{
     num::NonZeroUsize,
@@ -21,13 +24,14 @@ use anyhow::{Context, ensure};
 use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
 use quorate_backup::{BackupDir, BackupSource};
+use quorate_duties::BackupPart;
 use quorate_etcd::{backend::Backend, metrics::Metrics};
 use quorate_host::RecoveredIdentity;
 use quorate_region_backup::RegionBackupSeries;
 use quorate_server::{Handle, ServerConfig, TroughWait};
 use quorate_storage::vfs::{RealVfs, Vfs};
 
-use self::cipher::AgeCipher;
+use self::{cipher::AgeCipher, health::BackupHealth};
 
 /// After a failure the next try comes no later than this.
 const BACKUP_RETRY_MAX: Duration = Duration::from_mins(1);
@@ -48,6 +52,11 @@ pub(super) fn begin(
     handle: &Handle,
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
+    let health = Arc::new(BackupHealth::default());
+    metrics.subsystems.register(Arc::clone(&health) as _);
+    if restore::is_pending(config) {
+        restore::begin(config, handle, Arc::clone(&health))?;
+    }
     let has_data = !handle.membership().me.is_witness();
     let Some(dir) = config.backups.dir.clone().filter(|_| has_data) else { return Ok(()) };
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
@@ -58,6 +67,7 @@ pub(super) fn begin(
     let freshness = Arc::new(Freshness {
         metrics: Arc::clone(metrics),
         handle: handle.clone(),
+        health,
         saves_regions: regions_keep.is_some(),
         newest: Mutex::default(),
     });
@@ -89,14 +99,60 @@ struct Newest {
 struct Freshness {
     metrics: Arc<Metrics>,
     handle: Handle,
+    health: Arc<BackupHealth>,
     saves_regions: bool,
     newest: Mutex<Newest>,
 }
 
 impl Freshness {
-    fn note(&self, change: impl FnOnce(&mut Newest)) {
+    /// Calls `take` every `interval`, and sooner after a failure. `newest` is the time in the name
+    /// of the newest backup so far.
+    fn keep(
+        &self,
+        part: BackupPart,
+        interval: Duration,
+        newest: Option<u64>,
+        take: impl Fn(u64) -> anyhow::Result<()>,
+    ) {
+        // A time in the future says nothing of a backup's age.
+        let newest = newest.filter(|seconds| *seconds <= now_seconds()).unwrap_or(0);
+        self.note(part, newest);
+        let mut pause = first_pause(interval, newest);
+        self.health.watch(part, interval, pause);
+        loop {
+            thread::sleep(pause);
+            if pause == interval {
+                await_trough(&self.handle, interval);
+            }
+            let (seconds, begun) = (now_seconds(), Instant::now());
+            pause = interval;
+            if let Err(error) = take(seconds) {
+                let error = format!("{error:#}");
+                self.fail(part, error.clone());
+                match part {
+                    BackupPart::Keys => tracing::error!(error, "a backup failed"),
+                    BackupPart::Regions => tracing::error!(error, "a backup of regions failed"),
+                }
+                pause = interval.min(BACKUP_RETRY_MAX);
+            } else {
+                self.note(part, seconds);
+                self.health.succeeded(part, begun.elapsed());
+                self.metrics.backups.increment();
+            }
+        }
+    }
+
+    fn fail(&self, part: BackupPart, why: String) {
+        self.health.failed(part, why);
+        self.metrics.backup_failures.increment();
+    }
+
+    fn note(&self, part: BackupPart, seconds: u64) {
         let mut newest = self.newest.lock();
-        change(&mut newest);
+        match part {
+            BackupPart::Keys => newest.keys = seconds,
+            BackupPart::Regions => newest.regions = seconds,
+        }
         let regions = if self.owes_regions() { newest.regions } else { u64::MAX };
         self.metrics.backup_seconds.set(newest.keys.min(regions).cast_signed());
     }
@@ -118,21 +174,8 @@ struct Backups {
 
 impl Backups {
     fn run(&self, interval: Duration) {
-        let newest = self.dir.newest_seconds().ok().flatten().unwrap_or(0);
-        self.freshness.note(|it| it.keys = newest);
-        let mut pause = first_pause(interval, newest);
-        loop {
-            thread::sleep(pause);
-            if pause == interval {
-                await_trough(&self.handle, interval);
-            }
-            pause = interval;
-            if let Err(error) = self.take() {
-                self.metrics.backup_failures.increment();
-                tracing::error!(error = format!("{error:#}"), "a backup failed");
-                pause = interval.min(BACKUP_RETRY_MAX);
-            }
-        }
+        let newest = self.dir.newest_seconds().ok().flatten();
+        self.freshness.keep(BackupPart::Keys, interval, newest, |seconds| self.take(seconds));
     }
 
     /// Watches over a backup until it has ended. One that hangs counts as a failure at once, since it may never end.
@@ -140,15 +183,16 @@ impl Backups {
         let mut patience = Patience::default();
         while ended.recv_timeout(BACKUP_STALL_MAX) == Err(RecvTimeoutError::Timeout) {
             if patience.is_over(source.is_released()) || source.give_up_if_stalled() {
-                self.metrics.backup_failures.increment();
+                let why = format!("the disk of {} hangs", self.dir.dir.display());
+                self.freshness.fail(BackupPart::Keys, why);
                 tracing::error!(dir = %self.dir.dir.display(), "the disk of a backup hangs");
                 return;
             }
         }
     }
 
-    fn take(&self) -> anyhow::Result<()> {
-        let (seconds, begun) = (now_seconds(), Instant::now());
+    fn take(&self, seconds: u64) -> anyhow::Result<()> {
+        let begun = Instant::now();
         // A member that is cut off must not pass an old state for a new backup.
         self.runtime.block_on(self.handle.read_barrier()).context("catch up with the cluster")?;
         let reader = self.handle.reader();
@@ -166,9 +210,7 @@ impl Backups {
             let cipher = self.cipher.as_ref().map(|cipher| cipher as _);
             anyhow::Ok(self.dir.take_with(cipher, source, seconds)?)
         })?;
-        self.freshness.note(|it| it.keys = seconds);
         self.metrics.backup_bytes.set(size_bytes.cast_signed());
-        self.metrics.backups.increment();
         tracing::info!(path = %path.display(), revision, size_bytes, took = ?begun.elapsed(), "saved and verified a backup");
         Ok(())
     }

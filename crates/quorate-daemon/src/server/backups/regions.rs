@@ -8,11 +8,12 @@ use std::{
 };
 
 use anyhow::Context;
+use quorate_duties::BackupPart;
 use quorate_etcd::backend::Backend;
-use quorate_region_backup::{ClusterClient, DirectDialer, RegionBackupSeries};
-use quorate_server::ServerConfig;
+use quorate_region_backup::{ClusterClient, DirectDialer, Error, RegionBackupSeries};
+use quorate_server::{Handle, ServerConfig};
 
-use super::{BACKUP_RETRY_MAX, Freshness, await_trough, first_pause, now_seconds};
+use super::Freshness;
 
 /// How often a member looks whether its cluster has got stores.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,12 +25,8 @@ pub(super) fn begin(
     series: RegionBackupSeries,
     freshness: Arc<Freshness>,
 ) -> anyhow::Result<()> {
-    let backups = RegionBackups {
-        series,
-        freshness,
-        dialer: DirectDialer(config.client_tls.clone()),
-        own_urls: config.advertise_client_urls.clone(),
-    };
+    let cluster = OwnCluster::new(config, &freshness.handle);
+    let backups = RegionBackups { series, freshness, cluster };
     let interval = config.backups.interval;
     let work = move || backups.run(interval);
     thread::Builder::new().name("backups-regions".into()).spawn(work).context("start a thread")?;
@@ -39,8 +36,7 @@ pub(super) fn begin(
 struct RegionBackups {
     series: RegionBackupSeries,
     freshness: Arc<Freshness>,
-    dialer: DirectDialer,
-    own_urls: Vec<String>,
+    cluster: OwnCluster,
 }
 
 impl RegionBackups {
@@ -48,34 +44,16 @@ impl RegionBackups {
         while !self.freshness.owes_regions() {
             thread::sleep(LOOK_INTERVAL);
         }
-        let newest = self.series.newest_seconds().ok().flatten().unwrap_or(0);
-        self.freshness.note(|it| it.regions = newest);
-        let mut pause = first_pause(interval, newest);
-        loop {
-            thread::sleep(pause);
-            if pause == interval {
-                await_trough(&self.freshness.handle, interval);
-            }
-            pause = interval;
-            if let Err(error) = self.take() {
-                self.freshness.metrics.backup_failures.increment();
-                tracing::error!(error = format!("{error:#}"), "a backup of regions failed");
-                pause = interval.min(BACKUP_RETRY_MAX);
-            }
-        }
+        let newest = self.series.newest_seconds().ok().flatten();
+        self.freshness.keep(BackupPart::Regions, interval, newest, |seconds| self.take(seconds));
     }
 
     /// The runtime is the backup's own, so that its connections close when it ends.
-    fn take(&self) -> anyhow::Result<()> {
-        let (seconds, begun) = (now_seconds(), Instant::now());
+    fn take(&self, seconds: u64) -> anyhow::Result<()> {
+        let begun = Instant::now();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (path, info) = runtime.block_on(async {
-            let dialer = Box::new(self.dialer.clone());
-            let cluster = ClusterClient::connect(dialer, self.endpoints(), START_PATIENCE).await?;
-            self.series.take(&cluster, seconds).await
-        })?;
-        self.freshness.note(|it| it.regions = seconds);
-        self.freshness.metrics.backups.increment();
+        let take = async { self.series.take(&self.cluster.connect().await?, seconds).await };
+        let (path, info) = runtime.block_on(take)?;
         tracing::info!(
             path = %path.display(),
             timestamp = info.contents.timestamp,
@@ -86,10 +64,30 @@ impl RegionBackups {
         );
         Ok(())
     }
+}
+
+/// How a member reaches TiKV's API of its own cluster.
+pub(super) struct OwnCluster {
+    pub(super) handle: Handle,
+    dialer: DirectDialer,
+    own_urls: Vec<String>,
+}
+
+impl OwnCluster {
+    pub(super) fn new(config: &ServerConfig, handle: &Handle) -> Self {
+        let (dialer, own_urls) =
+            (DirectDialer(config.client_tls.clone()), config.advertise_client_urls.clone());
+        Self { handle: handle.clone(), dialer, own_urls }
+    }
+
+    pub(super) async fn connect(&self) -> Result<ClusterClient, Error> {
+        ClusterClient::connect(Box::new(self.dialer.clone()), self.endpoints(), START_PATIENCE)
+            .await
+    }
 
     /// Its own first. The others are for a member that has no store.
     fn endpoints(&self) -> Vec<String> {
-        let members = self.freshness.handle.members();
+        let members = self.handle.members();
         let urls = members.into_iter().flat_map(|member| member.client_ur_ls);
         let others = urls.filter(|url| !self.own_urls.contains(url));
         self.own_urls.iter().cloned().chain(others).collect()

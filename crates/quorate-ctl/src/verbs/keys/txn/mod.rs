@@ -21,6 +21,7 @@ use quorate_cli_common::{CliError, output, terminal};
 use quorate_proto::etcdserverpb::{
     Compare, RequestOp, TxnRequest, TxnResponse, request_op::Request, response_op::Response,
 };
+use quorate_text::LineDecoder;
 use serde::Serialize;
 
 use super::kv::{DelArgs, GetArgs, PutArgs};
@@ -31,8 +32,6 @@ use crate::{
     print::{Answer, Lines, json},
 };
 pub(crate) use parse::words;
-
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// `txn`
 #[derive(Clone, Debug, Args)]
@@ -59,21 +58,24 @@ pub(crate) async fn run(session: &Session, args: &TxnArgs) -> Result<(), CliErro
 }
 
 fn read(input: &mut BufReader<impl Read>, interactive: bool) -> Result<TxnRequest, CliError> {
+    let decoder = &mut LineDecoder::new();
     let request = TxnRequest {
-        compare: section(input, interactive, "compares:", compare)?,
-        success: section(input, interactive, "success requests (get, put, del):", step)?,
-        failure: section(input, interactive, "failure requests (get, put, del):", step)?,
+        compare: section(input, decoder, interactive, "compares:", compare)?,
+        success: section(input, decoder, interactive, "success requests (get, put, del):", step)?,
+        failure: section(input, decoder, interactive, "failure requests (get, put, del):", step)?,
     };
     // One empty line too many moves requests into the wrong list. Only input that has arrived is
     // looked at: the writer may keep the pipe open until it has the answer.
-    let mut rest = input.buffer().split(|byte| *byte == b'\n').map(parse::trim);
+    let mut arrived = input.buffer();
+    let rest = std::iter::from_fn(|| decoder.next_line(&mut arrived).ok()?);
+    let mut rest = rest.map(|line| parse::trim(&line).to_vec());
     match rest.find(|line| compare(line).is_ok() || step(line).is_ok()) {
         None => Ok(request),
         Some(line) => Err(coded(
             exit::INPUT,
             format!(
                 "the third empty line ends the transaction, but more follows: {}",
-                String::from_utf8_lossy(line)
+                String::from_utf8_lossy(&line)
             ),
         )),
     }
@@ -82,6 +84,7 @@ fn read(input: &mut BufReader<impl Read>, interactive: bool) -> Result<TxnReques
 /// Reads lines up to an empty one.
 fn section<T>(
     input: &mut impl BufRead,
+    decoder: &mut LineDecoder,
     interactive: bool,
     prompt: &str,
     parse: fn(&[u8]) -> Result<T, CliError>,
@@ -91,19 +94,18 @@ fn section<T>(
     }
     let mut items = Vec::new();
     loop {
-        let mut line = Vec::new();
-        if input.read_until(b'\n', &mut line)? == 0 {
+        let Some(line) = decoder.next_line(input)? else {
             let hint = ": a transaction has three lists, and an empty line ends each";
             let hint = if terminal::stands_in_for_etcd() { "" } else { hint };
             return Err(coded(exit::INPUT, format!("EOF{hint}")));
-        }
+        };
         // etcdctl takes any bytes. Most often they are text in another encoding.
         if str::from_utf8(&line).is_err() && !terminal::stands_in_for_etcd() {
             let line = String::from_utf8_lossy(parse::trim(&line));
             let text = format!("not UTF-8: {line}; write other bytes as \"\\xNN\"");
             return Err(coded(exit::INPUT, text));
         }
-        match parse::trim(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line)) {
+        match parse::trim(&line) {
             [] => return Ok(items),
             line => items.push(parse(line)?),
         }

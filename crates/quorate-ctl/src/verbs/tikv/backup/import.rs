@@ -1,5 +1,7 @@
 //! `quorate import tikv://PD,PD`: copies the keys of a running TiKV into a running cluster.
 
+use std::path::Path;
+
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use quorate_cli_common::{
@@ -8,7 +10,7 @@ use quorate_cli_common::{
 };
 use quorate_region_backup::{ImportSelection, TikvApiVersion};
 
-use super::{connect, report::Report};
+use super::{connect, report::Report, start_over::StartOverArgs};
 use crate::{
     Program,
     args::{Global, bad_arguments},
@@ -58,9 +60,8 @@ pub(crate) struct TikvImportArgs {
     /// As --key, for the destination
     #[arg(long, value_name = "FILE")]
     dest_key: Option<String>,
-    /// If the destination has an unfinished restore or import, delete all its keys first
-    #[arg(long)]
-    start_over: bool,
+    #[command(flatten)]
+    start_over: StartOverArgs,
 }
 
 impl TikvImportArgs {
@@ -98,7 +99,7 @@ impl TikvImportArgs {
         };
         let (source, destination) =
             (session(Global { endpoints, ..client })?, session(destination)?);
-        block_on(Box::pin(import(&source, selection, &destination, self.start_over)))
+        block_on(Box::pin(import(&source, selection, &destination, &self.start_over)))
     }
 
     fn selection(&self) -> Result<ImportSelection, CliError> {
@@ -126,11 +127,12 @@ async fn import(
     source: &Session,
     selection: ImportSelection,
     destination: &Session,
-    starts_over: bool,
+    start_over: &StartOverArgs,
 ) -> Result<(), CliError> {
     let from = connect(source).await.context("reach the source")?;
     let to = connect(destination).await.context("reach the destination")?;
     let mut stop = StopSignals::listen()?;
+    let starts_over = Box::pin(start_over.set_aside(&to, Path::new("."), false, &mut stop)).await?;
     let imported = stop.cancels(async {
         let progress = ProgressReporter::begin("import regions", ProgressUnit::Bytes, None);
         let count = |bytes| progress.add(bytes);

@@ -2,10 +2,10 @@
 
 pub(crate) mod import;
 mod report;
+mod start_over;
 
 use std::{
     future::Future,
-    io::BufWriter,
     path::{Path, PathBuf},
     pin::Pin,
     time::Duration,
@@ -13,18 +13,21 @@ use std::{
 
 use anyhow::{Context, anyhow};
 use clap::Subcommand;
+use quorate_age::{BackupRecipients, ReadBackKey};
 use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit, files},
 };
 use quorate_region_backup::{CheckedBackup, ClusterClient, ClusterDialer};
+use quorate_text::FileKind;
 use tonic::transport::Channel;
 
-use self::report::Report;
+use self::{report::Report, start_over::StartOverArgs};
 use super::region;
 use crate::{
-    backup_file::{draft_of, publish},
-    backup_keys::{DecryptionArgs, EncryptionArgs},
+    backup_file::{directory_of, draft_of, publish, refuse_directory},
+    backup_keys::{BackupSink, DecryptionArgs, EncryptionArgs},
+    backup_manifest::WholeBackup,
     client::session::Session,
     print::Done,
     signals::StopSignals,
@@ -58,9 +61,8 @@ pub(crate) enum BackupVerb {
     /// Write a backup into a running cluster that has no keys of TiKV's API
     Restore {
         file: PathBuf,
-        /// If the cluster has an unfinished restore or import, delete all its keys first
-        #[arg(long)]
-        start_over: bool,
+        #[command(flatten)]
+        start_over: StartOverArgs,
         #[command(flatten)]
         decryption: DecryptionArgs,
     },
@@ -71,7 +73,11 @@ pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(),
     match command {
         RegionCommand::Placement(verb) => region::run(session, verb).await,
         RegionCommand::Backup(BackupVerb::Save { file, encryption }) => {
-            Box::pin(save(session, &file, &encryption)).await
+            let (recipients, cluster) = (encryption.recipients()?, connect(session).await?);
+            let mut stop = StopSignals::listen()?;
+            let saved = save(&cluster, SavedCluster::Whole, &file, recipients.as_ref(), &mut stop);
+            let title = format!("Regions saved at {}", file.display());
+            session.show(&Report::of_file(title, Box::pin(saved).await?.info()))
         }
         RegionCommand::Backup(BackupVerb::Status { file: Some(file), decryption }) => {
             let title = format!("{} is a whole backup of regions", file.display());
@@ -85,62 +91,91 @@ pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(),
             session.show(&Done { text: "no restore is unfinished".to_owned(), header: None })
         }
         RegionCommand::Backup(BackupVerb::Restore { file, start_over, decryption }) => {
-            Box::pin(restore(session, &file, start_over, &decryption)).await
+            Box::pin(restore(session, &file, &start_over, &decryption)).await
         }
     }
 }
 
-async fn save(session: &Session, path: &Path, encryption: &EncryptionArgs) -> Result<(), CliError> {
-    let recipients = encryption.recipients()?;
-    let cluster = connect(session).await?;
-    // From here on a signal removes the draft and releases the safe point.
-    let mut stop = StopSignals::listen()?;
+/// Which clusters a backup accepts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SavedCluster {
+    /// Only one without an unfinished restore.
+    Whole,
+    /// Also one with an unfinished restore.
+    Unfinished,
+}
+
+/// Saves the regions, and reads the file back. A signal removes the draft and releases the safe point.
+pub(crate) async fn save(
+    cluster: &ClusterClient,
+    scope: SavedCluster,
+    path: &Path,
+    recipients: Option<&BackupRecipients>,
+    stop: &mut StopSignals,
+) -> Result<CheckedBackup, CliError> {
     let draft = draft_of(path)?;
     let saved = stop.cancels(async {
         let progress = ProgressReporter::begin("save regions", ProgressUnit::Bytes, None);
-        let (file, count) = (draft.as_file(), |bytes| progress.add(bytes));
-        let saved = if let Some(recipients) = &recipients {
-            let saved = quorate_region_backup::save_encrypted(&cluster, file, recipients, &count);
-            saved.await.map(|(_, key)| Some(key))
-        } else {
-            let mut out = BufWriter::new(file);
-            quorate_region_backup::save(&cluster, &mut out, &count).await.map(|_| None)
+        let (mut out, count) =
+            (BackupSink::begin(draft.as_file(), recipients)?, |bytes| progress.add(bytes));
+        let saved = match scope {
+            SavedCluster::Whole => quorate_region_backup::save(cluster, &mut out, &count).await,
+            SavedCluster::Unfinished => {
+                quorate_region_backup::save_unfinished(cluster, &mut out, &count).await
+            }
         };
-        let key = progress.end(saved).context("save the regions")?;
-        let written = draft.path().to_owned();
-        let checked = tokio::task::spawn_blocking(move || {
-            measure(&written, |count| match &key {
-                Some(key) => CheckedBackup::read_back(&written, key, count),
-                None => CheckedBackup::open(&written, count),
-            })
-        })
-        .await;
-        Ok(checked.context("check the backup")??)
+        progress.end(saved).context("save the regions")?;
+        let (key, written) = (out.finish()?, draft.path().to_owned());
+        let checked = tokio::task::spawn_blocking(move || check_written(&written, key.as_ref()));
+        Ok(checked.await.context("check the backup")??)
     });
-    let saved = saved.await;
+    let saved = Box::pin(saved).await;
     cluster.release_safe_point().await;
     let backup = saved?;
     publish(draft, path)?;
-    session.show(&Report::of_file(format!("Regions saved at {}", path.display()), backup.info()))
+    Ok(backup)
+}
+
+/// Reads back a file that was just written.
+pub(crate) fn check_written(
+    path: &Path,
+    key: Option<&ReadBackKey>,
+) -> anyhow::Result<CheckedBackup> {
+    measure(path, |count| match key {
+        Some(key) => CheckedBackup::read_back(path, key, count),
+        None => CheckedBackup::open(path, count),
+    })
 }
 
 async fn restore(
     session: &Session,
     path: &Path,
-    starts_over: bool,
+    start_over: &StartOverArgs,
     decryption: &DecryptionArgs,
 ) -> Result<(), CliError> {
     let mut backup = check(path, decryption)?;
     let cluster = connect(session).await?;
+    let mut stop = StopSignals::listen()?;
+    let set_aside =
+        start_over.set_aside(&cluster, directory_of(path), decryption.is_given(), &mut stop);
+    let starts_over = Box::pin(set_aside).await?;
     let total = Some(backup.info().contents.total().bytes);
     let progress = ProgressReporter::begin("restore regions", ProgressUnit::Bytes, total);
-    let restored = backup.restore(&cluster, starts_over, &|bytes| progress.add(bytes)).await;
-    let outcome = progress.end(restored).with_context(|| format!("restore {}", path.display()))?;
+    let restored = stop.cancels(async {
+        let restored = backup.restore(&cluster, starts_over, &|bytes| progress.add(bytes)).await;
+        Ok(restored.with_context(|| format!("restore {}", path.display()))?)
+    });
+    let restored = Box::pin(restored).await;
+    let outcome = progress.end(restored)?;
     session.show(&Report::of_outcome(format!("Restored and verified {}", path.display()), outcome))
 }
 
-fn check(path: &Path, decryption: &DecryptionArgs) -> anyhow::Result<CheckedBackup> {
-    match decryption.open(path)? {
+/// Opens a backup of regions, and checks all of it.
+pub(crate) fn check(path: &Path, decryption: &DecryptionArgs) -> anyhow::Result<CheckedBackup> {
+    if WholeBackup::is_in(path) {
+        refuse_directory(path)?;
+    }
+    match decryption.open(path, FileKind::RegionBackup)? {
         Some(file) => measure(path, |count| CheckedBackup::of(Box::new(file), count)),
         None => measure(path, |count| CheckedBackup::open(path, count)),
     }
@@ -156,7 +191,7 @@ fn measure(
     progress.end(checked).with_context(|| path.display().to_string())
 }
 
-async fn connect(session: &Session) -> anyhow::Result<ClusterClient> {
+pub(crate) async fn connect(session: &Session) -> anyhow::Result<ClusterClient> {
     let dialer = Box::new(session.clone());
     Ok(Box::pin(ClusterClient::connect(dialer, session.endpoints(), Duration::ZERO)).await?)
 }

@@ -1,0 +1,125 @@
+//! Whole backups: of a running cluster and of killed members, and their restore.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+
+use super::{
+    assert_raw_v1, assert_v2,
+    cluster::{Cluster, wait_until},
+    encrypted::run,
+    populate,
+};
+use crate::process::text;
+
+fn files_below(dir: &Path) -> BTreeMap<PathBuf, (u64, std::time::SystemTime)> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
+        let metadata = entry.metadata().unwrap();
+        files.insert(entry.path(), (metadata.len(), metadata.modified().unwrap()));
+        if metadata.is_dir() {
+            files.extend(files_below(&entry.path()));
+        }
+    }
+    files
+}
+
+/// A new cluster from a backup, once its regions are loaded.
+fn restored(home: &Path, size: usize, backup: &str) -> Cluster {
+    let restore =
+        |member: &str| drop(run(home, &format!("backup restore {backup} {member}")).unwrap());
+    let cluster = Cluster::start_on(size, "", restore);
+    let is_pending = |dir: &PathBuf| dir.join("member/quorate/restore.regions").exists();
+    wait_until("the regions are loaded", || !cluster.data_dirs().iter().any(is_pending));
+    cluster
+}
+
+fn assert_everything(cluster: &Cluster) {
+    assert_eq!(cluster.ctl_at_last("get etcd"), "etcd\nvalue\n");
+    assert_raw_v1(&cluster.client());
+    assert_v2(&cluster.client());
+}
+
+#[test]
+fn running_cluster_is_saved_and_restored_whole() {
+    let (home, source) = (tempfile::tempdir().unwrap(), Cluster::start(1, ""));
+    let home = home.path();
+    populate(&source);
+    source.ctl_at_last("put etcd value");
+    run(home, "snapshot keygen a").unwrap();
+    let save =
+        format!("ctl --endpoints {} backup save all --encrypt-to a.pub", source.endpoints[0]);
+    let saved = run(home, &save).unwrap();
+    assert!(saved.contains("keys.db.age") && saved.contains("tikv.regions.age"), "{saved}");
+    assert_eq!(run(home, "backup status all").unwrap(), saved);
+    assert!(run(home, &save).unwrap_err().contains("no backup is overwritten"));
+    drop(source);
+
+    let key = fs::read_to_string(home.join("a.key")).unwrap();
+    let armored = STANDARD.encode(fs::read(home.join("all/keys.db.age")).unwrap());
+    let lines: Vec<_> = armored.as_bytes().chunks(64).map(String::from_utf8_lossy).collect();
+    let label = "AGE ENCRYPTED FILE-----";
+    let armored = format!("-----BEGIN {label}\r\n{}\r\n-----END {label}\r\n", lines.join("\r\n"));
+    fs::write(home.join("armored"), armored).unwrap();
+    run(home, "snapshot status armored --decrypt-with a.key").unwrap();
+    fs::write(home.join("packed"), b"\x1f\x8b\x08").unwrap();
+    for (line, cause) in [
+        ("backup restore all --data-dir new".to_owned(), "is encrypted"),
+        ("backup restore all/keys.db.age".to_owned(), "no directory of a whole backup"),
+        ("snapshot restore all".to_owned(), "`quorate backup` checks and restores it"),
+        ("snapshot status packed".to_owned(), "gunzip"),
+        ("ctl region backup status armored --decrypt-with a.key".to_owned(), "of etcd's keys"),
+        (format!("backup restore all --decrypt-with {}", key.trim()), "not its content"),
+        (format!("server --backup-dir=b --backup-encrypt-to={}", key.trim()), "not its content"),
+        (format!("ctl get k --cert a.pub --key {}", key.trim()), "hidden"),
+    ] {
+        let error = run(home, &line).unwrap_err();
+        assert!(error.contains(cause) && !error.contains(key.trim()), "{error}");
+    }
+    assert!(!home.join("new").exists());
+    assert_everything(&restored(home, 3, "all --decrypt-with a.key"));
+}
+
+#[test]
+fn killed_members_are_saved_with_every_acknowledged_write() {
+    let (home, mut source) = (tempfile::tempdir().unwrap(), Cluster::start(3, ""));
+    let home = home.path();
+    populate(&source);
+    source.ctl_at_last("put etcd value");
+    let client = source.client();
+    let (committed, open) = (client.begin("a", 60_000), client.begin("b", 60_000));
+    for (txn, key) in [(&committed, "a"), (&committed, "z"), (&open, "b")] {
+        assert!(client.prewrite(txn, key, "new"));
+    }
+    client.finish("a", committed.start_version, client.now()).unwrap();
+    let dirs = source.data_dirs();
+    let all = dirs.iter().map(|dir| text(dir)).collect::<Vec<_>>().join(",");
+    let save = |to: &str, dirs: &str| run(home, &format!("backup save {to} --data-dir {dirs}"));
+    assert!(save("early", &all).unwrap_err().contains("is in use"));
+    source.members.clear();
+
+    let before = files_below(&source.path(""));
+    let saved = save("all", &all).unwrap();
+    assert!(saved.contains("a whole backup") && !saved.contains("may lack"), "{saved}");
+    assert!(save("one", text(&dirs[0])).unwrap().contains("may lack its latest writes"));
+    assert_eq!(files_below(&source.path("")), before);
+    fs::remove_dir_all(dirs[0].join("member/quorate/store")).unwrap();
+    let refused = save("part", text(&dirs[0])).unwrap_err();
+    assert!(refused.contains("from the start to the end is missing"), "{refused}");
+    assert!(save("part --allow-incomplete", text(&dirs[0])).unwrap().contains("an incomplete"));
+
+    let target = restored(home, 1, "all");
+    assert_everything(&target);
+    let client = target.client();
+    let values = ["a", "z", "b", "key"].map(|key| client.get(key, client.now()).unwrap());
+    assert_eq!(
+        values.each_ref().map(Option::as_deref),
+        [Some("new"), Some("new"), None, Some("txn")]
+    );
+    let again = run(home, &format!("backup restore all --data-dir {}", text(&dirs[1])));
+    assert!(again.unwrap_err().contains("not empty"));
+}

@@ -1,0 +1,158 @@
+//! What backups and restores tell the doctor.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_cli_common::datadir::PENDING_REGIONS;
+use quorate_duties::{
+    BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
+    Subsystem, UnsafeStep,
+    codes::backups::{BACKUP_FAILED, BACKUP_OVERDUE},
+};
+
+/// A backup is overdue this long after twice its interval, and twice the time that the last took.
+const OVERDUE_GRACE: Duration = Duration::from_mins(2);
+
+/// One kind of scheduled backups. Ages are monotonic, so a step of the wall clock changes none.
+#[derive(Debug)]
+pub(super) struct Series {
+    what: &'static str,
+    interval: Duration,
+    /// The newest backup had this age at that moment. Without a backup, the schedule's start.
+    newest: (Duration, Instant),
+    took: Duration,
+    failure: Option<String>,
+}
+
+impl Series {
+    fn findings(&self, now: Instant) -> impl Iterator<Item = HealthFinding> {
+        let Self { what, interval, newest: (age, seen), took, failure } = self;
+        let age = *age + now.saturating_duration_since(*seen);
+        let is_overdue =
+            age > interval.saturating_add(*took).saturating_mul(2).saturating_add(OVERDUE_GRACE);
+        let failed =
+            failure.as_ref().map(|why| format!("The last backup of {what} failed: {why}."));
+        let overdue = is_overdue.then(|| {
+            let (age, interval) = (age.as_secs(), interval.as_secs());
+            format!("No backup of {what} has succeeded for {age} s; one is due every {interval} s.")
+        });
+        let failed = failed.map(|what| BACKUP_FAILED.finding(Severity::Warning, what));
+        failed
+            .into_iter()
+            .chain(overdue.map(|what| BACKUP_OVERDUE.finding(Severity::Warning, what)))
+    }
+}
+
+/// The subsystem of a member that takes backups, or has regions to restore.
+#[derive(Debug, Default)]
+pub(super) struct BackupHealth {
+    keys: Mutex<Option<Series>>,
+    regions: Mutex<Option<Series>>,
+    /// While regions wait to be restored.
+    pub(super) restore: Mutex<Option<HealthFinding>>,
+}
+
+impl BackupHealth {
+    fn series(&self, part: BackupPart) -> (&Mutex<Option<Series>>, &'static str) {
+        match part {
+            BackupPart::Keys => (&self.keys, "etcd's keys"),
+            BackupPart::Regions => (&self.regions, "the regions"),
+        }
+    }
+
+    /// Begins to watch a schedule whose next backup is due after `pause`.
+    pub(super) fn watch(&self, part: BackupPart, interval: Duration, pause: Duration) {
+        let ((series, what), newest) =
+            (self.series(part), (interval.saturating_sub(pause), Instant::now()));
+        *series.lock() =
+            Some(Series { what, interval, newest, took: Duration::ZERO, failure: None });
+    }
+
+    pub(super) fn succeeded(&self, part: BackupPart, took: Duration) {
+        if let Some(series) = &mut *self.series(part).0.lock() {
+            (series.newest, series.took) = ((Duration::ZERO, Instant::now()), took);
+            series.failure = None;
+        }
+    }
+
+    pub(super) fn failed(&self, part: BackupPart, why: String) {
+        if let Some(series) = &mut *self.series(part).0.lock() {
+            series.failure = Some(why);
+        }
+    }
+
+    fn examine_at(&self, now: Instant, report: &mut HealthReport) {
+        for series in [&self.keys, &self.regions] {
+            if let Some(series) = &*series.lock() {
+                report.check("scheduled backups", series.findings(now));
+            }
+        }
+        if let Some(finding) = self.restore.lock().clone() {
+            report.check("the restore of regions", [finding]);
+        }
+    }
+}
+
+impl Subsystem for BackupHealth {
+    fn name(&self) -> &'static str {
+        "backups"
+    }
+
+    fn examine(&self, report: &mut HealthReport) {
+        self.examine_at(Instant::now(), report);
+    }
+
+    /// The regions that wait here are a copy of the operator's backup.
+    fn check_member_loss(&self, _: u64) -> Result<(), UnsafeStep> {
+        Ok(())
+    }
+
+    fn space(&self) -> Option<SpaceUse> {
+        None
+    }
+
+    fn files(&self) -> &'static [OwnedFile] {
+        &[
+            OwnedFile {
+                path: "backup.verify",
+                when_damaged: "The backup that is being verified fails, and the next one starts anew.",
+            },
+            OwnedFile {
+                path: PENDING_REGIONS,
+                when_damaged: "Run `quorate ctl region backup restore` on the backup's tikv.regions, and delete this file.",
+            },
+        ]
+    }
+
+    fn backup(&self) -> Option<BackupPart> {
+        None
+    }
+
+    fn settings(&self) -> Vec<ClusterSetting> {
+        Vec::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_and_overdue_backups_are_reported_until_one_succeeds() {
+        let (health, hour) = (BackupHealth::default(), Duration::from_hours(1));
+        let codes = |later| {
+            let mut report = HealthReport::default();
+            health.examine_at(Instant::now() + later, &mut report);
+            report.findings.into_iter().map(|finding| finding.code).collect::<Vec<_>>().join(" ")
+        };
+        health.watch(BackupPart::Keys, hour, Duration::ZERO);
+        assert_eq!([codes(hour), codes(2 * hour)], ["", "backup-overdue"]);
+        health.failed(BackupPart::Keys, "disk full".into());
+        assert_eq!(
+            [codes(hour), codes(2 * hour)],
+            ["backup-failed", "backup-failed backup-overdue"]
+        );
+        health.succeeded(BackupPart::Keys, hour);
+        assert_eq!([codes(4 * hour), codes(5 * hour)], ["", "backup-overdue"]);
+    }
+}

@@ -1,0 +1,112 @@
+//! Loads the regions that `quorate backup restore` has left in this member's directory.
+//!
+//! The member raises the new cluster's feature level, and restores the file as a client of its own
+//! cluster. That writes only into a cluster without keys, or continues the same restore, so a
+//! restart is safe at any point. The file is a copy, and is deleted once all of it is verified.
+
+use std::{fs, path::PathBuf, sync::Arc, thread, time::Duration};
+
+use anyhow::{Context, anyhow, ensure};
+use quorate_cli_common::datadir::PENDING_REGIONS;
+use quorate_duties::{Severity, codes::backups::RESTORE_UNFINISHED};
+use quorate_etcd::backend::Backend;
+use quorate_kv::FEATURE_LEVEL_STORES;
+use quorate_region_backup::{CheckedBackup, Error};
+use quorate_server::{Handle, ServerConfig};
+use quorate_storage::vfs::{RealVfs, Vfs};
+
+use super::{health::BackupHealth, regions::OwnCluster};
+
+/// The pause before another try.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Whether regions wait in the member's directory.
+pub(super) fn is_pending(config: &ServerConfig) -> bool {
+    config.data_dir.join(PENDING_REGIONS).exists()
+}
+
+pub(super) fn begin(
+    config: &ServerConfig,
+    handle: &Handle,
+    health: Arc<BackupHealth>,
+) -> anyhow::Result<()> {
+    let restore = PendingRestore {
+        path: config.data_dir.join(PENDING_REGIONS),
+        has_store: config.tikv.is_enabled,
+        level: config.new_cluster_level.max(FEATURE_LEVEL_STORES),
+        cluster: OwnCluster::new(config, handle),
+        health,
+    };
+    restore.report("the member is starting");
+    thread::Builder::new()
+        .name("restore".into())
+        .spawn(move || restore.run())
+        .context("start a thread")?;
+    Ok(())
+}
+
+struct PendingRestore {
+    path: PathBuf,
+    has_store: bool,
+    level: u8,
+    cluster: OwnCluster,
+    health: Arc<BackupHealth>,
+}
+
+impl PendingRestore {
+    fn run(&self) {
+        let (mut is_refused, mut logged) = (false, String::new());
+        // An operator who restores by hand, or gives up, deletes the file.
+        while !matches!(self.path.try_exists(), Ok(false)) {
+            if !is_refused && self.cluster.handle.serves() {
+                let Err(error) = self.attempt() else { break };
+                is_refused = error.downcast_ref().is_some_and(needs_operator);
+                let error = format!("{error:#}");
+                self.report(&error);
+                if error != logged {
+                    tracing::warn!(error, "the regions of the backup are not restored yet");
+                    logged = error;
+                }
+            }
+            thread::sleep(RETRY_PAUSE);
+        }
+        *self.health.restore.lock() = None;
+    }
+
+    fn report(&self, state: &str) {
+        let what = format!("The regions in {} are not restored yet: {state}.", self.path.display());
+        *self.health.restore.lock() = Some(RESTORE_UNFINISHED.finding(Severity::Critical, what));
+    }
+
+    fn attempt(&self) -> anyhow::Result<()> {
+        ensure!(self.has_store, "this member runs without --tikv");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let outcome = runtime.block_on(async {
+            let handle = &self.cluster.handle;
+            if handle.reader().feature_level()? < self.level {
+                let raised = handle.raise_level_after_restore(self.level).await;
+                raised.map_err(|error| anyhow!("all members must run: {error}"))?;
+            }
+            let cluster = self.cluster.connect().await?;
+            // Fails at once if this client is refused, before the whole file is read.
+            cluster.unfinished_restore().await?;
+            self.report("they are being written");
+            let mut backup = CheckedBackup::open(&self.path, &|_| {})?;
+            anyhow::Ok(Box::pin(backup.restore(&cluster, false, &|_| {})).await?)
+        })?;
+        fs::remove_file(&self.path).context("they are verified, but the file cannot be deleted")?;
+        self.path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))?;
+        let (keys, expired_keys) = (outcome.contents.total().keys, outcome.expired_keys);
+        tracing::info!(keys, expired_keys, "restored and verified the regions of the backup");
+        Ok(())
+    }
+}
+
+/// Whether another try would fail alike, or could surprise: a cluster that has keys now must not
+/// get the backup's when it is emptied later.
+fn needs_operator(error: &Error) -> bool {
+    !matches!(
+        error,
+        Error::Unavailable(_) | Error::GaveUp { .. } | Error::Refused(_) | Error::Io { .. }
+    )
+}
