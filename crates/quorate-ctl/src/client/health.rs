@@ -27,9 +27,9 @@ pub(crate) async fn codes(session: &Session, endpoint: &str) -> Result<TimedHeal
     ask(&session, session.connect_to(endpoint).await?, 0, HEALTH_CODES_CALL).await
 }
 
-/// Whether the error is the answer of release 8b1d4e8c, whose adviser does not know the call.
+/// Whether the error may come from release 8b1d4e8c, whose adviser does not know the call.
 pub(crate) fn is_older_release(error: &CallError) -> bool {
-    ["not a call to the adviser", "--advice off", "has no adviser"]
+    ["not a call to the adviser", "--advice off", "has no adviser", "an older release"]
         .iter()
         .any(|words| error.text.contains(words))
 }

@@ -73,7 +73,9 @@ async fn relay<B: Backend>(front: &Front<B>, member: u64) -> Result<AdviceRespon
     // The console of an older release answers with JSON too.
     let health = health.filter(|health| health.member == member);
     let silent = || Status::failed_precondition("it hangs, or is an older release");
-    health_response(&health.ok_or_else(silent)?)
+    let health = health.ok_or_else(silent)?;
+    // A witness has no users, so it cannot tell who may see the others.
+    health_response(&if front.backend.is_witness() { health.codes_only() } else { health })
 }
 
 /// Sets a mode, or gives a command to a family.

@@ -30,6 +30,8 @@ pub struct StoreConfig {
     /// How many idle regions start or wake in a heartbeat interval after a restart or the loss of
     /// a store. Regions with a request go first and don't count.
     pub wakes_per_heartbeat: usize,
+    /// A follower waits the whole election timeout for a silent leader, and does not adapt.
+    pub waits_full_timeout: bool,
     /// How long a request waits for an election, a split or a merge before it is refused.
     pub hold_time: Duration,
     /// How many requests may be unanswered. More are refused as overload.
@@ -76,6 +78,7 @@ impl Default for StoreConfig {
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),
             wakes_per_heartbeat: 256,
+            waits_full_timeout: false,
             hold_time: Duration::from_secs(1),
             requests_max: 1 << 16,
             request_bytes_max: 128 << 20,

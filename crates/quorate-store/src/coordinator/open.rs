@@ -90,14 +90,19 @@ impl RegionStore {
         let mut upkeep = Upkeep::new(ORIGIN);
         let replicas = recover(&engine, &mut wal, logs, &mut upkeep)?;
         let node = Node::recover(node_config(&config, identity, seed), [], ORIGIN, seed);
+        let mut node = node.map_err(|error| refuse(error.to_string()))?;
+        let (mut log, mut effects) = (SharedLog::new(wal), NodeEffects::default());
+        let mut tuning = quorate_node::NodeTuning::default();
+        tuning.raft.waits_full_timeout = config.waits_full_timeout;
+        node.tune(ORIGIN, tuning, &mut log, &mut effects);
         Ok(Self {
             id,
             inbox: Arc::new(Inbox::new(id, &config, seed)),
             now: ORIGIN,
             skipped_ns: 0,
-            node: node.map_err(|error| refuse(error.to_string()))?,
-            effects: NodeEffects::default(),
-            log: SharedLog::new(wal),
+            node,
+            effects,
+            log,
             outbox: Outbox::default(),
             lifecycle: Lifecycle::new(replicas.iter().map(RegionReplica::region).collect()),
             transfers: Transfers::default(),

@@ -119,15 +119,11 @@ impl Survey {
             let session = session.clone();
             async move { (ask_member(&session, &member, via, own).await, member) }
         });
-        let mut is_covered = false;
         for (answer, member) in all_at_once(asked).await {
-            if answer.as_ref().is_err_and(|it| it.text.contains("not a call to the adviser")) {
-                is_covered = is_covered || self.ask_adviser(session, Some(member.id)).await.is_ok();
-                if is_covered {
-                    continue;
-                }
+            let may_be_older = answer.as_ref().is_err_and(health::is_older_release);
+            if !may_be_older || self.ask_adviser(session, Some(member.id)).await.is_err() {
+                self.note(member.name, answer);
             }
-            self.note(member.name, answer);
         }
         ids
     }
@@ -211,8 +207,13 @@ async fn ask_member(
         return Ok(own);
     }
     for url in &member.client_urls {
-        if answer.is_err() {
-            answer = ask_discovered(&session.anonymous(), url, member.id).await;
+        if answer.as_ref().is_ok_and(|it| !it.0.is_codes_only) {
+            break;
+        }
+        let direct = ask_discovered(&session.anonymous(), url, member.id).await;
+        // An older release refuses a caller without a user, and does not say that it is older.
+        if direct.is_ok() || answer.as_ref().is_err_and(|it| !health::is_older_release(it)) {
+            answer = direct;
         }
     }
     answer

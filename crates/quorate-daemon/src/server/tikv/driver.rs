@@ -111,6 +111,7 @@ impl Driver {
         let config = StoreConfig {
             heartbeat_interval: self.config.heartbeat_interval,
             election_timeout: self.config.election_timeout,
+            waits_full_timeout: true,
             split_bytes: self.config.tikv.split_bytes,
             ..space::fit_store(&self.config, self.directory.path())
         };
