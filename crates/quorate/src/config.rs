@@ -151,9 +151,9 @@ impl Config {
         Self { cluster_name: cluster_name.into(), ..self }
     }
 
-    /// How long a follower waits for a leader before it asks for an election, at most; some ten heartbeats, which follow from it. One
-    /// second, if nothing is said: far more than a round trip between members, and less than users mind. It waits for less while leaders are seldom
-    /// silent, and not at all for one whose process has ended.
+    /// How long a follower waits for a leader before it asks for an election; some ten heartbeats, which follow from it. One
+    /// second, if nothing is said: far more than a round trip between members, and less than users mind. It does not wait for
+    /// a leader whose process has ended.
     #[must_use]
     pub fn election_timeout(self, election_timeout: Duration) -> Self {
         Self { election_timeout, heartbeat_interval: election_timeout / 10, ..self }

@@ -64,6 +64,10 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     let link = transport::open(config)?;
     let opened = recover(config, &link).and_then(|recovered| recovered.attach(machine));
     let Opened { sides, process, state } = opened.inspect_err(|_| link.close())?;
+    // No past silence foretells a rare long pause of the leader, and each would cost an election.
+    let mut tuning = process.host.tuning();
+    tuning.node.raft.waits_full_timeout = true;
+    process.host.tune(tuning);
     let Sides { raft, log, apply, .. } = sides;
     let running = ReentrantMutex::new(RefCell::new(Some(Vec::new())));
     let threads = Arc::new(Threads { process: Arc::clone(&process), link, running });

@@ -14,7 +14,7 @@ use quorate_proto::grpc::{
     auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient,
     lease_client::LeaseClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
 };
-use quorate_tls::Tls;
+use quorate_tls::{DatedKind, Tls};
 use tokio::sync::oneshot;
 use tonic::{
     Code, Request, Response, Status,
@@ -136,6 +136,15 @@ impl Session {
     /// The same without password or token, for an address that the user has not named.
     pub(crate) fn anonymous(&self) -> Self {
         Self { credentials: Arc::new(Credentials::none()), ..self.clone() }
+    }
+
+    /// Says so if the certificate that this client shows has expired. A server may close such a
+    /// connection before its reason arrives.
+    pub(crate) fn expired_certificate(&self) -> Option<String> {
+        let now = (quorate_etcd::examination::wall_clock_ms() / 1000).cast_signed();
+        let mut items = self.tls.as_ref()?.file_report().items.into_iter();
+        let expired = items.find(|it| it.kind == DatedKind::Shown && it.not_after < now)?;
+        Some(format!("this client's certificate in {} has expired", expired.path.display()))
     }
 
     /// Tells what goes on, under `--debug`.

@@ -78,6 +78,10 @@ impl Survey {
         session: &Session,
         failed: Vec<(String, CallError)>,
     ) -> Result<(), CliError> {
+        if let Some(why) = session.expired_certificate() {
+            self.unanswered.extend(failed.into_iter().map(|(at, _)| (at, why.clone())));
+            return Ok(());
+        }
         if failed.iter().any(|(_, error)| is_certificate_expired(&error.text)) {
             self.unanswered.extend(failed.into_iter().map(|(at, error)| (at, error.text)));
             return Ok(());
