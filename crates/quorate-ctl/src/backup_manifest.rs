@@ -26,6 +26,7 @@ use crate::{
 };
 
 const FORMAT: u64 = 1;
+const PARTS: [BackupPart; 2] = [BackupPart::Keys, BackupPart::Regions];
 /// The size of a manifest that is read.
 const MANIFEST_BYTES_MAX: u64 = 4 << 20;
 /// How many gaps, and how many warnings, a manifest lists. The others are counted.
@@ -87,7 +88,6 @@ pub(crate) fn shortened(mut notes: Vec<String>) -> Vec<String> {
 pub(crate) struct WholeBackupDraft {
     dir: PathBuf,
     scratch: TempDir,
-    parts: Vec<BackupPart>,
     pub(crate) manifest: BackupManifest,
 }
 
@@ -105,19 +105,18 @@ impl WholeBackupDraft {
         let scratch = scratch.with_context(|| format!("write to the directory {shown}"))?;
         let manifest =
             BackupManifest { quorate_backup: FORMAT, is_encrypted, ..Default::default() };
-        Ok(Self { dir: dir.to_owned(), scratch, parts: Vec::new(), manifest })
+        Ok(Self { dir: dir.to_owned(), scratch, manifest })
     }
 
-    /// Adds a part, and returns the path to write it to.
-    pub(crate) fn add(&mut self, part: BackupPart) -> PathBuf {
-        self.parts.push(part);
+    /// Where a part is written. The backup has the parts whose files exist.
+    pub(crate) fn path_of(&self, part: BackupPart) -> PathBuf {
         self.scratch.path().join(file_name(part, self.manifest.is_encrypted))
     }
 
     /// Gives the parts, which are durable, their names, and then writes the manifest.
     pub(crate) fn publish(self) -> Result<WholeBackup> {
-        let Self { dir, scratch, mut parts, mut manifest } = self;
-        parts.sort_unstable();
+        let parts: Vec<_> = PARTS.into_iter().filter(|part| self.path_of(*part).exists()).collect();
+        let Self { dir, scratch, mut manifest } = self;
         let is_encrypted = manifest.is_encrypted;
         let path = |dir: &Path, part| dir.join(file_name(part, is_encrypted));
         let hashed = parts.iter().map(|part| PartFile::of(*part, &path(scratch.path(), *part)));
@@ -139,7 +138,7 @@ impl WholeBackupDraft {
 }
 
 fn refuse_taken(dir: &Path) -> Result<()> {
-    let parts = [BackupPart::Keys, BackupPart::Regions].into_iter();
+    let parts = PARTS.into_iter();
     let names =
         parts.flat_map(|part| [false, true].map(|is_encrypted| file_name(part, is_encrypted)));
     match names.chain([MANIFEST.to_owned()]).find(|name| dir.join(name).symlink_metadata().is_ok())
@@ -259,7 +258,7 @@ mod tests {
 
     fn save(dir: &Path, gaps: usize) -> Result<WholeBackup> {
         let mut draft = WholeBackupDraft::begin(dir, false)?;
-        fs::write(draft.add(BackupPart::Keys), "keys")?;
+        fs::write(draft.path_of(BackupPart::Keys), "keys")?;
         draft.manifest.gaps = vec!["gap".to_owned(); gaps];
         draft.publish()
     }

@@ -48,10 +48,10 @@ pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), 
     let warnings = &mut draft.manifest.warnings;
     let has_regions = stop.cancels(async { Ok(has_regions(session, &endpoints, warnings).await?) });
     let has_regions = Box::pin(has_regions).await?;
-    let path = draft.add(BackupPart::Keys);
+    let path = draft.path_of(BackupPart::Keys);
     Box::pin(stop.cancels(save_keys(session, &path, recipients.as_ref()))).await?;
     if has_regions {
-        let path = draft.add(BackupPart::Regions);
+        let path = draft.path_of(BackupPart::Regions);
         let cluster = regions::connect(&at(session, endpoints)).await.context(
             "reach the regions (`quorate ctl snapshot save` saves etcd's keys alone, and `quorate \
              backup save` reads stopped stores)",

@@ -9,7 +9,9 @@ use std::{
 
 use anyhow::{Result, bail, ensure};
 use quorate_backup::StoppedMember;
-use quorate_cli_common::datadir::{JOINED_STORE_DIR, STORE_DIR, etcd_dir::EtcdDir, member_dir};
+use quorate_cli_common::datadir::{
+    JOINED_STORE_DIR, PENDING_REGIONS, STORE_DIR, etcd_dir::EtcdDir, member_dir,
+};
 use quorate_host::RecoveredIdentity;
 use quorate_store::StoppedStore;
 
@@ -18,10 +20,10 @@ use crate::offline::{disk, open_stopped};
 /// What the given directories hold.
 #[derive(Debug, Default)]
 pub(super) struct StoppedCluster {
-    /// The member with the newest log.
-    pub(super) member: Option<StoppedMember>,
-    /// The ids of the members that could be opened.
-    pub(super) members: BTreeSet<u64>,
+    /// The members that could be opened, with their ids. The newest log comes last.
+    pub(super) members: Vec<(PathBuf, u64, StoppedMember)>,
+    /// The backups' regions that restored members have not loaded yet.
+    pub(super) pending_regions: Vec<PathBuf>,
     pub(super) stores: Vec<(PathBuf, StoppedStore)>,
     /// Whether a store was found, even one that cannot be opened.
     pub(super) has_stores: bool,
@@ -61,6 +63,9 @@ impl StoppedCluster {
                     "{shown} holds neither a member nor a store of Quorate: check --data-dir, or leave it out"
                 );
             }
+            cluster
+                .pending_regions
+                .extend(Some(member_dir::find(dir, PENDING_REGIONS)).filter(|it| it.exists()));
             if has_member {
                 cluster.add_member(dir)?;
             }
@@ -68,6 +73,7 @@ impl StoppedCluster {
                 cluster.add_store(&store)?;
             }
         }
+        cluster.members.sort_by_key(|(.., member)| (member.last().term, member.last().index));
         Ok(cluster)
     }
 
@@ -84,17 +90,15 @@ impl StoppedCluster {
                 return Ok(());
             }
         };
-        if let Some(found) = RecoveredIdentity::find(&disk(), &member_dir::locate(dir)?) {
+        let found = RecoveredIdentity::find(&disk(), &member_dir::locate(dir)?);
+        if let Some(found) = &found {
             self.require_same("cluster id", found.identity.cluster_id, dir)?;
-            self.members.insert(found.identity.me.0);
         }
-        if let Some(table) = member.applied_state().store_table()? {
+        // A state that cannot be read is met again when it is saved.
+        if let Ok(Some(table)) = member.applied_state().store_table() {
             self.require_same("store table", table.nonce, dir)?;
         }
-        let rank = |member: &StoppedMember| (member.last().term, member.last().index);
-        if self.member.as_ref().is_none_or(|newest| rank(&member) > rank(newest)) {
-            self.member = Some(member);
-        }
+        self.members.push((dir.to_owned(), found.map_or(0, |it| it.identity.me.0), member));
         Ok(())
     }
 

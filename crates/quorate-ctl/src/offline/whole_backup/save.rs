@@ -1,11 +1,14 @@
 //! `backup save`: a whole backup from the directories of stopped members and stores.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use quorate_age::BackupRecipients;
-use quorate_backup::Provenance;
+use quorate_backup::{Provenance, StoppedMember};
 use quorate_cli_common::progress::{ProgressReporter, ProgressUnit, stages};
 use quorate_duties::BackupPart;
 use quorate_region_backup::{DataSpace, RegionBackupWriter};
@@ -42,28 +45,11 @@ pub(super) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
     let cluster = StoppedCluster::open(&args.data_dir)?;
     let mut draft = WholeBackupDraft::begin(&args.directory, recipients.is_some())?;
     draft.manifest.warnings = [&cluster.member_problems[..], &cluster.store_problems].concat();
-    let mut has_regions = cluster.has_stores;
-    let mut keys = None;
-    if let Some(member) = cluster.member {
-        let absent = member.absent_majority(&cluster.members);
-        if !absent.is_empty() {
-            let absent: Vec<_> = absent.iter().map(|id| format!("{id:x}")).collect();
-            let note = format!(
-                "etcd's keys may lack their latest writes: also give member {}",
-                absent.join(" or ")
-            );
-            let manifest = &mut draft.manifest;
-            let is_lost = !cluster.member_problems.is_empty();
-            if is_lost { &mut manifest.gaps } else { &mut manifest.warnings }.push(note);
-        }
-        let path = draft.add(BackupPart::Keys);
-        let (home, engine) = scratch_for(&path, recipients.as_ref())?;
-        let store = stages::follow(|meter| member.newest(engine, meter))?;
-        has_regions |= store.reader().store_table()?.is_some();
-        keys = Some((path, store, home));
-    } else {
-        draft.manifest.gaps.push("etcd's keys are missing: no given directory has them".to_owned());
-    }
+    let pending = cluster.pending_regions.iter().map(|path| path.display());
+    draft.manifest.gaps.extend(pending.map(|it| format!("the regions in {it} are not loaded yet")));
+    let is_damaged = !cluster.member_problems.is_empty();
+    let has_table = write_keys(cluster.members, is_damaged, recipients.as_ref(), &mut draft);
+    let has_regions = cluster.has_stores || has_table == Some(true);
 
     let (dirs, stores): (Vec<_>, Vec<_>) = cluster.stores.into_iter().unzip();
     let cluster_id = stores.first().map_or(0, |store| store.identity().cluster);
@@ -81,20 +67,63 @@ pub(super) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
         let BackupManifest { gaps, warnings, .. } = &mut draft.manifest;
         if report.is_loss() || is_damaged { gaps } else { warnings }.push(report.to_string());
     }
-    let has_data = keys.is_some() || !stores.is_empty();
+    let has_data = has_table.is_some() || !stores.is_empty();
     check_gaps(&draft.manifest, args.allow_incomplete, has_data)?;
 
-    if let Some((path, store, _home)) = keys {
-        write_backup(&store, Provenance::default(), &path, recipients.as_ref())
-            .context("save etcd's keys (if this member is damaged, leave its directory out)")?;
-    }
     if let Some(regions) = regions.filter(|_| !stores.is_empty()) {
-        let path = draft.add(BackupPart::Regions);
+        let path = draft.path_of(BackupPart::Regions);
         write_regions(&regions, cluster_id, &path, recipients.as_ref(), &mut draft.manifest)
             .context("save the regions")?;
     }
     check_gaps(&draft.manifest, args.allow_incomplete, has_data)?;
     draft.publish()
+}
+
+/// Saves etcd's keys from the newest of `members` that can be read. Returns whether its cluster has
+/// stores, or `None` if none can be read.
+fn write_keys(
+    mut members: Vec<(PathBuf, u64, StoppedMember)>,
+    mut is_damaged: bool,
+    recipients: Option<&BackupRecipients>,
+    draft: &mut WholeBackupDraft,
+) -> Option<bool> {
+    let (path, manifest) = (draft.path_of(BackupPart::Keys), &mut draft.manifest);
+    let newest = members.last().map(|(.., member)| member.last());
+    let given: BTreeSet<_> = members.iter().map(|(_, id, _)| *id).collect();
+    while let Some((dir, _, member)) = members.pop() {
+        let (absent, is_newest) = (member.absent_majority(&given), Some(member.last()) == newest);
+        let written = scratch_for(&path, recipients).and_then(|(_home, engine)| {
+            let store = stages::follow(|meter| member.newest(engine, meter))?;
+            let has_table = store.reader().store_table()?.is_some();
+            write_backup(&store, Provenance::default(), &path, recipients).map(|()| has_table)
+        });
+        let has_table = match written {
+            Ok(has_table) => has_table,
+            Err(error) => {
+                manifest
+                    .warnings
+                    .push(format!("etcd's keys in {} are left out: {error:#}", dir.display()));
+                is_damaged = true;
+                continue;
+            }
+        };
+        if !is_newest {
+            manifest.gaps.push(format!(
+                "etcd's keys are from {}, whose log is not the newest",
+                dir.display()
+            ));
+        } else if !absent.is_empty() {
+            let absent: Vec<_> = absent.iter().map(|id| format!("{id:x}")).collect();
+            let note = format!(
+                "etcd's keys may lack their latest writes: also give member {}",
+                absent.join(" or ")
+            );
+            if is_damaged { &mut manifest.gaps } else { &mut manifest.warnings }.push(note);
+        }
+        return Some(has_table);
+    }
+    manifest.gaps.push("etcd's keys are missing: no given directory has them".to_owned());
+    None
 }
 
 fn check_gaps(manifest: &BackupManifest, allows_incomplete: bool, has_data: bool) -> Result<()> {
