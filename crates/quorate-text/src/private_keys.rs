@@ -57,8 +57,9 @@ fn pem_bytes(text: &str) -> Option<usize> {
     if !label.ends_with("PRIVATE KEY") {
         return None;
     }
-    let end = body.find(PEM_LABEL_END).map(|at| at + PEM_LABEL_END.len());
-    Some(text.len() - body.len() + end.or_else(|| body.find(['"', '\''])).unwrap_or(body.len()))
+    let unquoted = body.split(['"', '\'']).next()?;
+    let end = unquoted.find(PEM_LABEL_END).map_or(unquoted.len(), |at| at + PEM_LABEL_END.len());
+    Some(text.len() - body.len() + end)
 }
 
 /// The length of the key in Bech32 or Base64 that `text` begins with.
