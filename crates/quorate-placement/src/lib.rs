@@ -52,4 +52,5 @@ pub use state::{
     SchedulerSettings, ServiceSafePoint, SettingName, SettingSeed, StoreInfo, StoreRecord,
     StoreStage, TABLES, ZoneRule, apply, duration_text, query, timestamp_bound,
 };
+pub use state::{PlacementFloors, recovered_rows};
 pub use table::{LeaderReport, RegionEntry, RegionReport, RegionTable, StoreCounts};

@@ -2,6 +2,8 @@
 
 #[path = "tikv/directories.rs"]
 mod directories;
+#[path = "tikv/recovery.rs"]
+mod recovery;
 
 use std::{
     fs,
@@ -250,7 +252,6 @@ fn member_that_lost_its_store_gets_a_new_id_and_the_regions() {
     let ids = [0, 1, 2].map(|number| members.store_of(number));
     assert!(programs.remove(0).end(Signal::TERM).success());
     assert!(members.refusal(0, "").contains("start this member with --tikv"));
-    assert!(members.refusal(0, "--tikv --force-new-cluster").contains("cannot restore"));
 
     fs::remove_dir_all(members.store_dir(0)).unwrap();
     programs.push(members.start(0, "--tikv"));

@@ -51,6 +51,11 @@ impl PdHttp {
         Ok(Self { connection, timeout: session.global.command_timeout })
     }
 
+    /// The same connection, for requests that may take at least this long.
+    pub(crate) fn with_timeout_min(self, timeout: Duration) -> Self {
+        Self { timeout: self.timeout.max(timeout), ..self }
+    }
+
     /// The JSON at `path`, which follows `/pd/api/v1/`.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         let body = self.accepted(Method::GET, path, Bytes::new()).await?;

@@ -17,6 +17,9 @@ use crate::PdError;
 /// How many calls of one store wait for an answer.
 const PENDING_CALLS_MAX: usize = 1 << 16;
 
+/// The region of a call that is for a store.
+const NO_REGION: RegionId = RegionId(0);
+
 /// How long one attempt of a call waits, and how long all do together.
 #[derive(Clone, Copy)]
 struct Timeouts {
@@ -81,7 +84,7 @@ impl Core {
                     return Err(PdError::Invalid(why));
                 }
                 Ok(Outcome::Placement(reply)) => return Ok(reply),
-                Ok(Outcome::Regions(_)) => return Err(unexpected_reply()),
+                Ok(Outcome::Regions(_) | Outcome::Recovery(_)) => return Err(unexpected_reply()),
                 Err(PdError::Unavailable(_)) if self.now() < deadline => self.pause().await?,
                 Err(error) => return Err(error),
             }
@@ -95,6 +98,26 @@ impl Core {
         call: Call,
         patience: Duration,
     ) -> Result<Outcome, PdError> {
+        self.call_at(region, None, call, patience).await
+    }
+
+    /// One attempt at a store, whatever it leads.
+    pub(super) async fn call_store(
+        self: &Arc<Self>,
+        store: StoreId,
+        call: Call,
+        patience: Duration,
+    ) -> Result<Outcome, PdError> {
+        self.call_at(NO_REGION, Some(store), call, patience).await
+    }
+
+    async fn call_at(
+        self: &Arc<Self>,
+        region: RegionId,
+        store: Option<StoreId>,
+        call: Call,
+        patience: Duration,
+    ) -> Result<Outcome, PdError> {
         let (sender, receiver) = oneshot::channel();
         let (to, ticket) = {
             let mut state = self.state.lock();
@@ -104,7 +127,7 @@ impl Core {
             if state.calls.len() >= PENDING_CALLS_MAX {
                 return Err(PdError::Unavailable("too many requests wait for placement".into()));
             }
-            let Some(to) = state.leader_of(region) else {
+            let Some(to) = store.or_else(|| state.leader_of(region)) else {
                 self.hurry(&mut state, region);
                 return Err(PdError::Unavailable(format!("region {region} has no leader")));
             };
@@ -146,7 +169,10 @@ impl Core {
         let calls: Vec<_> = tickets.iter().filter_map(|it| state.calls.remove(it)).collect();
         drop(state);
         for PendingCall { region, to, sender, .. } in calls {
-            let why = format!("the leader of region {region}, on store {to}, has not answered");
+            let why = match region {
+                NO_REGION => "it has not answered".to_owned(),
+                _ => format!("the leader of region {region}, on store {to}, has not answered"),
+            };
             _ = sender.send(Err(PdError::Unavailable(why)));
         }
     }
@@ -175,6 +201,7 @@ impl Core {
                 let view = self.confirm().await?;
                 quorate_placement::query(&query, &*view.view).map_err(unreadable)?
             }
+            Call::Recovery(call) => return self.answer_recovery(call).await.map(Outcome::Recovery),
             Call::Order(region, epoch, order) => {
                 let ask =
                     |store: &StoreHandle, done| store.order(region, epoch, order.into(), done);

@@ -13,6 +13,7 @@ use quorate_region::{RegionDescriptor, RegionEpoch, RegionId, StoreId};
 use quorate_store::RegionOrder;
 use serde::{Deserialize, Serialize};
 
+use super::recovery::{RecoveryAnswer, RecoveryCall};
 use super::status::StoreStatusReport;
 use crate::PdError;
 
@@ -74,12 +75,15 @@ pub(super) enum Call {
     Write(PlacementCommand),
     Read(PlacementQuery),
     Order(RegionId, RegionEpoch, Order),
+    /// For any store. From feature level 5.
+    Recovery(RecoveryCall),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Outcome {
     Placement(PlacementReply),
     Regions(Vec<RegionDescriptor>),
+    Recovery(RecoveryAnswer),
 }
 
 /// A [`RegionOrder`] on its way to a leader.

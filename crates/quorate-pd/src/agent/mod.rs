@@ -18,6 +18,7 @@ mod peers;
 mod plans;
 #[cfg(test)]
 mod probes;
+mod recovery;
 mod removal;
 mod reports;
 mod routing;
@@ -49,6 +50,7 @@ pub(crate) use self::{
     balance::DrainStatus,
     calls::{number, unexpected_reply},
     peers::StoreView,
+    recovery::{RecoveryOutcome, RecoveryRequest},
     routing::{Lookup, Route},
 };
 use self::{
@@ -230,6 +232,7 @@ struct State {
     waiters: Vec<oneshot::Sender<()>>,
     /// The regions that were hurried since the last pass.
     hurried: BTreeSet<RegionId>,
+    lost_stores: recovery::LostStores,
     timestamps: Timestamps,
     resolved: Resolved,
     duties: Duties,
@@ -256,6 +259,7 @@ impl State {
             last_ticket: Ticket { incarnation: config.incarnation, sequence: 0 },
             waiters: Vec::new(),
             hurried: BTreeSet::new(),
+            lost_stores: recovery::LostStores::default(),
             timestamps: Timestamps::default(),
             resolved: Resolved::default(),
             duties: Duties::default(),

@@ -172,6 +172,15 @@ async fn own_route(
             balance::plan(&core.change_plan(PlanChange::Cancel(parse(id)?)).await?)
         }
         ("GET", ["origins"]) => locality::origins(core),
+        (method @ ("GET" | "POST"), ["recovery"]) => {
+            let lost = parameter(head, "lost").unwrap_or_default().split_terminator(',');
+            let request = crate::agent::RecoveryRequest {
+                lost: lost.map(|id| parse(id).map(StoreId)).collect::<Result<_, _>>()?,
+                gives_up_damage: parameter(head, "damaged") == Some("true"),
+                acts: method == "POST",
+            };
+            super::recovery::recover(core, &request).await?
+        }
         ("GET", ["rules"]) => locality::rules(core, None).await?,
         ("POST", ["rules"]) => locality::rules(core, Some(read_json(core, body).await?)).await?,
         ("GET", ["settings"]) => admin::settings(core, None).await?,

@@ -13,6 +13,7 @@ mod locality;
 mod meta;
 mod metrics;
 mod operators;
+mod recovery;
 pub(crate) mod regions;
 pub(crate) mod tso;
 

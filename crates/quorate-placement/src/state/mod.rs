@@ -4,6 +4,7 @@ mod catalog;
 mod cluster_settings;
 mod keyspaces;
 mod plans;
+mod recovery;
 mod rules;
 mod settings;
 
@@ -21,6 +22,7 @@ pub use self::{
     },
     cluster_settings::{ReplicatedSettings, SettingName, SettingSeed, duration_text},
     keyspaces::{KeyspaceRecord, KeyspaceStatus},
+    recovery::{PlacementFloors, recovered_rows},
     rules::ZoneRule,
     settings::{SchedulerChange, SchedulerMode, SchedulerSettings},
 };

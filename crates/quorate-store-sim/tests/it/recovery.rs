@@ -172,3 +172,16 @@ fn block_that_no_replica_can_read_is_given_up_only_on_request() {
     rig.run(1_000);
     assert_eq!([1, 2, 3].map(|id| rig.handle(id).stats().damaged_replicas), [0; 3]);
 }
+
+#[test]
+fn survey_comes_in_pages() {
+    let boundaries: Vec<_> = (1_000..2_028).map(|key| key.to_string()).collect();
+    let mut rig = Rig::new(3, &boundaries);
+    rig.start(1).unwrap();
+    let pages = [0, 1_024, 1_030].map(|after| {
+        let (done, answer) = mpsc::channel();
+        rig.handle(1).survey(RegionId(after), move |page| done.send(page).unwrap());
+        rig.until(|_| answer.try_recv().ok()).unwrap().len()
+    });
+    assert_eq!(pages, [1_024, 6, 0]);
+}

@@ -5,6 +5,7 @@ pub(super) mod listing;
 mod load;
 mod plan;
 pub(super) mod raw;
+mod recover;
 pub(super) mod region;
 mod request;
 pub(super) mod settings;

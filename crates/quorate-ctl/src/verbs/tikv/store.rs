@@ -1,4 +1,4 @@
-//! `store list`, `load`, `drain` and `undrain`.
+//! `store list`, `load`, `drain`, `undrain` and `recover`.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use quorate_cli_common::{
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{listing::PdListing, load};
+use super::{listing::PdListing, load, recover};
 use crate::client::{pd_http::PdHttp, session::Session};
 
 const HEAD: &[&str] = &["ID", "ADDRESS", "STATE", "REGIONS", "LEADERS"];
@@ -41,6 +41,8 @@ pub(crate) enum StoreVerb {
         /// The store's id, name or client address
         store: String,
     },
+    /// Bring back regions that have lost their majority for good. Without --yes it only shows the plan
+    Recover(recover::RecoverArgs),
 }
 
 #[derive(Deserialize)]
@@ -94,6 +96,12 @@ pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliErr
             return session.show(&PdListing { head: HEAD, rows, json });
         }
         StoreVerb::Load => return load::stores(session, &pd).await,
+        StoreVerb::Recover(args) => {
+            let stores: Vec<Meta> = list(&pd).await?.0.into_iter().map(|it| it.store).collect();
+            let lost = args.stores.iter().map(|store| resolve(&stores, store));
+            let lost = lost.collect::<anyhow::Result<Vec<_>>>()?;
+            return recover::run(session, pd, &args, &lost).await;
+        }
         StoreVerb::Drain { store, no_wait } => (store, "drain", !no_wait),
         StoreVerb::Undrain { store } => (store, "undrain", false),
     };

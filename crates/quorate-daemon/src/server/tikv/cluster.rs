@@ -40,7 +40,7 @@ pub(super) trait StoreCluster: Debug + Send + Sync {
         self.newer_table(&StoreTable::default())
     }
 
-    /// Takes a joined store that placement has retired out of the table, if this process can.
+    /// Takes a drained or lost store out of the table for good, if this process can.
     fn remove(&self, _store: StoreId) {}
 
     /// Whether balancing waits for a trough of the load. Runs at every tick.

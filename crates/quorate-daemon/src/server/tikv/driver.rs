@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::{Condvar, Mutex};
-use quorate_kv::StoreTable;
+use quorate_kv::{StoreStart, StoreTable};
 use quorate_pd::{PdAgent, PdConfig, StoreInfo, SystemPdClock, pd_service};
 use quorate_region::{RegionDescriptor, StoreId};
 use quorate_server::ServerConfig;
@@ -186,12 +186,19 @@ impl Driver {
             if let Some(newer) = self.cluster.newer_table(&table)? {
                 table = newer;
                 self.follow(&agent, &table);
+                let own = handle.store().0;
+                anyhow::ensure!(
+                    table.store(own).is_some() || !written_off(&table).contains(&StoreId(own)),
+                    "a recovery has given up store {own}. Start the member again: it sets the \
+                     store's files aside, and begins a new one"
+                );
             }
             if looked_at.elapsed() >= RETIREMENT_INTERVAL {
                 let joined = table.joined.iter().map(|store| StoreId(store.id));
                 joined.filter(|it| retired.contains(it)).for_each(|it| self.cluster.remove(it));
                 (retired, looked_at) = (agent.retired_stores(), Instant::now());
             }
+            agent.take_lost_stores().into_iter().for_each(|store| self.cluster.remove(store));
             handle.set_feature_level(self.cluster.feature_level());
             let holds = self.cluster.holds_balancing(&mut trough);
             match (std::mem::replace(&mut held, holds), holds) {
@@ -219,11 +226,17 @@ impl Driver {
         let live: BTreeSet<_> = table.stores.iter().map(|row| StoreId(row.id)).collect();
         agent.set_stores(live);
         self.links.follow(table);
+        agent.set_written_off(written_off(table));
     }
 
     pub(super) fn random(&self) -> anyhow::Result<u64> {
         self.vfs.random().context("draw a random number")
     }
+}
+
+fn written_off(table: &StoreTable) -> BTreeSet<StoreId> {
+    let marks = table.starts.iter().filter(|it| **it == StoreStart::written_off(it.store));
+    marks.map(|it| StoreId(it.store)).collect()
 }
 
 fn warn_of_no_leader(table: &StoreTable) {

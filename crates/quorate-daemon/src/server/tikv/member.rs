@@ -21,7 +21,7 @@ use quorate_server::Handle;
 use super::{
     cluster::{AUTH_STATE_AGE_MAX, AuthState, StoreCluster},
     driver::{Driver, Opened},
-    need,
+    forced, need,
 };
 use crate::server::{directories::Directories, peers::sockets::PeerSockets};
 
@@ -59,6 +59,7 @@ impl MemberStore<'_> {
         }
         let place = || self.driver.directory.path().display().to_string();
         let Some((opened, table)) = self.open().with_context(place)? else { return Ok(()) };
+        forced::forget(&self.driver.config)?;
         self.driver.serve(opened, table)
     }
 
@@ -150,8 +151,24 @@ impl MemberStore<'_> {
             (self.driver.config.peer_tls.as_deref(), table.cloned().unwrap_or_default());
         let start = MemberStart { table, level, member, members: &members, found, counted };
         let step = start.next(|store| need::ask(self.handle, tls, &known, store))?;
+        if let StartStep::Hold(StoreObstacle::OnlyStoreMissing(store)) = step
+            && forced::is_marked(&self.driver.config)
+        {
+            (progress.files, progress.was_missing) = (Some(self.begin_anew(known, store)?), false);
+            return Ok(StartStep::Wait);
+        }
         progress.was_missing = found.is_none() && matches!(step, StartStep::Hold(_));
         Ok(step)
+    }
+
+    /// Founds the regions again on the only store. No other store is left that has had its votes,
+    /// so it keeps its id, and its former files become an old copy.
+    fn begin_anew(&self, table: StoreTable, store: u32) -> anyhow::Result<Opened> {
+        tracing::warn!(store, "the cluster was forced without its store; the regions begin empty");
+        let claim = super::directory::Claim { nonce: table.nonce, store };
+        self.driver.directory.claim(claim)?;
+        self.driver.directory.count_start(table.last_start(store).saturating_add(1));
+        self.driver.open_files(&StoreTable { founders: vec![store], ..table }, claim)
     }
 
     /// Carries out a step, and returns the pause before the next.

@@ -5,6 +5,7 @@
 //! | `directory` | the store's directory, and which store it holds |
 //! | `member` | on a member, the steps towards an open store that `quorate-lifecycle` decides |
 //! | `need` | asks the running stores whether the regions need a store, and answers that |
+//! | `forced` | the mark of a member that was forced into a new cluster without its store |
 //! | `joined` | the process of a store that is not a member |
 //! | `questions`, `admission` | what such a store asks, and how a member answers |
 //! | `cluster` | what both kinds of store need of etcd's group |
@@ -20,6 +21,7 @@ mod cluster;
 mod directory;
 mod driver;
 mod duties;
+mod forced;
 mod gate;
 pub(super) mod joined;
 mod links;
@@ -49,18 +51,13 @@ use super::peers::sockets::{PeerSockets, StoreInbox};
 /// Refuses settings under which the regions in the member's directory would be left behind.
 ///
 /// # Errors
-/// The directory has a store, and `--tikv` is off or `--force-new-cluster` is on.
+/// The directory has a store, and `--tikv` is off.
 pub(super) fn check_directory(config: &ServerConfig) -> anyhow::Result<()> {
     let directory = StoreDirectory::of(&config.data_dir);
     if !directory.is_used()? {
-        return Ok(());
+        return forced::note_start_without_store(config);
     }
     let path = directory.path().display();
-    ensure!(
-        !config.forces_new_cluster,
-        "--force-new-cluster cannot restore the majorities of the regions in {path}. To recover \
-         etcd's keys alone, move that directory to a safe place, and start without --tikv"
-    );
     ensure!(
         config.tikv.is_enabled,
         "{path} holds a store of regions, which would lack their replicas here: start this member \

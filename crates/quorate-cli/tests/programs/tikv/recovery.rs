@@ -1,0 +1,78 @@
+//! Regions that have lost their majority for good: `store recover` and `--force-new-cluster`.
+
+use std::fs;
+
+use rustix::process::Signal;
+
+use super::{Members, stores_of, wait_until};
+use crate::process::{Program, ctl, ctl_at_last, wait_logged};
+
+fn stop(program: Program) {
+    assert!(program.end(Signal::TERM).success());
+}
+
+/// Three members at the newest feature level, with a key that the first one's store has.
+fn cluster() -> (Members, Vec<Program>, [u64; 3]) {
+    let members = Members::new(3);
+    let mut programs = members.start_all();
+    let ids = [0, 1, 2].map(|number| members.store_of(number));
+    members.ctl("upgrade finalize 5");
+    stop(programs.remove(2));
+    members.ctl("raw put kept value");
+    (members, programs, ids)
+}
+
+#[test]
+fn lost_stores_are_recovered_from_and_set_aside_when_they_return() {
+    let (members, mut programs, ids) = cluster();
+    let first = &members.endpoints()[0];
+    let refusal = ctl(first, &["store", "recover", &ids[0].to_string(), "--yes"]).unwrap_err();
+    assert!(refusal.contains("still answers"), "{refusal}");
+
+    // The member goes on without its store, so etcd keeps its majority.
+    stop(programs.remove(1));
+    let away = members.home.path().join("away");
+    fs::rename(members.store_dir(1), &away).unwrap();
+    let _without_store = members.start(1, "");
+    let plan = ctl_at_last(first, &["store", "recover"]);
+    assert!(plan.contains(&format!("placement: takes the replica on store {}", ids[0])), "{plan}");
+    assert_eq!(ctl_at_last(first, &["store", "recover"]), plan, "a plan changes nothing");
+    ctl(first, &["store", "recover", "--yes"]).unwrap();
+    assert_eq!(ctl_at_last(first, &["raw", "get", "kept"]), "kept\nvalue\n");
+    assert!(ctl_at_last(first, &["store", "recover", "--yes"]).contains("nothing to recover"));
+
+    let _returned = members.start(2, "--tikv");
+    assert_eq!(members.store_of(2), 4);
+    assert!(members.store_dir(2).with_extension(format!("retired-{}", ids[2])).exists());
+    wait_until("the regions are on the new store too", || {
+        members.list("region").iter().all(|region| stores_of(region) == [ids[0], 4])
+    });
+}
+
+#[test]
+fn forced_member_keeps_its_store_and_recovers_its_regions() {
+    let (members, programs, ids) = cluster();
+    programs.into_iter().for_each(stop);
+    let _forced = members.start(0, "--tikv --force-new-cluster");
+    assert_eq!(members.store_of(0), ids[0]);
+    members.ctl("store recover --yes");
+    members.ctl("raw put later too");
+    assert_eq!(members.ctl("raw scan"), "kept\nvalue\nlater\ntoo\n");
+}
+
+#[test]
+fn member_that_is_forced_without_its_store_begins_empty_once() {
+    let (members, programs, _) = cluster();
+    programs.into_iter().for_each(stop);
+    for is_first in [true, false] {
+        fs::remove_dir_all(members.store_dir(0)).unwrap();
+        let forced = members.start(0, "--tikv --force-new-cluster");
+        if is_first {
+            members.ctl("raw put later too");
+            assert_eq!(members.ctl("raw scan"), "later\ntoo\n");
+        } else {
+            wait_logged(&members.log(0), "no other store has its regions");
+        }
+        stop(forced);
+    }
+}

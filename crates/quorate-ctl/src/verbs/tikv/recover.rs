@@ -1,0 +1,168 @@
+//! `store recover`: shows a recovery's plan, and with `--yes` has a store carry it out.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use clap::Args;
+use quorate_cli_common::{CliError, output::complain};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::listing::key_text;
+use crate::{
+    client::{pd_http::PdHttp, session::Session},
+    print::{Answer, Lines},
+};
+
+/// The time between two calls.
+const RECOVERY_POLL: Duration = Duration::from_millis(250);
+/// A recovery is given up after so long without progress. One call may take as long.
+const RECOVERY_PATIENCE: Duration = Duration::from_mins(1);
+
+/// `store recover`
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArgs {
+    /// The lost stores, by id, name or client address [default: all that do not answer]
+    pub(super) stores: Vec<String>,
+    /// Also give up the keys that no replica of a damaged region can read
+    #[arg(long)]
+    damaged: bool,
+    /// Carry the plan out. It retires the lost stores for good
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+struct Recovery {
+    state: String,
+    #[serde(skip_serializing)]
+    why: String,
+    survivors: Vec<u64>,
+    retires: Vec<u64>,
+    ranges: Vec<Range>,
+}
+
+#[derive(PartialEq, Deserialize, Serialize)]
+struct Range {
+    region: Option<u64>,
+    is_placement: bool,
+    start_key: String,
+    end_key: String,
+    store: u64,
+    source: String,
+    may_lose: String,
+}
+
+/// Runs it for the `lost` stores.
+pub(super) async fn run(
+    session: &Session,
+    pd: PdHttp,
+    args: &RecoverArgs,
+    lost: &[u64],
+) -> Result<(), CliError> {
+    let pd = pd.with_timeout_min(RECOVERY_PATIENCE);
+    let path = |lost: &[u64]| {
+        format!("quorate/recovery?lost={}&damaged={}", list(lost, ","), args.damaged)
+    };
+    let plan = next(&pd, &path(lost), false).await?;
+    session.show(&plan)?;
+    if plan.state == "whole" {
+        return Ok(());
+    }
+    if !args.yes {
+        complain("Nothing was changed. If the lost stores cannot come back, add --yes.");
+        return Ok(());
+    }
+    // A store that fails from now on is not given up unasked. No store has the id 0.
+    let path = path(&[&[0], plan.retires.as_slice()].concat());
+    let (mut last, mut changed_at) = (plan, Instant::now());
+    loop {
+        let now = next(&pd, &path, true).await.context(
+            "the recovery has not ended, and can be repeated. It needs a majority of etcd's \
+             members: if that is lost too, start one with --force-new-cluster first",
+        )?;
+        if now.state == "whole" {
+            complain(
+                "Recovered. Each of these regions has one voter until it is replicated again.",
+            );
+            return Ok(());
+        }
+        if now != last {
+            changed_at = Instant::now();
+        } else if changed_at.elapsed() >= RECOVERY_PATIENCE {
+            let stuck = "the recovery makes no progress: see the stores' logs, and repeat it";
+            return Err(anyhow::anyhow!(stuck).into());
+        }
+        // A survivor's log may hold a split or a merge that the first plan could not know of.
+        for range in now.ranges.iter().filter(|it| it.source != "survivor") {
+            if !last.ranges.contains(range) {
+                complain(format_args!("also {}", range.text()));
+            }
+        }
+        last = now;
+        tokio::time::sleep(RECOVERY_POLL).await;
+    }
+}
+
+/// The next answer that is not `waiting`.
+async fn next(pd: &PdHttp, path: &str, acts: bool) -> anyhow::Result<Recovery> {
+    let began = Instant::now();
+    loop {
+        let json = if acts { pd.post(path, &Value::Null).await? } else { pd.get(path).await? };
+        let answer = Recovery::deserialize(&json).context("read the state of the recovery")?;
+        if answer.state != "waiting" {
+            return Ok(answer);
+        }
+        if began.elapsed() >= RECOVERY_PATIENCE {
+            bail!("{}", answer.why);
+        }
+        tokio::time::sleep(RECOVERY_POLL).await;
+    }
+}
+
+fn list(stores: &[u64], separator: &str) -> String {
+    stores.iter().map(u64::to_string).collect::<Vec<_>>().join(separator)
+}
+
+impl Range {
+    fn text(&self) -> String {
+        let keys = format!("from {} to {}", key_text(&self.start_key), key_text(&self.end_key));
+        let what = match self.region {
+            Some(_) if self.is_placement => "placement".to_owned(),
+            Some(region) => format!("region {region} {keys}"),
+            None => format!("the keys {keys}"),
+        };
+        let how = match self.source.as_str() {
+            "survivor" => "takes the replica",
+            "damaged" => "takes the damaged replica",
+            "outdated" => "takes an outdated replica",
+            _ => "no replica survives, begins empty",
+        };
+        format!("{what}: {how} on store {}; may lose {}", self.store, self.may_lose)
+    }
+}
+
+impl Answer for Recovery {
+    fn simple(&self, out: &mut Lines) {
+        if self.state == "whole" {
+            out.line("Every region has a majority: there is nothing to recover.");
+            return;
+        }
+        out.line(format!("surviving stores: {}", list(&self.survivors, " ")));
+        if !self.retires.is_empty() {
+            out.line(format!("stores to retire for good: {}", list(&self.retires, " ")));
+        }
+        for range in &self.ranges {
+            out.line(range.text());
+        }
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        self.simple(out);
+    }
+
+    fn json(&self) -> impl Serialize {
+        self
+    }
+}
