@@ -6,7 +6,10 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 use redb::{ReadableDatabase, ReadableTable};
 
-use crate::{CACHE, Device, Error, WAITING};
+use crate::{
+    CACHE, Device, Error, SUMS, WAITING,
+    seal::{CachedKey, KeyTables, KeyWriter},
+};
 
 /// The keys of one page of a refresh.
 const PAGE_KEYS: i64 = 256;
@@ -28,7 +31,9 @@ impl Device {
         if !self.state()?.is_own(key) {
             return Err(Error::ForeignKey);
         }
-        Ok(self.0.begin_read()?.open_table(CACHE)?.get(key)?.map(|value| value.value().to_vec()))
+        let view = self.0.begin_read()?;
+        let (cache, waiting) = (view.open_table(CACHE)?, view.open_table(WAITING)?);
+        Ok(KeyTables { cache, waiting, sums: view.open_table(SUMS)? }.get(key)?.value)
     }
 
     /// The first page of a refresh.
@@ -65,20 +70,21 @@ impl Device {
         }
         let last = response.kvs.last().filter(|_| response.more).map(|pair| &pair.key[..]);
         {
-            let (mut cache, waiting) = (change.open_table(CACHE)?, change.open_table(WAITING)?);
+            let mut keys = KeyWriter::open(&change)?;
             let span = (
                 Bound::Included(&page.request.key[..]),
                 last.map_or(Bound::Unbounded, Bound::Included),
             );
-            let old = cache.range::<&[u8]>(span)?.map(|row| Ok(row?.0.value().to_vec()));
+            let old = keys.cache.range::<&[u8]>(span)?.map(|row| Ok(row?.0.value().to_vec()));
             for key in old.collect::<Result<Vec<_>, Error>>()? {
-                if waiting.get(&key[..])?.is_none() {
-                    cache.remove(&key[..])?;
+                if keys.get(&key)?.waiting.is_none() {
+                    keys.set(&key, &CachedKey::default())?;
                 }
             }
             for pair in response.kvs.iter().filter(|pair| state.is_own(&pair.key)) {
-                if waiting.get(&pair.key[..])?.is_none() {
-                    cache.insert(&pair.key[..], &pair.value[..])?;
+                if keys.get(&pair.key)?.waiting.is_none() {
+                    let value = Some(pair.value.to_vec());
+                    keys.set(&pair.key, &CachedKey { value, waiting: None })?;
                 }
             }
         }

@@ -8,6 +8,9 @@
 //! whose answer was lost can be sent again, and nothing is applied twice or out of order.
 //! Between devices, the last delivery wins.
 //!
+//! Every page of the file is verified when it is opened, and every record when it is read (`seal`).
+//! After [`Error::Damaged`], [`Device::repair`] saves what is whole.
+//!
 //! ```
 //! # fn send(_: &quorate_proto::etcdserverpb::TxnRequest) -> Option<quorate_proto::etcdserverpb::TxnResponse> { None }
 //! # let dir = tempfile::tempdir()?;
@@ -23,21 +26,28 @@
 
 mod cache;
 mod outbox;
+mod repair;
+mod seal;
 #[cfg(test)]
 mod tests;
 
 use std::{
     fs::File,
     hash::{BuildHasher, RandomState},
+    io,
     path::Path,
 };
 
 use bytes::Bytes;
 use prost::Message;
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{
+    Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableDefinition,
+    WriteTransaction,
+};
 
 pub use cache::CacheRefresh;
 pub use outbox::Delivery;
+pub use repair::DeviceRepair;
 
 /// From this size of the outbox on, writes are refused.
 pub const OUTBOX_BYTES_MAX: u64 = 16 << 20;
@@ -50,6 +60,10 @@ const MARKERS: &[u8] = b".devices/";
 
 /// [`State`], under the key `()`.
 const STATE: TableDefinition<'_, (), &[u8]> = TableDefinition::new("state");
+/// The same again, on another page, for a repair.
+const SPARE_STATE: TableDefinition<'_, (), &[u8]> = TableDefinition::new("spare");
+/// The checksum of each key's rows in [`CACHE`] and [`WAITING`].
+const SUMS: TableDefinition<'_, &[u8], u32> = TableDefinition::new("sums");
 /// The writes that wait, by sequence number.
 const OUTBOX: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("outbox");
 /// What reads see: the last refresh, and this device's writes over it.
@@ -64,6 +78,9 @@ pub enum Error {
     /// The file can't be used.
     #[error("the device's file cannot be used: {0}")]
     Storage(String),
+    /// The file fails a checksum or has an unreadable sector. See [`Device::repair`].
+    #[error("the file is damaged, or is not a device's: {0}")]
+    Damaged(String),
     /// The file was made for another prefix, or is new and none was given.
     #[error("{0}")]
     Prefix(String),
@@ -82,11 +99,35 @@ pub enum Error {
     Diverged(String),
 }
 
+/// Linux's `EIO`, `EBADMSG` and `EUCLEAN`: a sector is unreadable, or fails the file system's check.
+const UNREADABLE: [i32; 3] = [5, 74, 117];
+
+fn is_damage(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+        || error.raw_os_error().is_some_and(|code| UNREADABLE.contains(&code))
+}
+
+fn storage_error(error: &redb::Error) -> Error {
+    use redb::Error::{Corrupted, Io, UpgradeRequired};
+    if matches!(error, Corrupted(_) | UpgradeRequired(_))
+        || matches!(error, Io(it) if is_damage(it))
+    {
+        return Error::Damaged(error.to_string());
+    }
+    Error::Storage(error.to_string())
+}
+
+impl From<prost::DecodeError> for Error {
+    fn from(error: prost::DecodeError) -> Self {
+        Self::Damaged(error.to_string())
+    }
+}
+
 macro_rules! storage_errors {
     ($($error:ty),*) => {$(
         impl From<$error> for Error {
             fn from(error: $error) -> Self {
-                Self::Storage(error.to_string())
+                storage_error(&error.into())
             }
         }
     )*};
@@ -97,8 +138,7 @@ storage_errors!(
     redb::TableError,
     redb::StorageError,
     redb::CommitError,
-    prost::DecodeError,
-    std::io::Error
+    io::Error
 );
 
 #[derive(Clone, PartialEq, Message)]
@@ -122,6 +162,12 @@ struct State {
     chain: u32,
     #[prost(uint64, tag = "8")]
     outbox_bytes: u64,
+    /// A random number in the seals of this file's records. Release 8b1d4e8c drops it.
+    #[prost(uint64, tag = "9")]
+    file: u64,
+    /// Rises with each change of the state.
+    #[prost(uint64, tag = "10")]
+    generation: u64,
 }
 
 /// How a device stands.
@@ -145,15 +191,15 @@ impl Device {
     /// Opens the file, or creates it for `prefix`.
     ///
     /// # Errors
-    /// [`Error::Prefix`], [`Error::Storage`].
+    /// [`Error::Prefix`], [`Error::Storage`]. Every method may also give [`Error::Damaged`].
     pub fn open(path: &Path, prefix: Option<&[u8]>) -> Result<Self, Error> {
         let lacks_prefix = || Error::Prefix("a new device needs a prefix".to_owned());
         let prefix = prefix.filter(|prefix| !prefix.is_empty());
         if prefix.is_none() && !path.exists() {
             return Err(lacks_prefix());
         }
-        let device = Self(Database::create(path)?);
-        let change = device.0.begin_write()?;
+        let device = Self(Database::builder().set_check_integrity_on_open(true).create(path)?);
+        let change = device.begin_write()?;
         let found =
             change.open_table(STATE)?.get(())?.map(|it| State::decode(it.value())).transpose()?;
         match (found, prefix) {
@@ -167,15 +213,14 @@ impl Device {
                 let found = state.prefix.escape_ascii();
                 return Err(Error::Prefix(format!("the device has the prefix \"{found}\"")));
             }
-            (Some(_), _) => change.abort()?,
+            (Some(state), _) => seal::complete(change, state)?,
             (None, None) => return Err(lacks_prefix()),
             (None, Some(prefix)) => {
-                drop((change.open_table(OUTBOX)?, change.open_table(CACHE)?));
                 let prefix = Bytes::copy_from_slice(prefix);
-                State { version: FORMAT_VERSION, prefix, id: new_id(), ..State::default() }
-                    .commit(change)?;
-                let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-                File::open(dir.unwrap_or(Path::new(".")))?.sync_all()?;
+                let state =
+                    State { version: FORMAT_VERSION, prefix, id: new_id(), ..State::default() };
+                seal::complete(change, state)?;
+                sync_directory_of(path)?;
             }
         }
         Ok(device)
@@ -186,11 +231,12 @@ impl Device {
     /// # Errors
     /// [`Error::Storage`].
     pub fn status(&self) -> Result<DeviceStatus, Error> {
-        let State { prefix, delivered, last, outbox_bytes, .. } = self.state()?;
+        let view = self.0.begin_read()?;
+        let State { prefix, delivered, outbox_bytes, .. } = State::read(&view.open_table(STATE)?)?;
         Ok(DeviceStatus {
             prefix,
             delivered,
-            waiting: last - delivered,
+            waiting: view.open_table(OUTBOX)?.len()?,
             waiting_bytes: outbox_bytes,
         })
     }
@@ -199,8 +245,15 @@ impl Device {
         State::read(&self.0.begin_read()?.open_table(STATE)?)
     }
 
+    fn begin_write(&self) -> Result<WriteTransaction, Error> {
+        let mut change = self.0.begin_write()?;
+        // Otherwise redb takes a damaged last commit for an unfinished one, and drops it silently.
+        change.set_two_phase_commit(true);
+        Ok(change)
+    }
+
     fn begin(&self) -> Result<(WriteTransaction, State), Error> {
-        let change = self.0.begin_write()?;
+        let change = self.begin_write()?;
         let state = State::read(&change.open_table(STATE)?)?;
         Ok((change, state))
     }
@@ -208,19 +261,30 @@ impl Device {
 
 impl State {
     fn read(table: &impl ReadableTable<(), &'static [u8]>) -> Result<Self, Error> {
-        let row = table.get(())?.ok_or_else(|| Error::Storage("it has no state".to_owned()))?;
-        Ok(Self::decode(row.value())?)
+        let row = table.get(())?.ok_or_else(|| Error::Damaged("it has no state".to_owned()))?;
+        let state = Self::decode(row.value())?;
+        seal::verify(row.value(), state.file, seal::STATE_SEQ)?;
+        Ok(state)
     }
 
     /// Makes `change` durable together with this state.
     fn commit(&self, change: WriteTransaction) -> Result<(), Error> {
-        change.open_table(STATE)?.insert((), &self.encode_to_vec()[..])?;
+        let next = Self { generation: self.generation + 1, ..self.clone() };
+        let row = seal::sealed(&next, self.file, seal::STATE_SEQ);
+        for table in [STATE, SPARE_STATE] {
+            change.open_table(table)?.insert((), &row[..])?;
+        }
         Ok(change.commit()?)
     }
 
     fn is_own(&self, key: &[u8]) -> bool {
         key.strip_prefix(&self.prefix[..]).is_some_and(|rest| !rest.starts_with(MARKERS))
     }
+}
+
+fn sync_directory_of(path: &Path) -> io::Result<()> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 fn new_id() -> u64 {

@@ -10,18 +10,18 @@ use quorate_proto::etcdserverpb::{
     request_op::Request,
     response_op::Response,
 };
-use redb::{ReadableDatabase, ReadableTable};
+use redb::{ReadableDatabase, ReadableTable, Table};
 
 use crate::{
-    CACHE, DEVICE_WRITE_BYTES_MAX, Device, Error, MARKERS, OUTBOX, OUTBOX_BYTES_MAX, STATE, State,
-    WAITING, new_id,
+    DEVICE_WRITE_BYTES_MAX, Device, Error, MARKERS, OUTBOX, OUTBOX_BYTES_MAX, STATE, State, new_id,
+    seal::{self, CachedKey, KeyWriter},
 };
 
 /// The writes of one delivery, which with the marker stay below etcd's default of 128 operations.
 const DELIVERY_WRITES: usize = 64;
 
 #[derive(Clone, PartialEq, Message)]
-struct Write {
+pub(crate) struct Write {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
     /// `None`: a deletion.
@@ -29,10 +29,49 @@ struct Write {
     value: Option<Bytes>,
     /// [`State::chain`] with this write.
     #[prost(uint32, tag = "3")]
-    chain: u32,
+    pub(crate) chain: u32,
+}
+
+impl State {
+    /// The chain behind the last delivered write, unless the device has started over since.
+    pub(crate) fn delivered_chain(&self) -> Option<u32> {
+        match self.marker.split_once('.') {
+            Some((_, chain)) => u32::from_str_radix(chain, 16).ok(),
+            None => (self.delivered == 0).then_some(0),
+        }
+    }
 }
 
 impl Write {
+    fn read(row: &[u8], state: &State, seq: u64) -> Result<Self, Error> {
+        seal::verify(row, state.file, seq)?;
+        Ok(Self::decode(row)?)
+    }
+
+    /// The chain with this write, if `previous` is the one before it.
+    fn chain_behind(&self, previous: u32) -> u32 {
+        crc32c::crc32c(&Self { chain: previous, ..self.clone() }.encode_to_vec())
+    }
+
+    pub(crate) fn follows(&self, previous: u32) -> bool {
+        self.chain == self.chain_behind(previous)
+    }
+
+    /// Puts it into the outbox and the cache, and gives the size of its row.
+    pub(crate) fn enqueue(
+        &self,
+        outbox: &mut Table<'_, u64, &'static [u8]>,
+        keys: &mut KeyWriter<'_>,
+        file: u64,
+        seq: u64,
+    ) -> Result<u64, Error> {
+        let row = seal::sealed(self, file, seq);
+        outbox.insert(seq, &row[..])?;
+        let value = self.value.as_deref().map(<[u8]>::to_vec);
+        keys.set(&self.key, &CachedKey { value, waiting: Some(seq) })?;
+        Ok(row.len() as u64)
+    }
+
     /// The marker's value once this write, the `seq`-th, is applied.
     fn marker(&self, seq: u64) -> String {
         format!("{seq}.{:08x}", self.chain)
@@ -77,16 +116,12 @@ impl Device {
             return Err(Error::OutboxFull);
         }
         let copy = Bytes::copy_from_slice;
-        let mut write = Write { key: copy(key), value: value.map(copy), chain: state.chain };
-        write.chain = crc32c::crc32c(&write.encode_to_vec());
-        let row = write.encode_to_vec();
+        let mut write = Write { key: copy(key), value: value.map(copy), chain: 0 };
+        write.chain = write.chain_behind(state.chain);
         (state.last, state.chain) = (state.last + 1, write.chain);
-        state.outbox_bytes += row.len() as u64;
-        change.open_table(OUTBOX)?.insert(state.last, &row[..])?;
-        change.open_table(WAITING)?.insert(key, state.last)?;
-        match value {
-            Some(value) => drop(change.open_table(CACHE)?.insert(key, value)?),
-            None => drop(change.open_table(CACHE)?.remove(key)?),
+        {
+            let (mut outbox, mut keys) = (change.open_table(OUTBOX)?, KeyWriter::open(&change)?);
+            state.outbox_bytes += write.enqueue(&mut outbox, &mut keys, state.file, state.last)?;
         }
         state.commit(change)
     }
@@ -102,7 +137,7 @@ impl Device {
             (Vec::new(), BTreeSet::new(), 0, None);
         for row in view.open_table(OUTBOX)?.iter()?.take(DELIVERY_WRITES) {
             let (seq, row) = row?;
-            let write = Write::decode(row.value())?;
+            let write = Write::read(row.value(), &state, seq.value())?;
             // A transaction writes a key only once.
             if bytes > DEVICE_WRITE_BYTES_MAX || !keys.insert(write.key.clone()) {
                 break;
@@ -164,18 +199,19 @@ impl Device {
         };
         let through = state.marker.split('.').next().and_then(|seq| seq.parse().ok()).unwrap_or(0);
         {
-            let (mut outbox, mut waiting) =
-                (change.open_table(OUTBOX)?, change.open_table(WAITING)?);
-            let found = outbox.get(through)?.map(|row| Write::decode(row.value())).transpose()?;
+            let (mut outbox, mut keys) = (change.open_table(OUTBOX)?, KeyWriter::open(&change)?);
+            let found = outbox.get(through)?.map(|row| Write::read(row.value(), &state, through));
+            let found = found.transpose()?;
             if found.is_none_or(|write| write.marker(through) != state.marker) {
                 return Err(Error::Diverged(state.marker.chars().take(64).collect()));
             }
             for seq in state.delivered + 1..=through {
                 let Some(row) = outbox.remove(seq)? else { continue };
-                let key = Write::decode(row.value())?.key;
+                let key = Write::read(row.value(), &state, seq)?.key;
                 state.outbox_bytes = state.outbox_bytes.saturating_sub(row.value().len() as u64);
-                if waiting.get(&key[..])?.is_some_and(|last| last.value() == seq) {
-                    waiting.remove(&key[..])?;
+                let rows = keys.get(&key)?;
+                if rows.waiting == Some(seq) {
+                    keys.set(&key, &CachedKey { waiting: None, ..rows })?;
                 }
             }
         }

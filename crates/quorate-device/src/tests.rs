@@ -135,3 +135,126 @@ fn device_refuses_writes_beyond_its_limits() {
     drop(device);
     assert!(matches!(Device::open(&dir.path().join("a"), Some(b"e/")), Err(Error::Prefix(_))));
 }
+
+fn replace_bytes(path: &Path, old: &[u8], new: &[u8]) {
+    let mut image = std::fs::read(path).unwrap();
+    let places: Vec<_> = (0..image.len()).filter(|at| image[*at..].starts_with(old)).collect();
+    assert!(!places.is_empty());
+    for at in places {
+        image[at..at + new.len()].copy_from_slice(new);
+    }
+    std::fs::write(path, image).unwrap();
+}
+
+/// The file that release 8b1d4e8c made by `init d/` and a `put` of `AMOUNT=N` to `d/N`, for N from
+/// 1 to 3. It is stored as its length and its sectors that are not zero, each behind its offset.
+fn released_file(path: &Path) {
+    let (length, sectors) = include_bytes!("../testdata/8b1d4e8c.sparse").split_at(4);
+    let number = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap()) as usize;
+    let mut image = vec![0; number(length)];
+    for sector in sectors.chunks(4 + 512) {
+        image[number(&sector[..4])..][..512].copy_from_slice(&sector[4..]);
+    }
+    std::fs::write(path, image).unwrap();
+}
+
+fn present_file(path: &Path) {
+    let device = Device::open(path, Some(b"d/")).unwrap();
+    for n in 1..=3 {
+        device.put(format!("d/{n}").as_bytes(), format!("AMOUNT={n}").as_bytes()).unwrap();
+    }
+}
+
+#[test]
+fn file_of_the_last_release_opens_whole() {
+    let (dir, mut server) = (tempfile::tempdir().unwrap(), Server::new());
+    released_file(&dir.path().join("a"));
+    assert_eq!(open(&dir, "a").get(b"d/2").unwrap().unwrap(), b"AMOUNT=2");
+    open(&dir, "a").put(b"d/2", b"later").unwrap();
+    server.drain(&open(&dir, "a")).unwrap();
+    assert_eq!(server.history("d/2"), ["AMOUNT=2", "later"]);
+    assert_eq!(open(&dir, "a").status().unwrap().waiting_bytes, 0);
+    assert_eq!(Device::repair(&dir.path().join("a")).unwrap(), None);
+}
+
+#[test]
+fn changed_write_is_not_delivered_and_repair_saves_the_others() {
+    for make in [present_file, released_file] {
+        let (dir, mut server) = (tempfile::tempdir().unwrap(), Server::new());
+        let path = dir.path().join("a");
+        make(&path);
+        replace_bytes(&path, b"AMOUNT=2", b"AMOUNT=9");
+        assert!(matches!(Device::open(&path, None), Err(Error::Damaged(_))));
+        let repair = Device::repair(&path).unwrap().unwrap();
+        assert_eq!((repair.saved, repair.lost, repair.damaged_file.exists()), (2, 1, true));
+        let device = open(&dir, "a");
+        assert_eq!(device.get(b"d/2").unwrap(), None);
+        device.put(b"d/1", b"later").unwrap();
+        server.drain(&device).unwrap();
+        let histories = ["d/1", "d/2", "d/3"].map(|key| server.history(key));
+        assert_eq!(histories, [vec!["AMOUNT=1", "later"], vec![], vec!["AMOUNT=3"]]);
+    }
+}
+
+#[test]
+fn records_that_change_in_an_open_file_fail_their_checksums() {
+    let dir = tempfile::tempdir().unwrap();
+    present_file(&dir.path().join("a"));
+    let device = open(&dir, "a");
+    let change = device.begin_write().unwrap();
+    change.open_table(CACHE).unwrap().insert(&b"d/1"[..], &b"AMOUNT=9"[..]).unwrap();
+    change.open_table(WAITING).unwrap().remove(&b"d/2"[..]).unwrap();
+    let mut outbox = change.open_table(OUTBOX).unwrap();
+    let third = outbox.get(3).unwrap().unwrap().value().to_vec();
+    outbox.insert(1, &third[..]).unwrap();
+    drop(outbox);
+    change.commit().unwrap();
+    assert!(matches!(device.get(b"d/1"), Err(Error::Damaged(_))));
+    assert!(matches!(device.get(b"d/2"), Err(Error::Damaged(_))));
+    assert!(matches!(device.next_delivery(), Err(Error::Damaged(_))));
+}
+
+#[test]
+fn loss_of_any_sector_loses_only_the_writes_that_repair_reports() {
+    let dir = tempfile::tempdir().unwrap();
+    present_file(&dir.path().join("whole"));
+    let whole = std::fs::read(dir.path().join("whole")).unwrap();
+    let used = whole.chunks(4096).enumerate().filter(|(_, it)| it.iter().any(|byte| *byte != 0));
+    let mut repairs = 0;
+    for (sector, _) in used {
+        let (name, mut image, mut server) = (sector.to_string(), whole.clone(), Server::new());
+        image[sector * 4096..][..4096].fill(0);
+        std::fs::write(dir.path().join(&name), image).unwrap();
+        let repair = Device::repair(&dir.path().join(&name)).unwrap();
+        repairs += usize::from(repair.is_some());
+        server.drain(&open(&dir, &name)).unwrap();
+        let has_arrived = |n: &u64| server.history(&format!("d/{n}")) == [format!("AMOUNT={n}")];
+        let lost = repair.map_or(0, |repair| repair.lost);
+        assert_eq!((1..=3).filter(has_arrived).count() as u64, 3 - lost, "sector {sector}");
+    }
+    assert!(repairs > 3, "{repairs}");
+}
+
+#[test]
+fn unreadable_sector_is_damage_and_the_rest_is_read() {
+    struct BadDisk(io::Cursor<Vec<u8>>);
+    impl io::Read for BadDisk {
+        fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+            if self.0.position() == 4096 {
+                Err(io::Error::from_raw_os_error(5))
+            } else {
+                self.0.read(into)
+            }
+        }
+    }
+    impl io::Seek for BadDisk {
+        fn seek(&mut self, to: io::SeekFrom) -> io::Result<u64> {
+            self.0.seek(to)
+        }
+    }
+    let image = repair::read_sectors(&mut BadDisk(io::Cursor::new(vec![1; 9000]))).unwrap();
+    assert_eq!(image, [vec![1; 4096], vec![0; 4096], vec![1; 808]].concat());
+    let unreadable = redb::StorageError::Io(io::Error::from_raw_os_error(5));
+    assert!(matches!(Error::from(unreadable), Error::Damaged(_)));
+    assert!(matches!(Error::from(io::Error::from_raw_os_error(28)), Error::Storage(_)));
+}

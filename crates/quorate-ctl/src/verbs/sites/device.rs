@@ -1,10 +1,13 @@
 //! `device`: a cache and an outbox in a local file. Only `sync` needs a server.
 
-use std::{ffi::OsString, path::PathBuf};
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+};
 
 use clap::{Args, Subcommand};
 use quorate_cli_common::{CliError, output};
-use quorate_device::{Device, Error};
+use quorate_device::{Device, DeviceRepair, Error};
 
 use crate::{
     args::{bytes, coded},
@@ -57,13 +60,35 @@ enum DeviceVerb {
     },
     /// Show how many writes are delivered, and how many wait
     Status,
+    /// Save what is whole of a damaged file; the damaged one is kept beside it
+    Repair,
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is given to `map_err`")]
 fn failed(error: Error) -> CliError {
-    let is_diverged = matches!(error, Error::Diverged(_));
-    let hint = if is_diverged { "; --start-over delivers the outbox regardless" } else { "" };
-    coded(1, format!("{error}{hint}"))
+    coded(1, with_remedy(&error))
+}
+
+fn with_remedy(error: &Error) -> String {
+    if matches!(error, Error::Diverged(_)) {
+        format!("{error}; --start-over delivers the outbox regardless")
+    } else if matches!(error, Error::Damaged(_)) {
+        format!("{error}; `quorate ctl device repair` saves the writes that are whole")
+    } else {
+        error.to_string()
+    }
+}
+
+fn repair(file: &Path) -> Result<(), CliError> {
+    let repair = Device::repair(file);
+    let repair = repair.map_err(|error| coded(1, format!("{}: {error}", file.display())))?;
+    let Some(DeviceRepair { saved, lost, damaged_file }) = repair else {
+        return Ok(output::line("the file is not damaged")?);
+    };
+    Ok(output::line(format_args!(
+        "writes saved: {saved}; lost: {lost}. The damaged file is {}. `device sync` fills the cache",
+        damaged_file.display()
+    ))?)
 }
 
 /// Runs one of them.
@@ -77,10 +102,14 @@ pub(crate) async fn run(session: &Session, args: DeviceArgs) -> Result<(), CliEr
             format!("there is no {}: create it with `device init`", file.display()),
         ));
     }
+    if matches!(verb, DeviceVerb::Repair) {
+        return repair(&file);
+    }
     let device = Device::open(&file, prefix.as_deref());
-    let device = device.map_err(|error| coded(1, format!("{}: {error}", file.display())))?;
+    let device =
+        device.map_err(|error| coded(1, format!("{}: {}", file.display(), with_remedy(&error))))?;
     match verb {
-        DeviceVerb::Init { .. } => {}
+        DeviceVerb::Init { .. } | DeviceVerb::Repair => {}
         DeviceVerb::Put { key, value } => device.put(&bytes(key), &bytes(value)).map_err(failed)?,
         DeviceVerb::Del { key } => device.delete(&bytes(key)).map_err(failed)?,
         DeviceVerb::Get { key } => {
