@@ -56,6 +56,17 @@ pub struct Assessment {
 }
 
 impl Assessment {
+    /// Rules out a move to a site, given by its position in the file. A present owner may stay.
+    #[must_use]
+    pub fn without_site(mut self, site: usize, why: &str) -> Self {
+        let is_owner = self.present.as_ref().is_some_and(|present| present.site == Some(site));
+        for candidate in self.candidates.iter_mut().filter(|it| it.site == Some(site) && !is_owner)
+        {
+            candidate.forbidden = Some(why.to_owned());
+        }
+        ranked(self.present, self.candidates)
+    }
+
     /// The cheapest permitted candidate, or the present one if it is permitted and nearly as cheap.
     /// A site keeps a prefix without requests, since it may be cut off or closed for the night.
     /// `None` if the constraints permit none.

@@ -82,3 +82,13 @@ fn only_the_nearest_of_many_zones_are_combined() {
         (660, 29)
     );
 }
+
+#[test]
+fn site_that_is_ruled_out_gets_no_prefix_and_keeps_its_own() {
+    let (topology, data, demand) = (example(), data(&[], &[]), [writes(FACTORY, 50.0)]);
+    let owner = |present| {
+        let assessment = planner(&topology, &data, &demand).owners(present, WASHINGTON);
+        assessment.without_site(1, "read-only").choice().unwrap().site
+    };
+    assert_eq!([owner(None), owner(Some(1))], [None, Some(1)]);
+}

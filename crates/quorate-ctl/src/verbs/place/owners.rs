@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_cli_common::CliError;
 use quorate_locality::{DataApi, DataSpec, Demand, Planner, Topology};
 use quorate_proto::etcdserverpb::{MemberListRequest, RangeRequest, StatusRequest};
-use quorate_sites::{AccessCount, AdminReply, AdminRequest, PrefixOrder, SiteChange};
+use quorate_sites::{AccessCount, AdminReply, AdminRequest, PrefixOrder, PrefixShare, SiteChange};
 
 use super::{Finding, SYNC, amount};
 use crate::{
@@ -58,7 +58,15 @@ impl OwnerSurvey {
             let demand: Vec<Demand> = demand.into_values().map(rates).collect();
             let planner =
                 Planner { topology, data, demand: &demand, bytes: keys * key_bytes, sync: SYNC };
-            let assessment = planner.owners(owner(topology, &status, data)?, leader);
+            let mut assessment = planner.owners(owner(topology, &status, data)?, leader);
+            // An owner may write, so a grant would give such a site more than the operator did.
+            for (at, site) in topology.sites.iter().enumerate() {
+                let name = topology.name(site.place);
+                if shares(&status, name, data).any(|share| !share.is_writable) {
+                    let why = format!("it is shared read-only with {name}");
+                    assessment = assessment.without_site(at, &why);
+                }
+            }
             let requests = demand.iter().map(|it| (it.place, it.requests())).collect();
             findings.push(Finding { data, requests, assessment, permitted: Vec::new() });
         }
@@ -68,6 +76,16 @@ impl OwnerSurvey {
 
 fn overlaps(prefix: &[u8], data: &DataSpec) -> bool {
     prefix.starts_with(data.prefix.as_bytes()) || data.prefix.as_bytes().starts_with(prefix)
+}
+
+/// A site's shares that overlap the prefix.
+fn shares<'a>(
+    status: &'a AdminReply,
+    site: &'a str,
+    data: &'a DataSpec,
+) -> impl Iterator<Item = &'a PrefixShare> {
+    let sites = status.sites.iter().filter(move |it| it.name == site);
+    sites.flat_map(|it| &it.shares).filter(|share| overlaps(&share.prefix, data))
 }
 
 fn place(topology: &Topology, site: &str) -> anyhow::Result<usize> {
@@ -131,7 +149,8 @@ async fn leader_place(session: &Session, topology: &Topology) -> Result<usize, C
     })?)
 }
 
-/// A planned handover. The former owner keeps the prefix as a shared one.
+/// A planned handover. The former owner keeps the prefix as a shared one, on the terms of its own
+/// share if it has one.
 pub(super) async fn hand_over(
     session: &Session,
     topology: &Topology,
@@ -149,7 +168,9 @@ pub(super) async fn hand_over(
             (&finding.data.jurisdictions, place.and_then(|it| it.jurisdiction.as_ref()));
         wanted.is_empty() || own.is_some_and(|own| wanted.contains(own))
     };
-    if let Some(from) = from.filter(is_permitted) {
+    let status = sites::admin(session, AdminRequest::status()).await?;
+    let lacks_share = |site: &&str| shares(&status, site, finding.data).next().is_none();
+    if let Some(from) = from.filter(is_permitted).filter(lacks_share) {
         let (site, prefix) = (from.to_owned(), prefix.clone());
         let order = PrefixOrder { site, prefix, is_writable: true, ..PrefixOrder::default() };
         sites::admin(session, AdminRequest::order(SiteChange::Share(order))).await?;
