@@ -83,6 +83,7 @@ where
         "compacted": reader.compact_revision().to_string(),
         "keys": handle.key_count(),
         "txn_ops_max": txn_ops_max,
+        "has_sites": handle.reader().has_sites(),
         "alarms": alarms.collect::<Value>(),
         "members": members,
         "sharding": null,

@@ -27,8 +27,8 @@ function unlessTooLarge(error) {
     if (!(error instanceof TooLarge)) throw error;
 }
 
-/** Without a leader a member can still tell what it has. */
-const consistency = () => ({ serializable: !leader() });
+/** Without a leader a member can still tell what it has. So can a parent or a site, of keys with several owners. */
+const consistency = () => ({ serializable: !leader() || Boolean(state.cluster.has_sites) });
 
 /** By a read under this prefix: an empty transaction would be answered from a state that lags. */
 export async function presentRevision(prefix) {
