@@ -105,7 +105,7 @@ impl<'s> Run<'s> {
         if self.raised.has_sites
             && let Some(spans) = command.spans()
         {
-            self.sites(|space| quorate_sites::check_write(space, &spans))?
+            self.sites(|space| quorate_sites::check_write(space, &spans, command.may_put()))?
                 .map_err(RequestError::Site)?;
         }
         match command {

@@ -17,8 +17,9 @@ use quorate_proto::{
 use quorate_sites::{KeyWrite, RowVisitor, SiteSpace, SiteSpan, SiteView};
 
 use crate::{
-    Command, Error, KeyRange, ReadError, Reader, RevisionEvents,
+    Command, Error, FEATURE_LEVEL_RECOVERY, KeyRange, ReadError, Reader, RevisionEvents,
     change::Change,
+    check, feature_level,
     index::{self, IndexRange},
     read_view::{self, ReadView},
     run::Run,
@@ -95,6 +96,10 @@ impl<T: Readable> SiteView for Port<T> {
 
     fn revision(&self) -> i64 {
         self.state.read_view().revision
+    }
+
+    fn has_recovery_rules(&self) -> bool {
+        self.or_default(feature_level::read(self.state.read_view().view)) >= FEATURE_LEVEL_RECOVERY
     }
 
     fn report_damage(&self, key: &[u8]) {
@@ -221,6 +226,11 @@ impl Command {
         } else {
             None
         }
+    }
+
+    /// Whether it may put a key.
+    pub(crate) fn may_put(&self) -> bool {
+        matches!(self, Self::Put(_)) || matches!(self, Self::Txn(txn) if check::takes_space(txn))
     }
 }
 

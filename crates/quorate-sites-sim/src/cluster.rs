@@ -23,6 +23,10 @@ pub(crate) struct Cluster {
     /// Every value that was put, in order.
     pub(crate) puts: Vec<Bytes>,
     pub(crate) bug: Option<SiteBug>,
+    /// It has not reached feature level 5.
+    pub(crate) has_old_rules: bool,
+    /// Its alarm NOSPACE is raised.
+    pub(crate) is_full: bool,
     /// How many rows were read or written.
     pub(crate) touched: Cell<u64>,
 }
@@ -56,6 +60,9 @@ impl Cluster {
         now_ms: u64,
         bytes_max: usize,
     ) -> SyncReply {
+        if let Some(reply) = parent::answer_if_rolled_back(self, request) {
+            return reply;
+        }
         if request.changes_parent() {
             self.apply(now_ms, SiteChange::Sync(request.clone()));
         }
@@ -65,7 +72,8 @@ impl Cluster {
     /// A whole exchange of this site, without delay.
     pub(crate) fn sync(&mut self, parent: &mut Self, now_ms: u64) {
         let request = site::request(self, now_ms, true, LINK_BATCH_BYTES).unwrap_or_default();
-        let reply = parent.serve(&request, now_ms, LINK_BATCH_BYTES);
+        let mut reply = parent.serve(&request, now_ms, LINK_BATCH_BYTES);
+        site::withhold_overwrites(self, &mut reply);
         self.apply(now_ms, SiteChange::Absorb(Absorption::of(&request, reply)));
     }
 
@@ -73,15 +81,22 @@ impl Cluster {
     pub(crate) fn admit(&self, key: &Bytes, now_ms: u64) -> Result<KeyHome, SiteRefusal> {
         let spans = [SiteSpan::key(key)];
         let home = locate(self, &spans, Some(now_ms))?;
-        check_write(self, &spans).map(|()| home)
+        check_write(self, &spans, true).map(|()| home)
     }
 
     /// A client's write.
     pub(crate) fn change(&mut self, write: KeyWrite, now_ms: u64) -> Result<(), SiteRefusal> {
-        self.admit(&write.key, now_ms)?;
+        let spans = [SiteSpan::key(&write.key)];
+        locate(self, &spans, Some(now_ms))?;
+        check_write(self, &spans, !write.is_delete)?;
         self.write(std::slice::from_ref(&write));
         capture(self, vec![write]);
         Ok(())
+    }
+
+    /// The cluster that a backup of this one is restored to: its keys, and no row.
+    pub(crate) fn restored(&self) -> Self {
+        Self { rows: BTreeMap::new(), ..self.clone() }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
@@ -147,6 +162,10 @@ impl SiteView for Cluster {
         self.revision
     }
 
+    fn has_recovery_rules(&self) -> bool {
+        !self.has_old_rules
+    }
+
     #[expect(clippy::panic, reason = "memory is not damaged, so this is a bug")]
     fn report_damage(&self, key: &[u8]) {
         panic!("row {} does not decode", key.escape_ascii());
@@ -191,6 +210,6 @@ impl SiteSpace for Cluster {
     }
 
     fn is_full(&self) -> bool {
-        false
+        self.is_full
     }
 }

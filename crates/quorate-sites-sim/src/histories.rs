@@ -236,7 +236,7 @@ impl World {
     ) -> Option<()> {
         self.arrival_ms(at)?;
         let (site, feed) = (NAMES[at].to_owned(), held.id);
-        let request = Forwarded { site, prefix: held.prefix, feed, if_position: None, writes };
+        let request = Forwarded { site, prefix: held.prefix, feed, writes, ..Forwarded::default() };
         let outcome = if request.writes.is_empty() {
             parent::position(&self.clusters[0], &request).ok()?
         } else {

@@ -2,11 +2,13 @@
 //! member that proposed it believed.
 
 use quorate_engine::{Durability, MemoryEngine};
-use quorate_kv::{Command, Committed, Reply, RequestError, Store, StoreLimits};
+use quorate_kv::{
+    Command, Committed, FEATURE_LEVEL_RECOVERY, Reply, RequestError, Store, StoreLimits,
+};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_sites::{
     Absorption, LINK_BATCH_BYTES, SiteChange, SiteCommand, SiteEnrolment, SiteOutcome, SiteRefusal,
-    parent, site,
+    TRACKED_DELETIONS_MAX, parent, site,
 };
 
 use crate::cluster::{about, grant, revoke};
@@ -138,6 +140,29 @@ fn recovery_spares_a_deletion_that_was_compacted() {
     parent.compact_and_purge();
     site.sync(&mut parent);
     assert_eq!(parent.order(SiteChange::Recover(about("", "a"))).kept, 1);
+}
+
+#[test]
+fn recovery_tells_a_new_key_from_a_compacted_deletion_within_a_bound() {
+    for (other_deletions, expected) in [(0, (1, 1)), (TRACKED_DELETIONS_MAX, (0, 2))] {
+        let (mut parent, mut site) = pair();
+        parent.run(&Command::RaiseLevel(FEATURE_LEVEL_RECOVERY)).unwrap();
+        site.run(&put("p/new", 0)).unwrap();
+        site.run(&put("p/gone", 0)).unwrap();
+        parent.order(revoke("p/", true));
+        parent.run(&put("p/gone", 0)).unwrap();
+        for number in 0..other_deletions {
+            let key = format!("p/h{number}").into();
+            parent.run(&Command::Put(pb::PutRequest { key, ..Default::default() })).unwrap();
+        }
+        parent.run(&Command::DeleteRange(delete("p/g", "p/i"))).unwrap();
+        parent.run(&put("q/1", 0)).unwrap();
+        parent.compact_and_purge();
+        site.sync(&mut parent);
+        let outcome = parent.order(SiteChange::Recover(about("", "a")));
+        assert_eq!((outcome.done, outcome.kept), expected);
+        assert!(!parent.keys().contains(&"p/gone".into()));
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! - `explore [MORE]`: every state of the grant protocol within some bounds, each raised by `MORE`
 //!   requests, and the injected bugs;
 //! - `histories [SEEDS]`: clients at every consistency level, with cuts and handovers;
+//! - `restores [SEEDS]`: a parent that is restored or rolled back, and any orders afterwards;
 //! - `scale [SITES]`: one parent with many sites.
 //!
 //! A cluster is one state here, since Raft is simulated elsewhere. A lagging member is an older copy.
@@ -14,6 +15,9 @@ mod explorer;
 mod histories;
 #[cfg(test)]
 mod key_space;
+#[cfg(test)]
+mod mishaps;
+mod restores;
 mod scale;
 #[cfg(test)]
 mod tests;
@@ -27,8 +31,9 @@ fn main() -> ExitCode {
         match (arguments.first().map(String::as_str), count) {
             (Some("explore"), Ok(more)) => explore(more.unwrap_or(0)),
             (Some("histories"), Ok(seeds)) => check_histories(seeds.unwrap_or(100)),
+            (Some("restores"), Ok(seeds)) => check_restores(seeds.unwrap_or(10_000)),
             (Some("scale"), Ok(sites)) => follow(sites.unwrap_or(1_000)),
-            _ => Err("usage: quorate-sites-sim explore [MORE] | histories [SEEDS] | scale [SITES]"
+            _ => Err("usage: quorate-sites-sim explore [MORE] | histories [SEEDS] | restores [SEEDS] | scale [SITES]"
                 .into()),
         };
     outcome
@@ -58,6 +63,16 @@ fn check_histories(seeds: u32) -> Result<(), String> {
         }
     }
     println!("{seeds} histories hold: {total:?}");
+    Ok(())
+}
+
+fn check_restores(seeds: u32) -> Result<(), String> {
+    let mut only_copies = 0;
+    for seed in 0..seeds {
+        only_copies +=
+            restores::run(seed.into(), None).map_err(|why| format!("seed {seed}: {why}"))?;
+    }
+    println!("{seeds} restores hold: {only_copies} values that only the site had are kept");
     Ok(())
 }
 

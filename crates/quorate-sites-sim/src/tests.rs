@@ -47,7 +47,7 @@ fn cost_of_1000_sites_grows_in_proportion() {
 }
 
 /// A parent, and a site `a` that owns `p/`.
-fn pair() -> (Cluster, Cluster) {
+pub(crate) fn pair() -> (Cluster, Cluster) {
     let mut parent = Cluster::default();
     let mut site = Cluster::site_of(&mut parent, "a", 1);
     parent.apply(1, grant("p/", "a", 10_000));
@@ -55,17 +55,17 @@ fn pair() -> (Cluster, Cluster) {
     (parent, site)
 }
 
-fn put(cluster: &mut Cluster, key: &'static str, value: &'static str) {
+pub(crate) fn put(cluster: &mut Cluster, key: &'static str, value: &'static str) {
     cluster.change(KeyWrite::put(key, value), 1).unwrap();
 }
 
-fn stranded(parent: &Cluster) -> Vec<bytes::Bytes> {
+pub(crate) fn stranded(parent: &Cluster) -> Vec<bytes::Bytes> {
     let listing = WriteListing { site: "a".into(), ..WriteListing::default() };
     let writes = parent::stranded_writes(parent, &listing).unwrap().writes;
     writes.into_iter().map(|write| write.value).collect()
 }
 
-fn enrolment(name: String, backlog_bytes_max: u64) -> SiteChange {
+pub(crate) fn enrolment(name: String, backlog_bytes_max: u64) -> SiteChange {
     SiteChange::Add(SiteEnrolment { name, nonce: 8, is_insecure: None, backlog_bytes_max })
 }
 
@@ -202,7 +202,7 @@ fn site_writes_only_what_it_was_given() {
     parent.apply(1, SiteChange::Share(about("c/", "a")));
     let writes = vec![KeyWrite::put("other", "1")];
     let forwarded =
-        Forwarded { site: "a".into(), prefix: "c/".into(), feed: 2, if_position: None, writes };
+        Forwarded { site: "a".into(), prefix: "c/".into(), feed: 2, writes, ..Default::default() };
     assert!(parent.apply(1, SiteChange::Forward(forwarded)).refusal.contains("may not write"));
     assert_eq!(site.admit(&"other".into(), 1), Err(SiteRefusal::NotGiven));
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::{
-    Absorption, AccessReport, Forwarded, GrantOrder, PrefixOrder, SiteEnrolment, SiteSpace,
-    SyncRequest,
+    Absorption, AccessReport, Forwarded, GrantOrder, LapsedGrants, PrefixOrder, SiteEnrolment,
+    SiteSpace, SyncRequest,
     parent::{feeds, grants, roster, stranded, stream},
     site,
 };
@@ -16,11 +16,11 @@ pub struct SiteCommand {
     #[prost(uint64, tag = "1")]
     pub now_ms: u64,
     /// What it does.
-    #[prost(oneof = "SiteChange", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "SiteChange", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
     pub change: Option<SiteChange>,
 }
 
-/// What a command does. All but the last two are a parent's.
+/// What a command does. All but `Join` and `Absorb` are a parent's.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum SiteChange {
     /// Adds a site, or changes its settings.
@@ -47,7 +47,7 @@ pub enum SiteChange {
     /// Deletes stranded writes.
     #[prost(message, tag = "9")]
     Discard(PrefixOrder),
-    /// Ends the grants whose term is over.
+    /// Ends the grants whose term is over by the command's time. Used below feature level 5.
     #[prost(message, tag = "10")]
     Expire(()),
     /// Takes a site's writes, releases and renewal.
@@ -65,6 +65,9 @@ pub enum SiteChange {
     /// Takes the parent's reply.
     #[prost(message, tag = "15")]
     Absorb(Absorption),
+    /// Ends grants whose term a member has measured. Needs feature level 5.
+    #[prost(message, tag = "16")]
+    Lapse(LapsedGrants),
 }
 
 /// What became of a command.
@@ -103,6 +106,7 @@ impl SiteChange {
         !matches!(
             self,
             Self::Expire(())
+                | Self::Lapse(_)
                 | Self::Sync(_)
                 | Self::Forward(_)
                 | Self::Count(_)
@@ -133,6 +137,7 @@ fn change(space: &mut dyn SiteSpace, command: &SiteCommand) -> Result<SiteOutcom
         SiteChange::Recover(order) => return stranded::resolve(space, order, true, now_ms),
         SiteChange::Discard(order) => return stranded::resolve(space, order, false, now_ms),
         SiteChange::Expire(()) => grants::expire(space, now_ms),
+        SiteChange::Lapse(lapsed) => grants::lapse(space, lapsed, now_ms),
         SiteChange::Sync(request) => stream::take(space, request, now_ms),
         SiteChange::Forward(forwarded) => return feeds::forward(space, forwarded),
         SiteChange::Count(report) => roster::count(space, report),

@@ -18,15 +18,21 @@
 //!   when it has every write;
 //! - a write of an ended epoch is stranded, never applied.
 //!
+//! A site never overwrites a key that its parent may lack without stranding it first (`kept`).
+//! Rules that release 8b1d4e8c lacks ask [`SiteView::has_recovery_rules`].
+//!
 //! This crate knows no Raft, clock, socket or revision history. Its state lies behind [`SiteSpace`],
 //! which the key space implements. Format: `docs/formats/sites.md`.
 
 mod command;
 mod consistency;
+pub mod health;
+mod kept;
 mod message;
 mod ownership;
 pub mod parent;
 mod record;
+pub mod room;
 pub mod site;
 mod space;
 mod span;
@@ -38,14 +44,14 @@ pub use consistency::{
     SESSION_PLACES_MAX, STALENESS_HEADER, SessionToken,
 };
 pub use message::{
-    ADMIN_PATH, Absorption, AccessReport, AdminReply, AdminRequest, Forwarded, GrantOrder,
-    LINK_PATH, LinkCall, LinkReply, LinkRequest, ListedWrites, LoadPage, PrefixOffer, PrefixOrder,
-    SiteEnrolment, SyncReply, SyncRequest, WriteListing,
+    ADMIN_PATH, Absorption, AccessReport, AdminReply, AdminRequest, BacklogEffect, Forwarded,
+    GrantOrder, LINK_PATH, LapsedGrants, LinkCall, LinkReply, LinkRequest, ListedWrites, LoadPage,
+    PrefixOffer, PrefixOrder, SilentGrant, SiteEnrolment, SyncReply, SyncRequest, WriteListing,
 };
 pub use ownership::{KeyHome, SiteRefusal, capture, check_write, has_sites, locate};
 pub use record::{
-    AccessCount, ChangeBatch, EndedGrant, KeyWrite, LinkState, PrefixGrant, PrefixHolding,
-    PrefixShare, SiteRecord, StreamMark,
+    AccessCount, ChangeBatch, EndedGrant, KeptSpan, KeyWrite, LinkState, PrefixGrant,
+    PrefixHolding, PrefixShare, RenewalMark, SiteRecord, StreamMark,
 };
 pub use space::{RowVisitor, SiteBug, SiteSpace, SiteView};
 pub use span::{SiteSpan, prefix_end, shown};
@@ -62,6 +68,8 @@ pub const BACKLOG_BYTES_DEFAULT: u64 = 64 << 20;
 pub const FEED_BYTES_MAX: u64 = 4 << 20;
 /// What one message carries, beside its last value. A larger revision travels in parts.
 pub const LINK_BATCH_BYTES: usize = 512 << 10;
+/// A parent remembers so many deleted keys under a prefix whose grant ended without a handover.
+pub const TRACKED_DELETIONS_MAX: u64 = 4096;
 
 /// Checks a site's name.
 ///

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::{
-    AccessCount, ChangeBatch, KeyWrite, LinkState, PrefixGrant, PrefixHolding, SiteChange,
-    SiteCommand, SiteOutcome, SiteRecord, StreamMark,
+    AccessCount, ChangeBatch, KeptSpan, KeyWrite, LinkState, PrefixGrant, PrefixHolding,
+    RenewalMark, SiteChange, SiteCommand, SiteOutcome, SiteRecord, SiteSpan, StreamMark,
 };
 
 /// The gRPC method that takes an [`AdminRequest`].
@@ -54,6 +54,51 @@ pub struct SyncRequest {
     /// What it holds.
     #[prost(message, repeated, tag = "13")]
     pub holdings: Vec<PrefixHolding>,
+    /// See [`LinkState::followed`].
+    #[prost(message, optional, tag = "14")]
+    pub followed: Option<RenewalMark>,
+    /// Sent while the parent holds the backlog back.
+    #[prost(message, optional, tag = "15")]
+    pub effect: Option<BacklogEffect>,
+    /// The batches are taken even if the parent is full. Only the parent sets this.
+    #[prost(bool, tag = "16")]
+    pub may_exceed_quota: bool,
+}
+
+/// What a site's backlog leaves of its keys, up to its last deletion.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct BacklogEffect {
+    /// The sequence number of that deletion's batch.
+    #[prost(uint64, tag = "1")]
+    pub through: u64,
+    /// The size of the puts that are their keys' last writes.
+    #[prost(uint64, tag = "2")]
+    pub put_bytes: u64,
+    /// Keys that it puts or deletes, as many as fit a message.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub keys: Vec<Bytes>,
+}
+
+/// A grant, and its site's last renewal.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SilentGrant {
+    /// The prefix.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: Bytes,
+    /// The grant.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// See [`SiteRecord::renewals`].
+    #[prost(uint64, tag = "3")]
+    pub renewals: u64,
+}
+
+/// Grants that were not renewed for their term. Each ends, unless a renewal has come since.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LapsedGrants {
+    /// The grants.
+    #[prost(message, repeated, tag = "1")]
+    pub grants: Vec<SilentGrant>,
 }
 
 /// All that a site is to hold, and what it lacks of that.
@@ -80,6 +125,12 @@ pub struct SyncReply {
     /// The parent follows this site's stream, so `delivered` counts.
     #[prost(bool, tag = "7")]
     pub is_bound: bool,
+    /// See [`SiteRecord::renewals`].
+    #[prost(uint64, tag = "8")]
+    pub renewals: u64,
+    /// The parent has forgotten something that it told this site.
+    #[prost(bool, tag = "9")]
+    pub is_rolled_back: bool,
 }
 
 /// One prefix in a [`SyncReply`].
@@ -166,6 +217,9 @@ pub struct Forwarded {
     /// One revision.
     #[prost(message, repeated, tag = "5")]
     pub writes: Vec<KeyWrite>,
+    /// The keys that the client's request names; none: the whole prefix.
+    #[prost(message, repeated, tag = "6")]
+    pub spans: Vec<SiteSpan>,
 }
 
 /// Requests that a member has counted since its last report.
@@ -287,6 +341,12 @@ pub struct AdminReply {
     /// A site's own record.
     #[prost(message, optional, tag = "7")]
     pub link: Option<LinkState>,
+    /// Why the answering member of a site is not in step with the parent; empty if it is.
+    #[prost(string, tag = "8")]
+    pub link_error: String,
+    /// A site's keys that its parent may lack.
+    #[prost(message, repeated, tag = "9")]
+    pub kept: Vec<KeptSpan>,
 }
 
 /// The answer to a [`LinkRequest`].

@@ -129,17 +129,24 @@ fn locate_at_site(
 
 /// Checks a client's write at its place in the log: `spans` are all keys that it may read or change.
 /// Terms are checked by the member that takes the request, since the log has no clock.
+/// A write that does not grow the keys may fill the backlog twice, since it may be what gives a
+/// full parent room again.
 ///
 /// # Errors
 /// This cluster does not own them all, or its backlog is full.
-pub fn check_write(view: &dyn SiteView, spans: &[SiteSpan]) -> Result<(), SiteRefusal> {
+pub fn check_write(
+    view: &dyn SiteView,
+    spans: &[SiteSpan],
+    grows: bool,
+) -> Result<(), SiteRefusal> {
+    let parts = || if !grows && view.has_recovery_rules() { 2 } else { 1 };
     match locate(view, spans, None)? {
         KeyHome::Parent => Ok(()),
         KeyHome::Granted { .. } if view.makes(SiteBug::ParentWritesGranted) => Ok(()),
         KeyHome::Granted { is_one_owner: false, .. } => Err(SiteRefusal::CrossesOwners),
         KeyHome::Granted { .. } | KeyHome::Cache(_) => Err(SiteRefusal::NotOwner),
         KeyHome::Site(_) => match site::link(view) {
-            Some(link) if link.backlog_bytes >= link.backlog_bytes_max => {
+            Some(link) if link.backlog_bytes / parts() >= link.backlog_bytes_max => {
                 Err(SiteRefusal::BacklogFull)
             }
             _ => Ok(()),

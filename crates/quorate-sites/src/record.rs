@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::SiteSpan;
+
 /// [`ParentHead`], and the only row that tells a parent.
 pub(crate) const HEAD: u8 = b'h';
 /// [`SiteRecord`] by name.
@@ -20,6 +22,12 @@ pub(crate) const COUNT: u8 = b'c';
 pub(crate) const LINK: u8 = b'l';
 /// [`ChangeBatch`] by sequence number.
 pub(crate) const BACKLOG: u8 = b'b';
+/// [`KeptSpan`] by its first key.
+pub(crate) const KEPT: u8 = b'k';
+/// [`DeletionLog`] by prefix.
+pub(crate) const DELETION_LOG: u8 = b'd';
+/// The revision of a deletion, by its log and its key's checksum.
+pub(crate) const DELETION: u8 = b't';
 
 /// One key's change.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -128,6 +136,48 @@ pub struct SiteRecord {
     /// Its latest grants that ended without a handover.
     #[prost(message, repeated, tag = "17")]
     pub ended: Vec<EndedGrant>,
+    /// How many of its renewals were taken at feature level 5.
+    #[prost(uint64, tag = "18")]
+    pub renewals: u64,
+}
+
+/// A count of renewals that a parent has told a site. A parent with fewer was rolled back.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct RenewalMark {
+    /// The enrolment.
+    #[prost(uint64, tag = "1")]
+    pub nonce: u64,
+    /// See [`SiteRecord::renewals`].
+    #[prost(uint64, tag = "2")]
+    pub renewals: u64,
+}
+
+/// Keys of a site that its parent may lack.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct KeptSpan {
+    /// The keys.
+    #[prost(message, required, tag = "1")]
+    pub span: SiteSpan,
+    /// The enrolment whose parent has them; 0: none is known to.
+    #[prost(uint64, tag = "2")]
+    pub nonce: u64,
+    /// The site owned them and had them all, so a key that it lacks was deleted.
+    #[prost(bool, tag = "3")]
+    pub is_complete: bool,
+}
+
+/// A prefix whose deletions a parent remembers beyond compactions.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct DeletionLog {
+    /// The prefix.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: Bytes,
+    /// It has every deletion behind this revision.
+    #[prost(int64, tag = "2")]
+    pub since: i64,
+    /// How many rows it has.
+    #[prost(uint64, tag = "3")]
+    pub rows: u64,
 }
 
 /// A prefix that a site caches.
@@ -272,6 +322,9 @@ pub struct LinkState {
     /// The end of the stream at the last reply of a cluster that did not follow it.
     #[prost(uint64, tag = "15")]
     pub unfollowed_at: u64,
+    /// From the last reply of a parent that followed it. `None` below feature level 5.
+    #[prost(message, optional, tag = "16")]
+    pub followed: Option<RenewalMark>,
 }
 
 /// A prefix that a site owns or caches.
@@ -344,6 +397,11 @@ impl ChangeBatch {
             }
         }
         batches
+    }
+
+    /// Whether it only deletes.
+    pub(crate) fn is_deletion(&self) -> bool {
+        self.writes.iter().all(|write| write.is_delete)
     }
 
     pub(crate) fn bytes(&self) -> u64 {

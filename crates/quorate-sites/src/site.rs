@@ -6,9 +6,10 @@ use bytes::Bytes;
 
 use crate::{
     Absorption, ChangeBatch, KeyWrite, LINK_BATCH_BYTES, LinkState, ListedWrites, LoadPage,
-    PrefixHolding, PrefixOffer, SiteBug, SiteEnrolment, SiteSpace, SiteSpan, SiteView, StreamMark,
-    SyncRequest, WriteListing, check_site_name, prefix_end,
+    PrefixHolding, PrefixOffer, RenewalMark, SiteBug, SiteEnrolment, SiteSpace, SiteSpan, SiteView,
+    StreamMark, SyncReply, SyncRequest, WriteListing, check_site_name, kept, prefix_end,
     record::{BACKLOG, HEAD, LINK},
+    shown,
     space::{load, load_from, row_key, save},
 };
 
@@ -44,6 +45,9 @@ pub fn request(
         backlog_bytes: link.backlog_bytes.saturating_sub(sent_bytes),
         parent_ms: link.parent_ms,
         holdings: link.holdings,
+        followed: link.followed,
+        effect: None,
+        may_exceed_quota: false,
     })
 }
 
@@ -56,7 +60,7 @@ pub fn backlog(view: &dyn SiteView, listing: &WriteListing) -> ListedWrites {
     ListedWrites { writes: writes.filter(|it| it.key.starts_with(&listing.prefix)).collect(), next }
 }
 
-fn batch_key(seq: u64) -> Vec<u8> {
+pub(crate) fn batch_key(seq: u64) -> Vec<u8> {
     row_key(BACKLOG, &[&seq.to_be_bytes()])
 }
 
@@ -72,7 +76,11 @@ pub(crate) fn join(space: &mut dyn SiteSpace, enrolment: &SiteEnrolment) -> Resu
     }
     // Loading a prefix would overwrite them.
     if !space.pairs(&SiteSpan::prefix(&Bytes::new()), 0).0.is_empty() {
-        return Err("only a cluster without keys can become a site".to_owned());
+        return Err(
+            "only a cluster without keys can become a site: make the site on empty directories, \
+                    and start this cluster without --site-parent to read its keys"
+                .to_owned(),
+        );
     }
     let (name, incarnation) = (enrolment.name.clone(), enrolment.nonce.max(1));
     save(space, &[LINK], &LinkState { name, incarnation, ..LinkState::default() });
@@ -85,14 +93,41 @@ pub(crate) fn append(space: &mut dyn SiteSpace, mut link: LinkState, writes: Vec
         let owns = |held: &&PrefixHolding| held.is_owned && write.key.starts_with(&held.prefix);
         Some(KeyWrite { epoch: link.holdings.iter().find(owns)?.id, ..write })
     };
-    for mut batch in ChangeBatch::split(writes.into_iter().filter_map(with_epoch).collect()) {
+    let writes = writes.into_iter().filter_map(with_epoch).collect();
+    enqueue(space, &mut link, writes);
+    save(space, &[LINK], &link);
+}
+
+fn enqueue(space: &mut dyn SiteSpace, link: &mut LinkState, writes: Vec<KeyWrite>) {
+    for mut batch in ChangeBatch::split(writes) {
         link.last = link.last.behind(&batch.writes);
         batch.mark = link.last;
         link.backlog_writes += batch.writes.len() as u64;
         link.backlog_bytes += batch.bytes();
         save(space, &batch_key(link.last.seq), &batch);
     }
-    save(space, &[LINK], &link);
+}
+
+/// Below feature level 5 a site cannot set keys aside. Its leader takes the offers out of a reply
+/// that would overwrite keys which the parent may lack, and gets the reason for the operator.
+pub fn withhold_overwrites(view: &dyn SiteView, reply: &mut SyncReply) -> Option<String> {
+    let link = link(view).filter(|_| !view.has_recovery_rules())?;
+    let held: Vec<_> = link.holdings.iter().map(|held| SiteSpan::prefix(&held.prefix)).collect();
+    let overwrites = |offer: &mut PrefixOffer| {
+        let span = SiteSpan::prefix(&offer.prefix);
+        let is_same = |page: &LoadPage| {
+            let (pairs, has_more) = view.pairs(&span, LINK_BATCH_BYTES);
+            !has_more && page.next.is_none() && pairs == page.pairs
+        };
+        span.without(&held).iter().any(|part| kept::has_keys(view, part))
+            && !offer.page.as_ref().is_some_and(is_same)
+    };
+    let withheld = reply.offers.extract_if(.., overwrites).last()?;
+    Some(format!(
+        "loading {} would overwrite keys that the parent may lack: run `quorate ctl upgrade \
+         finalize` at the site, which then strands them at the parent",
+        shown(&withheld.prefix)
+    ))
 }
 
 /// Takes a reply, unless another was taken since its request. Replies are thus taken in the order
@@ -102,6 +137,11 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
     let mut link = link(space).ok_or("this cluster is no site")?;
     if link.round != *round && !space.makes(SiteBug::TakesOldReply) {
         return Err("the reply was overtaken".to_owned());
+    }
+    let keeps_keys = space.has_recovery_rules();
+    if keeps_keys && link.followed.is_none() {
+        kept::adopt(space, &link.holdings);
+        link.followed = Some(RenewalMark { nonce: link.nonce, renewals: 0 });
     }
     link.round += 1;
     (link.nonce, link.parent_ms, link.heard_ms) = (reply.nonce, reply.parent_ms, *sent_ms);
@@ -137,15 +177,20 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
         link.unfollowed_at = link.last.seq;
     }
     // Before any load, since a new prefix may overlap one that is gone.
-    for gone in before.iter().filter(|gone| is_followed || !gone.is_owned) {
-        space.clear(&SiteSpan::prefix(&gone.prefix));
+    if keeps_keys {
+        kept::settle(space, &mut link, &before, reply, is_diverged);
+    } else {
+        for gone in before.iter().filter(|gone| is_followed || !gone.is_owned) {
+            space.clear(&SiteSpan::prefix(&gone.prefix));
+        }
     }
-    for (held, offer) in link.holdings.iter_mut().zip(&reply.offers) {
+    let mut holdings = std::mem::take(&mut link.holdings);
+    for (held, offer) in holdings.iter_mut().zip(&reply.offers) {
         // After a word from the wrong cluster, running grants are loaded again. The parent's keys
         // must have the site's writes by then.
         let is_early = held.is_owned && link.acked.seq < link.unfollowed_at;
         let page = offer.page.as_ref().filter(|_| !is_early);
-        take_offer(space, held, (offer, page), *sent_ms);
+        take_offer(space, &mut link, held, (offer, page), *sent_ms);
         held.is_asked_back = offer.is_releasing;
         // A lease is this cluster's own, so its keys would never expire at the next owner.
         if offer.is_releasing && held.released_at.is_none() && !space.has_leased_keys(&held.prefix)
@@ -153,6 +198,7 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
             held.released_at = Some(link.last.seq);
         }
     }
+    link.holdings = holdings;
     save(space, &[LINK], &link);
     Ok(())
 }
@@ -175,6 +221,7 @@ fn acknowledge(space: &mut dyn SiteSpace, link: &mut LinkState, delivered: Strea
 
 fn take_offer(
     space: &mut dyn SiteSpace,
+    link: &mut LinkState,
     held: &mut PrefixHolding,
     (offer, page): (&PrefixOffer, Option<&LoadPage>),
     sent_ms: u64,
@@ -187,8 +234,17 @@ fn take_offer(
     }
     if let Some((page, from)) = page.zip(held.load_from.clone()) {
         let end = page.next.clone().or_else(|| prefix_end(&held.prefix));
-        take_page(space, SiteSpan { start: from, end }, page, &held.prefix);
-        held.load_from.clone_from(&page.next);
+        let mut span = SiteSpan { start: from, end };
+        if !kept::meets(space, &span) {
+            take_page(space, span, page, &held.prefix);
+            held.load_from.clone_from(&page.next);
+        } else if link.backlog_bytes < link.backlog_bytes_max {
+            // The parent strands these writes, since they have no epoch.
+            let (replaced, cut) = kept::set_aside(space, &mut span, page);
+            enqueue(space, link, replaced);
+            take_page(space, span, page, &held.prefix);
+            held.load_from = cut.or_else(|| page.next.clone());
+        }
     }
     if let Some(behind_ms) = offer.behind_ms.filter(|_| held.load_from.is_none()) {
         held.current_ms = sent_ms.saturating_sub(behind_ms);
@@ -199,7 +255,8 @@ fn take_offer(
 fn take_page(space: &mut dyn SiteSpace, mut span: SiteSpan, page: &LoadPage, prefix: &[u8]) {
     // Writing a key again takes it off the lease that it had under an earlier grant.
     let rewrites = space.has_leased_keys(prefix);
-    let mut missing: BTreeMap<_, _> = page.pairs.iter().map(|pair| (&pair.key, pair)).collect();
+    let wanted = page.pairs.iter().filter(|pair| span.ends_after(&pair.key));
+    let mut missing: BTreeMap<_, _> = wanted.map(|pair| (&pair.key, pair)).collect();
     let mut writes = Vec::new();
     loop {
         let (pairs, has_more) = space.pairs(&span, LINK_BATCH_BYTES);

@@ -26,6 +26,10 @@ pub trait SiteView {
     /// The revision of the users' keys.
     fn revision(&self) -> i64;
 
+    /// Whether the cluster has feature level 5. Below it a member may run release 8b1d4e8c, so
+    /// commands must change the state exactly as they do there.
+    fn has_recovery_rules(&self) -> bool;
+
     /// Reports a row that does not decode.
     fn report_damage(&self, key: &[u8]);
 
@@ -84,6 +88,10 @@ pub enum SiteBug {
     DropsStranded,
     /// The parent applies a batch again.
     AppliesDuplicates,
+    /// A site loads a prefix over keys that its parent may lack.
+    OverwritesKeptKeys,
+    /// A parent that runs on an old copy of its state does not notice.
+    MissesRollback,
 }
 
 /// A row's key: its kind, then the parts.

@@ -3,11 +3,13 @@
 use bytes::Bytes;
 
 /// The keys from `start` up to and without `end`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SiteSpan {
     /// The first key.
+    #[prost(bytes = "bytes", tag = "1")]
     pub start: Bytes,
     /// `None`: there is no end.
+    #[prost(bytes = "bytes", optional, tag = "2")]
     pub end: Option<Bytes>,
 }
 
@@ -40,6 +42,34 @@ impl SiteSpan {
     /// Whether it holds a key with this prefix.
     pub fn overlaps(&self, prefix: &[u8]) -> bool {
         self.start.starts_with(prefix) || (&self.start[..] < prefix && self.ends_after(prefix))
+    }
+
+    /// Whether it holds `key`.
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        &self.start[..] <= key && self.ends_after(key)
+    }
+
+    /// Whether a key lies in both.
+    pub(crate) fn meets(&self, other: &Self) -> bool {
+        self.ends_after(&other.start) && other.ends_after(&self.start)
+    }
+
+    /// Its parts outside all `holes`, in order.
+    pub(crate) fn without<'a>(&self, holes: impl IntoIterator<Item = &'a Self>) -> Vec<Self> {
+        let cut = |part: Self, hole: &Self| {
+            if !part.meets(hole) {
+                return [Some(part), None];
+            }
+            let before = Self { start: part.start.clone(), end: Some(hole.start.clone()) };
+            let behind = hole.end.clone().filter(|end| part.ends_after(end));
+            [
+                (part.start < hole.start).then_some(before),
+                behind.map(|start| Self { start, ..part }),
+            ]
+        };
+        holes.into_iter().fold(vec![self.clone()], |parts, hole| {
+            parts.into_iter().flat_map(|part| cut(part, hole)).flatten().collect()
+        })
     }
 
     /// Whether all its keys have this prefix.

@@ -9,7 +9,9 @@ use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 use quorate_etcd::backend::{Backend, ServerError};
 use quorate_kv::{Command, Reader, Reply, RequestError};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
-use quorate_sites::{Forwarded, KeyWrite, PrefixHolding, SiteRefusal, SiteView, shown, site};
+use quorate_sites::{
+    Forwarded, KeyWrite, PrefixHolding, SiteRefusal, SiteSpan, SiteView, shown, site,
+};
 use tokio::time::timeout;
 use tonic::Code;
 
@@ -39,6 +41,7 @@ impl SiteDriver {
     pub(crate) async fn forward(
         &self,
         command: &Command,
+        spans: &[SiteSpan],
         held: &PrefixHolding,
     ) -> Result<Reply, ServerError> {
         if !held.is_writable {
@@ -70,6 +73,7 @@ impl SiteDriver {
                 feed: held.id,
                 if_position: (!is_blind).then_some(position),
                 writes: evaluation.as_ref().map(|it| it.writes.clone()).unwrap_or_default(),
+                spans: spans.to_vec(),
             };
             let outcome = self.parent()?.forward(request).await?;
             let caught_up = self.wait_for(|view| {

@@ -136,7 +136,12 @@ impl SiteDriver {
                         gate.has_barrier = true;
                     }
                     let (prefix, feed) = (held.prefix, held.id);
-                    let question = Forwarded { prefix, feed, ..Forwarded::default() };
+                    let question = Forwarded {
+                        prefix,
+                        feed,
+                        spans: gate.spans.to_vec(),
+                        ..Forwarded::default()
+                    };
                     gate.position = Some((feed, self.parent()?.forward(question).await?.position));
                 }
                 ReadStep::Wait => sleep(POLL).await,
@@ -187,7 +192,7 @@ impl SiteDriver {
                 // This member may not have heard that a permission was taken away.
                 self.handle.read_barrier().await?;
                 self.handle.reader().access(caller)?.command(command)?;
-                let reply = self.forward(command, held).await?;
+                let reply = self.forward(command, &spans, held).await?;
                 wish.map(|wish| self.answer(wish, receipt)).transpose()?;
                 return Ok(WriteRoute::Forwarded(Box::new(reply)));
             }
@@ -210,7 +215,7 @@ impl SiteDriver {
     fn begin(&self) -> Result<(), ServerError> {
         if self.parent.is_some() && self.look(site::link)?.is_none() {
             return Err(unavailable(
-                "this cluster has not become a site yet: see its leader's log",
+                "this cluster has not become a site yet: see `quorate ctl site status` at its leader",
             ));
         }
         Ok(())
@@ -329,7 +334,12 @@ impl SiteDriver {
         }
         self.handle.read_barrier().await?;
         reply.listed = Some(match request.listing {
-            None => return self.look(|view| parent::status(view, now_ms())),
+            None => {
+                let failure = self.observed.lock().failure.clone();
+                let link_error = failure.map(|failure| failure.text).unwrap_or_default();
+                return self
+                    .look(|view| AdminReply { link_error, ..parent::status(view, now_ms()) });
+            }
             Some(listing) if listing.site.is_empty() => {
                 self.look(|view| site::backlog(view, &listing))?
             }

@@ -2,10 +2,12 @@
 //!
 //! - `gate`: the steps around each request of etcd's API; `forward`: writes to a cached prefix;
 //! - `service`: what a parent answers its sites; `parent_client`: how a site calls it;
-//! - `tasks`: a site's exchange, the end of terms, and the reports of counts.
+//! - `tasks`: a site's exchange, the end of terms, and the reports of counts;
+//! - `duties`: what the member reports of all this.
 //!
 //! No decision about ownership is final here: the state machine makes it again.
 
+mod duties;
 mod forward;
 mod gate;
 mod parent_client;
@@ -33,7 +35,7 @@ use quorate_sites::{SiteChange, SiteCommand, SiteOutcome, SiteView};
 use tokio::sync::watch;
 use tonic::Code;
 
-use crate::parent_client::ParentClient;
+use crate::{duties::Observed, parent_client::ParentClient};
 
 /// How often a request that waits for the state looks at it.
 const POLL: Duration = Duration::from_millis(2);
@@ -49,6 +51,7 @@ pub struct SiteDriver {
     counts: Mutex<BTreeMap<Bytes, (u64, u64)>>,
     /// A parent's [version](quorate_sites::parent::version), which sites' calls wait on.
     version: watch::Sender<u64>,
+    observed: Mutex<Observed>,
 }
 
 impl SiteDriver {
@@ -63,10 +66,13 @@ impl SiteDriver {
             parent: uplink.map(|config| ParentClient::new(config, runtime.handle().clone())),
             counts: Mutex::default(),
             version: watch::Sender::new(0),
+            observed: Mutex::default(),
         });
         runtime.spawn(Arc::clone(&driver).exchange());
+        runtime.spawn(Arc::clone(&driver).probe());
         runtime.spawn(Arc::clone(&driver).keep_terms());
         runtime.spawn(Arc::clone(&driver).report_counts());
+        runtime.spawn(Arc::clone(&driver).keep_report());
         thread::Builder::new()
             .name("sites".into())
             .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
@@ -119,7 +125,8 @@ impl SiteDriver {
     }
 }
 
-/// The wall clock. A term must outlast a restart and a change of leader, which no monotonic clock does.
+/// The wall clock. A site's term must outlast a restart and a change of leader, which no
+/// monotonic clock does.
 fn now_ms() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)

@@ -11,7 +11,10 @@ use std::{
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_etcd::{backend::ServerError, sites::UplinkConfig};
-use quorate_sites::{Forwarded, LINK_PATH, LinkCall, LinkReply, LinkRequest, SiteOutcome};
+use quorate_sites::{
+    Forwarded, LINK_PATH, LinkCall, LinkReply, LinkRequest, SiteOutcome,
+    health::{LinkFailure, LinkFault},
+};
 use quorate_tls::Tls;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -74,6 +77,12 @@ impl ParentClient {
         })
     }
 
+    /// Asks for nothing, to learn why the parent does not answer.
+    pub(crate) async fn probe(&self) -> Option<LinkFailure> {
+        let call = self.call(LinkCall::Forward(Forwarded::default()), FORWARD_TIMEOUT);
+        call.await.err().as_ref().map(failure_of)
+    }
+
     /// Has the parent make writes, or tell a feed's position.
     pub(crate) async fn forward(&self, request: Forwarded) -> Result<SiteOutcome, ServerError> {
         let reply =
@@ -104,6 +113,15 @@ impl ParentClient {
         let _context = self.runtime.enter();
         Ok((turn, connection.1.insert(endpoint.connect_with_connector_lazy(Dialer(tls))).clone()))
     }
+}
+
+/// Classifies a failed call. TLS errors arrive as text, and rustls names the certificate in each.
+pub(crate) fn failure_of(status: &Status) -> LinkFailure {
+    let text = status.message().to_owned();
+    let is_certificate =
+        ["certificate", "unknownca"].iter().any(|it| text.to_lowercase().contains(it));
+    let fault = if is_certificate { LinkFault::Certificate } else { LinkFault::Unreachable };
+    LinkFailure { fault, text }
 }
 
 struct Dialer(Option<Arc<Tls>>);

@@ -9,7 +9,10 @@ use quorate_rpc::{
 };
 use quorate_sites::{
     Forwarded, LINK_BATCH_BYTES, LINK_PATH, LinkCall, LinkReply, LinkRequest, SITE_PREFIXES_MAX,
-    SiteChange, SiteOutcome, SyncReply, SyncRequest, check_site_name, parent,
+    SiteChange, SiteOutcome, SyncReply, SyncRequest, check_site_name,
+    health::LinkFault,
+    parent,
+    room::{self, QuotaUse},
 };
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -100,14 +103,23 @@ impl SiteDriver {
             (true, true) => " while the parent has authentication on",
             (false, _) => "",
         };
-        Err(Status::permission_denied(format!(
-            "site {name} needs a client certificate with the common name {name}{why}"
-        )))
+        let text =
+            format!("site {name} needs a client certificate with the common name {name}{why}");
+        self.note_call(name, Some((LinkFault::Certificate, text.clone())));
+        Err(Status::permission_denied(text))
     }
 
-    async fn sync(&self, request: SyncRequest) -> Result<SyncReply, ServerError> {
+    async fn sync(&self, mut request: SyncRequest) -> Result<SyncReply, ServerError> {
         let deadline = Instant::now() + NEWS_WAIT;
         let mut version = self.version.subscribe();
+        if let Some(reply) = self.look(|view| parent::answer_if_rolled_back(view, &request))? {
+            tracing::warn!(site = request.site, "a site has seen a newer state of this cluster");
+            return Ok(reply);
+        }
+        let (used_bytes, quota_bytes) = self.handle.quota_use();
+        let is_full = self.handle.reader().is_out_of_space();
+        let quota = QuotaUse { used_bytes, quota_bytes, is_full };
+        let is_held_back = self.look(|view| room::admit_batches(view, &mut request, quota))?;
         if request.changes_parent() {
             self.commit(None, SiteChange::Sync(request.clone())).await?;
         }
@@ -116,9 +128,17 @@ impl SiteDriver {
             let reply =
                 self.look(|view| parent::answer(view, &request, now_ms, LINK_BATCH_BYTES))?;
             if request.changes_parent()
+                || is_held_back
                 || reply.has_news(&request)
                 || timeout_at(deadline, version.changed()).await.is_err()
             {
+                let refusal = if reply.refusal.is_empty() {
+                    let used = || format!("{used_bytes} of {quota_bytes} bytes are used");
+                    is_held_back.then(|| (LinkFault::HeldBack, used()))
+                } else {
+                    Some((LinkFault::Refused, reply.refusal.clone()))
+                };
+                self.note_call(&request.site, refusal);
                 return Ok(reply);
             }
         }

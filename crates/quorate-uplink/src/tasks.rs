@@ -5,13 +5,18 @@ use std::{sync::Arc, time::Duration};
 use prost::Message;
 use quorate_etcd::backend::{Backend, ServerError};
 use quorate_sites::{
-    Absorption, AccessCount, AccessReport, LINK_BATCH_BYTES, LinkCall, SiteChange, SiteEnrolment,
-    SyncRequest, parent, site, term::RENEWAL_MS,
+    Absorption, AccessCount, AccessReport, BacklogEffect, LINK_BATCH_BYTES, LinkCall, SiteChange,
+    SiteEnrolment, SiteOutcome, SyncRequest,
+    health::{CUT_OFF_MS, LinkFailure, LinkFault},
+    parent, room, site,
+    term::RENEWAL_MS,
 };
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    SiteDriver, accepted, now_ms, parent_client::ParentClient, random, refused, unavailable,
+    SiteDriver, now_ms,
+    parent_client::{ParentClient, failure_of},
+    random,
 };
 
 /// How soon a leader notices a write that its parent or its sites wait for.
@@ -22,6 +27,10 @@ const PAUSE: Duration = Duration::from_millis(250);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// After an outage of the parent, its sites get so long to renew before a term ends.
 const RENEWAL_GRACE: Duration = Duration::from_secs(10);
+/// How often a follower of a site whose link is silent asks the parent for the cause.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A leader spends at most one part in this many of its time on summing up a held backlog.
+const EFFECT_TIME_PART: u32 = 10;
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// What an exchange may take, beside the time for its bytes.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +45,26 @@ struct Exchange {
     told: Vec<(u64, bool, bool)>,
     /// Exchanges that failed in a row.
     failures: u32,
+    /// Since the parent first held the backlog back: its effect, and when that is computed anew.
+    effect: Option<(Option<BacklogEffect>, Instant)>,
+}
+
+fn failure(fault: LinkFault, text: impl Into<String>) -> LinkFailure {
+    LinkFailure { fault, text: text.into() }
+}
+
+/// An error of the site's own cluster, which keeps the exchange from the parent.
+#[expect(clippy::needless_pass_by_value, reason = "it is given to `map_err`")]
+fn own_failure(error: ServerError) -> LinkFailure {
+    failure(LinkFault::Unreachable, error.to_string())
+}
+
+fn outcome_of(
+    result: Result<SiteOutcome, ServerError>,
+    fault: LinkFault,
+) -> Result<(), LinkFailure> {
+    let refusal = result.map_err(own_failure)?.refusal;
+    if refusal.is_empty() { Ok(()) } else { Err(failure(fault, refusal)) }
 }
 
 /// What the parent learns only from a request that it commits: the binding, loads and releases.
@@ -55,8 +84,9 @@ impl SiteDriver {
                 sleep(TICK * 5).await;
                 continue;
             }
-            let problem = self.exchange_once(parent, &mut exchange).await.err();
-            let problem = problem.map(|error| error.to_string());
+            let failure = self.exchange_once(parent, &mut exchange).await.err();
+            let problem = failure.as_ref().map(|failure| failure.text.clone());
+            self.observed.lock().failure = failure;
             let has_turned = problem.is_some() != logged.0.is_some();
             let is_news = has_turned || (problem != logged.0 && logged.1.elapsed() >= LOG_INTERVAL);
             match &problem {
@@ -75,25 +105,55 @@ impl SiteDriver {
         }
     }
 
+    /// At a site's followers, finds out why the link is silent, since an operator may ask any member.
+    pub(crate) async fn probe(self: Arc<Self>) {
+        let Some(parent) = &self.parent else { return };
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            if self.leads() {
+                continue;
+            }
+            let link = self.look(site::link).ok().flatten();
+            let is_silent = link.is_some_and(|it| now_ms().abs_diff(it.heard_ms) >= CUT_OFF_MS / 4);
+            let failure = if is_silent { parent.probe().await } else { None };
+            if !self.leads() {
+                self.observed.lock().failure = failure;
+            }
+        }
+    }
+
     async fn exchange_once(
         &self,
         parent: &ParentClient,
         exchange: &mut Exchange,
-    ) -> Result<(), ServerError> {
+    ) -> Result<(), LinkFailure> {
         let (name, reader) = (&parent.config.name, self.handle.reader());
-        let next = reader.sites(|view| site::request(view, now_ms(), false, LINK_BATCH_BYTES))?;
-        let Some(mut request) = next else {
+        let next = reader.sites(|view| site::request(view, now_ms(), false, LINK_BATCH_BYTES));
+        let Some(mut request) = next.map_err(|error| own_failure(error.into()))? else {
             let enrolment =
                 SiteEnrolment { name: name.clone(), nonce: random(), ..Default::default() };
-            return accepted(self.commit(None, SiteChange::Join(enrolment)).await?).map(drop);
+            return outcome_of(
+                self.commit(None, SiteChange::Join(enrolment)).await,
+                LinkFault::Refused,
+            );
         };
         let revision = reader.revision();
         drop(reader);
         if request.site != *name {
-            return Err(refused(format!(
-                "--site-parent names {name}, and this is site {}",
-                request.site
-            )));
+            let text = format!("--site-parent names {name}, and this is site {}", request.site);
+            return Err(failure(LinkFault::Refused, text));
+        }
+        if request.batches.is_empty() {
+            exchange.effect = None;
+        }
+        if let Some((effect, due)) = &mut exchange.effect {
+            effect.take_if(|effect| effect.through <= request.acked.seq);
+            if exchange.failures > 0 && *due <= Instant::now() {
+                let begun = Instant::now();
+                *effect = self.look(room::backlog_effect).map_err(own_failure)?;
+                *due = begun + begun.elapsed() * EFFECT_TIME_PART;
+            }
+            request.effect.clone_from(effect);
         }
         let (begun, told) = (Instant::now(), progress(&request));
         request.renews = told != exchange.told
@@ -114,26 +174,35 @@ impl SiteDriver {
             // The call only waits for news, and a new write should not wait for it.
             () = written, if !request.changes_parent() => return Ok(()),
         };
-        let reply = reply.map_err(|status| unavailable(status.message()))?.sync;
-        let reply = reply.ok_or_else(|| unavailable("the parent's reply is empty"))?;
+        let reply = reply.map_err(|status| failure_of(&status))?.sync;
+        let mut reply =
+            reply.ok_or_else(|| failure(LinkFault::Unreachable, "the parent's reply is empty"))?;
+        let withheld =
+            self.look(|view| site::withhold_overwrites(view, &mut reply)).map_err(own_failure)?;
         let (refusal, delivered) =
             (reply.refusal.clone(), reply.is_bound.then_some(reply.delivered));
-        accepted(self.commit(None, SiteChange::Absorb(Absorption::of(&request, reply))).await?)?;
+        let absorption = SiteChange::Absorb(Absorption::of(&request, reply));
+        outcome_of(self.commit(None, absorption).await, LinkFault::Unreachable)?;
         if request.renews {
             (exchange.renewed, exchange.told) = (Some(begun), told);
         }
         if !refusal.is_empty() {
-            return Err(refused(refusal));
+            return Err(failure(LinkFault::Refused, refusal));
         }
         if delivered == Some(request.acked) && !request.batches.is_empty() {
-            return Err(refused("the parent is out of space, or has too many stranded writes"));
+            exchange.effect.get_or_insert((None, begun));
+            let text = "the parent is out of space, or has too many stranded writes";
+            return Err(failure(LinkFault::HeldBack, text));
         }
-        Ok(())
+        // A pause would slow down the delivery of the other prefixes.
+        let withheld = withheld.filter(|_| request.batches.is_empty());
+        withheld.map_or(Ok(()), |text| Err(failure(LinkFault::Withheld, text)))
     }
 
     /// At a parent, wakes the sites' calls when there is news; its leader ends expired grants.
     pub(crate) async fn keep_terms(self: Arc<Self>) {
-        let (mut checked, mut leads_since) = (Instant::now(), Instant::now());
+        let started = Instant::now();
+        let (mut checked, mut leads_since) = (started, started);
         while self.parent.is_none() {
             sleep(if self.handle.has_sites() { TICK } else { PAUSE * 4 }).await;
             if !self.leads() {
@@ -144,13 +213,22 @@ impl SiteDriver {
             }
             let version = self.look(parent::version).unwrap_or_default();
             self.version.send_if_modified(|known| std::mem::replace(known, version) != version);
-            if checked.elapsed() < PAUSE {
+            // Followers watch too, so that a change of leader does not begin the terms anew.
+            if checked.elapsed() < if self.leads() { PAUSE } else { PAUSE * 4 } {
                 continue;
             }
             checked = Instant::now();
-            let is_due = || self.look(|view| parent::has_expired_grants(view, now_ms()));
-            if leads_since.elapsed() >= RENEWAL_GRACE && is_due().unwrap_or_default() {
-                let error = self.commit(None, SiteChange::Expire(())).await.err();
+            // A state that was read with an error may seem to lack a renewal, so it ends nothing.
+            let ending = self.look(|view| {
+                let steady_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let watch = &mut self.observed.lock().watch;
+                watch.observe(view, steady_ms);
+                watch.ending(view, now_ms())
+            });
+            if let Ok(Some(ending)) = ending
+                && leads_since.elapsed() >= RENEWAL_GRACE
+            {
+                let error = self.commit(None, ending).await.err();
                 let error = error.map(|error| error.to_string());
                 tracing::warn!(error, "ending the grants of sites that were silent for their term");
             }

@@ -65,3 +65,45 @@ fn site_refuses_what_would_not_fit_its_link() {
     let said = fed(home, &shop, "put /c/large", &vec![b'v'; 8 << 20]).unwrap();
     assert!(said.contains("request is too large"), "{said}");
 }
+
+/// Repeats a command until its output or its error has `wanted`.
+fn until_said(endpoint: &str, line: &str, wanted: &str) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let (Ok(said) | Err(said)) = ctl(endpoint, &line.split(' ').collect::<Vec<_>>());
+        if said.contains(wanted) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{line}: {said}");
+    }
+}
+
+#[test]
+fn site_status_names_the_error_of_the_uplink() {
+    let home = tempfile::tempdir().unwrap();
+    let (parent, hq) = member(home.path(), "hq", "");
+    let (_site, shop) = member(home.path(), "shop", &format!("--site-parent=shop={hq}"));
+    at_last(&hq, "site add shop");
+    until_said(&shop, "site status", "error, site shop needs a client certificate");
+    drop(parent);
+    until_said(&shop, "site status", "error, Connection refused");
+}
+
+#[test]
+fn stranded_write_is_recovered_under_a_new_grant() {
+    let home = tempfile::tempdir().unwrap();
+    let (_parent, hq) = member(home.path(), "hq", "");
+    let (_site, shop) = member(home.path(), "shop", &format!("--site-parent=shop={hq}"));
+    at_last(&hq, "site add shop --insecure");
+    at_last(&hq, "site grant /shop/ shop");
+    at_last(&shop, "put /shop/sale 4.50 --consistency-level=global");
+    // The parent loses the site and its write, as in a restore.
+    at_last(&hq, "site remove shop --force");
+    at_last(&hq, "del /shop/sale");
+    until_said(&shop, "site status", "kept, since the parent may lack it");
+    at_last(&hq, "site add shop --insecure");
+    at_last(&hq, "site grant /shop/ shop");
+    until_said(&hq, "site stranded shop", "PUT, /shop/sale, 4.50");
+    at_last(&hq, "site recover shop --overwrite --regrant --command-timeout=60s");
+    assert_eq!(at_last(&shop, "get /shop/sale --print-value-only").trim(), "4.50");
+}

@@ -503,6 +503,7 @@ fn open_front(
     };
     let sites = quorate_uplink::SiteDriver::start(handle.clone(), config.uplink.clone())
         .context("start a thread")?;
+    serve_config.metrics.subsystems.register(sites.subsystem());
     serve_config.settings.sites = Some(Arc::clone(&sites) as _);
     serve_config.services.push(sites);
     let running = quorate_server::serve_clients(handle.clone(), &serve_config)

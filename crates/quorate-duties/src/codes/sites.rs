@@ -2,10 +2,38 @@
 
 codes! {
     SITE_CUT_OFF = "site-cut-off",
-        "A site cannot reach its parent.",
-        "Restore the uplink; `quorate ctl site status` names the error.";
+        "A site cannot reach its parent. It serves its own prefixes until their terms end.",
+        "Restore the uplink; `quorate ctl site status` at the site names the error. For a site that is lost, run `quorate ctl site remove NAME --force` at the parent.";
+
+    SITE_CERTIFICATE = "site-certificate",
+        "A site and its parent do not accept each other's certificates, so the uplink is down.",
+        "Give the site a valid --site-cert-file whose common name is its name, and the parent's authority as --site-trusted-ca-file. Renew whichever certificate has expired.";
+
+    SITE_REFUSED = "site-refused",
+        "The parent does not follow a site: it was never added, or one of the two was restored, wiped or started on an old copy. The site keeps its keys and serves none.",
+        "At the parent, run `quorate ctl site remove NAME --force` if it lists the site, then `site add NAME`, and grant and share the prefixes again. Keys that differ arrive as stranded writes.";
+
+    SITE_KEEPS_KEYS = "site-keeps-keys",
+        "A site has keys from before its parent stopped following it. They may be the only copy.",
+        "Grant or share their prefixes to the site again, with `quorate ctl site grant` or `site share`. Keys that differ from the parent's arrive there as stranded writes.";
+
+    SITE_TERM_ENDING = "site-term-ending",
+        "A grant has not been renewed for half its term or more. At its end the site stops serving the prefix, and its backlog is stranded.",
+        "Restore the uplink. To give the prefix to the parent now, run `quorate ctl site revoke PREFIX --force` there.";
+
+    SITE_TERM_OVER = "site-term-over",
+        "A site refuses requests for a prefix, since it has not renewed the grant within its term.",
+        "Restore the uplink, and check the site's clock. If the parent has ended the grant, run `quorate ctl site recover NAME` and `site grant PREFIX NAME` there.";
+
+    SITE_BACKLOG_FULL = "site-backlog-full",
+        "A site's backlog is near its bound, or at it. At the bound the site refuses puts.",
+        "Restore the uplink or make room at the parent. `quorate ctl site add NAME --backlog-bytes BYTES` at the parent raises the bound.";
+
+    SITE_HELD_BACK = "site-held-back",
+        "A parent takes no more of a site's writes: nine tenths of its quota are used, or the site's stranded writes are at their bound.",
+        "Delete keys at the site or the parent and run `quorate ctl compact` at the parent, or raise its --quota-backend-bytes. Recover or discard stranded writes, or raise their bound with `site add NAME --backlog-bytes BYTES`.";
 
     WRITES_STRANDED = "writes-stranded",
         "Writes that a site acknowledged were not applied at the parent.",
-        "Look at them with `quorate ctl site stranded`, and apply them with `quorate ctl site recover`.";
+        "Look at them with `quorate ctl site stranded NAME`. Apply them with `site recover NAME`, adding --regrant if the site owns the prefix again, or delete them with `site discard NAME`.";
 }

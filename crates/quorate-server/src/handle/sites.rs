@@ -1,6 +1,6 @@
 //! The entry point for the program's layer of sites.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use quorate_etcd::backend::ServerError;
 use quorate_host::{
@@ -17,6 +17,11 @@ impl Handle {
     /// Whether this cluster is a parent or a site, as this member has applied it.
     pub fn has_sites(&self) -> bool {
         self.0.state.reader.load().has_sites()
+    }
+
+    /// The bytes that the quota counts on this member, and its quota.
+    pub fn quota_use(&self) -> (u64, u64) {
+        (self.0.state.sizes.live.load(Relaxed), self.0.config.quota_bytes())
     }
 
     /// Proposes a command of the layer of sites: as `root`, unless it names its caller.

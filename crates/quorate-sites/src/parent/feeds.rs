@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{announce, grants_in, known_site, next_id, roster, save_site};
+use super::{announce, deletions, grants_in, known_site, next_id, roster, save_site};
 use crate::{
     ChangeBatch, FEED_BYTES_MAX, Forwarded, KeyWrite, PrefixOrder, PrefixShare, SiteOutcome,
     SiteSpace, SiteSpan, SiteView,
@@ -86,8 +86,9 @@ pub(super) fn write(space: &mut dyn SiteSpace, writes: Vec<KeyWrite>) {
     append(space, writes);
 }
 
-/// Adds a revision's changes to the feeds of their keys.
+/// Adds a revision's changes to the feeds of their keys, and notes its deletions.
 pub(crate) fn append(space: &mut dyn SiteSpace, writes: Vec<KeyWrite>) {
+    deletions::note(space, &writes);
     let mut touched: BTreeMap<Bytes, (Feed, Vec<KeyWrite>)> = BTreeMap::new();
     for write in writes {
         if let Some(feed) = overlapping::<Feed>(space, FEED, &SiteSpan::key(&write.key)).pop() {
@@ -120,7 +121,7 @@ fn trim(space: &mut dyn SiteSpace, feed: &mut Feed, bytes_max: u64) {
 /// linearizable view this is the whole answer to a request without writes.
 ///
 /// # Errors
-/// The prefix is not shared with the site in this way, or a site owns keys under it.
+/// The prefix is not shared with the site in this way, or a site owns keys of the request.
 pub fn position(view: &dyn SiteView, request: &Forwarded) -> Result<SiteOutcome, String> {
     let (site, prefix) = (known_site(view, &request.site)?, &request.prefix);
     let share = site.shares.iter().find(|share| share.prefix == prefix);
@@ -128,7 +129,15 @@ pub fn position(view: &dyn SiteView, request: &Forwarded) -> Result<SiteOutcome,
     let Some((share, feed)) = share.zip(feed) else {
         return Err(format!("{} is not shared with site {}", shown(prefix), site.name));
     };
-    if let Some(grant) = grants_in(view, &SiteSpan::prefix(prefix)).first() {
+    // A request without writes is no command, so members need not answer it alike.
+    let is_exact = request.writes.is_empty() || view.has_recovery_rules();
+    let spans = if is_exact && !request.spans.is_empty() {
+        let written = request.writes.iter().map(|write| SiteSpan::key(&write.key));
+        request.spans.iter().cloned().chain(written).collect()
+    } else {
+        vec![SiteSpan::prefix(prefix)]
+    };
+    if let Some(grant) = spans.iter().find_map(|span| grants_in(view, span).into_iter().next()) {
         return Err(format!("{} is owned by site {}", shown(&grant.prefix), grant.site));
     }
     let mut keys = BTreeSet::new();

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::{announce, change_site, grants_in, known_site, next_id, roster, site};
+use super::{announce, change_site, deletions, grants_in, known_site, next_id, roster, site};
 use crate::{
-    EndedGrant, GrantOrder, PrefixGrant, PrefixOrder, SITE_PREFIXES_MAX, SiteBug, SiteSpace,
-    SiteSpan, SiteView,
+    EndedGrant, GrantOrder, LapsedGrants, PrefixGrant, PrefixOrder, SITE_PREFIXES_MAX, SiteBug,
+    SiteSpace, SiteSpan, SiteView,
     record::GRANT,
     shown,
     space::{load, load_all, row_key, save},
@@ -78,7 +78,17 @@ pub(crate) fn expire(space: &mut dyn SiteSpace, now_ms: u64) {
     }
 }
 
-fn expired(view: &dyn SiteView, now_ms: u64) -> Vec<PrefixGrant> {
+pub(crate) fn lapse(space: &mut dyn SiteSpace, lapsed: &LapsedGrants, now_ms: u64) {
+    for silent in &lapsed.grants {
+        let grant = get(space, &silent.prefix).filter(|grant| grant.epoch == silent.epoch);
+        let owner = grant.and_then(|grant| site(space, &grant.site));
+        if owner.is_some_and(|site| site.renewals == silent.renewals) {
+            end(space, &silent.prefix, false, now_ms);
+        }
+    }
+}
+
+pub(super) fn expired(view: &dyn SiteView, now_ms: u64) -> Vec<PrefixGrant> {
     let mut grants: Vec<PrefixGrant> = load_all(view, &[GRANT]);
     grants.retain(|grant| {
         let owner = site(view, &grant.site).filter(|_| !view.makes(SiteBug::IgnoresRenewals));
@@ -110,6 +120,9 @@ pub(super) fn end(space: &mut dyn SiteSpace, prefix: &Bytes, is_handed_over: boo
     let Some(grant) = get(space, prefix) else { return };
     let ended = EndedGrant { epoch: grant.epoch, revision: space.revision() };
     space.delete_row(&row_key(GRANT, &[prefix]));
+    if !is_handed_over && space.has_recovery_rules() {
+        deletions::track(space, prefix);
+    }
     change_site(space, &grant.site, |site| {
         site.granted.retain(|it| it != prefix);
         if !is_handed_over {

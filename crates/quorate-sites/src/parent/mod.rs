@@ -1,23 +1,27 @@
 //! The parent: its sites (`roster`), who owns what (`grants`), the sites' writes (`stream`,
-//! `stranded`) and their caches (`feeds`).
+//! `stranded`, `deletions`), their caches (`feeds`) and their silence (`silence`).
 //!
 //! A site's request touches only that site's rows, so the cost of many sites adds up and no more.
 
+mod deletions;
 pub(crate) mod feeds;
 pub(crate) mod grants;
 pub(crate) mod roster;
+mod silence;
 pub(crate) mod stranded;
 pub(crate) mod stream;
 
 pub use feeds::position;
 pub use grants::has_expired_grants;
+pub use silence::SilenceWatch;
 pub use stranded::stranded_writes;
-pub use stream::answer;
+pub use stream::{answer, answer_if_rolled_back};
 
 use crate::{
     AccessCount, AdminReply, PrefixGrant, SiteRecord, SiteSpace, SiteSpan, SiteView,
     record::{COUNT, FEED, Feed, GRANT, HEAD, ParentHead, SITE},
     space::{load, load_all, overlapping, row_key, save},
+    term::CLOCK_SKEW_MS,
 };
 
 /// The record of a site.
@@ -50,6 +54,7 @@ pub fn status(view: &dyn SiteView, now_ms: u64) -> AdminReply {
         grants: load_all(view, &[GRANT]),
         accesses: load_all::<AccessCount>(view, &[COUNT]),
         link: crate::site::link(view),
+        kept: crate::kept::with_keys(view),
         ..AdminReply::default()
     }
 }
@@ -57,7 +62,10 @@ pub fn status(view: &dyn SiteView, now_ms: u64) -> AdminReply {
 /// How far the parent's copy of a granted prefix may lag behind its owner.
 pub(crate) fn lag_ms(view: &dyn SiteView, grant: &PrefixGrant, now_ms: u64) -> u64 {
     let complete_ms = site(view, &grant.site).map_or(0, |site| site.complete_ms);
-    now_ms.saturating_sub(complete_ms.max(grant.granted_ms))
+    // A time in the future stems from a wrong clock, and vouches for nothing.
+    let is_past = |ms: &u64| *ms <= now_ms.saturating_add(CLOCK_SKEW_MS);
+    let known_ms = [complete_ms, grant.granted_ms].into_iter().filter(is_past).max();
+    now_ms.saturating_sub(known_ms.unwrap_or(0))
 }
 
 fn known_site(view: &dyn SiteView, name: &str) -> Result<SiteRecord, String> {

@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 
-use super::{feeds, grants_in, known_site, save_site};
+use super::{deletions, feeds, grants_in, known_site, save_site};
 use crate::{
     KeyWrite, LINK_BATCH_BYTES, ListedWrites, PrefixOrder, SiteOutcome, SiteRecord, SiteSpace,
     SiteSpan, SiteView, WriteListing,
     record::STRANDED,
-    space::{load_from, row_key, save},
+    space::{decode, load_from, row_key, save},
 };
 
 /// A site that is silent for so long holds up no recovery.
@@ -35,6 +35,16 @@ pub(super) fn keep(space: &mut dyn SiteSpace, site: &mut SiteRecord, seq: u64, w
     save(space, &[&rows_of_key(&site.name, &write.key)[..], &seq.to_be_bytes()].concat(), write);
     site.stranded_writes += 1;
     site.stranded_bytes += write.bytes() as u64;
+}
+
+/// Whether the last stranded write of the key has the same effect.
+pub(super) fn is_repeated(view: &dyn SiteView, site: &str, write: &KeyWrite) -> bool {
+    let (rows, mut last) = (rows_of_key(site, &write.key), None::<KeyWrite>);
+    view.rows(&[&rows[..], &u64::MAX.to_be_bytes()].concat(), true, &mut |row, value| {
+        last = row.starts_with(&rows).then(|| decode(view, row, value));
+        false
+    });
+    last.is_some_and(|last| (last.is_delete, &last.value) == (write.is_delete, &write.value))
 }
 
 pub(super) fn has_any(view: &dyn SiteView, site: &str) -> bool {
@@ -81,7 +91,7 @@ pub(crate) fn resolve(
         return Err(format!("site {} is still delivering its backlog: try again", site.name));
     }
     if recovers && space.is_full() {
-        return Err("the parent is out of space".to_owned());
+        return Err("the parent is out of space: compact it, or raise its quota".to_owned());
     }
     let (rows, has_more) = part(space, &site.name, &order.prefix, &order.from);
     let mut keys: Vec<Bytes> = rows.into_iter().map(|(_, write)| write.key).collect();
@@ -118,6 +128,9 @@ fn may_recover(
     overwrites: bool,
 ) -> bool {
     let ended = site.ended.iter().find(|ended| ended.epoch == write.epoch);
+    let revision = ended.map_or(0, |it| it.revision);
     grants_in(space, &SiteSpan::key(&write.key)).is_empty()
-        && (overwrites || !space.may_have_changed(&write.key, ended.map_or(0, |it| it.revision)))
+        && (overwrites
+            || !space.may_have_changed(&write.key, revision)
+            || deletions::is_absent_since(space, &write.key, revision))
 }

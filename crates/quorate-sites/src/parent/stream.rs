@@ -8,6 +8,7 @@ use super::{feeds, grants, grants_in, lag_ms, roster, save_site, site, stranded}
 use crate::{
     ChangeBatch, KeyWrite, LINK_BATCH_BYTES, LoadPage, PrefixHolding, PrefixOffer, SiteBug,
     SiteRecord, SiteSpace, SiteSpan, SiteView, SyncReply, SyncRequest, prefix_end,
+    term::CLOCK_SKEW_MS,
 };
 
 /// Takes the batches that follow the delivered ones, the renewal, and the releases.
@@ -28,10 +29,19 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
     for batch in &request.batches {
         let is_next = site.delivered.behind(&batch.writes) == batch.mark
             || space.makes(SiteBug::AppliesDuplicates);
-        if !(is_next && take_batch(space, &mut site, batch)) && batch.mark.seq > site.delivered.seq
-        {
+        let is_taken = is_next && take_batch(space, &mut site, batch, request.may_exceed_quota);
+        if !is_taken && batch.mark.seq > site.delivered.seq {
             left.0 = left.0.saturating_add(batch.writes.len() as u64);
             left.1 = left.1.saturating_add(batch.bytes());
+        }
+    }
+    if request.renews && space.has_recovery_rules() {
+        site.renewals += 1;
+        // Times from a clock that was ahead would stay until real time has caught up.
+        for ms in [&mut site.renewed_ms, &mut site.complete_ms] {
+            if *ms > now_ms.saturating_add(CLOCK_SKEW_MS) {
+                *ms = 0;
+            }
         }
     }
     if request.renews {
@@ -48,7 +58,12 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
 }
 
 /// Applies the writes of running grants and strands the others. False if there is no room.
-fn take_batch(space: &mut dyn SiteSpace, site: &mut SiteRecord, batch: &ChangeBatch) -> bool {
+fn take_batch(
+    space: &mut dyn SiteSpace,
+    site: &mut SiteRecord,
+    batch: &ChangeBatch,
+    may_exceed_quota: bool,
+) -> bool {
     let is_orphan = batch.mark.seq <= site.orphans_until;
     let is_granted = |write: &KeyWrite| {
         let grant = grants_in(space, &SiteSpan::key(&write.key)).pop();
@@ -60,12 +75,18 @@ fn take_batch(space: &mut dyn SiteSpace, site: &mut SiteRecord, batch: &ChangeBa
     let keys: BTreeSet<_> = batch.writes.iter().map(|write| &write.key).collect();
     let is_well_formed = keys.len() == batch.writes.len() && !keys.contains(&Bytes::new());
     let has_room = ended.is_empty() || site.stranded_bytes < site.backlog_bytes_max;
-    if space.is_full() || !has_room || !is_well_formed {
+    let is_exempt = (may_exceed_quota || batch.is_deletion()) && space.has_recovery_rules();
+    if (space.is_full() && !is_exempt) || !has_room || !is_well_formed {
         return false;
     }
     feeds::write(space, live);
     if !space.makes(SiteBug::DropsStranded) {
         for write in ended {
+            // A key that the site sets aside may have come in its backlog already.
+            let is_set_aside = write.epoch == 0 && space.has_recovery_rules();
+            if is_set_aside && stranded::is_repeated(space, &site.name, &write) {
+                continue;
+            }
             let epoch = if is_orphan { 0 } else { write.epoch };
             stranded::keep(space, site, batch.mark.seq, &KeyWrite { epoch, ..write });
         }
@@ -86,6 +107,20 @@ fn take_holding(space: &mut dyn SiteSpace, site: &SiteRecord, held: &PrefixHoldi
         grant.is_loaded = true;
         grants::put(space, &grant);
     }
+}
+
+/// The reply of a parent that has forgotten what it told this site, as on an old copy of its
+/// directory. The request must then not be committed, which would hide that. `view` shows all that
+/// was committed before the request arrived.
+pub fn answer_if_rolled_back(view: &dyn SiteView, request: &SyncRequest) -> Option<SyncReply> {
+    let site = site(view, &request.site).filter(|_| !view.makes(SiteBug::MissesRollback))?;
+    let told = request.followed.filter(|mark| mark.nonce == site.nonce);
+    // A site is given nothing before it is bound.
+    let was_bound = request.nonce == site.nonce && !request.holdings.is_empty();
+    let is_rolled_back = told.is_some_and(|mark| mark.renewals > site.renewals)
+        || (was_bound && site.incarnation == 0);
+    let refusal = "the parent runs on an older copy of its data".to_owned();
+    is_rolled_back.then(|| SyncReply { refusal, is_rolled_back, ..SyncReply::default() })
 }
 
 /// Answers `request` from a view that shows all that was committed before the request arrived, the
@@ -112,6 +147,7 @@ pub fn answer(
         delivered: site.delivered,
         parent_ms: now_ms,
         backlog_bytes_max: site.backlog_bytes_max,
+        renewals: site.renewals,
         is_bound: site.incarnation != 0 && site.nonce == request.nonce,
         ..SyncReply::default()
     };

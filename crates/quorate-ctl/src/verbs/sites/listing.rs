@@ -3,7 +3,7 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_cli_common::CliError;
 use quorate_sites::{
-    AdminReply, KeyWrite, PrefixGrant, PrefixHolding, SiteRecord, term::margin_ms,
+    AdminReply, KeptSpan, KeyWrite, PrefixGrant, PrefixHolding, SiteRecord, term::margin_ms,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -149,8 +149,11 @@ pub(super) fn accesses(reply: &AdminReply) -> Listing {
 }
 
 pub(super) fn own_status(reply: &AdminReply) -> Result<Listing, CliError> {
-    let link =
-        reply.link.as_ref().ok_or_else(|| coded(1, "this cluster is no site: see `site list`"))?;
+    let error = &reply.link_error;
+    let link = reply.link.as_ref().ok_or_else(|| match error.as_str() {
+        "" => coded(1, "this cluster is no site: see `site list`"),
+        _ => coded(1, format!("this cluster has not become a site: {}", error.escape_debug())),
+    })?;
     let state = |held: &PrefixHolding| {
         let until_ms =
             link.renewed_ms.saturating_add(held.term_ms.saturating_sub(margin_ms(held.term_ms)));
@@ -171,7 +174,15 @@ pub(super) fn own_status(reply: &AdminReply) -> Result<Listing, CliError> {
     let parent =
         if link.refusal.is_empty() { heard(heard_ms_ago) } else { text(link.refusal.as_bytes()) };
     let own = [("site", link.name.clone()), ("parent", parent), ("backlog", backlog)];
-    let own = own.into_iter().map(|(name, value)| vec![name.to_owned(), value]);
+    let failed =
+        (!error.is_empty() && *error != link.refusal).then(|| ("error", text(error.as_bytes())));
+    let kept: Vec<_> = reply.kept.iter().map(KeptSpan::shown).collect();
+    let unserved = kept.iter().map(|span| ("kept, since the parent may lack it", span.clone()));
+    let own = own
+        .into_iter()
+        .chain(failed)
+        .chain(unserved)
+        .map(|(name, value)| vec![name.to_owned(), value]);
     let held = link.holdings.iter().map(|held| vec![text(&held.prefix), state(held).to_owned()]);
     let prefixes =
         link.holdings.iter().map(|it| json!({ "prefix": text(&it.prefix), "state": state(it) }));
@@ -182,6 +193,8 @@ pub(super) fn own_status(reply: &AdminReply) -> Result<Listing, CliError> {
             "name": link.name,
             "heard_ms_ago": heard_ms_ago,
             "refusal": link.refusal,
+            "error": error,
+            "kept": kept,
             "backlog_writes": link.backlog_writes,
             "backlog_bytes": link.backlog_bytes,
             "prefixes": prefixes.collect::<Value>(),

@@ -109,6 +109,9 @@ pub(crate) enum SiteVerb {
         /// Apply them over newer data too
         #[arg(long)]
         overwrite: bool,
+        /// If the site owns their prefix: have it handed back first, and grant it again afterwards
+        #[arg(long)]
+        regrant: bool,
     },
     /// Delete stranded writes
     Discard {
@@ -117,7 +120,7 @@ pub(crate) enum SiteVerb {
         /// Only keys with this prefix
         prefix: Option<OsString>,
     },
-    /// At a site: show what it holds, and when it last heard from its parent
+    /// At a site: show what it holds, when it last heard from its parent, and why not since
     Status,
     /// At a site: show the writes that its parent has not confirmed
     Backlog {
@@ -164,9 +167,18 @@ pub(crate) async fn run(session: &Session, verb: SiteVerb) -> Result<(), CliErro
         SiteVerb::Backlog { prefix } => {
             return list_writes(session, about(String::new(), prefix)).await;
         }
-        SiteVerb::Recover { name, prefix, overwrite } => {
+        SiteVerb::Recover { name, prefix, overwrite, regrant } => {
             let order = PrefixOrder { is_forced: overwrite, ..about(name, prefix) };
-            let (done, kept) = resolve(session, order, SiteChange::Recover).await?;
+            let (done, kept) = if regrant {
+                recover_between_grants(session, order).await?
+            } else {
+                resolve(session, order, SiteChange::Recover).await?
+            };
+            if kept > 0 {
+                output::complain(format_args!(
+                    "--overwrite recovers keys that have changed, and --regrant those that this site owns"
+                ));
+            }
             let text = "kept, since they have changed or a site owns them";
             return Ok(output::line(format_args!("keys recovered: {done}; {text}: {kept}"))?);
         }
@@ -262,6 +274,40 @@ async fn list_writes(session: &Session, about: PrefixOrder) -> Result<(), CliErr
         next = part.next;
     }
     session.show(&listing::writes(&writes))
+}
+
+/// Takes the site's prefixes that have stranded writes, recovers, and grants them again.
+async fn recover_between_grants(
+    session: &Session,
+    order: PrefixOrder,
+) -> Result<(u64, u64), CliError> {
+    let (mut taken, site) = (Vec::new(), order.site.clone());
+    let recovery = async {
+        let grants = admin(session, AdminRequest::status()).await?.grants;
+        for grant in grants.into_iter().filter(|it| it.site == site && !it.is_releasing) {
+            let mut both = [grant.prefix.clone(), order.prefix.clone()];
+            both.sort_by_key(Bytes::len);
+            let [shorter, prefix] = both;
+            if !prefix.starts_with(&shorter) {
+                continue;
+            }
+            let listing = Some(WriteListing { site: site.clone(), prefix, from: Bytes::new() });
+            let listed = admin(session, AdminRequest { command: None, listing }).await?.listed;
+            if listed.is_some_and(|listed| !listed.writes.is_empty()) {
+                taken.push(grant.clone());
+                revoke(session, grant.prefix, false, true).await?;
+            }
+        }
+        resolve(session, order, SiteChange::Recover).await
+    };
+    let mut counts = recovery.await;
+    // Also after a failure, so that the site gets back what it had.
+    let waits = counts.is_ok();
+    for PrefixGrant { prefix, term_ms, .. } in taken {
+        let granted = grant(session, prefix, &site, Duration::from_millis(term_ms), waits).await;
+        counts = counts.and_then(|counts| granted.map(|()| counts));
+    }
+    counts
 }
 
 /// Recovers or discards part by part, and gives how many keys were done and kept.

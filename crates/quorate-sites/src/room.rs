@@ -1,0 +1,99 @@
+//! How a parent shares its quota with its sites.
+//!
+//! Sites' puts stop short of the quota, so that a site cannot stop the parent's own clients. The
+//! stream is in order, so the site's deletions then wait behind its puts. The site therefore tells
+//! what its backlog amounts to, and the parent takes a backlog that leaves no more than it has.
+//! The member that a site calls decides this before it proposes the request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    BacklogEffect, ChangeBatch, LINK_BATCH_BYTES, SiteRecord, SiteSpan, SiteView, SyncRequest,
+    parent, record::BACKLOG, site, space::decode,
+};
+
+/// One part in this many of a parent's quota is closed to its sites' puts.
+pub const QUOTA_RESERVE_PART: u64 = 10;
+
+/// A parent's size, as one member sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct QuotaUse {
+    /// What the quota counts.
+    pub used_bytes: u64,
+    /// The quota.
+    pub quota_bytes: u64,
+    /// The alarm NOSPACE is raised.
+    pub is_full: bool,
+}
+
+/// At a site: what its backlog amounts to. `None` if that deletes nothing.
+pub fn backlog_effect(view: &dyn SiteView) -> Option<BacklogEffect> {
+    let (mut sizes, mut since_deletion, mut through) = (BTreeMap::new(), BTreeMap::new(), None);
+    let first = site::batch_key(site::link(view)?.acked.seq + 1);
+    view.rows(&first, false, &mut |row, value| {
+        if !row.starts_with(&[BACKLOG]) {
+            return false;
+        }
+        let batch: ChangeBatch = decode(view, row, value);
+        for write in &batch.writes {
+            let bytes = if write.is_delete { 0 } else { write.bytes() as u64 };
+            since_deletion.insert(write.key.to_vec(), bytes);
+        }
+        if batch.writes.iter().any(|write| write.is_delete) {
+            sizes.extend(std::mem::take(&mut since_deletion));
+            through = Some(batch.mark.seq);
+        }
+        true
+    });
+    let (put_bytes, mut key_bytes) = (sizes.values().sum(), 0);
+    let keys = sizes.into_keys().take_while(|key| {
+        key_bytes += key.len();
+        key_bytes <= LINK_BATCH_BYTES
+    });
+    Some(BacklogEffect { through: through?, put_bytes, keys: keys.map(Into::into).collect() })
+}
+
+/// At a parent: takes the batches out of `request` for which there is no room. Returns whether
+/// there were any.
+pub fn admit_batches(view: &dyn SiteView, request: &mut SyncRequest, quota: QuotaUse) -> bool {
+    let QuotaUse { used_bytes, quota_bytes, is_full } = quota;
+    let (site, effect) = (parent::site(view, &request.site), request.effect.take());
+    let site = site.unwrap_or_default();
+    let open_bytes = (quota_bytes - quota_bytes / QUOTA_RESERVE_PART).saturating_sub(used_bytes);
+    let mut room = if is_full { 0 } else { open_bytes };
+    let fits = |batch: &&ChangeBatch| {
+        let is_free = batch.is_deletion() || batch.mark.seq <= site.delivered.seq;
+        room.checked_sub(if is_free { 0 } else { batch.bytes() }).map(|left| room = left).is_some()
+    };
+    let mut admitted = request.batches.iter().take_while(fits).count();
+    // An alarm far below the quota is an operator's, or the disk's.
+    let may_borrow = admitted < request.batches.len()
+        && view.has_recovery_rules()
+        && !(is_full && open_bytes > 0)
+        && used_bytes < quota_bytes.saturating_add(site.backlog_bytes_max.saturating_mul(2));
+    let effect = effect.filter(|effect| may_borrow && shrinks(view, &site, effect));
+    request.may_exceed_quota = effect.is_some();
+    if let Some(BacklogEffect { through, .. }) = effect {
+        let covered = request.batches.iter().take_while(|batch| batch.mark.seq <= through);
+        admitted = admitted.max(covered.count());
+    }
+    let held_back = request.batches.split_off(admitted);
+    for batch in &held_back {
+        request.backlog_writes = request.backlog_writes.saturating_add(batch.writes.len() as u64);
+        request.backlog_bytes = request.backlog_bytes.saturating_add(batch.bytes());
+    }
+    !held_back.is_empty()
+}
+
+/// Whether the parent's copies of the site's keys that the backlog replaces are at least as large
+/// as what it leaves.
+fn shrinks(view: &dyn SiteView, site: &SiteRecord, effect: &BacklogEffect) -> bool {
+    let keys: BTreeSet<_> = effect.keys.iter().collect();
+    let owned = keys.into_iter().filter(|key| site.granted.iter().any(|it| key.starts_with(it)));
+    let mut freed_bytes = 0;
+    effect.put_bytes == 0
+        || owned.flat_map(|key| view.pairs(&SiteSpan::key(key), 0).0).any(|pair| {
+            freed_bytes += pair.bytes() as u64;
+            freed_bytes >= effect.put_bytes
+        })
+}

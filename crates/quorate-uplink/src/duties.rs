@@ -1,0 +1,122 @@
+//! The layer of sites as a subsystem of the process. `quorate_sites::health` makes the findings.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use quorate_duties::{
+    BackupPart, ClusterSetting, HealthReport, OwnedFile, SpaceUse, Subsystem, UnsafeStep,
+};
+use quorate_etcd::backend::Backend;
+use quorate_sites::{
+    health::{self, LinkFailure, LinkFault, ParentObservations},
+    parent::{self, SilenceWatch},
+};
+
+use crate::{SiteDriver, now_ms};
+
+/// How often the findings are made anew.
+const EXAMINATION_INTERVAL: Duration = Duration::from_secs(1);
+/// A parent reports a refused call for so long. A site that is refused calls four times a second.
+const REFUSAL_MEMORY: Duration = Duration::from_secs(10);
+
+/// What this member has seen beside the replicated state.
+#[derive(Debug, Default)]
+pub(crate) struct Observed {
+    /// At a site: why the last exchange or probe failed.
+    pub(crate) failure: Option<LinkFailure>,
+    /// At a parent: the sites' silence.
+    pub(crate) watch: SilenceWatch,
+    /// At a parent: the last refused call of each site that it has added.
+    refusals: BTreeMap<String, (LinkFailure, Instant)>,
+    report: HealthReport,
+}
+
+impl SiteDriver {
+    /// The driver as a subsystem. It does not keep the driver alive.
+    pub fn subsystem(self: &Arc<Self>) -> Arc<dyn Subsystem> {
+        Arc::new(SiteDuties(Arc::downgrade(self)))
+    }
+
+    /// Notes how a call of one of this parent's sites ended.
+    pub(crate) fn note_call(&self, site: &str, refusal: Option<(LinkFault, String)>) {
+        let refusals = &mut self.observed.lock().refusals;
+        match refusal {
+            Some((fault, text)) => {
+                refusals.insert(site.to_owned(), (LinkFailure { fault, text }, Instant::now()))
+            }
+            None => refusals.remove(site),
+        };
+    }
+
+    /// Keeps the findings current, so that an examination reads no disk.
+    pub(crate) async fn keep_report(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(EXAMINATION_INTERVAL).await;
+            if self.handle.is_witness() || !(self.parent.is_some() || self.handle.has_sites()) {
+                continue;
+            }
+            // A state that cannot be read is damage, which its own subsystem reports.
+            let Ok(status) = self.look(|view| parent::status(view, now_ms())) else { continue };
+            let is_full = self.handle.reader().is_out_of_space();
+            let (mut observed, mut report) = (self.observed.lock(), HealthReport::default());
+            if self.parent.is_some() {
+                health::examine_site(&status, observed.failure.as_ref(), &mut report);
+            } else if status.link.is_some() {
+                let text = "this member runs without --site-parent".to_owned();
+                let failure = LinkFailure { fault: LinkFault::Unreachable, text };
+                health::examine_site(&status, Some(&failure), &mut report);
+            } else {
+                observed.refusals.retain(|_, (_, at)| at.elapsed() < REFUSAL_MEMORY);
+                let refusals = observed.refusals.iter();
+                let failures: Vec<_> =
+                    refusals.map(|(site, (failure, _))| (site.clone(), failure.clone())).collect();
+                let seen =
+                    ParentObservations { watch: &observed.watch, is_full, failures: &failures };
+                health::examine_parent(&status, seen, &mut report);
+            }
+            observed.report = report;
+        }
+    }
+}
+
+struct SiteDuties(Weak<SiteDriver>);
+
+/// The state of sites is a table of the key space, whose subsystem answers for its copies, its
+/// space and its files.
+impl Subsystem for SiteDuties {
+    fn name(&self) -> &'static str {
+        "sites"
+    }
+
+    fn examine(&self, report: &mut HealthReport) {
+        let Some(driver) = self.0.upgrade() else { return };
+        let HealthReport { checked, findings } = driver.observed.lock().report.clone();
+        for subject in &checked {
+            report.check(subject, None);
+        }
+        report.findings.extend(findings);
+    }
+
+    fn check_member_loss(&self, _: u64) -> Result<(), UnsafeStep> {
+        Ok(())
+    }
+
+    fn space(&self) -> Option<SpaceUse> {
+        None
+    }
+
+    fn files(&self) -> &'static [OwnedFile] {
+        &[]
+    }
+
+    fn backup(&self) -> Option<BackupPart> {
+        None
+    }
+
+    fn settings(&self) -> Vec<ClusterSetting> {
+        Vec::new()
+    }
+}
