@@ -39,6 +39,7 @@ const WITHIN_LAYER: &[(&str, &str, &str)] = &[
     ("quorate-kv", "quorate-proto", "the key space takes and gives etcd's own messages"),
     ("quorate-kv", "quorate-sites", "ownership is enforced where commands are applied"),
     ("quorate-lifecycle", "quorate-region", "a store that joins gets an id that regions can name"),
+    ("quorate-sites", "quorate-duties", "the findings of sites are pure functions of their state"),
     ("quorate-lsm", "quorate-storage", "the engine's files are on the storage crate's file system"),
     ("quorate-lstm", "quorate-tune", "the LSTM corrects the forecast of ETS"),
     ("quorate-net", "quorate-tls", "members speak under TLS"),

@@ -21,6 +21,8 @@ use crate::{SiteDriver, now_ms};
 const EXAMINATION_INTERVAL: Duration = Duration::from_secs(1);
 /// A parent reports a refused call for so long. A site that is refused calls four times a second.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(10);
+/// The most sites whose refusals are remembered. Any caller may name a site.
+const REFUSED_SITES_MAX: usize = 64;
 
 /// What this member has seen beside the replicated state.
 #[derive(Debug, Default)]
@@ -29,7 +31,7 @@ pub(crate) struct Observed {
     pub(crate) failure: Option<LinkFailure>,
     /// At a parent: the sites' silence.
     pub(crate) watch: SilenceWatch,
-    /// At a parent: the last refused call of each site that it has added.
+    /// At a parent: the last refused call of each site.
     refusals: BTreeMap<String, (LinkFailure, Instant)>,
     report: HealthReport,
 }
@@ -40,10 +42,11 @@ impl SiteDriver {
         Arc::new(SiteDuties(Arc::downgrade(self)))
     }
 
-    /// Notes how a call of one of this parent's sites ended.
+    /// Notes how a call of a site ended.
     pub(crate) fn note_call(&self, site: &str, refusal: Option<(LinkFault, String)>) {
         let refusals = &mut self.observed.lock().refusals;
         match refusal {
+            Some(_) if refusals.len() >= REFUSED_SITES_MAX && !refusals.contains_key(site) => None,
             Some((fault, text)) => {
                 refusals.insert(site.to_owned(), (LinkFailure { fault, text }, Instant::now()))
             }
@@ -55,7 +58,15 @@ impl SiteDriver {
     pub(crate) async fn keep_report(self: Arc<Self>) {
         loop {
             tokio::time::sleep(EXAMINATION_INTERVAL).await;
-            if self.handle.is_witness() || !(self.parent.is_some() || self.handle.has_sites()) {
+            // A restored parent has no sites, and learns of them only from their calls.
+            let is_called = {
+                let refusals = &mut self.observed.lock().refusals;
+                refusals.retain(|_, (_, at)| at.elapsed() < REFUSAL_MEMORY);
+                !refusals.is_empty()
+            };
+            let is_concerned = is_called || self.parent.is_some() || self.handle.has_sites();
+            if self.handle.is_witness() || !is_concerned {
+                self.observed.lock().report = HealthReport::default();
                 continue;
             }
             // A state that cannot be read is damage, which its own subsystem reports.
@@ -69,7 +80,6 @@ impl SiteDriver {
                 let failure = LinkFailure { fault: LinkFault::Unreachable, text };
                 health::examine_site(&status, Some(&failure), &mut report);
             } else {
-                observed.refusals.retain(|_, (_, at)| at.elapsed() < REFUSAL_MEMORY);
                 let refusals = observed.refusals.iter();
                 let failures: Vec<_> =
                     refusals.map(|(site, (failure, _))| (site.clone(), failure.clone())).collect();

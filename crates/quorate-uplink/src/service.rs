@@ -62,6 +62,9 @@ impl SiteDriver {
         if !self.authenticate(client, &site)? {
             // A site that was removed must hear of it, so that it gives up what it holds.
             let refusal = format!("the parent has no site {site}: add it with `ctl site add`");
+            if client.common_name.as_deref() == Some(&site) || !self.handle.has_auth() {
+                self.note_call(&site, Some((LinkFault::Refused, refusal.clone())));
+            }
             let outcome = Some(SiteOutcome { refusal: refusal.clone(), ..Default::default() });
             return Ok(LinkReply {
                 sync: Some(SyncReply { refusal, ..Default::default() }),

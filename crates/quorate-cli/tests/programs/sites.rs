@@ -101,6 +101,8 @@ fn stranded_write_is_recovered_under_a_new_grant() {
     at_last(&hq, "site remove shop --force");
     at_last(&hq, "del /shop/sale");
     until_said(&shop, "site status", "kept, since the parent may lack it");
+    until_said(&shop, "doctor -w json", "site-keeps-keys");
+    until_said(&hq, "doctor -w json", "site-refused");
     at_last(&hq, "site add shop --insecure");
     at_last(&hq, "site grant /shop/ shop");
     until_said(&hq, "site stranded shop", "PUT, /shop/sale, 4.50");
