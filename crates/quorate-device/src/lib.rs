@@ -79,7 +79,7 @@ pub enum Error {
     #[error("the device's file cannot be used: {0}")]
     Storage(String),
     /// The file fails a checksum or has an unreadable sector. See [`Device::repair`].
-    #[error("the file is damaged, or is not a device's: {0}")]
+    #[error("the device's file is damaged: {0}")]
     Damaged(String),
     /// The file was made for another prefix, or is new and none was given.
     #[error("{0}")]
@@ -198,7 +198,13 @@ impl Device {
         if prefix.is_none() && !path.exists() {
             return Err(lacks_prefix());
         }
-        let device = Self(Database::builder().set_check_integrity_on_open(true).create(path)?);
+        let opened = Database::builder().set_check_integrity_on_open(true).create(path);
+        let device = match opened.map_err(Error::from) {
+            Err(Error::Damaged(_)) if repair::is_foreign(path) => {
+                return Err(Error::Storage("it is another kind of file".to_owned()));
+            }
+            opened => Self(opened?),
+        };
         let change = device.begin_write()?;
         let found =
             change.open_table(STATE)?.get(())?.map(|it| State::decode(it.value())).transpose()?;

@@ -104,6 +104,14 @@ impl Device {
     }
 }
 
+/// Whether the file begins with neither redb's magic nor anything that a device writes.
+pub(crate) fn is_foreign(path: &Path) -> bool {
+    let mut head = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(OUTBOX_BYTES_MAX).read_to_end(&mut head));
+    let has = |mark: &[u8]| head.windows(mark.len()).any(|it| it == mark);
+    read.is_ok() && !head.starts_with(b"redb") && !has(SEAL_HEAD) && !has(b"cacheoutbox")
+}
+
 /// The file's bytes, with zeros for its unreadable sectors.
 pub(crate) fn read_sectors(file: &mut (impl Read + Seek)) -> io::Result<Vec<u8>> {
     let length = usize::try_from(file.seek(SeekFrom::End(0))?).map_err(io::Error::other)?;

@@ -258,3 +258,16 @@ fn unreadable_sector_is_damage_and_the_rest_is_read() {
     assert!(matches!(Error::from(unreadable), Error::Damaged(_)));
     assert!(matches!(Error::from(io::Error::from_raw_os_error(28)), Error::Storage(_)));
 }
+
+#[test]
+fn foreign_file_is_not_called_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("a");
+    std::fs::write(&path, "some text").unwrap();
+    assert!(
+        matches!(Device::open(&path, None), Err(Error::Storage(why)) if why.contains("another kind"))
+    );
+    released_file(&path);
+    replace_bytes(&path, b"redb", b"\0edb");
+    assert!(matches!(Device::open(&path, None), Err(Error::Damaged(_))));
+}

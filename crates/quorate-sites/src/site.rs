@@ -125,7 +125,7 @@ pub fn withhold_overwrites(view: &dyn SiteView, reply: &mut SyncReply) -> Option
     let withheld = reply.offers.extract_if(.., overwrites).last()?;
     Some(format!(
         "loading {} would overwrite keys that the parent may lack: run `quorate ctl upgrade \
-         finalize` at the site, which then strands them at the parent",
+         finalize 5` at the site, which then strands them at the parent",
         shown(&withheld.prefix)
     ))
 }

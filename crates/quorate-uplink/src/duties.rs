@@ -19,7 +19,7 @@ use crate::{SiteDriver, now_ms};
 
 /// How often the findings are made anew.
 const EXAMINATION_INTERVAL: Duration = Duration::from_secs(1);
-/// A parent reports a refused call for so long. A site that is refused calls four times a second.
+/// A refused call is reported for so long. A site that is refused calls four times a second.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(10);
 /// The most sites whose refusals are remembered. Any caller may name a site.
 const REFUSED_SITES_MAX: usize = 64;
@@ -29,6 +29,8 @@ const REFUSED_SITES_MAX: usize = 64;
 pub(crate) struct Observed {
     /// At a site: why the last exchange or probe failed.
     pub(crate) failure: Option<LinkFailure>,
+    /// When a certificate was last refused.
+    certificate_refused: Option<Instant>,
     /// At a parent: the sites' silence.
     pub(crate) watch: SilenceWatch,
     /// At a parent: the last refused call of each site.
@@ -40,6 +42,23 @@ impl SiteDriver {
     /// The driver as a subsystem. It does not keep the driver alive.
     pub fn subsystem(self: &Arc<Self>) -> Arc<dyn Subsystem> {
         Arc::new(SiteDuties(Arc::downgrade(self)))
+    }
+
+    /// Notes how a call to the parent ended.
+    pub(crate) fn note_exchange(&self, failure: Option<LinkFailure>) {
+        let mut observed = self.observed.lock();
+        let is_recent = |at: Instant| at.elapsed() < REFUSAL_MEMORY;
+        match failure.as_ref().map(|failure| failure.fault) {
+            // A parent that refuses a certificate may close the connection before its alert is read.
+            Some(LinkFault::Unreachable) if observed.certificate_refused.is_some_and(is_recent) => {
+                return;
+            }
+            fault => {
+                observed.certificate_refused =
+                    (fault == Some(LinkFault::Certificate)).then(Instant::now)
+            }
+        }
+        observed.failure = failure;
     }
 
     /// Notes how a call of a site ended.

@@ -86,7 +86,7 @@ impl SiteDriver {
             }
             let failure = self.exchange_once(parent, &mut exchange).await.err();
             let problem = failure.as_ref().map(|failure| failure.text.clone());
-            self.observed.lock().failure = failure;
+            self.note_exchange(failure);
             let has_turned = problem.is_some() != logged.0.is_some();
             let is_news = has_turned || (problem != logged.0 && logged.1.elapsed() >= LOG_INTERVAL);
             match &problem {
@@ -117,7 +117,7 @@ impl SiteDriver {
             let is_silent = link.is_some_and(|it| now_ms().abs_diff(it.heard_ms) >= CUT_OFF_MS / 4);
             let failure = if is_silent { parent.probe().await } else { None };
             if !self.leads() {
-                self.observed.lock().failure = failure;
+                self.note_exchange(failure);
             }
         }
     }
