@@ -66,11 +66,13 @@ fn site_refuses_what_would_not_fit_its_link() {
     assert!(said.contains("request is too large"), "{said}");
 }
 
-/// Repeats a command until its output or its error has `wanted`.
+/// Repeats a command until its output has `wanted`, whatever its exit status.
 fn until_said(endpoint: &str, line: &str, wanted: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let (Ok(said) | Err(said)) = ctl(endpoint, &line.split(' ').collect::<Vec<_>>());
+        let output =
+            quorate().args(["ctl", "--endpoints", endpoint]).args(line.split(' ')).output();
+        let said = String::from_utf8(output.unwrap().stdout).unwrap();
         if said.contains(wanted) {
             return;
         }
