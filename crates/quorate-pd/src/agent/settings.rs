@@ -28,11 +28,6 @@ impl PdAgent {
         };
         settings.values.into_iter().map(setting).collect()
     }
-
-    /// How many voters a region should have.
-    pub fn replicas(&self) -> usize {
-        self.core.replicas()
-    }
 }
 
 impl Core {
