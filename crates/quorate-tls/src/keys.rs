@@ -1,6 +1,6 @@
 //! Keys and certificates in PEM files, for TLS and for tokens.
 //!
-//! A file may hold other sections and text, and may begin with a byte order mark. No error quotes
+//! A file may hold other sections and text, and may be in UTF-8 or UTF-16. No error quotes
 //! the file: it may hold a private key.
 
 use std::ops::RangeInclusive;
@@ -99,7 +99,7 @@ pub(crate) fn check_rsa(key: &RSAPublicKey<'_>) -> Result<(), KeyError> {
 
 /// The file as text, without the byte order marks that editors and `cat` leave in it.
 pub(crate) fn text(file: &[u8]) -> String {
-    String::from_utf8_lossy(file).replace('\u{feff}', "")
+    quorate_text::decode_lossy(file).replace('\u{feff}', "")
 }
 
 /// Source: RFC 8017, appendix A.1.2; RFC 5208, section 5.
