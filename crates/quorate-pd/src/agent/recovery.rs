@@ -143,12 +143,16 @@ impl Core {
         if request.acts && !plan.steps.is_empty() {
             self.cut_off(&facts.stores, &all).await?;
             self.confirm_holes(&facts, &plan).await?;
+            let boundaries = quorate_txn::bootstrap_boundaries();
             if plan.new_ids > 0 {
-                facts.first_free_id = self.allocate_ids(plan.new_ids).await?;
+                let spare = u32::try_from(boundaries.len()).unwrap_or_default();
+                facts.first_free_id = self.allocate_ids(plan.new_ids + spare).await?;
             }
             let ids = facts.replicas.iter().map(|replica| replica.descriptor.id.0);
             all.floors.last_region = ids.fold(all.floors.last_region, u64::max);
-            self.take_steps(plan_recovery(&facts).steps, &all.floors).await?;
+            let spare_id = facts.first_free_id + u64::from(plan.new_ids);
+            let steps = cut_empty_regions(plan_recovery(&facts).steps, &boundaries, spare_id);
+            self.take_steps(steps, &all.floors).await?;
         }
         Ok(RecoveryOutcome { survivors: facts.stores, retires: all.down, plan })
     }
@@ -289,6 +293,30 @@ impl Core {
     }
 }
 
+/// Gives ranges that begin empty the founding `boundaries`, on which clients' scans rely. Each
+/// boundary has its id, counted from `first_id`.
+fn cut_empty_regions(
+    steps: Vec<(StoreId, RecoveryStep)>,
+    boundaries: &[Vec<u8>],
+    first_id: u64,
+) -> Vec<(StoreId, RecoveryStep)> {
+    let mut cut = Vec::new();
+    for (store, mut step) in steps {
+        if let RecoveryStep::Create { region, base } = &mut step {
+            for (id, key) in (first_id..).zip(boundaries) {
+                if region.contains(key) && region.start != *key {
+                    let mut left = region.clone();
+                    region.start = key.clone().into();
+                    (left.id, left.end) = (RegionId(id), region.start.clone());
+                    cut.push((store, RecoveryStep::Create { region: left, base: *base }));
+                }
+            }
+        }
+        cut.push((store, step));
+    }
+    cut
+}
+
 impl StoreOutlook {
     fn raise(&mut self, epoch: RegionEpoch, term: Term) {
         self.epoch.version = self.epoch.version.max(epoch.version);
@@ -332,5 +360,28 @@ impl StoreOutlook {
             ))),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_raft::{EntryId, Index};
+    use quorate_region::RegionDescriptor;
+
+    use super::*;
+
+    #[test]
+    fn empty_range_is_cut_at_the_founding_boundaries() {
+        let (store, base) = (StoreId(1), EntryId { term: Term(1), index: Index(1) });
+        let regions = RegionDescriptor::founding(&[store].into(), &["g".into()]);
+        let steps =
+            regions.into_iter().map(|region| (store, RecoveryStep::Create { region, base }));
+        let steps = cut_empty_regions(steps.collect(), &["g".into(), "m".into(), "t".into()], 70);
+        let text = |(_, step): &(StoreId, RecoveryStep)| {
+            let RecoveryStep::Create { region, .. } = step else { panic!("{step:?}") };
+            format!("{} {}-{}", region.id, region.start.escape_ascii(), region.end.escape_ascii())
+        };
+        let texts: Vec<_> = steps.iter().map(text).collect();
+        assert_eq!(texts, ["1 -", "2 -g", "71 g-m", "72 m-t", "3 t-"]);
     }
 }
