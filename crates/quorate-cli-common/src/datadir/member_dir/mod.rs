@@ -182,10 +182,16 @@ impl<'a> Layout<'a> {
         if home.is_dir() && !GUARDS.iter().any(|guard| self.has(guard)) {
             self.supersede(HOME)?;
         }
-        let token = fs::read(home.join(TOKEN)).ok();
+        let token = self.read_token(&home)?;
         self.check_guards(token.as_deref())?;
         let is_swapped = match &token {
-            Some(token) => fs::read(dir.join(LINKED_TOKEN))? != *token,
+            Some(token) => {
+                let path = dir.join(LINKED_TOKEN);
+                let remedy = || {
+                    format!("{} can't be read: remove it, and it is written again", path.display())
+                };
+                fs::read(&path).with_context(remedy)? != *token
+            }
             None => self.has_links(),
         };
         self.supersede(RESTORING)?;
@@ -277,6 +283,23 @@ impl<'a> Layout<'a> {
         Ok(())
     }
 
+    /// `None` if the home has no token.
+    fn read_token(&self, home: &Path) -> Result<Option<Vec<u8>>> {
+        let path = home.join(TOKEN);
+        match fs::read(&path) {
+            Ok(token) => Ok(Some(token)),
+            Err(_) if !path.is_file() => Ok(None),
+            Err(error) => Err(error).with_context(|| {
+                let copy = self.dir.join(LINKED_TOKEN);
+                format!(
+                    "{} can't be read: replace it with a copy of {}",
+                    path.display(),
+                    copy.display()
+                )
+            }),
+        }
+    }
+
     /// A runbook that copies only `snap` and `wal` has copied no data. `token` is the home's.
     fn check_guards(&self, token: Option<&[u8]>) -> Result<()> {
         if token.is_none() && is_flat_member(self.dir) {
@@ -284,6 +307,14 @@ impl<'a> Layout<'a> {
         }
         // Guards that stayed while only the home was swapped still name the previous one.
         let previous = token.and_then(|_| fs::read(self.dir.join(LINKED_TOKEN)).ok());
+        let own = token.map(|token| [GUARD_NOTE.as_bytes(), token].concat());
+        let has_own =
+            GUARDS.iter().any(|it| own.is_some() && fs::read(self.dir.join(it)).ok() == own);
+        let if_damaged = if has_own {
+            ". If the file was not copied here, it is damaged: remove it alone, and it is written again"
+        } else {
+            ""
+        };
         for guard in GUARDS {
             let content = fs::read(self.dir.join(guard)).unwrap_or_default();
             let named = content.strip_prefix(GUARD_NOTE.as_bytes());
@@ -291,7 +322,7 @@ impl<'a> Layout<'a> {
             let named = named.filter(|it| it.len() == TOKEN_BYTES && it.ends_with(b"\n"));
             ensure!(
                 named.is_none() || named == token || named == previous.as_deref(),
-                "{} came without its {HOME}, which holds the data: put the whole {MEMBER} in place, or remove {MEMBER} to start empty",
+                "{} came without its {HOME}, which holds the data: put the whole {MEMBER} in place, or remove {MEMBER} to start empty{if_damaged}",
                 self.dir.join(guard).display()
             );
         }

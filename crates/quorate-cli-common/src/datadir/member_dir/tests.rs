@@ -143,6 +143,19 @@ fn deleting_snap_and_wal_wipes_the_member() {
 }
 
 #[test]
+fn damaged_guard_names_a_remedy_that_keeps_the_member() {
+    let root = tempfile::tempdir().unwrap();
+    arranged(root.path(), "a");
+    let guard = root.path().join(GUARDS[0]);
+    let mut content = fs::read(&guard).unwrap();
+    *content.iter_mut().nth_back(3).unwrap() ^= 1;
+    fs::write(&guard, content).unwrap();
+    assert!(arrange(root.path()).unwrap_err().to_string().contains("remove it alone"));
+    fs::remove_file(guard).unwrap();
+    assert_eq!(read_member(&arrange(root.path()).unwrap()), "a a a a");
+}
+
+#[test]
 fn snap_and_wal_without_their_data_are_refused() {
     let root = tempfile::tempdir().unwrap();
     let [used, empty, source] = ["used", "empty", "source"].map(|name| root.path().join(name));

@@ -4,8 +4,7 @@
 //! removed here: the directory of a retired store is renamed.
 
 use std::{
-    fs,
-    io::{self, Write},
+    fs, io,
     path::{Path, PathBuf},
 };
 
@@ -14,6 +13,8 @@ use quorate_cli_common::datadir::STORE_DIR;
 pub(super) use quorate_lifecycle::StoreClaim as Claim;
 use quorate_lifecycle::{FoundStore, USE_ANYWAY_FILE};
 use quorate_storage::vfs::{RealVfs, Vfs};
+
+use super::checked_file;
 
 const CLAIM_FILE: &str = "claim";
 const CLAIM_HEAD: &str = "quorate store 1";
@@ -67,9 +68,8 @@ impl StoreDirectory {
             return Ok(None);
         }
         let path = self.0.join(CLAIM_FILE);
-        let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        let claim = parse_claim(&text).with_context(|| {
-            format!("{} is damaged, or was written by a later version", path.display())
+        let claim = checked_file::read(&path, parse_claim)?.with_context(|| {
+            format!("{} is missing: put it back, or move its directory away", path.display())
         })?;
         // The lowest counts: an old copy may have been written over the newer files.
         let start = self.starts()?.into_iter().min().unwrap_or(0);
@@ -115,10 +115,7 @@ impl StoreDirectory {
             for stale in self.starts()? {
                 fs::remove_file(self.0.join(format!("{START_PREFIX}{stale}")))?;
             }
-            let mut file = fs::File::create(&path)?;
-            file.write_all(claim_text(claim).as_bytes())?;
-            file.sync_all()?;
-            RealVfs.sync_dir(&self.0)
+            checked_file::write(&path, &claim_text(claim))
         };
         write().with_context(|| format!("write {}", path.display()))
     }

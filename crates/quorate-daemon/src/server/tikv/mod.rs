@@ -17,6 +17,7 @@
 //! | `metrics` | the store's part of `/metrics` |
 
 mod admission;
+mod checked_file;
 mod cluster;
 mod directory;
 mod driver;

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{ErrorKind, Write},
+    io::ErrorKind,
     path::{Path, PathBuf},
 };
 
@@ -11,7 +11,7 @@ use quorate_cli_common::datadir::{JOINED_STORE_DIR, holds_member, member_dir::ME
 use quorate_node::DirectoryId;
 use quorate_storage::vfs::{RealVfs, Vfs, VfsLock};
 
-use crate::server::tikv::directory::StoreDirectory;
+use crate::server::tikv::{checked_file, directory::StoreDirectory};
 
 const ID_FILE: &str = "id";
 const RETIRED_FILE: &str = "retired";
@@ -41,10 +41,7 @@ impl Home {
             locked => locked.with_context(|| format!("lock {}", path.display()))?,
         };
         let file = path.join(ID_FILE);
-        let id = match fs::read_to_string(&file) {
-            Err(error) if error.kind() == ErrorKind::NotFound => draw_id(&path),
-            read => read.map_err(Into::into).and_then(|text| parse(&text)),
-        };
+        let id = checked_file::read(&file, parse)?.map_or_else(|| draw_id(&path), Ok);
         Ok(Self { id: id.with_context(|| file.display().to_string())?, path, _lock: lock })
     }
 
@@ -60,20 +57,16 @@ impl Home {
     }
 }
 
-fn parse(text: &str) -> anyhow::Result<DirectoryId> {
+fn parse(text: &str) -> Option<DirectoryId> {
     let digits = text.strip_prefix(ID_HEAD).and_then(|rest| rest.strip_suffix('\n'));
     let id = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
-    id.map(DirectoryId).context("it is damaged, or was written by a later version")
+    id.map(DirectoryId)
 }
 
 fn draw_id(home: &Path) -> anyhow::Result<DirectoryId> {
     ensure!(!StoreDirectory::of(home).is_used()?, "it is missing, although the store has files");
-    let (id, draft) = (DirectoryId::drawn(RealVfs.random()?), home.join("id.new"));
-    let mut file = fs::File::create(&draft)?;
-    writeln!(file, "{ID_HEAD}{:016x}", id.0)?;
-    file.sync_all()?;
-    fs::rename(draft, home.join(ID_FILE))?;
-    RealVfs.sync_dir(home)?;
+    let id = DirectoryId::drawn(RealVfs.random()?);
+    checked_file::write(&home.join(ID_FILE), &format!("{ID_HEAD}{:016x}\n", id.0))?;
     Ok(id)
 }
 
