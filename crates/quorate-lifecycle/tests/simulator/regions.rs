@@ -81,10 +81,10 @@ impl World {
             let state = if is_damaged { CopyState::Damaged } else { CopyState::Whole };
             ReplicaCopy { holder: (*store).into(), is_up: replica.is_some(), state }
         };
-        let listed = voters.iter().filter(|store| self.table.store(**store).is_some());
+        // A retired store counts as down, since its files may still come back.
         GroupCopies {
             voters: vec![voters.iter().map(|store| u64::from(*store)).collect()],
-            replicas: listed.map(copy).collect(),
+            replicas: voters.iter().map(copy).collect(),
             ..GroupCopies::default()
         }
     }
