@@ -17,6 +17,7 @@ Jobs, all by default, in this order:
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
   bft            four Byzantine-safe members: killed, behind, replaced, lied to; one of etcd's tests, or with --bft-all those of keys, watches and leases
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
+  mishaps        every mode meets a full disk, damage, lost and old directories, wrong clocks, expired certificates and a restore; the doctor names each, and the remedy works
   load           every kind of load of `quorate bench`, for a second each
   tikv           `quorate bench` on stores whose regions split, merge and change leaders: raw, in two phases and in one
   tikv-rust      the 33 tests that the crate tikv-client ships, on few regions and on many; its bank while each store is killed
@@ -66,6 +67,7 @@ import etcd_suite
 import etcdctl_script
 import fencing
 import members
+import mishaps
 import moving
 import recovery
 import post_quantum
@@ -418,6 +420,7 @@ JOBS["sites"] = lambda options: sites.run(options.binary, etcdctl(), options.por
 JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
          "ycsb": functools.partial(tikv_clients.job_ycsb, etcd=etcd), "quake-tikv": job_quake_tikv, "balance": tikv_clients.job_balance}
 JOBS["recovery"] = job_recovery
+JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
 
 
 def main():
@@ -444,6 +447,8 @@ def main():
     parser.add_argument("--suite-only", default="", metavar="REGEX", help="only the tests with such a name")
     parser.add_argument("--suite-all", action="store_true", help="run all that apply, and write the lists of those that pass")
     parser.add_argument("--suite-own-tools", action="store_true", help="the binary is etcdctl and etcdutl too")
+    parser.add_argument("--mishap-parts", type=int, default=1, help="run one of so many parts of the mishaps' cells, chosen by --seed")
+    parser.add_argument("--mishap-only", default="", metavar="REGEX", help="only the cells with such a MODE/MISHAP")
     parser.add_argument("--bft-all", action="store_true", help="the bft job runs all of etcd's tests of keys, transactions, watches and leases")
     parser.add_argument("--bft-liar-seconds", type=int, default=0, help="how long a member lies in the bft job at least")
     parser.add_argument("--ycsb-operations", type=int, default=1000, help="how many records go-ycsb loads, and how many operations each workload has")

@@ -1,0 +1,204 @@
+"""The mishaps. Each strikes, waits until the doctor names it, and applies the remedy of docs/book/remedies.md."""
+import contextlib
+import os
+import shutil
+import subprocess
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from .modes import World
+from .processes import Process
+
+DISK_MIB = 400
+DAY_SECONDS = 86_400
+# In the first record of a log's first segment.
+FLIPPED_OFFSET = 4166
+DOWN = ("member-down", "store-down")
+
+
+def small_disk(process: Process) -> None:
+    process.dir.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m,mode=700", "tmpfs", process.dir], check=True)
+
+
+def disk_full(world: World) -> None:
+    victim = world.victim()
+    with open(victim.dir / "filler", "wb", buffering=0) as filler, contextlib.suppress(OSError):
+        for _ in range(DISK_MIB + 1):
+            filler.write(bytes(1 << 20))
+    world.cluster.doctor_names("disk-full")
+    world.verify()
+    (victim.dir / "filler").unlink()
+
+
+def replace(world: World, victim: Process) -> None:
+    """A new process with an empty directory takes the place of one whose data cannot be trusted."""
+    world.machine.destroy(victim)
+    if victim.kind == "store":
+        old = next(line for line in world.cluster.ctl("store", "list").splitlines() if victim.client in line).split(",")[0]
+        world.machine.start(victim)
+        world.cluster.ctl("store", "drain", old, "--command-timeout=100s")
+    elif world.consensus == "bft":
+        world.cluster.processes.remove(victim)
+        world.grow(f"{victim.name}b")
+        world.cluster.ctl("member", "remove", victim.name)
+    else:
+        world.cluster.join(victim, "replace", victim.name)
+    world.await_replicas()
+
+
+def file_damaged(world: World) -> None:
+    victim = world.victim()
+    world.machine.stop(victim)
+    with open(min(victim.dir.glob("**/*.wal"), key=lambda path: ("/store/" in str(path), path)), "r+b") as log:
+        log.seek(FLIPPED_OFFSET)
+        flipped = log.read(1)[0] ^ 1
+        log.seek(FLIPPED_OFFSET)
+        log.write(bytes([flipped]))
+    world.machine.start(victim)
+    if victim.kind == "store" or world.consensus == "bft":
+        world.cluster.doctor_names("file-damaged", *DOWN)
+        replace(world, victim)
+    else:
+        world.cluster.doctor_names("data-set-aside")
+        world.machine.until("the successor votes", lambda: world.cluster.votes(victim))
+
+
+def wiped(world: World) -> None:
+    victim = world.victim()
+    world.machine.destroy(victim)
+    if victim.kind != "store":
+        world.machine.start(victim)
+    world.cluster.doctor_names(*DOWN)
+    replace(world, victim)
+
+
+def unmounted(world: World) -> None:
+    """The store's volume if there is one, or else the member's."""
+    victim = world.victim()
+    volume = victim.files / "store" if world.cluster.has_regions else victim.dir
+    world.machine.stop(victim)
+    away = volume.rename(world.machine.home / "volume")
+    volume.mkdir(mode=0o700)
+    world.machine.start(victim)
+    world.cluster.doctor_names("store-missing", *DOWN)
+    world.machine.stop(victim)
+    shutil.rmtree(volume)
+    away.rename(volume)
+    world.machine.start(victim)
+    world.await_replicas()
+
+
+def old_directory(world: World) -> None:
+    victim, copy = world.victim(), world.machine.home / "copy"
+    world.machine.stop(victim)
+    subprocess.run(["cp", "-a", victim.dir, copy], check=True)
+    world.machine.start(victim)
+    world.write()
+    world.machine.destroy(victim)
+    copy.rename(victim.dir)
+    world.machine.start(victim)
+    world.cluster.doctor_names("log-lost")
+    replace(world, victim)
+
+
+def clock_step(seconds: int) -> Callable[[World], None]:
+    def strike(world: World) -> None:
+        leader = world.cluster.leader()
+        leader.clock.symlink_to(str(seconds))
+        world.cluster.doctor_names("clock-skew")
+        world.write()
+        leader.clock.unlink()
+
+    return strike
+
+
+def majority_lost(world: World) -> None:
+    cluster, machine = world.cluster, world.machine
+    survivor = cluster.of_kind("member")[0]
+    lost = [process for process in cluster.processes if process is not survivor]
+    machine.destroy(*lost)
+    cluster.processes = [survivor]
+    if lost[0].kind == "store":
+        cluster.doctor_names("region-no-majority")
+    else:
+        cluster.doctor_names("no-majority")
+        machine.stop(survivor)
+        if world.consensus == "raft":
+            machine.start(survivor, "--force-new-cluster")
+        else:
+            machine.must("backup", "save", "--data-dir", survivor.dir, machine.home / "backup")
+            restore_from(world)
+    if cluster.has_regions:
+        cluster.ctl("store", "recover")
+        cluster.ctl("store", "recover", "--yes", "--command-timeout=100s")
+
+
+def restore_from(world: World) -> None:
+    cluster, machine = world.cluster, world.machine
+    machine.destroy(*cluster.processes)
+    members = cluster.of_kind("member")
+    cluster.processes = members + cluster.of_kind("store")
+    for member in members:
+        member.membership = ["--initial-cluster", ",".join(f"{it.name}={it.peer}" for it in members)]
+        machine.must("backup", "restore", machine.home / "backup", "--data-dir", member.dir, "--name", member.name,
+                     "--initial-advertise-peer-urls", member.peer, *member.membership)
+    for process in cluster.processes:
+        machine.start(process)
+
+
+def restore(world: World) -> None:
+    cluster, machine = world.cluster, world.machine
+    cluster.ctl("backup", "save", machine.home / "backup")
+    if world.site or world.parent:
+        # The other side has these writes, so the restore must not lose them.
+        world.write()
+    machine.destroy(*cluster.processes)
+    assert cluster.try_ctl("doctor", at=cluster.of_kind("member")).returncode != 0
+    restore_from(world)
+    if other := world.site or world.parent:
+        other.doctor_names("site-cut-off", "site-refused")
+        world.link()
+
+
+def certificate_expired(world: World) -> None:
+    victim, machine = world.victim(), world.machine
+    renew = ["pki", "issue", machine.home / "pki", "--store" if victim.kind == "store" else "--member", victim.name, "--renew"]
+    (past := machine.home / "past").symlink_to(str(-3 * DAY_SECONDS))
+
+    def install(number: int) -> None:
+        for kind in ("key", "crt"):
+            os.replace(shutil.copy(victim.keys / f"tls-{number}.{kind}", machine.home), victim.keys / f"tls.{kind}")
+
+    machine.must(*renew, "--days=1", environment=machine.environment(past))
+    install(2)
+    world.cluster.doctor_names("certificate-expired")
+    machine.must(*renew)
+    install(3)
+    world.cluster.doctor_is_content(*world.standing_findings)
+    # Connections that were open prove nothing of the new certificate.
+    machine.stop(victim)
+    machine.start(victim)
+
+
+@dataclass(frozen=True)
+class Mishap:
+    """A column of the table."""
+
+    strike: Callable[[World], None]
+    needs_tls: bool = False
+    prepare: Callable[[Process], None] = lambda _: None
+
+
+MISHAPS = {
+    "disk-full": Mishap(disk_full, prepare=small_disk),
+    "file-damaged": Mishap(file_damaged),
+    "wiped": Mishap(wiped),
+    "unmounted": Mishap(unmounted),
+    "old-directory": Mishap(old_directory),
+    "clock-ahead": Mishap(clock_step(2 * DAY_SECONDS)),
+    "clock-behind": Mishap(clock_step(-2 * DAY_SECONDS)),
+    "majority-lost": Mishap(majority_lost),
+    "certificate-expired": Mishap(certificate_expired, needs_tls=True),
+    "restore": Mishap(restore),
+}
