@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from members import scratch
+
 from .modes import MODES
 from .troubles import MISHAPS
 
@@ -28,7 +30,7 @@ CELLS = [cell for mode in MODES for mishap in MISHAPS if (cell := f"{mode}/{mish
 def run_cell(binary: Path, clock_library: Path, cell: str) -> tuple[str, bool]:
     unshare = ["unshare", "--mount", "--net", "--pid", "--kill-child", *([] if os.geteuid() == 0 else ["--map-root-user"])]
     began = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="quorate-mishap-") as home:
+    with scratch("quorate-mishap-") as home:
         line = [*unshare, sys.executable, "-B", "-m", "mishaps.cell", binary, clock_library, home, cell]
         try:
             done = subprocess.run(line, cwd=HERE.parent, check=False, timeout=CELL_SECONDS, capture_output=True, text=True)

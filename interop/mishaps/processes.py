@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-PATIENCE_SECONDS = 120
+PATIENCE_SECONDS = int(os.environ.get("PAT", 120))
 Result = subprocess.CompletedProcess[str]
 
 
@@ -141,7 +141,8 @@ class Cluster:
         if not said:
             return None
         self.machine.last_failure = f"doctor: {said}"
-        return json.loads(said)
+        found = json.loads(said)
+        return found["findings"] if isinstance(found, dict) else found
 
     def doctor_names(self, *codes: str, at: Sequence[Process] = ()) -> None:
         """Waits until the doctor reports one of these codes, with a remedy."""

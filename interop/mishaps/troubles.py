@@ -98,7 +98,7 @@ def old_directory(world: World) -> None:
     world.machine.destroy(victim)
     copy.rename(victim.dir)
     world.machine.start(victim)
-    world.cluster.doctor_names("log-lost")
+    world.cluster.doctor_names("entries-lost")
     replace(world, victim)
 
 
