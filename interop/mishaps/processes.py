@@ -141,8 +141,7 @@ class Cluster:
         if not said:
             return None
         self.machine.last_failure = f"doctor: {said}"
-        found = json.loads(said)
-        return found["findings"] if isinstance(found, dict) else found
+        return json.loads(said)
 
     def doctor_names(self, *codes: str, at: Sequence[Process] = ()) -> None:
         """Waits until the doctor reports one of these codes, with a remedy."""

@@ -16,7 +16,7 @@ use crate::process::{
 fn diagnosis(endpoint: &str, flags: &[&str], is_wanted: impl Fn(&Value) -> bool) -> (Value, i32) {
     let began = Instant::now();
     loop {
-        let words = ["ctl", "--endpoints", endpoint, "doctor", "-w", "json"];
+        let words = ["ctl", "--endpoints", endpoint, "doctor", "--full", "-w", "json"];
         let output = quorate().args(words).args(flags).output().unwrap();
         let found = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
         if !found.is_null() && is_wanted(&found) {

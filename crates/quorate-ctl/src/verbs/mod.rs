@@ -128,7 +128,11 @@ enum Verb {
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeVerb),
     /// Say what is wrong with the cluster, or soon will be, and what to do
-    Doctor,
+    Doctor {
+        /// With -w json, print an object that also has what was checked and each process's report
+        #[arg(long)]
+        full: bool,
+    },
     /// Show and steer predictions, recovery and tuning
     #[command(subcommand)]
     Advice(advice::AdviceVerb),
@@ -250,7 +254,7 @@ async fn dispatch(session: &Session, verb: Verb) -> Result<(), CliError> {
         Verb::Defrag(args) => maintenance::defrag(session, args).await,
         Verb::Upgrade(verb) => upgrade::run(session, verb).await,
         Verb::Downgrade(verb) => maintenance::downgrade(session, verb).await,
-        Verb::Doctor => doctor::run(session).await,
+        Verb::Doctor { full } => doctor::run(session, full).await,
         Verb::Advice(verb) => advice::run(session, verb).await,
         Verb::Tune(verb) => tune::run(session, verb).await,
         Verb::Forecast(verb) => forecast::run(session, verb).await,

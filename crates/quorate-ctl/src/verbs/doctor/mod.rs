@@ -44,7 +44,7 @@ struct MergedFinding {
 }
 
 /// `doctor`. It fails if a finding is critical.
-pub(crate) async fn run(session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(session: &Session, is_full: bool) -> Result<(), CliError> {
     let began = Instant::now();
     let diagnosis = loop {
         let diagnosis = Diagnosis::of(Survey::take(session).await?);
@@ -54,7 +54,12 @@ pub(crate) async fn run(session: &Session) -> Result<(), CliError> {
         tokio::time::sleep(LOOK_INTERVAL).await;
     };
     let is_critical = diagnosis.is_critical();
-    session.show(&Shown(diagnosis.text(), diagnosis))?;
+    if is_full {
+        session.show(&Shown(diagnosis.text(), diagnosis))?;
+    } else {
+        // The JSON of every release is this array.
+        session.show(&Shown(diagnosis.text(), diagnosis.findings))?;
+    }
     if is_critical { Err(CliError::Silent(1)) } else { Ok(()) }
 }
 
