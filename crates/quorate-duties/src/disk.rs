@@ -2,7 +2,7 @@
 //!
 //! Logs, flushes and compactions write before they free, and so do deletions. A process whose disk
 //! has no room for that ends, and ends again at each start. So writes that add data are refused
-//! while the reserve is still free. See `docs/decisions/0074-a-reserve-on-every-disk.md`.
+//! while the reserve is still free. See `docs/decisions/0063-a-reserve-on-every-disk.md`.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 
