@@ -1,6 +1,6 @@
 //! Sends a client's call to the leader, and retries until the request times out.
 
-use quorate_etcd::backend::{Backend, ServerError};
+use quorate_etcd::backend::{Backend, MembersChange, ServerError};
 use quorate_host::{
     nanoseconds,
     oneshot::{Slot, Wait, WakeBatch},
@@ -17,6 +17,9 @@ use crate::shared::CallGuard;
 /// How long to wait before asking the leader again.
 pub(crate) const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
+const REMOVED_MEANWHILE: &str = "another member with a store was removed meanwhile, so regions may \
+                                 need this one: check `quorate ctl member list`, and try again";
+
 impl Handle {
     /// Requires the role `root` in a state that holds everything acknowledged before this call.
     pub(crate) async fn require_root_now(
@@ -31,6 +34,7 @@ impl Handle {
     pub(crate) async fn ask_leader(&self, call: &Call) -> Result<Answer, ServerError> {
         let clock = &self.0.host.clock;
         let deadline = clock.now().after(nanoseconds(self.0.request_timeout()));
+        let relied_on = self.other_store_members(call)?;
         loop {
             let answer = self.ask_once(call, deadline).await;
             if answer != Answer::TryAgain {
@@ -41,7 +45,31 @@ impl Handle {
                 return Err(if leaderless { ServerError::NoLeader } else { ServerError::Timeout });
             }
             clock.sleep_until(clock.now().after(nanoseconds(ASK_AGAIN_AFTER))).await;
+            if let Some((leaving, others)) = &relied_on {
+                let members = self.0.replica.members();
+                if members.contains(*leaving) && others.iter().any(|it| !members.contains(*it)) {
+                    return Err(ServerError::Refused(REMOVED_MEANWHILE.to_owned()));
+                }
+            }
         }
+    }
+
+    /// For a removal: the member that leaves, and the others that have a store. The check that the
+    /// regions can spare the first has counted on those.
+    fn other_store_members(
+        &self,
+        call: &Call,
+    ) -> Result<Option<(NodeId, Vec<NodeId>)>, ServerError> {
+        let Call::Members(ForwardedChange { change: MembersChange::Remove(id), .. }) = call else {
+            return Ok(None);
+        };
+        let (table, members) =
+            (self.0.state.reader.load().store_table()?, self.0.replica.members());
+        let Some(table) = table.filter(|table| table.of_member(*id).is_some()) else {
+            return Ok(None);
+        };
+        let all = table.stores.iter().map(|row| NodeId(row.member));
+        Ok(Some((NodeId(*id), all.filter(|it| it.0 != *id && members.contains(*it)).collect())))
     }
 
     async fn ask_once(&self, call: &Call, deadline: Mono) -> Answer {
