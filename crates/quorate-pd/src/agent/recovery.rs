@@ -10,8 +10,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use quorate_placement::{PlacementFloors, StoreStage, recovered_rows};
 use quorate_raft::Term;
 use quorate_region::{
-    PLACEMENT_REGION, RecoveryFacts, RecoveryPlan, RecoverySource, RecoveryStep, RegionEpoch,
-    RegionId, StoreId, SurvivingReplica, plan_recovery,
+    PLACEMENT_REGION, RecoveryFacts, RecoveryPlan, RecoveryStep, RegionEpoch, RegionId, StoreId,
+    SurvivingReplica, plan_recovery,
 };
 use quorate_store::{RECOVERY_FEATURE_LEVEL, StoreHandle};
 use serde::{Deserialize, Serialize};
@@ -86,7 +86,7 @@ pub(crate) struct RecoveryRequest {
 #[derive(Debug)]
 pub(crate) struct RecoveryOutcome {
     pub(crate) survivors: BTreeSet<StoreId>,
-    /// The stores that do not answer and are still in the store table.
+    /// The stores that are given up: those that do not answer, and retired ones that could return.
     pub(crate) retires: BTreeSet<StoreId>,
     pub(crate) plan: RecoveryPlan,
 }
@@ -140,9 +140,15 @@ impl Core {
             gives_up_damage: request.gives_up_damage,
         };
         let plan = plan_recovery(&facts);
+        let mut retires = all.down;
+        // Below that level no retired store returns.
+        if !plan.is_empty() && self.store()?.feature_level() >= RECOVERY_FEATURE_LEVEL {
+            let absent = &all.holders - &facts.stores;
+            retires.extend(&absent - &self.state.lock().lost_stores.written_off);
+        }
         if request.acts && !plan.steps.is_empty() {
-            self.cut_off(&facts.stores, &all).await?;
-            self.confirm_holes(&facts, &plan).await?;
+            self.cut_off(&facts.stores, &retires).await?;
+            self.confirm_plan(&facts, &plan).await?;
             let boundaries = quorate_txn::bootstrap_boundaries();
             if plan.new_ids > 0 {
                 let spare = u32::try_from(boundaries.len()).unwrap_or_default();
@@ -154,20 +160,15 @@ impl Core {
             let steps = cut_empty_regions(plan_recovery(&facts).steps, &boundaries, spare_id);
             self.take_steps(steps, &all.floors).await?;
         }
-        Ok(RecoveryOutcome { survivors: facts.stores, retires: all.down, plan })
+        Ok(RecoveryOutcome { survivors: facts.stores, retires, plan })
     }
 
     /// Succeeds once no survivor has a lost store in its table, and none can return.
     async fn cut_off(
         self: &Arc<Self>,
         survivors: &BTreeSet<StoreId>,
-        all: &StoreOutlook,
+        lost: &BTreeSet<StoreId>,
     ) -> Result<(), PdError> {
-        let mut lost = all.down.clone();
-        // Below that level no retired store returns.
-        if self.store()?.feature_level() >= RECOVERY_FEATURE_LEVEL {
-            lost.extend(&(&all.holders - survivors) - &self.state.lock().lost_stores.written_off);
-        }
         let Some(first) = lost.first() else { return Ok(()) };
         for store in survivors {
             self.ask(*store, RecoveryCall::Retire(lost.clone())).await?;
@@ -178,15 +179,12 @@ impl Core {
         )))
     }
 
-    /// A survey is not of one moment, and could miss a region that merges or moves meanwhile.
-    async fn confirm_holes(
+    /// A survey is not of one moment, and could miss a replica that is made or moved meanwhile.
+    async fn confirm_plan(
         self: &Arc<Self>,
         facts: &RecoveryFacts,
         plan: &RecoveryPlan,
     ) -> Result<(), PdError> {
-        if plan.ranges.iter().all(|range| range.source == RecoverySource::Survivor) {
-            return Ok(());
-        }
         let again = RecoveryFacts { replicas: self.survey(&facts.stores).await?, ..facts.clone() };
         if plan_recovery(&again).ranges == plan.ranges {
             return Ok(());

@@ -201,6 +201,12 @@ pub fn plan_recovery(facts: &RecoveryFacts) -> RecoveryPlan {
     plan
 }
 
+fn has_majority(members: &Membership, counts: impl Fn(ReplicaId) -> bool) -> bool {
+    let votes = |set: &BTreeSet<NodeId>| set.iter().filter(|it| counts((**it).into())).count();
+    let sets = [&members.voters, &members.voters_outgoing];
+    sets.into_iter().all(|set| set.is_empty() || votes(set) * 2 > set.len())
+}
+
 type Steps = Vec<(StoreId, RecoveryStep)>;
 /// A first key, and the first key after the range; empty for none.
 type Span = (Bytes, Bytes);
@@ -257,9 +263,14 @@ impl<'a> Planner<'a> {
                 continue;
             };
             let voters = || replicas().filter(|it| newest.members.voters.contains(&it.id.member()));
-            let can_elect = self.has_majority(&newest.members) && voters().next().is_some();
-            let is_alive =
-                can_elect || replicas().any(|it| it.leads && self.has_majority(&it.members));
+            let survives = |voter: ReplicaId| self.facts.stores.contains(&voter.store());
+            let may_vote = |voter: ReplicaId| {
+                replicas().any(|it| it.id == voter)
+                    || (survives(voter) && self.explains_absence(&newest.descriptor, voter))
+            };
+            // Only a leader can give a surviving store the replica that it lacks.
+            let is_alive = replicas().any(|it| it.leads && has_majority(&it.members, survives))
+                || (voters().next().is_some() && has_majority(&newest.members, may_vote));
             let is_given_up =
                 self.facts.gives_up_damage && voters().all(|it| it.is_damaged || it.is_stalled);
             if is_alive && !is_given_up {
@@ -276,10 +287,16 @@ impl<'a> Planner<'a> {
         steps
     }
 
-    fn has_majority(&self, members: &Membership) -> bool {
-        let survives = |it: &&NodeId| self.facts.stores.contains(&ReplicaId::from(**it).store());
-        let sets = [&members.voters, &members.voters_outgoing];
-        sets.iter().all(|set| set.is_empty() || set.iter().filter(survives).count() * 2 > set.len())
+    /// Whether a voter may lack its replica for a reason that needs no recovery: its store has yet
+    /// to apply the split that makes the region, or the region was absorbed, and a lagging target
+    /// needs the replicas that are left. A region that splits keeps its end, so that is looked at.
+    fn explains_absence(&self, region: &RegionDescriptor, voter: ReplicaId) -> bool {
+        self.facts.replicas.iter().any(|SurvivingReplica { id, descriptor: other, .. }| {
+            (id.store() == voter.store() || other.epoch.version > region.epoch.version)
+                && other.id != region.id
+                && other.overlaps(region)
+                && (other.end.is_empty() || (!region.end.is_empty() && region.end <= other.end))
+        })
     }
 
     fn recover_placement(&mut self, first_store: StoreId) {

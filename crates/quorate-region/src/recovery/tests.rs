@@ -69,8 +69,26 @@ fn steps(facts: &RecoveryFacts) -> Vec<String> {
 
 #[test]
 fn regions_with_a_majority_are_left_alone() {
-    let replicas = vec![replica(1, 1, "-", 1, 5), replica(1, 2, "-", 1, 5)];
-    assert_eq!(plan_recovery(&facts(&[1, 2], replicas)), RecoveryPlan::default());
+    let replicas = [(1, 1), (1, 2), (2, 1), (2, 2)].map(|(on, id)| replica(on, id, "-", 1, 5));
+    assert_eq!(plan_recovery(&facts(&[1, 2], replicas.into())), RecoveryPlan::default());
+}
+
+#[test]
+fn surviving_store_without_its_replica_is_no_voter() {
+    let lone = replica(1, 2, "-", 1, 5);
+    assert_eq!(steps(&with_placement(&[1, 2], vec![lone.clone()])), ["1: refound 2 -"]);
+    let leader = SurvivingReplica { leads: true, ..lone };
+    assert!(plan_recovery(&with_placement(&[1, 2], vec![leader])).is_empty());
+}
+
+#[test]
+fn replica_that_a_split_will_make_or_a_merge_has_ended_is_not_missed() {
+    let split =
+        vec![replica(1, 3, "-m", 2, 1), replica(1, 2, "m-", 2, 6), replica(2, 2, "-", 1, 5)];
+    assert!(plan_recovery(&with_placement(&[1, 2], split)).is_empty());
+    let merge =
+        vec![replica(1, 3, "-m", 2, 4), replica(1, 2, "m-", 2, 6), replica(2, 2, "-", 3, 7)];
+    assert!(plan_recovery(&with_placement(&[1, 2], merge)).is_empty());
 }
 
 #[test]

@@ -156,6 +156,11 @@ impl Answer for Recovery {
         for range in &self.ranges {
             out.line(range.text());
         }
+        out.line(
+            "The survivors' other replicas of these keys are overwritten or deleted. To keep a \
+             store's data, first stop it and run `quorate backup save DIR --data-dir ITS_DIR \
+             --allow-incomplete`.",
+        );
     }
 
     fn fields(&self, out: &mut Lines) {
