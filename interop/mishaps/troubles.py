@@ -10,6 +10,8 @@ from .modes import World
 from .processes import Process
 
 DISK_MIB = 400
+# Less than any mode's reserve.
+LEFT_MIB = 35
 DAY_SECONDS = 86_400
 # In the first record of a log's first segment.
 FLIPPED_OFFSET = 4166
@@ -23,12 +25,23 @@ def small_disk(process: Process) -> None:
 
 def disk_full(world: World) -> None:
     victim = world.victim()
-    with open(victim.dir / "filler", "wb", buffering=0) as filler, contextlib.suppress(OSError):
-        for _ in range(DISK_MIB + 1):
-            filler.write(bytes(1 << 20))
-    world.cluster.doctor_names("disk-full")
-    world.verify()
+    with open(victim.dir / "filler", "wb", buffering=0) as filler:
+        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(victim.dir).free - (LEFT_MIB << 20))
+        world.cluster.doctor_names("disk-full")
+        world.verify()
+        # Without the reserve the process may end, and its supervisor starts it again.
+        filler.seek(0, os.SEEK_END)
+        with contextlib.suppress(OSError):
+            for _ in range(DISK_MIB):
+                filler.write(bytes(1 << 20))
+    world.cluster.try_ctl("del", "/absent")
     (victim.dir / "filler").unlink()
+
+
+def recover(world: World) -> None:
+    world.cluster.doctor_names("region-no-majority", "placement-no-leader")
+    world.cluster.ctl("store", "recover")
+    world.cluster.ctl("store", "recover", "--yes", "--command-timeout=100s")
 
 
 def replace(world: World, victim: Process) -> None:
@@ -42,6 +55,11 @@ def replace(world: World, victim: Process) -> None:
         world.cluster.processes.remove(victim)
         world.grow(f"{victim.name}b")
         world.cluster.ctl("member", "remove", victim.name)
+    elif world.cluster.of_kind("witness"):
+        # Regions on two stores have no majority without either.
+        assert "store recover" in world.cluster.try_ctl("member", "replace", victim.name).stderr
+        world.cluster.join(victim, "replace", victim.name, "--force")
+        recover(world)
     else:
         world.cluster.join(victim, "replace", victim.name)
     world.await_replicas()
@@ -60,7 +78,7 @@ def file_damaged(world: World) -> None:
         world.cluster.doctor_names("file-damaged", *DOWN)
         replace(world, victim)
     else:
-        world.cluster.doctor_names("data-set-aside")
+        world.cluster.doctor_names("member-replaced")
         world.machine.until("the successor votes", lambda: world.cluster.votes(victim))
 
 
@@ -81,7 +99,7 @@ def unmounted(world: World) -> None:
     away = volume.rename(world.machine.home / "volume")
     volume.mkdir(mode=0o700)
     world.machine.start(victim)
-    world.cluster.doctor_names("store-missing", *DOWN)
+    world.cluster.doctor_names("store-missing", "store-replaced", *DOWN)
     world.machine.stop(victim)
     shutil.rmtree(volume)
     away.rename(volume)
@@ -119,9 +137,7 @@ def majority_lost(world: World) -> None:
     lost = [process for process in cluster.processes if process is not survivor]
     machine.destroy(*lost)
     cluster.processes = [survivor]
-    if lost[0].kind == "store":
-        cluster.doctor_names("region-no-majority")
-    else:
+    if lost[0].kind != "store":
         cluster.doctor_names("no-majority")
         machine.stop(survivor)
         if world.consensus == "raft":
@@ -130,8 +146,7 @@ def majority_lost(world: World) -> None:
             machine.must("backup", "save", "--data-dir", survivor.dir, machine.home / "backup")
             restore_from(world)
     if cluster.has_regions:
-        cluster.ctl("store", "recover")
-        cluster.ctl("store", "recover", "--yes", "--command-timeout=100s")
+        recover(world)
 
 
 def restore_from(world: World) -> None:
@@ -156,8 +171,20 @@ def restore(world: World) -> None:
     machine.destroy(*cluster.processes)
     assert cluster.try_ctl("doctor", at=cluster.of_kind("member")).returncode != 0
     restore_from(world)
-    if other := world.site or world.parent:
-        other.doctor_names("site-cut-off", "site-refused")
+    if world.site:
+        world.site.doctor_names("site-cut-off", "site-refused")
+        cluster.ctl("upgrade", "finalize", 5)
+        world.link()
+        machine.until("the site has delivered", lambda: "0 in backlog" in cluster.try_ctl("site", "list").stdout)
+        cluster.doctor_names("writes-stranded")
+        cluster.ctl("site", "recover", "shop", "--overwrite", "--regrant", "--command-timeout=60s")
+    elif world.parent:
+        # The parent has all of a site's keys, so the site begins empty.
+        cluster.doctor_names("site-refused")
+        machine.destroy(*cluster.processes)
+        for member in cluster.processes:
+            machine.start(member)
+        world.parent.ctl("site", "remove", "shop", "--force")
         world.link()
 
 

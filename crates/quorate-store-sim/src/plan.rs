@@ -185,6 +185,7 @@ fn config(rng: &mut StoreRng) -> StoreConfig {
         heartbeat_interval: ms(40),
         election_timeout: ms(200),
         wakes_per_heartbeat: rng.one_of([1, 4, 64]),
+        waits_full_timeout: false,
         hold_time: ms(rng.one_of([20, 200])),
         requests_max: rng.one_of([4, 64, 64]),
         request_bytes_max: 4 << 10,

@@ -21,12 +21,15 @@ use parking_lot::Mutex;
 use quorate_cli_common::datadir::{STORE_DIR, member_dir};
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
-    Subsystem, SubsystemRegistry, UnsafeStep, codes::lifecycle::DATA_SET_ASIDE,
+    Subsystem, SubsystemRegistry, UnsafeStep,
+    codes::lifecycle::{DATA_SET_ASIDE, MEMBER_REPLACED, STORE_REPLACED},
 };
 use quorate_etcd::backend::Backend;
 use quorate_lifecycle::keeps_replaced_files;
 use quorate_server::Handle;
 use quorate_storage::vfs::{RealVfs, Vfs};
+
+use super::bootstrap::replace::REPLACED_FILE;
 
 const REPLACED_FILES: &str = "replaced-files";
 const RETIRED_STORE: &str = "store.retired-";
@@ -49,10 +52,14 @@ const FILES: &[OwnedFile] = &[
 ];
 
 /// What is known of one process's directory.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Directories {
     dir: PathBuf,
     closed_store: Mutex<Option<HealthFinding>>,
+    /// The store that this process has given up.
+    lost_store: Mutex<Option<u32>>,
+    /// Whether the record of a replacement exists.
+    is_successor: Mutex<bool>,
     /// The folders that are set aside, with their bytes.
     aside: Mutex<BTreeMap<PathBuf, u64>>,
 }
@@ -60,8 +67,7 @@ pub(super) struct Directories {
 impl Directories {
     /// Registers the subsystem for the files in `dir`.
     pub(super) fn register(dir: &Path, registry: &SubsystemRegistry) -> Arc<Self> {
-        let (closed_store, aside) = Default::default();
-        let this = Arc::new(Self { dir: dir.to_owned(), closed_store, aside });
+        let this = Arc::new(Self { dir: dir.to_owned(), ..Self::default() });
         this.scan();
         registry.register(Arc::clone(&this) as _);
         this
@@ -73,6 +79,11 @@ impl Directories {
         let is_news = *known != finding;
         *known = finding;
         is_news
+    }
+
+    /// Reports that a missing store is given up. A volume that was not mounted looks the same.
+    pub(super) fn report_lost_store(&self, store: u32) {
+        *self.lost_store.lock() = Some(store);
     }
 
     /// Follows a member's directory until the sender is dropped, and deletes the replaced files
@@ -109,6 +120,8 @@ impl Directories {
         };
         let found = paths.into_iter().map(measure).collect();
         *self.aside.lock() = found;
+        let is_successor = self.dir.join(REPLACED_FILE).exists();
+        *self.is_successor.lock() = is_successor;
     }
 
     fn finding(path: &Path, bytes: u64) -> HealthFinding {
@@ -138,6 +151,16 @@ impl Subsystem for Directories {
 
     fn examine(&self, report: &mut HealthReport) {
         report.check("directories", self.closed_store.lock().clone());
+        let dir = self.dir.display();
+        let lost = self.lost_store.lock().map(|store| {
+            let what = format!("Store {store} was not in {dir}, and a new store has begun there.");
+            STORE_REPLACED.finding(Severity::Warning, what)
+        });
+        let replaced = self.is_successor.lock().then(|| {
+            MEMBER_REPLACED
+                .finding(Severity::Note, format!("The member in {dir} has replaced itself."))
+        });
+        report.check("directories", lost.into_iter().chain(replaced));
         let aside = self.aside.lock();
         report.check("directories", aside.iter().map(|(path, bytes)| Self::finding(path, *bytes)));
     }
@@ -270,5 +293,14 @@ mod tests {
         assert_eq!(Directories::register(dir, &registry).space().unwrap().used_bytes, 15);
         let codes: Vec<_> = registry.examine().findings.into_iter().map(|it| it.code).collect();
         assert_eq!(codes, ["data-set-aside"; 2]);
+    }
+
+    #[test]
+    fn replaced_member_and_store_are_reported() {
+        let (home, registry) = (tempfile::tempdir().unwrap(), SubsystemRegistry::default());
+        fs::write(home.path().join(REPLACED_FILE), "").unwrap();
+        Directories::register(home.path(), &registry).report_lost_store(2);
+        let codes: Vec<_> = registry.examine().findings.into_iter().map(|it| it.code).collect();
+        assert_eq!(codes, ["store-replaced", "member-replaced"]);
     }
 }

@@ -5,6 +5,14 @@ codes! {
         "A member's store is missing, an old copy or unreadable, and is not given up. The member serves etcd's keys alone.",
         "Mount or put back the directory, and restart the member. If it is lost for good, start the other stores, or run `quorate ctl store recover`.";
 
+    MEMBER_REPLACED = "member-replaced",
+        "A member has replaced itself, because its files were damaged or a recovery rebuilt it.",
+        "Check its disk; the file member/quorate/replaced has the cause. Delete that file to end this finding.";
+
+    STORE_REPLACED = "store-replaced",
+        "A member started without its store. The regions could spare that, so a new store gets their replicas.",
+        "If a volume was not mounted, stop the member, move the new member/quorate/store away, mount the volume, and start the member. A restart ends this finding.";
+
     DATA_SET_ASIDE = "data-set-aside",
         "Data that was retired or replaced is kept in a directory beside its successor.",
         "Delete that directory when you no longer need it.";

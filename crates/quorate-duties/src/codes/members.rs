@@ -27,7 +27,7 @@ codes! {
 
     QUOTA_ALARM = "quota-alarm",
         "The alarm NOSPACE is raised. Puts are refused; reads and deletions go on.",
-        "Delete keys, and run `quorate ctl compaction REVISION`; the alarm clears by itself at 90 % of the quota, unless it was raised by hand. Or raise --quota-backend-bytes, and run `quorate ctl alarm disarm`.";
+        "If that member's disk is full, give it space. Otherwise delete keys, and run `quorate ctl compaction REVISION`; the alarm clears by itself at 90 % of the quota, unless it was raised by hand. Or raise --quota-backend-bytes, and run `quorate ctl alarm disarm`.";
 
     CORRUPT_ALARM = "corrupt-alarm",
         "The alarm CORRUPT is raised: the members' histories differ, and every change is refused.",

@@ -202,7 +202,12 @@ impl Replica {
     /// Describes, for operators, the members that came back without entries that they had
     /// acknowledged.
     pub fn losses(&self) -> Vec<String> {
-        self.losses.texts()
+        self.losses_of(|_| true)
+    }
+
+    /// The [`losses`](Self::losses) of the members that `counts`.
+    pub fn losses_of(&self, counts: impl Fn(NodeId) -> bool) -> Vec<String> {
+        self.losses.texts(counts)
     }
 
     /// The length of the apply loop's queue.

@@ -23,10 +23,11 @@ impl LostAcks {
         }
     }
 
-    /// Describes all losses for operators.
-    pub(crate) fn texts(&self) -> Vec<String> {
+    /// Describes, for operators, the losses of the members that `counts`.
+    pub(crate) fn texts(&self, counts: impl Fn(NodeId) -> bool) -> Vec<String> {
         let all = self.0.lock();
         all.iter()
+            .filter(|(member, _)| counts(**member))
             .map(|(member, (acknowledged, last))| text(*member, *acknowledged, *last))
             .collect()
     }
@@ -52,7 +53,8 @@ mod tests {
         for (member, acknowledged, end) in [(0xab, 12, 7), (0xcd, 9, 0), (0xab, 14, 7)] {
             losses.note(NodeId(member), Index(acknowledged), last(end));
         }
-        let texts = losses.texts();
+        assert_eq!(losses.texts(|member| member == NodeId(0xcd)).len(), 1);
+        let texts = losses.texts(|_| true);
         assert_eq!(texts.len(), 2);
         let expected =
             "member ab had acknowledged the log up to 14, and came back with one that ends at 7";

@@ -84,7 +84,10 @@ impl Subsystem for KeySpace {
         let damage = diagnostics::damage_error(&handle.0);
         report.check("damaged files", damage.map(|it| FILE_DAMAGED.finding(Critical, it)));
         let conflicts = replica.errors().into_iter().map(|it| LOG_CONFLICT.finding(Warning, it));
-        let losses = replica.losses().into_iter().map(|it| ENTRIES_LOST.finding(Warning, it));
+        // The remedy, a replacement, ends the finding.
+        let members = handle.members();
+        let losses = replica.losses_of(|lost| members.iter().any(|member| member.id == lost.0));
+        let losses = losses.into_iter().map(|it| ENTRIES_LOST.finding(Warning, it));
         report.check("agreement of the logs", conflicts.chain(losses));
         report.check("feature level", handle.unfinished_upgrade());
         if !matches!(config.auto_compaction, AutoCompaction::Off) {

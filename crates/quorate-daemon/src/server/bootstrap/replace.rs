@@ -30,7 +30,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use crate::server::{News, directories::keep_replaced_files, peers::peer_hints};
 
 const DAMAGED_FILE: &str = "damaged";
-const REPLACED_FILE: &str = "replaced";
+pub(crate) const REPLACED_FILE: &str = "replaced";
 /// How long one member is waited for.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How long they are asked while they can't do it.

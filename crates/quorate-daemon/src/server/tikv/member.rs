@@ -184,6 +184,7 @@ impl MemberStore<'_> {
             StartStep::Propose(change) => {
                 if let StoreChange::Lost(store) = change {
                     tracing::warn!(store, "the store's directory is lost; a new store begins");
+                    self.directories.report_lost_store(store);
                 } else if let StoreChange::Adopt(StoreAdoption { store, .. }) = change {
                     tracing::warn!(store, "this member takes the store in its directory");
                 }
