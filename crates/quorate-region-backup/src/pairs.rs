@@ -1,13 +1,13 @@
 //! Writes a backup from single pairs, for a source that is no running cluster.
 
-use std::{fmt, io::Write};
+use std::{fmt, io::Write, time::SystemTime};
 
 use bytes::Bytes;
 use quorate_kvproto::keyspacepb::KeyspaceMeta;
 
 use crate::{
     BackupFileInfo, DataSpace,
-    client::is_marker,
+    client::{is_marker, physical_ms},
     error::Result,
     file::FileWriter,
     read::boundary_near,
@@ -25,6 +25,9 @@ pub struct RegionBackupWriter<'w> {
     pairs: Vec<Pair>,
     bytes: u64,
     has_marker: bool,
+    /// How far the timestamp is ahead of this machine's clock. A file's expiries count by
+    /// timestamps, which stay ahead after a clock's jump, and a store's do not.
+    lead_ms: u64,
 }
 
 impl<'w> RegionBackupWriter<'w> {
@@ -42,10 +45,19 @@ impl<'w> RegionBackupWriter<'w> {
         for part in boundaries.chunks(BOUNDARIES_PER_RECORD) {
             file.push(&Record::Boundaries(part.to_vec()))?;
         }
-        Ok(Self { file, space: DataSpace::Txn, pairs: Vec::new(), bytes: 0, has_marker: false })
+        let lead_ms = physical_ms(timestamp).saturating_sub(unix_ms());
+        Ok(Self {
+            file,
+            space: DataSpace::Txn,
+            pairs: Vec::new(),
+            bytes: 0,
+            has_marker: false,
+            lead_ms,
+        })
     }
 
     /// Adds a pair. Spaces come in the order of [`DataSpace::ALL`], and their keys ascend.
+    /// `expiry_ms` is Unix time, or 0 for none.
     pub fn push(
         &mut self,
         space: DataSpace,
@@ -63,6 +75,7 @@ impl<'w> RegionBackupWriter<'w> {
             self.flush()?;
         }
         (self.space, self.bytes) = (space, self.bytes + bytes);
+        let expiry_ms = if expiry_ms == 0 { 0 } else { expiry_ms.saturating_add(self.lead_ms) };
         self.pairs.push(Pair { key, value, expiry_ms });
         Ok(())
     }
@@ -88,8 +101,31 @@ impl<'w> RegionBackupWriter<'w> {
     }
 }
 
+fn unix_ms() -> u64 {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
 impl fmt::Debug for RegionBackupWriter<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RegionBackupWriter").field("space", &self.space).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_keep_their_ttls_when_timestamps_are_ahead() {
+        const DAY_MS: u64 = 86_400_000;
+        let (now_ms, mut out) = (unix_ms(), Vec::new());
+        let ahead_ms = now_ms + 365 * DAY_MS;
+        let mut writer = RegionBackupWriter::begin(&mut out, ahead_ms << 18, 1, &[]).unwrap();
+        for (key, expiry_ms) in [("a", 0), ("b", now_ms + DAY_MS), ("c", now_ms - DAY_MS)] {
+            writer.push(DataSpace::RawV1, key.into(), "v".into(), expiry_ms).unwrap();
+        }
+        let expired: Vec<_> = writer.pairs.iter().map(|pair| pair.has_expired(ahead_ms)).collect();
+        assert_eq!(expired, [false, false, true]);
     }
 }
