@@ -121,6 +121,10 @@ impl Subsystem for BackupHealth {
                 path: PENDING_REGIONS,
                 when_damaged: "Run `quorate ctl region backup restore` on the backup's tikv.regions, and delete this file.",
             },
+            OwnedFile {
+                path: super::restore::STOPPED_RESTORE,
+                when_damaged: "The restore stays stopped, and its finding lacks the reason.",
+            },
         ]
     }
 
