@@ -55,7 +55,7 @@ impl SiteDriver {
             }
             fault => {
                 observed.certificate_refused =
-                    (fault == Some(LinkFault::Certificate)).then(Instant::now)
+                    (fault == Some(LinkFault::Certificate)).then(Instant::now);
             }
         }
         observed.failure = failure;
