@@ -133,11 +133,19 @@ impl TikvStore {
         self.carry_out(method, self.admit(request), commit_ts, budget)
     }
 
-    fn admit(&self, request: KvRequest) -> Result<(RegionRoute, Admitted), Box<KvResponse>> {
+    fn admit(&self, mut request: KvRequest) -> Result<(RegionRoute, Admitted), Box<KvResponse>> {
         let route = self.route(request.context());
         let route = route.map_err(|error| Box::new(request.method().region_error(*error)))?;
-        let is_swap = matches!(request, KvRequest::RawCas(_));
-        let now_ms = if is_swap { self.agent.steady_ms() } else { self.agent.ttl_start_ms() };
+        let now_ms = if let KvRequest::RawCas(swap) = &mut request {
+            // A command has one time. In doubt, neither the old nor the new value expires early.
+            let (read_ms, delay_s) = self.agent.ttl_swap_time();
+            if swap.ttl != 0 {
+                swap.ttl = swap.ttl.saturating_add(delay_s);
+            }
+            read_ms
+        } else {
+            self.agent.ttl_start_ms()
+        };
         Ok(match quorate_txn::check(request, now_ms)? {
             CheckedRequest::Read(query) => (route, Admitted::Read(query.into())),
             CheckedRequest::Write(command) => {

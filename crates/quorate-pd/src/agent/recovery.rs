@@ -281,6 +281,7 @@ impl Core {
                 catalog: state.catalog.clone(),
                 unix_ms: self.clock.unix_millis(),
                 last_region: self.config.first_free_region_id,
+                settings: state.settings.clone(),
             },
         };
         for entry in state.table.overlapping(b"", b"").chain(state.table.get(PLACEMENT_REGION)) {

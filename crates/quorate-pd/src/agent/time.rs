@@ -7,9 +7,12 @@ use quorate_placement::ClockReading;
 use super::{Core, PdAgent, State};
 
 impl PdAgent {
-    /// The Unix time for a write that both judges TTLs and sets one.
-    pub fn steady_ms(&self) -> u64 {
-        self.core.clocks().unix_ms
+    /// For a write that both judges a TTL and sets one: the Unix time of a read, and the seconds
+    /// by which a new TTL starts later than that.
+    pub fn ttl_swap_time(&self) -> (u64, u64) {
+        let (now, steady) = (self.core.wall_clocks(), self.core.steady.read());
+        let read_ms = steady.earliest_ms(now);
+        (read_ms, steady.latest_ms(now).saturating_sub(read_ms).div_ceil(1_000))
     }
 
     /// The Unix time from which a new TTL counts.

@@ -60,8 +60,7 @@ impl Round<'_> {
         let reason =
             format!("store {from} has {} replicas, and store {to} has {}", count(from), count(to));
         let steps = self.relocation(entry, swapped(&voters, from, to));
-        self.propose(entry, (PlanCause::Count, reason), steps, None);
-        true
+        self.propose(entry, (PlanCause::Count, reason), steps, None)
     }
 
     fn balance_leaders(&mut self, entry: &RegionEntry) {

@@ -242,18 +242,19 @@ impl<'a> Round<'a> {
         lead.into_iter().chain([Operator::Place(region, goal)]).collect()
     }
 
-    /// Adds a plan, if it is safe. Without an `effect` it gets the changes to the stores' shares.
+    /// Adds a plan if it is safe, and says whether it did. Without an `effect` it gets the changes
+    /// to the stores' shares.
     pub(super) fn propose(
         &mut self,
         entry: &RegionEntry,
         (cause, reason): (PlanCause, String),
         steps: Vec<Operator>,
         effect: Option<String>,
-    ) {
+    ) -> bool {
         // It would only hold one of the few slots until its time is over.
         let (copies, table) = (self.cluster.copies(), self.cluster.table);
         if steps.iter().any(|step| copies.check_order(&step.step(table)).is_err()) {
-            return;
+            return false;
         }
         let mut draft = PlanDraft::new(self.cluster.table, entry, cause, reason, steps);
         let mut stores = entry.descriptor.voter_stores();
@@ -266,6 +267,7 @@ impl<'a> Round<'a> {
         self.count(&draft, &draft.steps, false);
         draft.effect = effect.unwrap_or_else(|| self.changes_since(&before));
         self.drafts.push(draft);
+        true
     }
 
     /// Such as `replicas of store 1: 9 -> 8, of store 4: 0 -> 1`.

@@ -1,18 +1,22 @@
 //! What placement's state must be at least when it comes back from one survivor, or from none.
 //!
 //! The lost replicas may have given out timestamps and ids of which no survivor has heard, so both
-//! jump. The surviving stores' copies of the catalog may be newer than the replica's.
+//! jump. The surviving stores' copies of the catalog and the settings may be newer than the
+//! replica's.
 
 use quorate_engine::{Batch, Error, View};
 use quorate_region::codec;
 use serde::{Deserialize, Serialize};
 
-use super::{CATALOG, NEXT_ID, PLACEMENT, PlacementCatalog, TIMESTAMP_BOUND, catalog, number};
+use super::{
+    CATALOG, NEXT_ID, PLACEMENT, PlacementCatalog, ReplicatedSettings, SETTINGS, TIMESTAMP_BOUND,
+    catalog, get, number,
+};
 use crate::{LOGICAL_BITS, oracle::LATEST_MS};
 
 /// How far timestamps jump beyond the known bound and the clock.
 const TIMESTAMP_JUMP_MS: u64 = 60_000;
-/// How far ids, and the catalog's revision, jump.
+/// How far ids, and the revisions of the catalog and the settings, jump.
 const ID_JUMP: u64 = 1 << 32;
 
 /// The highest values that any surviving store knows.
@@ -24,6 +28,8 @@ pub struct PlacementFloors {
     pub unix_ms: u64,
     /// The highest id of a region.
     pub last_region: u64,
+    /// The newest copy of the settings.
+    pub settings: ReplicatedSettings,
 }
 
 impl PlacementFloors {
@@ -31,6 +37,9 @@ impl PlacementFloors {
     pub fn raise(&mut self, other: Self) {
         if other.catalog.revision > self.catalog.revision {
             self.catalog = other.catalog;
+        }
+        if other.settings.revision > self.settings.revision {
+            self.settings = other.settings;
         }
         self.last_region = self.last_region.max(other.last_region);
     }
@@ -41,8 +50,13 @@ impl PlacementFloors {
 pub fn recovered_rows(floors: Option<PlacementFloors>, view: &dyn View) -> Result<Batch, Error> {
     let mut rows = Batch::new();
     let Some(mut floors) = floors else { return Ok(rows) };
-    floors.raise(PlacementFloors { catalog: catalog(view)?, ..PlacementFloors::default() });
-    let PlacementFloors { mut catalog, unix_ms, last_region } = floors;
+    let settings = get(view, SETTINGS)?.unwrap_or_default();
+    floors.raise(PlacementFloors {
+        catalog: catalog(view)?,
+        settings,
+        ..PlacementFloors::default()
+    });
+    let PlacementFloors { mut catalog, unix_ms, last_region, mut settings } = floors;
     catalog.revision += ID_JUMP;
     let known = [number(view, TIMESTAMP_BOUND)?, catalog.gc.announced];
     let bound = known.into_iter().fold(unix_ms.min(LATEST_MS) << LOGICAL_BITS, u64::max);
@@ -51,6 +65,11 @@ pub fn recovered_rows(floors: Option<PlacementFloors>, view: &dyn View) -> Resul
     rows.put(PLACEMENT, TIMESTAMP_BOUND, codec::encode(&bound));
     rows.put(PLACEMENT, NEXT_ID, codec::encode(&next_id));
     rows.put(PLACEMENT, CATALOG, codec::encode(&catalog));
+    // Revision 0 stays, so that the flags still seed them.
+    if settings.revision > 0 {
+        settings.revision += ID_JUMP;
+        rows.put(PLACEMENT, SETTINGS, codec::encode(&settings));
+    }
     Ok(rows)
 }
 
@@ -76,5 +95,18 @@ mod tests {
         assert_eq!(recover(floors), (9_060_000, 70 + ID_JUMP, 4 + ID_JUMP, 5));
         let again = recover(PlacementFloors::default());
         assert_eq!(again, (9_120_000, 70 + 2 * ID_JUMP, 4 + 2 * ID_JUMP, 5));
+    }
+
+    #[test]
+    fn settings_come_back_from_any_store_that_knows_them() {
+        let mut state = Staged::new(MemoryEngine::new().view().unwrap());
+        let values = [(crate::SettingName::GcLifeTime, 86_400_000)].into();
+        let settings = ReplicatedSettings { revision: 3, values };
+        let mut floors = PlacementFloors::default();
+        floors.raise(PlacementFloors { settings: settings.clone(), ..Default::default() });
+        let rows = recovered_rows(Some(floors), &state).unwrap();
+        state.append(rows);
+        let expected = ReplicatedSettings { revision: 3 + ID_JUMP, ..settings };
+        assert_eq!(get(&state, SETTINGS).unwrap(), Some(expected));
     }
 }

@@ -170,6 +170,26 @@ fn many_hot_stores_are_relieved_in_turn() {
 }
 
 #[test]
+fn round_ends_when_the_only_relief_is_unsafe() {
+    let mut world = World::new(1, 4, Some(SchedulerConfig { replicas: 1, ..Default::default() }));
+    world.set(2, true);
+    let (mut report, regions) = (StoreLoadReport::default(), [2, 3, 4, 5].map(RegionId));
+    for region in regions {
+        let rates = LoadRates { reads: 500, ..LoadRates::default() };
+        report.regions.push(RegionLoadReport { region, version: 1, rates, median: None });
+    }
+    for _ in 0..3 {
+        world.load.report(StoreId(1), report.clone(), world.now);
+        world.load.average(&world.table, world.now);
+    }
+    world.now += Duration::from_mins(1);
+    world.table.set_damaged(StoreId(1), regions.into());
+    assert!(world.plan().is_empty());
+    world.table.set_damaged(StoreId(1), [].into());
+    assert!(world.plan().iter().any(|draft| draft.cause == PlanCause::Load));
+}
+
+#[test]
 fn load_follows_a_transfer_at_once() {
     let (mut world, mut clients) = (World::new(3, 1, None), Clients::new([1.0].into_iter(), 0));
     clients.run(&mut world, 5);

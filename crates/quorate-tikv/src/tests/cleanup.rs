@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use quorate_kvproto::kvrpcpb::{
-    MvccGetByKeyRequest, MvccGetByKeyResponse, MvccInfo, RawGetRequest, RawGetResponse,
-    RawPutRequest, RawPutResponse, UnsafeDestroyRangeRequest, UnsafeDestroyRangeResponse,
+    MvccGetByKeyRequest, MvccGetByKeyResponse, MvccInfo, RawCasRequest, RawCasResponse,
+    RawGetKeyTtlRequest, RawGetKeyTtlResponse, RawGetRequest, RawGetResponse, RawPutRequest,
+    RawPutResponse, UnsafeDestroyRangeRequest, UnsafeDestroyRangeResponse,
 };
 use quorate_store::{LinkEvent, RegionOrder};
 
@@ -201,6 +202,30 @@ fn raw_keys_outlive_steps_of_all_clocks() {
             let response: RawGetResponse = client.send(&key(name), get).await.unwrap();
             assert_eq!(response.value, "value", "{name}");
         }
+    });
+}
+
+#[test]
+fn swapped_key_counts_its_ttl_from_a_clock_that_has_stepped_ahead() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        for store in STORES {
+            cluster.set_skew(store, 172_800_000);
+        }
+        cluster.wait(15_000).await;
+        let (key, value) = (key("a"), key("value"));
+        let swap = |context| RawCasRequest {
+            context,
+            key: key.clone(),
+            value: value.clone(),
+            previous_not_exist: true,
+            ttl: 3_600,
+            ..Default::default()
+        };
+        let swapped: RawCasResponse = client.send(&key, swap).await.unwrap();
+        let ask = |context| RawGetKeyTtlRequest { context, key: key.clone(), ..Default::default() };
+        let left: RawGetKeyTtlResponse = client.send(&key, ask).await.unwrap();
+        // Reads still go by the old time, and the step will take two days off.
+        assert!(swapped.succeed && left.ttl > 172_800 + 3_500, "{left:?}");
     });
 }
 
