@@ -116,7 +116,7 @@ def old_directory(world: World) -> None:
     world.machine.destroy(victim)
     copy.rename(victim.dir)
     world.machine.start(victim)
-    world.cluster.doctor_names("entries-lost")
+    world.cluster.doctor_names("store-down" if victim.kind == "store" else "entries-lost")
     replace(world, victim)
 
 
