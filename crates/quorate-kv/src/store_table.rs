@@ -407,7 +407,9 @@ mod tests {
         let mut table = StoreTable::default();
         for store in 1..=300 {
             table.register(store.into());
-            [2, 1].into_iter().for_each(|number| table.note_start(StoreStart { store, number }));
+            for number in [2, 1] {
+                table.note_start(StoreStart { store, number });
+            }
             if store > 1 {
                 table.retire_with(store.into());
             }

@@ -31,7 +31,12 @@ impl StoreNeed {
 
     /// The verdict of several stores. One that can do without the store outranks one that cannot:
     /// it has heard from a majority of each region, while the other may be cut off or starting.
+    /// A store that finds it unused may be cut off too, and is not believed against one that needs it.
     pub fn combine(answers: impl IntoIterator<Item = Self>) -> Self {
+        let mut answers: Vec<_> = answers.into_iter().collect();
+        if answers.iter().any(|need| matches!(need, Self::Needed(_))) {
+            answers.retain(|need| *need != Self::Unused);
+        }
         let rank = |need: &Self| match need {
             Self::Unused => 0,
             Self::Spare => 1,
@@ -48,5 +53,18 @@ impl StoreNeed {
             Self::Unused | Self::Spare => Ok(()),
             Self::Needed(why) | Self::Unknown(why) => Err(why),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StoreNeed::{self, Needed, Spare, Unused};
+
+    #[test]
+    fn only_a_store_that_hears_majorities_outranks_a_need() {
+        let needed = || Needed("region 2".into());
+        assert_eq!(StoreNeed::combine([Unused, needed()]), needed());
+        assert_eq!(StoreNeed::combine([Spare, needed()]), Spare);
+        assert_eq!(StoreNeed::combine([Spare, Unused]), Unused);
     }
 }

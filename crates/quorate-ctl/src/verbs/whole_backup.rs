@@ -9,7 +9,7 @@ use anyhow::{Context, anyhow, bail};
 use clap::Subcommand;
 use quorate_age::BackupRecipients;
 use quorate_cli_common::CliError;
-use quorate_duties::BackupPart;
+use quorate_duties::{BackupPart, codes::backups::RESTORE_UNFINISHED};
 use quorate_proto::etcdserverpb::MemberListRequest;
 
 use super::{maintenance::snapshot, tikv::backup as regions};
@@ -46,7 +46,10 @@ pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), 
     let mut stop = StopSignals::listen()?;
     let mut draft = WholeBackupDraft::begin(&directory, recipients.is_some())?;
     let warnings = &mut draft.manifest.warnings;
-    let has_regions = stop.cancels(async { Ok(has_regions(session, &endpoints, warnings).await?) });
+    let has_regions = stop.cancels(async {
+        refuse_during_restore(session, &endpoints).await?;
+        Ok(has_regions(session, &endpoints, warnings).await?)
+    });
     let has_regions = Box::pin(has_regions).await?;
     let path = draft.path_of(BackupPart::Keys);
     Box::pin(stop.cancels(save_keys(session, &path, recipients.as_ref()))).await?;
@@ -82,6 +85,23 @@ async fn all_endpoints(session: &Session) -> Result<Vec<String>, CliError> {
         endpoints.extend(endpoint.filter(|endpoint| !endpoints.contains(endpoint)));
     }
     Ok(endpoints)
+}
+
+/// Regions that still wait in a member's directory would be lacking in the backup.
+async fn refuse_during_restore(session: &Session, endpoints: &[String]) -> anyhow::Result<()> {
+    for endpoint in endpoints {
+        let session = at(session, vec![endpoint.clone()]);
+        if let Ok(channel) = session.connect().await
+            && let Ok((report, _)) = health::report(&session, channel, None).await
+            && report.health.findings.iter().any(|it| it.code == RESTORE_UNFINISHED.name)
+        {
+            bail!(
+                "{endpoint} has not finished the restore of the regions: follow `quorate ctl \
+                 doctor`, or save etcd's keys alone with `quorate ctl snapshot save`"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Whether a member lists regions among its parts, or serves TiKV's API, even if not to this client.

@@ -15,7 +15,8 @@ fn key(number: usize) -> String {
 }
 
 fn value(number: usize) -> String {
-    (0..40).map(|nth| format!("{:x}", quorate_random::mix(number as u64 * 100 + nth))).collect()
+    let word = |nth| format!("{:x}", quorate_random::mix(number as u64 * 100 + nth));
+    (0..40).map(word).collect::<Vec<_>>().concat()
 }
 
 /// Three stores with one region. Store 1 has a flipped bit in the first of `keys`, and so on.

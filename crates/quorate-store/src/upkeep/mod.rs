@@ -44,6 +44,7 @@ pub(crate) struct Upkeep {
     damage_reports: BTreeMap<(RegionId, ReplicaId), Mono>,
     patch_jobs: usize,
     checksums: Checksums,
+    reclaims: space::ReclaimPace,
     next_tick: Mono,
     next_sweep: Mono,
     /// The last region that a sweep looked at.
@@ -54,6 +55,7 @@ impl Upkeep {
     pub(crate) fn new(now: Mono) -> Self {
         Self {
             logs: UncutLogs::default(),
+            reclaims: space::ReclaimPace::new(now),
             merges: BTreeMap::new(),
             moves: BTreeMap::new(),
             unmeasured: BTreeSet::new(),
