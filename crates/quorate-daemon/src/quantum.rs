@@ -64,7 +64,10 @@ pub(crate) fn watch(metrics: &Metrics, config: &ServerConfig) {
     if let Some(pool) = quorate_entropy::installed() {
         metrics.add_section(move |page| write_entropy(page, &pool.status()));
         metrics.subsystems.register(BackgroundTask::new("entropy", move |report| {
-            let finding = |what| ENTROPY_FAILING.finding(Severity::Warning, what);
+            let finding = |what| {
+                ENTROPY_FAILING
+                    .finding(Severity::Warning, format!("The member reports that {what}."))
+            };
             report.check("the entropy source", pool.status().warning().map(finding));
         }));
     }

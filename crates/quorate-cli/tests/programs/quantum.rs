@@ -115,7 +115,7 @@ fn entropy_source_goes_into_salts_and_a_stuck_one_is_dropped() {
         let draws = format!("quorate_entropy_draws_total{{mixed=\"{}\"}}", !is_stuck);
         await_metric(port, &draws, |draws| draws > 0);
         if is_stuck {
-            await_finding(&endpoint, "reports: its entropy source was dropped");
+            await_finding(&endpoint, "entropy-failing");
         }
     }
     let (status, said) = start(home, "snapshot keygen a --entropy-source /dev/zero").ended();

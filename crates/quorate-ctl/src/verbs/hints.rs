@@ -8,7 +8,6 @@ use quorate_cli_common::{flags::suggestion, output};
 
 /// Verbs of other programs, etcdctl 2 among them, and those that do the same here.
 const SYNONYMS: &[(&str, &str)] = &[
-    ("backup", "snapshot save"),
     ("cluster-health", "endpoint health --cluster"),
     ("delete", "del"),
     ("health", "endpoint health"),
@@ -42,6 +41,10 @@ pub(crate) fn explain(error: &clap::Error) -> String {
         return format!(
             "{error}quorate ctl snapshot save takes a backup; quorate snapshot status and quorate snapshot restore read one."
         );
+    }
+    // etcdctl 2's `set` is taken for short for `settings`.
+    if usage.contains("ctl settings") {
+        return format!("{error}To set a key, did you mean quorate ctl put?");
     }
     match verb(&word).filter(|_| usage.contains("quorate ctl [")) {
         Some(verb) => format!("unknown command {word}; did you mean quorate ctl {verb}?"),
