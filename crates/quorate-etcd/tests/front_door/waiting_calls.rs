@@ -80,7 +80,10 @@ async fn every_method_checks_its_caller_when_the_message_arrives() {
                 .await
         };
         let send_late = async {
-            home.server.applied_after_read().await;
+            // This call's headers are not checked: its message may ask for the public codes alone.
+            if path != "/quorate.Advice/Read" {
+                home.server.applied_after_read().await;
+            }
             message.send(Vec::new()).await.unwrap();
             drop(message);
         };
