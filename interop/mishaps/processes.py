@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-PATIENCE_SECONDS = int(os.environ.get("PAT", 120))
+PATIENCE_SECONDS = 120
 Result = subprocess.CompletedProcess[str]
 
 

@@ -32,8 +32,7 @@ def disk_full(world: World) -> None:
         # Without the reserve the process may end, and its supervisor starts it again.
         filler.seek(0, os.SEEK_END)
         with contextlib.suppress(OSError):
-            for _ in range(DISK_MIB):
-                filler.write(bytes(1 << 20))
+            filler.writelines(bytes(1 << 20) for _ in range(DISK_MIB))
     world.cluster.try_ctl("del", "/absent")
     (victim.dir / "filler").unlink()
 
