@@ -89,7 +89,7 @@ pub(crate) async fn member_remove_as<B: Backend>(
 /// replacement asks this, be it an operator's, the adviser's or a damaged member's own.
 ///
 /// # Errors
-/// [`ServerError::StoreNeeded`], or [`ServerError::Refused`] for a member without a store.
+/// [`ServerError::StoreNeeded`] for a member with a store; etcd's own for the last member.
 pub fn check_member_loss(
     subsystems: &SubsystemRegistry,
     table: Option<&StoreTable>,
@@ -99,6 +99,10 @@ pub fn check_member_loss(
     let Some(row) = table.and_then(|table| table.of_member(member)).filter(|row| row.is_created)
     else {
         return verdict.map_err(|why| {
+            // The last member with the keys: etcd's clients match this error.
+            if matches!(why, UnsafeStep::LastCopy { .. }) {
+                return ServerError::Members(MembersError::NotEnoughStarted);
+            }
             ServerError::Refused(format!(
                 "member {member:x} is needed: {why}. `quorate ctl member remove --force` removes \
                  it all the same"
