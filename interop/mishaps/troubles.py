@@ -104,6 +104,10 @@ def unmounted(world: World) -> None:
     away.rename(volume)
     world.machine.start(victim)
     world.await_replicas()
+    if world.cluster.has_regions:
+        # This start ends the finding of a replaced store.
+        world.machine.stop(victim)
+        world.machine.start(victim)
 
 
 def old_directory(world: World) -> None:

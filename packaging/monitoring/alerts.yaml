@@ -199,7 +199,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is nearly full and sheds regions"
-          description: Add a store, or enlarge its disk. A store whose disk is full stops.
+          description: Add a store, or enlarge its disk. A store whose disk is full refuses writes that add data.
 
       - alert: QuorateStoreDamaged
         expr: quorate_store_damaged_replicas{job=~".*quorate.*"} > 0

@@ -132,10 +132,13 @@ impl SiteDriver {
         let Some(mut request) = next.map_err(|error| own_failure(error.into()))? else {
             let enrolment =
                 SiteEnrolment { name: name.clone(), nonce: random(), ..Default::default() };
-            return outcome_of(
-                self.commit(None, SiteChange::Join(enrolment)).await,
-                LinkFault::Refused,
-            );
+            return match self.commit(None, SiteChange::Join(enrolment)).await {
+                // The feature level is too low, as after a restore.
+                Err(error @ ServerError::Refused(_)) if self.handle.serves() => {
+                    Err(failure(LinkFault::Refused, error.to_string()))
+                }
+                result => outcome_of(result, LinkFault::Refused),
+            };
         };
         let revision = reader.revision();
         drop(reader);

@@ -11,7 +11,7 @@ codes! {
 
     STORE_REPLACED = "store-replaced",
         "A member started without its store. The regions could spare that, so a new store gets their replicas.",
-        "If a volume was not mounted, stop the member, move the new member/quorate/store away, mount the volume, and start the member. A restart ends this finding.";
+        "Nothing is lost. If a volume was not mounted, stop the member, move the new member/quorate/store away, mount the volume, and start the member: it gets its replicas once more. A start that finds the same store again ends this finding.";
 
     DATA_SET_ASIDE = "data-set-aside",
         "Data that was retired or replaced is kept in a directory beside its successor.",
