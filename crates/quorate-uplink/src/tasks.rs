@@ -134,7 +134,7 @@ impl SiteDriver {
                 SiteEnrolment { name: name.clone(), nonce: random(), ..Default::default() };
             return match self.commit(None, SiteChange::Join(enrolment)).await {
                 // The feature level is too low, as after a restore.
-                Err(error @ ServerError::Refused(_)) if self.handle.serves() => {
+                Err(error @ ServerError::Sites(..)) if self.handle.serves() => {
                     Err(failure(LinkFault::Refused, error.to_string()))
                 }
                 result => outcome_of(result, LinkFault::Refused),
