@@ -127,10 +127,15 @@ class Cluster:
             lambda: self.starts_region(key), f"a split at {key!r}")
 
     def merge(self, left: bytes, right: bytes) -> None:
-        """Of the neighbours that have these keys."""
-        self.operate(
-            lambda: {"name": "merge-region", "source_region_id": self.region(left)["id"], "target_region_id": self.region(right)["id"]},
-            lambda: self.region(left)["id"] == self.region(right)["id"], f"a merge of {left!r} and {right!r}")
+        """Of the regions that have these keys, and of those that a split for load has put between them."""
+        def operator() -> dict[str, object]:
+            target = self.region(right)
+            neighbours = [region["id"] for region in self.pd("regions")["regions"] if region["end_key"] == target["start_key"]]
+            if not neighbours:
+                raise OSError(f"no region ends where that of {right!r} starts")
+            return {"name": "merge-region", "source_region_id": neighbours[0], "target_region_id": target["id"]}
+
+        self.operate(operator, lambda: self.region(left)["id"] == self.region(right)["id"], f"a merge of {left!r} and {right!r}")
 
     def leader(self, key: bytes) -> int | None:
         return self.region(key).get("leader", {}).get("store_id")
