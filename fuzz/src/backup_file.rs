@@ -6,11 +6,11 @@
 use std::{path::Path, sync::LazyLock};
 
 use libfuzzer_sys::fuzz_target;
-use quorate_backup::{Database, Export, Provenance};
 use quorate_engine::{Durability, MemoryEngine};
-use quorate_kv::{Command, Committed, Store};
-use quorate_proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
-use quorate_storage::vfs::MemoryVfs;
+use quorate_etcd_disk::backup::{Database, Export, Provenance};
+use quorate_etcd_kv::{Command, Committed, Store};
+use quorate_etcd_proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use quorate_vfs::MemoryVfs;
 
 static BACKUP: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let put = |bytes: usize| {

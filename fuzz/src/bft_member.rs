@@ -3,4 +3,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|data: &[u8]| quorate_bft_server::fuzz::bft_member(data).unwrap());
+fuzz_target!(|data: &[u8]| quorate_etcd_bft_server::fuzz::bft_member(data).unwrap());

@@ -9,7 +9,8 @@ use std::{
 
 use libfuzzer_sys::fuzz_target;
 use quorate_engine::{Batch, Direction, Durability, Engine, Table};
-use quorate_storage::{EngineConfig, RedbEngine, vfs::MemoryVfs};
+use quorate_storage::{EngineConfig, RedbEngine};
+use quorate_vfs::MemoryVfs;
 
 const TABLE: Table = Table("fuzz");
 const KEYS: u32 = 200;

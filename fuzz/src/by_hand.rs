@@ -10,11 +10,11 @@ use std::{
     time::Duration,
 };
 
-use quorate_host::{Clock, Env, Job, Jobs, Peers, NeverYield, nanoseconds};
+use quorate_etcd_server::{Handle, ServerConfig, Started, identity, start};
+use quorate_host::{Clock, Env, Job, Jobs, NeverYield, Peers, nanoseconds};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
-use quorate_server::{Handle, ServerConfig, Started, identity, start};
-use quorate_storage::vfs::MemoryVfs;
+use quorate_vfs::MemoryVfs;
 
 /// Rounds of the Raft side until it has stopped: seconds, where it takes the time of an election.
 const ROUNDS_TO_STOP_MAX: usize = 100;

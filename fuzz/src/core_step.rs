@@ -53,7 +53,11 @@ fn step(
         1..=4 => {
             let entries = metas(input)?;
             let message = message(input, &entries)?;
-            core.step(now, Event::Message { from: node(input)?, message: &message, memberships: &[] }, effects);
+            core.step(
+                now,
+                Event::Message { from: node(input)?, message: &message, memberships: &[] },
+                effects,
+            );
             return Ok(());
         }
         5 => {
@@ -118,7 +122,11 @@ fn message<'a>(
             last: id(input)?,
             transfer: input.arbitrary()?,
         },
-        1 => Message::RequestVoteReply { term, pre_vote: input.arbitrary()?, granted: input.arbitrary()? },
+        1 => Message::RequestVoteReply {
+            term,
+            pre_vote: input.arbitrary()?,
+            granted: input.arbitrary()?,
+        },
         2 | 3 => Message::AppendEntries {
             term,
             prev: id(input)?,

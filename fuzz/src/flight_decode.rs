@@ -86,7 +86,8 @@ fn record(events: &[Event<'_>]) -> Vec<u8> {
 fn leader() -> Vec<u8> {
     let (term, from) = (Term(1), NodeId(2));
     let outcome = AppendOutcome::Matched(Index(3));
-    let granted = [true, false].map(|pre_vote| Message::RequestVoteReply { term, pre_vote, granted: true });
+    let granted =
+        [true, false].map(|pre_vote| Message::RequestVoteReply { term, pre_vote, granted: true });
     let matched = Message::AppendEntriesReply { term, round: 0, outcome };
     record(&[
         Event::Wake,

@@ -4,5 +4,5 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    let _ = quorate_signing::KeyCertificate::from_bytes(data);
+    let _ = quorate_keys::signing::KeyCertificate::from_bytes(data);
 });

@@ -4,5 +4,5 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    quorate_region_backup::fuzz::region_backup_file(data);
+    quorate_tikv_backup::fuzz::region_backup_file(data);
 });

@@ -6,8 +6,11 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|data: &[u8]| {
     // With the format byte in front, every input reaches the decoder.
     let packet = [&[1], data].concat();
-    if quorate_store::is_packet(&packet) {
-        assert!(quorate_store::describe_packet(&packet).starts_with('['));
-        assert!(!quorate_store::is_packet(&packet[..packet.len() - 1]), "a cut packet is refused");
+    if quorate_tikv_store::is_packet(&packet) {
+        assert!(quorate_tikv_store::describe_packet(&packet).starts_with('['));
+        assert!(
+            !quorate_tikv_store::is_packet(&packet[..packet.len() - 1]),
+            "a cut packet is refused"
+        );
     }
 });

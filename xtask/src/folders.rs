@@ -20,7 +20,7 @@ const CRATES: &[&str] = &[
     "quorate-daemon",
     "quorate-host",
     "quorate-node",
-    "quorate-server",
+    "quorate-etcd-server",
 ];
 
 const TEST_ONLY: &str = "#[cfg(test)]";
@@ -88,13 +88,13 @@ fn shortest_cycle<'a>(graph: &'a Graph, start: &'a str) -> Option<Vec<&'a str>> 
 }
 
 fn graph(package: &str, sources: &[Source]) -> Result<Graph> {
-    let folder = format!("crates/{package}/src/");
     let files: Vec<(Vec<&str>, &Source)> = sources
         .iter()
-        .filter_map(|source| Some((module_path(source.path.strip_prefix(&folder)?), source)))
+        .filter(|source| source.package().is_some_and(|name| name == package))
+        .filter_map(|source| Some((module_path(source.path.split_once("/src/")?.1), source)))
         .collect();
     let Some((_, root)) = files.iter().find(|(module, _)| module.is_empty()) else {
-        bail!("{folder}lib.rs does not exist");
+        bail!("{package} has no src/lib.rs");
     };
     let tests: Vec<Vec<&str>> =
         files.iter().flat_map(|(module, source)| test_modules(module, source)).collect();
@@ -208,22 +208,22 @@ mod tests {
     /// What the check says of a crate with these files; `b` imports `a` in each.
     fn verdict(root: &str, files: &[(&str, &str)]) -> Result<(), String> {
         let source = |(path, text): &(&str, &str)| Source {
-            path: format!("crates/q/src/{path}"),
+            path: format!("crates/quorate/src/{path}"),
             text: (*text).to_owned(),
         };
         let fixed = [("lib.rs", root), ("b/mod.rs", "use crate::a::A;")];
         let sources: Vec<Source> = fixed.iter().chain(files).map(source).collect();
-        let checked = graph("q", &sources).and_then(|graph| refuse_cycles("q", &graph));
+        let checked = graph("quorate", &sources).and_then(|graph| refuse_cycles("quorate", &graph));
         checked.map_err(|error| error.to_string())
     }
 
     #[test]
     fn cycle_is_reported_once_with_its_places() {
         let files = [("a/x.rs", "use crate::{\n    c::C,\n};"), ("c.rs", "\nuse super::b::B;")];
-        let expected = "q: import cycle between a, c, b\n  \
-            a -> c: crates/q/src/a/x.rs:1: crate::c::C\n  \
-            c -> b: crates/q/src/c.rs:2: super::b::B\n  \
-            b -> a: crates/q/src/b/mod.rs:1: crate::a::A";
+        let expected = "quorate: import cycle between a, c, b\n  \
+            a -> c: crates/quorate/src/a/x.rs:1: crate::c::C\n  \
+            c -> b: crates/quorate/src/c.rs:2: super::b::B\n  \
+            b -> a: crates/quorate/src/b/mod.rs:1: crate::a::A";
         assert_eq!(verdict("", &files), Err(expected.to_owned()));
     }
 
@@ -276,6 +276,6 @@ mod tests {
 
     #[test]
     fn unknown_crate_is_an_error() {
-        assert!(graph("q", &[]).is_err());
+        assert!(graph("quorate", &[]).is_err());
     }
 }

@@ -1,8 +1,8 @@
 //! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | ci | mutate | codegen`.
 //!
-//! `check` only reads; `fix` writes. Each check has a file: [`walls`] for what a crate may know, [`purity`] for what pure
+//! `check` only reads; `fix` writes. Each check has a file: [`layers`] for what a crate may use, [`purity`] for what pure
 //! code may touch, [`tidy`] for what a reviewer would otherwise say twice, [`pages`] for what pages and code say of each other,
-//! [`names`] for one word for one thing, [`folders`] for import cycles inside a crate,
+//! [`folders`] for import cycles inside a crate,
 //! [`api`] for what other programs can name. Nothing is to be installed beyond Rust.
 
 #![allow(clippy::print_stdout, reason = "a tool for a terminal says what it does")]
@@ -10,16 +10,15 @@
 mod api;
 mod cargo;
 mod folders;
+mod layers;
 mod links;
 mod mutate;
-mod names;
 mod packages;
 mod pages;
 mod purity;
 mod source;
 mod tidy;
 mod uses;
-mod walls;
 
 use std::process::ExitCode;
 
@@ -27,7 +26,7 @@ use anyhow::{Result, bail};
 
 const USAGE: &str = "Usage: cargo xtask <task>
 
-  check [NAME...]  Read only: walls, folders, purity, tidy, names, pages, locks, fmt, package, api, clippy, doc; with --codegen also whether generated code is current
+  check [NAME...]  Read only: layers, folders, purity, tidy, pages, locks, fmt, package, api, clippy, doc; with --codegen also whether generated code is current
   folders CRATE    Print the imports between the top-level modules of a crate, and refuse a cycle
   fix              Format, apply what clippy can, and list the libraries' public API in docs/api
   api              Only list the libraries' public API in docs/api
@@ -36,7 +35,7 @@ const USAGE: &str = "Usage: cargo xtask <task>
   test             All tests that need only Rust and a C compiler
   ci               All that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
   mutate           Plant faults in product code and tell which of them no test notices: --sample N --seed S --path PREFIX --seconds N
-  codegen          Write quorate-proto's code from its protocol definitions";
+  codegen          Write quorate-etcd-proto's code from its protocol definitions";
 
 /// A check that reads only.
 struct Check {
@@ -45,12 +44,11 @@ struct Check {
 }
 
 /// From the quickest to the slowest.
-const CHECKS: [Check; 12] = [
-    Check { name: "walls", run: walls::check },
+const CHECKS: [Check; 11] = [
+    Check { name: "layers", run: layers::check },
     Check { name: "folders", run: folders::check },
     Check { name: "purity", run: purity::check },
     Check { name: "tidy", run: tidy::check },
-    Check { name: "names", run: names::check },
     Check { name: "pages", run: pages::check },
     Check { name: "locks", run: cargo::locks },
     Check { name: "fmt", run: cargo::fmt_check },

@@ -2,14 +2,15 @@
 //! from run to run.
 //!
 //! It reads the source and not the compiled program: a `use` is flattened first, and a path in the middle of code counts as
-//! well. Something hidden behind a macro of another crate would pass; the list of crates in [`walls`] is the
+//! well. Something hidden behind a macro of another crate would pass; the list of crates in [`layers`] is the
 //! answer to that.
 
 use anyhow::{Result, bail};
 
 use crate::{
+    layers,
     source::{self, Source},
-    uses, walls,
+    uses,
 };
 
 /// A path that is not for pure code, and what to use instead.
@@ -35,11 +36,8 @@ const BANS: [Ban; 12] = [
 
 /// Checks every file of every pure crate.
 pub(crate) fn check() -> Result<()> {
-    let layers = walls::layers()?;
-    let is_pure = |source: &&Source| {
-        let layer = source.package().and_then(|package| layers.get(package));
-        layer.is_some_and(|layer| walls::is_pure(*layer))
-    };
+    let pure = layers::pure_crates()?;
+    let is_pure = |source: &&Source| source.package().is_some_and(|name| pure.contains(&name));
     let sources = source::all()?;
     let problems: Vec<String> = sources.iter().filter(is_pure).flat_map(problems).collect();
     if problems.is_empty() { Ok(()) } else { bail!("{}", problems.join("\n")) }

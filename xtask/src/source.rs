@@ -73,10 +73,20 @@ fn read(path: &Path) -> Result<Source> {
     Ok(Source { path, text })
 }
 
+/// The crate that `path` belongs to. `crates/etcd/etcd-kv` holds `quorate-etcd-kv`; a promised crate
+/// stands directly under `crates/`, by its full name.
+pub(crate) fn package_of(path: &str) -> Option<String> {
+    let mut folders = path.strip_prefix("crates/")?.split('/');
+    match folders.next()? {
+        name if name.starts_with("quorate") => Some(name.to_owned()),
+        _ => Some(format!("quorate-{}", folders.next()?)),
+    }
+}
+
 impl Source {
     /// The crate it belongs to, if it is one of `crates`.
-    pub(crate) fn package(&self) -> Option<&str> {
-        self.path.strip_prefix("crates/")?.split('/').next()
+    pub(crate) fn package(&self) -> Option<String> {
+        package_of(&self.path)
     }
 
     /// Whether all of it is a test.
@@ -135,10 +145,11 @@ mod tests {
     #[test]
     fn tests_at_the_foot_are_told_from_what_is_shipped() {
         let text = "one // why\ntwo\n#[cfg(test)]\nmod tests {\n    three\n}\n";
-        let source = source("crates/a/src/lib.rs", text);
+        let source = source("crates/disk/lsm/src/lib.rs", text);
         assert_eq!(source.shipped(), [(1, "one "), (2, "two")]);
         assert_eq!(source.tests().len(), 4);
-        assert_eq!(source.package(), Some("a"));
+        assert_eq!(source.package().unwrap(), "quorate-lsm");
+        assert_eq!(package_of("crates/quorate-raft/src/lib.rs").unwrap(), "quorate-raft");
     }
 
     #[test]

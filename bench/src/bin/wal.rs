@@ -13,7 +13,8 @@ use quorate_raft::{
     EntryId, EntryKind, EntryMeta, GroupId, HardState, Index, Membership, NodeId, SnapshotMeta,
     Term,
 };
-use quorate_storage::{Wal, WalConfig, vfs::RealVfs};
+use quorate_storage::{Wal, WalConfig};
+use quorate_vfs::RealVfs;
 use raft::eraftpb;
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt};
 use rustix::time::{ClockId, clock_gettime};

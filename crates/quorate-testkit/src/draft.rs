@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_storage::vfs::CrashStyle;
+use quorate_vfs::CrashStyle;
 
 use crate::{Plan, Random};
 

@@ -1,6 +1,6 @@
 //! What goes wrong, as it does.
 
-use quorate_storage::vfs::CrashStyle;
+use quorate_vfs::CrashStyle;
 
 use crate::{
     Test,

@@ -13,7 +13,7 @@ use std::{
 use quorate::{Config, StateMachine, sides::Sides, simulation};
 use quorate_host::{Clock, Env, Host, NeverYield};
 use quorate_raft::NodeId;
-use quorate_storage::vfs::MemoryVfs;
+use quorate_vfs::MemoryVfs;
 
 use crate::{
     Random,

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use quorate::{Error, MemberRole, simulation};
-use quorate_storage::vfs::CrashStyle;
+use quorate_vfs::CrashStyle;
 
 use crate::{
     Test,

@@ -9,7 +9,7 @@ use std::{
 use quorate::simulation;
 use quorate_node::{PeerInfo, PeerMessage};
 use quorate_raft::NodeId;
-use quorate_storage::vfs::CrashStyle;
+use quorate_vfs::CrashStyle;
 
 use crate::{
     Random, Test,

@@ -48,7 +48,7 @@ mod tests {
     use quorate_host::{Clock, Job, Jobs, NeverYield, Peers, SYSTEM_GROUP};
     use quorate_node::{PeerMessage, Scope};
     use quorate_raft::{Index, NodeId};
-    use quorate_storage::vfs::MemoryVfs;
+    use quorate_vfs::MemoryVfs;
 
     use super::*;
 

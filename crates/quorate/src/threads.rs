@@ -22,7 +22,7 @@ use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
 use quorate_host::{
     ApplyLoop, Clock, Env, JobThreads, NeverYield, RaftThreads, Unanswered, is_damage,
 };
-use quorate_storage::vfs::RealVfs;
+use quorate_vfs::RealVfs;
 
 use crate::{
     Config, FatalError, Member, StateMachine,

@@ -1,7 +1,7 @@
 //! Frames of HTTP/2 and messages of gRPC, as bytes.
 
 use prost::Message;
-use quorate_proto::etcdserverpb::PutRequest;
+use quorate_etcd_proto::etcdserverpb::PutRequest;
 
 pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;

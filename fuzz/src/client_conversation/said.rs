@@ -2,7 +2,7 @@
 
 use arbitrary::{Result, Unstructured};
 use prost::Message;
-use quorate_proto::etcdserverpb::{
+use quorate_etcd_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest,
     RangeRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
     watch_request::RequestUnion,

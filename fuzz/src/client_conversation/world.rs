@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_fuzz::by_hand::{Member, WorldClock};
-use quorate_server::{Handle, ServerConfig};
 
 /// How far a turn moves time.
 const TURN: Duration = Duration::from_millis(1);

@@ -7,12 +7,12 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd::{Front, Settings, handle::kv};
+use quorate_etcd_api::{Front, Settings, handle::kv};
+use quorate_etcd_proto::etcdserverpb::PutRequest;
+use quorate_etcd_server::{ServerConfig, identity};
 use quorate_fuzz::by_hand::{Member, WorldClock};
 use quorate_node::PeerMessage;
-use quorate_proto::etcdserverpb::PutRequest;
 use quorate_raft::NodeId;
-use quorate_server::{ServerConfig, identity};
 
 /// How far a turn moves time.
 const TURN: Duration = Duration::from_millis(10);

@@ -1,4 +1,4 @@
-//! Writes the Rust code of `quorate-proto` and `quorate-kvproto` from their protocol definitions, or with `--check` says whether it is current.
+//! Writes the Rust code of `quorate-etcd-proto` and `quorate-tikv-proto` from their protocol definitions, or with `--check` says whether it is current.
 //!
 //! Messages go to `src/generated/*.rs`; clients, which need tonic, go to `*.grpc.rs` beside them; tables that describe
 //! both go to `schema.rs`.
@@ -24,7 +24,7 @@ const FILES: [&str; 8] = [
     "quorate/upgrade.proto",
 ];
 
-/// The files of `quorate-kvproto` that import all its others.
+/// The files of `quorate-tikv-proto` that import all its others.
 const KVPROTO_FILES: [&str; 2] = ["tikvpb.proto", "keyspacepb.proto"];
 
 /// The messages of `kvrpcpb` whose field `error` is a `KeyError`, which is large and rare.
@@ -47,7 +47,7 @@ const WITH_KEY_ERROR: [&str; 13] = [
 fn main() -> Result<()> {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
     let finish = if std::env::args().any(|argument| argument == "--check") { check } else { write };
-    let (etcd, tikv) = (crates.join("quorate-proto"), crates.join("quorate-kvproto"));
+    let (etcd, tikv) = (crates.join("etcd/etcd-proto"), crates.join("tikv/tikv-proto"));
     finish(&etcd.join("src/generated"), &generate(&etcd)?)?;
     finish(&tikv.join("src/generated"), &generate_kvproto(&tikv)?)
 }

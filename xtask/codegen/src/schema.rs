@@ -1,4 +1,4 @@
-//! The protocol definitions as static tables, in the types of `quorate_proto::schema`.
+//! The protocol definitions as static tables, in the types of `quorate_etcd_proto::schema`.
 
 use std::fmt::Write;
 

@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::rustdoc::Descriptions;
 
 /// The internal crates that the promised ones depend on.
-const INTERNAL: [&str; 7] = [
+const INTERNAL: [&str; 8] = [
     "quorate-engine",
     "quorate-flight",
     "quorate-host",
@@ -24,7 +24,11 @@ const INTERNAL: [&str; 7] = [
     "quorate-node",
     "quorate-storage",
     "quorate-tls",
+    "quorate-vfs",
 ];
+
+/// Modules that became crates. The old path re-exports the crate, which a test of the old crate checks.
+const MOVED: [(&str, &str); 1] = [("quorate_storage::vfs::", "quorate_vfs::")];
 
 /// Automatic traits that follow from private fields and that programs do not ask for.
 const INCIDENTAL: [&str; 4] = ["Freeze for", "Unpin for", "UnwindSafe for", "StructuralPartialEq"];
@@ -70,7 +74,9 @@ pub(super) fn broken<'a>(
     let is_kept = |line: &str| {
         offered.contains(line) || (may_be_renamed(line) && offered_renamed.contains(&renamed(line)))
     };
-    released.iter().map(String::as_str).filter(|line| !is_kept(line)).collect()
+    let moved =
+        |line: &str| MOVED.iter().fold(line.to_owned(), |it, (old, new)| it.replace(old, new));
+    released.iter().map(String::as_str).filter(|line| !is_kept(&moved(line))).collect()
 }
 
 /// The old and the new name, if `line` is an alias of one of our types with the same parameters.

@@ -28,7 +28,7 @@ impl fmt::Display for Fault {
 impl Fault {
     /// What the names of the tests that are run contain. The log's take a fraction of the time of its crate's.
     pub(super) fn test_filter(&self) -> &'static str {
-        if self.path.starts_with("crates/quorate-storage/src/wal") { "wal::" } else { "" }
+        if self.path.starts_with("crates/disk/storage/src/wal") { "wal::" } else { "" }
     }
 
     /// The same for the same fault wherever its line moves within the file.
@@ -93,7 +93,7 @@ const JUDGED_ELSEWHERE: [(&str, &str); 2] = [
 pub(super) fn in_source(source: &Source) -> Vec<Fault> {
     let Some(own) = source.package() else { return Vec::new() };
     let elsewhere = JUDGED_ELSEWHERE.iter().find(|(start, _)| source.path.starts_with(start));
-    let package = elsewhere.map_or(own, |(_, package)| package);
+    let package = elsewhere.map_or(own.as_str(), |(_, package)| package);
     let whole: Vec<&str> = source.text.lines().collect();
     let mut faults = Vec::new();
     for (number, code) in source.shipped() {
@@ -181,7 +181,7 @@ mod tests {
     fn tests_are_no_place_for_faults() {
         let text =
             "//! A.\nlet a = b + 1; // why + 1\n#[cfg(test)]\nmod tests {\n    let a = b + 1;\n}\n";
-        let source = Source { path: "crates/a/src/b.rs".to_owned(), text: text.to_owned() };
+        let source = Source { path: "crates/quorate/src/b.rs".to_owned(), text: text.to_owned() };
         let faults = in_source(&source);
         assert_eq!(faults.len(), 1);
         assert_eq!((faults[0].number, faults[0].after.as_str()), (2, "let a = b; "));

@@ -26,10 +26,10 @@ use crate::source;
 /// Where faults are planted when nobody says where: what must not lose data.
 const PATHS: [&str; 5] = [
     "crates/quorate-raft/",
-    "crates/quorate-node/",
-    "crates/quorate-kv/",
-    "crates/quorate-storage/src/wal",
-    "crates/quorate-net/",
+    "crates/runtime/node/",
+    "crates/etcd/etcd-kv/",
+    "crates/disk/storage/src/wal",
+    "crates/runtime/net/",
 ];
 /// How many are planted when nobody says how many.
 const SAMPLE: usize = 20;

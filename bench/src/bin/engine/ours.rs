@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use quorate_engine::{Batch, Direction, Durability, Engine, Table};
 use quorate_lsm::{IngestFiles, Lsm, LsmConfig, TableRange};
-use quorate_storage::vfs::RealVfs;
+use quorate_vfs::RealVfs;
 
 use crate::{Outcome, Pair, SIZE_BYTES, Subject, field};
 

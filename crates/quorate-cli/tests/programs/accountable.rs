@@ -7,7 +7,7 @@ use quorate_accountable::{
     StatementClaim, StatementSigner, journal_frame, read_journal,
 };
 use quorate_cli_common::evidence::MemberSigner;
-use quorate_signing::{KeyCertificate, MemberKeys, RootPublicKey, SigningKey};
+use quorate_keys::signing::{KeyCertificate, MemberKeys, RootPublicKey, SigningKey};
 use rustix::process::Signal;
 
 use crate::{
@@ -47,7 +47,7 @@ fn double_vote(home: &Path) -> [JournalRecord; 3] {
     let certificate = KeyCertificate::from_pem(&read("members/node3/signing.crt")).unwrap();
     let root = RootPublicKey::from_pem(&read("root.pub")).unwrap();
     let signer = MemberSigner(MemberKeys::new(key, certificate, root, false).unwrap());
-    let id = quorate_signing::sha256(&[signer.certificate()]);
+    let id = quorate_keys::signing::sha256(&[signer.certificate()]);
     let journal = fs::read(home.join("node3/member/quorate/statements")).unwrap();
     let own = read_journal(&journal).unwrap().into_iter().find_map(|record| {
         let JournalRecord::Statement(signed) = record else { return None };

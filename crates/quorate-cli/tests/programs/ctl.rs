@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use quorate_proto::{
+use quorate_etcd_proto::{
     etcdserverpb::{
         AuthenticateResponse, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
         LeaseLeasesResponse, MemberListResponse, PutRequest, PutResponse, RangeResponse,
@@ -201,7 +201,7 @@ fn a_write_goes_on_behind_a_witness() {
     let refusal = || {
         Script::refused(Status::unavailable(format!(
             "etcdserver: {}",
-            quorate_etcd::backend::ServerError::Witness
+            quorate_etcd_api::backend::ServerError::Witness
         )))
     };
     let witness = FakeEtcd::start([refusal(), refusal()]);

@@ -1,6 +1,6 @@
 //! How much `quorate ctl` sends and takes at once.
 
-use quorate_proto::{
+use quorate_etcd_proto::{
     etcdserverpb::{
         PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnResponse,
     },

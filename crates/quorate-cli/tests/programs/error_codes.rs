@@ -21,12 +21,12 @@ use crate::{
 
 /// Words that take too much to provoke, beside others of their codes that don't; and the file that has to hold them.
 const LOOKED_UP: &[(&str, &str)] = &[
-    ("request timed out", "quorate-etcd/src/errors.rs"),
-    ("has already been bootstrapped", "quorate-host/src/peers/admission.rs"),
-    ("written by a later version", "quorate-server/src/apply/kv_machine.rs"),
-    ("a build that supports feature level", "quorate-kv/src/error.rs"),
-    ("no space left", "quorate-node/src/log/store.rs"),
-    ("sha256 checksum not found", "quorate-ctl/src/verbs/maintenance/snapshot.rs"),
+    ("request timed out", "etcd/etcd-api/src/errors.rs"),
+    ("has already been bootstrapped", "runtime/host/src/peers/admission.rs"),
+    ("written by a later version", "etcd/etcd-server/src/apply/kv_machine.rs"),
+    ("a build that supports feature level", "etcd/etcd-kv/src/error.rs"),
+    ("no space left", "runtime/node/src/log/store.rs"),
+    ("sha256 checksum not found", "program/ctl/src/verbs/maintenance/snapshot.rs"),
 ];
 /// musl's words for what glibc calls "Address already in use".
 const OF_ANOTHER_SYSTEM: &str = "Address in use";

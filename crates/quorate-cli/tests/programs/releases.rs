@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::process::{quorate, text};
 
 fn fixture(release: &str, name: &str) -> PathBuf {
-    let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("../quorate-server/testdata/releases");
+    let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("../etcd/etcd-server/testdata/releases");
     all.join(release).join(name)
 }
 

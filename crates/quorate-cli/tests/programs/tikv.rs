@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_load::{Dial, Dialled, TikvClient};
+use quorate_bench::{Dial, Dialled, TikvClient};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;

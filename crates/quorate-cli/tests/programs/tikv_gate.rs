@@ -1,10 +1,10 @@
 //! Which clients may use TiKV's API while etcd's authentication is on.
 
-use quorate_kvproto::pdpb;
-use quorate_proto::{
+use quorate_etcd_proto::{
     etcdserverpb::{MemberListRequest, RangeRequest},
     grpc::{cluster_client::ClusterClient, kv_client::KvClient},
 };
+use quorate_tikv_proto::pdpb;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{
     Code, Request, Status, Streaming,

@@ -1,6 +1,6 @@
 //! What a million watchers cost a real process. `docs/limits.md` states the bound.
 
-use quorate_proto::{
+use quorate_etcd_proto::{
     etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request::RequestUnion},
     grpc::watch_client::WatchClient,
 };

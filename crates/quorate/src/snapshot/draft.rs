@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow};
-use quorate_storage::vfs::{Open, Vfs, VfsFile};
+use quorate_vfs::{Open, Vfs, VfsFile};
 
 use super::file::{HEADER_BYTES, Head, PIECE_BYTES, SnapshotFile, piece_sum};
 use crate::FrozenState;

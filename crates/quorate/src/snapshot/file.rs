@@ -14,7 +14,7 @@ use anyhow::{anyhow, ensure};
 use bytes::Bytes;
 use quorate_engine::{Direction, Error, KeyBounds, Table, View, Visitor};
 use quorate_raft::{EntryId, Index, Membership, Term};
-use quorate_storage::vfs::VfsFile;
+use quorate_vfs::VfsFile;
 
 use crate::{
     BoxError,
@@ -91,7 +91,7 @@ fn read_at(file: &dyn VfsFile, path: &Path, room: &mut [u8], offset: u64) -> Res
         if source.kind() == io::ErrorKind::UnexpectedEof {
             return corrupt(path, offset, "the file ends too early");
         }
-        quorate_storage::vfs::file_error(path, "read", source)
+        quorate_vfs::file_error(path, "read", source)
     })
 }
 

@@ -27,7 +27,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_engine::{Direction, Error, KeyBounds, Table, View, Visitor};
 use quorate_host::{Clock, Host, NewestState, Replica, StateSource};
 use quorate_raft::{EntryId, GroupId, NodeId, SnapshotMeta};
-use quorate_storage::vfs::{Open, Vfs};
+use quorate_vfs::{Open, Vfs};
 
 use self::{
     draft::Temporary,

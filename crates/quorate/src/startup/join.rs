@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, anyhow, bail, ensure};
 use quorate_host::{Identity, RecoveredIdentity};
 use quorate_net::Damaged;
-use quorate_storage::vfs::{RealVfs, Vfs};
+use quorate_vfs::{RealVfs, Vfs};
 
 use super::LocalFile;
 use crate::{

@@ -3,7 +3,7 @@
 use std::{io, path::Path};
 
 use anyhow::{Context, ensure};
-use quorate_storage::vfs::{Open, Vfs};
+use quorate_vfs::{Open, Vfs};
 
 use crate::{
     codec::{Decoder, Encoder, unseal},

@@ -13,7 +13,7 @@ use anyhow::ensure;
 use quorate_host::{
     ApplyLoop, Env, HostBuilder, Identity, LogLoop, RaftLoop, RecoveredIdentity, SYSTEM_GROUP,
 };
-use quorate_storage::vfs::Vfs;
+use quorate_vfs::Vfs;
 
 pub(crate) use self::{
     join::{Admitted, admission, admit, replace_damaged},

@@ -4,7 +4,7 @@ use std::{io, path::Path, sync::Arc};
 
 use anyhow::{Context, ensure};
 use quorate_host::{Bootstrap, SYSTEM_GROUP};
-use quorate_storage::vfs::{Open, RealVfs, Vfs};
+use quorate_vfs::{Open, RealVfs, Vfs};
 
 use super::LocalFile;
 use crate::{

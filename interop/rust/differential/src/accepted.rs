@@ -1,7 +1,7 @@
 //! Differences that are not mistakes. `docs/compatibility.md` and `docs/book/authentication.md` list them. What is not even sent is in
 //! [`overlap`](crate::overlap).
 
-use quorate_proto::{etcdserverpb as pb, mvccpb};
+use quorate_etcd_proto::{etcdserverpb as pb, mvccpb};
 use tonic::Code;
 
 use crate::{

@@ -11,7 +11,7 @@ mod generate;
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Result, bail};
-use quorate_proto::{etcdserverpb as pb, mvccpb::KeyValue, v3lockpb::UnlockRequest};
+use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue, v3lockpb::UnlockRequest};
 use tonic::{Code, transport::Channel};
 
 use crate::{

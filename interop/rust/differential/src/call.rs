@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use quorate_proto::{
+use quorate_etcd_proto::{
     etcdserverpb as pb,
     grpc::{kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient},
 };

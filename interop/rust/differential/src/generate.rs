@@ -1,7 +1,7 @@
 //! Makes up requests: mostly sensible ones, and some of every kind that etcd refuses.
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb as pb;
+use quorate_etcd_proto::etcdserverpb as pb;
 
 use crate::{call::Call, dice::Dice, overlap};
 

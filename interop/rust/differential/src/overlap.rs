@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::{RequestOp, TxnRequest, request_op::Request};
+use quorate_etcd_proto::etcdserverpb::{RequestOp, TxnRequest, request_op::Request};
 
 /// What a list of operations writes.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use quorate_proto::{etcdserverpb as pb, grpc::kv_client::KvClient};
+use quorate_etcd_proto::{etcdserverpb as pb, grpc::kv_client::KvClient};
 use tonic::transport::{Channel, Endpoint};
 
 /// How long a cluster may take to answer its first linearizable read.

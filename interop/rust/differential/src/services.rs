@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use quorate_proto::{
+use quorate_etcd_proto::{
     etcdserverpb as pb,
     grpc::{
         auth_client::AuthClient, cluster_client::ClusterClient,

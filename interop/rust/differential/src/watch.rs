@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use quorate_proto::{etcdserverpb as pb, grpc::watch_client::WatchClient, mvccpb};
+use quorate_etcd_proto::{etcdserverpb as pb, grpc::watch_client::WatchClient, mvccpb};
 use tokio::{sync::mpsc, task::JoinHandle};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, transport::Channel};

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::Result;
-use quorate_proto::etcdserverpb::{
+use quorate_etcd_proto::etcdserverpb::{
     self as pb, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest,
     watch_create_request::FilterType, watch_request::RequestUnion,
 };

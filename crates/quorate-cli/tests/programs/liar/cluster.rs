@@ -10,11 +10,11 @@ use std::{
 };
 
 use prost::Message as _;
+use quorate_etcd_proto::inspect::RaftResponse;
+use quorate_etcd_server::{SYSTEM_GROUP, ServerConfig, identity};
 use quorate_net::{Config, Limits, PeerEvent, Transport};
 use quorate_node::{Admission, DirectoryId, Entry, PeerInfo, PeerMessage};
-use quorate_proto::inspect::RaftResponse;
 use quorate_raft::{EntryId, Index, Message, NodeId, Term};
-use quorate_server::{SYSTEM_GROUP, ServerConfig, identity};
 use tempfile::TempDir;
 
 use crate::process::{PATIENCE, ctl, free_ports, quorate, wait_closed};
@@ -56,7 +56,7 @@ impl Cluster {
         let servers = Vec::new();
         let mut cluster = Self { home, port, id, ids, servers, liar: None, calls: 0 };
         cluster.restart();
-        cluster.connect(quorate_kv::COMMAND_VERSION, Admission::Admitted, false);
+        cluster.connect(quorate_etcd_kv::COMMAND_VERSION, Admission::Admitted, false);
         for member in 0..2 {
             cluster.until("the mode is fixed", |it| {
                 it.metric(member, &["quorate_attested_index"]) > 0

@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use quorate_engine::{Engine, MemoryEngine};
-use quorate_kv::{Command, MemberDirectories, MemberDirectory, TABLES};
+use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory, TABLES};
+use quorate_etcd_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use quorate_etcd_server::SYSTEM_GROUP;
 use quorate_node::{Admission, Entry, Envelope, PeerMessage};
-use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use quorate_raft::{
     EntryId, EntryKind, EntryMeta, INDEX_MAX, Index, Membership, Message, NodeId, SnapshotMeta,
     Term,
 };
 use quorate_random::SplitMix64;
-use quorate_server::SYSTEM_GROUP;
 use quorate_storage::snapshot::SnapshotWriter;
 
 use self::{
@@ -137,15 +137,15 @@ fn lying_follower_neither_stops_nor_fills_honest_members() {
     let cluster = &mut Cluster::start();
     let ids = cluster.ids;
     for (kind, command_version, verdict, removes) in [
-        ("hearsay", quorate_kv::COMMAND_VERSION, Admission::OtherDirectory, false),
-        ("hearsay", quorate_kv::COMMAND_VERSION, Admission::Admitted, true),
+        ("hearsay", quorate_etcd_kv::COMMAND_VERSION, Admission::OtherDirectory, false),
+        ("hearsay", quorate_etcd_kv::COMMAND_VERSION, Admission::Admitted, true),
         ("old-build", 1, Admission::Admitted, false),
     ] {
         cluster.connect(command_version, verdict, removes);
         let before = cluster.counted(0, LIAR, kind);
         cluster.until(kind, |cluster| cluster.counted(0, LIAR, kind) > before);
     }
-    cluster.connect(quorate_kv::COMMAND_VERSION, Admission::Admitted, false);
+    cluster.connect(quorate_etcd_kv::COMMAND_VERSION, Admission::Admitted, false);
 
     let mut noise = Noise { random: SplitMix64::new(1), ids, term: 0 };
     let count = std::env::var("QUORATE_LIAR_MESSAGES").map_or(2_000, |it| it.parse().unwrap());

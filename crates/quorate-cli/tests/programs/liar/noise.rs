@@ -4,15 +4,15 @@
 //! ones, which accountable mode proves and does not prevent.
 
 use bytes::Bytes;
-use quorate_kv::Command;
+use quorate_etcd_kv::Command;
+use quorate_etcd_proto::etcdserverpb as pb;
+use quorate_etcd_server::SYSTEM_GROUP;
 use quorate_node::{PeerMessage, SnapshotProgress};
-use quorate_proto::etcdserverpb as pb;
 use quorate_raft::{
     AppendOutcome, EntryId, EntryKind, Index, Membership, Message, NodeId, ReadContext,
     SnapshotMeta, Term,
 };
 use quorate_random::SplitMix64;
-use quorate_server::SYSTEM_GROUP;
 
 use super::{entry, put, sealed};
 

@@ -9,7 +9,7 @@ use std::{
     thread,
 };
 
-use quorate_kvproto::pdpb;
+use quorate_tikv_proto::pdpb;
 use rustix::process::Signal;
 
 use super::cluster::{Client, Cluster, wait_until};
@@ -112,7 +112,7 @@ fn backup_under_transfers_splits_merges_and_a_kill_restores_the_total() {
                     let _ = resumed.recv();
                 }
             };
-            client.runtime.block_on(quorate_region_backup::save(&client.inner, &mut file, &pause))
+            client.runtime.block_on(quorate_tikv_backup::save(&client.inner, &mut file, &pause))
         });
         let meanwhile = |change: &mut dyn FnMut()| {
             pauses.recv_timeout(PATIENCE).unwrap();

@@ -8,8 +8,8 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_kvproto::kvrpcpb::{self as pb, Context, KeyError, Mutation};
-use quorate_region_backup::{ClusterClient, DataSpace, DirectDialer};
+use quorate_tikv_backup::{ClusterClient, DataSpace, DirectDialer};
+use quorate_tikv_proto::kvrpcpb::{self as pb, Context, KeyError, Mutation};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;

@@ -7,11 +7,11 @@ mod whole;
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-use quorate_kvproto::{
+use quorate_tikv_backup::{CheckedBackup, DataSpace};
+use quorate_tikv_proto::{
     keyspacepb::{GetAllKeyspacesRequest, GetAllKeyspacesResponse, KeyspaceState},
     kvrpcpb::{Mutation, PrewriteRequest, PrewriteResponse},
 };
-use quorate_region_backup::{CheckedBackup, DataSpace};
 use serde_json::Value;
 
 use self::cluster::{Client, Cluster, wait_until};
@@ -178,7 +178,7 @@ fn abandoned_transaction_of_many_pages_does_not_end_a_backup() {
     let PrewriteResponse { errors, .. } = client.runtime.block_on(locking).unwrap();
     assert_eq!(errors, []);
     let mut file = Vec::new();
-    let saving = quorate_region_backup::save(&client.inner, &mut file, &|_| {});
+    let saving = quorate_tikv_backup::save(&client.inner, &mut file, &|_| {});
     assert_eq!(client.runtime.block_on(saving).unwrap().contents.total().keys, 1);
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::{
+use quorate_etcd_proto::{
     authpb::{Permission, UserAddOptions},
     etcdserverpb as pb,
     mvccpb::KeyValue,

@@ -1,0 +1,44 @@
+//! Carries out actions, through the same checks as an operator's requests.
+
+use std::time::Duration;
+
+use quorate_advice::ClusterAction;
+use quorate_etcd_api::backend::{Backend, MembersChange};
+use quorate_etcd_server::Handle;
+
+use crate::service::{PeerQuestion, ask};
+
+/// An action that takes longer counts as failed.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(crate) async fn carry_out(handle: Handle, action: ClusterAction) -> Result<(), String> {
+    let change = |change| async { handle.change_members(change).await.map(drop) };
+    let work = async {
+        if !matches!(action, ClusterAction::MoveLeader { .. } | ClusterAction::Throttle { .. }) {
+            // A deposed leader must change no member, nor judge by an old table of stores. A
+            // follower passes the barrier too, and would forward the change.
+            handle.read_barrier().await.map_err(|error| error.to_string())?;
+            if handle.status().leader != Some(handle.identity().member_id) {
+                return Err("this member does not lead any more".into());
+            }
+        }
+        if let ClusterAction::Remove { member } | ClusterAction::Rebuild { member } = action {
+            let is_rebuilt = matches!(action, ClusterAction::Rebuild { .. });
+            handle.check_member_loss(member, is_rebuilt).map_err(|error| error.to_string())?;
+        }
+        let outcome = match action {
+            ClusterAction::MoveLeader { to } => handle.move_leader(to).await,
+            ClusterAction::Demote { member } => change(MembersChange::Demote(member)).await,
+            ClusterAction::Promote { member } => change(MembersChange::Promote(member)).await,
+            ClusterAction::Remove { member } => change(MembersChange::Remove(member)).await,
+            // The members read it from the leader's vitals.
+            ClusterAction::Throttle { .. } => Ok(()),
+            ClusterAction::Rebuild { member } => {
+                let leader = handle.identity().member_id;
+                return ask(&handle, member, &PeerQuestion::Rebuild { leader }).await.map(drop);
+            }
+        };
+        outcome.map_err(|error| error.to_string())
+    };
+    tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| Err("it timed out".into()))
+}

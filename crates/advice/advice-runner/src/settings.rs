@@ -1,0 +1,69 @@
+//! The values of `--advice` and `--recovery-auto`.
+
+use quorate_advice::{
+    AdviceMode, Adviser, placement::LeaderPreference, recovery::AutomaticRemedies,
+};
+use quorate_etcd_server::ServerConfig;
+
+use crate::{families, knobs};
+
+/// How the adviser is set up.
+#[derive(Clone, Debug, Default)]
+pub struct AdviserSettings {
+    /// Families, or `all`, with their modes, in the order in which they were given.
+    pub modes: Vec<(String, AdviceMode)>,
+    /// What recovery does without asking.
+    pub automatic: AutomaticRemedies,
+    /// Whether this member should lead.
+    pub preference: LeaderPreference,
+}
+
+impl AdviserSettings {
+    /// Reads the flags' values. `None`: there is to be no adviser.
+    ///
+    /// # Errors
+    /// A family, a mode or a remedy is unknown.
+    pub fn of(config: &ServerConfig) -> Result<Option<Self>, String> {
+        let automatic = config.recovery_auto.parse()?;
+        let preference = config.leader_preference.parse()?;
+        if config.advice == "off" {
+            return Ok(None);
+        }
+        let items = config.advice.split(',').map(str::trim).filter(|item| !item.is_empty());
+        let modes = items.map(|item| {
+            let (family, mode) = item.split_once('=').unwrap_or(("all", item));
+            Ok((family.to_owned(), mode.parse()?))
+        });
+        let settings = Self { modes: modes.collect::<Result<_, String>>()?, automatic, preference };
+        settings.adviser(config, 0)?;
+        Ok(Some(settings))
+    }
+
+    pub(crate) fn adviser(&self, config: &ServerConfig, seed: u64) -> Result<Adviser, String> {
+        let mut adviser = Adviser::new(families::all(config, self, seed), knobs::specs(config));
+        for (family, mode) in &self.modes {
+            adviser.set_mode(family, *mode)?;
+        }
+        Ok(adviser)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_name_families_and_modes_that_exist() {
+        let of = |advice: &str| {
+            AdviserSettings::of(&ServerConfig { advice: advice.into(), ..ServerConfig::default() })
+        };
+        assert!(of("off").unwrap().is_none());
+        let modes = of("shadow, recovery=act").unwrap().unwrap().modes;
+        assert_eq!(
+            modes,
+            [("all".into(), AdviceMode::Shadow), ("recovery".into(), AdviceMode::Act)]
+        );
+        assert!(of("recover=act").unwrap_err().starts_with("\"recover\" is no family"));
+        assert!(of("recovery=on").unwrap_err().starts_with("\"on\" is no mode"));
+    }
+}

@@ -1,0 +1,212 @@
+//! The engine's directory: file names and numbers, open files, and removal of unused files.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use quorate_engine::{Error, Table};
+use quorate_vfs::{Open, Vfs, VfsFile};
+
+use crate::{LsmConfig, cache::BlockCache};
+
+const TABLE_SUFFIX: &str = ".table";
+
+/// What the engine, its jobs, its views and its ingest writers share.
+pub(crate) struct Directory {
+    pub(crate) vfs: Arc<dyn Vfs>,
+    pub(crate) path: PathBuf,
+    pub(crate) config: LsmConfig,
+    /// The tables whose new files get filters of stems.
+    pub(crate) versioned: &'static [Table],
+    pub(crate) cache: BlockCache,
+    /// Whether any read has met damage. Spares healthy stores the search for it.
+    pub(crate) has_damage: AtomicBool,
+    /// Bytes written to table files and manifests.
+    pub(crate) written_bytes: AtomicU64,
+    next_number: AtomicU64,
+    open_files: Mutex<OpenFiles>,
+    /// Files that nothing refers to. Jobs remove them, so that readers never wait for an unlink.
+    unused: Mutex<BTreeSet<u64>>,
+    /// The sizes of the files that have left the manifest and are not removed yet.
+    retained: Mutex<BTreeMap<u64, u64>>,
+    /// Their sum.
+    pub(crate) retained_bytes: AtomicU64,
+    /// Set when the engine is dropped: another one may own the names from then on.
+    is_closed: RwLock<bool>,
+}
+
+#[derive(Default)]
+struct OpenFiles {
+    /// Each with the value of `uses` at its last use.
+    files: BTreeMap<u64, (Arc<dyn VfsFile>, u64)>,
+    uses: u64,
+}
+
+/// Locks a mutex whose content is valid after every statement.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) fn io_error(path: &Path, what: &str, source: io::Error) -> Error {
+    quorate_vfs::file_error(path, what, source)
+}
+
+/// The number of the table file called `name`, if it is one.
+pub(crate) fn table_number(name: &str) -> Option<u64> {
+    let number = name.strip_suffix(TABLE_SUFFIX)?.parse().ok()?;
+    (number < 1 << 55 && table_name(number) == name).then_some(number)
+}
+
+fn table_name(number: u64) -> String {
+    format!("{number:08}{TABLE_SUFFIX}")
+}
+
+impl Directory {
+    pub(crate) fn new(
+        vfs: Arc<dyn Vfs>,
+        path: &Path,
+        config: LsmConfig,
+    ) -> Result<Arc<Self>, Error> {
+        Self::with_versioned(vfs, path, config, &[])
+    }
+
+    pub(crate) fn with_versioned(
+        vfs: Arc<dyn Vfs>,
+        path: &Path,
+        config: LsmConfig,
+        versioned: &'static [Table],
+    ) -> Result<Arc<Self>, Error> {
+        let directory = Self {
+            vfs,
+            path: path.to_owned(),
+            cache: BlockCache::new(config.cache_bytes),
+            config,
+            versioned,
+            retained: Mutex::default(),
+            retained_bytes: AtomicU64::new(0),
+            has_damage: AtomicBool::new(false),
+            written_bytes: AtomicU64::new(0),
+            next_number: AtomicU64::new(1),
+            open_files: Mutex::default(),
+            unused: Mutex::default(),
+            is_closed: RwLock::new(false),
+        };
+        directory.config.check().map_err(|rule| directory.refuse(rule))?;
+        Ok(Arc::new(directory))
+    }
+
+    pub(crate) fn refuse(&self, what: impl Into<String>) -> Error {
+        Error::Backend { location: self.path.display().to_string(), what: what.into() }
+    }
+
+    pub(crate) fn table_path(&self, number: u64) -> PathBuf {
+        self.path.join(table_name(number))
+    }
+
+    /// A number for a file or a run, above all earlier ones.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.next_number.fetch_add(1, Relaxed)
+    }
+
+    pub(crate) fn note_number(&self, used: u64) {
+        self.next_number.fetch_max(used + 1, Relaxed);
+    }
+
+    pub(crate) fn list(&self) -> Result<Vec<String>, Error> {
+        self.vfs.list(&self.path).map_err(|source| io_error(&self.path, "list", source))
+    }
+
+    pub(crate) fn sync(&self) -> Result<(), Error> {
+        self.vfs.sync_dir(&self.path).map_err(|source| io_error(&self.path, "sync", source))
+    }
+
+    /// Runs `change` unless the engine is closed, and keeps it from closing meanwhile.
+    pub(crate) fn while_open<T>(
+        &self,
+        change: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let is_closed = self.is_closed.read().unwrap_or_else(PoisonError::into_inner);
+        if *is_closed { Err(self.refuse("the engine is closed")) } else { change() }
+    }
+
+    pub(crate) fn close(&self) {
+        *self.is_closed.write().unwrap_or_else(PoisonError::into_inner) = true;
+    }
+
+    pub(crate) fn create_table(&self) -> Result<(u64, Box<dyn VfsFile>), Error> {
+        self.while_open(|| {
+            let number = self.next_number();
+            let path = self.table_path(number);
+            let file = self.vfs.open(&path, Open::CreateNew);
+            Ok((number, file.map_err(|source| io_error(&path, "create", source))?))
+        })
+    }
+
+    /// The open file `number`. Closes the least recently used one to stay within the limit.
+    pub(crate) fn open_table(&self, number: u64) -> io::Result<Arc<dyn VfsFile>> {
+        {
+            let open = &mut *lock(&self.open_files);
+            open.uses += 1;
+            if let Some((file, last_use)) = open.files.get_mut(&number) {
+                *last_use = open.uses;
+                return Ok(Arc::clone(file));
+            }
+        }
+        let file: Arc<dyn VfsFile> = self.vfs.open(&self.table_path(number), Open::Read)?.into();
+        let open = &mut *lock(&self.open_files);
+        if open.files.len() >= self.config.open_files_max
+            && let Some((&oldest, _)) = open.files.iter().min_by_key(|(_, (_, used))| *used)
+        {
+            open.files.remove(&oldest);
+        }
+        open.files.insert(number, (Arc::clone(&file), open.uses));
+        Ok(file)
+    }
+
+    pub(crate) fn open_files(&self) -> usize {
+        lock(&self.open_files).files.len()
+    }
+
+    pub(crate) fn mark_unused(&self, number: u64) {
+        lock(&self.unused).insert(number);
+    }
+
+    /// Counts a file that has left the manifest, until it is removed.
+    pub(crate) fn retain(&self, number: u64, size_bytes: u64) {
+        if lock(&self.retained).insert(number, size_bytes).is_none() {
+            self.retained_bytes.fetch_add(size_bytes, Relaxed);
+        }
+    }
+
+    pub(crate) fn has_unused(&self) -> bool {
+        !lock(&self.unused).is_empty()
+    }
+
+    /// Removes the unused files. The next opening removes those that a crash brings back.
+    pub(crate) fn remove_unused(&self) -> Result<(), Error> {
+        let unused = std::mem::take(&mut *lock(&self.unused));
+        if !unused.is_empty() {
+            self.cache.forget(&unused);
+        }
+        unused.into_iter().try_for_each(|number| {
+            lock(&self.open_files).files.remove(&number);
+            let size_bytes = lock(&self.retained).remove(&number).unwrap_or(0);
+            self.retained_bytes.fetch_sub(size_bytes, Relaxed);
+            self.remove(&self.table_path(number))
+        })
+    }
+
+    /// Removes the file at `path` if it is there.
+    pub(crate) fn remove(&self, path: &Path) -> Result<(), Error> {
+        self.while_open(|| match self.vfs.remove(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(|source| io_error(path, "remove", source)),
+        })
+    }
+}

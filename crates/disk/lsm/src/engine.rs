@@ -1,0 +1,435 @@
+//! The single writer: commits, the jobs that it hands out, and replacement of key ranges.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    path::Path,
+    sync::{
+        Arc, Weak,
+        atomic::Ordering::{Acquire, Relaxed, Release},
+    },
+};
+
+use quorate_engine::{
+    Batch, CompactionStatus, Durability, Engine, Error, Flush, SizeBytes, Table, View, Write,
+};
+use quorate_vfs::{Vfs, VfsLock};
+
+use crate::{
+    IngestFiles, IngestWriter, LevelStats, LsmConfig, LsmReader, RangeSize, TableRange,
+    compaction::{
+        due::{FULL, share},
+        full::FullCompaction,
+    },
+    directory::{Directory, io_error, lock, table_number},
+    estimate,
+    keys::{Span, union},
+    manifest,
+    memtable::{self, Memtable},
+    store::{FileSet, Ranges, Store},
+    table::{PAIR_BYTES_MAX, file::Fault},
+    tree::{self, Trees},
+    view::{Content, LsmView},
+};
+
+const LOCK_NAME: &str = "lock";
+
+/// A log-structured [`Engine`].
+///
+/// Dropping it waits for running jobs and writes nothing: like a crash, it loses the commits that
+/// were not flushed. Jobs that run later do nothing.
+pub struct Lsm {
+    content: Content,
+    store: Arc<Store>,
+    /// Flushed memtables that views may still hold.
+    retired: Vec<Weak<memtable::Shared>>,
+    /// Shared with every view.
+    views: Arc<()>,
+    /// How often the content has changed since the opening.
+    changes: u64,
+    /// [`LsmConfig::memtable_bytes`], unless the memory was resized.
+    memtable_bytes: usize,
+    _lock: Box<dyn VfsLock>,
+}
+
+/// Lets the engine hand out the next compaction job once this one has run or was dropped.
+struct CompactionJob(Arc<Store>);
+
+impl Drop for CompactionJob {
+    fn drop(&mut self) {
+        self.0.has_job.store(false, Release);
+    }
+}
+
+impl Lsm {
+    /// Opens the engine in `dir`, or creates it, and removes the files that a crash left behind.
+    /// Reads only the manifest. A missing table file counts as [damage](Self::damaged).
+    ///
+    /// # Errors
+    /// The directory is in use, the manifest is damaged or of a later format, there are table files
+    /// and no manifest, or `config` is invalid.
+    pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, config: LsmConfig) -> Result<Self, Error> {
+        let directory = Directory::new(vfs, dir, config)?;
+        directory.vfs.create_dir_all(dir).map_err(|source| io_error(dir, "create", source))?;
+        let lock = directory.vfs.lock(&dir.join(LOCK_NAME));
+        let lock = lock.map_err(|source| io_error(dir, "lock", source))?;
+        Self::start(&directory, lock)
+    }
+
+    /// As [`Self::open`], in a directory that the caller has made and holds by `lock`. New files of
+    /// the `versioned` tables get filters that serve [`View::scan_versions`].
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_locked(
+        vfs: Arc<dyn Vfs>,
+        (dir, lock): (&Path, Box<dyn VfsLock>),
+        config: LsmConfig,
+        versioned: &'static [Table],
+    ) -> Result<Self, Error> {
+        Self::start(&Directory::with_versioned(vfs, dir, config, versioned)?, lock)
+    }
+
+    fn start(directory: &Arc<Directory>, lock: Box<dyn VfsLock>) -> Result<Self, Error> {
+        let files = FileSet::new(directory, recover(directory)?);
+        let memtable = Memtable::new(directory.config.memtable_bytes);
+        Ok(Self {
+            store: Arc::new(Store::new(Arc::clone(&files))),
+            content: Content { memtable, frozen: None, files },
+            retired: Vec::new(),
+            views: Arc::new(()),
+            changes: 0,
+            memtable_bytes: directory.config.memtable_bytes,
+            _lock: lock,
+        })
+    }
+
+    /// Opens `dir` for reading only.
+    ///
+    /// # Errors
+    /// The manifest is missing, damaged or of a later format, or `config` is invalid.
+    pub fn inspect(vfs: Arc<dyn Vfs>, dir: &Path, config: LsmConfig) -> Result<LsmReader, Error> {
+        LsmReader::open(vfs, dir, config)
+    }
+
+    /// Takes in finished background work, and gives the next bounded step of compaction, to be run
+    /// on any thread; `None` while one is under way or none is due. Call it again whenever a job
+    /// has returned, after [`Self::replace`], and now and then: these jobs also remove the files
+    /// that the last view has let go of.
+    ///
+    /// # Errors
+    /// A job has failed, which is final. Damage that a job meets is not an error here.
+    pub fn next_compaction(&mut self) -> Result<Option<Flush>, Error> {
+        let has_job = self.store.has_job.load(Acquire);
+        self.refresh()?;
+        let is_due = self.content.files.due.is_some() || lock(&self.store.full).is_some();
+        if has_job || !(is_due || self.store.directory.has_unused()) {
+            return Ok(None);
+        }
+        self.store.has_job.store(true, Relaxed);
+        let job = CompactionJob(Arc::clone(&self.store));
+        Ok(Some(Box::new(move || {
+            // The store keeps an error for the engine's next call.
+            let _ = job.0.compact(|_| true);
+            drop(job);
+        })))
+    }
+
+    /// Sets the sizes of the memtable and the cache anew. The shape of the levels stays.
+    pub fn resize_memory(&mut self, memtable_bytes: usize, cache_bytes: usize) {
+        self.memtable_bytes = memtable_bytes.max(1);
+        self.store.directory.cache.resize(cache_bytes);
+    }
+
+    /// A writer of files for [`Self::replace`], independent of the engine's borrow.
+    pub fn ingest_writer(&self) -> IngestWriter {
+        IngestWriter::new(&self.store.directory)
+    }
+
+    /// One atomic, durable step, which also makes all earlier commits durable: clears the ranges,
+    /// adds the files, then applies the batch. Older views are unchanged. It flushes the memtable,
+    /// but does not wait for a running compaction unless the [pressure](Self::pressure) is full.
+    ///
+    /// # Errors
+    /// Files with keys outside the ranges, or of another engine, are refused and change nothing.
+    /// Other errors are final, as for [`Engine::commit`].
+    #[expect(clippy::needless_pass_by_value, reason = "a batch is consumed, as by a commit")]
+    pub fn replace(
+        &mut self,
+        clear: &[TableRange],
+        files: IngestFiles,
+        batch: Batch,
+    ) -> Result<(), Error> {
+        let of_table = |table| clear.iter().filter(move |range| range.table == table);
+        let tables: BTreeSet<_> = clear.iter().map(|range| range.table).collect();
+        let spans = |table| (table, union(of_table(table).map(TableRange::span)));
+        let clear: Ranges = tables.into_iter().map(spans).collect();
+        let ingested = files.within(&self.store.directory, &clear)?;
+        self.check_batch(&batch)?;
+        self.finish_flush()?;
+        self.wait_for_compaction()?;
+        let mut writes = Memtable::new(0);
+        writes.apply(&batch);
+        self.store.replace(&self.content.memtable, clear, ingested, &writes)?;
+        files.release();
+        // Views must never see the old files without the memtable.
+        self.refresh()?;
+        let flushed = self.take_memtable();
+        self.retire(&flushed);
+        self.changes += 1;
+        Ok(())
+    }
+
+    /// What is stored in `range`, memtables included. Reads two blocks of each run at most.
+    ///
+    /// # Errors
+    /// Those of a read.
+    pub fn estimate(&self, range: &TableRange) -> Result<RangeSize, Error> {
+        estimate::size(&self.content, range)
+    }
+
+    /// A stored key strictly inside `range`, near the middle by bytes, with a stored key below it;
+    /// `None` if there is none. Deleted keys count as stored until compaction drops them.
+    ///
+    /// # Errors
+    /// Those of a read.
+    pub fn split_key(&self, range: &TableRange) -> Result<Option<Vec<u8>>, Error> {
+        estimate::split_key(&self.content, range)
+    }
+
+    /// 0 while flushes and compaction keep up, rising to 1000, where a commit does their work
+    /// itself. Callers slow writers by it. Finished jobs count from the next call that takes
+    /// `&mut self`.
+    pub fn pressure(&self) -> u16 {
+        self.memory_pressure().max(self.content.files.pressure)
+    }
+
+    /// The key ranges in which a read or a compaction has met damage. Reads that need a damaged
+    /// block fail, everything else goes on, and [`Self::replace`] over a range heals it.
+    pub fn damaged(&self) -> Vec<TableRange> {
+        self.content.files.damaged()
+    }
+
+    /// The tables that have any entry, by name.
+    pub fn tables(&self) -> Vec<Table> {
+        let in_memory = self.content.memtables().flat_map(Memtable::tables);
+        in_memory.chain(self.content.files.tables()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The levels that have files.
+    pub fn levels(&self) -> Vec<LevelStats> {
+        self.content.files.levels()
+    }
+
+    /// Bytes written to files since the opening.
+    pub fn written_bytes(&self) -> u64 {
+        self.store.directory.written_bytes.load(Relaxed)
+    }
+
+    /// Memory that the block cache holds.
+    pub fn cached_bytes(&self) -> usize {
+        self.store.directory.cache.held_bytes()
+    }
+
+    /// Table files that are open for reading.
+    pub fn open_files(&self) -> usize {
+        self.store.directory.open_files()
+    }
+
+    fn memory_pressure(&self) -> u16 {
+        let limit = self.memtable_bytes;
+        share(self.content.memtable.held_bytes().saturating_sub(limit), limit)
+    }
+
+    /// Takes in what jobs have published.
+    fn refresh(&mut self) -> Result<(), Error> {
+        let (files, is_flushing) = self.store.newest()?;
+        self.content.files = files;
+        if let Some(flushed) = self.content.frozen.take_if(|_| !is_flushing) {
+            self.retire(&flushed);
+        }
+        Ok(())
+    }
+
+    fn retire(&mut self, memtable: &Memtable) {
+        self.retired.retain(|earlier| earlier.strong_count() > 0);
+        self.retired.push(memtable.watch());
+    }
+
+    fn take_memtable(&mut self) -> Memtable {
+        let empty = Memtable::new(self.memtable_bytes);
+        std::mem::replace(&mut self.content.memtable, empty)
+    }
+
+    fn finish_flush(&mut self) -> Result<(), Error> {
+        self.store.flush()?;
+        self.refresh()
+    }
+
+    /// Hands the memtable to the store, after the one before is flushed.
+    fn freeze(&mut self) -> Result<(), Error> {
+        self.finish_flush()?;
+        if !self.content.memtable.is_empty() {
+            let frozen = Arc::new(self.take_memtable());
+            self.store.freeze(Arc::clone(&frozen));
+            self.content.frozen = Some(frozen);
+        }
+        Ok(())
+    }
+
+    fn wait_for_compaction(&mut self) -> Result<(), Error> {
+        while self.content.files.pressure == FULL {
+            self.store.compact(|files| files.pressure == FULL)?;
+            self.refresh()?;
+        }
+        Ok(())
+    }
+
+    fn check_batch(&self, batch: &Batch) -> Result<(), Error> {
+        if batch.held_bytes() <= PAIR_BYTES_MAX {
+            return Ok(());
+        }
+        self.store.or_fail(batch.tables().try_for_each(|table| {
+            batch.writes(table).try_for_each(|it| check_size(&self.store.directory, table, it))
+        }))
+    }
+}
+
+pub(crate) fn check_size(
+    directory: &Directory,
+    table: Table,
+    (key, value): Write<'_>,
+) -> Result<(), Error> {
+    let bytes = key.len() + value.map_or(0, <[u8]>::len);
+    if bytes <= PAIR_BYTES_MAX {
+        return Ok(());
+    }
+    let name = table.0;
+    Err(directory.refuse(format!("a pair of {bytes} bytes in table {name} exceeds 128 MiB")))
+}
+
+/// Reads the manifest, or writes the first one, and removes the files that it does not name.
+fn recover(directory: &Arc<Directory>) -> Result<Trees, Error> {
+    let names = directory.list()?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    let present: BTreeSet<_> = names.iter().filter_map(|name| table_number(name)).collect();
+    if !has(manifest::NAME) && !present.is_empty() {
+        return Err(Error::Corrupt {
+            location: directory.path.join(manifest::NAME).display().to_string(),
+            offset: 0,
+            what: "the directory has table files, and the manifest is missing".into(),
+        });
+    }
+    let trees = if has(manifest::NAME) { manifest::read(directory)? } else { Trees::new() };
+    if has(manifest::NEW_NAME) {
+        directory.remove(&directory.path.join(manifest::NEW_NAME))?;
+    }
+    if !has(manifest::NAME) {
+        manifest::write(directory, &trees)?;
+    }
+    // The last process may have died between its rename and the sync.
+    directory.sync()?;
+    directory.note_number(present.last().copied().unwrap_or(0));
+    let listed = tree::files(&trees);
+    let mut is_complete = true;
+    for file in listed.values().filter(|file| !present.contains(&file.number)) {
+        file.report(Fault::Damaged(0, "the file is missing"), Span::ALL);
+        is_complete = false;
+    }
+    // If files are missing the manifest may be an old copy, and the others the only data there is.
+    if is_complete {
+        for orphan in present.iter().filter(|number| !listed.contains_key(number)) {
+            directory.mark_unused(*orphan);
+        }
+        directory.remove_unused()?;
+    }
+    Ok(trees)
+}
+
+impl Engine for Lsm {
+    fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error> {
+        self.refresh()?;
+        self.check_batch(&batch)?;
+        if self.memory_pressure() == FULL {
+            // The end of a flush is room enough if the caller then begins the next one.
+            if self.content.frozen.is_none() {
+                self.freeze()?;
+            }
+            self.finish_flush()?;
+        }
+        self.wait_for_compaction()?;
+        self.changes += u64::from(!batch.is_empty());
+        self.content.memtable.apply(&batch);
+        if durability == Durability::Durable {
+            self.freeze()?;
+            self.finish_flush()?;
+        }
+        Ok(())
+    }
+
+    fn wants_flush(&self) -> bool {
+        self.content.memtable.held_bytes() >= self.memtable_bytes
+    }
+
+    fn begin_flush(&mut self) -> Result<Flush, Error> {
+        self.freeze()?;
+        let store = Arc::clone(&self.store);
+        // The store keeps an error for the engine's next call. A job that comes late writes the
+        // next memtable, or nothing.
+        Ok(Box::new(move || drop(store.flush())))
+    }
+
+    fn end_flush(&mut self) -> Result<bool, Error> {
+        self.refresh()?;
+        Ok(self.content.frozen.is_none())
+    }
+
+    fn view(&self) -> Result<Arc<dyn View>, Error> {
+        let (content, engine) = (self.content.clone(), Arc::clone(&self.views));
+        Ok(Arc::new(LsmView { content, engine, changes: self.changes }))
+    }
+
+    fn views_held(&self) -> usize {
+        Arc::strong_count(&self.views) - 1
+    }
+
+    fn compaction(&self) -> Option<CompactionStatus> {
+        Some(CompactionStatus {
+            pressure: self.pressure(),
+            is_full: lock(&self.store.full).is_some(),
+            retained_bytes: self.store.directory.retained_bytes.load(Relaxed),
+        })
+    }
+
+    fn next_compaction(&mut self) -> Result<Option<Flush>, Error> {
+        Self::next_compaction(self)
+    }
+
+    fn begin_full_compaction(&mut self) {
+        *lock(&self.store.full) = Some(FullCompaction::begin(self.store.directory.next_number()));
+    }
+
+    /// `total` is the size of the manifest's files. `in_use` counts keys and values, and those that
+    /// were overwritten or deleted until compaction drops them. `pinned` counts flushed memtables.
+    fn size_bytes(&self) -> Result<SizeBytes, Error> {
+        let in_memory: usize = self.content.memtables().map(Memtable::data_bytes).sum();
+        let retired = self.retired.iter().filter_map(Weak::upgrade);
+        Ok(SizeBytes {
+            total: self.content.files.disk_bytes,
+            in_use: self.content.files.tally.bytes.saturating_add(in_memory as u64),
+            pinned: retired.map(|memtable| memtable.held_bytes.load(Relaxed) as u64).sum(),
+        })
+    }
+}
+
+impl Drop for Lsm {
+    fn drop(&mut self) {
+        self.store.close();
+    }
+}
+
+impl fmt::Debug for Lsm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lsm").field("dir", &self.store.directory.path).finish_non_exhaustive()
+    }
+}

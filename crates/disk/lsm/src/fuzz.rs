@@ -1,0 +1,161 @@
+//! Entry points for the fuzz target `lsm_file`. Not part of the interface.
+//!
+//! Each puts untrusted bytes into a directory, with valid checksums where it says so, and then
+//! uses the engine in every way that reads files. Any error is fine; a panic or a hang is not.
+
+use std::{ops::ControlFlow, path::Path, sync::Arc};
+
+use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, Error, Table};
+use quorate_vfs::MemoryVfs;
+
+use crate::{
+    IngestFiles, Lsm, LsmConfig, TableRange,
+    codec::Decoder,
+    directory::Directory,
+    manifest,
+    table::{BlockPointer, Tally, block::Block},
+    tree,
+};
+
+const DIR: &str = "/lsm";
+const TABLE: Table = Table("t");
+
+/// Changes a small valid directory as `input` says. The first byte chooses among: the rest is the
+/// manifest; it is the manifest behind a valid header and checksum; it lists changes to the
+/// manifest; it lists changes to a table file; the same with all checksums made valid again.
+///
+/// # Panics
+/// If the engine does.
+pub fn lsm_file(input: &[u8]) {
+    let Some((way, input)) = input.split_first() else { return };
+    let vfs = MemoryVfs::new();
+    fill(&vfs).expect("a good disk");
+    let manifest_path = Path::new(DIR).join(manifest::NAME);
+    let mut manifest = vfs.content(&manifest_path).expect("a manifest");
+    match way % 5 {
+        0 => manifest = input.to_vec(),
+        1 => manifest = [manifest::HEADER, input, &[0; 4]].concat(),
+        2 => change(&mut manifest, input),
+        way => {
+            let directory =
+                Directory::new(Arc::new(vfs.clone()), Path::new(DIR), LsmConfig::tiny());
+            let trees = directory.and_then(|it| manifest::read(&it)).expect("a valid manifest");
+            let file = tree::files(&trees).into_values().next().expect("a table file");
+            let original = vfs.content(&file.path()).expect("a table file");
+            let mut changed = original.clone();
+            change(&mut changed, input);
+            if way == 4 {
+                let checksum = reseal(&original, &mut changed, file.root, 2);
+                replace_checksum(&mut manifest, file.root.checksum, checksum);
+            }
+            vfs.put(&file.path(), &changed);
+        }
+    }
+    if let Some((content, checksum)) = manifest.split_last_chunk_mut().filter(|_| way % 5 != 0) {
+        *checksum = crc32c::crc32c(content).to_le_bytes();
+    }
+    vfs.put(&manifest_path, &manifest);
+    let _ = exercise(&vfs);
+}
+
+fn open(vfs: &MemoryVfs) -> Result<Lsm, Error> {
+    Lsm::open(Arc::new(vfs.clone()), Path::new(DIR), LsmConfig::tiny())
+}
+
+fn write(engine: &mut Lsm, stride: usize) -> Result<(), Error> {
+    let mut batch = Batch::new();
+    for number in (0..200_u8).step_by(stride) {
+        batch.put(TABLE, [b'k', number], [number; 5]);
+    }
+    batch.delete(TABLE, b"k0");
+    engine.commit(batch, Durability::Durable)
+}
+
+fn fill(vfs: &MemoryVfs) -> Result<(), Error> {
+    let mut engine = open(vfs)?;
+    write(&mut engine, 1)?;
+    write(&mut engine, 20)
+}
+
+/// Every three bytes of `changes` are an offset and the byte to put there.
+fn change(bytes: &mut [u8], changes: &[u8]) {
+    for &[low, high, byte] in changes.as_chunks().0 {
+        if let Some(place) =
+            bytes.get_mut(usize::from(u16::from_le_bytes([low, high])) % bytes.len())
+        {
+            *place = byte;
+        }
+    }
+}
+
+/// Mends the checksums in the block at `pointer`, which has `depth` levels of blocks below it, and
+/// gives its own.
+fn reseal(original: &[u8], changed: &mut [u8], pointer: BlockPointer, depth: u8) -> u32 {
+    let start = usize::try_from(pointer.offset).expect("a small file");
+    let range = start..start + pointer.bytes;
+    let block = original.get(range.clone()).and_then(|bytes| Block::parse(bytes.to_vec().into()));
+    for (_, value) in block
+        .iter()
+        .filter(|_| depth > 0)
+        .flat_map(|block| (0..block.restarts()).filter_map(|nth| block.restart(nth)))
+    {
+        let mut value = Decoder(value);
+        let child = BlockPointer::decode(&mut value).map(|child| (child, depth - 1));
+        let filter = Tally::decode(&mut value).and_then(|_| BlockPointer::decode(&mut value));
+        for (child, depth) in child.into_iter().chain(filter.map(|filter| (filter, 0))) {
+            let checksum = reseal(original, changed, child, depth);
+            let own = changed.get_mut(range.clone()).unwrap_or_default();
+            replace_checksum(own, child.checksum, checksum);
+        }
+    }
+    crc32c::crc32c(changed.get(range).unwrap_or_default())
+}
+
+fn replace_checksum(bytes: &mut [u8], old: u32, new: u32) {
+    let at = bytes.windows(4).position(|window| window == old.to_le_bytes());
+    if let Some(place) = at.and_then(|at| bytes.get_mut(at..)?.first_chunk_mut()) {
+        *place = new.to_le_bytes();
+    }
+}
+
+fn exercise(vfs: &MemoryVfs) -> Result<(), Error> {
+    let mut engine = open(vfs)?;
+    let middle = TableRange { table: TABLE, start: b"k2".to_vec(), end: Some(b"kZ".to_vec()) };
+    for round in 0..2 {
+        let view = engine.view()?;
+        for number in (0..=255).step_by(5) {
+            let _ = view.get(TABLE, &[b'k', number]);
+        }
+        for direction in [Direction::Forward, Direction::Reverse] {
+            let _ = view.scan(TABLE, ALL_KEYS, direction, &mut |_, _| ControlFlow::Continue(()));
+        }
+        for range in [&middle, &TableRange::all(TABLE)] {
+            let _ = (engine.estimate(range), engine.split_key(range));
+        }
+        let _ = (view.damage(), engine.size_bytes());
+        if round == 0 {
+            engine.replace(std::slice::from_ref(&middle), IngestFiles::default(), Batch::new())?;
+            write(&mut engine, 3)?;
+        }
+        // False sizes in a manifest may keep compaction due; each step must still end.
+        for _ in 0..8 {
+            if let Some(job) = engine.next_compaction()? {
+                job();
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn random_changes_behind_valid_checksums_cause_no_panic() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for round in 0..400 {
+            let mut input = vec![[0, 1, 2, 2, 2, 3, 4, 4, 4, 4][round % 10]];
+            input.extend((0..3 * rng.usize(1..12)).map(|_| rng.u8(..)));
+            super::lsm_file(&input);
+        }
+    }
+}

@@ -1,0 +1,382 @@
+//! Reads one table file: checked blocks, the two-level index, lookups by key and by size.
+
+use std::{
+    io,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use quorate_engine::{Direction, Error};
+use quorate_vfs::{UNREADABLE_SECTOR, unreadable_at};
+
+use super::{
+    BlockPointer, HEADER, Tally,
+    block::{Block, BlockCursor},
+    filter,
+};
+use crate::{
+    cache::BlockKind,
+    codec::Decoder,
+    directory::{Directory, io_error, lock},
+    keys::{self, Span, SpanBuf, compare, stem},
+};
+
+/// A file with more damaged blocks than this counts as damaged as a whole.
+const DAMAGED_BLOCKS_MAX: usize = 8;
+
+/// A table file. It is opened on demand: the manifest has all that is known here.
+pub(crate) struct TableFile {
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) number: u64,
+    pub(crate) size_bytes: u64,
+    pub(crate) root: BlockPointer,
+    pub(crate) tally: Tally,
+    /// Whether a manifest that a crash may leave names the file. If not, it goes with this value.
+    pub(crate) is_listed: AtomicBool,
+    damage: Mutex<Vec<Damage>>,
+}
+
+/// A block that failed its check, and the keys that depend on it.
+#[derive(Clone)]
+pub(crate) struct Damage {
+    pub(crate) keys: SpanBuf,
+    pub(crate) offset: u64,
+    pub(crate) what: &'static str,
+}
+
+/// Why a block could not be had.
+pub(crate) enum Fault {
+    Damaged(u64, &'static str),
+    Io(io::Error),
+}
+
+impl Fault {
+    pub(crate) fn malformed(block: BlockPointer) -> Self {
+        Self::Damaged(block.offset, "the block is malformed")
+    }
+}
+
+/// What the newest entry for a key says.
+pub(crate) enum Lookup {
+    Absent,
+    Deleted,
+    Found(Bytes),
+}
+
+impl Drop for TableFile {
+    fn drop(&mut self) {
+        if !*self.is_listed.get_mut() {
+            self.directory.mark_unused(self.number);
+        }
+    }
+}
+
+impl TableFile {
+    /// An empty file that no manifest names.
+    pub(crate) fn new(directory: &Arc<Directory>, number: u64) -> Self {
+        Self {
+            directory: Arc::clone(directory),
+            number,
+            size_bytes: 0,
+            root: BlockPointer { offset: 0, bytes: 0, checksum: 0 },
+            tally: Tally::default(),
+            is_listed: AtomicBool::new(false),
+            damage: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn path(&self) -> PathBuf {
+        self.directory.table_path(self.number)
+    }
+
+    pub(crate) fn damage(&self) -> Vec<Damage> {
+        lock(&self.damage).clone()
+    }
+
+    pub(crate) fn corrupt(&self, offset: u64, what: &str) -> Error {
+        Error::Corrupt { location: self.path().display().to_string(), offset, what: what.into() }
+    }
+
+    /// The error for `fault`. Damage is remembered for `keys`.
+    #[cold]
+    pub(crate) fn report(&self, fault: Fault, keys: Span<'_>) -> Error {
+        let (offset, what) = match fault {
+            Fault::Io(source) => return io_error(&self.path(), "read", source),
+            Fault::Damaged(offset, what) => (offset, what),
+        };
+        let mut known = lock(&self.damage);
+        if !known.iter().any(|damage| damage.keys.span().intersect(keys) == keys) {
+            let keys = if known.len() < DAMAGED_BLOCKS_MAX { keys } else { Span::ALL };
+            known.push(Damage { keys: keys.to_buf(), offset, what });
+        }
+        self.directory.has_damage.store(true, Relaxed);
+        self.corrupt(offset, what)
+    }
+
+    /// Unchecked bytes from the disk.
+    pub(crate) fn read(&self, offset: u64, bytes: usize) -> Result<Bytes, Fault> {
+        if offset + bytes as u64 > self.size_bytes {
+            return Err(Fault::Damaged(offset, "a block lies outside the file"));
+        }
+        let mut buffer = vec![0; bytes];
+        let file = self.directory.open_table(self.number);
+        match file.and_then(|file| file.read_exact_at(&mut buffer, offset)) {
+            Ok(()) => Ok(buffer.into()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(Fault::Damaged(0, "the file is missing"))
+            }
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Err(Fault::Damaged(offset, "the file is too short"))
+            }
+            Err(error) if unreadable_at(&error).is_some() => {
+                Err(Fault::Damaged(offset, UNREADABLE_SECTOR))
+            }
+            Err(error) => Err(Fault::Io(error)),
+        }
+    }
+
+    /// Checked bytes, through the cache.
+    pub(crate) fn load(&self, pointer: BlockPointer, kind: BlockKind) -> Result<Bytes, Fault> {
+        if let Some(bytes) = self.directory.cache.get((self.number, pointer.offset)) {
+            return Ok(bytes);
+        }
+        if pointer.offset == self.root.offset && self.read(0, HEADER.len())? != HEADER.as_slice() {
+            return Err(Fault::Damaged(0, "not a table file of format 1"));
+        }
+        let bytes = verify(self.read(pointer.offset, pointer.bytes)?, pointer)?;
+        self.directory.cache.insert((self.number, pointer.offset), kind, &bytes);
+        Ok(bytes)
+    }
+
+    pub(crate) fn block(&self, pointer: BlockPointer, kind: BlockKind) -> Result<Block, Fault> {
+        Block::parse(self.load(pointer, kind)?).ok_or(Fault::malformed(pointer))
+    }
+
+    fn root(&self) -> Result<Block, Error> {
+        self.block(self.root, BlockKind::Meta).map_err(|fault| self.report(fault, Span::ALL))
+    }
+
+    /// Reports an index that passed its checksum and cannot be decoded.
+    fn malformed(&self) -> Error {
+        self.report(Fault::Damaged(self.root.offset, "the index is malformed"), Span::ALL)
+    }
+
+    /// Looks up `key`, whose hash is `hash`. `is_oldest` tells that no run lies below this file's.
+    pub(crate) fn get(&self, key: &[u8], hash: u64, is_oldest: bool) -> Result<Lookup, Error> {
+        let root = self.root()?;
+        let part = root.first_above(key).ok_or_else(|| self.malformed())?;
+        if part == root.restarts() {
+            return Ok(Lookup::Absent);
+        }
+        let passes = self.passes_filter((&root, part), is_oldest, |it| {
+            filter::may_contain(
+                it,
+                if filter::has_stems(it) { keys::hash(stem(key)) } else { hash },
+            )
+        })?;
+        if !passes {
+            return Ok(Lookup::Absent);
+        }
+        let position = IndexCursor::enter(self, root, part, |index| index.first_above(key))?;
+        position.with_block(|entries| {
+            Some(if entries.seek(key)? && entries.key() == key {
+                entries.owned_value().map_or(Lookup::Deleted, Lookup::Found)
+            } else {
+                Lookup::Absent
+            })
+        })
+    }
+
+    /// False only if the file has no key in `span` whose stem has this hash.
+    pub(crate) fn may_have_stem(
+        &self,
+        span: Span<'_>,
+        hash: u64,
+        is_oldest: bool,
+    ) -> Result<bool, Error> {
+        let root = self.root()?;
+        let part = root.first_above(span.start).ok_or_else(|| self.malformed())?;
+        if part == root.restarts() {
+            return Ok(false);
+        }
+        // The next filter covers the rest of such a span.
+        if tile(&root, part, &[]).end.is_none_or(|end| span.ends_after(end)) {
+            return Ok(true);
+        }
+        self.passes_filter((&root, part), is_oldest, |it| {
+            !filter::has_stems(it) || filter::may_contain(it, hash)
+        })
+    }
+
+    /// Asks the filter under an entry of the root, unless reading that would not pay.
+    #[inline]
+    fn passes_filter(
+        &self,
+        (root, part): (&Block, usize),
+        is_oldest: bool,
+        probe: impl Fn(&Bytes) -> bool + Copy,
+    ) -> Result<bool, Error> {
+        let pointers = child(root, part)
+            .and_then(|(index, _, mut rest)| Some((index, BlockPointer::decode(&mut rest)?)));
+        let (index, filter) = pointers.ok_or_else(|| self.malformed())?;
+        let cache = &self.directory.cache;
+        Ok(match cache.peek((self.number, filter.offset), probe) {
+            Some(passes) => passes,
+            // The oldest run has most of the filters. If they do not fit the cache, reading one
+            // costs as much as reading the data block, and evicts another.
+            None if is_oldest && cache.has_among_many((self.number, index.offset)) => true,
+            None => {
+                let filter = self.load(filter, BlockKind::Meta);
+                probe(&filter.map_err(|fault| self.report(fault, tile(root, part, &[])))?)
+            }
+        })
+    }
+
+    /// The entries below `key`. Reads one data block at most.
+    pub(crate) fn tally_below(&self, key: &[u8]) -> Result<Tally, Error> {
+        let Some(position) = IndexCursor::at_or_after(self, key)? else { return Ok(self.tally) };
+        let mut tally = position.before;
+        if position.keys().start == key {
+            return Ok(tally);
+        }
+        position.with_block(|entries| {
+            while entries.step()? && entries.key() < key {
+                tally.count(entries.key(), entries.value());
+            }
+            Some(tally)
+        })
+    }
+
+    /// The key of the entry that holds the file's `bytes`-th byte of keys and values.
+    pub(crate) fn key_at(&self, bytes: u64) -> Result<Vec<u8>, Error> {
+        let find = |block: &Block| {
+            let behind = block.search(|nth| Some(child(block, nth)?.1.bytes <= bytes))?;
+            Some(behind.saturating_sub(1))
+        };
+        let root = self.root()?;
+        let part = find(&root).ok_or_else(|| self.malformed())?;
+        let position = IndexCursor::enter(self, root, part, find)?;
+        let mut tally = position.before;
+        position.with_block(|entries| {
+            while tally.bytes <= bytes && entries.step()? {
+                tally.count(entries.key(), entries.value());
+            }
+            Some(entries.key().to_vec())
+        })
+    }
+}
+
+pub(crate) fn verify(bytes: Bytes, pointer: BlockPointer) -> Result<Bytes, Fault> {
+    if crc32c::crc32c(&bytes) == pointer.checksum {
+        Ok(bytes)
+    } else {
+        Err(Fault::Damaged(pointer.offset, "the block fails its checksum"))
+    }
+}
+
+/// An index entry: the block below it, the entries before that block, and the rest of the value.
+#[inline]
+fn child(index: &Block, nth: usize) -> Option<(BlockPointer, Tally, Decoder<'_>)> {
+    let mut value = Decoder(index.restart(nth)?.1);
+    Some((BlockPointer::decode(&mut value)?, Tally::decode(&mut value)?, value))
+}
+
+/// The keys under an entry of `index`, which itself begins at `start`.
+fn tile<'a>(index: &'a Block, nth: usize, start: &'a [u8]) -> Span<'a> {
+    let bound = |nth| index.restart(nth).map(|(key, _)| key);
+    Span { start: nth.checked_sub(1).and_then(bound).unwrap_or(start), end: bound(nth) }
+}
+
+/// The position of one data block in a file's index.
+pub(crate) struct IndexCursor<'a> {
+    pub(crate) file: &'a TableFile,
+    root: Block,
+    /// The entry of `root` that leads to `index`.
+    part: usize,
+    index: Block,
+    /// The entry of `index` that leads to `data`.
+    slot: usize,
+    pub(crate) data: BlockPointer,
+    before: Tally,
+}
+
+impl<'a> IndexCursor<'a> {
+    /// At the block whose tile has `key`; `None` behind the last one.
+    pub(crate) fn at_or_after(file: &'a TableFile, key: &[u8]) -> Result<Option<Self>, Error> {
+        Self::find(file, |index| index.first_above(key))
+    }
+
+    /// At the block whose tile has the keys just below `end`; `None` behind the last one.
+    pub(crate) fn before(file: &'a TableFile, end: &[u8]) -> Result<Option<Self>, Error> {
+        Self::find(file, |index| {
+            index.search(|nth| Some(compare(index.restart(nth)?.0, end).is_lt()))
+        })
+    }
+
+    fn find(
+        file: &'a TableFile,
+        choose: impl Fn(&Block) -> Option<usize>,
+    ) -> Result<Option<Self>, Error> {
+        let root = file.root()?;
+        let part = choose(&root).ok_or_else(|| file.malformed())?;
+        (part < root.restarts()).then(|| Self::enter(file, root, part, choose)).transpose()
+    }
+
+    fn enter(
+        file: &'a TableFile,
+        root: Block,
+        part: usize,
+        choose: impl Fn(&Block) -> Option<usize>,
+    ) -> Result<Self, Error> {
+        let (pointer, ..) = child(&root, part).ok_or_else(|| file.malformed())?;
+        let index = file.block(pointer, BlockKind::Meta);
+        let index = index.map_err(|fault| file.report(fault, tile(&root, part, &[])))?;
+        let slot = choose(&index).filter(|slot| *slot < index.restarts());
+        let slot = slot.ok_or_else(|| file.malformed())?;
+        let (data, before, _) = child(&index, slot).ok_or_else(|| file.malformed())?;
+        Ok(Self { file, root, part, index, slot, data, before })
+    }
+
+    /// The tile of the data block.
+    pub(crate) fn keys(&self) -> Span<'_> {
+        let start = if self.slot == 0 { tile(&self.root, self.part, &[]).start } else { &[] };
+        tile(&self.index, self.slot, start)
+    }
+
+    pub(crate) fn report(&self, fault: Fault) -> Error {
+        self.file.report(fault, self.keys())
+    }
+
+    /// Moves to the next block; false at the end of the file.
+    pub(crate) fn advance(&mut self, direction: Direction) -> Result<bool, Error> {
+        let next = |nth: usize, block: &Block| match direction {
+            Direction::Forward => Some(nth + 1).filter(|next| *next < block.restarts()),
+            Direction::Reverse => nth.checked_sub(1),
+        };
+        if let Some(slot) = next(self.slot, &self.index) {
+            let (data, before, _) =
+                child(&self.index, slot).ok_or_else(|| self.file.malformed())?;
+            (self.slot, self.data, self.before) = (slot, data, before);
+        } else if let Some(part) = next(self.part, &self.root) {
+            *self = Self::enter(self.file, self.root.clone(), part, |index| match direction {
+                Direction::Forward => Some(0),
+                Direction::Reverse => Some(index.restarts() - 1),
+            })?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Runs `read` on a cursor before the first entry of the data block.
+    fn with_block<T>(&self, read: impl FnOnce(&mut BlockCursor) -> Option<T>) -> Result<T, Error> {
+        let mut entries = BlockCursor::default();
+        let block = self.file.block(self.data, BlockKind::Data);
+        entries.reset(block.map_err(|fault| self.report(fault))?);
+        read(&mut entries).ok_or_else(|| self.report(Fault::malformed(self.data)))
+    }
+}

@@ -1,0 +1,118 @@
+//! Power cuts and failing disks.
+
+use quorate_engine::{Batch, Durability, Engine, Error};
+use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
+
+use crate::workload::{Model, TABLES, Workload, content, open, settle, table_bytes};
+
+/// Runs the same workload until it ends or fails. Gives the model after each commit that was begun,
+/// and how many of those the engine called durable.
+fn run(vfs: &MemoryVfs, faults: Faults) -> (Vec<Model>, u64, Result<(), Error>) {
+    vfs.set_faults(faults);
+    let mut load = match open(vfs) {
+        Ok(engine) => Workload::new(engine, 3),
+        Err(error) => return (vec![Model::new()], 0, Err(error)),
+    };
+    load.history = Some(vec![Model::new()]);
+    let outcome = (1..=75).try_for_each(|step| match step % 30 {
+        0 => load.replace(),
+        15 => load.commit(Durability::Durable),
+        _ => load.step(),
+    });
+    let outcome = outcome.and_then(|()| {
+        load.jobs.drain(..).for_each(|job| job());
+        while let Some(job) = load.engine.next_compaction()? {
+            job();
+        }
+        Ok(())
+    });
+    (load.history.unwrap(), load.durable, outcome)
+}
+
+fn assert_a_prefix_survives(vfs: &MemoryVfs, history: &[Model], durable: u64, case: &str) {
+    let mut engine = open(vfs).unwrap_or_else(|error| panic!("{case}: {error}"));
+    let found = content(&*engine.view().unwrap()).unwrap_or_else(|error| panic!("{case}: {error}"));
+    let commits = found.get(&(TABLES[2], b"commits".to_vec()));
+    let commits = commits.map_or(0, |bytes| u64::from_be_bytes(bytes[..].try_into().unwrap()));
+    assert!(commits >= durable, "{case}: {commits} of {durable} durable commits");
+    assert!(found == history[usize::try_from(commits).unwrap()], "{case}");
+    assert_eq!(table_bytes(vfs), engine.size_bytes().unwrap().total, "{case}: orphans");
+    if commits.is_multiple_of(8) {
+        settle(&mut engine);
+    }
+}
+
+#[test]
+fn a_power_cut_at_any_call_keeps_a_prefix_of_the_commits() {
+    let vfs = MemoryVfs::new();
+    run(&vfs, Faults::default()).2.unwrap();
+    let counts = vfs.counts();
+    assert!(counts.dir_syncs > 25, "{counts:?}");
+    let mut last_writes = None;
+    for call in 0..counts.total {
+        let vfs = MemoryVfs::new();
+        let (history, durable, _) =
+            run(&vfs, Faults { power_off_at_call: Some(call), ..Faults::default() });
+        // A cut at a read leaves the same disk as a cut at the call before it.
+        let writes = Some(vfs.counts().total - vfs.counts().reads);
+        if std::mem::replace(&mut last_writes, writes) == writes {
+            continue;
+        }
+        for style in CrashStyle::ALL {
+            let case = format!("call {call}, {style:?}");
+            assert_a_prefix_survives(&vfs.crashed_copy(style, call), &history, durable, &case);
+        }
+    }
+}
+
+#[test]
+fn a_failed_write_or_sync_is_reported_and_loses_nothing_durable() {
+    let vfs = MemoryVfs::new();
+    run(&vfs, Faults::default()).2.unwrap();
+    let writes = (0..vfs.counts().writes).map(|n| Faults { fail_write: Some(n), ..<_>::default() });
+    let syncs = (0..vfs.counts().syncs).map(|n| Faults { fail_sync: Some(n), ..<_>::default() });
+    for faults in writes.chain(syncs) {
+        let vfs = MemoryVfs::new();
+        let (history, durable, outcome) = run(&vfs, faults);
+        assert!(matches!(outcome, Err(Error::Io { .. })), "{faults:?}: {outcome:?}");
+        vfs.crash(CrashStyle::Scatter, durable);
+        assert_a_prefix_survives(&vfs, &history, durable, &format!("{faults:?}"));
+    }
+}
+
+#[test]
+fn a_failed_flush_is_final_and_its_writes_stay_readable() {
+    let vfs = MemoryVfs::new();
+    let mut load = Workload::new(open(&vfs).unwrap(), 1);
+    load.commit(Durability::Relaxed).unwrap();
+    vfs.set_faults(Faults { fail_sync: Some(0), ..Faults::default() });
+    load.engine.begin_flush().unwrap()();
+    assert!(matches!(load.engine.end_flush(), Err(Error::Io { .. })));
+    assert!(load.engine.commit(Batch::new(), Durability::Relaxed).is_err());
+    assert!(load.engine.next_compaction().is_err());
+    assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
+}
+
+#[test]
+fn what_outlives_an_engine_leaves_the_directory_alone() {
+    let vfs = MemoryVfs::new();
+    let mut load = Workload::new(open(&vfs).unwrap(), 1);
+    (0..3).for_each(|_| load.commit(Durability::Durable).unwrap());
+    load.commit(Durability::Relaxed).unwrap();
+    let jobs =
+        [load.engine.begin_flush().unwrap(), load.engine.next_compaction().unwrap().unwrap()];
+    let (view, mut writer) = (load.engine.view().unwrap(), load.engine.ingest_writer());
+    writer.put(TABLES[0], b"a", b"1").unwrap();
+    assert!(open(&vfs).is_err(), "the directory is locked");
+    drop(load.engine);
+
+    let mut next = Workload::new(open(&vfs).unwrap(), 2);
+    next.commit(Durability::Durable).unwrap();
+    let files = vfs.files();
+    for job in jobs {
+        job();
+    }
+    assert!(writer.finish().is_err());
+    drop(view);
+    assert_eq!(vfs.files(), files);
+}

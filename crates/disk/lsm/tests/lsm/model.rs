@@ -1,0 +1,72 @@
+//! The engine against a naive model.
+
+use std::sync::Arc;
+
+use quorate_engine::Engine;
+use quorate_vfs::MemoryVfs;
+
+use crate::workload::{Workload, contains, content, open, probe, settle, table_bytes};
+
+#[test]
+fn engine_and_held_views_match_the_model() {
+    let mut deepest_tree = 0;
+    for seed in 0..8 {
+        let vfs = MemoryVfs::new();
+        let (mut load, mut held) = (Workload::new(open(&vfs).unwrap(), seed), Vec::new());
+        for step in 1..=1_500 {
+            load.step().unwrap();
+            if step % 5 == 0 {
+                probe(&*load.engine.view().unwrap(), &load.model, &mut load.rng).unwrap();
+            }
+            if step % 50 == 0 {
+                check_estimates(&mut load);
+                held.push((load.engine.view().unwrap(), load.model.clone()));
+                let levels = load.engine.levels();
+                let of_data = levels.iter().filter(|level| level.table.0 == "data");
+                deepest_tree = deepest_tree.max(of_data.count());
+            }
+            if held.len() > 2 {
+                let (view, model) = held.swap_remove(load.rng.usize(..3));
+                assert!(content(&*view).unwrap() == model, "seed {seed}, step {step}");
+            }
+            if step % 600 == 0 {
+                held.clear();
+                load = load.reopen(Arc::new(vfs.clone()));
+            }
+            assert!(load.engine.open_files() <= 4 && load.engine.cached_bytes() <= 16 << 10);
+        }
+        held.clear();
+        load.jobs.drain(..).for_each(|job| job());
+        settle(&mut load.engine);
+        assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model, "seed {seed}");
+        assert_eq!(load.engine.damaged(), []);
+        let on_disk = table_bytes(&vfs);
+        assert_eq!(on_disk, load.engine.size_bytes().unwrap().total, "unused files are removed");
+    }
+    assert!(deepest_tree >= 3, "{deepest_tree}");
+}
+
+fn check_estimates(load: &mut Workload) {
+    let range = load.range();
+    let live = load.model.iter().filter(|((table, key), _)| contains(&range, *table, key));
+    let live: Vec<_> = live.map(|((_, key), value)| (key.len() + value.len()) as u64).collect();
+    let size = load.engine.estimate(&range).unwrap();
+    assert!(size.keys >= live.len() as u64 && size.bytes >= live.iter().sum(), "{size:?}");
+    match load.engine.split_key(&range).unwrap() {
+        Some(key) => assert!(key > range.start && contains(&range, range.table, &key)),
+        None => assert!(live.len() <= 2, "{range:?}"),
+    }
+}
+
+#[test]
+fn the_same_seed_writes_the_same_files() {
+    let files = |seed| {
+        let vfs = MemoryVfs::new();
+        let mut load = Workload::new(open(&vfs).unwrap(), seed);
+        (0..600).for_each(|_| load.step().unwrap());
+        let files = vfs.files().into_iter().map(|(path, _)| (vfs.content(&path), path));
+        (files.collect::<Vec<_>>(), vfs.counts())
+    };
+    let first = files(1);
+    assert!(first == files(1) && first != files(2));
+}

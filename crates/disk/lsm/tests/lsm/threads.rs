@@ -1,0 +1,135 @@
+//! Jobs that are in the middle of their work while the engine goes on.
+//!
+//! The job's thread stops whenever it creates a table file, and goes on when the test says so. Only
+//! one thread runs at a time, so a seed gives one interleaving.
+
+use std::{
+    io,
+    path::Path,
+    sync::{
+        Arc, Mutex,
+        mpsc::{Receiver, Sender, channel},
+    },
+    thread::{self, ThreadId},
+};
+
+use quorate_engine::{Durability, Engine};
+use quorate_lsm::{Lsm, LsmConfig};
+use quorate_vfs::{MemoryVfs, Open, Vfs, VfsFile, VfsLock};
+
+use crate::workload::{Workload, content, dir, probe, settle, table_bytes};
+
+#[derive(Debug)]
+struct PausingVfs {
+    inner: MemoryVfs,
+    test_thread: ThreadId,
+    /// Tells that the job has stopped (true) or returned (false).
+    paused: Sender<bool>,
+    resume: Mutex<Receiver<()>>,
+}
+
+impl Vfs for PausingVfs {
+    fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn VfsFile>> {
+        let is_new_table = open == Open::CreateNew && path.extension().unwrap() == "table";
+        if is_new_table && thread::current().id() != self.test_thread {
+            self.paused.send(true).unwrap();
+            self.resume.lock().unwrap().recv().unwrap();
+        }
+        self.inner.open(path, open)
+    }
+
+    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+        self.inner.create_dir_all(dir)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.inner.list(dir)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove(path)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.inner.sync_dir(dir)
+    }
+
+    fn random(&self) -> io::Result<u64> {
+        self.inner.random()
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn VfsLock>> {
+        self.inner.lock(path)
+    }
+}
+
+#[test]
+fn flushes_and_replacements_overtake_a_running_compaction() {
+    let mut overtaken = 0;
+    for seed in 0..6 {
+        let (inner, (paused, is_paused), (go_on, resume)) =
+            (MemoryVfs::new(), channel(), channel());
+        let vfs = Arc::new(PausingVfs {
+            inner: inner.clone(),
+            test_thread: thread::current().id(),
+            paused: paused.clone(),
+            resume: Mutex::new(resume),
+        });
+        let mut load = Workload::new(Lsm::open(vfs, dir(), LsmConfig::tiny()).unwrap(), seed);
+        // Dropped before the engine, so that a failing test does not wait for the stopped job.
+        let go_on = go_on;
+        for _ in 0..120 {
+            let Some(job) = load.engine.next_compaction().unwrap() else {
+                (0..6).for_each(|_| load.commit(Durability::Relaxed).unwrap());
+                load.commit(Durability::Durable).unwrap();
+                continue;
+            };
+            let paused = paused.clone();
+            let worker = thread::spawn(move || {
+                let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
+                paused.send(false).unwrap();
+                outcome.unwrap();
+            });
+            while is_paused.recv().unwrap() {
+                assert!(load.engine.next_compaction().unwrap().is_none());
+                // At full pressure the engine would wait for the stopped job.
+                if load.engine.pressure() == 0 && load.rng.u8(..4) == 0 {
+                    load.replace().unwrap();
+                    overtaken += 1;
+                }
+                go_on.send(()).unwrap();
+            }
+            worker.join().unwrap();
+            load.engine.end_flush().unwrap();
+            let view = load.engine.view().unwrap();
+            assert!(content(&*view).unwrap() == load.model, "seed {seed}");
+            probe(&*view, &load.model, &mut load.rng).unwrap();
+        }
+        settle(&mut load.engine);
+        assert_eq!(table_bytes(&inner), load.engine.size_bytes().unwrap().total);
+    }
+    assert!(overtaken > 50, "{overtaken}");
+}
+
+#[test]
+fn jobs_and_readers_run_freely_beside_the_writer() {
+    let mut load = Workload::new(crate::workload::open(&MemoryVfs::new()).unwrap(), 1);
+    thread::scope(|scope| {
+        for step in 0..1_000 {
+            load.step().unwrap();
+            for job in load.jobs.drain(..) {
+                scope.spawn(job);
+            }
+            if step % 50 == 0 {
+                let (view, model) = (load.engine.view().unwrap(), load.model.clone());
+                scope.spawn(move || assert!(content(&*view).unwrap() == model));
+            }
+        }
+    });
+    settle(&mut load.engine);
+    assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
+}

@@ -1,0 +1,282 @@
+//! A seeded workload that drives an engine and a naive model side by side.
+
+use std::{
+    collections::BTreeMap,
+    ops::{Bound, ControlFlow, RangeBounds},
+    path::Path,
+    sync::Arc,
+};
+
+use fastrand::Rng;
+use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, Error, Flush, Table, View};
+use quorate_lsm::{IngestFiles, Lsm, LsmConfig, TableRange};
+use quorate_vfs::{MemoryVfs, Vfs};
+
+pub(crate) const TABLES: [Table; 3] = [Table("data"), Table("history"), Table("meta")];
+pub(crate) const DATA: Table = TABLES[0];
+
+pub(crate) type Model = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
+
+pub(crate) fn dir() -> &'static Path {
+    Path::new("/lsm")
+}
+
+pub(crate) fn open(vfs: &MemoryVfs) -> Result<Lsm, Error> {
+    Lsm::open(Arc::new(vfs.clone()), dir(), LsmConfig::tiny())
+}
+
+/// Runs compaction until none is due.
+pub(crate) fn settle(engine: &mut Lsm) {
+    for _ in 0..10_000 {
+        let Some(job) = engine.next_compaction().unwrap() else { return };
+        job();
+    }
+    panic!("compaction does not end: {:?}", engine.levels());
+}
+
+pub(crate) fn content(view: &dyn View) -> Result<Model, Error> {
+    let mut found = Model::new();
+    for table in TABLES {
+        view.scan(table, ALL_KEYS, Direction::Forward, &mut |key, value| {
+            assert!(found.insert((table, key.to_vec()), value.to_vec()).is_none());
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(found)
+}
+
+pub(crate) fn contains(range: &TableRange, table: Table, key: &[u8]) -> bool {
+    range.table == table && *range.start <= *key && range.end.as_deref().is_none_or(|end| key < end)
+}
+
+/// Short keys that are prefixes of each other, and long ones that differ late.
+pub(crate) fn key(rng: &mut Rng) -> Vec<u8> {
+    let prefix: &[u8] = [&b""[..], b"\x01", b"/registry/pods/default/"][rng.usize(..3)];
+    let tail = (0..rng.usize(..6)).map(|_| [0, 1, b'a', 0xff][rng.usize(..4)]);
+    prefix.iter().copied().chain(tail).collect()
+}
+
+fn value(rng: &mut Rng) -> Vec<u8> {
+    let bytes = if rng.u8(..40) == 0 { rng.usize(..700) } else { rng.usize(..30) };
+    (0..bytes).map(|_| rng.u8(..)).collect()
+}
+
+/// Compares some gets and scans with `model`.
+pub(crate) fn probe(view: &dyn View, model: &Model, rng: &mut Rng) -> Result<(), Error> {
+    let table = TABLES[rng.usize(..2)];
+    let pairs = || model.iter().filter(|it| it.0.0 == table).map(|((_, key), value)| (key, value));
+    let stored: Vec<_> = pairs().map(|(key, _)| key).collect();
+    let some_key = |rng: &mut Rng| match rng.choice(&stored) {
+        Some(stored) if rng.bool() => (*stored).clone(),
+        Some(_) | None => key(rng),
+    };
+    for _ in 0..4 {
+        let key = some_key(rng);
+        let found = view.get(table, &key)?;
+        assert_eq!(found.as_deref(), model.get(&(table, key)).map(Vec::as_slice));
+    }
+    let (mut low, mut high) = (some_key(rng), some_key(rng));
+    if low > high && rng.u8(..8) > 0 {
+        std::mem::swap(&mut low, &mut high);
+    }
+    let [low, high] = [&low[..], &high[..]]
+        .map(|key| [Bound::Included(key), Bound::Excluded(key), Bound::Unbounded][rng.usize(..3)]);
+    let within = pairs().filter(|(key, _)| RangeBounds::<[u8]>::contains(&(low, high), &key[..]));
+    let mut expected: Vec<_> = within.collect();
+    let direction = if rng.bool() { Direction::Forward } else { Direction::Reverse };
+    if direction == Direction::Reverse {
+        expected.reverse();
+    }
+    let (limit, mut seen) = (rng.usize(1..100), 0);
+    view.scan(table, (low, high), direction, &mut |key, value| {
+        assert_eq!(Some((key, value)), expected.get(seen).map(|it| (&it.0[..], &it.1[..])));
+        seen += 1;
+        if seen == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    assert_eq!(seen, expected.len().min(limit));
+    Ok(())
+}
+
+pub(crate) struct Workload {
+    pub(crate) rng: Rng,
+    pub(crate) engine: Lsm,
+    pub(crate) model: Model,
+    /// Jobs that are handed out and have not run.
+    pub(crate) jobs: Vec<Flush>,
+    /// How many commits and replacements were begun; the table `meta` stores it.
+    pub(crate) commits: u64,
+    /// How many of them the engine has called durable.
+    pub(crate) durable: u64,
+    /// How many the last flush covers.
+    flushing: u64,
+    /// The model after each of them, if that is wanted.
+    pub(crate) history: Option<Vec<Model>>,
+    /// The live keys of the table `history`, which is a queue.
+    queue: std::ops::Range<u32>,
+}
+
+impl Workload {
+    pub(crate) fn new(engine: Lsm, seed: u64) -> Self {
+        Self {
+            rng: Rng::with_seed(seed),
+            engine,
+            model: Model::new(),
+            jobs: Vec::new(),
+            commits: 0,
+            durable: 0,
+            flushing: 0,
+            history: None,
+            queue: 0..0,
+        }
+    }
+
+    pub(crate) fn step(&mut self) -> Result<(), Error> {
+        match self.rng.u8(..100) {
+            0..45 => self.commit(Durability::Relaxed)?,
+            45..48 => self.commit(Durability::Durable)?,
+            48..51 => self.replace()?,
+            51..60 if self.engine.wants_flush() || self.rng.u8(..4) == 0 => {
+                self.jobs.push(self.engine.begin_flush()?);
+                self.flushing = self.commits;
+            }
+            51..78 => self.jobs.extend(self.engine.next_compaction()?),
+            _ if self.jobs.is_empty() => {}
+            _ => self.jobs.swap_remove(self.rng.usize(..self.jobs.len()))(),
+        }
+        if self.rng.bool() && self.engine.end_flush()? {
+            self.durable = self.durable.max(self.flushing);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn commit(&mut self, durability: Durability) -> Result<(), Error> {
+        let batch = self.batch();
+        self.engine.commit(batch, durability)?;
+        if durability == Durability::Durable {
+            self.durable = self.commits;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn replace(&mut self) -> Result<(), Error> {
+        let clear: Vec<_> = (0..self.rng.usize(..4)).map(|_| self.range()).collect();
+        let is_cleared = |table, key: &[u8]| clear.iter().any(|range| contains(range, table, key));
+        let mut pairs = Model::new();
+        for _ in 0..self.rng.usize(..300) {
+            let key = key(&mut self.rng);
+            if is_cleared(DATA, &key) {
+                pairs.insert((DATA, key), value(&mut self.rng));
+            }
+        }
+        let mut writer = self.engine.ingest_writer();
+        for ((table, key), value) in &pairs {
+            writer.put(*table, key, value)?;
+        }
+        let files = if pairs.is_empty() { IngestFiles::default() } else { writer.finish()? };
+        self.model.retain(|(table, key), _| !is_cleared(*table, key));
+        self.model.append(&mut pairs);
+        let batch = self.batch();
+        self.engine.replace(&clear, files, batch)?;
+        self.durable = self.commits;
+        Ok(())
+    }
+
+    pub(crate) fn range(&mut self) -> TableRange {
+        let rng = &mut self.rng;
+        if rng.u8(..4) == 0 {
+            let start = rng.u32(..=self.queue.end);
+            let [start, end] = [start, start + rng.u32(..60)].map(|it| it.to_be_bytes().to_vec());
+            return TableRange { table: TABLES[1], start, end: Some(end) };
+        }
+        let start = key(rng);
+        let near = [&start[..start.len().saturating_sub(rng.usize(..3))], b"b"].concat();
+        let end = (rng.u8(..12) > 0).then(|| if rng.u8(..4) == 0 { key(rng) } else { near });
+        TableRange { table: DATA, start, end }
+    }
+
+    /// The next batch, which the model already has.
+    fn batch(&mut self) -> Batch {
+        let (rng, mut writes) = (&mut self.rng, Vec::new());
+        for _ in 0..rng.usize(..14) {
+            writes.push((DATA, key(rng), (rng.u8(..6) > 0).then(|| value(rng))));
+        }
+        for _ in 0..rng.usize(..6) {
+            writes.push((TABLES[1], self.queue.end.to_be_bytes().to_vec(), Some(value(rng))));
+            self.queue.end += 1;
+        }
+        if rng.u8(..30) == 0 {
+            let gone = self.queue.by_ref().take(rng.usize(..100));
+            writes.extend(gone.map(|number| (TABLES[1], number.to_be_bytes().to_vec(), None)));
+        }
+        self.commits += 1;
+        writes.push((TABLES[2], b"commits".to_vec(), Some(self.commits.to_be_bytes().to_vec())));
+        let mut batch = Batch::new();
+        for (table, key, value) in writes {
+            if let Some(value) = value {
+                batch.put(table, &key, &value);
+                self.model.insert((table, key), value);
+            } else {
+                batch.delete(table, &key);
+                self.model.remove(&(table, key));
+            }
+        }
+        if let Some(history) = &mut self.history {
+            history.push(self.model.clone());
+        }
+        batch
+    }
+
+    /// Closes the engine and opens it again. The old engine's jobs stay around.
+    pub(crate) fn reopen(mut self, vfs: Arc<dyn Vfs>) -> Self {
+        self.commit(Durability::Durable).unwrap();
+        drop(self.engine);
+        self.engine = Lsm::open(vfs, dir(), LsmConfig::tiny()).unwrap();
+        self
+    }
+}
+
+pub(crate) fn number(number: u32) -> Vec<u8> {
+    number.to_be_bytes().to_vec()
+}
+
+pub(crate) fn numbers(start: u32, end: u32) -> TableRange {
+    TableRange { table: DATA, start: number(start), end: Some(number(end)) }
+}
+
+/// Puts or deletes these keys of the table `data` in small batches, and runs jobs as they are due.
+pub(crate) fn write(engine: &mut Lsm, keys: impl IntoIterator<Item = u32>, value: Option<&[u8]>) {
+    for keys in keys.into_iter().collect::<Vec<_>>().chunks(10) {
+        let mut batch = Batch::new();
+        for &key in keys {
+            match value {
+                Some(value) => batch.put(DATA, number(key), value),
+                None => batch.delete(DATA, number(key)),
+            }
+        }
+        engine.commit(batch, Durability::Relaxed).unwrap();
+        if engine.wants_flush() {
+            engine.begin_flush().unwrap()();
+            settle(engine);
+        }
+    }
+    engine.commit(Batch::new(), Durability::Durable).unwrap();
+    settle(engine);
+}
+
+/// The numbers below `count` in a seeded order.
+pub(crate) fn shuffled(count: u32) -> Vec<u32> {
+    let mut keys: Vec<_> = (0..count).collect();
+    Rng::with_seed(count.into()).shuffle(&mut keys);
+    keys
+}
+
+/// The table files and their sizes.
+pub(crate) fn table_files(vfs: &MemoryVfs) -> Vec<(std::path::PathBuf, u64)> {
+    let mut files = vfs.files();
+    files.retain(|(path, _)| path.extension().is_some_and(|extension| extension == "table"));
+    files
+}
+
+pub(crate) fn table_bytes(vfs: &MemoryVfs) -> u64 {
+    table_files(vfs).iter().map(|(_, bytes)| bytes).sum()
+}

@@ -1,0 +1,291 @@
+//! The single writer: a memtable above the file.
+
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use quorate_engine::{
+    Batch, Durability, Engine, Error, Flush, Rewrite, SizeBytes, Staged, Table, Version, View,
+};
+
+use super::{
+    StateDir,
+    flusher::Flusher,
+    rewrite::FileRewrite,
+    state_file::{Flushed, OWN_TABLE, StateFile},
+    view::EngineView,
+};
+use crate::{
+    blocks::{Report, Start},
+    snapshot::SnapshotHead,
+};
+use quorate_vfs::{Open, Vfs, VfsFile};
+
+/// Key in [`OWN_TABLE`]: index and term of the snapshot the state began with, two little-endian `u64`, and its header.
+pub const INSTALLED_KEY: &[u8] = b"installed-snapshot";
+
+/// What a [`RedbEngine`] may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EngineConfig {
+    /// Memory for cached pages, in bytes; at most half of it for pages that are not written yet. What is on its way to the file
+    /// comes on top, usually 1 MiB and at most that half and 16 MiB, and sums of the blocks in use: a thousandth of the file, at
+    /// most 16 MiB.
+    pub cache_bytes: usize,
+    /// With so many bytes of relaxed commits in memory it wants a flush, and with twice as many the next commit waits for the disk.
+    /// The largest of them, and those that are being flushed, come on top.
+    pub memtable_bytes: usize,
+}
+
+impl Default for EngineConfig {
+    fn default() -> Self {
+        Self { cache_bytes: 16 << 20, memtable_bytes: 4 << 20 }
+    }
+}
+
+/// An [`Engine`] on disk. Dropping it makes relaxed commits durable if it can; views that outlive it answer errors for
+/// what they need the file for.
+#[derive(Debug)]
+pub struct RedbEngine {
+    /// Commits since the last flush began.
+    memtable: Batch,
+    /// Of the largest of them. It takes no room: or all would wait for the disk behind one large deletion.
+    largest_bytes: usize,
+    /// What the flush under way writes.
+    frozen: Option<Batch>,
+    /// Everything but the memtable.
+    below: Arc<dyn View>,
+    flusher: Flusher,
+    report: Arc<Report>,
+    /// Shared with every view.
+    views: Arc<()>,
+    /// Of all memtables that it or any view holds.
+    held_bytes: Arc<AtomicUsize>,
+    /// Bytes of all keys and values in the file.
+    live_bytes: u64,
+    /// How many commits have written something since it was opened.
+    changes: u64,
+    /// An error is final.
+    failed: bool,
+    /// Held while the file is open.
+    dir: StateDir,
+}
+
+impl RedbEngine {
+    /// Opens the engine in the directory `dir`; for one that never takes a snapshot, see [`StateDir::open`] for others.
+    ///
+    /// # Errors
+    /// As [`StateDir::open`].
+    pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, config: EngineConfig) -> Result<Self, Error> {
+        StateDir::open(vfs, dir, config).map(|(_, engine)| engine)
+    }
+
+    /// Makes the file at `path`, which must not exist, durably but for its name.
+    pub(super) fn create(dir: &StateDir, path: &Path) -> Result<Self, Error> {
+        let location = path.display().to_string();
+        let file = dir.vfs.open(path, Open::CreateNew).map_err(|source| Error::Io {
+            location,
+            what: "create".into(),
+            source,
+        })?;
+        let salt = dir.vfs.random().map_err(|source| Error::Io {
+            location: path.display().to_string(),
+            what: "draw a salt".into(),
+            source,
+        })?;
+        let mut engine = Self::start(file, path, Start::New(salt), dir)?;
+        // redb's first commit has no quick-repair record yet; this one does.
+        engine.commit(Batch::new(), Durability::Durable)?;
+        Ok(engine)
+    }
+
+    /// Opens the file at `path`, which exists.
+    pub(super) fn open_file(dir: &StateDir, path: &Path) -> Result<Self, Error> {
+        let location = path.display().to_string();
+        let file = dir.vfs.open(path, Open::Existing).map_err(|source| Error::Io {
+            location,
+            what: "open".into(),
+            source,
+        })?;
+        Self::start(file, path, Start::Existing, dir)
+    }
+
+    /// What the last installed snapshot was of, if the state began with one. The log may not know of it yet when a
+    /// crash came right after the installation.
+    ///
+    /// # Errors
+    /// Those of a read.
+    pub fn installed_snapshot(&self) -> Result<Option<SnapshotHead>, Error> {
+        self.dir.installed_snapshot(&*self.view()?)
+    }
+
+    /// Notes, with the next durable commit, that the content came from a snapshot.
+    pub(super) fn note_installed(&mut self, head: &SnapshotHead) {
+        self.memtable.put(OWN_TABLE, INSTALLED_KEY, origin(head));
+    }
+
+    /// Puts pairs of a table that is only known by its name, durably, before anything else is committed.
+    pub(super) fn load(&mut self, table: &str, pairs: &[(Bytes, Bytes)]) -> Result<(), Error> {
+        if table == OWN_TABLE.0 {
+            return Err(self.refuse("a snapshot may not hold the engine's own table"));
+        }
+        let writes = pairs.iter().map(|(key, value)| (&key[..], Some(&value[..]))).collect();
+        self.take_flushed(|flusher| flusher.write_now(table, writes))
+    }
+
+    fn start(
+        file: Box<dyn VfsFile>,
+        path: &Path,
+        start: Start,
+        dir: &StateDir,
+    ) -> Result<Self, Error> {
+        let report = Arc::new(Report::new(path.display().to_string()));
+        let file = StateFile::open(file, start, &report, dir.config.cache_bytes)?;
+        Ok(Self {
+            memtable: Batch::new(),
+            largest_bytes: 0,
+            frozen: None,
+            below: file.view()?,
+            live_bytes: file.live_bytes,
+            flusher: Flusher::new(file, report.location().to_owned()),
+            report,
+            views: Arc::new(()),
+            held_bytes: Arc::default(),
+            changes: 0,
+            failed: false,
+            dir: dir.clone(),
+        })
+    }
+
+    /// Makes everything durable, on this thread.
+    fn flush_now(&mut self) -> Result<(), Error> {
+        drop(self.begin_flush()?);
+        self.take_flushed(Flusher::finish)
+    }
+
+    /// Waits for the disk while the memtable is full. The end of a flush is room enough where the next one is begun in time.
+    fn make_room(&mut self) -> Result<(), Error> {
+        let held_bytes = self.memtable.held_bytes().saturating_sub(self.largest_bytes);
+        if held_bytes / 2 < self.dir.config.memtable_bytes {
+            return self.check_alive();
+        }
+        if self.frozen.is_some() { self.take_flushed(Flusher::finish) } else { self.flush_now() }
+    }
+
+    /// Goes on above the file as a flush has left it, if one has.
+    fn take_flushed(
+        &mut self,
+        outcome: impl FnOnce(&Flusher) -> Result<Option<Flushed>, Error>,
+    ) -> Result<(), Error> {
+        self.check_alive()?;
+        let outcome = outcome(&self.flusher);
+        self.failed = outcome.is_err();
+        if let Some(Flushed { view, live_bytes }) = outcome? {
+            (self.below, self.live_bytes, self.frozen) = (view, live_bytes, None);
+        }
+        Ok(())
+    }
+
+    fn check_alive(&self) -> Result<(), Error> {
+        if !self.failed {
+            return Ok(());
+        }
+        let earlier = self.report.first().map(|fault| fault.to_error());
+        Err(earlier.unwrap_or_else(|| self.refuse("an earlier commit failed")))
+    }
+
+    fn refuse(&self, what: &str) -> Error {
+        Error::Backend { location: self.report.location().to_owned(), what: what.into() }
+    }
+}
+
+/// What the engine notes of a snapshot that it holds.
+pub(super) fn origin(head: &SnapshotHead) -> Bytes {
+    let mut bytes = Vec::with_capacity(16 + head.header.len());
+    bytes.extend_from_slice(&head.index.to_le_bytes());
+    bytes.extend_from_slice(&head.term.to_le_bytes());
+    bytes.extend_from_slice(&head.header);
+    bytes.into()
+}
+
+impl Engine for RedbEngine {
+    fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error> {
+        self.make_room()?;
+        if batch.tables().any(|table| table == OWN_TABLE) {
+            self.failed = true;
+            return Err(self.refuse("the engine's own table was written to"));
+        }
+        self.changes += u64::from(!batch.is_empty());
+        self.largest_bytes = self.largest_bytes.max(batch.held_bytes());
+        self.memtable.append(batch);
+        self.memtable.count_in(&self.held_bytes);
+        match durability {
+            Durability::Relaxed => Ok(()),
+            Durability::Durable => self.flush_now(),
+        }
+    }
+
+    fn commit_snapshot(&mut self, batch: Batch, origin: Bytes) -> Result<(), Error> {
+        self.commit(batch, Durability::Relaxed)?;
+        self.memtable.put(OWN_TABLE, INSTALLED_KEY, origin);
+        self.flush_now()
+    }
+
+    fn wants_flush(&self) -> bool {
+        self.memtable.held_bytes() >= self.dir.config.memtable_bytes
+    }
+
+    fn begin_flush(&mut self) -> Result<Flush, Error> {
+        self.take_flushed(Flusher::finish)?;
+        let frozen = std::mem::take(&mut self.memtable);
+        self.largest_bytes = 0;
+        self.below = Arc::new(Staged::with(Arc::clone(&self.below), frozen.clone()));
+        self.frozen = Some(frozen.clone());
+        Ok(self.flusher.begin(frozen))
+    }
+
+    fn end_flush(&mut self) -> Result<bool, Error> {
+        self.take_flushed(Flusher::poll)?;
+        Ok(self.frozen.is_none())
+    }
+
+    fn view(&self) -> Result<Arc<dyn View>, Error> {
+        Ok(Arc::new(EngineView {
+            staged: Staged::with(Arc::clone(&self.below), self.memtable.clone()),
+            version: Version::new(&self.views, self.changes),
+            _held: Arc::clone(&self.views),
+        }))
+    }
+
+    fn rewrite(&self, tables: &[Table]) -> Result<Box<dyn Rewrite>, Error> {
+        Ok(Box::new(FileRewrite::begin(&self.dir, self, tables)?))
+    }
+
+    fn views_held(&self) -> usize {
+        Arc::strong_count(&self.views).saturating_sub(1)
+    }
+
+    /// `total` is the size of the file; `in_use` the bytes of all keys and values, without what redb adds to them.
+    fn size_bytes(&self) -> Result<SizeBytes, Error> {
+        let memtables = || self.frozen.iter().chain([&self.memtable]);
+        let own_bytes = memtables().map(Batch::held_bytes).sum();
+        Ok(SizeBytes {
+            total: self.report.file_bytes(),
+            in_use: self.live_bytes + memtables().map(Batch::put_bytes).sum::<usize>() as u64,
+            pinned: self.held_bytes.load(Relaxed).saturating_sub(own_bytes) as u64,
+        })
+    }
+}
+
+impl Drop for RedbEngine {
+    fn drop(&mut self) {
+        if self.frozen.is_some() || !self.memtable.is_empty() {
+            // Nobody is left to tell; what could not be made durable is what a crash would have lost.
+            let _ = self.flush_now();
+        }
+    }
+}

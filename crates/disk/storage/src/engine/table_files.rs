@@ -1,0 +1,89 @@
+//! A state in the table files of a log-structured engine, as far as its directory must know.
+//!
+//! Table files count only while `state` is the marker. The marker names version 3 of the state
+//! format, so a program that knows only block files refuses the directory. One rename puts it in
+//! the place of the block file: that is the atomic step of a migration.
+
+use quorate_engine::Error;
+
+use super::{
+    StateDir,
+    state_dir::{NEW_NAME, STATE_NAME, io_error},
+};
+use quorate_vfs::Open;
+
+/// The name and the version, as at the start of a block file.
+const MAGIC: [u8; 8] = *b"QRSTATE\x03";
+/// Follows the magic, for people.
+const NOTE: &[u8] = b"\nThe state is in the files manifest and *.table of this directory.\n";
+/// The marker has the shape of a block file's header. Release 91dd2a3 takes a shorter file for
+/// damage, and would have the member replaced.
+const BLOCKS: usize = 4;
+const BLOCK_BYTES: usize = 4096;
+
+pub(super) fn is_table_file(name: &str) -> bool {
+    ["manifest", "manifest.new"].contains(&name) || name.strip_suffix(".table").is_some()
+}
+
+impl StateDir {
+    /// Whether the state is in table files.
+    ///
+    /// # Errors
+    /// [`Error::Io`]; [`Error::Corrupt`] when it should be, and their manifest is missing.
+    pub fn is_in_tables(&self) -> Result<bool, Error> {
+        let (path, mut marker) = (self.dir.join(STATE_NAME), vec![0; BLOCKS * BLOCK_BYTES]);
+        let file = self.vfs.open(&path, Open::Read).map_err(io_error(&path, "open"))?;
+        if file.size_bytes().map_err(io_error(&path, "size"))? != marker.len() as u64 {
+            return Ok(false);
+        }
+        file.read_exact_at(&mut marker, 0).map_err(io_error(&path, "read"))?;
+        // One damaged block changes nothing.
+        if marker.chunks(BLOCK_BYTES).filter(|block| !block.starts_with(&MAGIC)).count() > 1 {
+            return Ok(false);
+        }
+        if !self.table_files()?.iter().any(|name| name == "manifest") {
+            let location = self.dir.join("manifest").display().to_string();
+            return Err(Error::Corrupt { location, offset: 0, what: "the file is missing".into() });
+        }
+        Ok(true)
+    }
+
+    /// Makes the table files, which are durable, the state. What the engine of the block file
+    /// commits from now on is lost.
+    ///
+    /// # Errors
+    /// [`Error::Io`]. The next opening finds either state, so both must be left as they are.
+    pub fn switch_to_tables(&self) -> Result<(), Error> {
+        self.remove_if_there(NEW_NAME)?;
+        let path = self.dir.join(NEW_NAME);
+        let file = self.vfs.open(&path, Open::CreateNew).map_err(io_error(&path, "create"))?;
+        let mut block = [&MAGIC, NOTE].concat();
+        block.resize(BLOCK_BYTES, 0);
+        file.write_all_at(&block.repeat(BLOCKS), 0).map_err(io_error(&path, "write"))?;
+        file.sync_data().map_err(io_error(&path, "sync"))?;
+        self.switch(NEW_NAME)
+    }
+
+    /// Removes table files that have not become the state.
+    ///
+    /// # Errors
+    /// [`Error::Io`]; [`Error::Backend`] when they are the state, and nothing is removed then.
+    pub fn remove_tables(&self) -> Result<(), Error> {
+        let names = self.table_files()?;
+        if names.is_empty() {
+            return Ok(());
+        }
+        if self.is_in_tables()? {
+            let location = self.dir.display().to_string();
+            return Err(Error::Backend { location, what: "the table files are the state".into() });
+        }
+        names.iter().try_for_each(|name| self.remove_if_there(name))?;
+        self.vfs.sync_dir(&self.dir).map_err(io_error(&self.dir, "sync"))
+    }
+
+    fn table_files(&self) -> Result<Vec<String>, Error> {
+        let mut names = self.vfs.list(&self.dir).map_err(io_error(&self.dir, "list"))?;
+        names.retain(|name| is_table_file(name));
+        Ok(names)
+    }
+}

@@ -1,0 +1,125 @@
+//! Sectors that the disk cannot read. They count as damage, like a failed checksum.
+//!
+//! Only a read that fails again and again is reported so. A failed write or sync never is: it says
+//! nothing about the bytes that are stored.
+
+use std::{io, path::Path, time::Duration};
+
+use rustix::io::Errno;
+
+use super::{Open, Vfs};
+
+/// The reason that a `Corrupt` error gives for an unreadable sector.
+pub const UNREADABLE_SECTOR: &str = "the disk cannot read it (I/O error)";
+
+/// The pauses before the repetitions of a read that the disk has failed.
+const REREAD_PAUSES: [Duration; 3] =
+    [Duration::from_millis(5), Duration::from_millis(45), Duration::from_millis(200)];
+
+/// The errors by which a disk or a file system reports a bad medium, or a checksum of its own.
+const MEDIUM_ERRORS: [Errno; 4] = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ];
+
+#[derive(Debug, thiserror::Error)]
+#[error("the disk cannot read it at offset {offset}, so it is damaged: {cause}")]
+struct UnreadableSector {
+    offset: u64,
+    cause: io::Error,
+}
+
+/// The error of a read at `offset` that the disk keeps failing with `cause`.
+pub(super) fn unreadable(offset: u64, cause: io::Error) -> io::Error {
+    io::Error::other(UnreadableSector { offset, cause })
+}
+
+/// The offset of the failed read, if `error` reports an unreadable sector.
+pub fn unreadable_at(error: &io::Error) -> Option<u64> {
+    Some(error.get_ref()?.downcast_ref::<UnreadableSector>()?.offset)
+}
+
+/// An engine's error for a failure of `what` on the file at `path`: `Corrupt` for an unreadable
+/// sector, and `Io` for any other.
+pub fn file_error(path: &Path, what: &str, source: io::Error) -> quorate_engine::Error {
+    let location = path.display().to_string();
+    match unreadable_at(&source) {
+        Some(offset) => {
+            quorate_engine::Error::Corrupt { location, offset, what: UNREADABLE_SECTOR.into() }
+        }
+        None => quorate_engine::Error::Io { location, what: what.to_owned(), source },
+    }
+}
+
+/// Runs `read`, which reads at `offset`, and repeats it after a `pause` while the medium fails.
+pub(super) fn read_patiently(
+    offset: u64,
+    mut read: impl FnMut() -> io::Result<usize>,
+    mut pause: impl FnMut(Duration),
+) -> io::Result<usize> {
+    let mut pauses = REREAD_PAUSES.into_iter();
+    loop {
+        match read() {
+            Err(error) if is_medium_error(&error) => match pauses.next() {
+                Some(duration) => pause(duration),
+                None => return Err(unreadable(offset, error)),
+            },
+            outcome => return outcome,
+        }
+    }
+}
+
+fn is_medium_error(error: &io::Error) -> bool {
+    Errno::from_io_error(error).is_some_and(|errno| MEDIUM_ERRORS.contains(&errno))
+}
+
+/// Whether `damage`, the text of an earlier error, names an unreadable sector of a file that can be
+/// read to its end now. The disk was then only away, and the file's checksums decide as usual.
+pub fn is_readable_again(vfs: &dyn Vfs, damage: &str) -> bool {
+    let Some((before, after)) = damage.split_once(": corrupt at offset ") else { return false };
+    let path = before.rsplit_once(": ").map_or(before, |(_, path)| path);
+    after.contains(UNREADABLE_SECTOR) && read_through(vfs, Path::new(path)).is_ok()
+}
+
+fn read_through(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
+    let (file, mut buffer, mut offset) = (vfs.open(path, Open::Read)?, vec![0; 1 << 20], 0);
+    loop {
+        match file.read_at(&mut buffer, offset)? {
+            0 => return Ok(()),
+            bytes => offset += bytes as u64,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemoryVfs;
+
+    fn read_failing(errno: Errno, times: usize) -> io::Result<usize> {
+        let mut failures = std::iter::repeat_n(errno, times);
+        read_patiently(7, || failures.next().map_or(Ok(1), |errno| Err(errno.into())), drop)
+    }
+
+    #[test]
+    fn only_a_lasting_error_of_the_medium_is_an_unreadable_sector() {
+        assert_eq!(read_failing(Errno::IO, REREAD_PAUSES.len()).unwrap(), 1);
+        let lasting = read_failing(Errno::IO, REREAD_PAUSES.len() + 1).unwrap_err();
+        assert_eq!(unreadable_at(&lasting), Some(7));
+        assert_eq!(unreadable_at(&read_failing(Errno::NOMEM, 9).unwrap_err()), None);
+        assert_eq!(unreadable_at(&Errno::IO.into()), None, "as from a write or a sync");
+    }
+
+    #[test]
+    fn damage_is_over_only_if_it_was_a_sector_that_reads_again() {
+        let (vfs, path) = (MemoryVfs::new(), Path::new("dir/file"));
+        vfs.create_dir_all(Path::new("dir")).unwrap();
+        vfs.open(path, Open::Create).unwrap().write_all_at(&[1; 100], 0).unwrap();
+        let text = |location: &str, what: &str| {
+            let (location, what) = (location.to_owned(), what.to_owned());
+            format!("read: {}", quorate_engine::Error::Corrupt { location, offset: 0, what })
+        };
+        assert!(is_readable_again(&vfs, &text("dir/file", UNREADABLE_SECTOR)));
+        assert!(!is_readable_again(&vfs, &text("dir/file", "the block fails its checksum")));
+        assert!(!is_readable_again(&vfs, &text("dir/gone", UNREADABLE_SECTOR)));
+        let spoilt = crate::BadSectorVfs::new(std::sync::Arc::new(vfs), path, 99);
+        assert!(!is_readable_again(&spoilt, &text("dir/file", UNREADABLE_SECTOR)));
+    }
+}

@@ -1,0 +1,135 @@
+//! From a request's metadata to its caller, and from there to yes or no.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use quorate_etcd_kv::{
+    ReadError, Reader,
+    auth::{Access, Caller},
+};
+
+use super::{policy::MethodPolicy, tokens};
+use crate::{
+    backend::{Backend, ServerError},
+    front::Front,
+    grpc::method::Method,
+};
+
+/// What a request shows of its sender.
+pub(crate) enum Credentials {
+    Token(String),
+    /// The common name in the verified certificate of a gRPC client. Requests of the gateway and
+    /// the console never have one, since a browser shows its certificate for whichever page asks.
+    Certificate(Arc<str>),
+}
+
+impl Credentials {
+    /// A token goes before a certificate.
+    pub(crate) fn of(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Option<Self> {
+        let Some(token) = headers.get("token").or_else(|| headers.get(http::header::AUTHORIZATION))
+        else {
+            return common_name.map(Self::Certificate);
+        };
+        let token = token.to_str().unwrap_or_default();
+        Some(Self::Token(token.strip_prefix("Bearer ").unwrap_or(token).to_owned()))
+    }
+}
+
+impl<B: Backend> Front<B> {
+    /// The same for one call, with its caller.
+    pub(crate) async fn for_call(&self, method: Method, credentials: Option<Credentials>) -> Self {
+        let mut front = self.for_caller(None);
+        match credentials.filter(|_| method.policy() != MethodPolicy::Anybody) {
+            None => {}
+            Some(Credentials::Certificate(name)) => front.caller = Some(Caller::certified(&name)),
+            Some(Credentials::Token(token)) => {
+                if self.authenticator.tokens.is_ahead(
+                    &self.settings.auth,
+                    &self.backend.reader(),
+                    &token,
+                ) && self.backend.leaderless_for().is_none()
+                {
+                    // Without a quorum the key that is here has to do.
+                    let _ = Box::pin(self.backend.read_barrier()).await;
+                }
+                front.caller = Some(self.owner(&self.backend.reader(), &token));
+                front.token = Some(token);
+                front.reuses_token = method.is_request_stream();
+            }
+        }
+        front
+    }
+
+    /// Holds the caller to the policy of `method`.
+    pub(crate) async fn enter(&self, method: Method) -> Result<(), ServerError> {
+        match method.policy() {
+            MethodPolicy::Anybody | MethodPolicy::ByRequest => Ok(()),
+            MethodPolicy::User => self.permit(|_| Ok(())).await,
+            MethodPolicy::Root => self.permit(|access| access.root()).await,
+        }
+    }
+
+    /// The same once more, for a call whose message came later than its headers.
+    pub(crate) async fn enter_again(&self, method: Method) -> Result<(), ServerError> {
+        // A token that means what it meant is judged where it is without a wait, so that the
+        // error of a request with several faults does not depend on how its frames arrive.
+        let owner = self.token.as_ref().map(|token| self.owner(&self.backend.reader(), token));
+        if owner.is_some() && owner != self.caller {
+            self.check_token()?;
+        }
+        self.enter(method).await
+    }
+
+    /// Requires the role `root` now, for work that this member does alone. See
+    /// [`Backend::confirm_root`].
+    pub(crate) async fn confirm_root(&self) -> Result<(), ServerError> {
+        self.backend.confirm_root(self.caller.as_ref()).await?;
+        self.check_token()
+    }
+
+    /// Refuses a caller that has ceased to be a user while its call waited.
+    pub(crate) fn check_user(&self) -> Result<(), ServerError> {
+        self.permitted(|_| Ok(()))?;
+        Ok(())
+    }
+
+    /// Refuses a token that has expired since the call began.
+    pub(crate) fn check_token(&self) -> Result<(), ServerError> {
+        let reader = self.backend.reader();
+        if let Some(token) = self.token.as_ref().filter(|_| reader.auth().is_enabled()) {
+            reader.access(Some(&self.owner(&reader, token)))?;
+        }
+        Ok(())
+    }
+
+    /// The newest state here, if it lets the caller do what `wanted` asks about. Each request on a stream is a use of its token.
+    pub(crate) fn permitted(
+        &self,
+        wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
+    ) -> Result<Reader, ReadError> {
+        let reader = self.backend.reader();
+        if reader.auth().is_enabled() && !self.is_for_probe {
+            let token = self.token.as_ref().filter(|_| self.reuses_token);
+            let anew = token.map(|token| self.owner(&reader, token));
+            wanted(reader.access(anew.as_ref().or(self.caller.as_ref()))?)?;
+        }
+        Ok(reader)
+    }
+
+    /// The same, but nobody is refused because this member has not heard of a grant yet.
+    pub(crate) async fn permit(
+        &self,
+        wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
+    ) -> Result<(), ServerError> {
+        if self.permitted(&wanted).is_err() {
+            Box::pin(self.backend.read_barrier()).await?;
+            self.permitted(&wanted)?;
+        }
+        Ok(())
+    }
+
+    fn owner(&self, reader: &Reader, token: &str) -> Caller {
+        let known = &self.authenticator.tokens;
+        known.caller(&self.settings.auth, reader, token, tokens::now()).unwrap_or_default()
+    }
+}

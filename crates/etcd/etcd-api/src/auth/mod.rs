@@ -1,0 +1,76 @@
+//! Who calls, and whether they may.
+//!
+//! The rules are replicated state ([`quorate_etcd_kv::auth`]). Here is what that may not have: cryptography, clocks and threads. Every call
+//! passes the `gate`, which finds its caller by token or certificate and holds it to the `policy` of its method. Handlers then ask about
+//! the keys: of the state that they read, or before they propose, and the state machine asks again at the command's place in the log.
+//! A call that waits, for its message, in a queue or for a lock, is checked again afterwards.
+//! Logging in writes nothing to the log, and no password reaches it. Why: `docs/decisions/0021-tokens-are-signed.md`.
+
+pub(crate) mod audit;
+pub(crate) mod gate;
+mod guesses;
+mod jwt;
+pub(crate) mod passwords;
+mod policy;
+mod recent;
+pub(crate) mod tokens;
+
+use std::{sync::Arc, time::Duration};
+
+pub use jwt::{Jwt, JwtError};
+pub use passwords::PASSWORD_BYTES_MAX;
+pub use policy::{MethodPolicy, policies};
+
+/// How callers prove who they are. Names and defaults are etcd's.
+#[derive(Clone, Debug)]
+pub struct AuthSettings {
+    /// With it tokens are JSON web tokens; without, simple ones.
+    pub jwt: Option<Arc<Jwt>>,
+    /// How long a simple token lasts at a member where it is not used.
+    pub token_ttl: Duration,
+    /// What hashing a new password costs: 2 to this power rounds, from 4 to 31.
+    pub bcrypt_cost: u32,
+    /// The fewest characters of a new password. etcd has no such setting.
+    pub password_chars_min: u8,
+    /// Whether a caller without a token is the user that its certificate's common name names.
+    pub client_cert_auth: bool,
+}
+
+impl Default for AuthSettings {
+    fn default() -> Self {
+        Self {
+            jwt: None,
+            token_ttl: Duration::from_mins(5),
+            bcrypt_cost: 10,
+            password_chars_min: 0,
+            client_cert_auth: false,
+        }
+    }
+}
+
+/// What a member remembers of all its callers.
+#[derive(Debug, Default)]
+pub(crate) struct Authenticator {
+    pub(crate) tokens: tokens::Tokens,
+    pub(crate) passwords: passwords::Passwords,
+    pub(crate) audit: audit::Audit,
+    guesses: guesses::Guesses,
+}
+
+static ENTROPY: std::sync::OnceLock<fn(&mut [u8])> = std::sync::OnceLock::new();
+
+/// Has `mix` add entropy to the system's in this process's token keys and password salts.
+pub fn mix_entropy_with(mix: fn(&mut [u8])) {
+    ENTROPY.get_or_init(|| mix);
+}
+
+/// Bytes that nobody can guess.
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], crate::backend::ServerError> {
+    let mut bytes = [0; N];
+    let failed = |_| crate::backend::ServerError::Internal("the system gives no randomness".into());
+    aws_lc_rs::rand::fill(&mut bytes).map_err(failed)?;
+    if let Some(mix) = ENTROPY.get() {
+        mix(&mut bytes);
+    }
+    Ok(bytes)
+}

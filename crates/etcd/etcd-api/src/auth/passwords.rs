@@ -1,0 +1,133 @@
+//! bcrypt, on threads that serve nobody, a few at a time and in turn by connection. A password that was right is known again without it.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Instant,
+};
+
+use aws_lc_rs::hmac;
+use base64::{Engine, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_etcd_kv::auth::AuthError;
+use zeroize::Zeroizing;
+
+use super::{
+    guesses::Guesser,
+    random,
+    recent::{Digest, Recent},
+};
+use crate::{
+    backend::{Backend, ServerError},
+    front::Front,
+};
+
+/// The longest password: bcrypt looks at no more.
+pub const PASSWORD_BYTES_MAX: usize = 72;
+
+/// The pairs of hash and password that were found to fit, under a key that only this process has.
+#[derive(Debug, Default)]
+pub(crate) struct Passwords {
+    key: OnceLock<hmac::Key>,
+    right: Mutex<Recent<()>>,
+}
+
+impl Passwords {
+    fn verify(&self, digest: Digest, hash: &[u8], password: &[u8]) -> bool {
+        let is_known = self.right.lock().get(&digest).is_some();
+        let fits =
+            is_known || bcrypt::verify(password, &String::from_utf8_lossy(hash)).unwrap_or(false);
+        if fits {
+            self.right.lock().insert(digest, ());
+        }
+        fits
+    }
+
+    fn digest(&self, hash: &[u8], password: &[u8]) -> Result<Digest, ServerError> {
+        let drawn = random::<32>()?;
+        let mut mac = hmac::Context::with_key(
+            self.key.get_or_init(|| hmac::Key::new(hmac::HMAC_SHA256, &drawn)),
+        );
+        for part in [&hash.len().to_be_bytes(), hash, password] {
+            mac.update(part);
+        }
+        Digest::try_from(mac.sign().as_ref()).map_err(internal)
+    }
+}
+
+/// What is stored for a new password. A client may bring a hash instead, in Base64.
+pub(crate) async fn hash<B: Backend>(
+    front: &Front<B>,
+    password: String,
+    brought: &str,
+) -> Result<Bytes, ServerError> {
+    let password = Zeroizing::new(password);
+    let chars_min = front.settings.auth.password_chars_min;
+    if password.chars().count() < chars_min.into() {
+        return Err(AuthError::PasswordTooShort(chars_min).into());
+    }
+    if password.is_empty() && !brought.is_empty() {
+        let hash = BASE64_STANDARD.decode(brought).ok().and_then(|it| String::from_utf8(it).ok());
+        let hash = hash.filter(|hash| hash.parse::<bcrypt::HashParts>().is_ok());
+        return Ok(hash.ok_or(AuthError::NoPasswordUser)?.into());
+    }
+    if password.len() > PASSWORD_BYTES_MAX {
+        return Err(AuthError::PasswordTooLong.into());
+    }
+    let (cost, salt) = (front.settings.auth.bcrypt_cost, random()?);
+    let parts = aside(front, move || bcrypt::hash_with_salt(&*password, cost, salt)).await?;
+    Ok(parts.map_err(internal)?.format_for_version(bcrypt::Version::TwoA).into())
+}
+
+/// Whether a password fits a hash. Without a hash it does not, and saying so takes as long: the time tells nobody which users exist.
+pub(crate) async fn fits<B: Backend>(
+    front: &Front<B>,
+    user: &str,
+    password: Zeroizing<Vec<u8>>,
+    hash: Option<Bytes>,
+) -> Result<bool, ServerError> {
+    let (shared, cost) = (Arc::clone(&front.authenticator), front.settings.auth.bcrypt_cost);
+    let digest = shared.passwords.digest(hash.as_deref().unwrap_or_default(), &password)?;
+    let address = front.connection.info.remote.map(|remote| remote.ip().to_canonical());
+    let guesser = Guesser::new(address, user, front.settings.limits.failed_logins_max);
+    // All of it in turn: an answer before that would let whoever fills the line try passwords for nothing.
+    let verdict = aside(front, move || {
+        let fits = || {
+            let Some(hash) = hash else {
+                drop(std::hint::black_box(bcrypt::hash_with_salt(&*password, cost, [0; 16])));
+                return false;
+            };
+            shared.passwords.verify(digest, &hash, &password)
+        };
+        match guesser {
+            Some(guesser) => shared.guesses.judge(guesser, Instant::now(), fits),
+            None => Some(fits()),
+        }
+    });
+    verdict
+        .await?
+        .ok_or(ServerError::TooManyRequests)
+        .inspect_err(|_| front.metrics.hit("failed_logins"))
+}
+
+/// The part of a password that counts; all of it is wiped.
+pub(crate) fn significant(password: String) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(Zeroizing::new(password).bytes().take(PASSWORD_BYTES_MAX).collect())
+}
+
+/// The turn lasts as long as the work, also when its client has gone.
+async fn aside<B: Backend, T: Send + 'static>(
+    front: &Front<B>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ServerError> {
+    let turn = front.admission.passwords.acquire(front.client, 1)?.await;
+    let work = move || {
+        let _turn = turn;
+        work()
+    };
+    tokio::task::spawn_blocking(work).await.map_err(internal)
+}
+
+fn internal(error: impl std::fmt::Display) -> ServerError {
+    ServerError::Internal(format!("hashing a password: {error}"))
+}

@@ -1,0 +1,121 @@
+//! The health of a member in any mode of consensus: the findings that a [`Backend`] shows, the
+//! report that the member serves, and its answers to peers.
+
+use std::time::UNIX_EPOCH;
+
+use bytes::Bytes;
+use quorate_duties::{
+    HealthFinding, HealthReport, ListedMember, ProcessHealth, QuorumMember, QuorumView,
+    Severity::{Critical, Warning},
+    codes::members::{
+        CATCHING_UP, CORRUPT_ALARM, MEMBER_WIPED, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW,
+    },
+};
+use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType, Member};
+
+use crate::{backend::Backend, metrics::Metrics};
+
+/// A peer's question for the [`ProcessHealth`], which is answered as JSON.
+pub const REPORT_QUESTION: &[u8] = b"\x01report";
+/// A peer's question for the wall clock, which is answered as eight bytes, big-endian.
+pub const CLOCK_QUESTION: &[u8] = b"\x01clock";
+
+/// The wall clock in milliseconds since 1970. It is only reported: no decision depends on it.
+pub fn wall_clock_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// The answer to one of the two questions; `None`: it is another.
+pub fn answer_peer(backend: &impl Backend, metrics: &Metrics, question: &[u8]) -> Option<Bytes> {
+    match question {
+        CLOCK_QUESTION => Some(wall_clock_ms().to_be_bytes().to_vec().into()),
+        REPORT_QUESTION => {
+            serde_json::to_vec(&member_health(backend, metrics)).ok().map(Into::into)
+        }
+        _ => None,
+    }
+}
+
+/// The report of a member's process.
+pub fn member_health(backend: &impl Backend, metrics: &Metrics) -> ProcessHealth {
+    let table = backend.reader().store_table().ok().flatten();
+    let joined = table.iter().flat_map(|table| &table.stores).filter(|row| row.member == 0);
+    ProcessHealth {
+        member: backend.identity().member_id,
+        clock_ms: wall_clock_ms(),
+        members: listed_members(&backend.members()),
+        joined_stores: joined.map(|row| row.id).collect(),
+        ..ProcessHealth::of(&metrics.subsystems)
+    }
+}
+
+/// Members as a report lists them.
+pub fn listed_members(members: &[Member]) -> Vec<ListedMember> {
+    let listed = |it: &Member| ListedMember {
+        id: it.id,
+        name: if it.name.is_empty() { it.peer_ur_ls.join(",") } else { it.name.clone() },
+        client_urls: it.client_ur_ls.clone(),
+    };
+    members.iter().map(listed).collect()
+}
+
+/// Examines the quorum, the peers, the alarms and the quota. `votes_needed` is `None` under Raft.
+pub fn examine_key_space(
+    backend: &impl Backend,
+    metrics: &Metrics,
+    (quota_bytes, votes_needed): (u64, Option<usize>),
+    report: &mut HealthReport,
+) {
+    let (me, status, peers) = (backend.identity().member_id, backend.status(), metrics.peers());
+    let members = backend.members();
+    let seen = members.iter().zip(listed_members(&members)).map(|(it, listed)| QuorumMember {
+        id: it.id,
+        name: listed.name,
+        is_voter: !it.is_learner,
+        is_reached: it.id == me
+            || peers.iter().any(|(id, peer)| *id == it.id && peer.active.get() > 0),
+    });
+    let view = QuorumView { me, leader: status.leader, members: seen.collect(), votes_needed };
+    report.check("majority and leader", view.findings());
+    let member = |id| view.members.iter().find(|it| it.id == id);
+    let waits = |why| CATCHING_UP.finding(Warning, format!("The member is catching up: {why}."));
+    report.check("catching up", backend.catching_up().map(waits));
+    let refused = metrics.refused_peers().into_iter();
+    let refused = refused.filter_map(|(id, kind)| Some(refusal(&member(id)?.name, kind)));
+    report.check("refused peers", refused);
+    let alarm = |alarm: &AlarmMember| {
+        let id = alarm.member_id;
+        let name = member(id).map_or_else(|| format!("member {id:x}"), |it| it.name.clone());
+        let code = if alarm.alarm() == AlarmType::Corrupt { &CORRUPT_ALARM } else { &QUOTA_ALARM };
+        let kind = alarm.alarm().as_str_name();
+        code.finding(Critical, format!("The alarm {kind} is raised for {name}."))
+    };
+    report.check("alarms", backend.reader().alarms().unwrap_or_default().iter().map(alarm));
+    report.check("quota", quota(status.db_size_bytes, quota_bytes));
+}
+
+fn refusal(name: &str, kind: &str) -> HealthFinding {
+    if kind == "other_directory" {
+        let what = format!("{name} has called with another data directory than its own.");
+        return MEMBER_WIPED.finding(Warning, what);
+    }
+    PEER_REFUSED.finding(Warning, format!("A connection of {name} was refused: {kind}."))
+}
+
+fn quota(used_bytes: u64, quota_bytes: u64) -> Option<HealthFinding> {
+    let percent = used_bytes.saturating_mul(100).checked_div(quota_bytes)?;
+    let what = format!("The data takes {percent} % of its quota; at 100 % writes stop.");
+    (percent >= 80).then(|| QUOTA_LOW.finding(if percent >= 95 { Critical } else { Warning }, what))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quota_warns_from_four_fifths() {
+        let found = [79, 80, 95].map(|used| quota(used, 100).map(|it| it.severity));
+        assert_eq!(found, [None, Some(Warning), Some(Critical)]);
+        assert_eq!(quota(1 << 40, u64::MAX), None);
+    }
+}

@@ -1,0 +1,488 @@
+//! What every request handler needs: the server behind, the settings, the counters.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use parking_lot::Mutex;
+use quorate_etcd_kv::{Command, Cost, Reply, auth::Caller};
+use quorate_etcd_proto::etcdserverpb::ResponseHeader;
+use quorate_rpc::{
+    CallReporting, ClientConnection, ClientInfo, ClientTransport, ServiceLimits,
+    admission::{ClientId, Load, Permit},
+    trace::OpenSpan,
+};
+
+use crate::{
+    admission::{
+        limits::{Admission, Limits, PROPOSAL_BYTES},
+        long_work::{LARGE_BYTES, Roomy},
+    },
+    auth::{AuthSettings, Authenticator, audit::Subject},
+    backend::{Admitted, Backend, ServerError},
+    errors::EtcdError,
+    handle::{advice::AdviceService, freshness::Freshness, tikv_clients::TikvSide},
+    http::{HttpAccess, Site},
+    metrics::{Metrics, Reporting},
+    sites::{ConsistencyWish, SiteLayer, WriteRoute},
+    trace::{SpanParent, Tracer},
+};
+
+/// What a message may be larger than a request, for everything around the value. Source: etcd `server/embed/config.go`.
+pub const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
+
+/// A write of no more steps costs about as much as a few puts, and waits for no heavier one.
+const LIGHT_STEPS_MAX: u64 = 128;
+
+/// How requests are checked and answered. Names and defaults are etcd's.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The version told to clients, as three numbers. They parse it to learn what a server can do.
+    pub version: String,
+    /// The largest request, encoded; gRPC messages may be [`MESSAGE_OVERHEAD_BYTES`] larger.
+    pub max_request_bytes: usize,
+    /// The most operations in one list of a transaction.
+    pub max_txn_ops: usize,
+    /// How much is told in metrics and in the log.
+    pub reporting: Reporting,
+    /// Who takes the spans of calls; `None`: nothing is traced.
+    pub tracer: Option<Arc<Tracer>>,
+    /// The store's quota, told in status and metrics.
+    pub quota_backend_bytes: u64,
+    /// How long a follower waits for a leader's sign of life. Leases and leader-bound streams are measured by it.
+    pub election_timeout: Duration,
+    /// How often an idle watch that asked for it is told how far it is; at least 100 ms.
+    pub watch_progress_notify_interval: Duration,
+    /// How old a state serializable reads may see; zero: any.
+    pub serializable_age_max: Duration,
+    /// What is served over plain HTTP, and to whom.
+    pub http: HttpAccess,
+    /// What is served under `/ui`, wherever the JSON gateway is.
+    pub console: Option<Arc<dyn Site>>,
+    /// The adviser, unless it is off.
+    pub advice: Option<Arc<dyn AdviceService>>,
+    /// TiKV's API, if it is served on the same port.
+    pub tikv: Option<Arc<dyn TikvSide>>,
+    /// The layer of sites; without it, consistency levels are refused.
+    pub sites: Option<Arc<dyn SiteLayer>>,
+    /// How much clients may take.
+    pub limits: Limits,
+    /// How they prove who they are.
+    pub auth: AuthSettings,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            version: "3.7.1".into(),
+            max_request_bytes: 3 << 19,
+            max_txn_ops: 128,
+            reporting: Reporting::default(),
+            tracer: None,
+            quota_backend_bytes: 2 << 30,
+            election_timeout: Duration::from_secs(1),
+            watch_progress_notify_interval: Duration::from_mins(10),
+            serializable_age_max: Duration::ZERO,
+            http: HttpAccess::default(),
+            console: None,
+            advice: None,
+            tikv: None,
+            sites: None,
+            limits: Limits::default(),
+            auth: AuthSettings::default(),
+        }
+    }
+}
+
+impl Settings {
+    /// The version up to its minor number, as etcd tells that of a cluster and of a store: `3.7.1` gives `3.7.0`.
+    pub(crate) fn minor_version(&self) -> String {
+        format!("{}.0", self.cluster_version())
+    }
+
+    /// The same in two numbers: `3.7`.
+    pub(crate) fn cluster_version(&self) -> &str {
+        self.version.rsplit_once('.').map_or(self.version.as_str(), |(minor, _)| minor)
+    }
+
+    /// The limits of etcd's gRPC calls.
+    pub(crate) fn service_limits(&self) -> ServiceLimits {
+        let overloaded = || EtcdError::TooManyRequests.into();
+        ServiceLimits { message_bytes_max: self.message_bytes_max(), overloaded }
+    }
+
+    /// The largest gRPC message.
+    pub(crate) fn message_bytes_max(&self) -> usize {
+        self.max_request_bytes.saturating_add(MESSAGE_OVERHEAD_BYTES)
+    }
+}
+
+/// One client's way to the server behind: it shares the server, the settings and the counters with all others, and has a
+/// number of its own, by which turns are given to clients.
+pub struct Front<B> {
+    pub(crate) backend: B,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) client: ClientId,
+    pub(crate) connection: Arc<ClientConnection>,
+    /// The leases that were granted over the connection, and are not known to have ended.
+    pub(crate) leases: Arc<Mutex<VecDeque<i64>>>,
+    pub(crate) authenticator: Arc<Authenticator>,
+    /// Who calls, if this is the front of one call and it has said so.
+    pub(crate) caller: Option<Caller>,
+    /// The call's token.
+    pub(crate) token: Option<String>,
+    /// More requests come on the call, and each is a use of its token.
+    pub(crate) reuses_token: bool,
+    pub(crate) subject: Subject,
+    /// The span of the call, if this is the front of one that is sampled.
+    pub(crate) trace: Option<Arc<SpanParent>>,
+    /// The consistency levels that the call asks for, if it does.
+    pub(crate) wish: Option<Arc<ConsistencyWish>>,
+    numbers: Arc<Numbers>,
+    /// `None`: serializable reads see what is here, however old it is.
+    freshness: Option<Arc<Freshness>>,
+    /// It serves a probe, which asks whether this member can read what it has: not how old that is, nor how much.
+    pub(crate) is_for_probe: bool,
+}
+
+impl<B> std::fmt::Debug for Front<B> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Front").field("client", &self.client).finish_non_exhaustive()
+    }
+}
+
+/// What a command costs, and what was taken for it.
+#[derive(Debug, Default)]
+struct Weighed {
+    cost: Cost,
+    /// Its places among the writes that cost much.
+    heavy: Vec<Permit>,
+    /// The room of a large answer.
+    answer: Option<Permit>,
+}
+
+/// What is numbered.
+#[derive(Debug)]
+struct Numbers {
+    lease_ids: AtomicU64,
+    streams: AtomicU32,
+}
+
+impl<B: Backend> Front<B> {
+    /// Puts a front door before `backend`.
+    pub fn new(backend: B, settings: Settings, metrics: Arc<Metrics>) -> Self {
+        let lease_ids = AtomicU64::new(first_lease_id(backend.identity().member_id));
+        let reporting = CallReporting {
+            times_calls: settings.reporting.is_extensive,
+            slow_call: settings.reporting.slow_request,
+            tracer: settings.tracer.clone(),
+        };
+        let transport =
+            ClientTransport::new(settings.limits.transport(), reporting, metrics.transport());
+        let connection = Arc::new(transport).connect(ClientInfo::default());
+        let age_max = settings.serializable_age_max;
+        let admission = Arc::new(Admission::new(&settings.limits));
+        Self {
+            backend,
+            admission,
+            settings: Arc::new(settings),
+            metrics,
+            client: connection.id,
+            connection,
+            leases: Arc::default(),
+            authenticator: Arc::default(),
+            caller: None,
+            token: None,
+            reuses_token: false,
+            subject: Subject::new(),
+            trace: None,
+            wish: None,
+            numbers: Arc::new(Numbers { lease_ids, streams: AtomicU32::new(0) }),
+            is_for_probe: false,
+            freshness: (!age_max.is_zero()).then(|| Arc::new(Freshness::new(age_max))),
+        }
+    }
+
+    /// The same for another client: one connection.
+    #[must_use]
+    pub fn for_client(&self) -> Self {
+        self.on_connection(self.connection.transport.connect(ClientInfo::default()))
+    }
+
+    /// The same for the client of `connection`.
+    pub(crate) fn on_connection(&self, connection: Arc<ClientConnection>) -> Self {
+        Self { client: connection.id, connection, leases: Arc::default(), ..self.for_caller(None) }
+    }
+
+    /// Begins a step of this call, if the call is sampled.
+    pub(crate) fn span(&self, name: &'static str) -> Option<Box<OpenSpan>> {
+        self.trace.as_ref().map(|parent| parent.begin_step(name))
+    }
+
+    /// The same for a call of this client, of which it is known who makes it.
+    #[must_use]
+    pub fn for_caller(&self, caller: Option<Caller>) -> Self {
+        Self {
+            backend: self.backend.clone(),
+            settings: Arc::clone(&self.settings),
+            metrics: Arc::clone(&self.metrics),
+            admission: Arc::clone(&self.admission),
+            client: self.client,
+            connection: Arc::clone(&self.connection),
+            leases: Arc::clone(&self.leases),
+            authenticator: Arc::clone(&self.authenticator),
+            caller,
+            token: None,
+            reuses_token: false,
+            subject: Subject::new(),
+            trace: self.trace.clone(),
+            wish: self.wish.clone(),
+            numbers: Arc::clone(&self.numbers),
+            freshness: self.freshness.clone(),
+            is_for_probe: self.is_for_probe,
+        }
+    }
+
+    /// The same for a probe.
+    #[must_use]
+    pub(crate) fn for_probe(&self) -> Self {
+        Self { freshness: None, is_for_probe: true, ..self.for_client() }
+    }
+
+    /// What clients take of each of the [`Limits`] now, by its name. All is nothing when no client asks for anything.
+    pub fn loads(&self) -> Vec<(&'static str, Load)> {
+        let watches = self.backend.watches();
+        let streams = watches.stats().streams;
+        let held = Load { used: watches.held_bytes(), waiting: 0 };
+        let streams = Load { used: streams as u64, waiting: 0 };
+        let watched = [("watch_bytes", held), ("watch_streams", streams)];
+        self.admission.loads(&self.connection.transport).into_iter().chain(watched).collect()
+    }
+
+    /// Resolves once requests of clients are answered: the first thing that each does.
+    ///
+    /// # Errors
+    /// Those of [`Backend::ready`].
+    pub async fn ready(&self) -> Result<(), ServerError> {
+        self.backend.ready().await
+    }
+
+    /// A header at the newest revision applied here.
+    pub(crate) fn header(&self) -> ResponseHeader {
+        self.header_at(self.backend.reader().revision())
+    }
+
+    /// A header at `revision`.
+    pub(crate) fn header_at(&self, revision: i64) -> ResponseHeader {
+        let identity = self.backend.identity();
+        ResponseHeader {
+            cluster_id: identity.cluster_id,
+            member_id: identity.member_id,
+            revision,
+            raft_term: self.backend.raft_term(),
+        }
+    }
+
+    /// Fills in what the key space does not know; its revision stays. A missing header is made.
+    pub(crate) fn complete(&self, header: &mut Option<ResponseHeader>) {
+        *header = Some(match header {
+            Some(known) => self.header_at(known.revision),
+            None => self.header(),
+        });
+    }
+
+    /// Proposes a command, unless it is too large or would make everybody wait too long, when it is its client's turn. A large
+    /// reply comes with its room.
+    pub(crate) async fn propose(&self, command: Command) -> Result<Roomy<Reply>, ServerError> {
+        let admitting = self.span("front.admit");
+        let bytes = command.record_len();
+        if bytes > self.settings.max_request_bytes {
+            return Err(ServerError::RequestTooLarge);
+        }
+        // The state machine decides. But who may not takes no room in the log, and learns nothing by what a command would cost.
+        self.permit(|access| access.command(&command)).await?;
+        let mut ticket = None;
+        if let Some(layer) = self.site_layer()?
+            && let Some(spans) = command.spans()
+        {
+            match layer
+                .admit_write(self.caller.as_ref(), &command, spans, self.wish.as_deref())
+                .await?
+            {
+                WriteRoute::Here(admitted) => ticket = Some(Box::new(admitted)),
+                WriteRoute::Forwarded(reply) => return Ok(Roomy { answer: *reply, room: None }),
+            }
+        }
+        let command = match &self.caller {
+            Some(caller) => Command::By(caller.clone(), Box::new(command)),
+            None => command,
+        };
+        let mut room = None;
+        let admit = async {
+            let _ends_with_this_block = admitting;
+            let weighed = self.weigh(&command).await?;
+            room = weighed.answer;
+            self.admit(bytes, weighed.cost, weighed.heavy).await
+        };
+        let timer = self.metrics.time_request(command.name());
+        let answer = timer.end(self.backend.propose(&command, admit).await)?;
+        self.confirm(ticket).await?;
+        if matches!(answer, Reply::Cut) {
+            return Err(ServerError::AnswerTooLarge);
+        }
+        Ok(Roomy { answer, room })
+    }
+
+    async fn admit(
+        &self,
+        bytes: usize,
+        cost: Cost,
+        heavy: Vec<Permit>,
+    ) -> Result<Admitted, ServerError> {
+        let weight = PROPOSAL_BYTES + bytes as u64 + cost.kept_bytes;
+        let room = self.admission.proposals.acquire(self.client, weight)?.await;
+        // What it reads may have grown a little when it is carried out, or be in it.
+        let told = usize::try_from(cost.reply_bytes).unwrap_or(usize::MAX);
+        let reply_bytes_max = told.saturating_add(self.settings.max_request_bytes);
+        Ok(Admitted {
+            _room: room,
+            _heavy: heavy,
+            reply_bytes_max,
+            kept_bytes: cost.kept_bytes,
+            trace: self.trace.clone(),
+        })
+    }
+
+    /// Counts what a command will look at, tell, and write again. One that looks at many keys is let in alone, one with a large
+    /// answer when there is room for that.
+    async fn weigh(&self, command: &Command) -> Result<Weighed, ServerError> {
+        if !quorate_etcd_kv::is_costly(command) {
+            return Ok(Weighed::default());
+        }
+        let limits = &self.settings.limits;
+        let bytes_max = limits.write_reads_bytes_max;
+        let most = Cost {
+            keys: limits.txn_keys_max,
+            steps: limits.write_steps_max,
+            reply_bytes: bytes_max,
+            kept_bytes: bytes_max,
+            ..Cost::default()
+        };
+        let begin = || Ok(self.backend.reader().long_cost(command, most));
+        let cost = self.short_or_long(begin).await?.answer;
+        if cost.keys > most.keys {
+            return Err(ServerError::TxnTooHeavy(most.keys));
+        }
+        if cost.reply_bytes.max(cost.kept_bytes) > bytes_max {
+            return Err(ServerError::ReadsTooMuch(bytes_max));
+        }
+        let Admission { heavy_txns, answer_bytes, write_steps, kept_pairs, .. } = &*self.admission;
+        let mut heavy = Vec::new();
+        if cost.keys >= limits.heavy_txn_keys {
+            heavy.push(heavy_txns.acquire(self.client, 1)?.await);
+        }
+        let is_large = cost.reply_bytes >= LARGE_BYTES as u64;
+        let answer = if is_large || cost.tells_gone {
+            // It may have become large when it is carried out. So it has a room that grows with it.
+            let weight = if is_large { cost.reply_bytes } else { 0 };
+            Some(answer_bytes.acquire(self.client, weight)?.await)
+        } else {
+            None
+        };
+        // Only now: the room of an answer may take as long as the slowest reader.
+        if cost.kept_pairs > 0 {
+            heavy.push(kept_pairs.acquire(self.client, cost.kept_pairs)?.await);
+        }
+        let steps = cost.steps.max(cost.keys);
+        if steps > LIGHT_STEPS_MAX {
+            heavy.push(write_steps.acquire(self.client, steps)?.await);
+        }
+        Ok(Weighed { cost, heavy, answer })
+    }
+
+    /// Waits until the newest reader may answer: at once for a serializable read, unless what is here may be too old.
+    pub(crate) async fn settle(&self, serializable: bool) -> Result<(), ServerError> {
+        if self.backend.is_witness() && !self.is_for_probe {
+            return Err(ServerError::Witness);
+        }
+        let _span = if serializable { None } else { self.span("raft.read_index") };
+        match &self.freshness {
+            Some(freshness) => {
+                Box::pin(freshness.settle(serializable, self.backend.read_barrier())).await
+            }
+            None if serializable => Ok(()),
+            None => self.backend.read_barrier().await,
+        }
+    }
+
+    /// A number that tells watch streams apart; it may come again.
+    pub(crate) fn next_stream_number(&self) -> u32 {
+        self.numbers.streams.fetch_add(1, Relaxed)
+    }
+
+    /// A positive lease id that no member of this cluster has picked before.
+    pub(crate) fn next_lease_id(&self) -> i64 {
+        let raw = self.numbers.lease_ids.fetch_add(1, Relaxed) & (u64::MAX >> 1);
+        i64::try_from(raw).map_or(1, |id| id.max(1))
+    }
+}
+
+/// Where a member begins to pick lease ids: its own number, then the time, then room for a count.
+///
+/// Two members differ in the first part. One that starts again differs in the second, unless it picked more than 256 ids
+/// per millisecond of its whole life. Source: etcd `pkg/idutil/id.go`.
+fn first_lease_id(member_id: u64) -> u64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
+    (member_id << 48) | ((millis << 8) & (u64::MAX >> 16))
+}
+
+/// Proposes a command and gives the reply of its kind, with a complete header, and its room if it is a large one; returns from
+/// the caller with the error else.
+macro_rules! proposed_with_room {
+    ($front:expr, $kind:ident, $request:expr) => {{
+        let $crate::admission::long_work::Roomy { answer, room } =
+            $front.propose(quorate_etcd_kv::Command::$kind($request)).await?;
+        let quorate_etcd_kv::Reply::$kind(mut response) = answer else {
+            return Err($crate::backend::ServerError::Internal(
+                "a command was answered with a reply of another kind".into(),
+            ));
+        };
+        $front.complete(&mut response.header);
+        $crate::admission::long_work::Roomy { answer: response, room }
+    }};
+}
+pub(crate) use proposed_with_room;
+
+/// The same, for a reply that is never large.
+macro_rules! proposed {
+    ($front:expr, $kind:ident, $request:expr) => {
+        $crate::front::proposed_with_room!($front, $kind, $request).answer
+    };
+}
+pub(crate) use proposed;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_minor_version_ends_in_zero() {
+        assert_eq!(Settings::default().minor_version(), "3.7.0");
+        let odd = Settings { version: "nightly".into(), ..Settings::default() };
+        assert_eq!(odd.minor_version(), "nightly.0");
+    }
+
+    #[test]
+    fn members_pick_different_lease_ids() {
+        let mask = u64::MAX << 48;
+        assert_ne!(first_lease_id(1) & mask, first_lease_id(2) & mask);
+    }
+}

@@ -1,0 +1,425 @@
+//! One gRPC call: find its method, read its message, let the handler answer, count.
+
+use std::{future::poll_fn, pin::pin, sync::Arc};
+
+use http::{Request, Response};
+use prost::Message;
+use quorate_etcd_kv::auth::AuthChange;
+use quorate_etcd_proto::etcdserverpb as pb;
+use quorate_rpc::{
+    CallFuture, ReplyBody, RequestBody,
+    admission::Permit,
+    grpc::{self, CallReply, CallScope, GrpcCall, RequestStream, Segments},
+    sampling::TimedRequest,
+};
+use tonic::{Code, Status};
+
+use super::{
+    huge_range,
+    leader::{self, LeaderGuard},
+    method::Method,
+    reply::{self, stream},
+    sampled,
+    segments::PushEtcd,
+    txn_size,
+};
+use crate::{
+    HandlerBug,
+    admission::long_work::Roomy,
+    auth::{audit::Audited, gate::Credentials},
+    backend::{Backend, ServerError},
+    errors::EtcdError,
+    front::Front,
+    handle::{
+        advice, auth, cluster, election, health, inspect, kv,
+        lease::{self, KeepAlives},
+        lock, maintenance, range_stream,
+        reflection::Reflection,
+        snapshot, tikv_clients, upgrade,
+        watch::WatchSession,
+    },
+    sites::{self, ConsistencyWish},
+};
+
+/// Answers a call that came by no socket: one of the gateway or of the simulator.
+pub(crate) async fn serve<B: Backend>(
+    front: Arc<Front<B>>,
+    request: Request<RequestBody>,
+    common_name: Option<Arc<str>>,
+) -> Response<ReplyBody> {
+    let path = request.uri().path();
+    let Some(method) = Method::from_path(path).and_then(|it| front.metrics.method(it)) else {
+        let is_service = |name: &str| Method::ALL.iter().any(|it| it.names().0 == name);
+        return grpc::refusal(&grpc::unknown_method(path, is_service));
+    };
+    let limits = front.settings.service_limits();
+    let (scope, call) = match CallScope::begin(method, limits, &front.connection, request) {
+        Ok(begun) => begun,
+        Err(status) => return grpc::refusal(&status),
+    };
+    let account = Arc::clone(&front.connection.account);
+    let handler = start(front, call, common_name, false);
+    let _charge = account.charge(size_of_val(&*handler));
+    scope.run(handler).await
+}
+
+/// Reads a call's metadata and makes its handler. `common_name` is the user of a call that has no
+/// token. `is_direct`: a gRPC client made it, and not the gateway, which serves browsers too.
+pub(crate) fn start<B: Backend>(
+    mut front: Arc<Front<B>>,
+    mut call: GrpcCall,
+    common_name: Option<Arc<str>>,
+    is_direct: bool,
+) -> CallFuture {
+    let Some(&method) = Method::ALL.get(call.method_index()) else {
+        return Box::pin(async { Err(Status::internal("the method is not one of etcd's")) });
+    };
+    let metadata = std::mem::take(&mut call.metadata);
+    front.metrics.count_client_request(method, &metadata);
+    if let Some(trace) = call.trace.take() {
+        let mut traced = front.for_caller(front.caller.clone());
+        traced.trace = Some(trace);
+        front = Arc::new(traced);
+    }
+    let needs_leader = leader::is_required(&metadata);
+    if method == Method::MemberRemove {
+        call.metadata.clone_from(&metadata);
+    }
+    let credentials = Credentials::of(&metadata, common_name);
+    let wish = match ConsistencyWish::of(&metadata, method) {
+        Ok(None) => {
+            return Box::pin(answer(front, method, needs_leader, is_direct, credentials, call));
+        }
+        Ok(Some(wish)) => Arc::new(wish),
+        Err(status) => return Box::pin(async { Err(status) }),
+    };
+    let mut front = front.for_caller(front.caller.clone());
+    front.wish = Some(Arc::clone(&wish));
+    let reply = answer(Arc::new(front), method, needs_leader, is_direct, credentials, call);
+    Box::pin(async move { Ok(reply.await?.with_metadata(wish.take_reply())) })
+}
+
+/// Waits until the member serves, finds the caller, and runs the method.
+async fn answer<B: Backend>(
+    front: Arc<Front<B>>,
+    method: Method,
+    needs_leader: bool,
+    is_direct: bool,
+    credentials: Option<Credentials>,
+    mut call: GrpcCall,
+) -> Result<CallReply, Status> {
+    if method == Method::AdviceRead {
+        // Its message says whether it waits for the member, and whether it needs a user.
+        let read = async move {
+            let request = call.message().await?;
+            Ok(done(&advice::read(&front, credentials, needs_leader, request).await?))
+        };
+        return Box::pin(read).await;
+    }
+    if !method.is_probe()
+        && let Err(error) = front.ready().await
+    {
+        let lacks_leader = needs_leader && front.backend.leaderless_for().is_some();
+        return Err(if lacks_leader { ServerError::NoLeader } else { error }.into());
+    }
+    let may_be_exempt = is_direct && method == Method::MemberList;
+    let front = if let Some(exempt) = may_be_exempt.then(|| tikv_clients::exempt(&front)).flatten()
+    {
+        Arc::new(exempt)
+    } else if credentials.is_some() || method.is_audited() {
+        Arc::new(front.for_call(method, credentials).await)
+    } else {
+        front
+    };
+    let audited = method.is_audited().then(|| Audited::begin(&front, method));
+    let mut timed = sampled::begin(&front, method, call.method());
+    let front = Arc::clone(&front);
+    let answer =
+        EtcdCall { front, method, needs_leader, is_direct, call: &mut call, timed: timed.as_mut() };
+    let answer = answer.run().await;
+    if let (Some(timed), Ok(reply)) = (timed, &answer) {
+        timed.succeed(reply.message_bytes());
+    }
+    if let Some(audited) = audited {
+        audited.end(answer.as_ref().err());
+    }
+    // A stream may keep its request for as long as it lasts.
+    Ok(answer?.keeping_request(&mut call))
+}
+
+/// A call whose message is not read yet.
+struct EtcdCall<'c, 't, B> {
+    front: Arc<Front<B>>,
+    method: Method,
+    needs_leader: bool,
+    is_direct: bool,
+    call: &'c mut GrpcCall,
+    timed: Option<&'c mut TimedRequest<'t>>,
+}
+
+impl<B: Backend> EtcdCall<'_, '_, B> {
+    /// The hot methods first; the others share one boxed future, so that they do not make every call's larger.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
+    async fn run(self) -> Result<CallReply, Status> {
+        if self.front.backend.is_witness() && self.method.needs_data() {
+            return Err(ServerError::Witness.into());
+        }
+        if self.needs_leader && self.front.backend.leaderless_for().is_some() {
+            return Err(EtcdError::NoLeader.into());
+        }
+        let front = Arc::clone(&self.front);
+        let method = self.method;
+        front.enter(method).await?;
+        match method {
+            Method::Range => {
+                let is_direct = self.is_direct;
+                let request = self.message().await?;
+                if tikv_clients::reads_safe_point(&front, &request) {
+                    return Box::pin(safe_point(&front, is_direct, request)).await;
+                }
+                let kept_bytes_max = front.settings.limits.range_kept_bytes_max;
+                let Roomy { answer, room } =
+                    kv::range_into(&front, request, kept_bytes_max).await?;
+                Ok(match answer.rest {
+                    None => roomy(&front, Segments::into_range(answer.pairs, &answer.end), room),
+                    Some(rest) => {
+                        huge_range::reply(&front, answer.pairs, *rest, &answer.end, room)?
+                    }
+                })
+            }
+            Method::Put => {
+                let request = self.message().await?;
+                Ok(done(&kv::put(&front, request).await?))
+            }
+            Method::Txn => {
+                let request = self.message().await?;
+                Ok(done_roomy(&front, kv::txn_with_room(&front, request).await?))
+            }
+            Method::Watch => {
+                let guard = self.guard();
+                let session = WatchSession::new(&front, self.messages()).into_messages();
+                Ok(stream(&front, method, session, guard))
+            }
+            Method::LeaseKeepAlive => {
+                let guard = self.guard();
+                let answers = KeepAlives::new(&front, self.messages());
+                Ok(stream(&front, method, answers, guard))
+            }
+            _ => {
+                let rare = Box::pin(self.run_rare());
+                let _charge = front.connection.account.charge(size_of_val(&*rare));
+                rare.await
+            }
+        }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
+    async fn run_rare(self) -> Result<CallReply, Status> {
+        let front = Arc::clone(&self.front);
+        let front = &front;
+        let method = self.method;
+        Ok(match method {
+            Method::DeleteRange => {
+                let request = self.message().await?;
+                done_roomy(front, kv::delete_range_with_room(front, request).await?)
+            }
+            Method::Compact => done(&kv::compact(front, self.message().await?).await?),
+            Method::LeaseGrant => done(&lease::grant(front, self.message().await?).await?),
+            Method::LeaseRevoke => done(&lease::revoke(front, self.message().await?).await?),
+            Method::LeaseTimeToLive => {
+                let request = self.message().await?;
+                done_roomy(front, lease::time_to_live_with_room(front, request).await?)
+            }
+            Method::LeaseLeases => {
+                done_roomy(front, lease::leases(front, self.message().await?).await?)
+            }
+            Method::Status => done(&maintenance::status(front, self.message().await?)?),
+            Method::Alarm => done(&maintenance::alarm(front, self.message().await?).await?),
+            Method::Defragment => {
+                done(&maintenance::defragment(front, self.message().await?).await?)
+            }
+            Method::UpgradeStatus => done(&upgrade::status(front, self.message().await?).await?),
+            Method::UpgradeFinalize => {
+                done(&upgrade::finalize(front, self.message().await?).await?)
+            }
+            Method::SitesAdmin => done(&sites::admin(front, self.message().await?).await?),
+            Method::Downgrade => done(&maintenance::downgrade(front, &self.message().await?)?),
+            Method::MoveLeader => {
+                done(&maintenance::move_leader(front, self.message().await?).await?)
+            }
+            Method::Hash => done(&maintenance::hash(front, self.message().await?).await?),
+            Method::HashKv => done(&maintenance::hash_kv(front, self.message().await?).await?),
+            Method::MemberList => done(&cluster::member_list(front, self.message().await?).await?),
+            Method::MemberAdd => done(&cluster::member_add(front, self.message().await?).await?),
+            Method::MemberRemove => {
+                let force = self.call.metadata.get(cluster::FORCE_METADATA);
+                let is_forced = force.is_some_and(|value| value == "true");
+                done(&cluster::member_remove_as(front, self.message().await?, is_forced).await?)
+            }
+            Method::MemberUpdate => {
+                done(&cluster::member_update(front, self.message().await?).await?)
+            }
+            Method::MemberPromote => {
+                done(&cluster::member_promote(front, self.message().await?).await?)
+            }
+            _ => return self.run_rarest().await,
+        })
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
+    async fn run_rarest(self) -> Result<CallReply, Status> {
+        let front = Arc::clone(&self.front);
+        let front = &front;
+        let method = self.method;
+        let guard = self.guard();
+        Ok(match method {
+            Method::RangeStream => {
+                let chunks = range_stream::range_stream(front, self.message().await?).await?;
+                stream(front, method, chunks, guard)
+            }
+            Method::Snapshot => {
+                front.audit(format_args!("snapshot save"));
+                let pieces = snapshot::snapshot(front, self.message().await?).await?;
+                stream(front, method, pieces, guard)
+            }
+            Method::Lock => done(&lock::lock(front, self.message().await?).await?),
+            Method::Unlock => done(&lock::unlock(front, self.message().await?).await?),
+            Method::Campaign => done(&election::campaign(front, self.message().await?).await?),
+            Method::Proclaim => done(&election::proclaim(front, self.message().await?).await?),
+            Method::Leader => done(&election::leader(front, self.message().await?).await?),
+            Method::Observe => {
+                let leaders = election::observe(front, &self.message().await?);
+                stream(front, method, leaders, guard)
+            }
+            Method::AdviceChange => done(&advice::change(front, self.message().await?).await?),
+            Method::Resign => done(&election::resign(front, self.message().await?).await?),
+            Method::HealthCheck => {
+                let known = health::check(front, &self.message().await?);
+                let unknown = || Status::new(Code::NotFound, "unknown service");
+                done(&known.ok_or_else(unknown)?)
+            }
+            Method::HealthList => done(&health::list(front, &self.message().await?)),
+            Method::HealthWatch => {
+                let changes = health::watch(front, &self.message().await?);
+                stream(front, method, changes, guard)
+            }
+            Method::Reflection | Method::ReflectionAlpha => {
+                stream(front, method, Reflection(self.messages()), guard)
+            }
+            Method::InspectRaft => done(&inspect::raft(front, self.message().await?).await?),
+            Method::InspectNetwork => done(&inspect::network(front, self.message().await?)),
+            Method::Authenticate => done(&auth::authenticate(front, self.message().await?).await?),
+            Method::AuthStatus => done(&auth::status(front, self.message().await?).await?),
+            Method::UserGet => done(&auth::user(front, self.message().await?).await?),
+            Method::UserList => done(&auth::users(front, self.message().await?).await?),
+            Method::RoleGet => done(&auth::role(front, self.message().await?).await?),
+            Method::RoleList => done(&auth::roles(front, self.message().await?).await?),
+            _ => done(&auth::change(front, self.auth_change().await?).await?),
+        })
+    }
+
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the functions before have the other methods"
+    )]
+    async fn auth_change(self) -> Result<AuthChange, Status> {
+        let (front, method) = (Arc::clone(&self.front), self.method);
+        Ok(match method {
+            Method::AuthEnable | Method::AuthDisable => {
+                self.message::<()>().await?;
+                AuthChange::Enable(method == Method::AuthEnable)
+            }
+            Method::UserAdd => auth::new_user(&front, self.message().await?).await?,
+            Method::UserChangePassword => auth::new_password(&front, self.message().await?).await?,
+            Method::UserDelete => {
+                AuthChange::UserDelete(self.message::<pb::AuthUserDeleteRequest>().await?.name)
+            }
+            Method::RoleAdd => {
+                AuthChange::RoleAdd(self.message::<pb::AuthRoleAddRequest>().await?.name)
+            }
+            Method::RoleDelete => {
+                AuthChange::RoleDelete(self.message::<pb::AuthRoleDeleteRequest>().await?.role)
+            }
+            Method::UserGrantRole => AuthChange::UserGrantRole(self.message().await?),
+            Method::UserRevokeRole => AuthChange::UserRevokeRole(self.message().await?),
+            Method::RoleGrantPermission => AuthChange::RoleGrantPermission(self.message().await?),
+            Method::RoleRevokePermission => AuthChange::RoleRevokePermission(self.message().await?),
+            other => return Err(Status::unimplemented(format!("{other:?} has no handler"))),
+        })
+    }
+
+    /// The call's only message. A client can hold it back for as long as it likes, so its caller is
+    /// checked again if it was not there at once.
+    async fn message<M: Message + Default + 'static>(self) -> Result<M, Status> {
+        let (Self { front, method, call, mut timed, .. }, mut has_waited) = (self, false);
+        let message = {
+            let is_txn = method == Method::Txn;
+            let mut read = pin!(call.checked_message(|encoded| {
+                if let Some(timed) = &mut timed {
+                    timed.bytes = encoded.len();
+                }
+                if is_txn { txn_size::decoded_bytes(&front, encoded) } else { Ok(0) }
+            }));
+            let noting_waits = poll_fn(|cx| {
+                let polled = read.as_mut().poll(cx);
+                has_waited |= polled.is_pending();
+                polled
+            });
+            noting_waits.await?
+        };
+        if let Some(timed) = timed {
+            sampled::describe(timed, &message);
+        }
+        has_waited &= !front.backend.makes(HandlerBug::CheckedAtHeadersOnly);
+        if has_waited && front.backend.reader().auth().is_enabled() {
+            Box::pin(front.enter_again(method)).await?;
+        }
+        Ok(message)
+    }
+
+    /// The call's messages, as they come.
+    fn messages<M>(self) -> RequestStream<M> {
+        self.call.messages()
+    }
+
+    /// A guard over the leader, if the call asked for one.
+    fn guard(&self) -> Option<LeaderGuard<B>> {
+        self.needs_leader.then(|| LeaderGuard::new(&self.front))
+    }
+}
+
+async fn safe_point<B: Backend>(
+    front: &Front<B>,
+    is_direct: bool,
+    request: pb::RangeRequest,
+) -> Result<CallReply, Status> {
+    let exempt = tikv_clients::exempt(front).filter(|_| is_direct);
+    Ok(done(&tikv_clients::read_safe_point(exempt.as_ref().unwrap_or(front), request).await?))
+}
+
+/// Encodes the answer to a unary call.
+fn done<M: Message + 'static>(answer: &M) -> CallReply {
+    CallReply::framed(framed(answer))
+}
+
+/// The same, of one that may be large.
+fn done_roomy<B: Backend, M: Message + 'static>(
+    front: &Front<B>,
+    Roomy { answer, room }: Roomy<M>,
+) -> CallReply {
+    roomy(front, framed(&answer), room)
+}
+
+fn framed<M: Message + 'static>(message: &M) -> Segments {
+    let mut framed = Segments::default();
+    framed.push_framed(message);
+    framed
+}
+
+/// The encoded answer to a unary call, which may be large.
+fn roomy<B: Backend>(front: &Front<B>, message: Segments, room: Option<Permit>) -> CallReply {
+    match room {
+        Some(room) => reply::large(message, room, front.stall_policy()),
+        None => CallReply::framed(message),
+    }
+}

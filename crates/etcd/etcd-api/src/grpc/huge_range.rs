@@ -1,0 +1,91 @@
+//! One message of a gigabyte, of which a few megabytes are in memory.
+//!
+//! gRPC wants a message's length first. So the range was measured in the index; here it is read, from the same state, as its client
+//! takes it. Until the end it keeps the room that its first part took, which bounds how many states are held so.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_etcd_kv::LongRange;
+use quorate_etcd_proto::etcdserverpb::RangeResponse;
+use quorate_rpc::{
+    admission::Permit,
+    grpc::{CallReply, Segments},
+};
+use tokio_stream::Stream;
+use tonic::Status;
+
+use super::segments::PushEtcd;
+use crate::{
+    admission::long_work::{Rest, Turns},
+    backend::{Backend, ServerError},
+    front::Front,
+    handle::stall::StallGuard,
+};
+
+/// The largest message that protobuf's libraries read, and that etcd sends.
+const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+
+/// The answer that begins with the pairs in `made`.
+pub(super) fn reply<B: Backend>(
+    front: &Arc<Front<B>>,
+    mut made: Segments,
+    rest: Rest,
+    end: &RangeResponse,
+    room: Option<Permit>,
+) -> Result<CallReply, Status> {
+    let bytes = made.len() + rest.bytes + end.encoded_len();
+    if bytes > MESSAGE_BYTES_MAX {
+        let text = format!(
+            "grpc: trying to send message larger than max ({bytes} vs. {MESSAGE_BYTES_MAX})"
+        );
+        return Err(Status::resource_exhausted(text));
+    }
+    made.begin_range(end, rest.bytes);
+    let pieces = Pieces {
+        front: Arc::clone(front),
+        made,
+        range: Some(rest.range),
+        turns: Turns::default(),
+        _room: room,
+    };
+    let view = (front.backend.views(), front.backend.status().file_bytes);
+    Ok(CallReply::pieces(StallGuard::with_view(pieces, front.stall_policy(), view)))
+}
+
+struct Pieces<B> {
+    front: Arc<Front<B>>,
+    made: Segments,
+    /// `None` once all is made.
+    range: Option<LongRange>,
+    /// In line only while nothing is made, so never while the client keeps it waiting.
+    turns: Turns,
+    _room: Option<Permit>,
+}
+
+impl<B: Backend> Stream for Pieces<B> {
+    type Item = Result<Bytes, ServerError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        while this.made.is_empty()
+            && let Some(range) = &mut this.range
+        {
+            let turn = ready!(this.turns.poll(&this.front, cx));
+            let mut pairs = Vec::new();
+            let end = range.advance(&mut this.front.slice(), &mut pairs);
+            this.turns.pass_on(turn);
+            this.made.push_pairs(&pairs);
+            if let Some(end) = end? {
+                this.made.end_range(&end);
+                this.range = None;
+            }
+        }
+        Poll::Ready(this.made.pop().map(Ok))
+    }
+}

@@ -1,0 +1,234 @@
+//! Encodes etcd's replies into [`Segments`] without copying large values.
+//!
+//! A value of a megabyte that a thousand watches get is one piece of memory that a thousand answers point to. What is small is
+//! copied together, since a piece of its own costs more than a copy. The bytes are exactly those of `prost`.
+
+use std::any::Any;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_etcd_kv::watch::WatchMessage;
+use quorate_etcd_proto::{
+    etcdserverpb::{RangeResponse, RangeStreamResponse, WatchResponse},
+    mvccpb::{Event, KeyValue},
+};
+use quorate_rpc::{
+    admission::SHARED_BYTES_MIN,
+    grpc::{PREFIX_BYTES, Segments, put_prefix},
+};
+
+use crate::admission::long_work::Pairs;
+
+/// About what the answer to a range takes beside its pairs.
+const RANGE_FRAME_BYTES: usize = 64;
+
+impl Pairs for Segments {
+    fn take(&mut self, kvs: &mut Vec<KeyValue>) {
+        self.push_pairs(kvs);
+        kvs.clear();
+    }
+}
+
+/// Appends etcd's messages.
+pub(super) trait PushEtcd {
+    /// Appends a message with its prefix.
+    fn push_framed<M: Message + 'static>(&mut self, message: &M);
+
+    /// Appends pairs as a range's answer has them.
+    fn push_pairs(&mut self, kvs: &[KeyValue]);
+
+    /// What `push_pairs` gathered, as a whole answer with its prefix: `end` is all but the pairs.
+    fn into_range(self, end: &RangeResponse) -> Self;
+
+    /// Puts prefix and header before what `push_pairs` gathered. Pairs of `more_bytes` follow.
+    fn begin_range(&mut self, end: &RangeResponse, more_bytes: usize);
+
+    /// Appends what follows the last pair.
+    fn end_range(&mut self, end: &RangeResponse);
+}
+
+impl PushEtcd for Segments {
+    fn push_framed<M: Message + 'static>(&mut self, message: &M) {
+        let length = message.encoded_len();
+        if length < SHARED_BYTES_MIN {
+            self.reserve(PREFIX_BYTES + length);
+            self.push_prefix(length);
+            return self.push_copied(message);
+        }
+        self.push_prefix(length);
+        let any: &dyn Any = message;
+        if let Some(watch) = any.downcast_ref::<WatchMessage>() {
+            push_watch(self, &watch.response);
+            watch.encoded().iter().for_each(|piece| self.push_shared(piece));
+        } else if let Some(range) = any.downcast_ref::<RangeResponse>() {
+            push_range(self, range);
+        } else if let Some(RangeStreamResponse { range_response: Some(range) }) = any.downcast_ref()
+        {
+            self.push_nested(1, range.encoded_len());
+            push_range(self, range);
+        } else {
+            self.push_copied(message);
+        }
+    }
+
+    fn push_pairs(&mut self, kvs: &[KeyValue]) {
+        for kv in kvs {
+            let length = kv.encoded_len();
+            if length < SHARED_BYTES_MIN {
+                self.reserve(length + RANGE_FRAME_BYTES);
+            }
+            self.push_nested(2, length);
+            push_pair(self, kv);
+        }
+    }
+
+    fn into_range(mut self, end: &RangeResponse) -> Self {
+        self.begin_range(end, 0);
+        self.end_range(end);
+        self
+    }
+
+    fn begin_range(&mut self, end: &RangeResponse, more_bytes: usize) {
+        let head = RangeResponse { header: end.header, ..RangeResponse::default() };
+        let mut front = Vec::with_capacity(PREFIX_BYTES + head.encoded_len());
+        put_prefix(&mut front, end.encoded_len() + self.len() + more_bytes);
+        // A buffer that grows has room for everything.
+        let _ = head.encode(&mut front);
+        self.prepend(front);
+    }
+
+    fn end_range(&mut self, end: &RangeResponse) {
+        self.push_copied(&RangeResponse { header: None, kvs: Vec::new(), ..*end });
+    }
+}
+
+fn push_range(out: &mut Segments, range: &RangeResponse) {
+    out.push_copied(&RangeResponse { header: range.header, ..RangeResponse::default() });
+    out.push_pairs(&range.kvs);
+    out.end_range(range);
+}
+
+fn push_watch(out: &mut Segments, watch: &WatchResponse) {
+    let head = WatchResponse {
+        header: watch.header,
+        events: Vec::new(),
+        cancel_reason: watch.cancel_reason.clone(),
+        ..*watch
+    };
+    out.push_copied(&head);
+    for event in &watch.events {
+        out.push_nested(11, event.encoded_len());
+        push_event(out, event);
+    }
+}
+
+fn push_event(out: &mut Segments, event: &Event) {
+    out.push_copied(&Event { kv: None, prev_kv: None, ..*event });
+    for (tag, kv) in [(2, &event.kv), (3, &event.prev_kv)] {
+        if let Some(kv) = kv {
+            out.push_nested(tag, kv.encoded_len());
+            push_pair(out, kv);
+        }
+    }
+}
+
+fn push_pair(out: &mut Segments, kv: &KeyValue) {
+    if kv.value.len() < SHARED_BYTES_MIN {
+        return out.push_copied(kv);
+    }
+    let head = KeyValue { key: kv.key.clone(), value: Bytes::new(), lease: 0, ..*kv };
+    out.push_copied(&head);
+    out.push_nested(5, kv.value.len());
+    out.push_shared(&kv.value);
+    out.push_copied(&KeyValue { lease: kv.lease, ..KeyValue::default() });
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_proto::etcdserverpb::{PutResponse, ResponseHeader};
+
+    use super::*;
+
+    const HEADER: Option<ResponseHeader> =
+        Some(ResponseHeader { cluster_id: 1, member_id: 2, revision: 3, raft_term: 4 });
+
+    fn pair(value: usize, lease: i64) -> KeyValue {
+        KeyValue {
+            key: Bytes::from_static(b"key"),
+            create_revision: 300,
+            mod_revision: 70_000,
+            version: 2,
+            value: Bytes::from(vec![7; value]),
+            lease,
+        }
+    }
+
+    fn pairs() -> Vec<KeyValue> {
+        vec![pair(3, 0), pair(SHARED_BYTES_MIN, 0), pair(1 << 20, 9), KeyValue::default()]
+    }
+
+    fn joined(mut segments: Segments) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        while let Some(piece) = segments.pop() {
+            bytes.extend_from_slice(&piece);
+        }
+        assert!(segments.is_empty());
+        bytes
+    }
+
+    #[track_caller]
+    fn check<M: Message + 'static>(message: &M) {
+        let mut segments = Segments::default();
+        segments.push_framed(message);
+        let mut expected = Vec::new();
+        put_prefix(&mut expected, message.encoded_len());
+        message.encode(&mut expected).unwrap();
+        assert_eq!(segments.len(), expected.len());
+        assert!(joined(segments) == expected, "{} bytes", expected.len());
+    }
+
+    #[test]
+    fn the_bytes_are_those_of_prost() {
+        check(&PutResponse { header: HEADER, prev_kv: Some(pair(5_000, 1)) });
+        for kvs in [Vec::new(), pairs()] {
+            let range = RangeResponse { header: HEADER, kvs, more: true, count: 7 };
+            check(&range);
+            check(&RangeStreamResponse { range_response: Some(range) });
+        }
+        check(&RangeStreamResponse { range_response: None });
+        let event = |kv: KeyValue| Event { r#type: 1, kv: Some(kv), prev_kv: Some(pair(9_000, 4)) };
+        check(&WatchMessage::from(WatchResponse {
+            header: HEADER,
+            watch_id: 5,
+            created: true,
+            cancel_reason: "no".into(),
+            fragment: true,
+            compact_revision: 6,
+            events: pairs().into_iter().map(event).chain([Event::default()]).collect(),
+            ..WatchResponse::default()
+        }));
+    }
+
+    #[test]
+    fn a_range_in_pieces_is_the_range() {
+        let mut segments = Segments::default();
+        for kv in pairs() {
+            segments.push_pairs(&[kv]);
+        }
+        let end = RangeResponse { header: HEADER, more: true, count: 40, kvs: Vec::new() };
+        let segments = segments.into_range(&end);
+        let mut whole = Segments::default();
+        whole.push_framed(&RangeResponse { kvs: pairs(), ..end });
+        assert!(joined(segments) == joined(whole));
+    }
+
+    #[test]
+    fn large_values_are_not_copied() {
+        let value = Bytes::from(vec![1; SHARED_BYTES_MIN]);
+        let kv = KeyValue { value: value.clone(), ..pair(0, 0) };
+        let mut segments = Segments::default();
+        segments.push_pairs(&[kv]);
+        segments.pop().unwrap();
+        assert_eq!(segments.pop().unwrap().as_ptr(), value.as_ptr());
+    }
+}

@@ -1,0 +1,103 @@
+//! Quorate's own requests about health, and about predictions, recovery and tuning. The content of
+//! the adviser's calls is opaque here.
+
+use std::{fmt::Debug, sync::Arc};
+
+use quorate_duties::{HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
+use quorate_etcd_proto::inspect::{AdviceRequest, AdviceResponse};
+use tonic::Status;
+
+use crate::{
+    SiteAnswer,
+    auth::gate::Credentials,
+    backend::{Backend, ServerError},
+    examination::{REPORT_QUESTION, member_health},
+    front::Front,
+    grpc::method::Method,
+};
+
+/// The advisers of the members.
+pub trait AdviceService: Debug + Send + Sync {
+    /// Answers with JSON. Without `may_change` it refuses what is not a plain read.
+    fn call(self: Arc<Self>, request: AdviceRequest, may_change: bool) -> SiteAnswer;
+}
+
+/// Tells a member's health, or its adviser's reports.
+///
+/// Health needs no leader. A member that is catching up cannot tell who is a user, so it gives
+/// only the codes, which `/metrics` tells anybody.
+pub(crate) async fn read<B: Backend>(
+    front: &Front<B>,
+    credentials: Option<Credentials>,
+    needs_leader: bool,
+    request: AdviceRequest,
+) -> Result<AdviceResponse, Status> {
+    if needs_leader && front.backend.leaderless_for().is_some() {
+        return Err(ServerError::NoLeader.into());
+    }
+    let is_own = [0, front.backend.identity().member_id].contains(&request.member);
+    let is_health = request.call == HEALTH_CALL;
+    let cannot_check = is_health && front.backend.catching_up().is_some();
+    if is_own && (cannot_check || request.call == HEALTH_CODES_CALL) {
+        return health_response(&member_health(&front.backend, &front.metrics).codes_only());
+    }
+    front.ready().await?;
+    let front = &front.for_call(Method::AdviceRead, credentials).await;
+    front.enter(Method::AdviceRead).await?;
+    let response = match (is_health, is_own) {
+        (false, _) => ask(front, request, false).await,
+        (true, true) => health_response(&member_health(&front.backend, &front.metrics)),
+        (true, false) => relay(front, request.member).await,
+    };
+    front.check_user()?;
+    response
+}
+
+/// A report as the answer to a call.
+///
+/// # Errors
+/// None so far: every report can be written as JSON.
+pub fn health_response(health: &ProcessHealth) -> Result<AdviceResponse, Status> {
+    let answer = serde_json::to_string(health).map_err(|it| Status::internal(it.to_string()))?;
+    Ok(AdviceResponse { header: None, answer })
+}
+
+/// Asks a peer, whose client URLs the caller may not reach.
+async fn relay<B: Backend>(front: &Front<B>, member: u64) -> Result<AdviceResponse, Status> {
+    let peers = front.metrics.peers();
+    if !peers.iter().any(|(id, peer)| *id == member && peer.active.get() > 0) {
+        return Err(Status::unavailable("there is no connection to this member"));
+    }
+    let answer = front.backend.examine_peer(member, REPORT_QUESTION).await;
+    let health = answer.and_then(|json| serde_json::from_slice::<ProcessHealth>(&json).ok());
+    // The console of an older release answers with JSON too.
+    let health = health.filter(|health| health.member == member);
+    let silent = || Status::failed_precondition("it hangs, or is an older release");
+    let health = health.ok_or_else(silent)?;
+    // A witness has no users, so it cannot tell who may see the others.
+    health_response(&if front.backend.is_witness() { health.codes_only() } else { health })
+}
+
+/// Sets a mode, or gives a command to a family.
+///
+/// # Errors
+/// The caller lacks the role `root`, there is no adviser, or it refuses.
+pub async fn change<B: Backend>(
+    front: &Front<B>,
+    request: AdviceRequest,
+) -> Result<AdviceResponse, Status> {
+    front.audit(format_args!("advice {:.300}", request.call));
+    front.backend.confirm_root(front.caller.as_ref()).await?;
+    ask(front, request, true).await
+}
+
+async fn ask<B: Backend>(
+    front: &Front<B>,
+    request: AdviceRequest,
+    may_change: bool,
+) -> Result<AdviceResponse, Status> {
+    let off = || Status::failed_precondition("this member runs with --advice off");
+    let service = front.settings.advice.clone().ok_or_else(off)?;
+    let answer = String::from_utf8_lossy(&service.call(request, may_change).await?).into_owned();
+    Ok(AdviceResponse { header: Some(front.header()), answer })
+}

@@ -1,0 +1,161 @@
+//! Users, roles and logging in. Changes go through the log; what only looks is a linearizable read.
+
+use bytes::Bytes;
+use quorate_etcd_kv::auth::{AuthChange, AuthError, Caller, ROOT};
+use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
+
+use crate::{
+    auth::{passwords, random, tokens},
+    backend::{Backend, ServerError},
+    front::Front,
+};
+
+/// Every change is answered with a header alone, so one message stands for all of their responses.
+pub type Changed = pb::AuthEnableResponse;
+
+/// Changes users or roles.
+///
+/// # Errors
+/// Those of a proposal.
+pub async fn change<B: Backend>(
+    front: &Front<B>,
+    change: AuthChange,
+) -> Result<Changed, ServerError> {
+    front.audit(format_args!("{change:?}"));
+    front.propose(change.into()).await?;
+    Ok(Changed { header: Some(front.header()) })
+}
+
+/// The change that adds a user, with its password hashed.
+pub(crate) async fn new_user<B: Backend>(
+    front: &Front<B>,
+    request: pb::AuthUserAddRequest,
+) -> Result<AuthChange, ServerError> {
+    let options = request.options.unwrap_or_default();
+    let password = if options.no_password {
+        Bytes::new()
+    } else {
+        passwords::hash(front, request.password, &request.hashed_password).await?
+    };
+    let (name, options) = (request.name.into(), Some(options));
+    Ok(AuthChange::UserAdd(User { name, password, options, roles: Vec::new() }))
+}
+
+/// The change that gives a user another password. As in etcd, nobody can log in after an empty one.
+pub(crate) async fn new_password<B: Backend>(
+    front: &Front<B>,
+    request: pb::AuthUserChangePasswordRequest,
+) -> Result<AuthChange, ServerError> {
+    let password = if request.password.is_empty() && request.hashed_password.is_empty() {
+        Bytes::new()
+    } else {
+        passwords::hash(front, request.password, &request.hashed_password).await?
+    };
+    Ok(AuthChange::UserChangePassword(User {
+        name: request.name.into(),
+        password,
+        ..User::default()
+    }))
+}
+
+/// Gives a token for a password. One that is changed meanwhile makes the token void: it has the revision of the hash that was compared.
+///
+/// # Errors
+/// The password does not fit; too many wait to have theirs checked; those of a read.
+pub async fn authenticate<B: Backend>(
+    front: &Front<B>,
+    request: pb::AuthenticateRequest,
+) -> Result<pb::AuthenticateResponse, ServerError> {
+    let password = passwords::significant(request.password);
+    front.settle(false).await?;
+    let (hash, revision) = stored_hash(front, &request.name)?;
+    let mut user = request.name;
+    if hash.is_none() {
+        // What a stranger made up does not wait in line at its full length.
+        user = user.chars().take(UNKNOWN_NAME_CHARS_MAX).collect();
+    }
+    if !passwords::fits(front, &user, password, hash).await? {
+        front.audit(format_args!("log in as {user}"));
+        return Err(AuthError::Failed.into());
+    }
+    let settings = &front.settings.auth;
+    if tokens::lacks_key(settings, &front.backend.reader()) {
+        let key = AuthChange::TokenKey(random::<32>()?.to_vec().into());
+        front.for_caller(Some(Caller::certified(ROOT))).propose(key.into()).await?;
+    }
+    let caller = Caller { user, revision };
+    let token = tokens::issue(settings, &front.backend.reader(), &caller, tokens::now())?;
+    Ok(pb::AuthenticateResponse { header: Some(front.header()), token })
+}
+
+/// How much is kept, for the audit log, of a name that no user has.
+const UNKNOWN_NAME_CHARS_MAX: usize = 64;
+
+/// The hash of a user's password if there is such a user, and as of which revision.
+fn stored_hash<B: Backend>(
+    front: &Front<B>,
+    name: &str,
+) -> Result<(Option<Bytes>, u64), AuthError> {
+    let reader = front.backend.reader();
+    let user = reader.auth().user(name);
+    if !reader.auth().is_enabled() {
+        return Err(AuthError::NotEnabled);
+    }
+    if user.and_then(|user| user.options).is_some_and(|options| options.no_password) {
+        return Err(AuthError::NoPasswordUser);
+    }
+    Ok((user.map(|user| user.password.clone()), reader.auth().revision()))
+}
+
+/// Whether authentication is on.
+pub(crate) async fn status<B: Backend>(
+    front: &Front<B>,
+    _: pb::AuthStatusRequest,
+) -> Result<pb::AuthStatusResponse, ServerError> {
+    front.settle(false).await?;
+    let reader = front.backend.reader();
+    let (enabled, auth_revision) = (reader.auth().is_enabled(), reader.auth().revision());
+    Ok(pb::AuthStatusResponse { header: Some(front.header()), enabled, auth_revision })
+}
+
+/// A user's roles.
+pub(crate) async fn user<B: Backend>(
+    front: &Front<B>,
+    request: pb::AuthUserGetRequest,
+) -> Result<pb::AuthUserGetResponse, ServerError> {
+    front.settle(false).await?;
+    let reader = front.permitted(|access| access.user(&request.name))?;
+    let roles = reader.auth().user(&request.name).ok_or(AuthError::UserNotFound)?.roles.clone();
+    Ok(pb::AuthUserGetResponse { header: Some(front.header()), roles })
+}
+
+/// A role's permissions.
+pub(crate) async fn role<B: Backend>(
+    front: &Front<B>,
+    request: pb::AuthRoleGetRequest,
+) -> Result<pb::AuthRoleGetResponse, ServerError> {
+    front.settle(false).await?;
+    let reader = front.permitted(|access| access.role(&request.role))?;
+    let perm = reader.auth().permissions(&request.role).ok_or(AuthError::RoleNotFound)?;
+    Ok(pb::AuthRoleGetResponse { header: Some(front.header()), perm })
+}
+
+/// The names of all users.
+pub(crate) async fn users<B: Backend>(
+    front: &Front<B>,
+    _: pb::AuthUserListRequest,
+) -> Result<pb::AuthUserListResponse, ServerError> {
+    front.settle(false).await?;
+    let users = front.permitted(|access| access.root())?.auth().user_names();
+    Ok(pb::AuthUserListResponse { header: Some(front.header()), users })
+}
+
+/// The names of all roles.
+pub(crate) async fn roles<B: Backend>(
+    front: &Front<B>,
+    _: pb::AuthRoleListRequest,
+) -> Result<pb::AuthRoleListResponse, ServerError> {
+    front.settle(false).await?;
+    let roles = front.permitted(|access| access.root())?.auth().role_names();
+    Ok(pb::AuthRoleListResponse { header: Some(front.header()), roles })
+}

@@ -1,0 +1,223 @@
+//! Cluster requests: the members, and changing who they are. Their headers have no revision, as in etcd.
+
+use quorate_duties::{SubsystemRegistry, UnsafeStep};
+use quorate_etcd_kv::StoreTable;
+use quorate_etcd_proto::etcdserverpb::{
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
+    MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
+    MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
+};
+
+use crate::{
+    backend::{Backend, MembersChange, MembersError, ServerError},
+    errors::status_of,
+    front::Front,
+    metrics::Counter,
+};
+
+/// The metadata that, with the value `true`, has a member removed although regions need its store.
+pub const FORCE_METADATA: &str = "quorate-force";
+
+/// The subsystem that answers for the regions. A member has it only while it has a store.
+const REGIONS_SUBSYSTEM: &str = "regions";
+
+/// Lists the members.
+///
+/// # Errors
+/// Those of a read barrier, for a linearizable list.
+pub async fn member_list<B: Backend>(
+    front: &Front<B>,
+    request: MemberListRequest,
+) -> Result<MemberListResponse, ServerError> {
+    if request.linearizable {
+        front.backend.read_barrier().await?;
+        front.check_user()?;
+    }
+    Ok(MemberListResponse { header: Some(header(front)), members: front.backend.members() })
+}
+
+/// Adds one, and tells it.
+///
+/// # Errors
+/// Those of [`Backend::change_members_for`].
+pub async fn member_add<B: Backend>(
+    front: &Front<B>,
+    request: MemberAddRequest,
+) -> Result<MemberAddResponse, ServerError> {
+    let MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness } = request;
+    let added = MembersChange::Add { peer_urls: peer_urls.clone(), is_learner, is_witness };
+    let (id, members) = change(front, added).await?;
+    // One that is to vote is a learner at first. Whoever asked is told what it asked for.
+    let member = Member { id, peer_ur_ls: peer_urls, is_learner, ..Member::default() };
+    Ok(MemberAddResponse { header: Some(header(front)), member: Some(member), members })
+}
+
+/// Removes one for good.
+///
+/// # Errors
+/// [`ServerError::StoreNeeded`], and those of [`Backend::change_members_for`].
+pub async fn member_remove<B: Backend>(
+    front: &Front<B>,
+    request: MemberRemoveRequest,
+) -> Result<MemberRemoveResponse, ServerError> {
+    member_remove_as(front, request, false).await
+}
+
+/// The same. With `is_forced`, only etcd's own group can refuse it.
+pub(crate) async fn member_remove_as<B: Backend>(
+    front: &Front<B>,
+    request: MemberRemoveRequest,
+    is_forced: bool,
+) -> Result<MemberRemoveResponse, ServerError> {
+    front.ready().await?;
+    let force = if is_forced { " --force" } else { "" };
+    let change = MembersChange::Remove(request.id);
+    front.audit(format_args!("member {}{force}", words(&change)));
+    if !is_forced {
+        if front.backend.reader().store_table()?.is_some() {
+            // The table must show an earlier removal that another member has answered.
+            front.backend.read_barrier().await?;
+        }
+        let table = front.backend.reader().store_table()?;
+        check_member_loss(&front.metrics.subsystems, table.as_ref(), request.id)?;
+    }
+    let (_, members) = make(front, change).await?;
+    Ok(MemberRemoveResponse { header: Some(header(front)), members })
+}
+
+/// Refuses to let `member` go with its directory if a subsystem needs it. Every removal and
+/// replacement asks this, be it an operator's, the adviser's or a damaged member's own.
+///
+/// # Errors
+/// [`ServerError::StoreNeeded`] for a member with a store; etcd's own for the last member.
+pub fn check_member_loss(
+    subsystems: &SubsystemRegistry,
+    table: Option<&StoreTable>,
+    member: u64,
+) -> Result<(), ServerError> {
+    let verdict = subsystems.check_member_loss(member);
+    let Some(row) = table.and_then(|table| table.of_member(member)).filter(|row| row.is_created)
+    else {
+        return verdict.map_err(|why| {
+            // The last member with the keys: etcd's clients match this error.
+            if matches!(why, UnsafeStep::LastCopy { .. }) {
+                return ServerError::Members(MembersError::NotEnoughStarted);
+            }
+            ServerError::Refused(format!(
+                "member {member:x} is needed: {why}. `quorate ctl member remove --force` removes \
+                 it all the same"
+            ))
+        });
+    };
+    let knows_regions = subsystems.all().iter().any(|it| it.name() == REGIONS_SUBSYSTEM);
+    let reason = match verdict {
+        Ok(()) if knows_regions => return Ok(()),
+        Ok(()) => {
+            "only a member with --tikv, whose store is open, can tell whether regions need it"
+                .to_owned()
+        }
+        Err(why @ (UnsafeStep::Majority { .. } | UnsafeStep::LastCopy { .. })) => {
+            format!("regions would lose their majority or their data ({why})")
+        }
+        Err(why @ (UnsafeStep::Forbidden { .. } | UnsafeStep::Unknown { .. })) => why.to_string(),
+    };
+    Err(ServerError::StoreNeeded(row.id, reason))
+}
+
+/// Notes where one is found from now on.
+///
+/// # Errors
+/// Those of [`Backend::change_members_for`].
+pub async fn member_update<B: Backend>(
+    front: &Front<B>,
+    request: MemberUpdateRequest,
+) -> Result<MemberUpdateResponse, ServerError> {
+    let MemberUpdateRequest { id, peer_ur_ls: peer_urls } = request;
+    let (_, members) = change(front, MembersChange::Update { id, peer_urls }).await?;
+    Ok(MemberUpdateResponse { header: Some(header(front)), members })
+}
+
+/// Gives a learner a vote.
+///
+/// # Errors
+/// Those of [`Backend::change_members_for`].
+pub async fn member_promote<B: Backend>(
+    front: &Front<B>,
+    request: MemberPromoteRequest,
+) -> Result<MemberPromoteResponse, ServerError> {
+    let failed = |error: &ServerError| {
+        front.metrics.promotions_failed.feed([status_of(error).message()], Counter::increment);
+    };
+    let (_, members) =
+        change(front, MembersChange::Promote(request.id)).await.inspect_err(failed)?;
+    front.metrics.promotions.increment();
+    Ok(MemberPromoteResponse { header: Some(header(front)), members })
+}
+
+/// Changes the members: the id of the one that it is about, and all of them afterwards.
+async fn change<B: Backend>(
+    front: &Front<B>,
+    change: MembersChange,
+) -> Result<(u64, Vec<Member>), ServerError> {
+    front.ready().await?;
+    // Before the audit line, which would show a password.
+    if let MembersChange::Add { peer_urls, .. } | MembersChange::Update { peer_urls, .. } = &change
+        && !peer_urls.iter().all(|url| is_fit_to_show(url))
+    {
+        return Err(ServerError::Members(MembersError::BadUrls));
+    }
+    front.audit(format_args!("member {}", words(&change)));
+    make(front, change).await
+}
+
+async fn make<B: Backend>(
+    front: &Front<B>,
+    change: MembersChange,
+) -> Result<(u64, Vec<Member>), ServerError> {
+    let id = front.backend.change_members_for(front.caller.as_ref(), change).await?;
+    // A member that removed itself can't ask anybody any more, and shows what it has.
+    let _ = front.backend.read_barrier().await;
+    Ok((id, front.backend.members()))
+}
+
+/// Whether a peer URL is free of control characters and credentials. Logs and member lists show it.
+fn is_fit_to_show(url: &str) -> bool {
+    let has_credentials = !url.starts_with("unix") && url.contains(['@', '?']);
+    !has_credentials && !url.contains(char::is_control)
+}
+
+/// A change as `ctl member` would ask for it.
+fn words(change: &MembersChange) -> String {
+    match change {
+        MembersChange::Add { peer_urls, is_learner, is_witness } => {
+            let learner = if *is_learner { " --learner" } else { "" };
+            let witness = if *is_witness { " --witness" } else { "" };
+            format!("add --peer-urls {}{learner}{witness}", peer_urls.join(","))
+        }
+        MembersChange::Remove(id) => format!("remove {id:x}"),
+        MembersChange::Update { id, peer_urls } => {
+            format!("update {id:x} --peer-urls {}", peer_urls.join(","))
+        }
+        MembersChange::Promote(id) => format!("promote {id:x}"),
+        MembersChange::Demote(id) => format!("demote {id:x}"),
+        MembersChange::Replace(id) => format!("replace {id:x}"),
+    }
+}
+
+fn header<B: Backend>(front: &Front<B>) -> ResponseHeader {
+    ResponseHeader { revision: 0, ..front.header() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_urls_hold_no_credentials_or_control_characters() {
+        for url in ["http://ann:secret@a:1", "http://a?secret:1", "http://a\n:1", "unix://a\u{1b}"]
+        {
+            assert!(!is_fit_to_show(url), "{url:?}");
+        }
+        assert!(is_fit_to_show("https://[::1]:1") && is_fit_to_show("unix:///run/etcd@1.sock"));
+    }
+}

@@ -1,0 +1,175 @@
+//! Elections on the server: whoever's turn it is in a [`line`] leads, and says something that others can see.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use quorate_etcd_proto::{
+    etcdserverpb::{PutRequest, ResponseHeader, TxnRequest, request_op::Request},
+    mvccpb::{KeyValue, event::EventType},
+    v3electionpb::{
+        CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse,
+        ProclaimRequest, ProclaimResponse, ResignRequest, ResignResponse,
+    },
+};
+use tokio_stream::Stream;
+
+use super::{
+    kv,
+    line::{self, Line, created_at, operation},
+};
+use crate::{
+    admission::long_work::Paced,
+    backend::{Backend, ServerError},
+    front::Front,
+};
+
+/// Waits to lead, and leads until it resigns or its lease ends. Whoever stops waiting gives its place up.
+///
+/// # Errors
+/// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended while it waited.
+pub async fn campaign<B: Backend>(
+    front: &Arc<Front<B>>,
+    request: CampaignRequest,
+) -> Result<CampaignResponse, ServerError> {
+    let CampaignRequest { name, lease, value } = request;
+    let lease = line::lease_or_new(front, lease).await?;
+    let line = Line::new(&name);
+    let place = line.join(front, lease, value).await?;
+    let held = line.wait(front, place).await?;
+    let leader = LeaderKey { name, key: held.key, rev: held.revision, lease };
+    Ok(CampaignResponse { header: held.header, leader: Some(leader) })
+}
+
+/// Says something else while it leads.
+///
+/// # Errors
+/// Those of a transaction; [`ServerError::NotElected`].
+pub async fn proclaim<B: Backend>(
+    front: &Front<B>,
+    request: ProclaimRequest,
+) -> Result<ProclaimResponse, ServerError> {
+    let key = request.leader.ok_or(ServerError::NoLeaderKey)?;
+    Ok(ProclaimResponse { header: say(front, &key, request.value).await? })
+}
+
+async fn say<B: Backend>(
+    front: &Front<B>,
+    own: &LeaderKey,
+    value: Bytes,
+) -> Result<Option<ResponseHeader>, ServerError> {
+    let (key, lease) = (own.key.clone(), own.lease);
+    let put = PutRequest { key, value, lease, ..PutRequest::default() };
+    let txn = TxnRequest {
+        compare: vec![created_at(&own.key, own.rev)],
+        success: vec![operation(Request::RequestPut(put))],
+        failure: Vec::new(),
+    };
+    let answer = kv::txn(front, txn).await?;
+    if answer.succeeded { Ok(answer.header) } else { Err(ServerError::NotElected) }
+}
+
+/// Who leads, and what it says.
+///
+/// # Errors
+/// Those of a range; [`ServerError::NobodyElected`].
+pub async fn leader<B: Backend>(
+    front: &Front<B>,
+    request: LeaderRequest,
+) -> Result<LeaderResponse, ServerError> {
+    let found = Line::new(&request.name).first(front).await?;
+    let kv = found.kvs.into_iter().next().ok_or(ServerError::NobodyElected)?;
+    Ok(LeaderResponse { header: found.header, kv: Some(kv) })
+}
+
+/// Gives leadership up; whoever does not lead any more has done so.
+///
+/// # Errors
+/// Those of a transaction.
+pub async fn resign<B: Backend>(
+    front: &Front<B>,
+    request: ResignRequest,
+) -> Result<ResignResponse, ServerError> {
+    let LeaderKey { key, rev, .. } = request.leader.ok_or(ServerError::NoLeaderKey)?;
+    Ok(ResignResponse { header: line::leave(front, &key, rev).await? })
+}
+
+/// Who leads now, and whoever does from then on, with what they say. Not all of that: a client that is slow sees the latest.
+pub fn observe<B: Backend>(front: &Arc<Front<B>>, request: &LeaderRequest) -> ObservedLeaders<B> {
+    let line = Line::new(&request.name);
+    let (front, seen) = (Arc::clone(front), None);
+    ObservedLeaders { next: Box::pin(next(front, line, seen)) }
+}
+
+/// Those who lead, one after the other.
+pub struct ObservedLeaders<B: Backend> {
+    next: Pin<Box<dyn Future<Output = Result<Seen<B>, ServerError>> + Send>>,
+}
+
+impl<B: Backend> std::fmt::Debug for ObservedLeaders<B> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ObservedLeaders").finish_non_exhaustive()
+    }
+}
+
+/// What was seen last, with what is needed to see more.
+struct Seen<B: Backend> {
+    front: Arc<Front<B>>,
+    line: Line,
+    header: Option<ResponseHeader>,
+    pair: KeyValue,
+}
+
+/// Waits until the leader, or what it says, is another one than what was seen.
+async fn next<B: Backend>(
+    front: Arc<Front<B>>,
+    line: Line,
+    seen: Option<KeyValue>,
+) -> Result<Seen<B>, ServerError> {
+    loop {
+        let found = line.first(&front).await?;
+        let header = found.header;
+        let now = found.kvs.into_iter().next();
+        let is_vacant = now.is_none();
+        let is_new = |pair: &KeyValue| {
+            let marks = |pair: &KeyValue| (pair.create_revision, pair.mod_revision);
+            seen.as_ref().is_none_or(|seen| marks(seen) != marks(pair))
+        };
+        if let Some(pair) = now.filter(is_new) {
+            return Ok(Seen { front, line, header, pair });
+        }
+        let since = header.map_or(0, |header| header.revision);
+        let mut events = line.events(&front, since + 1);
+        loop {
+            let event = events.next().await?;
+            // Those who only wait change nothing, unless nobody leads.
+            let says_leader = |seen: &KeyValue| {
+                let of = event.kv.as_ref().map(|pair| &pair.key);
+                event.r#type() == EventType::Delete || of == Some(&seen.key)
+            };
+            if is_vacant || seen.as_ref().is_none_or(says_leader) {
+                break;
+            }
+        }
+    }
+}
+
+impl<B: Backend> Paced for ObservedLeaders<B> {}
+
+impl<B: Backend> Stream for ObservedLeaders<B> {
+    type Item = Result<LeaderResponse, ServerError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let seen = match self.next.as_mut().poll(cx) {
+            Poll::Pending => return Poll::Pending,
+            Poll::Ready(Ok(seen)) => seen,
+            Poll::Ready(Err(error)) => return Poll::Ready(Some(Err(error))),
+        };
+        let Seen { front, line, header, pair } = seen;
+        self.next = Box::pin(next(front, line, Some(pair.clone())));
+        Poll::Ready(Some(Ok(LeaderResponse { header, kv: Some(pair) })))
+    }
+}

@@ -1,0 +1,89 @@
+//! gRPC's health protocol. The server as a whole, service `""`, is `NOT_SERVING` while it catches up
+//! after its start, and `SERVING` from then on. Whether the cluster has a leader is told by `/health`
+//! and `/readyz`, as in etcd.
+//!
+//! Source: <https://github.com/grpc/grpc/blob/master/doc/health-checking.md>; etcd
+//! `server/etcdserver/api/v3rpc/health.go`.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use quorate_etcd_proto::health::{
+    HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
+    health_check_response::ServingStatus,
+};
+use tokio::time::{Instant, Sleep, sleep};
+use tokio_stream::Stream;
+
+use crate::{
+    admission::long_work::Paced,
+    backend::{Backend, ServerError},
+    front::Front,
+};
+
+/// How often a health watch looks whether the member has caught up.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Whether a service serves; `None` for one that is not known.
+pub fn check<B: Backend>(
+    front: &Front<B>,
+    request: &HealthCheckRequest,
+) -> Option<HealthCheckResponse> {
+    request.service.is_empty().then(|| of_server(&front.backend))
+}
+
+/// All services that [`check`] knows.
+pub fn list<B: Backend>(front: &Front<B>, _: &HealthListRequest) -> HealthListResponse {
+    HealthListResponse { statuses: [(String::new(), of_server(&front.backend))].into() }
+}
+
+/// Tells whether a service serves, now and when the member has caught up.
+pub fn watch<B: Backend>(front: &Front<B>, request: &HealthCheckRequest) -> HealthChanges<B> {
+    let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
+    let first = check(front, request).unwrap_or(unknown);
+    let changes = first.status() == ServingStatus::NotServing;
+    HealthChanges {
+        backend: Box::new(front.backend.clone()),
+        first: Some(first),
+        timer: changes.then(|| Box::pin(sleep(CATCH_UP_POLL_INTERVAL))),
+    }
+}
+
+fn of_server(backend: &impl Backend) -> HealthCheckResponse {
+    let serves = backend.catching_up().is_none();
+    let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
+    HealthCheckResponse { status: status.into() }
+}
+
+/// The status, its one possible change, then silence until the client leaves.
+#[derive(Debug)]
+pub struct HealthChanges<B> {
+    /// Boxed, so that the stream is `Unpin`.
+    backend: Box<B>,
+    first: Option<HealthCheckResponse>,
+    /// Runs while the last status sent is `NOT_SERVING`.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl<B> Paced for HealthChanges<B> {}
+
+impl<B: Backend> Stream for HealthChanges<B> {
+    type Item = Result<HealthCheckResponse, ServerError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        if let Some(first) = this.first.take() {
+            return Poll::Ready(Some(Ok(first)));
+        }
+        let Some(timer) = &mut this.timer else { return Poll::Pending };
+        while this.backend.catching_up().is_some() {
+            ready!(timer.as_mut().poll(cx));
+            timer.as_mut().reset(Instant::now() + CATCH_UP_POLL_INTERVAL);
+        }
+        this.timer = None;
+        Poll::Ready(Some(Ok(of_server(&*this.backend))))
+    }
+}

@@ -1,0 +1,44 @@
+//! Quorate's own requests beside etcd's: what a member's Raft side knows, and how well it reaches the others.
+
+use std::sync::Arc;
+
+use quorate_etcd_proto::inspect::{
+    NetworkRequest, NetworkResponse, PeerLink, RaftRequest, RaftResponse,
+};
+
+use crate::{
+    backend::{Backend, ServerError},
+    front::Front,
+    metrics::{Gauge, PeerMetrics},
+};
+
+/// Tells what the member's core knows at one moment. Answers without a leader, too.
+///
+/// # Errors
+/// Those of [`Backend::raft`] and [`Backend::raft_of_witness`].
+pub async fn raft<B: Backend>(
+    front: &Front<B>,
+    request: RaftRequest,
+) -> Result<RaftResponse, ServerError> {
+    let picture = match request.witness {
+        0 => front.backend.raft().await?,
+        witness => front.backend.raft_of_witness(witness).await?,
+    };
+    front.check_user()?;
+    Ok(RaftResponse { header: Some(front.header()), ..picture })
+}
+
+/// Tells what this member sees of the ways to the others, as of its last look.
+pub fn network<B: Backend>(front: &Front<B>, _: NetworkRequest) -> NetworkResponse {
+    let whole = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or(0);
+    let link = |(peer, seen): (u64, Arc<PeerMetrics>)| PeerLink {
+        peer,
+        connected: seen.active.get() > 0,
+        round_trip_ns: whole(&seen.round_trip_ns),
+        jitter_ns: whole(&seen.jitter_ns),
+        late_ppm: whole(&seen.late_ppm),
+        phi_milli: whole(&seen.phi_milli),
+    };
+    let peers = front.metrics.peers().into_iter().map(link).collect();
+    NetworkResponse { header: Some(front.header()), peers }
+}

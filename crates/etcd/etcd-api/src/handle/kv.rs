@@ -1,0 +1,137 @@
+//! Key-value requests: range, put, delete, transaction, compaction.
+
+use std::time::Instant;
+
+use quorate_etcd_kv::{
+    auth::{Access, Right},
+    check, txn_spans,
+};
+use quorate_etcd_proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
+use quorate_sites::SiteSpan;
+
+use crate::{
+    admission::long_work::{Pairs, RangeInto, RangeParts, Roomy},
+    backend::{Backend, ServerError},
+    front::{Front, proposed, proposed_with_room},
+    metrics::success,
+};
+
+/// Answers a range; a linearizable one after a read barrier.
+///
+/// # Errors
+/// Those of [`check::range`], of a read barrier and of the read; [`ServerError::TooManyRequests`] when too many long reads
+/// wait.
+pub async fn range<B: Backend>(
+    front: &Front<B>,
+    request: RangeRequest,
+) -> Result<RangeResponse, ServerError> {
+    let RangeParts { end, pairs: kvs, .. } = range_into(front, request, usize::MAX).await?.answer;
+    Ok(RangeResponse { kvs, ..end })
+}
+
+/// The same, with the pairs put where they are wanted as they come.
+pub(crate) async fn range_into<B: Backend, P: Pairs>(
+    front: &Front<B>,
+    request: RangeRequest,
+    kept_bytes_max: usize,
+) -> Result<Roomy<RangeParts<P>>, ServerError> {
+    check::range(&request)?;
+    let timer = front.metrics.time_request("Range");
+    let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &request.range_end);
+    let spans = || vec![SiteSpan::new(&request.key, &request.range_end)];
+    let ticket = front.settle_keys(request.serializable, spans, wanted).await?;
+    let settled = Instant::now();
+    let _span = front.span("kv.read");
+    let begin = || {
+        let reader = front.permitted(wanted)?;
+        Ok(RangeInto::new(reader.long_range(&request)?, kept_bytes_max))
+    };
+    let found = front.short_or_long(begin).await;
+    front.metrics.range_seconds.feed([success(&found)], |it| it.observe(settled.elapsed()));
+    let mut found = timer.end(found)?;
+    front.confirm(ticket).await?;
+    front.complete(&mut found.answer.end.header);
+    Ok(found)
+}
+
+/// Sets a key.
+///
+/// # Errors
+/// Those of [`check::put`] and of a proposal.
+pub async fn put<B: Backend>(
+    front: &Front<B>,
+    request: PutRequest,
+) -> Result<PutResponse, ServerError> {
+    check::put(&request)?;
+    Ok(proposed!(front, Put, request))
+}
+
+/// Deletes a range of keys.
+///
+/// # Errors
+/// Those of [`check::delete_range`] and of a proposal.
+pub async fn delete_range<B: Backend>(
+    front: &Front<B>,
+    request: DeleteRangeRequest,
+) -> Result<DeleteRangeResponse, ServerError> {
+    Ok(delete_range_with_room(front, request).await?.answer)
+}
+
+/// The same, with the room that a large answer takes.
+pub(crate) async fn delete_range_with_room<B: Backend>(
+    front: &Front<B>,
+    request: DeleteRangeRequest,
+) -> Result<Roomy<DeleteRangeResponse>, ServerError> {
+    check::delete_range(&request)?;
+    Ok(proposed_with_room!(front, DeleteRange, request))
+}
+
+/// Runs a transaction: one of ranges alone as a read, every other through the log.
+///
+/// # Errors
+/// Those of [`check::txn`], of a read barrier and read, or of a proposal.
+pub async fn txn<B: Backend>(
+    front: &Front<B>,
+    request: TxnRequest,
+) -> Result<TxnResponse, ServerError> {
+    Ok(txn_with_room(front, request).await?.answer)
+}
+
+/// The same, with the room that a large answer takes.
+pub(crate) async fn txn_with_room<B: Backend>(
+    front: &Front<B>,
+    request: TxnRequest,
+) -> Result<Roomy<TxnResponse>, ServerError> {
+    check::txn(&request, front.settings.max_txn_ops)?;
+    if check::is_read_only(&request) {
+        let timer = front.metrics.time_request("ReadonlyTxn");
+        let (spans, wanted) = (|| txn_spans(&request), |access: Access<'_>| access.txn(&request));
+        let ticket = front.settle_keys(check::is_serializable(&request), spans, wanted).await?;
+        let _span = front.span("kv.read");
+        let begin = || front.permitted(wanted)?.long_txn(&request);
+        let mut found = timer.end(front.short_or_long(begin).await)?;
+        front.confirm(ticket).await?;
+        front.complete(&mut found.answer.header);
+        return Ok(found);
+    }
+    Ok(proposed_with_room!(front, Txn, request))
+}
+
+/// Forgets history below a revision. A physical one is answered once this member has removed it.
+///
+/// # Errors
+/// Those of a proposal.
+pub async fn compact<B: Backend>(
+    front: &Front<B>,
+    request: CompactionRequest,
+) -> Result<CompactionResponse, ServerError> {
+    front.audit(format_args!("compact {}", request.revision));
+    let response = proposed!(front, Compaction, request);
+    if request.physical {
+        front.backend.purged(request.revision).await?;
+    }
+    Ok(response)
+}

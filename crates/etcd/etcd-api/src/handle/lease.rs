@@ -1,0 +1,306 @@
+//! Lease requests. Leases live in the replicated state; their time lives with the leader.
+
+use std::{
+    collections::VecDeque,
+    future::Future,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use quorate_etcd_kv::{
+    ReadError,
+    auth::{Access, Right},
+    check,
+    lessor::ttl_min_seconds,
+};
+use quorate_etcd_proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
+use quorate_rpc::admission::Charge;
+use tokio_stream::Stream;
+
+use crate::{
+    admission::long_work::{Listing, Paced, Roomy},
+    backend::{Backend, ServerError},
+    front::{Front, proposed},
+};
+
+/// The time to live told for a lease that is not there.
+const TTL_UNKNOWN: i64 = -1;
+
+/// From so many leases of a connection on, each grant looks whether some of them have ended.
+const LEASES_UNCHECKED_MAX: usize = 256;
+
+/// Makes a lease. Picks an id for 0 and raises a time to live that an election could outlast.
+///
+/// # Errors
+/// Those of [`check::lease_grant`] and of a proposal; [`ServerError::TooManyLeases`].
+pub async fn grant<B: Backend>(
+    front: &Front<B>,
+    mut request: LeaseGrantRequest,
+) -> Result<LeaseGrantResponse, ServerError> {
+    check::lease_grant(&request)?;
+    let election_millis =
+        u64::try_from(front.settings.election_timeout.as_millis()).unwrap_or(u64::MAX);
+    request.ttl = request.ttl.max(ttl_min_seconds(election_millis));
+    if request.id == 0 {
+        request.id = front.next_lease_id();
+    }
+    check_lease_count(front)?;
+    let granted = proposed!(front, LeaseGrant, request);
+    front.leases.lock().push_back(granted.id);
+    Ok(granted)
+}
+
+/// Refuses one more lease where the cluster, or this connection, has all that it may. Grants that are on their way do not count yet.
+fn check_lease_count<B: Backend>(front: &Front<B>) -> Result<(), ServerError> {
+    let limits = &front.settings.limits;
+    let mut own = front.leases.lock();
+    let looks = match own.len() {
+        count if count >= limits.leases_of_client_max => count.min(LEASES_UNCHECKED_MAX),
+        // More than the one that is added, so that the list stays near what lives.
+        LEASES_UNCHECKED_MAX.. => 2,
+        _ => 0,
+    };
+    for _ in 0..looks {
+        if let Some(id) = own.pop_front()
+            && front.backend.reader().lease(id)?.is_some()
+        {
+            own.push_back(id);
+        }
+    }
+    if own.len() >= limits.leases_of_client_max || front.backend.lease_count() >= limits.leases_max
+    {
+        front.metrics.hit("leases");
+        return Err(ServerError::TooManyLeases);
+    }
+    Ok(())
+}
+
+/// Ends a lease and deletes its keys.
+///
+/// # Errors
+/// Those of a proposal.
+pub async fn revoke<B: Backend>(
+    front: &Front<B>,
+    request: LeaseRevokeRequest,
+) -> Result<LeaseRevokeResponse, ServerError> {
+    Ok(proposed!(front, LeaseRevoke, request))
+}
+
+/// Starts the time of leases anew, together; a `ttl` of 0 says that a lease is gone.
+///
+/// The header is taken before the renewal, so that its revision is never one at which a lease was already revoked.
+///
+/// # Errors
+/// Those of [`Backend::leases_renew`].
+pub async fn keep_alive<B: Backend>(
+    front: &Front<B>,
+    ids: Vec<i64>,
+) -> Result<Vec<LeaseKeepAliveResponse>, ServerError> {
+    front.permit(|access| may_renew(access, &ids)).await?;
+    let header = Some(front.header());
+    let ttls = front.backend.leases_renew(ids.clone()).await?;
+    // Finding a leader may have taken seconds.
+    front.permitted(|access| may_renew(access, &ids))?;
+    let answer = |(id, ttl): (i64, Option<i64>)| LeaseKeepAliveResponse {
+        header,
+        id,
+        ttl: ttl.unwrap_or(0),
+    };
+    Ok(ids.into_iter().zip(ttls).map(answer).collect())
+}
+
+fn may_renew(access: Access<'_>, ids: &[i64]) -> Result<(), ReadError> {
+    ids.iter().try_for_each(|id| access.lease(Right::Write, *id))
+}
+
+/// Tells how long a lease still has; -1 if there is none.
+///
+/// # Errors
+/// Those of [`Backend::lease_time_to_live`].
+pub async fn time_to_live<B: Backend>(
+    front: &Front<B>,
+    request: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse, ServerError> {
+    Ok(time_to_live_with_room(front, request).await?.answer)
+}
+
+/// The same, with the room that many keys take. They are read from this member's state.
+pub(crate) async fn time_to_live_with_room<B: Backend>(
+    front: &Front<B>,
+    request: LeaseTimeToLiveRequest,
+) -> Result<Roomy<LeaseTimeToLiveResponse>, ServerError> {
+    let id = request.id;
+    let may_ask =
+        |access: Access<'_>| if request.keys { access.lease(Right::Read, id) } else { Ok(()) };
+    front.permit(may_ask).await?;
+    let mut known = front.backend.lease_time_to_live(id).await?;
+    front.check_user()?;
+    let mut keys = Roomy { answer: Vec::new(), room: None };
+    if request.keys && known.is_some() {
+        front.backend.read_barrier().await?;
+        let begin = || {
+            let reader = front.permitted(may_ask)?;
+            Ok(Listing::new(move |keys, budget| reader.more_lease_keys(id, keys, budget)))
+        };
+        keys = front.short_or_long(begin).await?;
+        if keys.answer.is_empty() && front.backend.reader().lease(id)?.is_none() {
+            known = None;
+        }
+    }
+    let (ttl, granted_ttl) =
+        known.map_or((TTL_UNKNOWN, 0), |it| (it.remaining_ttl, it.granted_ttl));
+    let answer = LeaseTimeToLiveResponse {
+        header: Some(front.header()),
+        id,
+        ttl,
+        granted_ttl,
+        keys: keys.answer,
+    };
+    Ok(Roomy { answer, room: keys.room })
+}
+
+/// Lists all leases. Linearizable, where etcd lists what the member happens to know.
+///
+/// # Errors
+/// Those of a read barrier and of the read.
+pub(crate) async fn leases<B: Backend>(
+    front: &Front<B>,
+    _: LeaseLeasesRequest,
+) -> Result<Roomy<LeaseLeasesResponse>, ServerError> {
+    front.settle(false).await?;
+    let begin = || {
+        let reader = front.permitted(|_| Ok(()))?;
+        Ok(Listing::new(move |ids, budget| {
+            let known = ids.len();
+            let is_whole = reader.more_lease_ids(ids, budget)?;
+            front.permitted(|access| {
+                ids.iter().skip(known).try_for_each(|id| access.lease(Right::Read, *id))
+            })?;
+            Ok(is_whole)
+        }))
+    };
+    let Roomy { answer, room } = front.short_or_long(begin).await?;
+    let leases = answer.into_iter().map(|id| LeaseStatus { id }).collect();
+    Ok(Roomy { answer: LeaseLeasesResponse { header: Some(front.header()), leases }, room })
+}
+
+/// Leases that one client has renewed together: what one answer of the leader holds.
+const RENEWALS_AT_ONCE_MAX: usize = 4096;
+
+/// Renewals under way.
+type Renewals =
+    Pin<Box<dyn Future<Output = Result<Vec<LeaseKeepAliveResponse>, ServerError>> + Send>>;
+
+/// Answers a client's renewals in their order. What waits is renewed together: a client with many leases asks for all of
+/// them at once, and each confirmation of leadership takes a round trip.
+pub struct KeepAlives<B, R, E> {
+    front: Arc<Front<B>>,
+    requests: R,
+    renewals: Option<Renewals>,
+    /// Requests that were read, from one on that may be refused: those before it are renewed first.
+    deferred: Vec<i64>,
+    answers: VecDeque<LeaseKeepAliveResponse>,
+    /// For the renewals that were asked for last.
+    charge: Charge,
+    /// How the requests ended; told once all before are answered.
+    end: Option<Result<(), E>>,
+}
+
+impl<B: Backend, R, E> KeepAlives<B, R, E> {
+    /// A stream of answers to `requests`; it ends with them.
+    pub fn new(front: &Arc<Front<B>>, requests: R) -> Self {
+        let answers = VecDeque::new();
+        Self {
+            front: Arc::clone(front),
+            requests,
+            renewals: None,
+            deferred: Vec::new(),
+            answers,
+            charge: front.connection.account.charge(0),
+            end: None,
+        }
+    }
+}
+
+impl<B, R, E> std::fmt::Debug for KeepAlives<B, R, E> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeepAlives")
+            .field("renewing", &self.renewals.is_some())
+            .field("answers", &self.answers.len())
+            .finish_non_exhaustive()
+    }
+}
+
+impl<B, R, E> KeepAlives<B, R, E>
+where
+    R: Stream<Item = Result<LeaseKeepAliveRequest, E>> + Unpin,
+{
+    /// The leases whose requests are there.
+    fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Vec<i64> {
+        if !self.deferred.is_empty() {
+            return std::mem::take(&mut self.deferred);
+        }
+        let mut ids = Vec::new();
+        while ids.len() < RENEWALS_AT_ONCE_MAX && self.end.is_none() {
+            match Pin::new(&mut self.requests).poll_next(cx) {
+                Poll::Pending => break,
+                Poll::Ready(Some(Ok(request))) => ids.push(request.id),
+                Poll::Ready(Some(Err(error))) => self.end = Some(Err(error)),
+                Poll::Ready(None) => self.end = Some(Ok(())),
+            }
+        }
+        ids
+    }
+}
+
+/// What it waits for is nobody else's.
+impl<B: Backend, R, E> Paced for KeepAlives<B, R, E> {}
+
+impl<B, R, E> Stream for KeepAlives<B, R, E>
+where
+    B: Backend,
+    R: Stream<Item = Result<LeaseKeepAliveRequest, E>> + Unpin,
+    E: From<ServerError> + Unpin,
+{
+    type Item = Result<LeaseKeepAliveResponse, E>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        loop {
+            if let Some(answer) = this.answers.pop_front() {
+                return Poll::Ready(Some(Ok(answer)));
+            }
+            if let Some(renewals) = &mut this.renewals {
+                let renewed = ready!(renewals.as_mut().poll(cx));
+                this.renewals = None;
+                match renewed {
+                    Ok(answers) => this.answers = answers.into(),
+                    Err(error) => return Poll::Ready(Some(Err(error.into()))),
+                }
+                continue;
+            }
+            let mut ids = this.poll_waiting(cx);
+            if ids.is_empty() {
+                return match this.end.take() {
+                    Some(Ok(())) => Poll::Ready(None),
+                    Some(Err(error)) => Poll::Ready(Some(Err(error))),
+                    None => Poll::Pending,
+                };
+            }
+            let front = Arc::clone(&this.front);
+            let permits = |ids: &[i64]| front.permitted(|access| may_renew(access, ids)).is_ok();
+            if !permits(&ids) {
+                let permitted = ids.iter().take_while(|id| permits(&[**id])).count();
+                this.deferred = ids.split_off(permitted.max(1));
+            }
+            this.charge
+                .set((ids.len() + this.deferred.len()) * size_of::<LeaseKeepAliveResponse>());
+            this.renewals = Some(Box::pin(async move { keep_alive(&front, ids).await }));
+        }
+    }
+}

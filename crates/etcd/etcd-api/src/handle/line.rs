@@ -1,0 +1,353 @@
+//! Waiting lines: who stands in one has a key under its name, which lives as long as a lease, and it is the turn of the oldest key.
+//!
+//! Locks and elections are such lines, on the server as in etcd's Go clients, so both may stand in one. The key's create revision tells
+//! who came first, and is a fencing token: whoever holds the line later has a greater one, so what is protected can refuse those who only
+//! believe that it is their turn. Source: etcd `client/v3/concurrency`.
+
+use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use quorate_etcd_kv::auth::Right;
+use quorate_etcd_proto::{
+    etcdserverpb::{
+        Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse,
+        RequestOp, ResponseHeader, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
+        compare::{CompareResult, CompareTarget, TargetUnion},
+        range_request::{SortOrder, SortTarget},
+        request_op::Request,
+        response_op::Response,
+        watch_request::RequestUnion,
+    },
+    mvccpb::{Event, KeyValue, event::EventType},
+};
+use tokio::time::timeout;
+use tokio_stream::{Once, Stream};
+
+use super::{kv, lease, watch::WatchSession};
+use crate::{
+    backend::{Backend, ServerError},
+    front::Front,
+};
+
+/// How long a lease lasts that is made for whoever has none (etcd: a session's), in seconds.
+const LEASE_SECONDS: i64 = 60;
+/// How often whoever waits looks whether there is a leader.
+const LEADER_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A line.
+#[derive(Clone, Debug)]
+pub(super) struct Line {
+    /// What all of its keys begin with.
+    prefix: Bytes,
+}
+
+/// A place in a line.
+pub(super) struct Place {
+    key: Bytes,
+    /// Since which revision.
+    revision: i64,
+    /// At which revision it was written last, by whoever has it now.
+    written: i64,
+}
+
+/// A place whose turn it is.
+pub(super) struct Held {
+    pub(super) key: Bytes,
+    /// Greater than that of all before.
+    pub(super) revision: i64,
+    pub(super) header: Option<ResponseHeader>,
+}
+
+impl Line {
+    /// The line of that name.
+    pub(super) fn new(name: &[u8]) -> Self {
+        Self { prefix: [name, b"/"].concat().into() }
+    }
+
+    /// Takes the last place for a lease, or the one that it has: whoever stood there before has it no more, and takes nothing away when it
+    /// gives up. If the call ends while the write is under way, a task removes the key afterwards.
+    pub(super) async fn join<B: Backend>(
+        &self,
+        front: &Arc<Front<B>>,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Place, ServerError> {
+        let (line, writer) = (self.clone(), Arc::clone(front));
+        let write = Box::pin(async move { line.write_key(&writer, lease, value).await });
+        let _charge = front.connection.account.charge(size_of_val(&*write));
+        let mut joining = Joining { front, line: self, write: None };
+        let place = joining.write.insert(write).await;
+        joining.write = None;
+        place
+    }
+
+    async fn write_key<B: Backend>(
+        &self,
+        front: &Front<B>,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Place, ServerError> {
+        let key = Bytes::from([&*self.prefix, format!("{lease:x}").as_bytes()].concat());
+        let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
+        let put = operation(Request::RequestPut(put));
+        let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+        let txn = TxnRequest {
+            compare: vec![created_at(&key, 0)],
+            success: vec![put.clone()],
+            failure: vec![operation(Request::RequestRange(get)), put],
+        };
+        let answer = kv::txn(front, txn).await?;
+        let written = answer.header.map_or(0, |header| header.revision);
+        let revision = first_pair(&answer).map_or(written, |own| own.create_revision);
+        Ok(Place { key, revision, written })
+    }
+
+    /// Waits until nobody stands before that place, and keeps it.
+    ///
+    /// # Errors
+    /// Its lease has ended meanwhile, or another call with the same lease has taken it over; this member has lost the others, who may go on
+    /// with the line.
+    pub(super) async fn wait<B: Backend>(
+        &self,
+        front: &Arc<Front<B>>,
+        place: Place,
+    ) -> Result<Held, ServerError> {
+        let Place { key, revision, written } = place;
+        // A place that was there before and has its turn may be held: nobody gives that up.
+        let mut leaving = (revision == written).then(|| Leaving::new(front, &key, written));
+        while let Some((last, since)) = self.last_before(front, revision).await? {
+            leaving.get_or_insert_with(|| Leaving::new(front, &key, written));
+            let mut events = Events::of(front, last, Bytes::new(), since + 1);
+            while next_with_leader(front, &mut events).await?.r#type() != EventType::Delete {}
+        }
+        let own = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+        let own = kv::range(front, own).await?;
+        if own.kvs.first().is_none_or(|pair| pair.mod_revision != written) {
+            return Err(ServerError::SessionExpired);
+        }
+        // The range has checked the right to read. Holding the place is a write.
+        front.permitted(|access| access.keys(Right::Write, &key, &[]))?;
+        if let Some(leaving) = leaving {
+            leaving.stay();
+        }
+        Ok(Held { key, revision, header: own.header })
+    }
+
+    /// Who stands right before whoever came at `revision`, and as of when.
+    async fn last_before<B: Backend>(
+        &self,
+        front: &Front<B>,
+        revision: i64,
+    ) -> Result<Option<(Bytes, i64)>, ServerError> {
+        let before =
+            RangeRequest { max_create_revision: revision - 1, ..self.one(SortOrder::Descend) };
+        let found = kv::range(front, before).await?;
+        let since = found.header.map_or(0, |header| header.revision);
+        Ok(found.kvs.into_iter().next().map(|last| (last.key, since)))
+    }
+
+    /// Whose turn it is.
+    pub(super) async fn first<B: Backend>(
+        &self,
+        front: &Front<B>,
+    ) -> Result<RangeResponse, ServerError> {
+        kv::range(front, self.one(SortOrder::Ascend)).await
+    }
+
+    /// What happens in it from a revision on.
+    pub(super) fn events<B: Backend>(&self, front: &Arc<Front<B>>, from: i64) -> Events<B> {
+        Events::of(front, self.prefix.clone(), self.end(), from)
+    }
+
+    /// The key that was made first, or last.
+    fn one(&self, order: SortOrder) -> RangeRequest {
+        RangeRequest {
+            key: self.prefix.clone(),
+            range_end: self.end(),
+            limit: 1,
+            sort_order: order.into(),
+            sort_target: SortTarget::Create.into(),
+            ..RangeRequest::default()
+        }
+    }
+
+    /// The first key behind all that begin so: the slash counted up.
+    fn end(&self) -> Bytes {
+        let name = self.prefix.strip_suffix(b"/").unwrap_or_default();
+        [name, b"0"].concat().into()
+    }
+}
+
+/// The lease that was asked for; a new one for 0.
+pub(super) async fn lease_or_new<B: Backend>(
+    front: &Front<B>,
+    lease: i64,
+) -> Result<i64, ServerError> {
+    if lease != 0 {
+        return Ok(lease);
+    }
+    Ok(lease::grant(front, LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }).await?.id)
+}
+
+/// Whether a key was made at `revision`; 0: it is not there.
+pub(super) fn created_at(key: &Bytes, revision: i64) -> Compare {
+    Compare {
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Create.into(),
+        key: key.clone(),
+        range_end: Bytes::new(),
+        target_union: Some(TargetUnion::CreateRevision(revision)),
+    }
+}
+
+pub(super) fn operation(request: Request) -> RequestOp {
+    RequestOp { request: Some(request) }
+}
+
+/// The first pair that the first operation found.
+fn first_pair(answer: &TxnResponse) -> Option<KeyValue> {
+    match answer.responses.first()?.response.as_ref()? {
+        Response::ResponseRange(range) => range.kvs.first().cloned(),
+        Response::ResponsePut(_) | Response::ResponseDeleteRange(_) | Response::ResponseTxn(_) => {
+            None
+        }
+    }
+}
+
+/// Events of keys, one after the other.
+pub(super) struct Events<B: Backend> {
+    session: WatchSession<B, Once<Result<WatchRequest, ServerError>>>,
+    waiting: std::vec::IntoIter<Event>,
+}
+
+impl<B: Backend> Events<B> {
+    fn of(front: &Arc<Front<B>>, key: Bytes, range_end: Bytes, start_revision: i64) -> Self {
+        let create =
+            WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let session = WatchSession::new(front, tokio_stream::once(Ok(request)));
+        Self { session, waiting: Vec::new().into_iter() }
+    }
+
+    /// The next one. Nothing is lost when nobody waits for it any more.
+    pub(super) async fn next(&mut self) -> Result<Event, ServerError> {
+        loop {
+            if let Some(event) = self.waiting.next() {
+                return Ok(event);
+            }
+            let answer = poll_fn(|cx| Pin::new(&mut self.session).poll_next(cx)).await;
+            let answer = answer.unwrap_or(Err(ServerError::Stopped))?;
+            if answer.canceled {
+                // Its history is gone: whoever asks looks again.
+                return Err(ServerError::LeaderChanged);
+            }
+            self.waiting = answer.events.into_iter();
+        }
+    }
+}
+
+/// The next event, for as long as this member is not cut off from the others for long: they may know it already.
+async fn next_with_leader<B: Backend>(
+    front: &Front<B>,
+    events: &mut Events<B>,
+) -> Result<Event, ServerError> {
+    loop {
+        if let Ok(next) = timeout(LEADER_LOOK_INTERVAL, events.next()).await {
+            return next;
+        }
+        let leaderless = front.backend.leaderless_for();
+        if leaderless.is_some_and(|since| since > 3 * front.settings.election_timeout) {
+            return Err(ServerError::NoLeader);
+        }
+    }
+}
+
+type KeyWrite = Pin<Box<dyn Future<Output = Result<Place, ServerError>> + Send>>;
+
+/// The write of a waiter's key. A proposal can't be withdrawn, so when the call is dropped, as at its
+/// deadline, a task awaits the write and gives the place up.
+struct Joining<'a, B: Backend> {
+    front: &'a Arc<Front<B>>,
+    line: &'a Line,
+    /// `None` once it has ended.
+    write: Option<KeyWrite>,
+}
+
+impl<B: Backend> Drop for Joining<'_, B> {
+    fn drop(&mut self) {
+        let Some(write) = self.write.take() else { return };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let (front, line) = (Arc::clone(self.front), self.line.clone());
+        runtime.spawn(async move {
+            let Ok(Place { key, revision, written }) = write.await else { return };
+            // An older key at the head of the line may be held by an earlier call.
+            if revision == written
+                || matches!(line.last_before(&front, revision).await, Ok(Some(_)))
+            {
+                drop(Leaving::new(&front, &key, written));
+            }
+        });
+    }
+}
+
+/// Gives a place up unless it is kept: whoever stood there may have left, and the others shall not wait for its lease. Whoever has taken the
+/// place over meanwhile has written it anew, and keeps it.
+struct Leaving<B: Backend> {
+    front: Arc<Front<B>>,
+    key: Bytes,
+    /// Zero: it is kept.
+    written: i64,
+}
+
+impl<B: Backend> Leaving<B> {
+    fn new(front: &Arc<Front<B>>, key: &Bytes, written: i64) -> Self {
+        Self { front: Arc::clone(front), key: key.clone(), written }
+    }
+
+    fn stay(mut self) {
+        self.written = 0;
+    }
+}
+
+impl<B: Backend> Drop for Leaving<B> {
+    fn drop(&mut self) {
+        // Without a runtime the lease has to end it.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        if self.written > 0 {
+            let (front, key) = (Arc::clone(&self.front), self.key.clone());
+            let unchanged = Compare {
+                target: CompareTarget::Mod.into(),
+                target_union: Some(TargetUnion::ModRevision(self.written)),
+                ..created_at(&key, 0)
+            };
+            runtime.spawn(async move {
+                if let Err(error) = delete_if(&front, key, unchanged).await {
+                    tracing::debug!(%error, "a place in a line is given up by its lease");
+                }
+            });
+        }
+    }
+}
+
+/// Gives up the place that was taken at `revision`, if it is still there.
+pub(super) async fn leave<B: Backend>(
+    front: &Front<B>,
+    key: &Bytes,
+    revision: i64,
+) -> Result<Option<ResponseHeader>, ServerError> {
+    delete_if(front, key.clone(), created_at(key, revision)).await
+}
+
+async fn delete_if<B: Backend>(
+    front: &Front<B>,
+    key: Bytes,
+    condition: Compare,
+) -> Result<Option<ResponseHeader>, ServerError> {
+    let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+    let txn = TxnRequest {
+        compare: vec![condition],
+        success: vec![operation(Request::RequestDeleteRange(delete))],
+        failure: Vec::new(),
+    };
+    Ok(kv::txn(front, txn).await?.header)
+}

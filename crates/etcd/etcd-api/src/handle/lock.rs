@@ -1,0 +1,45 @@
+//! Locks on the server, for clients without a library for them: a name, and whose turn it is ([`line`]).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_etcd_proto::{
+    etcdserverpb::DeleteRangeRequest,
+    v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse},
+};
+
+use super::{
+    kv,
+    line::{self, Line},
+};
+use crate::{
+    backend::{Backend, ServerError},
+    front::Front,
+};
+
+/// Waits for a lock, and holds it until its key is deleted or its lease ends. Whoever stops waiting gives its place up.
+///
+/// # Errors
+/// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended while it waited.
+pub async fn lock<B: Backend>(
+    front: &Arc<Front<B>>,
+    request: LockRequest,
+) -> Result<LockResponse, ServerError> {
+    let lease = line::lease_or_new(front, request.lease).await?;
+    let line = Line::new(&request.name);
+    let place = line.join(front, lease, Bytes::new()).await?;
+    let held = line.wait(front, place).await?;
+    Ok(LockResponse { header: held.header, key: held.key, create_revision: held.revision })
+}
+
+/// Gives a lock back.
+///
+/// # Errors
+/// Those of a deletion.
+pub async fn unlock<B: Backend>(
+    front: &Front<B>,
+    request: UnlockRequest,
+) -> Result<UnlockResponse, ServerError> {
+    let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
+    Ok(UnlockResponse { header: kv::delete_range(front, delete).await?.header })
+}

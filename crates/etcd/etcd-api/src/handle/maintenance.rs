@@ -1,0 +1,219 @@
+//! Maintenance requests: status, alarms, hashes, defragmentation, handing leadership over, downgrades.
+
+use std::time::Instant;
+
+use quorate_etcd_proto::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
+    DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
+    HashResponse, MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse,
+    alarm_request::AlarmAction, downgrade_request::DowngradeAction,
+};
+use tonic::Status;
+
+use crate::{
+    backend::{Backend, ServerError},
+    errors::EtcdError,
+    front::{Front, proposed},
+};
+
+/// How many alarms may be raised when a client raises one more. A cluster has two a member at most; but clients may raise some for
+/// members that don't exist, and each one is in every answer about alarms.
+const ALARMS_MAX: usize = 1_000;
+
+/// Tells the member's state. Answers without a leader, too.
+///
+/// # Errors
+/// [`ServerError::Internal`] when the alarms can't be read.
+pub fn status<B: Backend>(
+    front: &Front<B>,
+    _: StatusRequest,
+) -> Result<StatusResponse, ServerError> {
+    let status = front.backend.status();
+    let reader = front.backend.reader();
+    let mut errors = Vec::new();
+    if status.leader.is_none() {
+        errors.push("etcdserver: no leader".to_owned());
+    }
+    errors.extend(reader.alarms()?.iter().map(alarm_text));
+    errors.extend(status.errors);
+    errors.extend(status.warnings);
+    Ok(StatusResponse {
+        header: Some(front.header_at(reader.revision())),
+        version: front.settings.version.clone(),
+        db_size: signed(status.db_size_bytes),
+        leader: status.leader.unwrap_or(0),
+        raft_index: status.commit_index,
+        raft_term: status.raft_term,
+        raft_applied_index: status.applied_index,
+        errors,
+        // What is free in the file is used again: it counts for nothing.
+        db_size_in_use: signed(status.db_size_bytes),
+        is_learner: status.is_learner,
+        storage_version: front.settings.minor_version(),
+        db_size_quota: signed(front.settings.quota_backend_bytes),
+        downgrade_info: Some(DowngradeInfo::default()),
+    })
+}
+
+/// Reads, raises or clears alarms. Goes through the log, so that a reading is as new as any before it.
+///
+/// # Errors
+/// Those of a proposal; [`ServerError::TooManyAlarms`].
+pub async fn alarm<B: Backend>(
+    front: &Front<B>,
+    request: AlarmRequest,
+) -> Result<AlarmResponse, ServerError> {
+    if request.action() != AlarmAction::Get {
+        front.permit(|access| access.root()).await?;
+        front.audit(format_args!(
+            "alarm {} {} of {:x}",
+            request.action().as_str_name().to_lowercase(),
+            request.alarm().as_str_name(),
+            request.member_id
+        ));
+    }
+    let raises = request.action() == AlarmAction::Activate;
+    if raises && front.backend.reader().alarms()?.len() >= ALARMS_MAX {
+        return Err(ServerError::TooManyAlarms);
+    }
+    Ok(proposed!(front, Alarm, request))
+}
+
+/// Gives the free space in this member's file back to the system. As in etcd the answer has no header.
+///
+/// # Errors
+/// Those of [`Backend::defragment`].
+pub async fn defragment<B: Backend>(
+    front: &Front<B>,
+    _: DefragmentRequest,
+) -> Result<DefragmentResponse, ServerError> {
+    front.backend.defragment_idle().await;
+    front.confirm_root().await?;
+    front.backend.defragment().await?;
+    Ok(DefragmentResponse { header: None })
+}
+
+/// Answers as etcd does while no downgrade is under way, but takes no target: no etcd can start on these files, or talk to these members.
+///
+/// # Errors
+/// For all but cancelling.
+pub fn downgrade<B: Backend>(
+    front: &Front<B>,
+    request: &DowngradeRequest,
+) -> Result<DowngradeResponse, Status> {
+    match DowngradeAction::try_from(request.action) {
+        Ok(DowngradeAction::Cancel) => Ok(DowngradeResponse {
+            header: Some(front.header()),
+            version: front.settings.cluster_version().to_owned(),
+        }),
+        Ok(DowngradeAction::Validate | DowngradeAction::Enable) => {
+            Err(refused_target(&request.version).into())
+        }
+        Err(_) => Err(Status::unknown("etcdserver: unknown method")),
+    }
+}
+
+fn refused_target(version: &str) -> EtcdError {
+    let numbers = version.split(['-', '+']).next().unwrap_or_default().split('.');
+    let is_version = matches!(numbers.clone().count(), 2 | 3)
+        && numbers.map(str::parse::<u64>).all(|number| number.is_ok());
+    if is_version {
+        EtcdError::InvalidDowngradeTargetVersion
+    } else {
+        EtcdError::WrongDowngradeVersionFormat
+    }
+}
+
+/// Hands leadership to the member that is named. As in etcd only the leader does it, and the answer has no header.
+///
+/// # Errors
+/// Those of [`Backend::move_leader_for`].
+pub async fn move_leader<B: Backend>(
+    front: &Front<B>,
+    request: MoveLeaderRequest,
+) -> Result<MoveLeaderResponse, ServerError> {
+    front.audit(format_args!("move-leader {:x}", request.target_id));
+    // A follower refuses in any case, and need not wait for a quorum to say so.
+    if front.backend.status().leader != Some(front.backend.identity().member_id) {
+        return Err(ServerError::NotLeader);
+    }
+    front.confirm_root().await?;
+    front.backend.move_leader_for(front.caller.as_ref(), request.target_id).await?;
+    Ok(MoveLeaderResponse { header: None })
+}
+
+/// Hashes the whole replicated state of this member, as it is.
+///
+/// # Errors
+/// [`ServerError::Internal`] when the state can't be read; [`ServerError::TooManyRequests`] when too many wait.
+pub async fn hash<B: Backend>(
+    front: &Front<B>,
+    _: HashRequest,
+) -> Result<HashResponse, ServerError> {
+    let _open = front.admission.hashes.acquire(front.client, 1)?.await;
+    front.confirm_root().await?;
+    let reader = front.backend.reader();
+    let revision = reader.revision();
+    let begun = Instant::now();
+    let hash = front.in_turn(&mut reader.long_hash()?).await?.hash;
+    front.metrics.hash_seconds.observe(begun.elapsed());
+    front.permitted(|access| access.root())?;
+    Ok(HashResponse { header: Some(front.header_at(revision)), hash })
+}
+
+/// Hashes the history of this member up to a revision; the same as etcd's over the same history. At the revision of a recent
+/// compaction it is what it was before that compaction.
+///
+/// # Errors
+/// Those of [`Reader::hash_kv`](quorate_etcd_kv::Reader::hash_kv), and as [`hash`].
+pub async fn hash_kv<B: Backend>(
+    front: &Front<B>,
+    request: HashKvRequest,
+) -> Result<HashKvResponse, ServerError> {
+    let _open = front.admission.hashes.acquire(front.client, 1)?.await;
+    front.confirm_root().await?;
+    let reader = front.backend.reader();
+    let revision = reader.revision();
+    let begun = Instant::now();
+    let hashed = match front.backend.compaction_hash(request.revision) {
+        Some(kept) => kept,
+        None => front.in_turn(&mut reader.long_hash_kv(request.revision)?).await?,
+    };
+    front.metrics.hash_kv_seconds.observe(begun.elapsed());
+    front.permitted(|access| access.root())?;
+    Ok(HashKvResponse {
+        header: Some(front.header_at(revision)),
+        hash: hashed.hash,
+        compact_revision: hashed.compact_revision,
+        hash_revision: hashed.hash_revision,
+    })
+}
+
+/// An alarm as etcd words it in `Status.errors`.
+fn alarm_text(alarm: &AlarmMember) -> String {
+    let kind = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
+    format!("memberID:{} alarm:{kind} ", alarm.member_id)
+}
+
+/// etcd tells sizes as signed numbers.
+fn signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn there_is_no_version_to_go_down_to() {
+        assert_eq!(refused_target("3.6"), EtcdError::InvalidDowngradeTargetVersion);
+        assert_eq!(refused_target("3.6.0-rc.1"), EtcdError::InvalidDowngradeTargetVersion);
+        assert_eq!(refused_target("3"), EtcdError::WrongDowngradeVersionFormat);
+    }
+
+    #[test]
+    fn alarms_are_worded_as_etcd_words_them() {
+        let alarm = AlarmMember { member_id: 7, alarm: AlarmType::Nospace.into() };
+        assert_eq!(alarm_text(&alarm), "memberID:7 alarm:NOSPACE ");
+    }
+}

@@ -1,0 +1,116 @@
+//! Ranges as a stream of pieces: the server holds one piece at a time, however large the whole is.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use quorate_etcd_kv::{
+    RangeStream, RequestError, StreamStep,
+    auth::{Access, Right},
+    check,
+};
+use quorate_etcd_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
+use quorate_rpc::admission::{Charge, Permit};
+use quorate_sites::SiteSpan;
+use tokio_stream::Stream;
+
+use super::stall::StallGuard;
+use crate::{
+    admission::long_work::{Paced, Turns},
+    backend::{Backend, ServerError},
+    front::Front,
+};
+
+/// What a piece grows towards. Large enough that its framing costs nothing, small enough for many streams at once.
+const CHUNK_BYTES: usize = 256 * 1024;
+
+/// Begins a streamed range. All pieces show one state; only the last has a header, `more` and `count`.
+///
+/// # Errors
+/// Those of [`check::range_stream`], of a read barrier and of the read; [`ServerError::TooManyRequests`] when too many wait.
+pub async fn range_stream<B: Backend>(
+    front: &Arc<Front<B>>,
+    request: RangeRequest,
+) -> Result<StallGuard<RangeChunks<B>>, ServerError> {
+    refuse_unsupported(&request)?;
+    let open = front.admission.range_streams.acquire(front.client, 1)?.await;
+    let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &request.range_end);
+    let spans = || vec![SiteSpan::new(&request.key, &request.range_end)];
+    let ticket = front.settle_keys(request.serializable, spans, wanted).await?;
+    front.check_token()?;
+    let file_bytes = front.backend.status().file_bytes;
+    let reader = front.permitted(wanted)?;
+    front.confirm(ticket).await?;
+    let pieces = reader.range_stream(&request, CHUNK_BYTES)?;
+    let chunks = RangeChunks {
+        front: Arc::clone(front),
+        pieces,
+        keys: (request.key, request.range_end),
+        turns: Turns::default(),
+        charge: front.connection.account.charge(0),
+        _open: open,
+    };
+    Ok(StallGuard::with_view(chunks, front.stall_policy(), (front.backend.views(), file_bytes)))
+}
+
+/// etcd tells sorting and filtering apart in its refusal.
+fn refuse_unsupported(request: &RangeRequest) -> Result<(), ServerError> {
+    let sorted = !check::is_default_ordering(request);
+    match check::range_stream(request) {
+        Err(RequestError::StreamUnsupported) if !sorted => {
+            Err(ServerError::Unimplemented("RangeStream does not support revision filters"))
+        }
+        result => Ok(result?),
+    }
+}
+
+/// The pieces of one range, read as the client takes them.
+#[derive(Debug)]
+pub struct RangeChunks<B> {
+    front: Arc<Front<B>>,
+    pieces: RangeStream,
+    /// The key and range end, which the caller must be permitted to read at each piece.
+    keys: (Bytes, Bytes),
+    turns: Turns,
+    /// For the piece in the making. A range with a sort target is one piece.
+    charge: Charge,
+    _open: Permit,
+}
+
+impl<B> Paced for RangeChunks<B> {
+    fn sending(&mut self) {
+        self.turns.leave();
+    }
+}
+
+impl<B: Backend> Stream for RangeChunks<B> {
+    type Item = Result<RangeStreamResponse, ServerError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        loop {
+            let turn = ready!(this.turns.poll(&this.front, cx));
+            let step = this.pieces.advance(&mut this.front.slice());
+            this.turns.pass_on(turn);
+            this.charge.set(this.pieces.held_bytes());
+            return Poll::Ready(match step {
+                Ok(StreamStep::Working) => continue,
+                Ok(StreamStep::Ended) => None,
+                Ok(StreamStep::Chunk(mut piece)) => {
+                    let (key, end) = &this.keys;
+                    if let Err(error) = this.front.permitted(|it| it.keys(Right::Read, key, end)) {
+                        return Poll::Ready(Some(Err(error.into())));
+                    }
+                    if piece.header.is_some() {
+                        this.front.complete(&mut piece.header);
+                    }
+                    Some(Ok(RangeStreamResponse { range_response: Some(piece) }))
+                }
+                Err(error) => Some(Err(error.into())),
+            });
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! A snapshot of the state as a stream: pieces of 32 KiB, then the SHA-256 of them all.
+//!
+//! Both the stream and what is inside are etcd's, so its tools save, check and restore it (`docs/formats/backup.md`).
+//!
+//! The state is read as the client takes it, on the thread that serves it and in turn with all other long work: a snapshot
+//! that nobody takes costs one chunk, and one whose client goes ends.
+//!
+//! Sources: etcd `server/etcdserver/api/v3rpc/maintenance.go`; `hasChecksum` in `client/v3/snapshot/v3_snapshot.go`.
+
+use std::{
+    collections::VecDeque,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Bytes, BytesMut};
+use quorate_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use quorate_rpc::admission::Permit;
+use sha2::{Digest, Sha256};
+use tokio_stream::Stream;
+
+use super::stall::StallGuard;
+use crate::{
+    HandlerBug,
+    admission::long_work::{Paced, Turns},
+    backend::{Backend, ServerError, SnapshotStream},
+    front::Front,
+};
+
+/// Bytes in each piece but the last. Source: etcd's `snapshotSendBufferSize`.
+const PIECE_BYTES: usize = 32 * 1024;
+
+type Item = Result<SnapshotResponse, ServerError>;
+
+/// Opens a snapshot that holds every write acknowledged before this call, so it needs a quorum.
+/// The stream ends if its caller loses the role `root`.
+///
+/// # Errors
+/// Those of a read barrier and of [`Backend::snapshot`]; the caller is refused;
+/// [`ServerError::TooManyRequests`] when too many wait.
+pub async fn snapshot<B: Backend>(
+    front: &Arc<Front<B>>,
+    _: SnapshotRequest,
+) -> Result<StallGuard<SnapshotPieces<B>>, ServerError> {
+    let open = front.admission.snapshots.acquire(front.client, 1)?.await;
+    if !front.backend.makes(HandlerBug::BackupUnconfirmed) {
+        front.backend.read_barrier().await?;
+    }
+    let file_bytes = front.backend.status().file_bytes;
+    let source = front.backend.snapshot()?;
+    // Checked second, so the state that permits the call is not older than the one that is sent.
+    front.check_token()?;
+    front.permitted(|access| access.root())?;
+    let cutter = Cutter {
+        version: front.settings.minor_version(),
+        size_bytes: 0,
+        sent_bytes: 0,
+        hash: Sha256::new(),
+        rest: BytesMut::new(),
+        source: Some(source),
+        ready: VecDeque::new(),
+    };
+    let pieces =
+        SnapshotPieces { front: Arc::clone(front), cutter, turns: Turns::default(), _open: open };
+    Ok(StallGuard::with_view(pieces, front.stall_policy(), (front.backend.views(), file_bytes)))
+}
+
+/// The pieces of a snapshot, read as the client takes them.
+#[derive(Debug)]
+pub struct SnapshotPieces<B> {
+    front: Arc<Front<B>>,
+    cutter: Cutter,
+    turns: Turns,
+    _open: Permit,
+}
+
+impl<B> Paced for SnapshotPieces<B> {
+    fn sending(&mut self) {
+        self.turns.leave();
+    }
+}
+
+impl<B: Backend> Stream for SnapshotPieces<B> {
+    type Item = Item;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Item>> {
+        let this = &mut *self;
+        loop {
+            if let Some(piece) = this.cutter.ready.pop_front() {
+                if let Err(error) = this.front.permitted(|access| access.root()) {
+                    this.cutter.source = None;
+                    this.cutter.ready.clear();
+                    return Poll::Ready(Some(Err(error.into())));
+                }
+                return Poll::Ready(Some(piece));
+            }
+            if this.cutter.source.is_none() {
+                return Poll::Ready(None);
+            }
+            let turn = ready!(this.turns.poll(&this.front, cx));
+            this.cutter.read();
+            this.turns.pass_on(turn);
+        }
+    }
+}
+
+/// Cuts a snapshot into pieces and hashes it on the way.
+#[derive(Debug)]
+struct Cutter {
+    version: String,
+    size_bytes: u64,
+    sent_bytes: u64,
+    hash: Sha256,
+    /// Read, and less than a piece.
+    rest: BytesMut,
+    /// `None` when it was read to its end, or failed.
+    source: Option<SnapshotStream>,
+    /// Cut, and not yet taken.
+    ready: VecDeque<Item>,
+}
+
+impl Cutter {
+    /// Reads the next chunk of the source. An error ends the stream without a hash, so that no client takes a part for the
+    /// whole.
+    fn read(&mut self) {
+        match self.source.as_mut().and_then(|source| source.chunks.next()) {
+            Some(Ok((chunk, size_bytes))) => {
+                self.size_bytes = size_bytes;
+                self.rest.extend_from_slice(&chunk);
+            }
+            Some(Err(error)) => {
+                self.source = None;
+                self.ready.push_back(Err(error));
+            }
+            None => {
+                self.source = None;
+                self.seal();
+            }
+        }
+        while self.rest.len() >= PIECE_BYTES {
+            let piece = self.rest.split_to(PIECE_BYTES).freeze();
+            let piece = self.piece(piece);
+            self.ready.push_back(Ok(piece));
+        }
+    }
+
+    /// The last piece, if it has anything, and the hash.
+    fn seal(&mut self) {
+        let rest = self.rest.split().freeze();
+        let last = self.piece(rest);
+        let digest = Bytes::copy_from_slice(&self.hash.finalize_reset());
+        let seal = SnapshotResponse { remaining_bytes: 0, blob: digest, ..last.clone() };
+        let last = (!last.blob.is_empty()).then_some(last);
+        self.ready.extend(last.into_iter().chain([seal]).map(Ok));
+    }
+
+    fn piece(&mut self, blob: Bytes) -> SnapshotResponse {
+        self.hash.update(&blob);
+        self.sent_bytes += blob.len() as u64;
+        SnapshotResponse {
+            header: None,
+            remaining_bytes: self.size_bytes.saturating_sub(self.sent_bytes),
+            blob,
+            version: self.version.clone(),
+        }
+    }
+}

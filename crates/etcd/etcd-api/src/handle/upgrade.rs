@@ -1,0 +1,35 @@
+//! Quorate's own requests about builds and the feature level.
+
+use quorate_etcd_proto::inspect::{UpgradeFinalizeRequest, UpgradeResponse, UpgradeStatusRequest};
+
+use crate::{
+    backend::{Backend, ServerError},
+    front::Front,
+};
+
+/// Tells the feature level, and what every member runs.
+///
+/// # Errors
+/// The state can't be read.
+pub async fn status<B: Backend>(
+    front: &Front<B>,
+    _: UpgradeStatusRequest,
+) -> Result<UpgradeResponse, ServerError> {
+    let members = front.backend.builds().await;
+    front.check_user()?;
+    let feature_level = front.backend.reader().feature_level()?.into();
+    Ok(UpgradeResponse { header: Some(front.header()), feature_level, members })
+}
+
+/// Raises the feature level.
+///
+/// # Errors
+/// Those of [`Backend::raise_level`].
+pub async fn finalize<B: Backend>(
+    front: &Front<B>,
+    request: UpgradeFinalizeRequest,
+) -> Result<UpgradeResponse, ServerError> {
+    front.audit(format_args!("feature level {}", request.feature_level));
+    front.backend.raise_level(front.caller.as_ref(), request.feature_level).await?;
+    status(front, UpgradeStatusRequest {}).await
+}

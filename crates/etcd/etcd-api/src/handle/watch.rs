@@ -1,0 +1,434 @@
+//! Watch streams: a client's requests in, events out.
+//!
+//! What a watch is to get is decided by [`WatchStream`] in `quorate-etcd-kv`. This is the loop around it: read the client's
+//! requests, wait for a wake-up or the progress timer, pull, poll, hand over. It is a [`Stream`] that is polled only while
+//! the client takes what it is sent, so a slow client costs its cursor and one batch, and holds up nobody.
+//!
+//! A client that ends its half of the stream keeps its watches, as in etcd. One that loses the permission to read what it watches
+//! does not: its stream ends, and etcd's clients ask anew for each watch.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use prost::Message;
+use quorate_etcd_kv::{
+    ReadError, Reader,
+    auth::Right,
+    watch::{WatchMessage, WatchStream},
+};
+use quorate_etcd_proto::etcdserverpb::{
+    WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
+};
+use quorate_etcd_proto::mvccpb::Event;
+use quorate_rpc::admission::{Charge, MemoryAccount, SHARED_BYTES_MIN, yield_to_io};
+use tokio::time::Sleep;
+use tokio_stream::Stream;
+
+use crate::{
+    HandlerBug,
+    admission::long_work::{Paced, Turns},
+    backend::{Backend, ServerError},
+    errors::status_of,
+    front::Front,
+    watches::WakeSlot,
+    watches::shares::Share,
+};
+
+/// About how many bytes of events are made ready at a time.
+const BATCH_BYTES: usize = 64 * 1024;
+
+/// The shortest interval of periodic progress. Source: etcd `server/etcdserver/api/v3rpc/watch.go`.
+const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// Requests read in one go, before the client is given what they led to.
+const REQUESTS_AT_ONCE_MAX: usize = 64;
+
+/// What a stream is charged beside its call, and a watcher beside its keys.
+const STREAM_BYTES: usize = 4 << 10;
+const WATCHER_BYTES: usize = 512;
+
+/// An upper bound on the bytes of the keys that a stream watches.
+#[derive(Default)]
+struct WatchedBytes {
+    all: usize,
+    longest: usize,
+}
+
+/// One client's watch stream.
+pub struct WatchSession<B: Backend, R> {
+    front: Arc<Front<B>>,
+    requests: R,
+    requests_open: bool,
+    /// Taken only by `drop`.
+    stream: Option<WatchStream>,
+    slot: Arc<WakeSlot>,
+    /// Made, and not yet taken by the client.
+    ready: VecDeque<WatchMessage>,
+    /// What this client holds with all its streams.
+    share: Arc<Share>,
+    /// The bytes of those, roughly, and of what the stream took and did not deliver yet.
+    held_bytes: usize,
+    /// How many of its watchers are counted as catching up.
+    behind: usize,
+    turns: Turns,
+    /// A wake-up was taken out of the slot and nothing was pulled since. The hub names a stream once until it pulls, so a
+    /// wake-up that is forgotten here would leave the stream silent.
+    woken: bool,
+    /// Runs from the first watch that asks for progress on.
+    progress: Option<Pin<Box<Sleep>>>,
+    interval: Duration,
+    /// The revision of users and roles by which all of its watches were last permitted.
+    permitted_at: u64,
+    watched: WatchedBytes,
+    /// For its watchers and the responses that are ready, without the values that those share.
+    charge: Charge,
+    /// For the pairs of those responses while they are more than a batch, and for a revision that the stream keeps.
+    pair_charges: Vec<Charge>,
+}
+
+impl<B: Backend, R> WatchSession<B, R> {
+    /// Opens a stream that takes `requests`.
+    pub fn new(front: &Arc<Front<B>>, requests: R) -> Self {
+        let watches = front.backend.watches();
+        let (stream, slot) = watches.open();
+        let share = watches.shares().open(front.client);
+        let interval = front.settings.watch_progress_notify_interval.max(PROGRESS_INTERVAL_MIN);
+        Self {
+            front: Arc::clone(front),
+            requests,
+            requests_open: true,
+            interval: spread(interval, front.next_stream_number()),
+            stream: Some(stream),
+            slot,
+            ready: VecDeque::new(),
+            share,
+            held_bytes: 0,
+            behind: 0,
+            turns: Turns::default(),
+            woken: false,
+            progress: None,
+            permitted_at: 0,
+            watched: WatchedBytes::default(),
+            charge: front.connection.account.charge(STREAM_BYTES),
+            pair_charges: Vec::new(),
+        }
+    }
+
+    /// The same stream for a transport: the events of large revisions stay encoded.
+    pub(crate) fn into_messages(self) -> WatchMessages<B, R> {
+        WatchMessages(self)
+    }
+}
+
+/// See [`WatchSession::into_messages`].
+pub(crate) struct WatchMessages<B: Backend, R>(WatchSession<B, R>);
+
+/// Why the caller may not watch this, in the words that Go has for a status: clients compare them.
+fn refusal<B: Backend>(front: &Front<B>, create: &WatchCreateRequest) -> Option<String> {
+    let key: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
+    let error = front.permitted(|access| access.keys(Right::Read, key, &create.range_end)).err()?;
+    let status = status_of(&error.into());
+    Some(format!("rpc error: code = {:?} desc = {}", status.code(), status.message()))
+}
+
+/// A token that has only expired ends no watch.
+fn still_permitted<B>(
+    front: &Front<B>,
+    reader: &Reader,
+    stream: &WatchStream,
+) -> Result<(), ReadError> {
+    let caller = front.caller.as_ref();
+    stream.watched().try_for_each(|(key, end)| reader.access(caller)?.keys(Right::Read, &key, &end))
+}
+
+fn events_in(messages: &VecDeque<WatchMessage>) -> usize {
+    messages.iter().map(WatchMessage::events).sum()
+}
+
+/// Charges the keys and values in `responses`, each once however many events point to it.
+fn charge_pairs<'r>(
+    account: &Arc<MemoryAccount>,
+    responses: impl Iterator<Item = &'r WatchMessage> + Clone,
+) -> Vec<Charge> {
+    let encoded = responses.clone().flat_map(WatchMessage::encoded);
+    let events = responses.flat_map(|message| &message.response.events);
+    let pairs = events.flat_map(|event| event.kv.iter().chain(&event.prev_kv));
+    let (mut seen, mut small_bytes, mut charges) = (BTreeSet::new(), 0, Vec::new());
+    let pieces = pairs.flat_map(|pair| [&pair.key, &pair.value]).chain(encoded);
+    for piece in pieces.filter(|it| seen.insert(it.as_ptr())) {
+        if piece.len() < SHARED_BYTES_MIN {
+            small_bytes += piece.len();
+        } else {
+            charges.push(account.charge_piece(piece));
+        }
+    }
+    charges.push(account.charge(small_bytes));
+    charges
+}
+
+/// Adds up to a tenth, so that the progress of many streams does not come all at once.
+fn spread(interval: Duration, stream_number: u32) -> Duration {
+    interval + interval * (stream_number % 16) / 160
+}
+
+impl<B: Backend, R> Drop for WatchSession<B, R> {
+    fn drop(&mut self) {
+        let watches = self.front.backend.watches();
+        watches.shares().hold(&self.share, self.held_bytes, 0);
+        watches.shares().close(self.front.client);
+        self.front.metrics.watchers_behind.shift(self.behind, 0);
+        self.front.metrics.watch_events_pending.shift(events_in(&self.ready), 0);
+        if let Some(stream) = self.stream.take() {
+            watches.close(stream);
+        }
+    }
+}
+
+impl<B: Backend, R> std::fmt::Debug for WatchSession<B, R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WatchSession").field("ready", &self.ready.len()).finish_non_exhaustive()
+    }
+}
+
+impl<B, R, E> WatchSession<B, R>
+where
+    B: Backend,
+    R: Stream<Item = Result<WatchRequest, E>> + Unpin,
+    E: From<ServerError>,
+{
+    /// Reads the requests that are there. Whether there was any.
+    fn read_requests(&mut self, cx: &mut Context<'_>) -> Result<bool, E> {
+        let mut any = false;
+        for _ in 0..REQUESTS_AT_ONCE_MAX {
+            if !self.requests_open || self.stream.as_ref().is_some_and(WatchStream::is_congested) {
+                return Ok(any);
+            }
+            match Pin::new(&mut self.requests).poll_next(cx) {
+                Poll::Pending => return Ok(any),
+                Poll::Ready(None) => self.requests_open = false,
+                Poll::Ready(Some(request)) => {
+                    self.take_request(&request?);
+                    any = true;
+                }
+            }
+        }
+        cx.waker().wake_by_ref();
+        Ok(any)
+    }
+
+    fn take_request(&mut self, request: &WatchRequest) {
+        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union {
+            let bytes = create.key.len() + create.range_end.len();
+            self.watched.all += bytes;
+            self.watched.longest = self.watched.longest.max(bytes);
+        }
+        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
+            && let Some(reason) = refusal(&self.front, create)
+            && let Some(stream) = &mut self.stream
+        {
+            return self.front.backend.watches().with_hub(|hub| stream.refuse(hub, &reason));
+        }
+        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
+            && create.progress_notify
+            && self.progress.is_none()
+        {
+            self.progress = Some(Box::pin(tokio::time::sleep(self.interval)));
+        }
+        if let Some(stream) = &mut self.stream {
+            self.front.backend.watches().with_hub(|hub| stream.handle(hub, request));
+        }
+    }
+
+    fn update_charge(&mut self) {
+        let watchers = self.stream.as_ref().map_or(0, WatchStream::watchers);
+        self.watched.all = self.watched.all.min(watchers.saturating_mul(self.watched.longest));
+        let events: usize = self.ready.iter().map(|message| message.response.events.len()).sum();
+        let ready = self.ready.capacity() * size_of::<WatchMessage>() + events * size_of::<Event>();
+        self.charge.set(STREAM_BYTES + watchers * WATCHER_BYTES + self.watched.all + ready);
+    }
+
+    /// Lets the watches know of each interval that has passed. Whether one has.
+    fn progress_due(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(timer) = &mut self.progress else { return false };
+        if timer.as_mut().poll(cx).is_pending() {
+            return false;
+        }
+        timer.as_mut().reset(tokio::time::Instant::now() + self.interval);
+        // The timer must be asked once more, to wake this stream again.
+        let _ = timer.as_mut().poll(cx);
+        if let Some(stream) = &mut self.stream {
+            stream.interval_elapsed();
+        }
+        true
+    }
+
+    /// Makes the next responses. The reader is taken after the pull, so it is never older than what was pulled. When this
+    /// client holds too much, it delivers a revision and keeps nothing else.
+    fn make_ready(&mut self) -> Result<(), ServerError> {
+        let Some(stream) = &mut self.stream else { return Ok(()) };
+        let watches = self.front.backend.watches();
+        let backend = &self.front.backend;
+        let early = backend.makes(HandlerBug::WatchViewBeforePull).then(|| backend.reader());
+        watches.with_hub(|hub| stream.pull(hub));
+        let reader = early.unwrap_or_else(|| backend.reader());
+        let is_checked =
+            reader.auth().is_enabled() && !backend.makes(HandlerBug::WatchOutlivesPermission);
+        if is_checked && self.permitted_at != reader.auth().revision() {
+            still_permitted(&self.front, &reader, stream)
+                .map_err(|_| ServerError::PermissionsChanged)?;
+            self.permitted_at = reader.auth().revision();
+        }
+        let is_full = watches.shares().is_full(&self.share);
+        let batch_bytes = if is_full { 1 } else { BATCH_BYTES };
+        self.ready.extend(stream.poll_messages(&watches.history(&reader), batch_bytes)?);
+        if is_full {
+            stream.shed();
+        }
+        let behind = std::mem::replace(&mut self.behind, stream.watchers_behind());
+        self.front.metrics.watchers_behind.shift(behind, self.behind);
+        self.front.metrics.watch_events_pending.shift(0, events_in(&self.ready));
+        let ready_bytes: usize = self.ready.iter().map(Message::encoded_len).sum();
+        let (account, kept_bytes) = (&self.front.connection.account, stream.unfinished_bytes());
+        self.pair_charges = Vec::new();
+        if ready_bytes + kept_bytes > 2 * BATCH_BYTES {
+            // The first one is charged as it is encoded, which comes next.
+            self.pair_charges = charge_pairs(account, self.ready.iter().skip(1));
+            self.pair_charges.push(account.charge(kept_bytes));
+        }
+        let held_bytes = ready_bytes + stream.feed_bytes();
+        watches.shares().hold(&self.share, self.held_bytes, held_bytes);
+        self.held_bytes = held_bytes;
+        Ok(())
+    }
+
+    /// Takes the next response that is ready.
+    fn next_ready(&mut self) -> Option<WatchMessage> {
+        let response = self.ready.pop_front()?;
+        self.front.metrics.watch_events_pending.shift(response.events(), 0);
+        self.front.metrics.watch_events.add(response.events() as u64);
+        let held_bytes = self.held_bytes.saturating_sub(response.encoded_len());
+        let shares = self.front.backend.watches().shares();
+        shares.hold(&self.share, self.held_bytes, held_bytes);
+        self.held_bytes = held_bytes;
+        Some(self.complete(response))
+    }
+
+    /// Whether another poll would bring something now.
+    fn has_more(&self) -> bool {
+        self.stream.as_ref().is_some_and(WatchStream::has_more)
+    }
+
+    /// Fills in ids and term. A revision of 0 stays: etcd sends none there.
+    fn complete(&self, mut message: WatchMessage) -> WatchMessage {
+        let revision = message.response.header.map_or(0, |header| header.revision);
+        message.response.header = Some(self.front.header_at(revision));
+        message
+    }
+}
+
+impl<B: Backend, R> Paced for WatchMessages<B, R> {
+    fn sending(&mut self) {
+        self.0.sending();
+    }
+}
+
+impl<B: Backend, R> Paced for WatchSession<B, R> {
+    fn sending(&mut self) {
+        self.turns.leave();
+    }
+}
+
+impl<B, R, E> Stream for WatchSession<B, R>
+where
+    B: Backend,
+    R: Stream<Item = Result<WatchRequest, E>> + Unpin,
+    E: From<ServerError>,
+{
+    type Item = Result<WatchResponse, E>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_message(cx).map_ok(WatchMessage::into_response)
+    }
+}
+
+impl<B, R, E> Stream for WatchMessages<B, R>
+where
+    B: Backend,
+    R: Stream<Item = Result<WatchRequest, E>> + Unpin,
+    E: From<ServerError>,
+{
+    type Item = Result<WatchMessage, E>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_message(cx)
+    }
+}
+
+impl<B, R, E> WatchSession<B, R>
+where
+    B: Backend,
+    R: Stream<Item = Result<WatchRequest, E>> + Unpin,
+    E: From<ServerError>,
+{
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<WatchMessage, E>>> {
+        if let Some(response) = self.next_ready() {
+            return Poll::Ready(Some(Ok(response)));
+        }
+        let asked = match self.read_requests(cx) {
+            Ok(asked) => asked,
+            Err(error) => return Poll::Ready(Some(Err(error))),
+        };
+        self.update_charge();
+        let due = self.progress_due(cx);
+        self.woken |= asked || due || self.slot.take(cx);
+        let reads_history = self.stream.as_ref().is_some_and(WatchStream::reads_history);
+        if !reads_history {
+            // The watch that waited for a turn may have been canceled.
+            self.turns.leave();
+        }
+        if !(self.woken || self.has_more()) {
+            self.pair_charges = Vec::new();
+            return Poll::Pending;
+        }
+        let turn =
+            if reads_history { Some(ready!(self.turns.poll(&self.front, cx))) } else { None };
+        self.woken = false;
+        let made = self.make_ready();
+        self.update_charge();
+        if let Some(turn) = turn {
+            self.turns.pass_on(turn);
+        }
+        if let Err(error) = made {
+            return Poll::Ready(Some(Err(error.into())));
+        }
+        if let Some(response) = self.next_ready() {
+            return Poll::Ready(Some(Ok(response)));
+        }
+        // Nothing to say yet. What came meanwhile must wake this stream again: the slot may have been emptied above.
+        self.woken = self.slot.take(cx);
+        if self.woken || self.has_more() {
+            yield_to_io(cx);
+        }
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_is_spread_by_less_than_a_tenth() {
+        let minute = Duration::from_mins(1);
+        assert!(
+            (0..64)
+                .map(|stream| spread(minute, stream))
+                .all(|at| at >= minute && at < minute * 11 / 10)
+        );
+    }
+}

@@ -1,0 +1,169 @@
+//! `/ui`: the door to the console. Who may call is decided here, as for gRPC; what the files and calls are, a [`Site`] knows.
+//!
+//! No other web page can make a call: it needs a header that a browser sends across origins only after a preflight, and no
+//! answer under `/ui` has CORS headers. Only a token makes a user, never a cookie or a certificate.
+
+use std::{
+    fmt::{Debug, Display},
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http::{HeaderValue, Response, StatusCode, header::CACHE_CONTROL, request::Parts};
+use http_body_util::BodyExt;
+use hyper::body::Body;
+use quorate_etcd_kv::auth::{AuthError, Caller};
+use quorate_rpc::{ReplyBody, admission::Charge};
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+use super::{JSON, NOSNIFF, answer, gateway, redirect};
+use crate::{
+    auth::gate::Credentials,
+    backend::{Backend, ServerError},
+    front::Front,
+    grpc::method::Method,
+};
+
+/// The header that every call has.
+const CALL_HEADER: &str = "x-quorate-console";
+/// How long the body of a call may take to arrive.
+const CALL_BODY_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The JSON that answers a call.
+pub type SiteAnswer = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
+
+/// Files for anybody, and calls for users.
+pub trait Site: Debug + Send + Sync {
+    /// Answers a request for `/ui/NAME`.
+    fn file(&self, name: &str, request: &Parts) -> Response<Bytes>;
+
+    /// Answers `POST /ui/api` for somebody whom the API would tell a member's status.
+    fn call(self: Arc<Self>, visitor: SiteVisitor, body: Vec<u8>) -> SiteAnswer;
+}
+
+/// Who makes a call.
+#[derive(Clone, Debug)]
+pub struct SiteVisitor {
+    /// `None`: authentication is off.
+    pub user: Option<String>,
+    /// Whether the API would let them do what needs the role `root`.
+    pub is_root: bool,
+    /// For [`Backend::confirm_root`], which precedes work that needs that role.
+    pub caller: Option<Caller>,
+}
+
+/// Whether a request is the site's. Reading `/` leads to it.
+pub(super) fn owns(request: &Parts) -> bool {
+    let path = request.uri.path();
+    let is_read = request.method == http::Method::GET || request.method == http::Method::HEAD;
+    path == "/ui" || path.starts_with("/ui/") || (path == "/" && is_read)
+}
+
+pub(super) async fn serve<B: Backend>(
+    front: &Front<B>,
+    site: &Arc<dyn Site>,
+    head: &Parts,
+    body: impl Body<Data = Bytes, Error: Display>,
+) -> Response<ReplyBody> {
+    let mut response = match head.uri.path().strip_prefix("/ui/") {
+        None => redirect("ui/", None),
+        Some("api") => match call(front, site, head, body).await {
+            Ok(json) => answer(StatusCode::OK, JSON, json),
+            Err(status) => gateway::refusal(&status),
+        },
+        Some(name) => site.file(name, head).map(ReplyBody::Plain),
+    };
+    let headers = response.headers_mut();
+    headers.insert(NOSNIFF, HeaderValue::from_static("nosniff"));
+    headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response
+}
+
+async fn call<B: Backend>(
+    front: &Front<B>,
+    site: &Arc<dyn Site>,
+    head: &Parts,
+    body: impl Body<Data = Bytes, Error: Display>,
+) -> Result<Bytes, Status> {
+    if head.method != http::Method::POST || !head.headers.contains_key(CALL_HEADER) {
+        return Err(Status::permission_denied(format!(
+            "a call is a POST with the header {CALL_HEADER}"
+        )));
+    }
+    let turn = front.admission.gateway_calls.acquire(front.client, 1);
+    let _place = turn.map_err(ServerError::from)?.await;
+    // Before the body, so that a stranger's is not read; after it and after the answer, since both
+    // may take long.
+    admit(front, head).await?;
+    let mut charge = front.connection.account.charge(0);
+    let body = read(body, front.settings.message_bytes_max(), &mut charge).await?;
+    let visitor = admit(front, head).await?;
+    let was_root = visitor.is_root;
+    let answer = Arc::clone(site).call(visitor, body).await?;
+    if !admit(front, head).await?.is_root && was_root {
+        return Err(ServerError::from(AuthError::PermissionDenied).into());
+    }
+    Ok(answer)
+}
+
+async fn admit<B: Backend>(front: &Front<B>, head: &Parts) -> Result<SiteVisitor, ServerError> {
+    // The page asks every second, and shows the reason.
+    if let Some(reason) = front.backend.catching_up() {
+        return Err(ServerError::CatchingUp(reason));
+    }
+    // It has neither keys nor the means to tell who may see the others.
+    if front.backend.is_witness() {
+        return Err(ServerError::Witness);
+    }
+    let front = front.for_call(Method::Status, Credentials::of(&head.headers, None)).await;
+    front.enter(Method::Status).await?;
+    let is_root = front.permitted(|access| access.root()).is_ok();
+    let caller = front.caller.as_ref().filter(|_| front.backend.reader().auth().is_enabled());
+    let user = caller.map(|caller| caller.user.clone());
+    Ok(SiteVisitor { user, is_root, caller: front.caller })
+}
+
+async fn read(
+    body: impl Body<Data = Bytes, Error: Display>,
+    bytes_max: usize,
+    charge: &mut Charge,
+) -> Result<Vec<u8>, Status> {
+    let (mut body, mut whole) = (pin!(body), Vec::new());
+    let deadline = Instant::now() + CALL_BODY_WAIT_MAX;
+    let late = |_| Status::deadline_exceeded("the body of the call did not arrive in time");
+    while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(late)? {
+        let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
+        let Ok(piece) = frame.into_data() else { continue };
+        if whole.len() + piece.len() > bytes_max {
+            return Err(ServerError::RequestTooLarge.into());
+        }
+        charge.add(piece.len());
+        whole.extend_from_slice(&piece);
+    }
+    Ok(whole)
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::{Full, StreamBody};
+    use hyper::body::Frame;
+    use quorate_rpc::admission::MemoryBudget;
+    use tonic::Code;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_for_the_console_is_neither_large_nor_late() {
+        let charge = &mut MemoryBudget::new(1 << 20).open(1).charge(0);
+        assert_eq!(read(Full::from("abc"), 3, charge).await.unwrap(), b"abc");
+        assert_eq!(
+            read(Full::from("abcd"), 3, charge).await.unwrap_err().code(),
+            Code::InvalidArgument
+        );
+        let silent = StreamBody::new(tokio_stream::pending::<Result<Frame<Bytes>, Status>>());
+        assert_eq!(read(silent, 3, charge).await.unwrap_err().code(), Code::DeadlineExceeded);
+    }
+}

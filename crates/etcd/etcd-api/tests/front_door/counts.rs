@@ -1,0 +1,79 @@
+//! How many leases and connections there may be, and long lists of leases and their keys.
+
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+};
+
+use quorate_etcd_api::{Limits, Settings, backend::Backend};
+use quorate_etcd_kv::{Command, watch::WatchLimits};
+use quorate_etcd_proto::{
+    etcdserverpb::{
+        LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+        PutRequest,
+    },
+    grpc::lease_client::LeaseClient,
+};
+use tonic::Code;
+
+use crate::server::{Home, assert_refused};
+
+fn home(limits: Limits) -> Home {
+    Home::with(Settings { limits, ..Settings::default() }, WatchLimits::default())
+}
+
+fn grant(id: i64) -> LeaseGrantRequest {
+    LeaseGrantRequest { id, ttl: 1000 }
+}
+
+#[tokio::test]
+async fn leases_have_a_number_in_all_and_for_each_connection() {
+    let home = home(Limits { leases_max: 3, leases_of_client_max: 2, ..Limits::default() });
+    let mut clients = [home.channel().await, home.channel().await].map(LeaseClient::new);
+    for (client, id, is_granted) in
+        [(0, 1, true), (0, 2, true), (0, 3, false), (1, 3, true), (1, 4, false)]
+    {
+        let answer = clients[client].lease_grant(grant(id)).await;
+        if is_granted {
+            answer.unwrap();
+        } else {
+            assert_refused(answer, Code::ResourceExhausted, "etcdserver: too many leases");
+        }
+    }
+    clients[1].lease_revoke(LeaseRevokeRequest { id: 2 }).await.unwrap();
+    clients[0].lease_grant(grant(4)).await.unwrap();
+}
+
+#[tokio::test]
+async fn leases_and_their_keys_are_listed_in_slices() {
+    let home = home(Limits { slice_steps: 7, ..Limits::default() });
+    let ids: Vec<i64> = (-50..50).filter(|id| *id != 0).collect();
+    for id in &ids {
+        home.server.apply(&Command::LeaseGrant(grant(*id))).unwrap();
+    }
+    for number in 0..600 {
+        let put = PutRequest {
+            key: format!("{number:2000}").into(),
+            lease: 1 + number % 3,
+            ..PutRequest::default()
+        };
+        home.server.apply(&Command::Put(put)).unwrap();
+    }
+    let mut client = LeaseClient::new(home.channel().await);
+    let listed = client.lease_leases(LeaseLeasesRequest {}).await.unwrap().into_inner();
+    assert!(listed.leases.iter().map(|lease| lease.id).eq(ids));
+    let told = client.lease_time_to_live(LeaseTimeToLiveRequest { id: 2, keys: true }).await;
+    let keys = told.unwrap().into_inner().keys;
+    assert!(keys.len() == 200 && keys == home.server.reader().lease_keys(2).unwrap());
+}
+
+#[test]
+fn connections_beyond_their_number_wait() {
+    let home = home(Limits { connections_max: 1, ..Limits::default() });
+    for mut client in [(); 5].map(|()| TcpStream::connect(home.address).unwrap()) {
+        client.write_all(b"GET /metrics HTTP/1.1\r\nconnection: close\r\n\r\n").unwrap();
+        let mut page = String::new();
+        client.read_to_string(&mut page).unwrap();
+        assert!(page.contains("\nquorate_client_connections 1\n"));
+    }
+}

@@ -1,0 +1,405 @@
+//! etcd's calls on a Byzantine-safe member, and the refusal by name of those that it lacks.
+//!
+//! A linearizable read, a renewal and a write are all requests in a block: no member is believed
+//! on its word that it leads. A change of the members is only *approved* by the member that is
+//! asked, since one member could be lying about its client.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use quorate_bft::{BftMember, REQUEST_BYTES_MAX};
+use quorate_etcd_api::{
+    backend::{
+        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
+        SnapshotStream, Status,
+    },
+    open_views::OpenViews,
+    serve::{Running, ServeConfig, ServeError, serve},
+    watches::Watches,
+};
+use quorate_etcd_disk::backup::{Export, Provenance};
+use quorate_etcd_kv::{Command, HashKv, Reader, Reply, auth::Caller};
+use quorate_etcd_proto::{etcdserverpb::Member, inspect::RaftResponse};
+use quorate_rpc::metrics::MetricsPage;
+use tokio::{sync::oneshot, time::timeout};
+
+use crate::{
+    founding::claims_on,
+    members::{Listing, MEMBERS_MIN, faulty, id_from},
+    request::{HEAD_BYTES, PUT_KEY_BYTES_MAX, Request, longest_put_key},
+    shared::{BftHandle, Shared, Submission},
+    state::{BLOCK_OPERATIONS_MAX, Outcome, announcements, remaining_seconds},
+};
+
+/// How often a member that has approved a change looks whether it has taken effect.
+const APPROVAL_POLL: Duration = Duration::from_millis(20);
+
+/// Serves etcd's API of the member behind `handle`. The function is not generic, so etcd's handlers
+/// are compiled here and not in callers.
+///
+/// # Errors
+/// [`ServeError::Listen`] names the address that failed.
+pub fn serve_bft_clients(handle: BftHandle, config: &ServeConfig) -> Result<Running, ServeError> {
+    serve(handle, config)
+}
+
+impl Backend for BftHandle {
+    fn identity(&self) -> Identity {
+        Identity { cluster_id: self.0.origin.cluster_id(), member_id: self.0.origin.member_id() }
+    }
+
+    fn reader(&self) -> Reader {
+        Reader::clone(&self.0.reader.load())
+    }
+
+    fn raft_term(&self) -> u64 {
+        self.0.term.load(Relaxed)
+    }
+
+    async fn ready(&self) -> Result<(), ServerError> {
+        if *self.0.is_ready.borrow() {
+            return Ok(());
+        }
+        let mut is_ready = self.0.is_ready.subscribe();
+        let wait = async { is_ready.wait_for(|is_ready| *is_ready).await.is_ok() };
+        let _ = Box::pin(timeout(self.0.config.cluster_ready_wait, wait)).await;
+        self.catching_up().map_or(Ok(()), |why| Err(ServerError::CatchingUp(why)))
+    }
+
+    fn catching_up(&self) -> Option<String> {
+        if *self.0.is_ready.borrow() {
+            return None;
+        }
+        let (me, published) = (self.0.origin.member_id(), self.0.published.lock());
+        let why = if published.receives_snapshot {
+            "it receives a snapshot"
+        } else if published.members.iter().all(|member| member.id != me) {
+            "it waits to be added by `quorate ctl member add`"
+        } else {
+            "no quorum has committed a request of this member since its start"
+        };
+        Some(why.to_owned())
+    }
+
+    fn receives_snapshot(&self) -> bool {
+        self.0.published.lock().receives_snapshot
+    }
+
+    async fn propose(
+        &self,
+        command: &Command,
+        admit: impl Future<Output = Result<Admitted, ServerError>> + Send,
+    ) -> Result<Reply, ServerError> {
+        if HEAD_BYTES + 1 + command.record_len() > REQUEST_BYTES_MAX {
+            return Err(ServerError::RequestTooLarge);
+        }
+        if longest_put_key(command) > Some(PUT_KEY_BYTES_MAX) {
+            return Err(ServerError::Refused(format!(
+                "with --consensus bft, a key has at most {PUT_KEY_BYTES_MAX} bytes"
+            )));
+        }
+        let grows = crate::request::Traits::of(command).is_some_and(|traits| traits.grows);
+        if grows && !self.0.config.disk.keys.admit(|| command.record_len()) {
+            return Err(quorate_etcd_kv::RequestError::NoSpace.into());
+        }
+        let request = Request::Command(command.encode());
+        if request.operations() > BLOCK_OPERATIONS_MAX {
+            return Err(ServerError::Refused(format!(
+                "with --consensus bft, a transaction has at most {BLOCK_OPERATIONS_MAX} comparisons \
+                 and operations, and a change of users at most {} bytes",
+                4 * BLOCK_OPERATIONS_MAX
+            )));
+        }
+        match self.order(request, async { admit.await.map(Some) }).await? {
+            Outcome::Reply(reply) => Ok(reply),
+            Outcome::Done | Outcome::Renewed(_) | Outcome::Deferred => Err(mismatch()),
+        }
+    }
+
+    async fn read_barrier(&self) -> Result<(), ServerError> {
+        self.order(Request::Barrier, async { Ok(None) }).await.map(drop)
+    }
+
+    fn status(&self) -> Status {
+        let has_leader = self.leaderless_for().is_none();
+        let published = self.0.published.lock();
+        Status {
+            leader: has_leader.then_some(published.report.leader),
+            raft_term: self.raft_term(),
+            commit_index: published.report.height,
+            applied_index: published.report.height,
+            db_size_bytes: published.live_bytes,
+            file_bytes: published.file_bytes.max(published.live_bytes),
+            ..Status::default()
+        }
+    }
+
+    async fn raft(&self) -> Result<RaftResponse, ServerError> {
+        Err(ServerError::Unimplemented("--consensus bft has no Raft state to inspect"))
+    }
+
+    async fn move_leader(&self, _: u64) -> Result<(), ServerError> {
+        Err(ServerError::Unimplemented("move-leader is not served with --consensus bft"))
+    }
+
+    /// An idle leader commits empty blocks, so a view timeout without one means that there is none.
+    fn leaderless_for(&self) -> Option<Duration> {
+        match self.0.published.lock().committed_at {
+            Some(at) => at.elapsed().checked_sub(Shared::view_timeout(&self.0.config)),
+            None => Some(self.0.started.elapsed()),
+        }
+    }
+
+    fn members(&self) -> Vec<Member> {
+        let mut announced = announcements(&**self.reader().view()).unwrap_or_default();
+        let member = |member: &BftMember| {
+            let Listing { name, peer_urls } = Listing::of(member);
+            let client_ur_ls = announced.remove(&member.id).unwrap_or_default().client_urls;
+            Member { id: member.id, name, peer_ur_ls: peer_urls, client_ur_ls, ..Member::default() }
+        };
+        self.listed().iter().map(member).collect()
+    }
+
+    async fn change_members_for(
+        &self,
+        caller: Option<&Caller>,
+        change: MembersChange,
+    ) -> Result<u64, ServerError> {
+        self.read_barrier().await?;
+        self.reader().access(caller)?.root()?;
+        let (id, mut next) = self.next_members(change).await?;
+        next.sort_unstable_by_key(|member| member.id);
+        self.reader().access(caller)?.root()?;
+        let (answerer, answer) = oneshot::channel();
+        self.0.tell(|inbox| inbox.approval = Some((next.clone(), answerer)));
+        answer.await.unwrap_or(Err(ServerError::Timeout))?;
+        // The approval executes no later than the first barrier. If it ends the epoch, the second
+        // is in the next one, which a removed member never sees.
+        let mut executed = Box::pin(async {
+            self.read_barrier().await?;
+            self.read_barrier().await
+        });
+        loop {
+            let outcome = timeout(APPROVAL_POLL, &mut executed).await;
+            let listed = self.listed();
+            if listed == next {
+                return Ok(id);
+            }
+            if let Ok(outcome) = outcome {
+                outcome?;
+                let members = listed.len();
+                return Err(ServerError::Refused(format!(
+                    "the change awaits approvals: this member has given its own, and {} of the \
+                     {members} members must each be asked",
+                    members - faulty(members)
+                )));
+            }
+        }
+    }
+
+    async fn leases_renew(&self, ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError> {
+        let mut all = Vec::with_capacity(ids.len());
+        for part in ids.chunks(BLOCK_OPERATIONS_MAX) {
+            match self.order(Request::Renew(part.to_vec()), async { Ok(None) }).await? {
+                Outcome::Renewed(ttls) => all.extend(ttls),
+                Outcome::Done | Outcome::Reply(_) | Outcome::Deferred => return Err(mismatch()),
+            }
+        }
+        Ok(all)
+    }
+
+    async fn lease_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
+        self.read_barrier().await?;
+        let clock_ms = self.0.published.lock().lease_clock_ms;
+        let left = remaining_seconds(&**self.reader().view(), id, clock_ms).map_err(internal)?;
+        Ok(left.map(|(remaining_ttl, granted_ttl)| LeaseTimeToLive { remaining_ttl, granted_ttl }))
+    }
+
+    fn lease_count(&self) -> usize {
+        self.0.metrics.leases.get().try_into().unwrap_or(0)
+    }
+
+    fn key_count(&self) -> Option<i64> {
+        Some(self.0.published.lock().keys)
+    }
+
+    async fn defragment(&self) -> Result<(), ServerError> {
+        Err(ServerError::Unimplemented(
+            "defrag is not served with --consensus bft: the files are compacted after checkpoints",
+        ))
+    }
+
+    fn watches(&self) -> &Arc<Watches> {
+        &self.0.watches
+    }
+
+    fn views(&self) -> &Arc<OpenViews> {
+        &self.0.views
+    }
+
+    fn compaction_hash(&self, _: i64) -> Option<HashKv> {
+        None
+    }
+
+    /// Each block purges a step, and a barrier makes one.
+    async fn purged(&self, _: i64) -> Result<(), ServerError> {
+        while self.0.published.lock().is_purging {
+            self.read_barrier().await?;
+        }
+        Ok(())
+    }
+
+    async fn raise_level(&self, _: Option<&Caller>, level: u32) -> Result<(), ServerError> {
+        Err(ServerError::LevelRefused(level, "--consensus bft has no feature levels".into()))
+    }
+
+    fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
+        let version = self.0.config.reported_version.clone();
+        let mut export =
+            Export::new(self.reader(), Provenance { members: self.members(), version });
+        let next =
+            move || Some(export.next()?.map_err(internal).map(|it| (it, export.size_bytes())));
+        Ok(SnapshotStream { chunks: Box::new(std::iter::from_fn(next)) })
+    }
+
+    async fn examine_peer(&self, member: u64, question: &'static [u8]) -> Option<bytes::Bytes> {
+        self.question(member, question.into(), Duration::from_secs(2)).await
+    }
+
+    fn write_metrics(&self, page: &mut MetricsPage) {
+        let report = self.report();
+        page.gauge("quorate_bft_epoch", "Changes of the members so far.", report.epoch);
+        page.gauge("quorate_bft_view", "It rises when the leader is replaced.", report.view);
+        page.gauge("quorate_bft_height", "The last applied block.", report.height);
+        let help = "The last certified checkpoint that is stored here.";
+        page.gauge("quorate_bft_certified_height", help, report.certified_height);
+        let help = "How many members may lie.";
+        page.gauge("quorate_bft_faults_tolerated", help, report.faults_tolerated);
+        let name = "quorate_bft_refusals_total";
+        page.family(name, "Refused messages and requests, by kind and peer.", "counter");
+        for ((peer, kind), count) in report.refusals {
+            page.sample(name, &format!("kind=\"{kind}\",peer=\"{peer:x}\""), count);
+        }
+    }
+}
+
+impl BftHandle {
+    /// Has the cluster order `request`, and resolves when this member has applied it.
+    pub(crate) async fn order(
+        &self,
+        request: Request,
+        admit: impl Future<Output = Result<Option<Admitted>, ServerError>>,
+    ) -> Result<Outcome, ServerError> {
+        let ordered = async {
+            let (admitted, (answerer, answer)) = (admit.await?, oneshot::channel());
+            self.0.tell(|inbox| inbox.submissions.push(Submission { request, answerer, admitted }));
+            answer.await.ok().transpose()
+        };
+        let answer = timeout(self.0.config.request_timeout(), ordered).await.unwrap_or(Ok(None))?;
+        answer
+            .ok_or(ServerError::Timeout)
+            .inspect_err(|_| self.0.metrics.proposals_failed.increment())
+    }
+
+    /// The members, by id.
+    fn listed(&self) -> Vec<BftMember> {
+        let mut members = self.0.published.lock().members.clone();
+        members.sort_unstable_by_key(|member| member.id);
+        members
+    }
+
+    /// The id that a change is about, and the members after it.
+    async fn next_members(
+        &self,
+        change: MembersChange,
+    ) -> Result<(u64, Vec<BftMember>), ServerError> {
+        let (id, listed) = match change {
+            MembersChange::Add { is_learner: true, .. }
+            | MembersChange::Demote(_)
+            | MembersChange::Promote(_) => {
+                return Err(ServerError::Unimplemented("--consensus bft has no learners"));
+            }
+            MembersChange::Add { is_witness: true, .. } => {
+                return Err(ServerError::Unimplemented("--consensus bft has no witnesses"));
+            }
+            MembersChange::Replace(_) => {
+                return Err(ServerError::Unimplemented(
+                    "with --consensus bft, add the new member and then remove the old one",
+                ));
+            }
+            MembersChange::Add { peer_urls, .. } => {
+                let member = self.newcomer(peer_urls).await?;
+                (member.id, Some(member))
+            }
+            MembersChange::Update { id, peer_urls } => {
+                check_urls(&peer_urls)?;
+                let old = self.listed().into_iter().find(|member| member.id == id);
+                let old = old.ok_or(MembersError::NotFound)?;
+                (id, Some(Listing { peer_urls, ..Listing::of(&old) }.into_member(id, &old.key)))
+            }
+            MembersChange::Remove(id) if self.listed().iter().any(|it| it.id == id) => (id, None),
+            MembersChange::Remove(_) => return Err(MembersError::NotFound.into()),
+        };
+        let mut next = self.listed();
+        next.retain(|member| member.id != id);
+        if let Some(member) = listed {
+            let new = Listing::of(&member);
+            for other in next.iter().map(Listing::of) {
+                if other.peer_urls.iter().any(|url| new.peer_urls.contains(url)) {
+                    return Err(MembersError::UrlExists.into());
+                }
+                if other.name == new.name {
+                    return Err(ServerError::Refused(format!("a member is named {:?}", new.name)));
+                }
+            }
+            next.push(member);
+        }
+        if next.len() < MEMBERS_MIN {
+            let why =
+                format!("--consensus bft needs at least {MEMBERS_MIN} members: add one first");
+            return Err(ServerError::Refused(why));
+        }
+        Ok((id, next))
+    }
+
+    /// The member that waits at these URLs, by the key certificate that it shows there.
+    async fn newcomer(&self, peer_urls: Vec<String>) -> Result<BftMember, ServerError> {
+        let (url, shared) = (check_urls(&peer_urls)?.clone(), Arc::clone(&self.0));
+        let ask = move || {
+            let claims = shared.peers.card_at(&url).and_then(|card| claims_on(&card, &shared.keys));
+            claims.map_err(|error| {
+                ServerError::Refused(format!(
+                    "no new member with a certified key waits at {url}; start it first: {error:#}"
+                ))
+            })
+        };
+        let claims = tokio::task::spawn_blocking(ask).await.map_err(internal)??;
+        let key = claims.key.as_bytes();
+        if self.0.origin.genesis.members.iter().any(|founder| founder.key == key) {
+            return Err(ServerError::Refused("a founding member's key cannot join again".into()));
+        }
+        Ok(Listing { name: claims.member.clone(), peer_urls }.into_member(id_from(key), key))
+    }
+}
+
+/// The first of these peer URLs, if all are valid.
+fn check_urls(urls: &[String]) -> Result<&String, MembersError> {
+    let is_valid = |url: &String| match url.split_once("://") {
+        Some(("http" | "https", address)) => {
+            address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        }
+        Some(("unix" | "unixs", path)) => !path.is_empty(),
+        _ => false,
+    };
+    urls.first().filter(|_| urls.iter().all(is_valid)).ok_or(MembersError::BadUrls)
+}
+
+fn internal(error: impl std::fmt::Display) -> ServerError {
+    ServerError::Internal(error.to_string())
+}
+
+fn mismatch() -> ServerError {
+    internal("a request was answered with an outcome of another kind")
+}

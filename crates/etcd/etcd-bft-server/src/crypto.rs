@@ -1,0 +1,52 @@
+//! The engine's hash and signatures, with this member's key.
+
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use quorate_bft::{BftCrypto, BftHash};
+use quorate_keys::signing::{SigningKey, VerifyingKey, sha256};
+
+/// Keeps the engine's signatures apart from all others of the same key.
+const CONTEXT: &str = "quorate/bft/engine/1";
+/// How many parsed keys are kept.
+const KEYS_KEPT: usize = 64;
+
+/// SHA-256, and the suite of each member's key.
+#[derive(Debug)]
+pub(crate) struct MemberCrypto {
+    key: Arc<SigningKey>,
+    parsed: RefCell<BTreeMap<Vec<u8>, VerifyingKey>>,
+}
+
+impl MemberCrypto {
+    pub(crate) fn new(key: &Arc<SigningKey>) -> Self {
+        Self { key: Arc::clone(key), parsed: RefCell::default() }
+    }
+}
+
+impl BftCrypto for MemberCrypto {
+    fn hash(&self, bytes: &[u8]) -> BftHash {
+        sha256(&[bytes])
+    }
+
+    /// After a failure the signature is empty, and every member refuses the message.
+    fn sign(&self, statement: &[u8]) -> Bytes {
+        let signed = self.key.sign(CONTEXT, statement);
+        signed
+            .inspect_err(|error| tracing::error!(%error, "cannot sign"))
+            .unwrap_or_default()
+            .into()
+    }
+
+    fn verify(&self, key: &[u8], statement: &[u8], signature: &[u8]) -> bool {
+        let mut parsed = self.parsed.borrow_mut();
+        if !parsed.contains_key(key) {
+            let Ok(verifying) = VerifyingKey::from_bytes(key) else { return false };
+            if parsed.len() >= KEYS_KEPT {
+                parsed.clear();
+            }
+            parsed.insert(key.to_vec(), verifying);
+        }
+        parsed.get(key).is_some_and(|key| key.verify(CONTEXT, statement, signature).is_ok())
+    }
+}

@@ -1,0 +1,275 @@
+//! How a member with an empty directory finds its genesis, the root of all later certificates.
+//!
+//! Every member hands a signed card to whoever asks at its peer port. Founders build the genesis
+//! from the certificates on all cards; the cluster's id is its hash, so founders that disagree
+//! never connect. A member that comes later takes the genesis on which f+1 cards agree.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
+use prost::Message;
+use quorate_bft::{BftGenesis, BftMember};
+use quorate_etcd_server::{ServerConfig, identity};
+use quorate_keys::signing::{KeyCertificate, KeyClaims, MemberKeys};
+
+use crate::{
+    members::{Listing, MEMBERS_MIN, faulty, id_from},
+    state::BftDirectory,
+};
+
+/// Begins a card and a stored origin, and names their version.
+const MAGIC: &[u8] = b"quorate-bft-1\n";
+const CARD_CONTEXT: &str = "quorate/bft/card/1";
+/// So many bytes of requests lead to a checkpoint.
+const CHECKPOINT_BYTES: u64 = 16 << 20;
+
+#[derive(Clone, PartialEq, Message)]
+struct MemberRecord {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    key: Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    info: Bytes,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct GenesisRecord {
+    #[prost(message, repeated, tag = "1")]
+    members: Vec<MemberRecord>,
+    #[prost(uint64, tag = "2")]
+    checkpoint_blocks: u64,
+    #[prost(uint64, tag = "3")]
+    checkpoint_bytes: u64,
+}
+
+/// What a member says about itself.
+#[derive(Clone, PartialEq, Message)]
+struct Card {
+    #[prost(bytes = "bytes", tag = "1")]
+    certificate: Bytes,
+    #[prost(uint64, tag = "2")]
+    id: u64,
+    /// An encoded [`GenesisRecord`]; empty while it has none.
+    #[prost(bytes = "bytes", tag = "3")]
+    genesis: Bytes,
+    #[prost(uint64, tag = "4")]
+    checkpoint_blocks: u64,
+    /// The members that have served.
+    #[prost(uint64, repeated, tag = "5")]
+    started: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct SignedCard {
+    #[prost(bytes = "bytes", tag = "1")]
+    card: Bytes,
+    #[prost(bytes = "vec", tag = "2")]
+    signature: Vec<u8>,
+}
+
+impl Card {
+    fn seal(mut self, keys: &MemberKeys) -> Result<Vec<u8>> {
+        self.certificate = Bytes::copy_from_slice(keys.certificate.as_bytes());
+        let card = Bytes::from(self.encode_to_vec());
+        let signature = keys.key.sign(CARD_CONTEXT, &card)?;
+        Ok([MAGIC, &SignedCard { card, signature }.encode_to_vec()].concat())
+    }
+
+    fn open(bytes: &[u8], keys: &MemberKeys) -> Result<(Self, KeyClaims)> {
+        let signed = bytes.strip_prefix(MAGIC).context("it does not run with --consensus bft")?;
+        let SignedCard { card: encoded, signature } = Message::decode(signed)?;
+        let card = Self::decode(&*encoded)?;
+        let certificate = KeyCertificate::from_bytes(&card.certificate)?;
+        let claims = keys.admit(&certificate).context("its key certificate is refused")?;
+        claims.key.verify(CARD_CONTEXT, &encoded, &signature).context("its card is forged")?;
+        Ok((card, claims.clone()))
+    }
+}
+
+/// The claims of the certificate on a card, if this cluster's root has signed them.
+pub(crate) fn claims_on(card: &[u8], keys: &MemberKeys) -> Result<KeyClaims> {
+    Ok(Card::open(card, keys)?.1)
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct OriginRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    genesis: Bytes,
+    #[prost(uint64, tag = "2")]
+    id: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    key: Bytes,
+    /// The peer URL of each member that a joining member has met.
+    #[prost(btree_map = "uint64, string", tag = "4")]
+    contacts: BTreeMap<u64, String>,
+}
+
+/// A member's genesis and id, which never change.
+#[derive(Clone, Debug)]
+pub struct BftOrigin {
+    record: OriginRecord,
+    pub(crate) genesis: BftGenesis,
+}
+
+impl BftOrigin {
+    /// The origin in `directory`; `None` before the first start.
+    ///
+    /// # Errors
+    /// It is damaged, of a later version, or of a member with another key.
+    pub fn stored(directory: &BftDirectory, keys: &MemberKeys) -> Result<Option<Self>> {
+        let Some(stored) = directory.stored_origin()? else { return Ok(None) };
+        let record = stored.strip_prefix(MAGIC).context("the directory is of a later version")?;
+        let record = OriginRecord::decode(record)?;
+        ensure!(
+            record.key == keys.key.public_key().as_bytes(),
+            "the directory belongs to a member with another --signing-key-file; to change a key, \
+             add a member with the new one and remove this one"
+        );
+        Self::new(record).map(Some)
+    }
+
+    /// Makes `directory` this member's for good.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn store(&self, directory: &mut BftDirectory) -> Result<()> {
+        directory.store_origin(&[MAGIC, &self.record.encode_to_vec()].concat())
+    }
+
+    /// The hash of the genesis.
+    pub fn cluster_id(&self) -> u64 {
+        self.genesis.cluster
+    }
+
+    /// This member's id.
+    pub fn member_id(&self) -> u64 {
+        self.record.id
+    }
+
+    pub(crate) fn contacts(&self) -> &BTreeMap<u64, String> {
+        &self.record.contacts
+    }
+
+    pub(crate) fn card(&self, keys: &MemberKeys, started: Vec<u64>) -> Result<Vec<u8>> {
+        let (id, genesis) = (self.record.id, self.record.genesis.clone());
+        let checkpoint_blocks = self.genesis.checkpoint_blocks;
+        Card { id, genesis, checkpoint_blocks, started, ..Card::default() }.seal(keys)
+    }
+
+    fn new(record: OriginRecord) -> Result<Self> {
+        let GenesisRecord { members, checkpoint_blocks, checkpoint_bytes } =
+            Message::decode(&*record.genesis).context("the genesis is malformed")?;
+        let member = |MemberRecord { id, key, info }| BftMember { id, key, info };
+        let members = members.into_iter().map(member).collect();
+        let mut genesis = BftGenesis::new(id_from(&record.genesis), members);
+        (genesis.checkpoint_blocks, genesis.checkpoint_bytes) =
+            (checkpoint_blocks, checkpoint_bytes);
+        Ok(Self { record, genesis })
+    }
+}
+
+/// Collects the cards of the members that `--initial-cluster` names.
+#[derive(Debug)]
+pub struct BftFounding {
+    keys: MemberKeys,
+    joins: bool,
+    checkpoint_blocks: u64,
+    /// Each listed member's id as a founder, and its peer URLs, by name.
+    listed: BTreeMap<String, (u64, Vec<String>)>,
+    cards: BTreeMap<String, (Card, KeyClaims)>,
+}
+
+impl BftFounding {
+    /// # Errors
+    /// `--initial-cluster` is invalid, or names too few members.
+    pub fn new(config: &ServerConfig, keys: &MemberKeys) -> Result<Self> {
+        let members = identity(config)?.members.into_values();
+        let listed: BTreeMap<_, _> = members.map(|it| (it.name, (it.id.0, it.peer_urls))).collect();
+        ensure!(
+            listed.len() >= MEMBERS_MIN + usize::from(config.joins),
+            "--consensus bft needs at least {MEMBERS_MIN} members, and a joining one beside them: \
+             --initial-cluster names {}",
+            listed.len()
+        );
+        let (keys, checkpoint_blocks) = (keys.clone(), config.snapshot_count.clamp(16, 4_096));
+        Ok(Self { keys, joins: config.joins, checkpoint_blocks, listed, cards: BTreeMap::new() })
+    }
+
+    /// This member's card while it has no genesis.
+    ///
+    /// # Errors
+    /// It cannot be signed.
+    pub fn card(&self) -> Result<Vec<u8>> {
+        Card { checkpoint_blocks: self.checkpoint_blocks, ..Card::default() }.seal(&self.keys)
+    }
+
+    /// The name and the peer URL of each member to ask.
+    pub fn others(&self) -> Vec<(String, String)> {
+        let others = self.listed.iter().filter(|(name, _)| **name != self.keys.claims().member);
+        others.filter_map(|(name, (_, urls))| Some((name.clone(), urls.first()?.clone()))).collect()
+    }
+
+    /// Takes the card that the member `name` has handed out.
+    ///
+    /// # Errors
+    /// Why the card does not count.
+    pub fn take(&mut self, name: &str, card: &[u8]) -> Result<()> {
+        let (card, claims) = Card::open(card, &self.keys)?;
+        ensure!(claims.member == name, "its key certificate is for {:?}", claims.member);
+        let is_alike = card.checkpoint_blocks == self.checkpoint_blocks;
+        ensure!(is_alike || self.joins, "it has another --snapshot-count");
+        self.cards.insert(name.to_owned(), (card, claims));
+        Ok(())
+    }
+
+    /// The origin, once the cards suffice.
+    ///
+    /// # Errors
+    /// This member has served before, and has lost its votes with its directory.
+    pub fn origin(&self) -> Result<Option<BftOrigin>> {
+        let liars = faulty(self.listed.len() - usize::from(self.joins));
+        let cards = || self.cards.values().map(|(card, _)| card);
+        let is_agreed = |genesis: &&Bytes| {
+            !genesis.is_empty() && cards().filter(|card| card.genesis == *genesis).count() > liars
+        };
+        let genesis = match cards().map(|card| &card.genesis).find(is_agreed) {
+            Some(genesis) => genesis.clone(),
+            None if !self.joins && self.cards.len() + 1 == self.listed.len() => self.build(),
+            None => return Ok(None),
+        };
+        let key = Bytes::copy_from_slice(self.keys.key.public_key().as_bytes());
+        let record = OriginRecord { genesis, id: id_from(&key), key, contacts: BTreeMap::new() };
+        let mut origin = BftOrigin::new(record)?;
+        match origin.genesis.members.iter().find(|member| member.key == origin.record.key) {
+            Some(founder) => origin.record.id = founder.id,
+            None if self.joins => {
+                let contact = |(name, url)| Some((self.cards.get(&name)?.0.id, url));
+                origin.record.contacts = self.others().into_iter().filter_map(contact).collect();
+            }
+            None => bail!(
+                "the cluster was founded without this member's key: a new member starts with \
+                 --initial-cluster-state existing"
+            ),
+        }
+        ensure!(
+            cards().filter(|card| card.started.contains(&origin.record.id)).count() <= liars,
+            "this member has served before, and its directory is empty: it could contradict its \
+             own votes. Add a member with a new name and key, then remove this one"
+        );
+        Ok(Some(origin))
+    }
+
+    fn build(&self) -> Bytes {
+        let member = |(name, (id, peer_urls)): (&String, &(u64, Vec<String>))| {
+            let claims = self.cards.get(name).map_or(self.keys.claims(), |(_, claims)| claims);
+            let listing = Listing { name: name.clone(), peer_urls: peer_urls.clone() };
+            let BftMember { id, key, info } = listing.into_member(*id, claims.key.as_bytes());
+            MemberRecord { id, key, info }
+        };
+        let members = self.listed.iter().map(member).collect();
+        let (checkpoint_blocks, checkpoint_bytes) = (self.checkpoint_blocks, CHECKPOINT_BYTES);
+        GenesisRecord { members, checkpoint_blocks, checkpoint_bytes }.encode_to_vec().into()
+    }
+}

@@ -1,0 +1,56 @@
+//! A member of a Byzantine-safe cluster: etcd's key space on the engine of `quorate-bft`.
+//!
+//! [`BftNode`] is one thread's loop. A round gives the engine all that has arrived, syncs the log
+//! once, sends the votes, applies the committed blocks and answers this member's clients.
+//! [`BftHandle`] is the backend of `quorate-etcd-api`.
+//!
+//! Invariants:
+//! - Any bytes in a committed block have the same effect on every member, and stop none.
+//! - No member's requests take more than its allowance of the others' time and memory.
+//! - The state's files hold exactly a certified checkpoint. Later blocks are in memory and in the
+//!   log, which is cut only behind that checkpoint.
+//! - A snapshot is installed only if it has the digest that a quorum has signed.
+//! - Leases run on the agreed time of blocks, never on this member's clock.
+//!
+//! Each module imports only those listed after it:
+//!
+//! | Module | Topic |
+//! |---|---|
+//! | `liar` | a member that lies, for tests |
+//! | `backend` | etcd's calls, and those that this mode refuses |
+//! | `node` | the loop |
+//! | `duties` | the member as a subsystem |
+//! | `shared` | the inbox, and what the loop publishes |
+//! | `transfer` | snapshots between members |
+//! | `founding` | how a member finds its genesis |
+//! | `state` | the state machine, its digest and its files |
+//! | `log`, `request`, `members`, `crypto` | the engine's records, requests, members and keys |
+//!
+//! Left out: sockets ([`BftPeers`]), and proof of who a client is: a member vouches for the users
+//! in its requests. Formats: `docs/formats/bft-member.md`.
+
+mod backend;
+mod crypto;
+mod duties;
+mod founding;
+#[doc(hidden)]
+pub mod fuzz;
+#[cfg(any(feature = "mutants", test))]
+mod liar;
+mod log;
+mod members;
+mod node;
+mod request;
+mod shared;
+mod state;
+#[cfg(test)]
+mod tests;
+mod transfer;
+
+pub use backend::serve_bft_clients;
+pub use founding::{BftFounding, BftOrigin};
+#[cfg(any(feature = "mutants", test))]
+pub use liar::BftLiar;
+pub use node::{BftNode, BftStop};
+pub use shared::{BftChannel, BftHandle, BftPeers, BftReport};
+pub use state::BftDirectory;

@@ -1,0 +1,42 @@
+//! What the engine's member list says about a member, beside its id and key.
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_bft::BftMember;
+use quorate_keys::signing::sha256;
+
+/// The fewest members, of which one may lie.
+pub(crate) const MEMBERS_MIN: usize = 4;
+
+/// The content of [`BftMember::info`].
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Listing {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(string, repeated, tag = "2")]
+    pub(crate) peer_urls: Vec<String>,
+}
+
+impl Listing {
+    /// A quorum has approved these bytes, so an honest member wrote them.
+    pub(crate) fn of(member: &BftMember) -> Self {
+        Self::decode(&*member.info).unwrap_or_default()
+    }
+
+    pub(crate) fn into_member(mut self, id: u64, key: &[u8]) -> BftMember {
+        self.peer_urls.sort_unstable();
+        BftMember { id, key: Bytes::copy_from_slice(key), info: self.encode_to_vec().into() }
+    }
+}
+
+/// How many of so many members may lie.
+pub(crate) fn faulty(members: usize) -> usize {
+    members.saturating_sub(1) / 3
+}
+
+/// An id from the hash of `bytes`: a cluster's from its genesis, a later member's from its key.
+/// Its first two bits are `10`, so it is neither 0 nor a witness's nor a store's.
+pub(crate) fn id_from(bytes: &[u8]) -> u64 {
+    let hash = sha256(&[b"quorate/bft/id/1", bytes]);
+    hash.first_chunk().map_or(0, |head| u64::from_be_bytes(*head)) >> 2 | 1 << 63
+}

@@ -1,0 +1,496 @@
+//! The loop that drives the engine.
+//!
+//! The order within a round: messages that need no sync leave, the log is synced once, the votes
+//! leave, blocks are applied, the new state becomes visible, watches are told, and then clients are
+//! answered. `catch_up` fetches and serves snapshots; `waiters` holds this member's requests.
+
+mod catch_up;
+mod waiters;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant, UNIX_EPOCH},
+};
+
+use anyhow::{Context, Result, ensure};
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
+use prost::Message;
+use quorate_bft::{
+    BftCommit, BftConfig, BftEffect, BftEngine, BftEvent, BftMember, BftNow, REQUEST_BYTES_MAX,
+};
+use quorate_etcd_api::{backend::ServerError, metrics::Metrics, watches::Watches};
+use quorate_etcd_kv::{
+    Command,
+    auth::{Caller, ROOT},
+    watch::WatchLimits,
+};
+use quorate_etcd_proto::etcdserverpb::CompactionRequest;
+use quorate_etcd_server::{AutoCompactor, ServerConfig};
+use quorate_keys::signing::MemberKeys;
+use quorate_raft::Mono;
+use quorate_storage::{WalConfig, wal::SyncObserver};
+use tokio::sync::watch;
+
+use self::{catch_up::CatchUp, waiters::Waiters};
+use crate::{
+    crypto::MemberCrypto,
+    founding::BftOrigin,
+    log::RecordLog,
+    members::{Listing, faulty},
+    request::{ANNOUNCEMENT_BYTES_MAX, Announcement, Request},
+    shared::{BftChannel, BftHandle, BftPeers, BftReport, Inbox, PeerMessage, Published, Shared},
+    state::{BftDirectory, BlockOutput, Certified, Layers, Machine, Outcome, StateFiles},
+};
+
+const TICK: Duration = Duration::from_millis(50);
+/// When one peer's messages have taken so long in a round, its others wait for the next.
+const PEER_SLICE: Duration = Duration::from_millis(10);
+/// A removed member keeps serving blocks for so long, since others may lack the last ones.
+const FAREWELL: Duration = Duration::from_secs(2);
+/// So many of the clients' streams keep their views across checkpoints.
+const STREAMS_SPARED: usize = 8;
+/// The room in a request beside a client's command.
+const REQUEST_OVERHEAD_BYTES: usize = 64 << 10;
+
+/// Why the loop has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BftStop {
+    /// By [`BftHandle::stop`].
+    Asked,
+    /// This member was removed from the cluster.
+    Removed,
+}
+
+/// A member's loop, with its engine, log and state.
+pub struct BftNode {
+    handle: BftHandle,
+    engine: BftEngine<MemberCrypto>,
+    effects: Vec<BftEffect>,
+    /// Events that the engine's effects have caused.
+    own_events: Vec<BftEvent>,
+    log: RecordLog,
+    files: StateFiles,
+    certified: Certified,
+    machine: Machine,
+    /// The members as of the last applied block.
+    members: Vec<BftMember>,
+    waiters: Waiters,
+    catch_up: CatchUp,
+    compactor: AutoCompactor,
+    next_tick: Instant,
+    was_member: bool,
+    removed_at: Option<Instant>,
+}
+
+impl std::fmt::Debug for BftNode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BftNode").field("certified", &self.certified.height).finish_non_exhaustive()
+    }
+}
+
+impl BftNode {
+    /// Refuses the settings that this mode does not serve.
+    ///
+    /// # Errors
+    /// The first such flag, by name.
+    pub fn check(config: &ServerConfig) -> Result<()> {
+        let checks = config.corruption_checks;
+        for (is_set, flag) in [
+            (config.tikv.is_enabled, "--tikv"),
+            (config.forces_new_cluster, "--force-new-cluster"),
+            (config.uplink.is_some(), "--site-parent"),
+            (config.read_leases, "--read-leases"),
+            (!matches!(config.advice.as_str(), "" | "off"), "--advice"),
+            (config.backups.dir.is_some(), "--backup-dir"),
+            (!checks.history_interval.is_zero(), "--corrupt-check-time"),
+        ] {
+            ensure!(!is_set, "{flag} is not served with --consensus bft");
+        }
+        let most = REQUEST_BYTES_MAX - REQUEST_OVERHEAD_BYTES;
+        let fits = config.max_request_bytes as usize <= most;
+        ensure!(fits, "with --consensus bft, --max-request-bytes is at most {most}");
+        let fits = announcement(config).encoded_len() <= ANNOUNCEMENT_BYTES_MAX;
+        ensure!(fits, "--advertise-client-urls is longer than {ANNOUNCEMENT_BYTES_MAX} bytes");
+        Ok(())
+    }
+
+    /// Recovers the member in `directory`. Its first round replays the log.
+    ///
+    /// # Errors
+    /// Its files are damaged or cannot be read.
+    pub fn start(
+        config: &ServerConfig,
+        (keys, origin): (MemberKeys, BftOrigin),
+        directory: BftDirectory,
+        peers: Arc<dyn BftPeers>,
+        metrics: Arc<Metrics>,
+    ) -> Result<Self> {
+        let counted = Arc::clone(&metrics);
+        let on_sync = Some(SyncObserver::new(move |took| counted.wal_fsync_seconds.observe(took)));
+        let segment_bytes = config.wal_segment_bytes.unwrap_or(WalConfig::default().segment_bytes);
+        let wal = WalConfig { segment_bytes, on_sync, ..WalConfig::default() };
+        let mut log =
+            RecordLog::open(Arc::clone(&directory.vfs), &directory.path.join("wal"), wal)?;
+        let (files, certified) = StateFiles::start(directory)?;
+        let mut machine = machine_at(&certified, &metrics)?;
+        let reader = machine.reader()?;
+        let published = Published {
+            report: BftReport::default(),
+            members: Vec::new(),
+            committed_at: None,
+            lease_clock_ms: 0,
+            keys: 0,
+            live_bytes: 0,
+            file_bytes: 0,
+            is_purging: false,
+            receives_snapshot: false,
+        };
+        let shared = Arc::new(Shared {
+            config: config.clone(),
+            keys,
+            origin,
+            metrics,
+            peers,
+            started: Instant::now(),
+            watches: Arc::new(Watches::new(reader.revision(), WatchLimits::default())),
+            reader: ArcSwap::from_pointee(reader),
+            views: Arc::default(),
+            published: Mutex::new(published),
+            term: AtomicU64::new(1),
+            is_ready: watch::Sender::new(false),
+            inbox: Mutex::default(),
+            wake: Condvar::new(),
+            refusals: Mutex::default(),
+            respondent: OnceLock::new(),
+            questions: Mutex::default(),
+            next_question: AtomicU64::new(0),
+        });
+        crate::duties::register(&shared);
+        let mut effects = Vec::new();
+        Ok(Self {
+            engine: start_engine(&shared, &certified, &mut log, &mut effects)?,
+            effects,
+            own_events: Vec::new(),
+            log,
+            files,
+            certified,
+            machine,
+            members: Vec::new(),
+            waiters: Waiters::default(),
+            catch_up: CatchUp::default(),
+            compactor: AutoCompactor::new(config.auto_compaction, Mono(0)),
+            next_tick: Instant::now(),
+            was_member: shared.origin.contacts().is_empty(),
+            removed_at: None,
+            handle: BftHandle(shared),
+        })
+    }
+
+    /// The backend of this member.
+    pub fn handle(&self) -> BftHandle {
+        self.handle.clone()
+    }
+
+    /// Runs until the member is stopped or removed.
+    ///
+    /// # Errors
+    /// A disk has failed, or this member's state differs from the certified one.
+    pub fn run(mut self) -> Result<BftStop> {
+        self.settle()?;
+        loop {
+            let inbox = self.wait();
+            if inbox.stops {
+                return self.log.sync().map(|()| BftStop::Asked);
+            }
+            if self.removed_at.is_some_and(|since| since.elapsed() > FAREWELL) {
+                return self.log.sync().map(|()| BftStop::Removed);
+            }
+            self.round(inbox)?;
+        }
+    }
+
+    fn wait(&self) -> Inbox {
+        let shared = &self.handle.0;
+        let mut inbox = shared.inbox.lock();
+        if inbox.is_empty() && self.own_events.is_empty() && !self.waiters.can_release() {
+            shared.wake.wait_until(&mut inbox, self.next_tick);
+        }
+        inbox.take()
+    }
+
+    fn round(&mut self, inbox: Inbox) -> Result<()> {
+        // First, so that a leader's next block has them.
+        self.waiters.admit(inbox.submissions);
+        self.submit();
+        for event in std::mem::take(&mut self.own_events) {
+            self.step(event)?;
+        }
+        self.take_messages(inbox.messages)?;
+        if let Some((next, answerer)) = inbox.approval {
+            let refused = |error| ServerError::Refused(format!("{error:#}"));
+            let approved = self.step(BftEvent::Approve(next)).map(|()| Outcome::Done);
+            drop(answerer.send(approved.map_err(refused)));
+        }
+        if Instant::now() >= self.next_tick {
+            self.next_tick = Instant::now() + TICK;
+            self.tick()?;
+        }
+        self.settle()
+    }
+
+    /// Takes them in order, but no peer holds up the others' by more than a slice and a message.
+    fn take_messages(&mut self, messages: Vec<PeerMessage>) -> Result<()> {
+        let (mut took, mut left) = (BTreeMap::<u64, Duration>::new(), Vec::new());
+        for (from, channel, bytes) in messages {
+            let (took, begun) = (took.entry(from).or_default(), Instant::now());
+            if *took >= PEER_SLICE {
+                left.push((from, channel, bytes));
+                continue;
+            }
+            match channel {
+                BftChannel::Engine => self.step(BftEvent::Message { from, bytes })?,
+                BftChannel::Fetch => self.serve_chunk(from, bytes)?,
+                BftChannel::Chunk => self.take_chunk(from, bytes)?,
+                BftChannel::Question | BftChannel::Answer => {}
+            }
+            *took += begun.elapsed();
+        }
+        self.handle.0.inbox.lock().put_back(left);
+        Ok(())
+    }
+
+    fn step(&mut self, event: BftEvent) -> Result<()> {
+        Ok(self.engine.step(now(&self.handle.0), event, &mut self.effects)?)
+    }
+
+    fn submit(&mut self) {
+        let (numbers, requests): (Vec<_>, Vec<_>) = self.waiters.release().into_iter().unzip();
+        if !requests.is_empty() && self.step(BftEvent::Submit(requests)).is_err() {
+            for number in numbers {
+                self.waiters.answer(number, Err(ServerError::TooManyRequests));
+            }
+        }
+    }
+
+    fn tick(&mut self) -> Result<()> {
+        self.step(BftEvent::Tick)?;
+        self.catch_up.tick(faulty(self.members.len()));
+        self.waiters.retry();
+        let shared = Arc::clone(&self.handle.0);
+        while let Some(written) = self.files.written()? {
+            if written.height >= self.certified.height {
+                self.machine.layers.rebase(written.height, Arc::clone(&written.view));
+                shared.reader.store(Arc::new(self.machine.reader()?));
+                self.log.cut(written.height)?;
+                if written.height > self.certified.height {
+                    // A client's old view keeps the batches that were in memory at its time.
+                    let streams = shared.views.take_back_older_half(STREAMS_SPARED);
+                    shared.metrics.views_taken_back.add(streams as u64);
+                }
+                self.certified = written;
+            }
+        }
+        let (status, reader) = (self.engine.status(), shared.reader.load());
+        if let Some(damage) = reader.damage() {
+            return Err(damage).context("read the state");
+        }
+        if status.is_member && !*shared.is_ready.borrow() && self.waiters.announcement.is_none() {
+            let request = Request::Announce(announcement(&shared.config));
+            self.waiters.announcement = Some(self.waiters.admit_own(request));
+        }
+        let mono = Mono(shared.started.elapsed().as_nanos().try_into().unwrap_or(u64::MAX));
+        let due = self.compactor.due(mono, (reader.revision(), reader.compact_revision()));
+        if let Some(revision) = due.filter(|_| status.leader == shared.origin.member_id()) {
+            tracing::info!(revision, "auto compaction");
+            let compaction = Command::Compaction(CompactionRequest { revision, physical: false });
+            let command = Command::By(Caller::certified(ROOT), Box::new(compaction));
+            self.waiters.admit_own(Request::Command(command.encode()));
+        }
+        self.publish_report();
+        Ok(())
+    }
+
+    /// Carries out the engine's effects.
+    fn settle(&mut self) -> Result<()> {
+        let (mut votes, mut later, mut must_sync) = (Vec::new(), Vec::new(), false);
+        for effect in std::mem::take(&mut self.effects) {
+            match effect {
+                BftEffect::Persist { height, record } => self.log.push(height, record)?,
+                BftEffect::Send { to, bytes, after_sync: true } => votes.push((to, bytes)),
+                BftEffect::Send { to, bytes, after_sync: false } => self.send(to, bytes),
+                BftEffect::NeedSnapshot { from } => self.ask_for_snapshot(&from),
+                BftEffect::Commit(_)
+                | BftEffect::Checkpoint { .. }
+                | BftEffect::Stable { .. }
+                | BftEffect::Members { .. } => {
+                    must_sync |= matches!(effect, BftEffect::Stable { .. });
+                    later.push(effect);
+                }
+            }
+        }
+        if must_sync || !votes.is_empty() {
+            self.log.sync()?;
+        }
+        for (to, bytes) in votes {
+            self.send(to, bytes);
+        }
+        later.into_iter().try_for_each(|effect| self.apply(effect))
+    }
+
+    fn send(&mut self, to: u64, bytes: Bytes) {
+        if to == self.handle.0.origin.member_id() {
+            self.own_events.push(BftEvent::Message { from: to, bytes });
+        } else {
+            self.handle.0.peers.send(to, BftChannel::Engine, bytes);
+        }
+    }
+
+    fn apply(&mut self, effect: BftEffect) -> Result<()> {
+        match effect {
+            BftEffect::Commit(block) => self.commit(&block)?,
+            BftEffect::Checkpoint { height } => {
+                let state = self.machine.checkpoint(height)?;
+                self.own_events.push(BftEvent::Checkpointed { height, state });
+            }
+            BftEffect::Stable { height, anchor } => {
+                if let Some(changes) = self.machine.layers.changes_up_to(height) {
+                    self.files.store(height, &anchor, changes);
+                }
+            }
+            BftEffect::Members { epoch, members } => self.change_members(epoch, members),
+            BftEffect::Persist { .. } | BftEffect::Send { .. } | BftEffect::NeedSnapshot { .. } => {
+            }
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, block: &BftCommit) -> Result<()> {
+        let (shared, begun) = (Arc::clone(&self.handle.0), Instant::now());
+        let room = |number| self.waiters.reply_room(number);
+        let BlockOutput { answers, revisions, skipped } =
+            self.machine.apply(block, self.members.len(), room).context("apply a block")?;
+        if !block.batches.is_empty() {
+            shared.metrics.backend_commit_seconds.observe(begun.elapsed());
+        }
+        self.publish_state(block.height)?;
+        shared.published.lock().committed_at = Some(begun);
+        shared.watches.publish(&revisions);
+        for (origin_and_reason, count) in skipped {
+            *shared.refusals.lock().entry(origin_and_reason).or_default() += count;
+        }
+        for (number, answer) in answers {
+            if self.waiters.announcement == Some(number) && matches!(answer, Ok(Outcome::Done)) {
+                self.publish_report();
+                shared.is_ready.send_replace(true);
+            }
+            self.waiters.answer(number, answer);
+        }
+        Ok(())
+    }
+
+    fn change_members(&mut self, epoch: u64, members: Vec<BftMember>) {
+        let shared = &self.handle.0;
+        let is_member = members.iter().any(|member| member.id == shared.origin.member_id());
+        // The members before may still need this epoch's first certificate.
+        let listed = self.members.iter().chain(&members);
+        let url = |it: &BftMember| Some((it.id, Listing::of(it).peer_urls.into_iter().next()?));
+        let mut peers: BTreeMap<_, _> = listed.filter_map(url).collect();
+        if !is_member {
+            peers.extend(shared.origin.contacts().clone());
+        }
+        shared.peers.learn_names(&members.iter().map(|it| (it.id, Listing::of(it).name)).collect());
+        shared.peers.meet(&peers);
+        tracing::info!(epoch, members = members.len(), is_member, "the members are known");
+        self.was_member |= is_member;
+        self.removed_at = (self.was_member && !is_member).then(Instant::now);
+        shared.published.lock().members.clone_from(&members);
+        self.members = members;
+    }
+
+    fn publish_state(&mut self, height: u64) -> Result<()> {
+        let shared = &self.handle.0;
+        shared.reader.store(Arc::new(self.machine.reader()?));
+        let (leases, lease_clock_ms) = self.machine.leases();
+        shared.metrics.leases.set(leases.try_into().unwrap_or(i64::MAX));
+        let mut published = shared.published.lock();
+        (published.report.height, published.lease_clock_ms) = (height, lease_clock_ms);
+        (published.keys, published.is_purging) = (self.machine.keys, self.machine.is_purging);
+        published.live_bytes = self.machine.layers.bytes();
+        Ok(())
+    }
+
+    fn publish_report(&self) {
+        let (shared, status) = (&self.handle.0, self.engine.status());
+        let refusals = self.engine.refusals().iter();
+        let refusals = refusals.map(|((peer, kind), count)| ((*peer, kind.name()), *count));
+        let mut published = shared.published.lock();
+        let before = &published.report;
+        if (before.epoch, before.view, before.leader) != (status.epoch, status.view, status.leader)
+        {
+            shared.metrics.leader_changes_seen.increment();
+            tracing::info!(view = status.view, leader = format!("{:x}", status.leader), "new view");
+        }
+        shared.term.fetch_max((status.epoch << 32) + status.view + 1, Relaxed);
+        published.report = BftReport {
+            epoch: status.epoch,
+            view: status.view,
+            leader: status.leader,
+            height: before.height,
+            certified_height: self.certified.height,
+            faults_tolerated: faulty(self.members.len()),
+            refusals: refusals.collect(),
+        };
+        published.file_bytes = self.certified.file_bytes;
+        published.receives_snapshot = self.catch_up.is_downloading();
+        shared.metrics.proposals_pending.set(self.waiters.len().try_into().unwrap_or(i64::MAX));
+    }
+}
+
+fn announcement(config: &ServerConfig) -> Announcement {
+    let client_urls = config.advertise_client_urls.clone();
+    Announcement { client_urls, quota_bytes: config.quota_bytes() }
+}
+
+fn machine_at(certified: &Certified, metrics: &Arc<Metrics>) -> Result<Machine> {
+    let layers = Layers::new(Arc::clone(&certified.view), certified.digest.clone());
+    Machine::open(layers, Arc::clone(metrics)).context("open the state")
+}
+
+fn start_engine(
+    shared: &Shared,
+    certified: &Certified,
+    log: &mut RecordLog,
+    effects: &mut Vec<BftEffect>,
+) -> Result<BftEngine<MemberCrypto>> {
+    let mut config = BftConfig::new(shared.origin.member_id(), shared.origin.genesis.clone());
+    config.timeout_ms = milliseconds(Shared::view_timeout(&shared.config));
+    // Leases end only with a block.
+    config.heartbeat_ms = (config.timeout_ms / 8).clamp(1, 500);
+    let (crypto, anchor) = (MemberCrypto::new(&shared.keys.key), certified.anchor.clone());
+    let engine = BftEngine::start(config, crypto, anchor, log.records()?, now(shared), effects)
+        .context("start the engine")?;
+    // The record counts this start. If a crash lost it, the next start would number its batches
+    // alike, and answer its clients with the outcomes of this one's requests.
+    for effect in effects.extract_if(.., |effect| matches!(effect, BftEffect::Persist { .. })) {
+        if let BftEffect::Persist { height, record } = effect {
+            log.push(height, record)?;
+        }
+    }
+    log.sync()?;
+    Ok(engine)
+}
+
+fn now(shared: &Shared) -> BftNow {
+    let wall_ms = milliseconds(UNIX_EPOCH.elapsed().unwrap_or_default());
+    BftNow { mono_ms: milliseconds(shared.started.elapsed()), wall_ms }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX)
+}

@@ -1,0 +1,164 @@
+//! A request as it stands in a block: a kind, the number of its waiter, and a body.
+//!
+//! A lying member may have written it, so [`Request::decode`] accepts only what a client could
+//! have asked for, and depends on nothing but the bytes.
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::Message;
+use quorate_bft::REQUEST_BYTES_MAX;
+use quorate_etcd_kv::{
+    Command,
+    auth::{AuthChange, AuthCommand},
+};
+use quorate_etcd_proto::{
+    authpb::User,
+    etcdserverpb::{RequestOp, TxnRequest, request_op},
+};
+
+const BARRIER: u8 = 0;
+const COMMAND: u8 = 1;
+const RENEW: u8 = 2;
+const ANNOUNCE: u8 = 3;
+/// The kind and the waiter's number.
+pub(crate) const HEAD_BYTES: usize = 9;
+/// The largest announcement, encoded.
+pub(crate) const ANNOUNCEMENT_BYTES_MAX: usize = 4 << 10;
+/// The longest hash in a change of password, or key of tokens, which no quota counts. bcrypt's
+/// hashes have 60 bytes.
+pub(crate) const PASSWORD_HASH_BYTES_MAX: usize = 128;
+/// The longest key of a put. The manifest of the state's files holds two whole keys for each file:
+/// with keys of megabytes it would outgrow its limit, which stops a member, within the quota.
+pub(crate) const PUT_KEY_BYTES_MAX: usize = 32 << 10;
+
+/// What a member says about itself at each start.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Announcement {
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) client_urls: Vec<String>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) quota_bytes: u64,
+}
+
+/// What a member asks the cluster to order.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Request {
+    /// Changes nothing. Linearizable reads wait for it.
+    Barrier,
+    /// An encoded [`Command`].
+    Command(Bytes),
+    /// Restarts the time of these leases.
+    Renew(Vec<i64>),
+    Announce(Announcement),
+}
+
+impl Request {
+    pub(crate) fn encode(&self, waiter: u64) -> Bytes {
+        let (kind, body) = match self {
+            Self::Barrier => (BARRIER, Bytes::new()),
+            Self::Command(command) => (COMMAND, command.clone()),
+            Self::Renew(ids) => (RENEW, ids.iter().flat_map(|id| id.to_be_bytes()).collect()),
+            Self::Announce(announcement) => (ANNOUNCE, announcement.encode_to_vec().into()),
+        };
+        let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
+        out.put_u8(kind);
+        out.put_u64(waiter);
+        out.put_slice(&body);
+        out.into()
+    }
+
+    /// What it takes of its origin's operations in a block.
+    pub(crate) fn operations(&self) -> usize {
+        match self {
+            Self::Barrier | Self::Announce(_) => 1,
+            Self::Command(command) => Command::operations(command),
+            Self::Renew(ids) => ids.len().max(1),
+        }
+    }
+
+    /// The waiter's number, and the request if it is one. A command is not looked into.
+    pub(crate) fn decode(mut bytes: Bytes) -> (u64, Option<Self>) {
+        let (Ok(kind), Ok(waiter)) = (bytes.try_get_u8(), bytes.try_get_u64()) else {
+            return (0, None);
+        };
+        let request = match (kind, bytes.as_chunks()) {
+            // A leader can put a longer one into its own batch.
+            _ if HEAD_BYTES + bytes.len() > REQUEST_BYTES_MAX => None,
+            (BARRIER, _) if bytes.is_empty() => Some(Self::Barrier),
+            (COMMAND, _) => Some(Self::Command(bytes.clone())),
+            (RENEW, (ids, [])) => {
+                Some(Self::Renew(ids.iter().copied().map(i64::from_be_bytes).collect()))
+            }
+            (ANNOUNCE, _) if bytes.len() <= ANNOUNCEMENT_BYTES_MAX => {
+                let is_text = |url: &String| !url.contains(char::is_control);
+                let announcement = Announcement::decode(&*bytes).ok();
+                announcement.filter(|it| it.client_urls.iter().all(is_text)).map(Self::Announce)
+            }
+            _ => None,
+        };
+        (waiter, request)
+    }
+}
+
+/// What the state machine must know of a command before it applies it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Traits {
+    /// It can make the state larger.
+    pub(crate) grows: bool,
+    pub(crate) is_alarm: bool,
+    pub(crate) is_auth: bool,
+}
+
+impl Traits {
+    /// `None` for a command that no client can send. The commands that Raft's members send about
+    /// themselves need no user, and some of them can stop a member.
+    pub(crate) fn of(whole: &Command) -> Option<Self> {
+        let command = if let Command::By(_, inner) = whole { &**inner } else { whole };
+        if let Command::Auth(AuthCommand { change: Some(change) }) = command
+            && let AuthChange::UserChangePassword(User { password: secret, .. })
+            | AuthChange::TokenKey(secret) = change
+            && secret.len() > PASSWORD_HASH_BYTES_MAX
+        {
+            return None;
+        }
+        let key_bytes = longest_put_key(command);
+        if key_bytes > Some(PUT_KEY_BYTES_MAX) {
+            return None;
+        }
+        let (is_alarm, is_auth) =
+            (matches!(command, Command::Alarm(_)), matches!(command, Command::Auth(_)));
+        let grows = key_bytes.is_some() || matches!(command, Command::LeaseGrant(_));
+        let is_of_client = grows
+            || is_alarm
+            || is_auth
+            || matches!(
+                command,
+                Command::Txn(_)
+                    | Command::DeleteRange(_)
+                    | Command::Compaction(_)
+                    | Command::LeaseRevoke(_)
+            );
+        is_of_client.then_some(Self { grows, is_alarm, is_auth })
+    }
+}
+
+/// The length of the longest key that a command may put, if it has a put.
+pub(crate) fn longest_put_key(whole: &Command) -> Option<usize> {
+    fn of_txn(txn: &TxnRequest) -> Option<usize> {
+        let of_operation = |operation: &RequestOp| match operation.request.as_ref()? {
+            request_op::Request::RequestPut(put) => Some(put.key.len()),
+            request_op::Request::RequestTxn(nested) => of_txn(nested),
+            request_op::Request::RequestRange(_) | request_op::Request::RequestDeleteRange(_) => {
+                None
+            }
+        };
+        txn.success.iter().chain(&txn.failure).filter_map(of_operation).max()
+    }
+    let command = if let Command::By(_, inner) = whole { &**inner } else { whole };
+    if let Command::Put(put) = command {
+        Some(put.key.len())
+    } else if let Command::Txn(txn) = command {
+        of_txn(txn)
+    } else {
+        None
+    }
+}

@@ -1,0 +1,325 @@
+//! What the loop shares with the threads of clients and peers: its inbox, and what it publishes.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Debug,
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use arc_swap::ArcSwap;
+use bytes::{Buf, Bytes};
+use parking_lot::{Condvar, Mutex};
+use quorate_bft::BftMember;
+use quorate_etcd_api::{
+    backend::{Admitted, ServerError},
+    examination,
+    metrics::Metrics,
+    open_views::OpenViews,
+    watches::Watches,
+};
+use quorate_etcd_kv::Reader;
+use quorate_etcd_server::{Respondent, ServerConfig};
+use quorate_keys::signing::MemberKeys;
+use tokio::sync::{oneshot, watch};
+
+use crate::{
+    founding::BftOrigin,
+    request::Request,
+    state::{Outcome, announcements},
+};
+
+/// How much of one peer's messages may wait for the loop, in bytes.
+pub(crate) const PEER_INBOX_BYTES_MAX: usize = 32 << 20;
+/// Each message counts as at least so many bytes.
+const MESSAGE_BYTES_MIN: usize = 16 << 10;
+/// The longest question or answer of the console. Parsed JSON can take ninety times as much.
+pub(crate) const CONSOLE_MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// How many of this member's requests may wait to be committed.
+pub(crate) const WAITERS_MAX: usize = 65_536;
+
+/// What a message between members is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BftChannel {
+    /// The engine's.
+    Engine = 1,
+    /// A request for a chunk of a snapshot.
+    Fetch,
+    /// Such a chunk.
+    Chunk,
+    /// A question of the console.
+    Question,
+    /// The answer to one.
+    Answer,
+}
+
+impl BftChannel {
+    /// The channel with this number on the wire.
+    pub fn numbered(number: u32) -> Option<Self> {
+        let all = [Self::Engine, Self::Fetch, Self::Chunk, Self::Question, Self::Answer];
+        all.into_iter().find(|channel| *channel as u32 == number)
+    }
+}
+
+/// How much of its peer's room in the inbox a message takes.
+fn charge(channel: BftChannel, bytes: usize) -> usize {
+    let half = PEER_INBOX_BYTES_MAX / 2;
+    match channel {
+        // A request for a chunk costs as much as its answer.
+        BftChannel::Fetch => bytes.max(half),
+        // One row, a role with all its permissions, can be larger than the whole room.
+        BftChannel::Chunk => bytes.clamp(MESSAGE_BYTES_MIN, half),
+        BftChannel::Engine | BftChannel::Question | BftChannel::Answer => {
+            bytes.max(MESSAGE_BYTES_MIN)
+        }
+    }
+}
+
+/// The way to the other members.
+pub trait BftPeers: Debug + Send + Sync {
+    /// Sends a message, or drops it. Never waits.
+    fn send(&self, to: u64, channel: BftChannel, body: Bytes);
+
+    /// These are the peers from now on, each with its peer URL.
+    fn meet(&self, peers: &BTreeMap<u64, String>);
+
+    /// These are the members' certified names, to which their TLS certificates are held.
+    fn learn_names(&self, _: &BTreeMap<u64, String>) {}
+
+    /// Fetches the card of the member at a peer URL. It may wait for some seconds.
+    fn card_at(&self, url: &str) -> anyhow::Result<Vec<u8>>;
+}
+
+pub(crate) type Answerer = oneshot::Sender<Result<Outcome, ServerError>>;
+
+/// A request of this member, and who waits for it.
+#[derive(Debug)]
+pub(crate) struct Submission {
+    pub(crate) request: Request,
+    pub(crate) answerer: Answerer,
+    pub(crate) admitted: Option<Admitted>,
+}
+
+/// The sender, the channel and the body.
+pub(crate) type PeerMessage = (u64, BftChannel, Bytes);
+
+/// What waits for the next round.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    pub(crate) messages: Vec<PeerMessage>,
+    /// Of those, and of the ones that the loop has taken and not yet dealt with.
+    bytes_of_peer: BTreeMap<u64, usize>,
+    pub(crate) submissions: Vec<Submission>,
+    pub(crate) approval: Option<(Vec<BftMember>, Answerer)>,
+    pub(crate) stops: bool,
+}
+
+impl Inbox {
+    pub(crate) fn is_empty(&self) -> bool {
+        let has_own = !self.submissions.is_empty() || self.approval.is_some();
+        self.messages.is_empty() && !has_own && !self.stops
+    }
+
+    /// Takes all that waits. The messages keep their room until [`Self::put_back`].
+    pub(crate) fn take(&mut self) -> Self {
+        let bytes_of_peer = std::mem::take(&mut self.bytes_of_peer);
+        std::mem::replace(self, Self { bytes_of_peer, ..Self::default() })
+    }
+
+    /// Puts the taken messages that are `left` before the newer ones, and frees the others' room.
+    pub(crate) fn put_back(&mut self, mut left: Vec<PeerMessage>) {
+        left.append(&mut self.messages);
+        self.bytes_of_peer.clear();
+        for (from, channel, body) in &left {
+            *self.bytes_of_peer.entry(*from).or_default() += charge(*channel, body.len());
+        }
+        self.messages = left;
+    }
+}
+
+/// How consensus stands at this member.
+#[derive(Clone, Debug, Default)]
+pub struct BftReport {
+    /// The number of changes of the members so far.
+    pub epoch: u64,
+    /// It rises when the leader is replaced.
+    pub view: u64,
+    /// The leader of the view.
+    pub leader: u64,
+    /// The last applied block.
+    pub height: u64,
+    /// The last certified checkpoint that is stored here.
+    pub certified_height: u64,
+    /// How many members may lie.
+    pub faults_tolerated: usize,
+    /// Refused messages and requests, by peer and kind. Peer 0 is not a member.
+    pub refusals: BTreeMap<(u64, &'static str), u64>,
+}
+
+/// What the loop publishes after each round.
+#[derive(Debug)]
+pub(crate) struct Published {
+    /// With the engine's refusals only.
+    pub(crate) report: BftReport,
+    pub(crate) members: Vec<BftMember>,
+    /// When the last block was committed; `None` before the first.
+    pub(crate) committed_at: Option<Instant>,
+    pub(crate) lease_clock_ms: u64,
+    pub(crate) keys: i64,
+    pub(crate) live_bytes: u64,
+    pub(crate) file_bytes: u64,
+    pub(crate) is_purging: bool,
+    pub(crate) receives_snapshot: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) config: ServerConfig,
+    pub(crate) keys: MemberKeys,
+    pub(crate) origin: BftOrigin,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) peers: Arc<dyn BftPeers>,
+    pub(crate) started: Instant,
+    pub(crate) reader: ArcSwap<Reader>,
+    pub(crate) watches: Arc<Watches>,
+    pub(crate) views: Arc<OpenViews>,
+    pub(crate) published: Mutex<Published>,
+    /// What clients see as the term. It rises with each view and epoch.
+    pub(crate) term: AtomicU64,
+    /// Whether a request of this process has been committed.
+    pub(crate) is_ready: watch::Sender<bool>,
+    pub(crate) inbox: Mutex<Inbox>,
+    pub(crate) wake: Condvar,
+    pub(crate) refusals: Mutex<BTreeMap<(u64, &'static str), u64>>,
+    pub(crate) respondent: OnceLock<Weak<dyn Respondent>>,
+    pub(crate) questions: Mutex<BTreeMap<(u64, u64), oneshot::Sender<Bytes>>>,
+    pub(crate) next_question: AtomicU64,
+}
+
+impl Shared {
+    /// How long the engine waits for a leader.
+    pub(crate) fn view_timeout(config: &ServerConfig) -> Duration {
+        2 * config.election_timeout
+    }
+
+    pub(crate) fn tell<T>(&self, act: impl FnOnce(&mut Inbox) -> T) -> T {
+        let told = act(&mut self.inbox.lock());
+        self.wake.notify_one();
+        told
+    }
+}
+
+/// A running member. Cloning is cheap.
+#[derive(Clone, Debug)]
+pub struct BftHandle(pub(crate) Arc<Shared>);
+
+impl BftHandle {
+    /// Takes a peer's message. Never waits: a peer that floods loses its own messages.
+    pub fn deliver(&self, from: u64, channel: BftChannel, mut body: Bytes) {
+        if let BftChannel::Question | BftChannel::Answer = channel {
+            if body.len() > CONSOLE_MESSAGE_BYTES_MAX {
+                return self.refuse(from, "oversized");
+            }
+            let Ok(number) = body.try_get_u64() else { return self.refuse(from, "malformed") };
+            if channel == BftChannel::Question {
+                return self.respond(from, number, &body);
+            }
+            let waiter = self.0.questions.lock().remove(&(from, number));
+            return drop(waiter.map(|waiter| waiter.send(body)));
+        }
+        let is_taken = self.0.tell(|inbox| {
+            let held = inbox.bytes_of_peer.entry(from).or_default();
+            let more = *held + charge(channel, body.len());
+            if more <= PEER_INBOX_BYTES_MAX {
+                *held = more;
+                inbox.messages.push((from, channel, body));
+            }
+            more <= PEER_INBOX_BYTES_MAX
+        });
+        if !is_taken {
+            self.refuse(from, "flood");
+        }
+    }
+
+    /// Counts something that a peer sent and that was refused.
+    pub fn refuse(&self, peer: u64, kind: &'static str) {
+        *self.0.refusals.lock().entry((peer, kind)).or_default() += 1;
+    }
+
+    /// How consensus stands.
+    pub fn report(&self) -> BftReport {
+        let mut report = self.0.published.lock().report.clone();
+        for (key, count) in &*self.0.refusals.lock() {
+            *report.refusals.entry(*key).or_default() += count;
+        }
+        report
+    }
+
+    /// This member's signed card, for members that found or join the cluster.
+    ///
+    /// # Errors
+    /// The state cannot be read, or the card cannot be signed.
+    pub fn card(&self) -> anyhow::Result<Vec<u8>> {
+        let started = announcements(&**self.0.reader.load().view())?.into_keys().collect();
+        self.0.origin.card(&self.0.keys, started)
+    }
+
+    /// Asks to raise or clear an alarm. The answer, whether that was applied, needs no runtime.
+    pub fn propose_alarm(
+        &self,
+        alarm: quorate_etcd_proto::etcdserverpb::AlarmRequest,
+    ) -> impl Future<Output = bool> + use<> {
+        let request = Request::Command(quorate_etcd_kv::Command::Alarm(alarm).encode());
+        let (answerer, answer) = oneshot::channel();
+        self.0
+            .tell(|inbox| inbox.submissions.push(Submission { request, answerer, admitted: None }));
+        async move { matches!(answer.await, Ok(Ok(_))) }
+    }
+
+    /// Ends the loop.
+    pub fn stop(&self) {
+        self.0.tell(|inbox| inbox.stops = true);
+    }
+
+    /// Sets the handler of the console's questions. Only the first call has an effect.
+    pub fn set_respondent(&self, respondent: Weak<dyn Respondent>) {
+        self.0.respondent.get_or_init(|| respondent);
+    }
+
+    /// Asks the respondent of a member, which may be this one, and may lie. `None`: no answer came
+    /// in time.
+    pub async fn question(&self, member: u64, question: Bytes, timeout: Duration) -> Option<Bytes> {
+        let (number, (waiter, answer)) =
+            (self.0.next_question.fetch_add(1, Relaxed), oneshot::channel());
+        {
+            let mut questions = self.0.questions.lock();
+            questions.retain(|_, waiter| !waiter.is_closed());
+            questions.insert((member, number), waiter);
+        }
+        self.send_numbered(member, BftChannel::Question, number, &question);
+        tokio::time::timeout(timeout, answer).await.ok()?.ok()
+    }
+
+    fn respond(&self, to: u64, number: u64, question: &[u8]) {
+        if let Some(answer) = examination::answer_peer(self, &self.0.metrics, question) {
+            return self.send_numbered(to, BftChannel::Answer, number, &answer);
+        }
+        let Some(respondent) = self.0.respondent.get().and_then(Weak::upgrade) else { return };
+        let handle = self.clone();
+        let send =
+            move |answer: Bytes| handle.send_numbered(to, BftChannel::Answer, number, &answer);
+        respondent.respond(question, Box::new(send));
+    }
+
+    fn send_numbered(&self, to: u64, channel: BftChannel, number: u64, body: &[u8]) {
+        let body = [&number.to_be_bytes(), body].concat().into();
+        if to == self.0.origin.member_id() {
+            self.deliver(to, channel, body);
+        } else {
+            self.0.peers.send(to, channel, body);
+        }
+    }
+}

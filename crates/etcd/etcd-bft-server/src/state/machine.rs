@@ -1,0 +1,381 @@
+//! Applies committed blocks to the key space.
+//!
+//! Members sign a digest of every stored byte. So what a Raft member does on its own time is a
+//! function of the blocks here: purging compacted revisions, expiring leases, the quota, and the
+//! limits on a request's cost. No decision may depend on a flag, or on whether a client waits at
+//! this member.
+
+use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
+
+use anyhow::{Context, Result};
+use bytes::{Buf, Bytes};
+use prost::Message;
+use quorate_bft::{BftCommit, BftState};
+use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, View};
+use quorate_etcd_api::{backend::ServerError, metrics::Metrics};
+use quorate_etcd_kv::{
+    Command, Committed, LeaseChange, Reader, Reply, RevisionEvents, Store, WorkKind,
+    auth::{Caller, ROOT},
+};
+use quorate_etcd_proto::etcdserverpb::{
+    AlarmRequest, AlarmType, LeaseRevokeRequest, alarm_request::AlarmAction,
+};
+use quorate_etcd_server::{QUOTA_BYTES_DEFAULT, count_applied};
+
+use super::{
+    ANNOUNCED, Layers, TOTALS,
+    allowance::{Allowances, BLOCK_OPERATIONS_MAX, CHECKPOINT_KEPT_BYTES_MAX, COMMAND_STEPS_MAX},
+    leases::Leases,
+};
+use crate::{
+    members::faulty,
+    request::{Announcement, Request, Traits},
+};
+
+const TOTALS_KEY: &[u8] = b"totals";
+/// How many changes each block examines for purging, beside two for each change that it makes.
+const PURGE_STEP: usize = 1_000;
+/// How many leases one block expires, beside one for each of its operations.
+const EXPIRY_STEP: usize = 1_000;
+/// A compared value may have grown by so many bytes in the queued commands without being counted.
+const UNSEEN_BYTES: usize = 4 << 10;
+/// With so many alarms raised, a request to raise one is refused.
+const ALARMS_KEPT: usize = 1_000;
+
+/// The answer to a request.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    Done,
+    Reply(Reply),
+    /// Each lease's time to live, if it exists.
+    Renewed(Vec<Option<i64>>),
+    /// Nothing was done, since its origin has used its allowance. It may be sent again.
+    Deferred,
+}
+
+type Answer = Result<Outcome, ServerError>;
+
+/// What a block has done.
+#[derive(Debug, Default)]
+pub(crate) struct BlockOutput {
+    /// For this member's waiters.
+    pub(crate) answers: Vec<(u64, Answer)>,
+    pub(crate) revisions: Vec<Arc<RevisionEvents>>,
+    /// How many requests were skipped, by origin and reason.
+    pub(crate) skipped: BTreeMap<(u64, &'static str), u64>,
+}
+
+/// A command that waits to be applied with its neighbours.
+#[derive(Debug)]
+struct Queued {
+    command: Bytes,
+    /// The waiter at this member, and how much may be read for its reply.
+    waiter: Option<(u64, usize)>,
+}
+
+/// The replicated state.
+#[derive(Debug)]
+pub(crate) struct Machine {
+    pub(crate) layers: Layers,
+    store: Store,
+    leases: Leases,
+    announced: BTreeMap<u64, Announcement>,
+    allowances: Allowances,
+    /// Changes of the tables beside the key space, until the block ends.
+    own_writes: Batch,
+    run: Vec<Queued>,
+    /// Whether a queued command is longer than [`UNSEEN_BYTES`].
+    run_is_large: bool,
+    output: BlockOutput,
+    metrics: Arc<Metrics>,
+    pub(crate) keys: i64,
+    pub(crate) is_purging: bool,
+}
+
+/// What each member that has started says about itself.
+pub(crate) fn announcements(view: &dyn View) -> Result<BTreeMap<u64, Announcement>> {
+    let mut rows = Vec::new();
+    view.scan(ANNOUNCED, ALL_KEYS, Direction::Forward, &mut |key, value| {
+        rows.push(key.try_into().ok().map(u64::from_be_bytes).zip(Message::decode(value).ok()));
+        ControlFlow::Continue(())
+    })?;
+    rows.into_iter().collect::<Option<_>>().context("an announcement is malformed")
+}
+
+impl Machine {
+    pub(crate) fn open(layers: Layers, metrics: Arc<Metrics>) -> Result<Self> {
+        let view = layers.view()?;
+        let mut totals = view.get(TOTALS, TOTALS_KEY)?.unwrap_or_else(|| vec![0; 24].into());
+        let times = (totals.try_get_u64()?, totals.try_get_u64()?);
+        Ok(Self {
+            store: Store::open(Box::new(layers.clone()))?,
+            leases: Leases::load(&*view, times)?,
+            announced: announcements(&*view)?,
+            keys: totals.try_get_i64()?,
+            allowances: Allowances::load(&totals)?,
+            layers,
+            own_writes: Batch::new(),
+            run: Vec::new(),
+            run_is_large: false,
+            output: BlockOutput::default(),
+            metrics,
+            is_purging: false,
+        })
+    }
+
+    /// The newest state, with the tables beside the key space.
+    pub(crate) fn reader(&mut self) -> Result<Reader> {
+        self.store.end_file_compaction()?;
+        Ok(self.store.reader())
+    }
+
+    /// The number of leases, and the time on their clock.
+    pub(crate) fn leases(&self) -> (usize, u64) {
+        (self.leases.len(), self.leases.clock_ms)
+    }
+
+    /// Applies a block of a cluster with so many `members`. `reply_room` says how much may be read
+    /// for the reply to one of this member's waiters.
+    ///
+    /// # Errors
+    /// The state's files cannot be read. No content of a block is an error.
+    pub(crate) fn apply(
+        &mut self,
+        block: &BftCommit,
+        members: usize,
+        reply_room: impl Fn(u64) -> usize,
+    ) -> Result<BlockOutput> {
+        self.leases.advance(block.time_ms);
+        self.allowances.begin_block(self.leases.clock_ms);
+        for batch in &block.batches {
+            for bytes in &batch.requests {
+                let (number, request) = Request::decode(bytes.clone());
+                let waiter = batch.own.then(|| (number, reply_room(number)));
+                if let Some(answer) = self.request(request, waiter, batch.origin, members)? {
+                    self.output.answers.extend(waiter.map(|_| (number, answer)));
+                }
+            }
+        }
+        self.flush()?;
+        self.expire()?;
+        let changes: usize = self.output.revisions.iter().map(|it| it.changes()).sum();
+        self.is_purging = self.store.purge(PURGE_STEP + 2 * changes)?;
+        if let Some(next) = &block.next_members {
+            let is_gone = |id: &u64, _: &mut _| next.iter().all(|member| member.id != *id);
+            for (id, _) in self.announced.extract_if(.., is_gone) {
+                self.own_writes.delete(ANNOUNCED, id.to_be_bytes());
+            }
+        }
+        self.commit_own()?;
+        Ok(std::mem::take(&mut self.output))
+    }
+
+    /// Freezes the state after the block at `height`, and returns what members sign.
+    pub(crate) fn checkpoint(&mut self, height: u64) -> Result<BftState> {
+        let totals = [self.leases.clock_ms, self.leases.agreed_ms, self.keys.cast_unsigned()];
+        let mut totals = totals.map(u64::to_be_bytes).concat();
+        self.allowances.checkpoint(&mut totals);
+        self.own_writes.put(TOTALS, TOTALS_KEY, totals);
+        self.commit_own()?;
+        Ok(self.layers.freeze(height))
+    }
+
+    /// Returns the answer, unless it follows when the run is applied.
+    fn request(
+        &mut self,
+        request: Option<Request>,
+        waiter: Option<(u64, usize)>,
+        origin: u64,
+        members: usize,
+    ) -> Result<Option<Answer>> {
+        if !self.allowances.has_operations(origin) {
+            return Ok(Some(self.defer(origin)));
+        }
+        let operations = request.as_ref().map_or(1, Request::operations);
+        self.allowances.use_operations(origin, operations);
+        let outcome = match request.filter(|_| operations <= BLOCK_OPERATIONS_MAX) {
+            Some(Request::Barrier) => Outcome::Done,
+            Some(Request::Renew(ids)) => {
+                self.flush()?;
+                let ttls: Vec<_> = ids.into_iter().map(|id| self.leases.renew(id)).collect();
+                self.metrics.leases_renewed.add(ttls.iter().flatten().count() as u64);
+                Outcome::Renewed(ttls)
+            }
+            Some(Request::Announce(announcement)) => {
+                self.own_writes.put(ANNOUNCED, origin.to_be_bytes(), announcement.encode_to_vec());
+                self.announced.insert(origin, announcement);
+                Outcome::Done
+            }
+            Some(Request::Command(command))
+                if let Ok(decoded) = Command::decode(&command)
+                    && let Some(traits) = Traits::of(&decoded) =>
+            {
+                let queued = Queued { command, waiter };
+                return self.command(queued, (&decoded, traits), origin, members);
+            }
+            Some(Request::Command(_)) | None => {
+                let error = ServerError::Internal("the request is malformed".into());
+                return Ok(Some(self.skip(origin, "request", Err(error))));
+            }
+        };
+        Ok(Some(Ok(outcome)))
+    }
+
+    fn skip(&mut self, origin: u64, reason: &'static str, answer: Answer) -> Answer {
+        *self.output.skipped.entry((origin, reason)).or_default() += 1;
+        answer
+    }
+
+    fn defer(&mut self, origin: u64) -> Answer {
+        self.skip(origin, "deferred", Ok(Outcome::Deferred))
+    }
+
+    /// Takes a command's work from its origin's allowance. Returns the answer if it is not applied.
+    fn charge(
+        &mut self,
+        (command, kind): (&Command, WorkKind),
+        origin: u64,
+        members: usize,
+    ) -> Result<Option<Answer>> {
+        if !self.allowances.has_steps(origin) {
+            return Ok(Some(self.defer(origin)));
+        }
+        if kind == WorkKind::State || self.run_is_large {
+            self.flush()?;
+        }
+        let work = self.store.reader().work(command, COMMAND_STEPS_MAX)?;
+        self.allowances.use_steps(origin, work.steps, faulty(members));
+        let error = if work.is_excessive {
+            ServerError::TxnTooHeavy(COMMAND_STEPS_MAX)
+        } else if !self.allowances.keep(origin, work.kept_bytes) {
+            ServerError::Refused(format!(
+                "with --consensus bft, a member's puts with ignore_value write at most \
+                 {CHECKPOINT_KEPT_BYTES_MAX} bytes between two checkpoints: send the value"
+            ))
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(self.skip(origin, "cost", Err(error))))
+    }
+
+    /// Queues a command, or returns the answer if it is not applied.
+    fn command(
+        &mut self,
+        queued: Queued,
+        (command, traits): (&Command, Traits),
+        origin: u64,
+        members: usize,
+    ) -> Result<Option<Answer>> {
+        let kind = self.store.reader().work_kind(command);
+        if kind != WorkKind::Fixed
+            && let Some(answer) = self.charge((command, kind), origin, members)?
+        {
+            return Ok(Some(answer));
+        }
+        if traits.is_alarm
+            && raises_alarm(command)
+            && self.store.reader().alarms()?.len() >= ALARMS_KEPT
+        {
+            return Ok(Some(Err(ServerError::TooManyAlarms)));
+        }
+        if traits.is_auth {
+            tracing::info!(
+                member = format!("{origin:x}"),
+                "a member asks to change users or roles"
+            );
+        }
+        if traits.grows
+            && self.layers.bytes() > self.quota_bytes(members)
+            && !self.store.reader().is_out_of_space()
+        {
+            let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
+            self.queue_own(Command::Alarm(AlarmRequest { action, member_id: origin, alarm }));
+            self.flush()?;
+        }
+        self.run_is_large |= queued.command.len() > UNSEEN_BYTES;
+        self.run.push(queued);
+        // It may write far more than it holds, lift the quota's alarm, or change what others cost.
+        if kind == WorkKind::State {
+            self.flush()?;
+        }
+        Ok(None)
+    }
+
+    /// The largest quota that an honest member has announced for sure.
+    fn quota_bytes(&self, members: usize) -> u64 {
+        let mut quotas: Vec<_> = self.announced.values().map(|it| it.quota_bytes).collect();
+        quotas.sort_unstable();
+        // Among fewer, the deciding one could be a liar's.
+        let is_enough = quotas.len() > 2 * faulty(members);
+        let agreed = quotas.into_iter().nth_back(faulty(members)).filter(|_| is_enough);
+        agreed.unwrap_or(QUOTA_BYTES_DEFAULT)
+    }
+
+    fn expire(&mut self) -> Result<()> {
+        let most = EXPIRY_STEP + self.allowances.operations();
+        let expired: Vec<_> = self.leases.expired().take(most).collect();
+        // Under this alarm every revocation is refused.
+        if expired.is_empty() || self.store.reader().is_corrupt() {
+            return Ok(());
+        }
+        self.metrics.leases_expired.add(expired.len() as u64);
+        for id in expired {
+            self.queue_own(Command::LeaseRevoke(LeaseRevokeRequest { id }));
+        }
+        self.flush()
+    }
+
+    fn queue_own(&mut self, command: Command) {
+        let command = Command::By(Caller::certified(ROOT), Box::new(command)).encode();
+        self.run.push(Queued { command, waiter: None });
+    }
+
+    /// Applies the queued commands. The store may take them in several runs, cut where this
+    /// member's replies are large, so nothing is decided between two of those.
+    fn flush(&mut self) -> Result<()> {
+        let run = std::mem::take(&mut self.run);
+        self.run_is_large = false;
+        let indexes = self.store.applied().index + 1..;
+        let entries: Vec<_> = (run.iter().zip(indexes))
+            .map(|(queued, index)| Committed {
+                index,
+                term: 1,
+                command: Some(&queued.command),
+                reply_bytes_max: queued.waiter.map_or(0, |(_, room)| room),
+            })
+            .collect();
+        let (mut rest, mut waiters) = (&*entries, run.iter().map(|queued| queued.waiter));
+        while !rest.is_empty() {
+            let output = self.store.apply(rest, Durability::Relaxed)?;
+            rest = rest.get(output.replies.len()..).unwrap_or_default();
+            self.keys += count_applied(&self.metrics, &output);
+            for change in output.leases {
+                match change {
+                    LeaseChange::Granted { id, ttl } => self.leases.grant(id, ttl),
+                    LeaseChange::Revoked { id } => self.leases.remove(id),
+                    LeaseChange::Checkpointed { .. } => {}
+                }
+            }
+            self.output.revisions.extend(output.revisions);
+            for (reply, waiter) in output.replies.into_iter().zip(&mut waiters) {
+                let answer = reply.map(Outcome::Reply).map_err(ServerError::Request);
+                self.output.answers.extend(waiter.map(|(number, _)| (number, answer)));
+            }
+        }
+        Ok(())
+    }
+
+    fn commit_own(&mut self) -> Result<()> {
+        let mut batch = std::mem::take(&mut self.own_writes);
+        self.leases.write(&mut batch);
+        if !batch.is_empty() {
+            self.layers.commit(batch, Durability::Relaxed)?;
+        }
+        Ok(())
+    }
+}
+
+fn raises_alarm(whole: &Command) -> bool {
+    let command = if let Command::By(_, inner) = whole { &**inner } else { whole };
+    matches!(command, Command::Alarm(alarm) if alarm.action() == AlarmAction::Activate)
+}

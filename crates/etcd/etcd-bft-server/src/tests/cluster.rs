@@ -1,0 +1,231 @@
+//! Whole members, with their threads, on disks and a network in memory.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use anyhow::{Context, Result};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
+use quorate_etcd_kv::{Command, auth::Caller};
+use quorate_etcd_proto::etcdserverpb as pb;
+use quorate_etcd_server::ServerConfig;
+use quorate_keys::signing::{MemberKeys, SignatureSuite};
+use quorate_storage::WalConfig;
+use quorate_vfs::MemoryVfs;
+
+use super::{apply, empty_machine, put, request};
+use crate::{
+    BftChannel, BftDirectory, BftFounding, BftHandle, BftNode, BftOrigin, BftPeers, BftStop,
+    log::RecordLog,
+    request::PUT_KEY_BYTES_MAX,
+    shared::{CONSOLE_MESSAGE_BYTES_MAX, PEER_INBOX_BYTES_MAX},
+};
+
+const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+
+type Network = Arc<Mutex<BTreeMap<u64, BftHandle>>>;
+
+struct Link(u64, Network);
+
+impl std::fmt::Debug for Link {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Link")
+    }
+}
+
+impl BftPeers for Link {
+    fn send(&self, to: u64, channel: BftChannel, body: Bytes) {
+        let peer = self.1.lock().get(&to).cloned();
+        peer.inspect(|peer| peer.deliver(self.0, channel, body));
+    }
+
+    fn meet(&self, _: &BTreeMap<u64, String>) {}
+
+    fn card_at(&self, url: &str) -> Result<Vec<u8>> {
+        None.context(url.to_owned())
+    }
+}
+
+fn keys(name: &str) -> MemberKeys {
+    MemberKeys::for_tests("etcd-cluster", name, SignatureSuite::Ed25519).unwrap()
+}
+
+fn config(name: &str) -> ServerConfig {
+    let listed = NAMES.map(|name| (name.to_owned(), vec![format!("http://{name}:1")]));
+    ServerConfig {
+        name: name.into(),
+        initial_cluster: listed.into(),
+        snapshot_count: 16,
+        election_timeout: Duration::from_millis(200),
+        cluster_ready_wait: Duration::from_mins(1),
+        wal_segment_bytes: Some(1 << 16),
+        ..ServerConfig::default()
+    }
+}
+
+fn founding(name: &str) -> BftFounding {
+    BftFounding::new(&config(name), &keys(name)).unwrap()
+}
+
+fn origin(name: &str) -> BftOrigin {
+    let mut own = founding(name);
+    for (other, _) in own.others() {
+        assert!(own.origin().unwrap().is_none(), "founding needs every card");
+        own.take(&other, &founding(&other).card().unwrap()).unwrap();
+    }
+    own.origin().unwrap().unwrap()
+}
+
+fn node(name: &str, disk: &Arc<MemoryVfs>, network: &Network) -> BftNode {
+    let directory = BftDirectory::open(Arc::clone(disk) as _, "/member".as_ref()).unwrap();
+    let origin = origin(name);
+    let link = Arc::new(Link(origin.member_id(), Arc::clone(network)));
+    BftNode::start(&config(name), (keys(name), origin), directory, link, Arc::default()).unwrap()
+}
+
+struct Running(BftHandle, JoinHandle<Result<BftStop>>);
+
+impl Running {
+    fn start(name: &str, disk: &Arc<MemoryVfs>, network: &Network) -> Self {
+        let node = node(name, disk, network);
+        network.lock().insert(node.handle().identity().member_id, node.handle());
+        Self(node.handle(), thread::spawn(move || node.run()))
+    }
+
+    fn stop(self, network: &Network) {
+        network.lock().remove(&self.0.identity().member_id);
+        self.0.stop();
+        assert_eq!(self.1.join().unwrap().unwrap(), BftStop::Asked);
+    }
+}
+
+#[tokio::test]
+async fn a_late_member_that_the_quorum_needs_catches_up_from_restarted_ones() {
+    let (network, disks) = (Network::default(), NAMES.map(|_| Arc::new(MemoryVfs::new())));
+    let start = |at: usize| Running::start(NAMES[at], &disks[at], &network);
+    let first = [0, 1, 2].map(start);
+    first[0].0.ready().await.unwrap();
+    let mut revision = 1;
+    while first.iter().any(|member| member.0.report().certified_height < 96) {
+        first[0].0.order(put("k", "v", 0), async { Ok(None) }).await.unwrap();
+        revision += 1;
+    }
+    for member in first {
+        member.stop(&network);
+    }
+    let second = [0, 1, 3].map(start);
+    let late = &second[2].0;
+    late.ready().await.unwrap();
+    assert_eq!(late.reader().revision(), revision);
+    assert!(late.0.metrics.snapshots_received.series().count() > 0);
+    for member in second {
+        member.stop(&network);
+    }
+}
+
+#[tokio::test]
+async fn the_approval_that_completes_a_change_is_answered_with_success() {
+    let network = Network::default();
+    let members = NAMES.map(|name| Running::start(name, &Arc::new(MemoryVfs::new()), &network));
+    let id = members[3].0.identity().member_id;
+    for (asked, member) in members.iter().take(3).enumerate() {
+        member.0.ready().await.unwrap();
+        let change = MembersChange::Update { id, peer_urls: vec!["http://new:1".into()] };
+        match member.0.change_members_for(None, change).await {
+            Err(ServerError::Refused(why)) if asked < 2 => assert!(why.contains("awaits"), "{why}"),
+            outcome => assert_eq!((asked, outcome.unwrap()), (2, id)),
+        }
+    }
+    for member in members {
+        member.stop(&network);
+    }
+}
+
+#[test]
+fn a_start_is_on_disk_before_the_member_can_send_a_batch() {
+    let disk = Arc::new(MemoryVfs::new());
+    for starts in 1..=2 {
+        drop(node("a", &disk, &Network::default()));
+        let config = WalConfig { segment_bytes: 1 << 16, ..WalConfig::default() };
+        let log = RecordLog::open(Arc::clone(&disk) as _, "/member/bft/wal".as_ref(), config);
+        assert_eq!(log.unwrap().records().unwrap().len(), starts);
+    }
+}
+
+#[test]
+fn a_flooding_peer_loses_only_its_own_messages() {
+    let node = node("a", &Arc::new(MemoryVfs::new()), &Network::default());
+    let (handle, half) = (node.handle(), Bytes::from(vec![0; PEER_INBOX_BYTES_MAX / 2]));
+    for peer in [7, 7, 7, 8] {
+        handle.deliver(peer, BftChannel::Engine, half.clone());
+    }
+    handle.deliver(8, BftChannel::Chunk, vec![0; PEER_INBOX_BYTES_MAX + 1].into());
+    assert_eq!(handle.report().refusals, [((7, "flood"), 1)].into());
+
+    // A message that the loop has left for the next round keeps its room.
+    let mut taken = handle.0.inbox.lock().take().messages;
+    handle.deliver(7, BftChannel::Engine, half.clone());
+    taken.truncate(1);
+    handle.0.inbox.lock().put_back(taken);
+    for peer in [7, 7, 8, 8] {
+        handle.deliver(peer, BftChannel::Engine, half.clone());
+    }
+    assert_eq!(handle.report().refusals, [((7, "flood"), 3)].into());
+}
+
+#[test]
+fn long_messages_of_the_console_are_not_parsed() {
+    let handle = node("a", &Arc::new(MemoryVfs::new()), &Network::default()).handle();
+    for channel in [BftChannel::Question, BftChannel::Answer] {
+        handle.deliver(7, channel, vec![0; CONSOLE_MESSAGE_BYTES_MAX].into());
+        handle.deliver(8, channel, vec![0; CONSOLE_MESSAGE_BYTES_MAX + 1].into());
+    }
+    assert_eq!(handle.report().refusals, [((8, "oversized"), 2)].into());
+}
+
+#[tokio::test]
+async fn a_long_key_is_refused_by_name_and_skipped_in_a_block() {
+    let put = |bytes| pb::PutRequest { key: vec![0; bytes].into(), ..Default::default() };
+    let within = |request| {
+        let failure = vec![pb::RequestOp { request: Some(request) }];
+        pb::TxnRequest { failure, ..Default::default() }
+    };
+    let inner = within(pb::request_op::Request::RequestPut(put(PUT_KEY_BYTES_MAX + 1)));
+    let nested = Command::Txn(within(pb::request_op::Request::RequestTxn(inner)));
+    let nested = Command::By(Caller::certified("ann"), Box::new(nested));
+    let [fits, long] = [0, 1].map(|more| Command::Put(put(PUT_KEY_BYTES_MAX + more)));
+
+    let (mut machine, requests) = (empty_machine(), [&fits, &long, &nested].map(request));
+    let skipped = apply(&mut machine, 1, 0, &requests).skipped;
+    assert_eq!((skipped, machine.keys), ([((1, "request"), 2)].into(), 1));
+    let handle = node("a", &Arc::new(MemoryVfs::new()), &Network::default()).handle();
+    for command in [long, nested] {
+        let refusal = handle.propose(&command, async { Err(ServerError::Timeout) }).await;
+        let refusal = refusal.unwrap_err().to_string();
+        assert!(refusal.contains("a key has at most 32768 bytes"), "{refusal}");
+    }
+}
+
+#[test]
+fn foreign_cards_and_a_lost_directory_are_refused_by_name() {
+    let refusal = |card: &[u8]| founding("a").take("b", card).unwrap_err().to_string();
+    let foreign = MemberKeys::for_tests("other", "b", SignatureSuite::Ed25519).unwrap();
+    let foreign = BftFounding::new(&config("b"), &foreign).unwrap().card().unwrap();
+    let mut forged = founding("b").card().unwrap();
+    *forged.last_mut().unwrap() ^= 1;
+    assert_eq!(refusal(b"a roster of Raft"), "it does not run with --consensus bft");
+    assert_eq!(refusal(&foreign), "its key certificate is refused");
+    assert_eq!(refusal(&forged), "its card is forged");
+    assert_eq!(refusal(&founding("c").card().unwrap()), "its key certificate is for \"c\"");
+
+    let (mut wiped, id) = (founding("a"), origin("a").member_id());
+    wiped.take("b", &origin("b").card(&keys("b"), vec![id]).unwrap()).unwrap();
+    assert!(wiped.origin().unwrap().is_none(), "one member may lie");
+    wiped.take("c", &origin("c").card(&keys("c"), vec![id]).unwrap()).unwrap();
+    assert!(wiped.origin().unwrap_err().to_string().starts_with("this member has served before"));
+}

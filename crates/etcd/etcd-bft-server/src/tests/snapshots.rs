@@ -1,0 +1,87 @@
+//! Snapshots from honest and from lying senders.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::Result;
+use bytes::Bytes;
+use prost::Message;
+use quorate_engine::Engine;
+use quorate_etcd_kv::Command;
+use quorate_etcd_proto::etcdserverpb::CompactionRequest;
+use quorate_vfs::MemoryVfs;
+
+use super::{apply, empty_machine, put, request};
+use crate::{
+    state::{BftDirectory, Certified, StateFiles},
+    transfer::{CHUNK_BYTES, Chunk, Download, Fetch, Row, Senders, Uploads},
+};
+
+/// Downloads a state of two chunks, in which keys were overwritten and purged, through `lie`.
+fn download(lie: impl Fn(&mut Chunk)) -> Result<Certified> {
+    let mut machine = empty_machine();
+    apply(&mut machine, 1, 0, &[put("a", "old", 0), put("b", vec![7; CHUNK_BYTES], 0)]);
+    let compaction =
+        request(&Command::Compaction(CompactionRequest { revision: 4, physical: true }));
+    apply(&mut machine, 1, 0, &[put("a", "new", 0), compaction]);
+    let (state, anchor) = (machine.checkpoint(2)?, Bytes::from_static(b"anchor"));
+    let (digest, view) = (machine.layers.changes_up_to(2).unwrap().1, machine.layers.view()?);
+    let sender = Certified { height: 2, anchor: Some(anchor.clone()), digest, view, file_bytes: 0 };
+    let directory = BftDirectory::open(Arc::new(MemoryVfs::new()), "/member".as_ref())?;
+    let (files, _) = StateFiles::start(directory)?;
+    let mut download = Download::new(2, anchor.clone(), state, files.ingest_writer());
+    let (mut uploads, mut fetch) = (Uploads::default(), Fetch::default());
+    loop {
+        let mut chunk = uploads.serve(9, &fetch, &sender)?.unwrap();
+        lie(&mut chunk);
+        fetch = download.take(&chunk)?;
+        if chunk.is_last {
+            let (digest, ingested) = download.finish()?;
+            assert_eq!(digest, sender.digest);
+            return files.install((2, &anchor), &digest, ingested);
+        }
+    }
+}
+
+fn edit(chunk: &mut Chunk, change: impl Fn(&mut Vec<Row>)) {
+    let mut rows = Vec::new();
+    while !chunk.rows.is_empty() {
+        rows.push(Row::decode_length_delimited(&mut chunk.rows).unwrap());
+    }
+    change(&mut rows);
+    chunk.rows = rows.iter().flat_map(Row::encode_length_delimited_to_vec).collect();
+}
+
+#[test]
+fn only_the_certified_state_is_installed() {
+    assert_eq!(download(|_| {}).unwrap().height, 2);
+    let refusal =
+        |change: fn(&mut Vec<Row>)| download(|chunk| edit(chunk, change)).unwrap_err().to_string();
+    let altered = |rows: &mut Vec<Row>| rows[0].value = vec![9; rows[0].value.len()].into();
+    assert_eq!(refusal(altered), "its digest is not the certified one");
+    assert_eq!(refusal(|rows| drop(rows.remove(0))), "its digest is not the certified one");
+    assert_eq!(refusal(|rows| rows.insert(0, rows[0].clone())), "keys are out of order");
+    assert_eq!(refusal(|rows| rows.truncate(1)), "a chunk is too short");
+    assert_eq!(refusal(|rows| rows[0].table = 99), "an unknown table");
+    let padded = |rows: &mut Vec<Row>| rows[0].value = vec![0; 2 * CHUNK_BYTES].into();
+    assert_eq!(refusal(padded), "it is larger than certified");
+}
+
+#[test]
+fn a_sender_keeps_a_rate_that_only_f_plus_one_slow_ones_lower() {
+    let mut senders = Senders::default();
+    let is_slow = [0, 1, 2].map(|too_slow| {
+        senders.too_slow = too_slow;
+        senders.is_slow((80 << 20, Duration::from_secs(25)), 1)
+    });
+    assert_eq!(is_slow, [true, true, false]);
+}
+
+#[test]
+fn liars_that_time_their_failures_do_not_get_every_turn() {
+    let mut senders = Senders::default();
+    senders.note_begun(1);
+    assert_eq!([1, 2].map(|member| senders.may_ask(member)), [false, true]);
+    senders.note_begun(2);
+    assert_eq!([1, 2, 3].map(|member| senders.may_ask(member)), [false, false, true]);
+    assert!(senders.may_ask(1), "the third did not answer");
+}

@@ -1,0 +1,218 @@
+//! A state as etcd's database, in chunks: it is read once to measure the file, and once to write it.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+    path::Path,
+};
+
+use bytes::Bytes;
+use quorate_etcd_kv::{
+    Budget, Error, Reader,
+    transfer::{Bucket, Dump, revision_bytes},
+};
+use quorate_etcd_proto::etcdserverpb::Member;
+use quorate_vfs::{Open, Vfs, VfsFile};
+use sha2::{Digest, Sha256};
+
+use crate::backup::{
+    Meter, Stage,
+    bolt::{BoltWriter, Layout},
+    error::During,
+    schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
+};
+
+/// What is read for one chunk, in steps of a [`Budget`]: some 64 KiB, and one pair. A thread that serves clients may be the reader.
+const EXPORT_SLICE_STEPS: usize = 128;
+/// A file is synced whenever it has grown by this much, so that no sync of a log on the same disk waits for more.
+const EXPORT_SYNC_BYTES: u64 = 8 << 20;
+
+/// What a backup says of the cluster that it comes from.
+#[derive(Clone, Debug, Default)]
+pub struct Provenance {
+    /// Its members. A restore replaces them.
+    pub members: Vec<Member>,
+    /// The version of etcd that it stands in for; the newest known, if this is none or a later one.
+    pub version: String,
+}
+
+/// The database of one state, without the hash behind it. Chunks are empty as long as it measures; none follows an error.
+#[derive(Debug)]
+pub struct Export {
+    reader: Reader,
+    cluster_rows: Rows,
+    /// `None` behind the end.
+    pass: Option<(Dump, BoltWriter)>,
+    layout: Option<Layout>,
+}
+
+/// Values by bucket and key.
+type Rows = BTreeMap<(&'static str, Vec<u8>), Vec<u8>>;
+
+impl Export {
+    /// Reads nothing yet.
+    pub fn new(reader: Reader, provenance: Provenance) -> Self {
+        let cluster_rows = cluster_rows(&reader, provenance);
+        let mut export = Self { reader, cluster_rows, pass: None, layout: None };
+        export.begin_pass();
+        export
+    }
+
+    /// The size of the database; 0 as long as it measures.
+    pub fn size_bytes(&self) -> u64 {
+        self.layout.map_or(0, Layout::size_bytes)
+    }
+
+    /// Goes on until the size of the database is known, and says it. The state has `in_use_bytes`.
+    ///
+    /// # Errors
+    /// The state can't be read.
+    pub fn measure(&mut self, in_use_bytes: u64, meter: Meter<'_>) -> Result<u64, Error> {
+        let mut tell = Stage::Measure.begin(in_use_bytes, meter);
+        while let (None, Some((dump, _))) = (self.layout, &self.pass) {
+            tell(dump.passed_bytes());
+            self.next().transpose()?;
+        }
+        Ok(self.size_bytes())
+    }
+
+    /// Writes all of it and its hash to `path`, and says the file's size. The content is durable then, the name is not.
+    ///
+    /// # Errors
+    /// The state can't be read; those of the disk.
+    pub fn save(self, vfs: &dyn Vfs, path: &Path) -> Result<u64, crate::backup::Error> {
+        save(self, vfs, path)
+    }
+
+    /// Writes all of it and its hash to `out`.
+    ///
+    /// # Errors
+    /// The state can't be read; those of `out`.
+    pub fn write_to(self, out: &mut dyn Write) -> Result<(), crate::backup::Error> {
+        write_hashed(self, out).during(|| "write the backup".to_owned())
+    }
+
+    fn begin_pass(&mut self) {
+        let buckets = Bucket::ALL.map(Bucket::name).into_iter().chain(CLUSTER_BUCKETS);
+        let mut writer = BoltWriter::new(buckets, self.layout);
+        for ((bucket, key), value) in &self.cluster_rows {
+            writer.put(bucket, key, value);
+        }
+        self.pass = Some((Dump::new(self.reader.clone()), writer));
+    }
+
+    fn advance(&mut self, mut dump: Dump, mut writer: BoltWriter) -> Result<Bytes, Error> {
+        let budget = &mut Budget::new(EXPORT_SLICE_STEPS);
+        if !dump.advance(budget, &mut |bucket, key, value| writer.put(bucket.name(), key, value))? {
+            let chunk = writer.take();
+            self.pass = Some((dump, writer));
+            return Ok(chunk);
+        }
+        let layout = writer.finish();
+        match self.layout.replace(layout) {
+            None => self.begin_pass(),
+            Some(measured) => assert_eq!(measured, layout, "a view never changes"),
+        }
+        Ok(writer.take())
+    }
+}
+
+impl Iterator for Export {
+    type Item = Result<Bytes, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (dump, writer) = self.pass.take()?;
+        Some(self.advance(dump, writer))
+    }
+}
+
+fn cluster_rows(reader: &Reader, Provenance { members, version }: Provenance) -> Rows {
+    let mut rows = Rows::new();
+    let mut put = |bucket, key: &[u8], value: &[u8]| {
+        rows.insert((bucket, key.to_vec()), value.to_vec());
+    };
+    let known = schema::minor_version(&version).filter(|it| *it <= schema::VERSION_NEWEST);
+    let (major, minor) = known.unwrap_or(schema::VERSION_NEWEST);
+    let version = format!("{major}.{minor}.0");
+    put(CLUSTER, schema::CLUSTER_VERSION, version.as_bytes());
+    if (major, minor) >= schema::VERSIONED_SINCE {
+        put(META, schema::STORAGE_VERSION, version.as_bytes());
+    }
+    put(META, schema::CONSISTENT_INDEX, &reader.applied().index.to_be_bytes());
+    put(META, schema::TERM, &reader.applied().term.to_be_bytes());
+    if reader.compact_revision() >= 0 {
+        for key in [schema::SCHEDULED_COMPACTION, schema::FINISHED_COMPACTION] {
+            put(META, key, &revision_bytes(reader.compact_revision()));
+        }
+    }
+    let ids = |learners: bool| -> Vec<u64> {
+        members.iter().filter(|it| it.is_learner == learners).map(|it| it.id).collect()
+    };
+    let conf_state = serde_json::json!({ "voters": ids(false), "learners": ids(true) });
+    put(META, schema::CONF_STATE, conf_state.to_string().as_bytes());
+    for Member { id, name, peer_ur_ls, client_ur_ls, is_learner } in members {
+        let row =
+            MemberRow { id, peer_urls: peer_ur_ls, is_learner, name, client_urls: client_ur_ls };
+        put(MEMBERS, format!("{id:x}").as_bytes(), serde_json::json!(row).to_string().as_bytes());
+    }
+    rows
+}
+
+/// Writes the chunks of an export as [`Export::save`] does.
+pub(crate) fn save<E: Into<anyhow::Error>>(
+    chunks: impl Iterator<Item = Result<Bytes, E>>,
+    vfs: &dyn Vfs,
+    path: &Path,
+) -> Result<u64, crate::backup::Error> {
+    let save = || {
+        let file = vfs.open(path, Open::Create)?;
+        file.set_len(0)?;
+        write_hashed(chunks, &mut SyncedFile::new(&*file))?;
+        file.sync_data()?;
+        anyhow::Ok(file.size_bytes()?)
+    };
+    save().during(|| format!("write {}", path.display()))
+}
+
+/// Writes the chunks, and then their SHA-256.
+pub(crate) fn write_hashed<E: Into<anyhow::Error>>(
+    chunks: impl Iterator<Item = Result<Bytes, E>>,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
+    let mut hash = Sha256::new();
+    for chunk in chunks {
+        let chunk = chunk.map_err(E::into)?;
+        hash.update(&chunk);
+        out.write_all(&chunk)?;
+    }
+    Ok(out.write_all(&hash.finalize())?)
+}
+
+/// Writes a file from its start, and syncs it every [`EXPORT_SYNC_BYTES`].
+pub(crate) struct SyncedFile<'f> {
+    file: &'f dyn VfsFile,
+    written: u64,
+    synced: u64,
+}
+
+impl<'f> SyncedFile<'f> {
+    pub(crate) fn new(file: &'f dyn VfsFile) -> Self {
+        Self { file, written: 0, synced: 0 }
+    }
+}
+
+impl Write for SyncedFile<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_all_at(bytes, self.written)?;
+        self.written += bytes.len() as u64;
+        if self.written - self.synced >= EXPORT_SYNC_BYTES {
+            self.file.sync_data()?;
+            self.synced = self.written;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

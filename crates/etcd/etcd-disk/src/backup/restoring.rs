@@ -1,0 +1,81 @@
+//! A state becomes the data directory of a member of a new cluster.
+//!
+//! Raft takes members that begin at the same entry to have the same state. So the id of a cluster of several depends on the data: a
+//! member that was restored from another backup, or from none, is a stranger to the others, where in etcd it would answer otherwise for
+//! ever.
+
+use std::{num::NonZeroU64, path::Path, sync::Arc};
+
+use quorate_engine::Engine;
+use quorate_etcd_kv::{Applied, HashKv, Store, transfer::Loader};
+use quorate_host::{Bootstrap, Identity};
+use quorate_raft::{EntryId, Index, Term};
+use quorate_vfs::Vfs;
+
+use crate::backup::{
+    Meter, Stage,
+    error::{Cause, During, Error, Result},
+    hash_kv,
+    meter::fingerprint,
+};
+
+/// Who a restored directory is to be.
+#[derive(Clone, Debug)]
+pub struct NewMember {
+    /// The member, and all that begin with it.
+    pub identity: Identity,
+    /// The term that it goes on from if it is alone, and so keeps the cluster's id: some clients distrust a term that falls.
+    pub term: u64,
+    /// How many revisions are skipped, with all history before them compacted; 0 keeps both.
+    pub bump_revisions: u64,
+}
+
+/// What a restore has made.
+#[derive(Clone, Debug)]
+pub struct Restored {
+    /// Whose the directory is.
+    pub identity: Identity,
+    /// What the member will answer to `HashKV`.
+    pub hash: HashKv,
+}
+
+/// Makes `data_dir` the directory of `member`, with what `load` puts into an empty engine. After a crash or an error no member starts on a
+/// part of it, and the same call can be made again.
+///
+/// # Errors
+/// The directory holds a member; those of `load` and of the disk.
+pub fn restore<E: Into<Cause>>(
+    vfs: &Arc<dyn Vfs>,
+    data_dir: &Path,
+    member: NewMember,
+    load: impl FnOnce(Box<dyn Engine>) -> Result<Store, E>,
+    meter: Meter<'_>,
+) -> Result<Restored> {
+    let NewMember { mut identity, term, bump_revisions } = member;
+    let (bootstrap, engine) = Bootstrap::begin(vfs, data_dir)?;
+    let loaded = load(engine).map_err(|error| Error::Load(error.into()))?;
+    let mut loader = Loader::open(loaded.into_engine())?;
+    if let Some(revisions) = NonZeroU64::new(bump_revisions) {
+        loader.bump(revisions).during(|| format!("bump the revision by {revisions}"))?;
+    }
+    // They speak of other members' files and quotas, so nobody here would take them back.
+    if loader.clear_space_alarms()? > 0 {
+        tracing::info!(
+            "the alarm NOSPACE is left behind: a member that is out of quota raises it anew"
+        );
+    }
+    let is_alone = identity.members.len() == 1;
+    let first = Applied { index: 1, term: if is_alone { term.max(1) } else { 1 } };
+    let store = loader.finish(first)?;
+    if !is_alone {
+        let tell = Stage::Fingerprint.begin(store.size()?.in_use, meter);
+        identity.cluster_id ^= fingerprint(&store.reader(), tell)?;
+    }
+    if !store.reader().alarms()?.is_empty() {
+        tracing::warn!("the data has alarms raised, which stay: see `quorate ctl alarm list`");
+    }
+    let hash = hash_kv(&store, 0, meter)?;
+    drop(store);
+    bootstrap.finish(&identity, EntryId { term: Term(first.term), index: Index(first.index) })?;
+    Ok(Restored { identity, hash })
+}

@@ -1,0 +1,203 @@
+//! A stopped member of Quorate: its state, and what its log holds beyond it.
+//!
+//! All of that log counts, as when a new cluster is forced: a member that was killed can't tell how much of it was acknowledged. It is
+//! applied to a copy, since the member's cluster may still decide otherwise.
+
+use std::{
+    collections::BTreeSet,
+    ops::{Bound, ControlFlow},
+    path::Path,
+    sync::Arc,
+};
+
+use quorate_engine::{Batch, Direction, Durability, Engine, SizeBytes, View};
+use quorate_etcd_kv::{Committed, Reader, Rewritten, Store, TABLES};
+use quorate_host::{Bootstrap, SYSTEM_GROUP, log_unopened, owner};
+use quorate_node::{Envelope, GroupLog, LogStore};
+use quorate_raft::{EntryId, EntryKind, EntryMeta, EntryRange, Index, Membership, Term};
+use quorate_storage::{EngineConfig, StateDir, Wal, WalConfig};
+use quorate_vfs::{Open, OverlayVfs, Vfs};
+
+use crate::backup::{
+    Meter, Stage,
+    error::{During, Error, Result},
+};
+
+/// How much is copied, or read from the log, at a time.
+pub(crate) const COPIED_BYTES_MAX: usize = 4 << 20;
+
+/// A data directory that is open as its server would open it, and locked.
+#[derive(Debug)]
+pub struct StoppedMember {
+    log: Wal,
+    store: Store,
+    last: EntryId,
+    /// The voters after `last`.
+    membership: Option<Membership>,
+}
+
+impl StoppedMember {
+    /// Opens `data_dir` without changing it: what recovery writes stays in memory. So the release that wrote it can still start on it.
+    ///
+    /// # Errors
+    /// As [`StoppedMember::open`].
+    pub fn open_read_only(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
+        Self::open(&(Arc::new(OverlayVfs::new(Arc::clone(vfs))) as _), data_dir)
+    }
+
+    /// Opens `data_dir`.
+    ///
+    /// # Errors
+    /// It is no member's, a witness's, in use, or damaged.
+    pub fn open(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
+        let shown = data_dir.display();
+        if Bootstrap::is_unfinished(&**vfs, data_dir)? {
+            return Err(Error::RestoreUnfinished(data_dir.to_owned()));
+        }
+        let me = owner(vfs, data_dir)?.ok_or_else(|| Error::NoMember(data_dir.to_owned()))?;
+        if me.is_witness() {
+            return Err(Error::Witness(data_dir.to_owned()));
+        }
+        // Opening makes what is missing, and a server would not see any more that it was.
+        for part in ["state/state", "wal/marks"] {
+            vfs.open(&data_dir.join(part), Open::Read).during(|| format!("open {shown}/{part}"))?;
+        }
+        let (mut log, mut logs) =
+            Wal::open(Arc::clone(vfs), &data_dir.join("wal"), WalConfig::default())
+                .map_err(|error| log_unopened(error, data_dir))?;
+        let dir =
+            StateDir::lock(Arc::clone(vfs), &data_dir.join("state"), EngineConfig::default())?;
+        let store = Store::open(crate::state::open(&dir)?)?;
+        let installed = dir.installed_snapshot(&**store.reader().view())?;
+        let (entries, applied) = (logs.remove(&SYSTEM_GROUP).unwrap_or_default(), store.applied());
+        let index = Index(applied.index);
+        if entries.term_at(index) == Some(Term(applied.term)) {
+            let membership = last_membership(&mut log, &entries)?;
+            return Ok(Self { log, store, last: entries.last(), membership });
+        }
+        // A crash came before the log heard of a snapshot.
+        let is_ahead = installed.is_some_and(|head| head.index == index.0)
+            && entries.hard_state.commit < index;
+        if !is_ahead {
+            return Err(Error::StateAndLogDiffer(data_dir.to_owned()));
+        }
+        Ok(Self { log, store, last: EntryId { term: Term(applied.term), index }, membership: None })
+    }
+
+    /// The last entry of its log. The member with the highest term, and then index, is the newest.
+    pub fn last(&self) -> EntryId {
+        self.last
+    }
+
+    /// Its state, without the entries that only the log has.
+    pub fn applied_state(&self) -> Reader {
+        self.store.reader()
+    }
+
+    /// The voters with data that are not among `given`, if those absent could have committed a
+    /// write that no given member has.
+    pub fn absent_majority(&self, given: &BTreeSet<u64>) -> Vec<u64> {
+        let sets = self.membership.iter().flat_map(|it| [&it.voters, &it.voters_outgoing]);
+        let absent = sets.flat_map(|voters| {
+            let absent: Vec<_> = voters.iter().filter(|it| !given.contains(&it.0)).collect();
+            if 2 * absent.len() > voters.len() { absent } else { Vec::new() }
+        });
+        absent.filter(|it| !it.is_witness()).map(|it| it.0).collect()
+    }
+
+    /// Rewrites the state without its free space. Its size before and after, in bytes.
+    ///
+    /// # Errors
+    /// Those of the disk. The old file or the new one is whole.
+    pub fn defragment(mut self, meter: Meter<'_>) -> Result<(u64, u64)> {
+        let SizeBytes { total: before, in_use, .. } = self.store.size()?;
+        let mut tell = Stage::Defragment.begin(in_use, meter);
+        if self.store.file_compaction().is_some() {
+            self.store.begin_full_file_compaction();
+            while let Some(step) = self.store.next_file_compaction()? {
+                step();
+                self.store.end_file_compaction()?;
+            }
+            // Compaction sets damaged ranges aside, and goes on.
+            if let Some(damage) = self.store.reader().damage() {
+                return Err(damage.into());
+            }
+            tell(in_use);
+            return Ok((before, self.store.size()?.total));
+        }
+        loop {
+            match self.store.rewrite(COPIED_BYTES_MAX)? {
+                Rewritten::Partly { copied_bytes } => tell(copied_bytes),
+                Rewritten::Wholly(_) => return Ok((before, self.store.size()?.total)),
+                Rewritten::Failed(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// The state after the log's last entry: the member's own, or, if that lacks entries, a copy in the empty engine `scratch`.
+    ///
+    /// # Errors
+    /// An entry can't be applied; those of the disk.
+    pub fn newest(self, mut scratch: Box<dyn Engine>, meter: Meter<'_>) -> Result<Store> {
+        let Self { mut log, store, last: EntryId { index: last, .. }, .. } = self;
+        if store.applied().index == last.0 {
+            return Ok(store);
+        }
+        let tell = Stage::Copy.begin(store.size()?.in_use, meter);
+        copy(&**store.reader().view(), &mut *scratch, tell)?;
+        let mut store = Store::open(scratch)?;
+        let before = store.applied().index;
+        let mut tell = Stage::Replay.begin(last.0 - before, meter);
+        while store.applied().index < last.0 {
+            let first = Index(store.applied().index).next();
+            let entries =
+                log.read(SYSTEM_GROUP, EntryRange { first, last }, COPIED_BYTES_MAX as u64)?;
+            let mut run = Vec::new();
+            for (index, entry) in (first.0..).zip(&entries) {
+                let open = || {
+                    Envelope::open(&entry.payload).during(|| format!("entry {index} can't be read"))
+                };
+                let envelope = (entry.meta.kind == EntryKind::Normal).then(open).transpose()?;
+                let command = envelope.map(|envelope| envelope.command);
+                run.push(Committed { index, term: entry.meta.term.0, command, reply_bytes_max: 0 });
+            }
+            store.apply(&run, Durability::Relaxed)?;
+            tell(store.applied().index - before);
+        }
+        Ok(store)
+    }
+}
+
+fn last_membership(log: &mut Wal, entries: &GroupLog<EntryMeta>) -> Result<Option<Membership>> {
+    let Some(offset) = entries.entries.iter().rposition(|it| it.kind == EntryKind::Membership)
+    else {
+        return Ok(entries.base.as_ref().map(|base| base.membership.clone()));
+    };
+    let index = Index(entries.base().index.0 + 1 + offset as u64);
+    let read = log.read(SYSTEM_GROUP, EntryRange { first: index, last: index }, u64::MAX)?;
+    Ok(read.first().and_then(|entry| Membership::from_bytes(&entry.payload)))
+}
+
+fn copy(from: &dyn View, to: &mut dyn Engine, mut tell: impl FnMut(u64)) -> Result<()> {
+    let (mut batch, mut bytes, mut copied_bytes) = (Batch::new(), 0, 0);
+    for table in TABLES {
+        let mut done = Ok(());
+        from.scan(
+            table,
+            (Bound::Unbounded, Bound::Unbounded),
+            Direction::Forward,
+            &mut |key, value| {
+                batch.put(table, key, value);
+                bytes += key.len() + value.len();
+                if bytes >= COPIED_BYTES_MAX {
+                    copied_bytes += bytes as u64;
+                    tell(copied_bytes);
+                    (done, bytes) = (to.commit(std::mem::take(&mut batch), Durability::Relaxed), 0);
+                }
+                if done.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            },
+        )?;
+        done?;
+    }
+    Ok(to.commit(batch, Durability::Relaxed)?)
+}

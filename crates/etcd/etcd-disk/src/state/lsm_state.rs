@@ -1,0 +1,237 @@
+//! The key space in the log-structured engine.
+//!
+//! It adds to [`Lsm`] what a member needs of its engine: the exact size of the live data, on which
+//! the quota rests; the note of the installed snapshot; and memory that grows with the state.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_engine::{
+    Batch, BulkLoad, CompactionStatus, Durability, Engine, Error, Flush, SizeBytes, Table, View,
+};
+use quorate_etcd_kv::{INSERT_ONLY_TABLES, TABLES, VERSIONED_TABLES};
+use quorate_lsm::{IngestWriter, Lsm, LsmConfig, TableRange};
+use quorate_storage::{EngineConfig, INSTALLED_KEY, LIVE_BYTES_KEY, OWN_TABLE, StateDir};
+use quorate_vfs::VfsLock;
+
+/// The memtable takes this fraction of the live data, so that a large state has large files and few
+/// edits of its long manifest.
+const MEMTABLE_SHARE: u64 = 128;
+/// How many times larger than configured the memtable may become.
+const MEMTABLE_GROWTH_MAX: usize = 8;
+/// The cache takes this fraction of the live data, which holds the indexes and filters.
+const CACHE_SHARE: u64 = 32;
+/// How many times larger than configured the cache may become.
+const CACHE_GROWTH_MAX: usize = 12;
+/// Table files that are kept open.
+const OPEN_FILES: usize = 128;
+
+/// Keeps the directory locked for as long as the engine lives.
+#[derive(Debug)]
+struct HeldStateDir {
+    _dir: StateDir,
+}
+
+impl VfsLock for HeldStateDir {}
+
+#[derive(Debug)]
+pub(crate) struct LsmState {
+    lsm: Lsm,
+    /// Bytes of all keys and values. Every commit stores it.
+    live_bytes: u64,
+    dir: StateDir,
+    /// Dropped after `lsm`.
+    draft: Draft,
+}
+
+/// Removes table files that have not become the state.
+#[derive(Debug)]
+struct Draft(Option<StateDir>);
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        if let Some(dir) = &self.0 {
+            // What stays is removed by the next attempt, or at the next start.
+            let _ = dir.remove_tables();
+        }
+    }
+}
+
+impl LsmState {
+    /// Opens the table files that are the state of `dir`.
+    pub(crate) fn open(dir: &StateDir) -> Result<Self, Error> {
+        let mut state = Self::start(dir, Draft(None))?;
+        let stored = state.lsm.view()?.get(OWN_TABLE, LIVE_BYTES_KEY)?;
+        let stored = stored.and_then(|bytes| <[u8; 8]>::try_from(&*bytes).ok());
+        let stored = stored.ok_or_else(|| Error::Corrupt {
+            location: dir.path().display().to_string(),
+            offset: 0,
+            what: "bad record of the live bytes".into(),
+        })?;
+        state.set_live_bytes(u64::from_le_bytes(stored));
+        Ok(state)
+    }
+
+    /// An empty engine beside the redb file of `dir`, which stays the state until
+    /// [`Self::switch`].
+    pub(crate) fn create(dir: &StateDir) -> Result<Self, Error> {
+        dir.remove_tables()?;
+        Self::start(dir, Draft(Some(dir.clone())))
+    }
+
+    fn start(dir: &StateDir, draft: Draft) -> Result<Self, Error> {
+        let EngineConfig { cache_bytes, memtable_bytes } = dir.config();
+        let config = LsmConfig {
+            memtable_bytes: memtable_bytes.max(1),
+            cache_bytes,
+            open_files_max: OPEN_FILES,
+            block_bytes: (memtable_bytes / 16).clamp(128, 4 << 10),
+            // The history of one flush is then large enough to move down without being rewritten.
+            file_bytes: (memtable_bytes as u64).saturating_mul(2).clamp(2 << 10, 64 << 20),
+            ..LsmConfig::default()
+        };
+        let held: Box<dyn VfsLock> = Box::new(HeldStateDir { _dir: dir.clone() });
+        let vfs = Arc::clone(dir.vfs());
+        let lsm = Lsm::open_locked(vfs, (dir.path(), held), config, &VERSIONED_TABLES)?;
+        Ok(Self { lsm, live_bytes: 0, dir: dir.clone(), draft })
+    }
+
+    /// Makes the durable content the state of the directory, unless it is already.
+    pub(crate) fn switch(&mut self) -> Result<(), Error> {
+        // Taken first: after a failure the table files may be the state.
+        self.draft.0.take().map_or(Ok(()), |dir| dir.switch_to_tables())
+    }
+
+    /// Commits `batch`, whose puts to the `insert_only` tables replace nothing.
+    pub(crate) fn write(
+        &mut self,
+        mut batch: Batch,
+        insert_only: &[Table],
+        durability: Durability,
+    ) -> Result<(), Error> {
+        if !batch.is_empty() {
+            let live_bytes = self.live_bytes_after(&batch, insert_only)?;
+            batch.put(OWN_TABLE, LIVE_BYTES_KEY, live_bytes.to_le_bytes());
+            self.set_live_bytes(live_bytes);
+        }
+        self.lsm.commit(batch, durability)
+    }
+
+    fn live_bytes_after(&self, batch: &Batch, insert_only: &[Table]) -> Result<u64, Error> {
+        let (view, mut added, mut removed) = (self.lsm.view()?, 0, 0);
+        for table in batch.tables().filter(|table| *table != OWN_TABLE) {
+            let may_replace = !insert_only.contains(&table);
+            for (key, value) in batch.writes(table) {
+                added += value.map_or(0, |value| key.len() + value.len());
+                if may_replace || value.is_none() {
+                    removed += view.get(table, key)?.map_or(0, |old| key.len() + old.len());
+                }
+            }
+        }
+        Ok((self.live_bytes + added as u64).saturating_sub(removed as u64))
+    }
+
+    fn set_live_bytes(&mut self, live_bytes: u64) {
+        self.live_bytes = live_bytes;
+        let (memtable_bytes, cache_bytes) = memory_for(self.dir.config(), live_bytes);
+        self.lsm.resize_memory(memtable_bytes, cache_bytes);
+    }
+}
+
+/// The sizes of the memtable and the cache for a state of `live_bytes`.
+pub(crate) fn memory_for(config: EngineConfig, live_bytes: u64) -> (usize, usize) {
+    let grown = |least: usize, share: u64, growth_max: usize| {
+        let bytes = usize::try_from(live_bytes / share).unwrap_or(usize::MAX);
+        bytes.clamp(least, least.saturating_mul(growth_max))
+    };
+    (
+        grown(config.memtable_bytes, MEMTABLE_SHARE, MEMTABLE_GROWTH_MAX),
+        grown(config.cache_bytes, CACHE_SHARE, CACHE_GROWTH_MAX),
+    )
+}
+
+impl Engine for LsmState {
+    fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error> {
+        self.write(batch, &INSERT_ONLY_TABLES, durability)
+    }
+
+    fn commit_snapshot(&mut self, mut batch: Batch, origin: Bytes) -> Result<(), Error> {
+        batch.put(OWN_TABLE, INSTALLED_KEY, origin);
+        self.write(batch, &[], Durability::Durable)?;
+        self.switch()
+    }
+
+    fn wants_flush(&self) -> bool {
+        self.lsm.wants_flush()
+    }
+
+    fn begin_flush(&mut self) -> Result<Flush, Error> {
+        self.lsm.begin_flush()
+    }
+
+    fn end_flush(&mut self) -> Result<bool, Error> {
+        self.lsm.end_flush()
+    }
+
+    fn view(&self) -> Result<Arc<dyn View>, Error> {
+        self.lsm.view()
+    }
+
+    fn views_held(&self) -> usize {
+        self.lsm.views_held()
+    }
+
+    /// `total` has the files that only views keep, and is never below `in_use`, as etcd's clients
+    /// expect.
+    fn size_bytes(&self) -> Result<SizeBytes, Error> {
+        let SizeBytes { total, pinned, .. } = self.lsm.size_bytes()?;
+        let total = total + self.compaction().map_or(0, |status| status.retained_bytes);
+        Ok(SizeBytes { total: total.max(self.live_bytes), in_use: self.live_bytes, pinned })
+    }
+
+    fn compaction(&self) -> Option<CompactionStatus> {
+        self.lsm.compaction()
+    }
+
+    fn next_compaction(&mut self) -> Result<Option<Flush>, Error> {
+        self.lsm.next_compaction()
+    }
+
+    fn begin_full_compaction(&mut self) {
+        self.lsm.begin_full_compaction();
+    }
+
+    fn begin_load(&mut self) -> Option<Box<dyn BulkLoad + '_>> {
+        Some(Box::new(SnapshotLoad { writer: self.lsm.ingest_writer(), bytes: 0, state: self }))
+    }
+}
+
+/// A snapshot on its way into table files.
+struct SnapshotLoad<'a> {
+    writer: IngestWriter,
+    bytes: u64,
+    state: &'a mut LsmState,
+}
+
+impl BulkLoad for SnapshotLoad<'_> {
+    fn put(&mut self, name: &str, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let table = TABLES.into_iter().find(|table| table.0 == name);
+        let table = table.ok_or_else(|| Error::Backend {
+            location: self.state.dir.path().display().to_string(),
+            what: format!("the snapshot has a table {name:?}, which the key space has not"),
+        })?;
+        self.bytes += (key.len() + value.len()) as u64;
+        self.writer.put(table, key, value)
+    }
+
+    fn finish(self: Box<Self>, origin: Bytes) -> Result<(), Error> {
+        let Self { writer, bytes, state } = *self;
+        let mut notes = Batch::new();
+        notes.put(OWN_TABLE, INSTALLED_KEY, origin);
+        notes.put(OWN_TABLE, LIVE_BYTES_KEY, bytes.to_le_bytes());
+        let all: Vec<_> = TABLES.into_iter().chain([OWN_TABLE]).map(TableRange::all).collect();
+        state.lsm.replace(&all, writer.finish()?, notes)?;
+        state.set_live_bytes(bytes);
+        state.switch()
+    }
+}

@@ -1,0 +1,252 @@
+//! Migration and snapshots, with a power cut or a failure at each call of the disk.
+
+use std::{ops::ControlFlow, path::Path, sync::Arc};
+
+use quorate_engine::{ALL_KEYS, Direction, Durability, MemoryEngine};
+use quorate_etcd_kv::{Command, Committed, Rewritten, TABLES};
+use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
+use quorate_storage::{
+    EngineConfig, RedbEngine,
+    snapshot::{SnapshotHead, SnapshotWriter},
+};
+use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
+
+use super::*;
+
+type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
+type Pairs = Vec<(&'static str, Vec<u8>, Vec<u8>)>;
+
+const SMALL: EngineConfig = EngineConfig { cache_bytes: 1 << 20, memtable_bytes: 2_000 };
+/// The entry that raises the feature level to 4.
+const RAISED: u64 = 40;
+
+fn path() -> &'static Path {
+    Path::new("/state")
+}
+
+fn start(vfs: &MemoryVfs) -> Outcome<(StateDir, Store)> {
+    let dir = StateDir::lock(Arc::new(vfs.clone()), path(), SMALL)?;
+    let store = Store::open(open(&dir)?)?;
+    Ok((dir, store))
+}
+
+/// Applies the next entry of one fixed log, and purges.
+fn advance(store: &mut Store) -> Outcome<()> {
+    let index = store.applied().index + 1;
+    let key = format!("key-{}", index * 7 % 23).into();
+    let command = match (index, index % 10) {
+        (1, _) => Command::RaiseLevel(3),
+        (RAISED, _) => Command::RaiseLevel(4),
+        (_, 4) => Command::DeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }),
+        (_, 9) => {
+            let revision = store.reader().revision() - 1;
+            Command::Compaction(CompactionRequest { revision, physical: false })
+        }
+        _ => Command::Put(PutRequest { key, value: vec![7; 150].into(), ..PutRequest::default() }),
+    };
+    let command = command.encode();
+    let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
+    store.apply(&[entry], Durability::Relaxed)?;
+    while store.purge(100)? {}
+    Ok(())
+}
+
+fn model(index: u64) -> Store {
+    let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+    (0..index).for_each(|_| advance(&mut store).unwrap());
+    store
+}
+
+fn pairs(store: &Store) -> Pairs {
+    let mut all = Vec::new();
+    for table in TABLES {
+        let mut note = |key: &[u8], value: &[u8]| {
+            all.push((table.0, key.to_vec(), value.to_vec()));
+            ControlFlow::Continue(())
+        };
+        store.reader().view().scan(table, ALL_KEYS, Direction::Forward, &mut note).unwrap();
+    }
+    all
+}
+
+fn is_migrated(store: &Store) -> bool {
+    store.file_compaction().is_some()
+}
+
+/// The store has the model's pairs; in table files it also knows their exact size.
+#[track_caller]
+fn assert_whole(store: &mut Store, place: &str) {
+    while store.purge(100).unwrap() {}
+    let found = pairs(store);
+    assert!(found == pairs(&model(store.applied().index)), "{place}");
+    if is_migrated(store) {
+        let bytes: usize = found.iter().map(|(_, key, value)| key.len() + value.len()).sum();
+        assert_eq!(store.size().unwrap().in_use, bytes as u64, "{place}");
+    }
+}
+
+/// A disk with a state in redb, after so many entries.
+fn in_redb(index: u64) -> MemoryVfs {
+    let vfs = MemoryVfs::new();
+    let (_, mut store) = start(&vfs).unwrap();
+    (0..index).for_each(|_| advance(&mut store).unwrap());
+    store.checkpoint().unwrap();
+    assert_eq!(must_migrate(&store), index >= RAISED);
+    vfs
+}
+
+/// Migrates, with an entry between any two steps. Returns why the copy failed, if it did.
+fn migrate_under_writes(dir: &StateDir, store: &mut Store) -> Outcome<Option<Error>> {
+    loop {
+        match store.rewrite_into(|old| migrate(dir, old), 300)? {
+            Rewritten::Partly { .. } => advance(store)?,
+            Rewritten::Wholly(_) => return Ok(None),
+            Rewritten::Failed(error) => return Ok(Some(error)),
+        }
+        if let Some(step) = store.next_file_compaction()? {
+            step();
+        }
+    }
+}
+
+fn has_tables(vfs: &MemoryVfs) -> bool {
+    vfs.list(path()).unwrap().iter().any(|name| !["LOCK", "state"].contains(&name.as_str()))
+}
+
+/// Cuts the power at each call of `change` in turn. Every crash must leave a whole state, and none
+/// an older one once `change` has returned its index.
+fn cut_everywhere(disk: &MemoryVfs, change: impl Fn(&StateDir, &mut Store) -> Outcome<u64>) {
+    for call in 0.. {
+        let vfs = disk.crashed_copy(CrashStyle::KeepAll, 0);
+        let (dir, mut store) = start(&vfs).unwrap();
+        let before = store.applied().index;
+        vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
+        let done = change(&dir, &mut store);
+        let was_cut = vfs.counts().total > call;
+        for style in CrashStyle::ALL {
+            let (place, copy) = (format!("call {call}, {style:?}"), vfs.crashed_copy(style, call));
+            let (_, mut found) = start(&copy).unwrap_or_else(|error| panic!("{place}: {error}"));
+            assert!(found.applied().index >= *done.as_ref().unwrap_or(&before), "{place}");
+            assert!(is_migrated(&found) || done.is_err(), "{place}");
+            assert_eq!(has_tables(&copy), is_migrated(&found), "{place}");
+            assert_whole(&mut found, &place);
+        }
+        if !was_cut {
+            assert!(done.is_ok() && call > 20, "{done:?} after {call} calls");
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_power_cut_at_any_call_of_a_migration_leaves_one_whole_state() {
+    cut_everywhere(&in_redb(RAISED), |dir, store| match migrate_under_writes(dir, store)? {
+        Some(error) => Err(error.into()),
+        None => Ok(store.applied().index),
+    });
+}
+
+/// Installs the whole state after entry `index`, as the server does.
+fn install(dir: &StateDir, store: &mut Store, index: u64) -> Outcome<u64> {
+    let head = SnapshotHead { index, term: 1, header: "header".into() };
+    let (view, mut incoming) = (Arc::clone(model(index).reader().view()), dir.receive()?);
+    let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head.clone(), (4_000, 3));
+    while let Some(chunk) = writer.next_chunk()? {
+        incoming.accept(&chunk.bytes)?;
+    }
+    store.restore(|old| -> Outcome<_> {
+        let mut engine = engine_for_snapshot(dir, &*old)?.unwrap_or(old);
+        if dir.install_into(&incoming, None, &mut *engine)? {
+            return Ok(engine);
+        }
+        Ok(Box::new(dir.install(incoming, None)?))
+    })?;
+    assert_eq!(dir.installed_snapshot(&**store.reader().view())?, Some(head));
+    Ok(index)
+}
+
+fn migrated() -> MemoryVfs {
+    let vfs = in_redb(RAISED);
+    let (dir, mut store) = start(&vfs).unwrap();
+    assert!(migrate_under_writes(&dir, &mut store).unwrap().is_none());
+    vfs
+}
+
+#[test]
+fn a_power_cut_at_any_call_of_an_install_leaves_one_whole_state() {
+    cut_everywhere(&in_redb(10), |dir, store| install(dir, store, 100));
+    let disk = migrated();
+    cut_everywhere(&disk, |dir, store| install(dir, store, 100));
+}
+
+#[test]
+fn a_snapshot_of_a_lower_level_stays_in_redb_and_its_note_migrates() {
+    let vfs = in_redb(10);
+    let (dir, mut store) = start(&vfs).unwrap();
+    install(&dir, &mut store, RAISED - 1).unwrap();
+    assert!(!is_migrated(&store) && !has_tables(&vfs));
+    advance(&mut store).unwrap();
+    assert!(migrate_under_writes(&dir, &mut store).unwrap().is_none());
+    let head = dir.installed_snapshot(&**store.reader().view()).unwrap();
+    assert_eq!(head.map(|head| head.index), Some(RAISED - 1));
+}
+
+#[test]
+fn a_migration_that_fills_the_disk_leaves_nothing_and_can_be_repeated() {
+    let vfs = in_redb(200);
+    let (dir, mut store) = start(&vfs).unwrap();
+    let used: u64 = vfs.files().iter().map(|(_, size_bytes)| size_bytes).sum();
+    vfs.set_faults(Faults { capacity_bytes: Some(used + 2_000), ..Faults::default() });
+    let failure = loop {
+        match store.rewrite_into(|old| migrate(&dir, old), 300).unwrap() {
+            Rewritten::Partly { .. } => {}
+            Rewritten::Wholly(_) => panic!("there was no room"),
+            Rewritten::Failed(error) => break error,
+        }
+    };
+    let is_full = |error: &std::io::Error| error.kind() == std::io::ErrorKind::StorageFull;
+    assert!(matches!(&failure, Error::Io { source, .. } if is_full(source)), "{failure}");
+    assert!(must_migrate(&store) && !has_tables(&vfs));
+    vfs.set_faults(Faults::default());
+    assert!(migrate_under_writes(&dir, &mut store).unwrap().is_none());
+    (0..200).for_each(|_| advance(&mut store).unwrap());
+    assert_whole(&mut store, "after further writes");
+}
+
+#[test]
+fn table_files_survive_an_older_program_and_a_damaged_marker() {
+    let disk = migrated();
+    let (marker, files) = (path().join("state"), disk.files());
+    let error = RedbEngine::open(Arc::new(disk.clone()), path(), SMALL).unwrap_err();
+    assert!(error.to_string().contains("unknown version of the state format"), "{error}");
+    assert_eq!(disk.files(), files);
+    // Anything else is damage to 91dd2a3.
+    let content = disk.content(&marker).unwrap();
+    let named = content.chunks(4096).filter(|block| block.starts_with(b"QRSTATE\x03"));
+    assert_eq!((content.len(), named.count()), (4 * 4096, 4));
+    for bit in 0..64 {
+        let vfs = disk.crashed_copy(CrashStyle::KeepAll, 0);
+        vfs.flip(&marker, bit / 8, 1 << (bit % 8));
+        assert!(is_migrated(&start(&vfs).unwrap().1), "bit {bit}");
+        let files = vfs.files();
+        (1..4).for_each(|block| vfs.flip(&marker, block * 4096 + bit / 8, 1 << (bit % 8)));
+        assert!(start(&vfs).is_err() && vfs.files() == files, "bit {bit}");
+    }
+    for lost in ["state", "manifest"] {
+        let vfs = disk.crashed_copy(CrashStyle::KeepAll, 0);
+        vfs.remove(&path().join(lost)).unwrap();
+        let error = start(&vfs).unwrap_err().to_string();
+        assert!(error.contains(&format!("/state/{lost}")), "{error}");
+        assert_eq!(vfs.files().len(), files.len() - 1);
+    }
+    StateDir::remove_all(&disk, path()).unwrap();
+    assert_eq!(disk.files(), []);
+}
+
+#[test]
+fn memory_grows_with_the_state_up_to_its_limit() {
+    let memory = |live_bytes| lsm_state::memory_for(EngineConfig::default(), live_bytes);
+    assert_eq!(memory(100 << 20), (4 << 20, 16 << 20));
+    assert_eq!(memory(2 << 30), (16 << 20, 64 << 20));
+    assert_eq!(memory(u64::MAX), (32 << 20, 192 << 20));
+}

@@ -1,0 +1,187 @@
+//! What one caller may do in one state.
+
+use std::{
+    fmt,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use quorate_engine::View;
+use quorate_etcd_proto::etcdserverpb::{
+    self as pb, alarm_request::AlarmAction, request_op::Request,
+};
+
+use super::{AuthError, AuthStore, Caller, ROOT, User, spans::End, steps::name_steps};
+use crate::{Command, KeyRange, ReadError, lease};
+
+/// What is done to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Right {
+    /// Learning anything of it, its name included.
+    Read,
+    /// Setting or deleting it, or deciding how long it lives.
+    Write,
+}
+
+/// The rights of a caller whose proof holds. Each method gives [`AuthError::PermissionDenied`] for what they do not cover.
+#[derive(Clone, Copy)]
+pub struct Access<'a> {
+    store: &'a AuthStore,
+    view: &'a dyn View,
+    /// `None`: a certificate names somebody who is no user, or authentication is off.
+    user: Option<&'a User>,
+    is_unlimited: bool,
+    /// The steps that checks may still take, while they are only counted.
+    steps_left: Option<&'a AtomicU64>,
+}
+
+impl fmt::Debug for Access<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access").field("is_unlimited", &self.is_unlimited).finish_non_exhaustive()
+    }
+}
+
+impl<'a> Access<'a> {
+    pub(crate) fn new(
+        store: &'a AuthStore,
+        view: &'a dyn View,
+        caller: Option<&Caller>,
+    ) -> Result<Self, AuthError> {
+        if !store.is_enabled {
+            return Ok(Self { store, view, user: None, is_unlimited: true, steps_left: None });
+        }
+        let caller = caller.ok_or(AuthError::UserEmpty)?;
+        let user = store.users.get(caller.user.as_bytes()).map(|user| &**user);
+        let tokens_from = user.map_or(Caller::TIMELESS, |user| user.tokens_from);
+        if caller.revision < tokens_from.max(store.tokens_from) {
+            return Err(AuthError::InvalidToken);
+        }
+        let is_unlimited = user.is_some_and(|user| user.has_role(ROOT));
+        Ok(Self { store, view, user, is_unlimited, steps_left: None })
+    }
+
+    /// The same, but its checks take their steps from `left`, and deny all when none are left.
+    pub(crate) fn metered(self, left: &'a AtomicU64) -> Self {
+        Self { steps_left: Some(left), ..self }
+    }
+
+    /// What only the role `root` may do.
+    pub fn root(&self) -> Result<(), ReadError> {
+        match (self.is_unlimited, self.user) {
+            (true, _) => Ok(()),
+            (false, Some(_)) => Err(AuthError::PermissionDenied.into()),
+            (false, None) => Err(AuthError::UserNotFound.into()),
+        }
+    }
+
+    /// Looking at a user: everybody may at their own.
+    pub fn user(&self, name: &str) -> Result<(), ReadError> {
+        if self.user.is_some_and(|user| user.record.name == name) { Ok(()) } else { self.root() }
+    }
+
+    /// Looking at a role: everybody may at those that they have.
+    pub fn role(&self, name: &str) -> Result<(), ReadError> {
+        if self.user.is_some_and(|user| user.has_role(name)) { Ok(()) } else { self.root() }
+    }
+
+    /// Every key that `key` and `range_end` could name, whether it exists or not; several roles may share in that. A range that ends
+    /// before it begins counts as its first key.
+    pub fn keys(&self, right: Right, key: &[u8], range_end: &[u8]) -> Result<(), ReadError> {
+        let range = KeyRange::new(key, range_end);
+        let mut next = key;
+        loop {
+            match self.reach(right, next)? {
+                End::Before(behind) if range.contains(behind) => next = behind,
+                End::Before(_) | End::Never => return Ok(()),
+            }
+        }
+    }
+
+    /// Every key that hangs on a lease. Takes one seek for each permitted span with such keys, however many they are.
+    pub fn lease(&self, right: Right, id: i64) -> Result<(), ReadError> {
+        if self.is_unlimited || id == 0 {
+            return Ok(());
+        }
+        let mut next: &[u8] = &[];
+        while let Some(key) = lease::first_key_from(self.view, id, next)? {
+            let End::Before(behind) = self.reach(right, &key)? else { break };
+            next = behind;
+        }
+        Ok(())
+    }
+
+    /// All that a transaction could do, in both branches and at every depth.
+    pub fn txn(&self, txn: &pb::TxnRequest) -> Result<(), ReadError> {
+        if self.is_unlimited {
+            return Ok(());
+        }
+        txn.compare.iter().try_for_each(|it| self.keys(Right::Read, &it.key, &it.range_end))?;
+        let operations = txn.success.iter().chain(&txn.failure);
+        operations.filter_map(|it| it.request.as_ref()).try_for_each(|request| match request {
+            Request::RequestRange(range) => self.keys(Right::Read, &range.key, &range.range_end),
+            Request::RequestPut(put) => self.put(put),
+            Request::RequestDeleteRange(delete) => self.delete_range(delete),
+            Request::RequestTxn(inner) => self.txn(inner),
+        })
+    }
+
+    /// A command of the log.
+    pub fn command(&self, command: &Command) -> Result<(), ReadError> {
+        match command {
+            Command::Put(put) => self.put(put),
+            Command::DeleteRange(delete) => self.delete_range(delete),
+            Command::Txn(txn) => self.txn(txn),
+            Command::LeaseGrant(_) => Ok(()),
+            Command::LeaseRevoke(revoke) => self.lease(Right::Write, revoke.id),
+            Command::Alarm(alarm) if alarm.action == i32::from(AlarmAction::Get) => Ok(()),
+            Command::By(_, inner) => self.command(inner),
+            Command::Alarm(_)
+            | Command::Auth(_)
+            | Command::Sites(_)
+            | Command::Compaction(_)
+            | Command::LeaseCheckpoint(_)
+            | Command::RaiseLevel(_)
+            | Command::Stores(_)
+            | Command::MemberDirectories(_)
+            | Command::Accountable(_)
+            | Command::MemberInfo(_) => self.root(),
+        }
+    }
+
+    /// Whoever hangs a key on a lease could keep its owner from revoking it: so all its keys must be the caller's.
+    fn put(&self, put: &pb::PutRequest) -> Result<(), ReadError> {
+        self.write(&put.key, &[], put.prev_kv)?;
+        self.lease(Right::Write, put.lease)
+    }
+
+    fn delete_range(&self, delete: &pb::DeleteRangeRequest) -> Result<(), ReadError> {
+        self.write(&delete.key, &delete.range_end, delete.prev_kv)
+    }
+
+    fn write(&self, key: &[u8], range_end: &[u8], tells_old: bool) -> Result<(), ReadError> {
+        self.keys(Right::Write, key, range_end)?;
+        if tells_old { self.keys(Right::Read, key, range_end) } else { Ok(()) }
+    }
+
+    /// How far one of the caller's roles permits all keys from `key` on.
+    fn reach(&self, right: Right, key: &[u8]) -> Result<&'a End, AuthError> {
+        static NEVER: End = End::Never;
+        if self.is_unlimited {
+            return Ok(&NEVER);
+        }
+        let held = self.user.iter().flat_map(|user| &user.record.roles);
+        if let Some(left) = self.steps_left {
+            // The seek among a lease's keys, and a search in each role.
+            let steps = 8 + held.clone().map(|name| name_steps(name)).sum::<u64>();
+            left.store(left.load(Relaxed).saturating_sub(steps), Relaxed);
+            if left.load(Relaxed) == 0 {
+                return Err(AuthError::PermissionDenied);
+            }
+        }
+        let roles = held.filter_map(|name| self.store.roles.get(name.as_bytes()));
+        let ends = roles.filter_map(|role| match right {
+            Right::Read => role.readable.reach(key),
+            Right::Write => role.writable.reach(key),
+        });
+        ends.max().ok_or(AuthError::PermissionDenied)
+    }
+}

@@ -1,0 +1,283 @@
+//! How users and roles change. A change that is refused has written nothing.
+
+use std::fmt;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_engine::Staged;
+use quorate_etcd_proto::{
+    authpb::{self, Permission},
+    etcdserverpb as pb,
+};
+
+use super::{AuthError, AuthStore, ROOT, User};
+use crate::{Command, KeyRange};
+
+/// Nothing is added to users and roles that take this much: every member holds them in memory.
+pub const AUTH_BYTES_MAX: usize = 32 << 20;
+/// What a user, a role or a permission counts beside its encoding.
+const RECORD_BYTES: usize = 192;
+
+/// An [`AuthChange`] as a message.
+#[derive(Clone, PartialEq, Message)]
+pub struct AuthCommand {
+    /// Always there in a command that was decoded.
+    #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    pub change: Option<AuthChange>,
+}
+
+/// One change of users and roles. There is no place for a password in it, and it is shown without hashes and keys.
+#[derive(Clone, PartialEq, prost::Oneof)]
+#[prost(skip_debug)]
+pub enum AuthChange {
+    /// Turns authentication on or off.
+    #[prost(bool, tag = "1")]
+    Enable(bool),
+    /// Offers a secret for simple tokens. The first one stays until authentication is turned off.
+    #[prost(bytes = "bytes", tag = "2")]
+    TokenKey(Bytes),
+    /// Adds a user.
+    #[prost(message, tag = "3")]
+    UserAdd(authpb::User),
+    /// Removes the user of this name.
+    #[prost(string, tag = "4")]
+    UserDelete(String),
+    /// Gives the user of this name this hash.
+    #[prost(message, tag = "5")]
+    UserChangePassword(authpb::User),
+    /// Gives a user a role.
+    #[prost(message, tag = "6")]
+    UserGrantRole(pb::AuthUserGrantRoleRequest),
+    /// Takes one away.
+    #[prost(message, tag = "7")]
+    UserRevokeRole(pb::AuthUserRevokeRoleRequest),
+    /// Adds a role of this name.
+    #[prost(string, tag = "8")]
+    RoleAdd(String),
+    /// Removes it, also from all users.
+    #[prost(string, tag = "9")]
+    RoleDelete(String),
+    /// Gives a role a permission, in place of one for the same keys.
+    #[prost(message, tag = "10")]
+    RoleGrantPermission(pb::AuthRoleGrantPermissionRequest),
+    /// Takes the one for exactly these keys away.
+    #[prost(message, tag = "11")]
+    RoleRevokePermission(pb::AuthRoleRevokePermissionRequest),
+}
+
+impl From<AuthChange> for Command {
+    fn from(change: AuthChange) -> Self {
+        Self::Auth(AuthCommand { change: Some(change) })
+    }
+}
+
+/// In the words of `etcdctl`.
+impl fmt::Debug for AuthChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keys =
+            |key: &[u8], end: &[u8]| format!("[{}, {})", key.escape_ascii(), end.escape_ascii());
+        match self {
+            Self::Enable(true) => write!(f, "auth enable"),
+            Self::Enable(false) => write!(f, "auth disable"),
+            Self::TokenKey(_) => write!(f, "key for tokens"),
+            Self::UserAdd(user) => write!(f, "user add {}", user.name.escape_ascii()),
+            Self::UserDelete(name) => write!(f, "user delete {name}"),
+            Self::UserChangePassword(user) => write!(f, "user passwd {}", user.name.escape_ascii()),
+            Self::UserGrantRole(it) => write!(f, "user grant-role {} {}", it.user, it.role),
+            Self::UserRevokeRole(it) => write!(f, "user revoke-role {} {}", it.name, it.role),
+            Self::RoleAdd(name) => write!(f, "role add {name}"),
+            Self::RoleDelete(name) => write!(f, "role delete {name}"),
+            Self::RoleGrantPermission(it) => {
+                let perm = it.perm.clone().unwrap_or_default();
+                let (kind, keys) =
+                    (perm.perm_type().as_str_name(), keys(&perm.key, &perm.range_end));
+                write!(f, "role grant-permission {} {kind} {keys}", it.name)
+            }
+            Self::RoleRevokePermission(it) => {
+                write!(f, "role revoke-permission {} {}", it.role, keys(&it.key, &it.range_end))
+            }
+        }
+    }
+}
+
+/// Whether a change takes a revision; as in etcd, turning authentication on takes none.
+type Counts = Result<bool, AuthError>;
+
+impl AuthStore {
+    /// Carries a change out, here and in `staged`.
+    pub(crate) fn apply(
+        &mut self,
+        staged: &mut Staged,
+        change: AuthChange,
+    ) -> Result<(), AuthError> {
+        let counts = match change {
+            AuthChange::Enable(true) => self.enable(),
+            AuthChange::Enable(false) => Ok(self.disable()),
+            AuthChange::TokenKey(key) => {
+                self.token_key.get_or_insert(key);
+                Ok(false)
+            }
+            AuthChange::UserAdd(record) => self.add_user(staged, record),
+            AuthChange::UserDelete(name) => self.delete_user(staged, &name),
+            AuthChange::UserChangePassword(record) => self.change_password(staged, record),
+            AuthChange::UserGrantRole(it) => self.grant_role(staged, &it.user, it.role),
+            AuthChange::UserRevokeRole(it) => self.revoke_role(staged, &it.name, &it.role),
+            AuthChange::RoleAdd(name) => self.add_role(staged, name.into()),
+            AuthChange::RoleDelete(name) => self.delete_role(staged, &name),
+            AuthChange::RoleGrantPermission(it) => self.grant_permission(staged, &it.name, it.perm),
+            AuthChange::RoleRevokePermission(it) => self.revoke_permission(staged, &it),
+        }?;
+        if counts {
+            self.revision = self.next_revision();
+        }
+        self.put_head(staged);
+        Ok(())
+    }
+
+    fn enable(&mut self) -> Counts {
+        let root = self.users.get(ROOT.as_bytes()).ok_or(AuthError::RootUserMissing)?;
+        refuse_if(!root.has_role(ROOT), AuthError::RootRoleMissing)?;
+        self.is_enabled = true;
+        Ok(false)
+    }
+
+    fn disable(&mut self) -> bool {
+        if self.is_enabled {
+            (self.tokens_from, self.token_key) = (self.next_revision(), None);
+        }
+        std::mem::take(&mut self.is_enabled)
+    }
+
+    fn add_user(&mut self, staged: &mut Staged, record: authpb::User) -> Counts {
+        refuse_if(record.name.is_empty(), AuthError::UserEmpty)?;
+        refuse_if(self.users.contains_key(&record.name), AuthError::UserExists)?;
+        self.check_room()?;
+        self.put_user(staged, User { record, tokens_from: self.next_revision() });
+        Ok(true)
+    }
+
+    fn delete_user(&mut self, staged: &mut Staged, name: &str) -> Counts {
+        self.keep_root(name == ROOT)?;
+        let user = self.copy_of_user(name.as_bytes())?;
+        self.remove_user(staged, user.record.name);
+        Ok(true)
+    }
+
+    fn change_password(&mut self, staged: &mut Staged, new: authpb::User) -> Counts {
+        let mut record = self.copy_of_user(&new.name)?.record;
+        if !record.options.is_some_and(|options| options.no_password) {
+            record.password = new.password;
+        }
+        self.put_user(staged, User { record, tokens_from: self.next_revision() });
+        Ok(true)
+    }
+
+    fn grant_role(&mut self, staged: &mut Staged, name: &str, role: String) -> Counts {
+        let mut user = self.copy_of_user(name.as_bytes())?;
+        let exists = role == ROOT || self.roles.contains_key(role.as_bytes());
+        refuse_if(!exists, AuthError::RoleNotFound)?;
+        let Err(at) = user.record.roles.binary_search(&role) else { return Ok(false) };
+        self.check_room()?;
+        user.record.roles.insert(at, role);
+        self.put_user(staged, user);
+        Ok(true)
+    }
+
+    fn revoke_role(&mut self, staged: &mut Staged, name: &str, role: &str) -> Counts {
+        self.keep_root(name == ROOT && role == ROOT)?;
+        let user = self.copy_of_user(name.as_bytes())?;
+        refuse_if(!user.has_role(role), AuthError::RoleNotGranted)?;
+        self.take_role(staged, user, role);
+        Ok(true)
+    }
+
+    fn add_role(&mut self, staged: &mut Staged, name: Bytes) -> Counts {
+        refuse_if(name.is_empty(), AuthError::RoleEmpty)?;
+        refuse_if(self.roles.contains_key(&name), AuthError::RoleExists)?;
+        self.check_room()?;
+        self.put_role(staged, authpb::Role { name, key_permission: Vec::new() });
+        Ok(true)
+    }
+
+    fn delete_role(&mut self, staged: &mut Staged, name: &str) -> Counts {
+        self.keep_root(name == ROOT)?;
+        let role = self.copy_of_role(name)?;
+        self.remove_role(staged, role.name);
+        let holders = self.users.values().filter(|user| user.has_role(name));
+        for user in holders.map(|user| User::clone(user)).collect::<Vec<_>>() {
+            self.take_role(staged, user, name);
+        }
+        Ok(true)
+    }
+
+    fn grant_permission(
+        &mut self,
+        staged: &mut Staged,
+        name: &str,
+        new: Option<Permission>,
+    ) -> Counts {
+        let new = new.ok_or(AuthError::PermissionNotGiven)?;
+        let names_a_key = KeyRange::new(&new.key, &new.range_end).contains(&new.key);
+        refuse_if(new.key.is_empty() || !names_a_key, AuthError::InvalidManagement)?;
+        let mut role = self.copy_of_role(name)?;
+        let all = &mut role.key_permission;
+        let is_same = |old: &Permission| old.key == new.key && old.range_end == new.range_end;
+        if all.iter().any(is_same) {
+            all.iter_mut().filter(|old| is_same(old)).for_each(|old| old.perm_type = new.perm_type);
+        } else {
+            self.check_room()?;
+            all.insert(all.partition_point(|old| old.key <= new.key), new);
+        }
+        self.put_role(staged, role);
+        Ok(true)
+    }
+
+    fn revoke_permission(
+        &mut self,
+        staged: &mut Staged,
+        gone: &pb::AuthRoleRevokePermissionRequest,
+    ) -> Counts {
+        let mut role = self.copy_of_role(&gone.role)?;
+        let before = role.key_permission.len();
+        role.key_permission.retain(|old| old.key != gone.key || old.range_end != gone.range_end);
+        refuse_if(role.key_permission.len() == before, AuthError::PermissionNotGranted)?;
+        self.put_role(staged, role);
+        Ok(true)
+    }
+
+    fn take_role(&mut self, staged: &mut Staged, mut user: User, role: &str) {
+        user.record.roles.retain(|held| held != role);
+        self.put_user(staged, user);
+    }
+
+    fn copy_of_user(&self, name: &[u8]) -> Result<User, AuthError> {
+        self.users.get(name).map(|user| User::clone(user)).ok_or(AuthError::UserNotFound)
+    }
+
+    fn copy_of_role(&self, name: &str) -> Result<authpb::Role, AuthError> {
+        self.roles
+            .get(name.as_bytes())
+            .map(|role| role.record.clone())
+            .ok_or(AuthError::RoleNotFound)
+    }
+
+    fn keep_root(&self, is_root: bool) -> Result<(), AuthError> {
+        refuse_if(self.is_enabled && is_root, AuthError::InvalidManagement)
+    }
+
+    fn next_revision(&self) -> u64 {
+        self.revision.saturating_add(1)
+    }
+
+    fn check_room(&self) -> Result<(), AuthError> {
+        let users = self.users.values().map(|user| RECORD_BYTES + user.record.encoded_len());
+        let roles = self.roles.values().map(|role| &role.record);
+        let roles =
+            roles.map(|role| RECORD_BYTES * (1 + role.key_permission.len()) + role.encoded_len());
+        refuse_if(users.chain(roles).sum::<usize>() >= AUTH_BYTES_MAX, AuthError::Full)
+    }
+}
+
+fn refuse_if(is_wrong: bool, error: AuthError) -> Result<(), AuthError> {
+    if is_wrong { Err(error) } else { Ok(()) }
+}

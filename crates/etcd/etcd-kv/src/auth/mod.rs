@@ -1,0 +1,209 @@
+//! Users, roles and permissions: replicated state, and the rules that follow from it.
+//!
+//! An [`AuthStore`] belongs to one applied state, so a read is judged by the very state that it sees, and a write at its place in the
+//! log. [`AuthChange`] is how it changes, [`Access`] what it allows one [`Caller`]. It knows no cryptography: passwords come as hashes,
+//! and who calls has been found out before.
+//!
+//! Invariants:
+//! - while authentication is on, the user `root` exists and has the role `root`;
+//! - a proof of who calls ends with the password that it was given for, and when authentication is turned off.
+//!
+//! Source: etcd `server/auth/store.go`, `server/etcdserver/apply/auth.go`.
+
+mod access;
+mod change;
+mod spans;
+mod steps;
+mod stored;
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+pub use access::{Access, Right};
+use bytes::Bytes;
+pub use change::{AUTH_BYTES_MAX, AuthChange, AuthCommand};
+use quorate_etcd_proto::authpb::{self, Permission, permission::Type};
+use spans::Spans;
+
+/// The user that must exist, and the role that may do everything.
+pub const ROOT: &str = "root";
+
+/// Who asks. Field numbers as in etcd's `RequestHeader`. The default is somebody whose token is no good.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Caller {
+    /// The user's name.
+    #[prost(string, tag = "2")]
+    pub user: String,
+    /// The revision of the [`AuthStore`] at which the password was looked at.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+}
+
+impl Caller {
+    /// The revision of a proof that does not rest on a password.
+    const TIMELESS: u64 = u64::MAX;
+
+    /// Somebody who is known without a password: by a certificate, or as the server itself.
+    pub fn certified(user: &str) -> Self {
+        Self { user: user.to_owned(), revision: Self::TIMELESS }
+    }
+}
+
+/// Why somebody may not do something, or users and roles stay as they are. The texts are etcd's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum AuthError {
+    /// Authentication can't be turned on without the user `root`.
+    #[error("root user does not exist")]
+    RootUserMissing,
+    /// Nor while that user lacks the role `root`.
+    #[error("root user does not have root role")]
+    RootRoleMissing,
+    /// The name is taken.
+    #[error("user name already exists")]
+    UserExists,
+    /// The caller did not say who it is, or a new user has no name.
+    #[error("user name is empty")]
+    UserEmpty,
+    /// No user has this name.
+    #[error("user name not found")]
+    UserNotFound,
+    /// The name is taken.
+    #[error("role name already exists")]
+    RoleExists,
+    /// A new role has no name.
+    #[error("role name is empty")]
+    RoleEmpty,
+    /// No role has this name.
+    #[error("role name not found")]
+    RoleNotFound,
+    /// The user does not have what is to be taken away.
+    #[error("role is not granted to the user")]
+    RoleNotGranted,
+    /// A grant without a permission.
+    #[error("permission not given")]
+    PermissionNotGiven,
+    /// The role does not have what is to be taken away.
+    #[error("permission is not granted to the role")]
+    PermissionNotGranted,
+    /// The caller's roles do not allow it.
+    #[error("permission denied")]
+    PermissionDenied,
+    /// Name and password do not fit.
+    #[error("authentication failed, invalid user ID or password")]
+    Failed,
+    /// The user is known by certificate only.
+    #[error("auth: authentication failed, password was given for no password user")]
+    NoPasswordUser,
+    /// bcrypt would not look at all of it.
+    #[error("bcrypt: password length exceeds 72 bytes")]
+    PasswordTooLong,
+    /// A new password has fewer characters than this, or comes as a hash, which does not tell.
+    #[error("auth: a password of at least {0} characters is required")]
+    PasswordTooShort(u8),
+    /// This member has no key to sign a token with.
+    #[error("auth: token signing attempted with verify-only key")]
+    VerifyOnly,
+    /// There is nothing to log in to.
+    #[error("authentication is not enabled")]
+    NotEnabled,
+    /// The token is forged, expired, or older than its user's password.
+    #[error("invalid auth token")]
+    InvalidToken,
+    /// It would lock `root` out, or a permission names no key.
+    #[error("invalid auth management")]
+    InvalidManagement,
+    /// See [`AUTH_BYTES_MAX`].
+    #[error("users and roles take more than {AUTH_BYTES_MAX} bytes")]
+    Full,
+}
+
+/// All users and roles of one applied state.
+#[derive(Clone, Default)]
+pub struct AuthStore {
+    is_enabled: bool,
+    revision: u64,
+    /// Tokens of earlier revisions are void.
+    tokens_from: u64,
+    token_key: Option<Bytes>,
+    users: BTreeMap<Bytes, Arc<User>>,
+    roles: BTreeMap<Bytes, Arc<Role>>,
+}
+
+#[derive(Clone)]
+struct User {
+    record: authpb::User,
+    /// The revision that gave it its password.
+    tokens_from: u64,
+}
+
+struct Role {
+    record: authpb::Role,
+    readable: Spans,
+    writable: Spans,
+}
+
+impl AuthStore {
+    /// Whether callers have to say who they are.
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    /// Counts the changes of users and roles, from 1.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// The secret with which all members sign simple tokens and bind JSON web tokens; `None` until the first is asked for.
+    pub fn token_key(&self) -> Option<&[u8]> {
+        self.token_key.as_deref()
+    }
+
+    /// A user, with the hash of its password.
+    pub fn user(&self, name: &str) -> Option<&authpb::User> {
+        self.users.get(name.as_bytes()).map(|user| &user.record)
+    }
+
+    /// The names of all users, ascending.
+    pub fn user_names(&self) -> Vec<String> {
+        names(&self.users)
+    }
+
+    /// The names of all roles, ascending.
+    pub fn role_names(&self) -> Vec<String> {
+        names(&self.roles)
+    }
+
+    /// What a role permits, by key; the role `root` everything, whatever it was granted.
+    pub fn permissions(&self, role: &str) -> Option<Vec<Permission>> {
+        let granted = &self.roles.get(role.as_bytes())?.record.key_permission;
+        let (key, range_end) = (Bytes::new(), Bytes::from_static(&[0]));
+        let everything = Permission { perm_type: Type::Readwrite.into(), key, range_end };
+        Some(if role == ROOT { vec![everything] } else { granted.clone() })
+    }
+}
+
+/// Without hashes and key.
+impl fmt::Debug for AuthStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AuthStore").field("revision", &self.revision).finish_non_exhaustive()
+    }
+}
+
+impl User {
+    fn has_role(&self, role: &str) -> bool {
+        self.record.roles.iter().any(|held| held == role)
+    }
+}
+
+impl Role {
+    fn new(record: authpb::Role) -> Self {
+        let spans = |kind: Type| {
+            let kinds = [i32::from(kind), Type::Readwrite.into()];
+            Spans::new(record.key_permission.iter().filter(|one| kinds.contains(&one.perm_type)))
+        };
+        Self { readable: spans(Type::Read), writable: spans(Type::Write), record }
+    }
+}
+
+fn names<T>(named: &BTreeMap<Bytes, T>) -> Vec<String> {
+    named.keys().map(|name| String::from_utf8_lossy(name).into_owned()).collect()
+}

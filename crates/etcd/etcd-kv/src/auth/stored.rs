@@ -1,0 +1,107 @@
+//! Users and roles in the engine. Three tables hold the very bytes of etcd's buckets; the fourth, about tokens, is ours alone.
+
+use std::{ops::Bound, sync::Arc};
+
+use bytes::{Buf, Bytes};
+use prost::Message;
+use quorate_engine::{Direction, Staged, Table, View};
+use quorate_etcd_proto::authpb;
+
+use super::{AuthStore, Role, User};
+use crate::{
+    Error, lease,
+    schema::{self, AUTH, AUTH_ROLE, AUTH_TOKEN, AUTH_USER},
+};
+
+const ENABLED: &[u8] = b"authEnabled";
+const REVISION: &[u8] = b"authRevision";
+const TOKEN_KEY: &[u8] = b"key";
+const TOKENS_FROM: &[u8] = b"from";
+
+impl AuthStore {
+    /// Reads all of it. A state that came from a backup has nothing about tokens: all of earlier revisions are void.
+    pub(crate) fn load(view: &dyn View) -> Result<Self, Error> {
+        let revision = number(view, AUTH, REVISION)?.unwrap_or(0).max(1);
+        let mut store = Self {
+            is_enabled: view.get(AUTH, ENABLED)?.is_some_and(|flag| *flag == [1]),
+            revision,
+            tokens_from: number(view, AUTH_TOKEN, TOKENS_FROM)?.unwrap_or(revision),
+            token_key: view.get(AUTH_TOKEN, TOKEN_KEY)?,
+            ..Self::default()
+        };
+        for record in records::<authpb::User>(view, AUTH_USER)? {
+            let tokens_from = number(view, AUTH_TOKEN, &tokens_of(&record.name))?.unwrap_or(0);
+            store.users.insert(record.name.clone(), Arc::new(User { record, tokens_from }));
+        }
+        for record in records::<authpb::Role>(view, AUTH_ROLE)? {
+            store.roles.insert(record.name.clone(), Arc::new(Role::new(record)));
+        }
+        Ok(store)
+    }
+
+    /// Counts on, and makes all tokens of earlier revisions void.
+    pub(crate) fn skip_revisions(&mut self, staged: &mut Staged, revisions: u64) {
+        self.revision = self.revision.saturating_add(revisions);
+        self.tokens_from = self.revision;
+        self.put_head(staged);
+    }
+
+    /// Writes all but users and roles.
+    pub(super) fn put_head(&self, staged: &mut Staged) {
+        staged.put(AUTH, ENABLED, vec![u8::from(self.is_enabled)]);
+        staged.put(AUTH, REVISION, self.revision.to_be_bytes());
+        staged.put(AUTH_TOKEN, TOKENS_FROM, self.tokens_from.to_be_bytes());
+        match &self.token_key {
+            Some(key) => staged.put(AUTH_TOKEN, TOKEN_KEY, key.clone()),
+            None => staged.delete(AUTH_TOKEN, TOKEN_KEY),
+        }
+    }
+
+    pub(super) fn put_user(&mut self, staged: &mut Staged, user: User) {
+        let name = user.record.name.clone();
+        staged.put(AUTH_USER, name.clone(), user.record.encode_to_vec());
+        staged.put(AUTH_TOKEN, tokens_of(&name), user.tokens_from.to_be_bytes());
+        self.users.insert(name, Arc::new(user));
+    }
+
+    pub(super) fn remove_user(&mut self, staged: &mut Staged, name: Bytes) {
+        self.users.remove(&name);
+        staged.delete(AUTH_TOKEN, tokens_of(&name));
+        staged.delete(AUTH_USER, name);
+    }
+
+    pub(super) fn put_role(&mut self, staged: &mut Staged, record: authpb::Role) {
+        staged.put(AUTH_ROLE, record.name.clone(), record.encode_to_vec());
+        self.roles.insert(record.name.clone(), Arc::new(Role::new(record)));
+    }
+
+    pub(super) fn remove_role(&mut self, staged: &mut Staged, name: Bytes) {
+        self.roles.remove(&name);
+        staged.delete(AUTH_ROLE, name);
+    }
+}
+
+fn tokens_of(user: &[u8]) -> Vec<u8> {
+    [TOKENS_FROM, b"/", user].concat()
+}
+
+fn number(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<u64>, Error> {
+    let found = view.get(table, key)?.map(|mut bytes| bytes.try_get_u64());
+    found.transpose().map_err(|_| schema::malformed(table, "revision", key))
+}
+
+fn records<M: Message + Default>(view: &dyn View, table: Table) -> Result<Vec<M>, Error> {
+    let mut all = Ok(Vec::new());
+    view.scan(
+        table,
+        (Bound::Unbounded, Bound::Unbounded),
+        Direction::Forward,
+        &mut |key, value| {
+            lease::push(
+                &mut all,
+                M::decode(value).map_err(|_| schema::malformed(table, "record", key)),
+            )
+        },
+    )?;
+    all
+}

@@ -1,0 +1,330 @@
+//! One command's changes: everything in it gets the same main revision.
+
+use std::{ops::ControlFlow, sync::Arc};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_engine::Staged;
+use quorate_etcd_proto::{
+    etcdserverpb as pb,
+    mvccpb::{Event, KeyValue, event::EventType},
+};
+
+use crate::{
+    Budget, Deletions, Error, KeyRange, ReadError, RequestError, RevisionEvents, StoreLimits,
+    cache::StampCache,
+    history,
+    index::{self, IndexRange},
+    key_counts::KeyCounts,
+    lease,
+    range::{self, RangeWork},
+    read_view::{self, ReadView},
+    schema::{self, IDX, KeyMeta, LEASE_KEY, REV, Rev, State},
+};
+
+/// How much of a range is read in one go for a reply, in steps of a [`Budget`]: about a megabyte.
+const REPLY_SLICE_STEPS: usize = 2_000;
+
+/// What is read for a command's reply, and nothing else.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReplyRoom {
+    /// Bytes of pairs that were read.
+    pub(crate) bytes: usize,
+    /// Those of pairs that this command has deleted or replaced. It is the only one that tells them, so all such replies
+    /// together hold no more than clients have written. They take no room, and are not cut by themselves: nobody else could tell them. Where a
+    /// transaction also reads what stays, and that is cut, its whole reply is.
+    gone_bytes: usize,
+    /// 0: nobody waits for the reply, and nothing is read for it.
+    bytes_max: usize,
+    /// There was more to read.
+    pub(crate) is_cut: bool,
+}
+
+impl ReplyRoom {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    /// Whether something more may be read that stays. Otherwise the reply lacks it.
+    fn has_room(&mut self) -> bool {
+        let has_room = self.bytes - self.gone_bytes < self.bytes_max;
+        self.is_cut |= !has_room;
+        has_room
+    }
+
+    /// Whether somebody waits for the reply.
+    fn is_awaited(&self) -> bool {
+        self.bytes_max > 0
+    }
+
+    /// Notes a pair that was read, and whether it is gone with this command.
+    fn tell(&mut self, pair: &KeyValue, is_gone: bool) {
+        let bytes = range::pair_bytes(pair);
+        self.bytes += bytes;
+        self.gone_bytes += if is_gone { bytes } else { 0 };
+    }
+}
+
+/// What a store has in memory beside its engine, and every change keeps right.
+#[derive(Debug)]
+pub(crate) struct Known {
+    stamps: StampCache,
+    pub(crate) counts: Arc<KeyCounts>,
+    pub(crate) limits: StoreLimits,
+}
+
+impl Known {
+    /// Nothing yet, of a store at `revision`.
+    pub(crate) fn new(revision: i64, limits: StoreLimits) -> Self {
+        let counts = KeyCounts::new(revision, limits.count_span_steps, limits.count_bytes_max);
+        Self { stamps: StampCache::new(), counts: Arc::new(counts), limits }
+    }
+}
+
+/// Makes changes at the revision after the current one. Sub revisions count them
+/// (etcd-semantics#one-revision-per-txn); without any, the revision is not used up
+/// (etcd-semantics#no-change-no-revision).
+pub(crate) struct Change<'r> {
+    staged: &'r mut Staged,
+    known: &'r mut Known,
+    /// The revision before this change.
+    begin: i64,
+    compact_revision: i64,
+    made: RevisionEvents,
+    reply: &'r mut ReplyRoom,
+}
+
+impl<'r> Change<'r> {
+    pub(crate) fn new(
+        staged: &'r mut Staged,
+        known: &'r mut Known,
+        state: &State,
+        reply: &'r mut ReplyRoom,
+    ) -> Self {
+        Self {
+            staged,
+            known,
+            begin: state.revision,
+            compact_revision: state.compact_revision,
+            made: RevisionEvents::new(state.revision + 1, Vec::new()),
+            reply,
+        }
+    }
+
+    /// What was changed, in order.
+    pub(crate) fn into_events(self) -> RevisionEvents {
+        self.made
+    }
+
+    /// What an operation that comes now reads.
+    pub(crate) fn read_view(&self) -> ReadView<'_> {
+        ReadView {
+            view: &*self.staged,
+            revision: self.revision(),
+            compact_revision: self.compact_revision,
+            counts: None,
+        }
+    }
+
+    /// The current revision as this change sees it: its own as soon as it has changed something.
+    pub(crate) fn revision(&self) -> i64 {
+        if self.made.changes() == 0 { self.begin } else { self.begin + 1 }
+    }
+
+    /// Whether a put would be refused for what the store holds: a lease that is not there, or, second, a flag that needs
+    /// the key.
+    pub(crate) fn check_put(&mut self, request: &pb::PutRequest) -> Result<(), ReadError> {
+        if request.lease != 0 && lease::get(&*self.staged, request.lease)?.is_none() {
+            return Err(RequestError::LeaseNotFound.into());
+        }
+        let needs_key = request.ignore_value || request.ignore_lease;
+        if needs_key && self.live(&request.key)?.is_none() {
+            return Err(RequestError::KeyNotFound.into());
+        }
+        Ok(())
+    }
+
+    /// Puts. The request has been checked.
+    pub(crate) fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
+        let old = self.live(&request.key)?;
+        // A value that stays can be told as often as one likes.
+        let is_gone = !request.ignore_value;
+        let mut may_tell = || if is_gone { self.reply.is_awaited() } else { self.reply.has_room() };
+        let is_told = request.prev_kv && may_tell();
+        let old_pair = match old {
+            Some(meta) if is_told || request.ignore_value => Some(self.read_view().load(meta)?),
+            Some(_) | None => None,
+        };
+        if let Some(old) = old_pair.as_ref().filter(|_| is_told) {
+            self.reply.tell(old, is_gone);
+        }
+        let value = match &old_pair {
+            Some(old) if request.ignore_value => old.value.clone(),
+            Some(_) | None => request.value,
+        };
+        let old_lease = old.map_or(0, |old| old.lease);
+        let lease = if request.ignore_lease { old_lease } else { request.lease };
+        self.move_lease(&request.key, old_lease, lease);
+        self.set(request.key, value, lease, old);
+        Ok(pb::PutResponse {
+            header: Some(read_view::header(self.revision())),
+            prev_kv: old_pair.filter(|_| is_told),
+        })
+    }
+
+    /// Deletes a range.
+    pub(crate) fn delete_range(
+        &mut self,
+        request: &pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, Error> {
+        let key_range = KeyRange::new(&request.key, &request.range_end);
+        let is_told = request.prev_kv && self.reply.is_awaited();
+        let prev_kvs =
+            if is_told { self.tell_gone(&IndexRange::new(key_range))? } else { Vec::new() };
+        let before = self.made.changes();
+        match key_range.single() {
+            Some(key) => self.delete(Bytes::copy_from_slice(key))?,
+            None => self.delete_all(&IndexRange::new(key_range))?,
+        }
+        let deleted = i64::try_from(self.made.changes() - before).unwrap_or(i64::MAX);
+        Ok(pb::DeleteRangeResponse {
+            header: Some(read_view::header(self.revision())),
+            deleted,
+            prev_kvs,
+        })
+    }
+
+    /// Deletes one key, if it is there.
+    pub(crate) fn delete(&mut self, key: Bytes) -> Result<(), Error> {
+        if let Some(old) = self.live(&key)? {
+            self.remove(key, old.lease);
+        }
+        Ok(())
+    }
+
+    /// Answers a range inside a transaction, as far as its reply has room. It is refused all the same: members must not differ.
+    pub(crate) fn range(
+        &mut self,
+        request: &pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, ReadError> {
+        let mut work = RangeWork::new(&self.read_view(), request)?;
+        let (mut kvs, before) = (Vec::new(), self.reply.bytes);
+        let mut read = before;
+        while self.reply.has_room() {
+            let mut slice = Budget::new(REPLY_SLICE_STEPS);
+            let end = work.advance(&self.read_view(), &mut slice, &mut kvs)?;
+            // A slice may end right behind the last pair: that it was the last one is known after the next.
+            self.reply.bytes = std::mem::replace(&mut read, before + work.bytes());
+            if let Some(end) = end {
+                self.reply.bytes = read;
+                return Ok(pb::RangeResponse { kvs, ..end });
+            }
+        }
+        self.reply.bytes = read;
+        Ok(pb::RangeResponse::default())
+    }
+
+    /// The newest version of `key`, if it is alive.
+    fn live(&mut self, key: &Bytes) -> Result<Option<KeyMeta>, Error> {
+        let newest = if let Some(newest) = self.known.stamps.get(key) {
+            newest
+        } else {
+            let newest = index::newest(&*self.staged, key, i64::MAX)?.unwrap_or(KeyMeta::ABSENT);
+            self.known.stamps.set(key, newest);
+            newest
+        };
+        Ok((!newest.tombstone).then_some(newest))
+    }
+
+    /// The pairs that are about to be deleted, for the reply.
+    fn tell_gone(&mut self, range: &IndexRange) -> Result<Vec<KeyValue>, Error> {
+        let mut pairs = Vec::new();
+        index::scan(&*self.staged, range, i64::MAX, &mut |found| {
+            pairs.push(self.read_view().load(found.meta()?)?);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        for pair in &pairs {
+            self.reply.tell(pair, true);
+        }
+        Ok(pairs)
+    }
+
+    fn delete_all(&mut self, range: &IndexRange) -> Result<(), Error> {
+        let deletions = Deletions::of(&*self.staged, range, self.next_rev())?;
+        if deletions.count() == 0 {
+            return Ok(());
+        }
+        self.staged.append(deletions.writes.clone());
+        self.known.counts.emptied(range, self.made.revision);
+        if deletions.count() > self.known.limits.listed_deletions_max {
+            self.known.stamps.clear();
+            self.made.unlisted.append(deletions);
+            return Ok(());
+        }
+        for key in deletions.keys() {
+            let rev = self.next_rev();
+            self.known.stamps.set(key, KeyMeta::deletion(rev));
+            let kv = KeyValue { key: Bytes::copy_from_slice(key), ..KeyValue::default() };
+            self.made.events.push(history::event(rev, true, kv));
+        }
+        Ok(())
+    }
+
+    /// Where the next change stands.
+    fn next_rev(&self) -> Rev {
+        Rev { main: self.begin + 1, sub: u32::try_from(self.made.changes()).unwrap_or(u32::MAX) }
+    }
+
+    fn set(&mut self, key: Bytes, value: Bytes, lease: i64, old: Option<KeyMeta>) {
+        let rev = self.next_rev();
+        let (create_revision, version) =
+            old.map_or((rev.main, 1), |old| (old.create_revision, old.version + 1));
+        let kv = KeyValue { key, create_revision, mod_revision: rev.main, version, value, lease };
+        let meta = KeyMeta {
+            rev,
+            create_revision,
+            version,
+            lease,
+            tombstone: false,
+            pair_bytes: kv.encoded_len(),
+        };
+        self.write(&kv, meta, old.is_none().into());
+        self.made.events.push(Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None });
+    }
+
+    /// Deletes a key that is alive. The next put of it starts at version 1
+    /// (etcd-semantics#delete-resets-key).
+    fn remove(&mut self, key: Bytes, lease: i64) {
+        self.move_lease(&key, lease, 0);
+        let rev = self.next_rev();
+        let meta = KeyMeta::deletion(rev);
+        let kv = KeyValue { key, ..KeyValue::default() };
+        self.write(&kv, meta, -1);
+        self.made.events.push(history::event(rev, true, kv));
+    }
+
+    fn write(&mut self, pair: &KeyValue, meta: KeyMeta, more_keys: i64) {
+        let key = &pair.key;
+        let index_key = schema::index_key(schema::index_prefix(key), meta.rev.main);
+        self.staged.put(REV, meta.rev_key(), pair.encode_to_vec());
+        self.staged.put(IDX, &index_key, meta.encode());
+        self.known.stamps.set(key, meta);
+        if more_keys != 0 {
+            self.known.counts.changed(&index_key, meta.rev.main, more_keys);
+        }
+    }
+
+    /// Detaches the key from its old lease and attaches it to the new one; 0 is none
+    /// (etcd-semantics#lease-of-a-key).
+    fn move_lease(&mut self, key: &[u8], old: i64, new: i64) {
+        if old == new {
+            return;
+        }
+        if old != 0 {
+            self.staged.delete(LEASE_KEY, schema::attachment_key(old, key));
+        }
+        if new != 0 {
+            self.staged.put(LEASE_KEY, schema::attachment_key(new, key), Bytes::new());
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! One applied state, for reading.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_engine::View;
+use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
+
+use crate::{
+    Applied, Budget, LeaseRecord, MemberDirectory, MemberInfo, RangeStream, ReadError,
+    RevisionEvents,
+    alarm::{self, Raised},
+    auth::{Access, AuthStore, Caller},
+    feature_level, history,
+    key_counts::KeyCounts,
+    lease, member, member_info, range,
+    read_view::ReadView,
+    schema::State,
+    txn,
+};
+
+/// A view of one applied state. Cheap to clone; holding one pins the space of what was purged since.
+///
+/// Reads are answered whatever alarms are raised, as in etcd 3.7; a caller that wants to refuse them asks
+/// [`Reader::is_corrupt`].
+#[derive(Clone, Debug)]
+pub struct Reader {
+    view: Arc<dyn View>,
+    state: State,
+    raised: Raised,
+    auth: Arc<AuthStore>,
+    counts: Arc<KeyCounts>,
+}
+
+impl Reader {
+    pub(crate) fn new(
+        view: Arc<dyn View>,
+        state: State,
+        raised: Raised,
+        auth: Arc<AuthStore>,
+        counts: Arc<KeyCounts>,
+    ) -> Self {
+        Self { view, state, raised, auth, counts }
+    }
+
+    /// The newest revision; 1 in an empty store.
+    pub fn revision(&self) -> i64 {
+        self.state.revision
+    }
+
+    /// The compacted revision: the oldest that can be read; -1 when nothing was ever compacted.
+    pub fn compact_revision(&self) -> i64 {
+        self.state.compact_revision
+    }
+
+    /// The entry after which this state stood.
+    pub fn applied(&self) -> Applied {
+        self.state.applied
+    }
+
+    /// Whether the space alarm is raised by any member.
+    pub fn is_out_of_space(&self) -> bool {
+        self.raised.nospace
+    }
+
+    /// Whether the corruption alarm is raised by any member.
+    pub fn is_corrupt(&self) -> bool {
+        self.raised.corrupt
+    }
+
+    /// Whether this cluster is a parent of sites, or a site.
+    pub fn has_sites(&self) -> bool {
+        self.raised.has_sites
+    }
+
+    /// The tables that a snapshot of this state names. Earlier builds know none for sites.
+    pub fn tables(&self) -> Vec<quorate_engine::Table> {
+        let is_used = |table: &_| *table != crate::schema::SITE || self.has_sites();
+        crate::TABLES.into_iter().filter(is_used).collect()
+    }
+
+    /// Users and roles.
+    pub fn auth(&self) -> &Arc<AuthStore> {
+        &self.auth
+    }
+
+    /// What `caller` may do in this state. The reads of a reader do not ask: whoever serves a client does, first.
+    ///
+    /// # Errors
+    /// With authentication on: there is no caller, or its token is void.
+    pub fn access(&self, caller: Option<&Caller>) -> Result<Access<'_>, ReadError> {
+        Ok(Access::new(&self.auth, &*self.view, caller)?)
+    }
+
+    /// Answers a range. The header holds only `revision`.
+    ///
+    /// # Errors
+    /// Those of [`check::range`](crate::check::range), [`Compacted`](crate::RequestError::Compacted),
+    /// [`FutureRevision`](crate::RequestError::FutureRevision).
+    pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ReadError> {
+        range::range(&self.read_view(), request)
+    }
+
+    /// Answers a transaction of ranges.
+    ///
+    /// # Errors
+    /// [`NotReadOnly`](crate::RequestError::NotReadOnly) when [`check::is_read_only`](crate::check::is_read_only) says
+    /// no, and those of [`check::txn`](crate::check::txn) and [`Reader::range`].
+    pub fn txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ReadError> {
+        txn::read(&self.read_view(), request)
+    }
+
+    /// Begins a streamed range over this very state.
+    ///
+    /// `chunk_bytes` is what a chunk grows towards; its last pair may exceed it.
+    ///
+    /// # Errors
+    /// As [`Reader::range`], and [`StreamUnsupported`](crate::RequestError::StreamUnsupported).
+    pub fn range_stream(
+        &self,
+        request: &pb::RangeRequest,
+        chunk_bytes: usize,
+    ) -> Result<RangeStream, ReadError> {
+        RangeStream::new(self.clone(), request, chunk_bytes)
+    }
+
+    /// The changes from `from_revision` on: whole revisions, at most `revisions_max`, and none after `bytes_max` bytes of
+    /// pairs are reached; but at least one if there is any and `revisions_max` is not 0.
+    ///
+    /// # Errors
+    /// [`Compacted`](crate::RequestError::Compacted) when `from_revision` lies below the compacted one.
+    pub fn events(
+        &self,
+        from_revision: i64,
+        revisions_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
+        history::events(&self.read_view(), from_revision, revisions_max, bytes_max, usize::MAX)
+    }
+
+    /// The pair at `key` just before `revision`: a watch's `prev_kv`. `None` when there was none or
+    /// it is compacted (etcd-semantics#watch-prev-kv).
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {
+        let before = revision.saturating_sub(1);
+        if before < self.state.compact_revision || before <= 0 {
+            return Ok(None);
+        }
+        Ok(self.read_view().get(key, before)?)
+    }
+
+    /// All leases by ascending id.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn leases(&self) -> Result<Vec<(i64, LeaseRecord)>, ReadError> {
+        Ok(lease::all(&*self.view)?)
+    }
+
+    /// One lease.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn lease(&self, id: i64) -> Result<Option<LeaseRecord>, ReadError> {
+        Ok(lease::get(&*self.view, id)?)
+    }
+
+    /// The keys attached to a lease, ascending; none for a lease that does not exist.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, ReadError> {
+        Ok(lease::keys(&*self.view, id)?)
+    }
+
+    /// One slice of [`Reader::lease_keys`]: appends those behind the last of `keys`. Whether there are no more.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn more_lease_keys(
+        &self,
+        id: i64,
+        keys: &mut Vec<Bytes>,
+        budget: &mut Budget,
+    ) -> Result<bool, ReadError> {
+        Ok(lease::more_keys(&*self.view, id, keys, budget)?)
+    }
+
+    /// The same for the ids of [`Reader::leases`].
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn more_lease_ids(
+        &self,
+        ids: &mut Vec<i64>,
+        budget: &mut Budget,
+    ) -> Result<bool, ReadError> {
+        Ok(lease::more_ids(&*self.view, ids, budget)?)
+    }
+
+    /// The raised alarms, by kind and member.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn alarms(&self) -> Result<Vec<pb::AlarmMember>, ReadError> {
+        Ok(alarm::all(&*self.view)?)
+    }
+
+    /// The data directories of members, as the group agreed on them, by ascending member.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn member_directories(&self) -> Result<Vec<MemberDirectory>, ReadError> {
+        Ok(member::all(&*self.view)?)
+    }
+
+    /// Where members are found, by ascending member. Who is one the log says: there may be others among them.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn member_infos(&self) -> Result<Vec<MemberInfo>, ReadError> {
+        Ok(member_info::all(&*self.view)?)
+    }
+
+    /// The newest version of commands that the group has agreed to write.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn feature_level(&self) -> Result<u8, ReadError> {
+        Ok(feature_level::read(&*self.view)?)
+    }
+
+    /// The stores of regions, once they are founded.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn store_table(&self) -> Result<Option<crate::StoreTable>, ReadError> {
+        Ok(crate::store_table::read(&*self.view)?)
+    }
+
+    /// The records of accountable mode.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn account_records(&self) -> Result<crate::AccountRecords, ReadError> {
+        Ok(crate::AccountRecords::read(&*self.view)?)
+    }
+
+    /// The first damage that anybody has met in the state's file.
+    pub fn damage(&self) -> Option<quorate_engine::Error> {
+        self.view.damage()
+    }
+
+    /// The engine's view under this reader, from which a snapshot streams every table of [`TABLES`](crate::TABLES).
+    pub fn view(&self) -> &Arc<dyn View> {
+        &self.view
+    }
+
+    /// Whether nothing is left that a compaction made unreachable.
+    pub(crate) fn is_purged(&self) -> bool {
+        !crate::purge::is_due(&self.state)
+    }
+
+    pub(crate) fn read_view(&self) -> ReadView<'_> {
+        let State { revision, compact_revision, .. } = self.state;
+        ReadView { view: &*self.view, revision, compact_revision, counts: Some(&self.counts) }
+    }
+}

@@ -1,0 +1,312 @@
+//! A run of entries, applied over one view and committed as one batch.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_engine::{Batch, Staged, View};
+use quorate_etcd_proto::etcdserverpb as pb;
+
+use crate::{
+    Applied, ApplyOutput, Command, Committed, Error, LeaseChange, ReadError, Reply, RequestError,
+    RevisionEvents,
+    alarm::{self, Raised},
+    auth::{Access, AuthStore, Caller},
+    change::{Change, Known, ReplyRoom},
+    check, feature_level, lease, member, member_info,
+    read_view::{self, ReadView},
+    schema::{META, STATE_KEY, State},
+    sites, store_table, txn,
+};
+
+/// Applies entry after entry to writes that nobody sees yet.
+pub(crate) struct Run<'s> {
+    staged: Staged,
+    known: &'s mut Known,
+    state: State,
+    raised: Raised,
+    auth: &'s mut Arc<AuthStore>,
+    output: ApplyOutput,
+    /// What is read for the reply to the entry under way.
+    reply: ReplyRoom,
+    /// The same, of all replies before.
+    replies_bytes: usize,
+}
+
+/// What a run leaves to be committed and kept.
+pub(crate) struct Finished {
+    pub batch: Batch,
+    pub state: State,
+    pub raised: Raised,
+    pub output: ApplyOutput,
+}
+
+impl<'s> Run<'s> {
+    pub(crate) fn new(
+        view: Arc<dyn View>,
+        known: &'s mut Known,
+        state: State,
+        raised: Raised,
+        auth: &'s mut Arc<AuthStore>,
+    ) -> Self {
+        let (staged, output) = (Staged::new(view), ApplyOutput::default());
+        Self {
+            staged,
+            known,
+            state,
+            raised,
+            auth,
+            output,
+            reply: ReplyRoom::default(),
+            replies_bytes: 0,
+        }
+    }
+
+    /// Applies the next entry.
+    pub(crate) fn entry(&mut self, entry: &Committed<'_>) -> Result<(), Error> {
+        let applied = self.state.applied.index;
+        if Some(entry.index) != applied.checked_add(1) {
+            return Err(Error::Gap { applied, found: entry.index });
+        }
+        if let Some(command) = entry.command {
+            let command = Command::decode(command)?;
+            self.output.names.push(command.name());
+            self.reply = ReplyRoom::new(entry.reply_bytes_max);
+            let reply = read_view::split(self.command(None, command))?;
+            let is_cut = self.reply.is_cut && entry.reply_bytes_max > 0;
+            self.output.replies.push(reply.map(|whole| if is_cut { Reply::Cut } else { whole }));
+            self.replies_bytes += self.reply.bytes;
+        }
+        self.state.applied = Applied { index: entry.index, term: entry.term };
+        Ok(())
+    }
+
+    /// Bytes of what was written, and of the pairs in the replies.
+    pub(crate) fn made_bytes(&self) -> usize {
+        self.staged.bytes() + self.replies_bytes
+    }
+
+    /// The applied entry travels with the data, so that a log can be replayed exactly from there.
+    pub(crate) fn finish(mut self) -> Finished {
+        self.output.made_bytes = self.made_bytes();
+        self.staged.put(META, STATE_KEY, self.state.encode());
+        Finished {
+            batch: self.staged.into_batch(),
+            state: self.state,
+            raised: self.raised,
+            output: self.output,
+        }
+    }
+
+    fn command(&mut self, caller: Option<&Caller>, command: Command) -> Result<Reply, ReadError> {
+        if command.needs_caller() {
+            Access::new(self.auth, &self.staged, caller)?.command(&command)?;
+        }
+        self.admit(&command)?;
+        if self.raised.has_sites
+            && let Some(spans) = command.spans()
+        {
+            self.sites(|space| quorate_sites::check_write(space, &spans, command.may_put()))?
+                .map_err(RequestError::Site)?;
+        }
+        match command {
+            Command::By(caller, inner) => self.command(Some(&caller), *inner),
+            Command::Auth(command) => {
+                if let Some(change) = command.change {
+                    Arc::make_mut(self.auth).apply(&mut self.staged, change)?;
+                }
+                Ok(Reply::Auth)
+            }
+            Command::Sites(command) => {
+                let outcome = self.sites(|space| quorate_sites::apply(space, &command))?;
+                self.raised.has_sites = self.raised.has_sites || sites::exist(&self.staged)?;
+                Ok(Reply::Sites(outcome))
+            }
+            Command::Put(request) => self.put(request).map(Reply::Put),
+            Command::DeleteRange(request) => {
+                self.change(|change| Ok(change.delete_range(&request)?)).map(Reply::DeleteRange)
+            }
+            Command::Txn(request) => {
+                self.change(|change| txn::write(change, request)).map(Reply::Txn)
+            }
+            Command::Compaction(request) => Ok(self.compact(request).map(Reply::Compaction)?),
+            Command::LeaseGrant(request) => self.lease_grant(request).map(Reply::LeaseGrant),
+            Command::LeaseRevoke(request) => self.lease_revoke(request).map(Reply::LeaseRevoke),
+            Command::LeaseCheckpoint(request) => {
+                let changes = lease::checkpoint(&mut self.staged, &request)?;
+                self.output.leases.extend(changes);
+                Ok(Reply::LeaseCheckpoint(pb::LeaseCheckpointResponse {
+                    header: Some(self.header()),
+                }))
+            }
+            Command::Alarm(request) => self.alarm(request).map(Reply::Alarm),
+            Command::MemberDirectories(known) => {
+                self.output.members_changed |= member::note(&mut self.staged, &known)?;
+                Ok(Reply::Members)
+            }
+            Command::Accountable(change) => {
+                self.output.accountable.push((self.state.applied.index + 1, change));
+                Ok(Reply::Members)
+            }
+            Command::RaiseLevel(level) => {
+                feature_level::raise(&mut self.staged, level)?;
+                Ok(Reply::Members)
+            }
+            Command::MemberInfo(said) => {
+                self.output.members_changed |= member_info::note(&mut self.staged, &said)?;
+                if said.is_gone {
+                    store_table::retire(&mut self.staged, said.id)?;
+                }
+                Ok(Reply::Members)
+            }
+            Command::Stores(command) => {
+                if let Some(change) = &command.change {
+                    store_table::apply(&mut self.staged, change)?;
+                }
+                Ok(Reply::Members)
+            }
+        }
+    }
+
+    /// Whether a command is well formed and no alarm stands against it.
+    fn admit(&self, command: &Command) -> Result<(), RequestError> {
+        match command {
+            Command::Put(request) => {
+                check::put(request)?;
+                self.raised.refuse_if_corrupt()?;
+                self.raised.refuse_if_full()
+            }
+            Command::DeleteRange(request) => {
+                check::delete_range(request)?;
+                self.raised.refuse_if_corrupt()
+            }
+            Command::Txn(request) => {
+                check::txn(request, usize::MAX)?;
+                self.raised.refuse_if_corrupt()?;
+                if check::takes_space(request) { self.raised.refuse_if_full() } else { Ok(()) }
+            }
+            Command::Compaction(_) | Command::LeaseRevoke(_) => self.raised.refuse_if_corrupt(),
+            Command::Sites(_) => self.raised.refuse_if_corrupt(),
+            Command::LeaseGrant(request) => {
+                check::lease_grant(request)?;
+                self.raised.refuse_if_corrupt()?;
+                self.raised.refuse_if_full()
+            }
+            Command::LeaseCheckpoint(_)
+            | Command::Alarm(_)
+            | Command::Auth(_)
+            | Command::By(..)
+            | Command::RaiseLevel(_)
+            | Command::Stores(_)
+            | Command::MemberDirectories(_)
+            | Command::Accountable(_)
+            | Command::MemberInfo(_) => Ok(()),
+        }
+    }
+
+    /// Makes a change, and records it for a site's parent or for the caches of a parent's sites.
+    fn change<T>(
+        &mut self,
+        make: impl FnOnce(&mut Change<'_>) -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
+        let before = self.state.revision;
+        let value = self.change_uncaptured(make)?;
+        if self.raised.has_sites
+            && let Some(made) = self.output.revisions.last().filter(|made| made.revision > before)
+        {
+            let writes = sites::writes(made);
+            self.sites(|space| quorate_sites::capture(space, writes))?;
+        }
+        Ok(value)
+    }
+
+    pub(crate) fn staged(&mut self) -> &mut Staged {
+        &mut self.staged
+    }
+
+    pub(crate) fn read_view(&self) -> ReadView<'_> {
+        let State { revision, compact_revision, .. } = self.state;
+        ReadView { view: &self.staged, revision, compact_revision, counts: None }
+    }
+
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.raised.nospace
+    }
+
+    /// Makes a change, and counts its revision if it did something.
+    pub(crate) fn change_uncaptured<T>(
+        &mut self,
+        make: impl FnOnce(&mut Change<'_>) -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
+        let mut change = Change::new(&mut self.staged, self.known, &self.state, &mut self.reply);
+        let value = make(&mut change)?;
+        let events = change.into_events();
+        self.record(events);
+        Ok(value)
+    }
+
+    fn record(&mut self, made: RevisionEvents) {
+        if made.changes() > 0 {
+            self.state.revision = made.revision;
+            self.output.revisions.push(Arc::new(made));
+        }
+    }
+
+    fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, ReadError> {
+        self.change(|change| {
+            change.check_put(&request)?;
+            Ok(change.put(request)?)
+        })
+    }
+
+    /// Compacts logically, at once; the data goes later, in `Store::purge`
+    /// (etcd-semantics#compaction-bounds).
+    fn compact(
+        &mut self,
+        request: pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, RequestError> {
+        if request.revision <= self.state.compact_revision {
+            return Err(RequestError::Compacted);
+        }
+        if request.revision > self.state.revision {
+            return Err(RequestError::FutureRevision);
+        }
+        self.state.compact_revision = request.revision;
+        self.output.compacted = Some(request.revision);
+        Ok(pb::CompactionResponse { header: Some(self.header()) })
+    }
+
+    fn lease_grant(
+        &mut self,
+        request: pb::LeaseGrantRequest,
+    ) -> Result<pb::LeaseGrantResponse, ReadError> {
+        let granted = lease::grant(&mut self.staged, request)?;
+        self.output.leases.push(granted);
+        let ttl = request.ttl.max(crate::LEASE_TTL_MIN_SECONDS);
+        Ok(pb::LeaseGrantResponse {
+            header: Some(self.header()),
+            id: request.id,
+            ttl,
+            ..pb::LeaseGrantResponse::default()
+        })
+    }
+
+    fn lease_revoke(
+        &mut self,
+        request: pb::LeaseRevokeRequest,
+    ) -> Result<pb::LeaseRevokeResponse, ReadError> {
+        let keys = lease::take(&mut self.staged, request.id)?;
+        self.change(|change| keys.into_iter().try_for_each(|key: Bytes| Ok(change.delete(key)?)))?;
+        self.output.leases.push(LeaseChange::Revoked { id: request.id });
+        Ok(pb::LeaseRevokeResponse { header: Some(self.header()) })
+    }
+
+    fn alarm(&mut self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, ReadError> {
+        let alarms = alarm::apply(&mut self.staged, request)?;
+        self.raised = Raised::load(&self.staged)?;
+        Ok(pb::AlarmResponse { header: Some(self.header()), alarms })
+    }
+
+    fn header(&self) -> pb::ResponseHeader {
+        read_view::header(self.state.revision)
+    }
+}

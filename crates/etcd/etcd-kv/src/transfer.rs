@@ -1,0 +1,429 @@
+//! The key space as the rows of etcd's database, out ([`Dump`]) and in ([`Loader`]).
+//!
+//! A dump depends on the replicated state alone: what a compaction made unreachable is left out, purged or not. Members are no part
+//! of it, since whoever loads it begins a new cluster.
+//!
+//! A lease travels with its whole time to live. An etcd without lease checkpoints never clears a remaining time that it finds, and would
+//! renew the lease by no more than that for ever.
+//!
+//! Source: etcd `server/storage/schema`, `server/lease/lessor.go`. Byte for byte: `docs/formats/backup.md`.
+
+use std::{
+    collections::VecDeque,
+    ops::{Bound, ControlFlow},
+};
+
+use bytes::{Buf, Bytes};
+use prost::Message;
+use quorate_engine::{Direction, Durability, Engine, Staged, Table};
+use quorate_etcd_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
+
+use crate::{
+    Applied, Budget, Error, Reader, Store, alarm,
+    auth::AuthStore,
+    check,
+    hash::etcd_key,
+    index, lease,
+    read_view::{decode_pair, split},
+    schema::{
+        self, AUTH, AUTH_ROLE, AUTH_USER, IDX, KeyMeta, LEASE, LEASE_KEY, META, REV, Rev,
+        STATE_KEY, State,
+    },
+};
+
+/// A loader commits when it has gathered this much.
+const LOADER_BYTES_MAX: usize = 4 << 20;
+/// No revision or version that is loaded is higher, so that counting on never overflows.
+pub const LOADED_REVISION_MAX: i64 = 1 << 62;
+
+/// A bucket of etcd's database that holds replicated data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bucket {
+    /// Raised alarms.
+    Alarm,
+    /// Whether authentication is on, and its revision.
+    Auth,
+    /// Roles by name.
+    AuthRoles,
+    /// Users by name.
+    AuthUsers,
+    /// History by revision.
+    Key,
+    /// Leases by id.
+    Lease,
+}
+
+impl Bucket {
+    /// All of them.
+    pub const ALL: [Self; 6] =
+        [Self::Alarm, Self::Auth, Self::AuthRoles, Self::AuthUsers, Self::Key, Self::Lease];
+
+    /// etcd's name for it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Alarm => "alarm",
+            Self::Auth => "auth",
+            Self::AuthRoles => "authRoles",
+            Self::AuthUsers => "authUsers",
+            Self::Key => "key",
+            Self::Lease => "lease",
+        }
+    }
+
+    const fn table(self) -> Table {
+        match self {
+            Self::Alarm => schema::ALARM,
+            Self::Auth => AUTH,
+            Self::AuthRoles => AUTH_ROLE,
+            Self::AuthUsers => AUTH_USER,
+            Self::Key => REV,
+            Self::Lease => LEASE,
+        }
+    }
+}
+
+/// etcd's `leasepb.Lease`, without the remaining time.
+#[derive(Clone, PartialEq, Message)]
+struct LeaseRow {
+    #[prost(int64, tag = "1")]
+    id: i64,
+    #[prost(int64, tag = "2")]
+    ttl: i64,
+}
+
+/// A main revision as etcd's database has it.
+pub fn revision_bytes(main: i64) -> Vec<u8> {
+    etcd_key(Rev { main, sub: 0 }, false)
+}
+
+/// The main revision in a key of [`Bucket::Key`], and whether the change is a deletion.
+///
+/// # Errors
+/// [`Error::Malformed`].
+pub fn parse_revision(key: &[u8]) -> Result<(i64, bool), Error> {
+    parse_etcd_key(key).map(|(rev, tombstone)| (rev.main, tombstone))
+}
+
+fn parse_etcd_key(key: &[u8]) -> Result<(Rev, bool), Error> {
+    let parse = |mut rest: &[u8]| {
+        let main = rest.try_get_i64().ok()?;
+        rest = rest.strip_prefix(b"_")?;
+        let sub = u32::try_from(rest.try_get_i64().ok()?).ok()?;
+        let tombstone = rest == [schema::TOMBSTONE_MARK];
+        let is_sound = (0..=LOADED_REVISION_MAX).contains(&main) && (tombstone || rest.is_empty());
+        is_sound.then_some((Rev { main, sub }, tombstone))
+    };
+    parse(key).ok_or_else(|| schema::malformed(REV, "revision", key))
+}
+
+/// Gets a row: its bucket, key and value.
+pub type VisitRow<'a> = dyn FnMut(Bucket, &[u8], &[u8]) + 'a;
+
+/// The rows of one state, slice by slice; those of a bucket by ascending key.
+#[derive(Debug)]
+pub struct Dump {
+    reader: Reader,
+    left: VecDeque<Stretch>,
+    passed_bytes: u64,
+}
+
+/// Keys of a bucket's table.
+#[derive(Debug)]
+struct Stretch {
+    bucket: Bucket,
+    low: Bound<Vec<u8>>,
+    high: Bound<Vec<u8>>,
+}
+
+impl Dump {
+    /// Begins with the first row.
+    pub fn new(reader: Reader) -> Self {
+        let whole = |bucket| Stretch { bucket, low: Bound::Unbounded, high: Bound::Unbounded };
+        let others = Bucket::ALL.into_iter().filter(|bucket| *bucket != Bucket::Lease).map(whole);
+        // etcd orders ids without their sign.
+        let zero = schema::lease_key(0).to_vec();
+        let leases = [
+            Stretch { low: Bound::Included(zero.clone()), ..whole(Bucket::Lease) },
+            Stretch { high: Bound::Excluded(zero), ..whole(Bucket::Lease) },
+        ];
+        Self { reader, left: others.chain(leases).collect(), passed_bytes: 0 }
+    }
+
+    /// About how many of the bytes [in use](Store::size) lie behind it.
+    pub fn passed_bytes(&self) -> u64 {
+        self.passed_bytes
+    }
+
+    /// Goes on within `budget`. Whether all rows were visited.
+    ///
+    /// # Errors
+    /// [`Error::Engine`], [`Error::Malformed`]. It must not be asked again then.
+    pub fn advance(
+        &mut self,
+        budget: &mut Budget,
+        visit: &mut VisitRow<'_>,
+    ) -> Result<bool, Error> {
+        while let Some(stretch) = self.left.pop_front() {
+            if stretch.bucket == Bucket::Alarm {
+                self.alarms(visit)?;
+            } else if let Some(last) = self.scan(&stretch, budget, visit)? {
+                self.left.push_front(Stretch { low: Bound::Excluded(last), ..stretch });
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// There are few, and etcd orders them otherwise.
+    fn alarms(&self, visit: &mut VisitRow<'_>) -> Result<(), Error> {
+        let alarms = alarm::all(&**self.reader.view())?;
+        let mut keys: Vec<_> = alarms.iter().map(Message::encode_to_vec).collect();
+        keys.sort_unstable();
+        for key in keys {
+            visit(Bucket::Alarm, &key, &[]);
+        }
+        Ok(())
+    }
+
+    /// The key with which the budget was spent, if it was.
+    fn scan(
+        &mut self,
+        Stretch { bucket, low, high }: &Stretch,
+        budget: &mut Budget,
+        visit: &mut VisitRow<'_>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let range = (low.as_ref().map(Vec::as_slice), high.as_ref().map(Vec::as_slice));
+        let (mut last, mut passed_bytes) = (Ok(None), 0);
+        self.reader.view().scan(bucket.table(), range, Direction::Forward, &mut |key, value| {
+            budget.spend_steps(1);
+            budget.spend_bytes(value.len());
+            passed_bytes += if *bucket == Bucket::Key {
+                schema::change_bytes(key, value)
+            } else {
+                (key.len() + value.len()) as u64
+            };
+            let visited = self.row(*bucket, key, value, visit);
+            last = visited.map(|()| budget.is_spent().then(|| key.to_vec()));
+            if matches!(last, Ok(None)) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        self.passed_bytes += passed_bytes;
+        last
+    }
+
+    fn row(
+        &self,
+        bucket: Bucket,
+        key: &[u8],
+        value: &[u8],
+        visit: &mut VisitRow<'_>,
+    ) -> Result<(), Error> {
+        if bucket == Bucket::Key {
+            let (rev, tombstone) = schema::parse_rev_key(key)?;
+            if self.outlives_purge(rev, key, value)? {
+                visit(bucket, &etcd_key(rev, tombstone), value);
+            }
+        } else if bucket == Bucket::Lease {
+            let (id, record) = lease::parse(key, value)?;
+            visit(bucket, &id.to_be_bytes(), &LeaseRow { id, ttl: record.ttl }.encode_to_vec());
+        } else {
+            visit(bucket, key, value);
+        }
+        Ok(())
+    }
+
+    fn outlives_purge(&self, rev: Rev, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+        let compacted = self.reader.compact_revision();
+        if rev.main >= compacted || self.reader.is_purged() {
+            return Ok(true);
+        }
+        let newest =
+            index::newest(&**self.reader.view(), &decode_pair(key, value)?.key, compacted)?;
+        Ok(newest.is_some_and(|newest| newest.rev == rev && !newest.tombstone))
+    }
+}
+
+/// Fills a key space that nobody serves yet. After an error the engine holds a part, and is of no use.
+#[derive(Debug)]
+pub struct Loader {
+    engine: Box<dyn Engine>,
+    staged: Staged,
+    state: State,
+    merged: u64,
+}
+
+impl Loader {
+    /// Goes on with what `engine` holds: nothing, or what a loader left.
+    ///
+    /// # Errors
+    /// [`Error::Engine`], [`Error::Malformed`].
+    pub fn open(engine: Box<dyn Engine>) -> Result<Self, Error> {
+        let view = engine.view()?;
+        let state = view.get(META, STATE_KEY)?.map(|bytes| State::decode(&bytes)).transpose()?;
+        Ok(Self { engine, staged: Staged::new(view), state: state.unwrap_or_default(), merged: 0 })
+    }
+
+    /// Takes a row. Those of a bucket come by ascending key.
+    ///
+    /// # Errors
+    /// [`Error::Malformed`] for one that no etcd writes; [`Error::Engine`].
+    pub fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        match bucket {
+            Bucket::Key => self.change(key, value)?,
+            Bucket::Lease => self.lease(key, value)?,
+            Bucket::Alarm => self.alarm(key)?,
+            Bucket::Auth | Bucket::AuthRoles | Bucket::AuthUsers => {
+                self.staged.put(bucket.table(), key, value);
+            }
+        }
+        if self.staged.bytes() >= LOADER_BYTES_MAX { self.commit() } else { Ok(()) }
+    }
+
+    /// History below `revision` is gone. The current revision is at least this one: its changes may have gone as well.
+    pub fn compact(&mut self, revision: i64) {
+        self.state.compact_revision = self.state.compact_revision.max(revision);
+        self.state.revision = self.state.revision.max(revision);
+    }
+
+    /// Skips `revisions` and compacts there, so that whoever saw a later state than this one is told to start over. As in etcd an empty
+    /// pair marks the place, which no client sees and `HashKV` counts.
+    ///
+    /// # Errors
+    /// [`Error::Malformed`] beyond [`LOADED_REVISION_MAX`]; [`Error::Engine`].
+    pub fn bump(&mut self, revisions: std::num::NonZeroU64) -> Result<(), Error> {
+        let revision = self.state.revision.saturating_add_unsigned(revisions.get());
+        self.change(&revision_bytes(revision), &[])?;
+        self.compact(revision);
+        // Tokens that were given out after the backup are of revisions that would come again.
+        let mut auth = AuthStore::load(&self.staged)?;
+        auth.skip_revisions(&mut self.staged, revisions.get());
+        Ok(())
+    }
+
+    /// Clears the alarms NOSPACE, and says how many there were.
+    ///
+    /// # Errors
+    /// [`Error::Engine`], [`Error::Malformed`].
+    pub fn clear_space_alarms(&mut self) -> Result<usize, Error> {
+        let mut raised = alarm::all(&self.staged)?;
+        raised.retain(|raised| raised.alarm() == pb::AlarmType::Nospace);
+        for &pb::AlarmMember { member_id, alarm } in &raised {
+            let action = AlarmAction::Deactivate.into();
+            alarm::apply(&mut self.staged, pb::AlarmRequest { action, member_id, alarm })?;
+        }
+        Ok(raised.len())
+    }
+
+    /// How many changes were left out because the same transaction changed their key again, which etcd lets some do.
+    pub fn merged(&self) -> u64 {
+        self.merged
+    }
+
+    /// Makes it durable as the state after the entry `applied`.
+    ///
+    /// # Errors
+    /// Those of [`Store::open`].
+    pub fn finish(mut self, applied: Applied) -> Result<Store, Error> {
+        self.staged.put(META, STATE_KEY, State { applied, ..self.state }.encode());
+        self.commit()?;
+        let mut store = Store::open(self.engine)?;
+        store.checkpoint()?;
+        Ok(store)
+    }
+
+    fn change(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let (rev, tombstone) = parse_etcd_key(key)?;
+        let pair = decode_pair(key, value)?;
+        let is_sound =
+            pair.mod_revision == rev.main && (0..=LOADED_REVISION_MAX).contains(&pair.version);
+        if rev.main == 0 || !(is_sound || tombstone || value.is_empty()) {
+            return Err(schema::malformed(REV, "pair", key));
+        }
+        if let Some(old) = index::newest(&self.staged, &pair.key, i64::MAX)? {
+            self.supersede(&pair.key, old, rev);
+        }
+        let (create_revision, version, lease) = (pair.create_revision, pair.version, pair.lease);
+        let meta = KeyMeta {
+            rev,
+            create_revision,
+            version,
+            lease,
+            tombstone,
+            pair_bytes: pair.encoded_len(),
+        };
+        if lease != 0 && !tombstone {
+            self.staged.put(LEASE_KEY, schema::attachment_key(lease, &pair.key), Bytes::new());
+        }
+        self.staged.put(REV, meta.rev_key(), value);
+        self.staged.put(
+            IDX,
+            schema::index_key(schema::index_prefix(&pair.key), rev.main),
+            meta.encode(),
+        );
+        self.state.revision = self.state.revision.max(rev.main);
+        Ok(())
+    }
+
+    fn supersede(&mut self, key: &[u8], old: KeyMeta, by: Rev) {
+        if old.lease != 0 {
+            self.staged.delete(LEASE_KEY, schema::attachment_key(old.lease, key));
+        }
+        // The index has room for one change of a key in a revision.
+        if old.rev.main == by.main {
+            self.staged.delete(REV, old.rev_key());
+            self.merged += 1;
+        }
+    }
+
+    fn lease(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let malformed = || schema::malformed(LEASE, "lease", key);
+        let LeaseRow { id, ttl } = LeaseRow::decode(value).map_err(|_| malformed())?;
+        let request = pb::LeaseGrantRequest { ttl, id };
+        check::lease_grant(&request).map_err(|_| malformed())?;
+        split(lease::grant(&mut self.staged, request))?.map(drop).map_err(|_| malformed())
+    }
+
+    fn alarm(&mut self, key: &[u8]) -> Result<(), Error> {
+        let pb::AlarmMember { member_id, alarm } =
+            Message::decode(key).map_err(|_| schema::malformed(schema::ALARM, "key", key))?;
+        let request = pb::AlarmRequest { action: AlarmAction::Activate.into(), member_id, alarm };
+        alarm::apply(&mut self.staged, request).map(drop)
+    }
+
+    /// Durably, so that the engine may use again what earlier commits have freed.
+    fn commit(&mut self) -> Result<(), Error> {
+        let staged = std::mem::replace(&mut self.staged, Staged::new(self.engine.view()?));
+        self.engine.commit(staged.into_batch(), Durability::Durable)?;
+        self.staged = Staged::new(self.engine.view()?);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_engine::MemoryEngine;
+    use quorate_etcd_proto::mvccpb::KeyValue;
+
+    use super::*;
+
+    #[test]
+    fn a_loader_commits_whenever_it_holds_enough() {
+        let mut loader = Loader::open(Box::new(MemoryEngine::new())).unwrap();
+        let value = vec![7; LOADER_BYTES_MAX / 4];
+        let held = [2, 3, 4, 5, 6].map(|mod_revision| {
+            let pair = KeyValue {
+                key: "k".into(),
+                value: value.clone().into(),
+                mod_revision,
+                version: 1,
+                ..KeyValue::default()
+            };
+            loader.put(Bucket::Key, &revision_bytes(mod_revision), &pair.encode_to_vec()).unwrap();
+            loader.staged.bytes() / value.len()
+        });
+        assert_eq!(held, [1, 2, 3, 0, 1]);
+    }
+}

@@ -1,0 +1,144 @@
+//! Makes the results of an applied run visible, in a fixed order.
+//!
+//! The state machine commits a run at once. Then come the new state, the events for watches, the
+//! leases, the replies to this node's clients, and last the applied index for the Raft side, which
+//! releases linearizable reads. So a client that has its reply can read its own write, a released
+//! read sees everything before it, and a watch never reports a revision that its client cannot read
+//! yet.
+//!
+//! Other threads may run between any two of these steps. A simulator reproduces that through
+//! [`Turns`](quorate_host::Turns): the apply side's round may end after each publication, and the
+//! next round continues there.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
+
+use quorate_engine::SizeBytes;
+use quorate_etcd_kv::{ApplyOutput, LeaseChange, LeaseRecord, Reader, RevisionEvents};
+use quorate_host::{nanoseconds, oneshot::WakeBatch};
+use quorate_raft::Term;
+
+use crate::config::Bug;
+use crate::metrics::count_leases;
+use crate::shared::{Answered, Shared};
+
+/// One result that becomes visible atomically.
+#[derive(Debug)]
+pub(crate) enum Publication {
+    /// The state that reads see, and its size.
+    State(Box<Reader>, SizeBytes),
+    /// Revisions for watches.
+    Events(Vec<Arc<RevisionEvents>>),
+    /// Watches continue in a state that was installed from a snapshot at this revision.
+    Restored(i64),
+    /// Leases that were granted, checkpointed or revoked.
+    Leases(Vec<LeaseChange>),
+    /// All leases, after a snapshot was installed.
+    AllLeases(Vec<(i64, LeaseRecord)>),
+    /// This node leads this term and has applied all earlier ones, so its lessor starts to keep
+    /// time.
+    Promotion(Term),
+    /// Replies to this node's clients.
+    Answers(Vec<(u64, Answered)>),
+    /// The applied index, for the Raft side.
+    Applied(u64),
+}
+
+/// The results that are applied and not yet visible, in order.
+#[derive(Debug, Default)]
+pub(crate) struct Publications(VecDeque<Publication>);
+
+impl Publications {
+    /// Whether everything is visible.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Queues a result after the others.
+    pub(crate) fn push(&mut self, publication: Publication) {
+        self.0.push_back(publication);
+    }
+
+    /// Queues the results of a run, except its new state. `mine` has, for each reply, the sequence
+    /// number of the local proposal that waits for it. `index` is the run's last entry.
+    pub(crate) fn push_run(
+        &mut self,
+        output: ApplyOutput,
+        mine: Vec<Option<u64>>,
+        promotion: Option<Term>,
+        index: u64,
+    ) {
+        let ApplyOutput { replies, revisions, leases, .. } = output;
+        let is_mine = |(sequence, reply): (Option<u64>, Answered)| Some((sequence?, reply));
+        let answers: Vec<_> = mine.into_iter().zip(replies).filter_map(is_mine).collect();
+        if !revisions.is_empty() {
+            self.push(Publication::Events(revisions));
+        }
+        if !leases.is_empty() {
+            self.push(Publication::Leases(leases));
+        }
+        if let Some(term) = promotion {
+            self.push(Publication::Promotion(term));
+        }
+        if !answers.is_empty() {
+            self.push(Publication::Answers(answers));
+        }
+        self.push(Publication::Applied(index));
+    }
+
+    /// Publishes the queue, or as much as a simulator's turn allows. Returns whether the queue is
+    /// empty.
+    pub(crate) fn publish(&mut self, shared: &Shared) -> bool {
+        while let Some(publication) = self.0.pop_front() {
+            publication.publish(shared);
+            if !self.0.is_empty() && shared.host.turns.ends_round() {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl Publication {
+    fn publish(self, shared: &Shared) {
+        match self {
+            Self::State(reader, size) => {
+                shared.state.reader.store(Arc::from(reader));
+                shared.state.sizes.total.store(size.total, Relaxed);
+                shared.state.sizes.live.store(size.in_use, Relaxed);
+                shared.state.sizes.pinned.store(size.pinned, Relaxed);
+            }
+            Self::Events(revisions) => shared.watches.publish(told(shared, &revisions)),
+            Self::Restored(revision) => shared.watches.restored(revision),
+            Self::Leases(changes) => {
+                let (now, mut lessor) = (shared.host.clock.now(), shared.lessor.lock());
+                for change in &changes {
+                    lessor.apply(now.0, change);
+                }
+                count_leases(&shared.metrics, lessor.len());
+            }
+            Self::AllLeases(leases) => {
+                count_leases(&shared.metrics, leases.len());
+                shared.lessor.lock().load(leases);
+            }
+            Self::Promotion(term) => {
+                let extend_ns = nanoseconds(shared.config.election_timeout);
+                shared.lessor.lock().promote(shared.host.clock.now().0, extend_ns, term.0);
+            }
+            Self::Answers(answers) => {
+                shared.pending.answer(answers, &mut WakeBatch::default());
+            }
+            Self::Applied(index) => shared.replica.set_applied(index),
+        }
+    }
+}
+
+/// The revisions that watches receive: all of them, unless a bug is injected.
+fn told<'a>(shared: &Shared, revisions: &'a [Arc<RevisionEvents>]) -> &'a [Arc<RevisionEvents>] {
+    match revisions.split_last() {
+        Some((_, told)) if shared.makes(Bug::EventsForgotten) => told,
+        Some(_) | None => revisions,
+    }
+}

@@ -1,0 +1,359 @@
+//! A server's settings, already parsed. The command line, environment and configuration file are
+//! read elsewhere.
+//!
+//! Names and defaults are etcd's (`etcd --help`), so that operators recognize their settings.
+
+use std::{
+    collections::BTreeMap, net::SocketAddr, num::NonZeroUsize, path::PathBuf, sync::Arc,
+    time::Duration,
+};
+
+use quorate_etcd_api::{
+    HttpAccess, Limits, auth::AuthSettings, metrics::Reporting, serve::ListenAddress,
+};
+use quorate_etcd_kv::lessor::CHECKPOINT_INTERVAL_SECONDS;
+use quorate_tls::Tls;
+
+/// The settings of one server process.
+#[derive(Clone, Debug)]
+pub struct ServerConfig {
+    /// This member's name: a key of `initial_cluster`.
+    pub name: String,
+    /// The directory of all durable data; created if it is missing.
+    pub data_dir: PathBuf,
+    /// Where clients are served.
+    pub listen_client: Vec<ListenAddress>,
+    /// Where everything but gRPC is served; none: at `listen_client`.
+    pub listen_client_http: Vec<ListenAddress>,
+    /// What is served over plain HTTP, and to whom.
+    pub http: HttpAccess,
+    /// Where only metrics and health are served.
+    pub listen_metrics: Vec<ListenAddress>,
+    /// The URLs advertised to clients.
+    pub advertise_client_urls: Vec<String>,
+    /// Where peers are served: `IP:port` or `unix://PATH`.
+    pub listen_peer: Vec<String>,
+    /// Every member of the cluster: its name and its peer URLs (`http://host:port`). This member's
+    /// own are the advertised ones; they decide its id.
+    pub initial_cluster: BTreeMap<String, Vec<String>>,
+    /// Keeps clusters with the same addresses apart.
+    pub initial_cluster_token: String,
+    /// This member was added to a running cluster, and learns its id from the other members.
+    pub joins: bool,
+    /// The feature level to which a new cluster rises by itself, once all its founding members
+    /// have connected and support it.
+    pub new_cluster_level: u8,
+    /// After the permanent loss of a majority: makes a new one-member cluster from this directory
+    /// (etcd: `--force-new-cluster`).
+    pub forces_new_cluster: bool,
+    /// The peers may lie, and what they send is screened (`--consensus accountable`).
+    pub is_accountable: bool,
+    /// A member with damaged files asks the others to replace it, and continues as the new member.
+    /// Read by the program.
+    pub replaces_damaged: bool,
+    /// The value of `--advice`. Read by the adviser.
+    pub advice: String,
+    /// The value of `--recovery-auto`. Read by the adviser.
+    pub recovery_auto: String,
+    /// The value of `--leader-preference`. Read by the adviser.
+    pub leader_preference: String,
+    /// How long another member has to be the better leader. Read by the adviser.
+    pub leader_hold_time: Duration,
+    /// Describes a damaged file with which the member runs anyway, because the others cannot
+    /// replace it. The member avoids leading, since a leader reads all of its state for snapshots.
+    pub known_damage: Option<String>,
+    /// TLS for clients at `https://` addresses. Read by the program.
+    pub client_tls: Option<Arc<Tls>>,
+    /// TLS between members. Read by the program.
+    pub peer_tls: Option<Arc<Tls>>,
+    /// Compresses peer traffic where that saves bytes. Read by the program.
+    pub compresses_for_peers: bool,
+    /// Only connections whose recent round trips take at least this long are compressed.
+    pub compressed_round_trip_min: Duration,
+    /// Sends peer messages as HTTP requests with JSON bodies. Read by the program.
+    pub speaks_http_to_peers: bool,
+    /// The member's scheduled backups. Read by the program.
+    pub backups: BackupSchedule,
+    /// The parent, if this cluster is a site. Read by the program.
+    pub uplink: Option<quorate_etcd_api::sites::UplinkConfig>,
+    /// The store of regions and TiKV's API. Read by the program.
+    pub tikv: TikvSettings,
+    /// The most members that were added as learners (etcd: `--max-learners`).
+    pub learners_max: usize,
+    /// Members are added and removed only while a majority has been connected for some seconds, as
+    /// by etcd's `--strict-reconfig-check`. A change that would cost the majority is refused in any
+    /// case.
+    pub changes_need_connections: bool,
+    /// When members compare their hashes.
+    pub corruption_checks: CorruptionChecks,
+    /// The state's file is defragmented at the start if this many bytes of it are free; 0: never.
+    pub start_defragment_bytes: u64,
+    /// For tests: what one step of a rewrite copies, in bytes, and a file with nothing to give back
+    /// is rewritten too.
+    pub defragment_step_bytes: Option<usize>,
+    /// Whether a file that a compaction has left mostly free is rewritten.
+    pub defragments_unasked: bool,
+    /// The log directory of the etcd whose data directory is taken over, if it was separate.
+    pub etcd_wal_dir: Option<PathBuf>,
+    /// The detail of metrics and log lines.
+    pub reporting: Reporting,
+    /// A leader answers linearizable reads alone for most of an election timeout after a write
+    /// ([`Membership::lease_ms`]).
+    ///
+    /// [`Membership::lease_ms`]: quorate_raft::Membership::lease_ms
+    pub read_leases: bool,
+    /// How fast snapshots are sent to other members, all together; zero: no limit.
+    pub snapshot_bytes_per_second: u64,
+    /// The interval between a leader's heartbeats.
+    pub heartbeat_interval: Duration,
+    /// How long a follower waits for a heartbeat, at least.
+    pub election_timeout: Duration,
+    /// Shortens that wait while leaders are seldom silent.
+    pub adaptive_timeout: bool,
+    /// Idle groups stop sending heartbeats. Useful with many groups.
+    pub quiesces: bool,
+    /// How many applied entries accumulate before the log is compacted.
+    pub snapshot_count: u64,
+    /// How many entries compaction keeps for followers that lag a little.
+    pub snapshot_catchup_entries: u64,
+    /// State larger than this raises the NOSPACE alarm; 0 means [`QUOTA_BYTES_DEFAULT`].
+    pub quota_backend_bytes: u64,
+    /// The reserve of the disk.
+    pub disk: super::DiskSettings,
+    /// The largest request.
+    pub max_request_bytes: u32,
+    /// The most operations in one transaction.
+    pub max_txn_ops: usize,
+    /// How many threads serve clients; 0: one for each core.
+    pub client_threads: usize,
+    /// The limits on clients.
+    pub limits: Limits,
+    /// Automatic compaction of old revisions.
+    pub auto_compaction: AutoCompaction,
+    /// How long a request waits at a member that is catching up, before it is refused
+    /// (`--wait-cluster-ready-timeout`).
+    pub cluster_ready_wait: Duration,
+    /// How often a leader checkpoints the remaining time of longer leases in the log, in whole
+    /// seconds.
+    pub lease_checkpoint_interval: Duration,
+    /// The interval of progress notifications for idle watches that ask for them.
+    pub watch_progress_notify_interval: Duration,
+    /// How old a state serializable reads may see; zero: any.
+    pub serializable_age_max: Duration,
+    /// How clients authenticate.
+    pub auth: AuthSettings,
+    /// The version reported to clients, which parse it to detect features.
+    pub reported_version: String,
+    /// Identifies this build, for operators.
+    pub build: String,
+    /// The size of a log segment; `None`: the default.
+    pub wal_segment_bytes: Option<u64>,
+    /// The most committed payload that waits for the state machine, in bytes; `None`: the default.
+    pub apply_bytes_max: Option<u64>,
+    /// Limits of the key space that have no flag.
+    pub store_limits: quorate_etcd_kv::StoreLimits,
+    /// The bytes of applied writes in memory that trigger a checkpoint. A start replays at most
+    /// four times as many, plus a few runs of entries.
+    pub memtable_bytes: usize,
+    /// Lower values for limits without a flag; `None`: the defaults.
+    pub lower_limits: Option<super::LowerLimits>,
+    /// How much memory the flight recorder takes, in bytes; 0: there is none.
+    pub flight_recorder_bytes: usize,
+    /// Never wait for the disk. Loses acknowledged writes in a power cut; for tests only.
+    pub unsafe_no_fsync: bool,
+    /// Guarantees broken on purpose, to test the checkers.
+    #[cfg(feature = "mutants")]
+    pub breaks: super::Breaks,
+}
+
+impl ServerConfig {
+    /// How long a request may take (etcd: `ReqTimeout`).
+    pub fn request_timeout(&self) -> Duration {
+        Duration::from_secs(5) + 2 * self.election_timeout
+    }
+
+    /// The most that the state may hold, in bytes.
+    pub fn quota_bytes(&self) -> u64 {
+        match self.quota_backend_bytes {
+            0 => QUOTA_BYTES_DEFAULT,
+            bytes => bytes,
+        }
+    }
+}
+
+/// Where and when a member takes backups.
+#[derive(Clone, Debug)]
+pub struct BackupSchedule {
+    /// `None`: it takes none.
+    pub dir: Option<PathBuf>,
+    /// From the end of one to the beginning of the next.
+    pub interval: Duration,
+    /// How many are kept.
+    pub keep: NonZeroUsize,
+    /// How many backups of regions are kept. `None`: as many as `keep`; 0: none are taken.
+    pub regions_keep: Option<usize>,
+    /// The file of the public keys that backups are encrypted to. `None`: they are plain.
+    pub encrypt_to: Option<PathBuf>,
+}
+
+impl Default for BackupSchedule {
+    fn default() -> Self {
+        let keep = const { NonZeroUsize::new(24).unwrap() };
+        Self {
+            dir: None,
+            interval: Duration::from_hours(1),
+            keep,
+            regions_keep: None,
+            encrypt_to: None,
+        }
+    }
+}
+
+/// Whether a member has a store of regions, and how it serves TiKV's API.
+#[derive(Clone, Debug)]
+pub struct TikvSettings {
+    /// It has a store.
+    pub is_enabled: bool,
+    /// Any client may use TiKV's API, even while etcd's authentication is on.
+    pub ignores_auth: bool,
+    /// TLS clients must show a certificate.
+    pub requires_certificates: bool,
+    /// A larger region is split.
+    pub split_bytes: u64,
+    /// The store's labels, such as its zone.
+    pub labels: Vec<(String, String)>,
+    /// How long a store is down before its replicas are rebuilt on others.
+    pub store_down_time: Duration,
+    /// The most that the store should take of its disk.
+    pub capacity_bytes: Option<u64>,
+    /// How many replicas a region should have.
+    pub replicas: usize,
+    /// How long old versions of transactions' keys are kept.
+    pub gc_life_time: Duration,
+    /// The flags for these that were given, without their dashes.
+    pub given_flags: Vec<&'static str>,
+}
+
+impl Default for TikvSettings {
+    fn default() -> Self {
+        Self {
+            is_enabled: false,
+            ignores_auth: false,
+            requires_certificates: false,
+            split_bytes: 96 << 20,
+            labels: Vec::new(),
+            store_down_time: Duration::from_mins(30),
+            capacity_bytes: None,
+            replicas: 3,
+            gc_life_time: Duration::from_mins(10),
+            given_flags: Vec::new(),
+        }
+    }
+}
+
+/// When old revisions are compacted automatically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoCompaction {
+    /// Never.
+    Off,
+    /// Revisions older than this.
+    Periodic(Duration),
+    /// All but this many latest revisions.
+    Revision(i64),
+}
+
+/// The quota when none is set: etcd's 2 GiB.
+pub const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
+
+impl Default for ServerConfig {
+    fn default() -> Self {
+        let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        Self {
+            name: "default".into(),
+            data_dir: "default.etcd".into(),
+            listen_client: vec![ListenAddress::Tcp(local(2379))],
+            listen_client_http: Vec::new(),
+            http: HttpAccess::default(),
+            listen_metrics: Vec::new(),
+            advertise_client_urls: vec!["http://localhost:2379".into()],
+            listen_peer: vec![local(2380).to_string()],
+            initial_cluster: BTreeMap::from([(
+                "default".into(),
+                vec!["http://localhost:2380".into()],
+            )]),
+            initial_cluster_token: "etcd-cluster".into(),
+            joins: false,
+            new_cluster_level: quorate_etcd_kv::FEATURE_LEVEL_FIRST,
+            forces_new_cluster: false,
+            is_accountable: false,
+            replaces_damaged: true,
+            advice: String::new(),
+            recovery_auto: "slow-disk:move-leader".into(),
+            leader_preference: "allow".into(),
+            leader_hold_time: Duration::from_mins(5),
+            known_damage: None,
+            client_tls: None,
+            peer_tls: None,
+            compresses_for_peers: true,
+            compressed_round_trip_min: Duration::from_millis(10),
+            speaks_http_to_peers: false,
+            backups: BackupSchedule::default(),
+            uplink: None,
+            tikv: TikvSettings::default(),
+            learners_max: 1,
+            changes_need_connections: false,
+            corruption_checks: CorruptionChecks::default(),
+            start_defragment_bytes: 0,
+            defragment_step_bytes: None,
+            defragments_unasked: true,
+            etcd_wal_dir: None,
+            reporting: Reporting::default(),
+            read_leases: false,
+            snapshot_bytes_per_second: quorate_host::SNAPSHOT_BYTES_PER_SECOND,
+            heartbeat_interval: Duration::from_millis(100),
+            election_timeout: Duration::from_secs(1),
+            adaptive_timeout: true,
+            quiesces: false,
+            snapshot_count: 10_000,
+            snapshot_catchup_entries: 5_000,
+            quota_backend_bytes: 0,
+            disk: super::DiskSettings::default(),
+            max_request_bytes: 3 << 19,
+            max_txn_ops: 128,
+            client_threads: 0,
+            limits: Limits::default(),
+            auto_compaction: AutoCompaction::Off,
+            cluster_ready_wait: Duration::from_secs(5),
+            lease_checkpoint_interval: Duration::from_secs(CHECKPOINT_INTERVAL_SECONDS.into()),
+            watch_progress_notify_interval: Duration::from_mins(10),
+            auth: AuthSettings::default(),
+            serializable_age_max: Duration::ZERO,
+            reported_version: "3.7.1".into(),
+            build: env!("CARGO_PKG_VERSION").into(),
+            wal_segment_bytes: None,
+            apply_bytes_max: None,
+            store_limits: quorate_etcd_kv::StoreLimits::default(),
+            memtable_bytes: quorate_storage::EngineConfig::default().memtable_bytes,
+            lower_limits: None,
+            flight_recorder_bytes: quorate_flight::RING_BYTES_DEFAULT,
+            unsafe_no_fsync: false,
+            #[cfg(feature = "mutants")]
+            breaks: super::Breaks::default(),
+        }
+    }
+}
+
+/// When members compare their hashes. By default never, as in etcd.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CorruptionChecks {
+    /// Once after the start (etcd: the feature gate `InitialCorruptCheck`).
+    pub at_start: bool,
+    /// How often a leader compares the whole history; zero: never (etcd: `--corrupt-check-time`).
+    pub history_interval: Duration,
+    /// How often it compares what the last compaction hashed; zero: never (etcd:
+    /// `--compact-hash-check-time`).
+    pub compaction_interval: Duration,
+}
+
+/// The interval of [`LeaderTasks::tick`](crate::LeaderTasks::tick).
+pub const TICK: Duration = Duration::from_millis(200);

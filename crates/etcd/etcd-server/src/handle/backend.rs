@@ -1,0 +1,471 @@
+//! The backend of etcd's services.
+
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::Poll,
+    time::Duration,
+};
+
+use quorate_etcd_api::{
+    backend::{
+        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
+        SnapshotStream, Status,
+    },
+    metrics::Gauge,
+    open_views::OpenViews,
+    watches::Watches,
+};
+use quorate_etcd_disk::backup::Export;
+use quorate_etcd_kv::{
+    Command, HashKv, Reader, Reply, RequestError,
+    auth::{Caller, ROOT},
+};
+use quorate_etcd_proto::{
+    etcdserverpb::{Member, TxnRequest, request_op::Request},
+    inspect::{MemberBuild, RaftResponse},
+};
+use quorate_host::{
+    Waiter, nanoseconds,
+    oneshot::{Slot, Wait},
+};
+use quorate_raft::NodeId;
+
+use super::forwarding::ASK_AGAIN_AFTER;
+use super::{Handle, account::NO_WITNESS};
+use crate::config::Bug;
+use crate::maintenance::{defragment, file_compaction, space_alarm};
+use crate::members::{health_check, later_member_id, require_root, strict_reconfig};
+use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, TimeLeft};
+use crate::peer_calls::inspection;
+use crate::shared::{MachineInput, Shared, key_count, reply, server_error};
+use crate::{diagnostics, members, readiness, upgrade};
+
+/// A leader check that takes longer is counted as slow (etcd: `readIndexRetryTime`).
+const SLOW_READ: Duration = Duration::from_millis(500);
+
+/// A leader hears from every live member within this many heartbeats.
+const HEARD_WITHIN: u32 = 3;
+
+/// The election timeouts that a leadership transfer may take. The core aborts it after one; the old
+/// leader may then be gone, and an election takes two.
+const TRANSFER_ELECTIONS_MAX: u32 = 3;
+
+impl Backend for Handle {
+    fn identity(&self) -> Identity {
+        let identity = &self.0.host.identity;
+        Identity { cluster_id: identity.cluster_id, member_id: identity.me.0 }
+    }
+
+    fn reader(&self) -> Reader {
+        self.0.host.turns.interleave();
+        let reader = Reader::clone(&self.0.state.reader.load());
+        self.0.host.turns.interleave();
+        reader
+    }
+
+    fn makes(&self, bug: quorate_etcd_api::HandlerBug) -> bool {
+        self.0.makes(Bug::Handler(bug))
+    }
+
+    fn raft_term(&self) -> u64 {
+        self.0.replica.status.term().0
+    }
+
+    async fn ready(&self) -> Result<(), ServerError> {
+        readiness::wait(&self.0).await
+    }
+
+    fn catching_up(&self) -> Option<String> {
+        readiness::obstacle(&self.0)
+    }
+
+    fn receives_snapshot(&self) -> bool {
+        self.0.replica.receives_snapshot()
+    }
+
+    async fn propose(
+        &self,
+        command: &Command,
+        admit: impl Future<Output = Result<Admitted, ServerError>> + Send,
+    ) -> Result<Reply, ServerError> {
+        if self.is_witness() {
+            return Err(ServerError::Witness);
+        }
+        self.check_operations(command)?;
+        self.check_room(command, 0)?;
+        let _counted = GaugeGuard::new(&self.0.metrics.proposals_pending);
+        let deadline = self.0.host.clock.now().after(nanoseconds(self.0.request_timeout()));
+        if let Some(delay) = file_compaction::write_delay(&self.0).max(self.0.advice.write_delay())
+        {
+            let clock = &self.0.host.clock;
+            Box::pin(clock.sleep_until(clock.now().after(nanoseconds(delay)))).await;
+        }
+        let mut admit = pin!(admit);
+        // The common case needs no timer: the node times out the proposals that it has.
+        let at_once = poll_fn(|cx| Poll::Ready(admit.as_mut().poll(cx))).await;
+        if let Poll::Ready(admitted) = at_once {
+            return self.propose_admitted(command, admitted?).await;
+        }
+        let later = async { self.propose_admitted(command, admit.await?).await };
+        Box::pin(self.0.host.clock.before(deadline, later))
+            .await
+            .unwrap_or(Err(ServerError::Timeout))
+    }
+
+    async fn read_barrier(&self) -> Result<(), ServerError> {
+        #[cfg(feature = "mutants")]
+        if self.0.config.breaks.stale_reads
+            && self.0.replica.status.leader() == Some(self.0.host.identity.me)
+        {
+            return Ok(());
+        }
+        if self.0.makes(Bug::ReadUnconfirmed) && self.0.replica.status.leads().is_some() {
+            return Ok(());
+        }
+        let slot = Slot::here();
+        let begun = self.0.host.clock.now();
+        let ask = || self.0.replica.read(Waiter::Task(Arc::clone(&slot)));
+        self.0.host.quietly(ask).attend_last().await;
+        let confirmed = Wait(slot).await;
+        if self.0.host.clock.elapsed(begun) > SLOW_READ {
+            self.0.metrics.read_indexes_slow.increment();
+        }
+        confirmed.map_err(server_error)
+    }
+
+    fn status(&self) -> Status {
+        let standing = &self.0.replica.status;
+        let known = standing.leadership();
+        let (members, me) = (self.0.replica.members(), self.0.host.identity.me);
+        // A joining member is a learner, even before it has the entry that says so.
+        let is_joining = !members.contains(me) && !self.serves();
+        let mut errors = self.0.replica.errors();
+        errors.extend(diagnostics::disk_error(&self.0));
+        errors.extend(diagnostics::damage_error(&self.0));
+        errors.extend(self.0.account.alarms.lock().iter().cloned());
+        Status {
+            leader: known.leader.map(|leader| leader.0),
+            raft_term: known.term.0,
+            commit_index: standing.commit(),
+            applied_index: standing.applied(),
+            is_learner: is_joining || members.learners.contains(&me),
+            file_bytes: self.0.state.sizes.total.load(Relaxed),
+            db_size_bytes: self.0.state.sizes.live.load(Relaxed),
+            errors,
+            warnings: self.0.replica.losses(),
+        }
+    }
+
+    async fn raft(&self) -> Result<RaftResponse, ServerError> {
+        let slot = Slot::here();
+        self.0.replica.inspect(Waiter::Task(Arc::clone(&slot)));
+        let found = Wait(slot).await.map_err(server_error)?;
+        let awaiting_vote = members::awaiting_vote(&self.0).iter().map(|node| node.0).collect();
+        let response = inspection::response(found, self.0.config.build.clone());
+        Ok(RaftResponse { awaiting_vote, ..response })
+    }
+
+    async fn raft_of_witness(&self, id: u64) -> Result<RaftResponse, ServerError> {
+        inspection::ask_witness(&self.0, NodeId(id)).await
+    }
+
+    async fn examine_peer(&self, member: u64, question: &'static [u8]) -> Option<bytes::Bytes> {
+        self.question(NodeId(member), question.into(), Duration::from_secs(2)).await
+    }
+
+    async fn builds(&self) -> Vec<MemberBuild> {
+        upgrade::builds(&self.0).await
+    }
+
+    async fn raise_level(&self, caller: Option<&Caller>, level: u32) -> Result<(), ServerError> {
+        self.require_root_now(caller).await?;
+        upgrade::raise_level(&self.0, level, self.require_root_now(caller)).await
+    }
+
+    async fn move_leader(&self, to: u64) -> Result<(), ServerError> {
+        self.move_leader_for(Some(&Caller::certified(ROOT)), to).await
+    }
+
+    async fn move_leader_for(&self, caller: Option<&Caller>, to: u64) -> Result<(), ServerError> {
+        let Shared { host, replica, config, .. } = &*self.0;
+        let (status, clock) = (&replica.status, &host.clock);
+        let to = NodeId(to);
+        if status.leads().is_none() {
+            return Err(ServerError::NotLeader);
+        }
+        if !replica.members().voters.contains(&to) || to.is_witness() {
+            return Err(ServerError::BadLeaderTransferee);
+        }
+        health_check::transferee(&self.0, to).await?;
+        require_root(&self.reader(), caller)?;
+        replica.transfer_leader(to);
+        let wait = config.election_timeout * TRANSFER_ELECTIONS_MAX;
+        let deadline = clock.now().after(nanoseconds(wait));
+        while status.leader() != Some(to) {
+            if clock.now() >= deadline {
+                return Err(ServerError::TransferTimeout);
+            }
+            clock.sleep_until(clock.now().after(nanoseconds(ASK_AGAIN_AFTER))).await;
+        }
+        Ok(())
+    }
+
+    fn leaderless_for(&self) -> Option<Duration> {
+        let since = self.0.replica.status.leaderless_since()?;
+        Some(Duration::from_nanos(self.0.host.clock.now().since(since)))
+    }
+
+    fn is_witness(&self) -> bool {
+        self.0.host.identity.me.is_witness()
+    }
+
+    fn members(&self) -> Vec<Member> {
+        members::list(&self.0)
+    }
+
+    async fn change_members_for(
+        &self,
+        caller: Option<&Caller>,
+        change: MembersChange,
+    ) -> Result<u64, ServerError> {
+        if self.0.config.is_accountable
+            && matches!(change, MembersChange::Add { is_witness: true, .. })
+        {
+            return Err(ServerError::Refused(NO_WITNESS.to_owned()));
+        }
+        strict_reconfig::check(&self.0, &change)?;
+        let level = || self.reader().feature_level();
+        if matches!(change, MembersChange::Demote(_))
+            && level()? < quorate_etcd_kv::FEATURE_LEVEL_STORES
+        {
+            return Err(ServerError::Unimplemented("a demotion needs feature level 4"));
+        }
+        let drawn = |peer_urls: &[String], is_witness| {
+            let salt = self.0.host.vfs.random();
+            let salt = salt.map_err(|error| ServerError::Internal(error.to_string()))?;
+            Ok::<_, ServerError>(later_member_id(
+                peer_urls,
+                &self.0.config.initial_cluster_token,
+                (salt, is_witness),
+            ))
+        };
+        let id = match &change {
+            MembersChange::Add { peer_urls, is_witness, .. } => drawn(peer_urls, *is_witness)?,
+            MembersChange::Replace(old) => drawn(&[], NodeId(*old).is_witness())?,
+            MembersChange::Remove(id)
+            | MembersChange::Update { id, .. }
+            | MembersChange::Demote(id)
+            | MembersChange::Promote(id) => *id,
+        };
+        let members = self.0.replica.members();
+        let was_member = members.contains(NodeId(id));
+        let promotes = matches!(change, MembersChange::Promote(_));
+        let promotes = promotes && members.learners.contains(&NodeId(id));
+        let removes = matches!(change, MembersChange::Remove(_));
+        let requester = Requester::Client(caller.cloned());
+        let call = Call::Members(ForwardedChange { id, change, requester });
+        let (clock, beats) = (&self.0.host.clock, self.0.config.heartbeat_interval * HEARD_WITHIN);
+        let asked_at = clock.now();
+        let mut answer = self.ask_leader(&call).await?;
+        if let Answer::Members(ChangeOutcome::Refused(
+            MembersError::LearnerNotReady | MembersError::NotEnoughStarted,
+        )) = answer
+            && clock.elapsed(asked_at) < beats
+        {
+            // A leader of release 91dd2a3 refuses at once, by heartbeats that it counts anew with
+            // each election timeout.
+            clock.sleep_until(clock.now().after(nanoseconds(beats))).await;
+            answer = self.ask_leader(&call).await?;
+        }
+        match answer {
+            Answer::Members(ChangeOutcome::Done) => Ok(id),
+            // The answer to an earlier call was lost.
+            Answer::Members(ChangeOutcome::Refused(MembersError::NotFound))
+                if removes && was_member =>
+            {
+                Ok(id)
+            }
+            Answer::Members(ChangeOutcome::Refused(MembersError::NotLearner)) if promotes => Ok(id),
+            Answer::Members(ChangeOutcome::Refused(error)) => Err(error.into()),
+            Answer::Members(_) => Err(ServerError::Timeout),
+            Answer::Denied(why) => Err(why.into()),
+            Answer::Failed(words) => Err(ServerError::Internal(words)),
+            Answer::TryAgain
+            | Answer::Hash(_)
+            | Answer::Inspected(_)
+            | Answer::Renewed(_)
+            | Answer::TimeToLive(_) => Err(ServerError::LeaderChanged),
+        }
+    }
+
+    async fn leases_renew(&self, ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError> {
+        let count = ids.len();
+        match self.ask_leader(&Call::Renew { ids: ids.into() }).await? {
+            Answer::Renewed(ttls) if ttls.len() == count => Ok(ttls),
+            Answer::Failed(words) => Err(ServerError::Internal(words)),
+            Answer::Renewed(_)
+            | Answer::TryAgain
+            | Answer::Denied(_)
+            | Answer::Hash(_)
+            | Answer::Inspected(_)
+            | Answer::TimeToLive(_)
+            | Answer::Members(_) => Err(ServerError::LeaderChanged),
+        }
+    }
+
+    async fn lease_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
+        let left = match self.ask_leader(&Call::TimeToLive { id }).await? {
+            Answer::TimeToLive(left) => left,
+            Answer::Failed(words) => return Err(ServerError::Internal(words)),
+            Answer::TryAgain
+            | Answer::Hash(_)
+            | Answer::Inspected(_)
+            | Answer::Renewed(_)
+            | Answer::Denied(_)
+            | Answer::Members(_) => {
+                return Err(ServerError::LeaderChanged);
+            }
+        };
+        Ok(left.map(|TimeLeft { remaining_ttl, granted_ttl }| LeaseTimeToLive {
+            remaining_ttl,
+            granted_ttl,
+        }))
+    }
+
+    fn lease_count(&self) -> usize {
+        // The lessor may be locked for seconds.
+        usize::try_from(self.0.metrics.leases.get()).unwrap_or(0)
+    }
+
+    fn key_count(&self) -> Option<i64> {
+        key_count::get(&self.0)
+    }
+
+    async fn defragment_idle(&self) {
+        defragment::wait_until_idle(&self.0).await;
+    }
+
+    async fn defragment(&self) -> Result<(), ServerError> {
+        defragment::run(&self.0).await
+    }
+
+    fn watches(&self) -> &Arc<Watches> {
+        &self.0.watches
+    }
+
+    fn views(&self) -> &Arc<OpenViews> {
+        &self.0.views
+    }
+
+    fn compaction_hash(&self, revision: i64) -> Option<HashKv> {
+        self.0.hashes.at(revision)
+    }
+
+    async fn purged(&self, revision: i64) -> Result<(), ServerError> {
+        let slot = Slot::here();
+        self.0.tell_machine(MachineInput::Purged(revision, Waiter::Task(Arc::clone(&slot))));
+        Wait(slot).await.map_err(server_error)
+    }
+
+    fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
+        self.warn_if_backup_lacks_regions();
+        let mut export = Export::new(self.reader(), self.provenance());
+        let next = move || {
+            let chunk = export.next()?.map_err(|error| ServerError::Internal(error.to_string()));
+            Some(chunk.map(|chunk| (chunk, export.size_bytes())))
+        };
+        Ok(SnapshotStream { chunks: Box::new(std::iter::from_fn(next)) })
+    }
+}
+
+/// Adds one to a gauge until dropped, which includes a client's disconnect.
+struct GaugeGuard<'a>(&'a Gauge);
+
+impl<'a> GaugeGuard<'a> {
+    fn new(gauge: &'a Gauge) -> Self {
+        gauge.add(1);
+        Self(gauge)
+    }
+}
+
+impl Drop for GaugeGuard<'_> {
+    fn drop(&mut self) {
+        self.0.add(-1);
+    }
+}
+
+/// Whether a command can make the state larger.
+fn grows(command: &Command) -> bool {
+    match command {
+        Command::Put(_) | Command::LeaseGrant(_) => true,
+        Command::Txn(txn) => puts(txn),
+        Command::Sites(_) => true,
+        Command::By(_, inner) => grows(inner),
+        Command::DeleteRange(_)
+        | Command::Compaction(_)
+        | Command::LeaseRevoke(_)
+        | Command::LeaseCheckpoint(_)
+        | Command::Alarm(_)
+        | Command::Auth(_)
+        | Command::RaiseLevel(_)
+        | Command::Stores(_)
+        | Command::MemberDirectories(_)
+        | Command::Accountable(_)
+        | Command::MemberInfo(_) => false,
+    }
+}
+
+/// Whether a transaction, or one inside it, has a put.
+fn puts(txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|operation| match &operation.request {
+        Some(Request::RequestPut(_)) => true,
+        Some(Request::RequestTxn(inner)) => puts(inner),
+        Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => false,
+    })
+}
+
+impl Handle {
+    /// Refuses a command that would grow the state beyond its quota, and raises the alarm that
+    /// makes all members refuse such commands. `kept_bytes` are the bytes of old values that the
+    /// command rewrites. Also refuses one that would use the disk's reserve; the program that
+    /// measures the disk raises the alarm for that.
+    ///
+    /// Source: etcd `server/etcdserver/api/v3rpc/quota.go`.
+    pub(super) fn check_room(&self, command: &Command, kept_bytes: u64) -> Result<(), ServerError> {
+        let shared = &self.0;
+        let bytes = || command.record_len().saturating_add(kept_bytes.try_into().unwrap_or(0));
+        if grows(command) && !shared.config.disk.keys.admit(bytes) {
+            return Err(RequestError::NoSpace.into());
+        }
+        let live_bytes = shared.state.sizes.live.load(Relaxed);
+        let quota_bytes = shared.config.quota_bytes();
+        // Requests are measured only near the quota, since that traverses each one.
+        let kept = live_bytes + kept_bytes;
+        if kept + u64::from(shared.config.max_request_bytes) <= quota_bytes
+            || !grows(command)
+            || kept + command.record_len() as u64 <= quota_bytes
+        {
+            return Ok(());
+        }
+        space_alarm::raise(shared, live_bytes);
+        Err(RequestError::NoSpace.into())
+    }
+
+    async fn propose_admitted(
+        &self,
+        command: &Command,
+        admitted: Admitted,
+    ) -> Result<Reply, ServerError> {
+        if admitted.kept_bytes() > 0 {
+            self.check_rewrite(command)?;
+            self.check_room(command, admitted.kept_bytes())?;
+        }
+        let slot = Slot::here();
+        let (waiter, mut trace) = (Waiter::Task(Arc::clone(&slot)), None);
+        let propose = || trace = self.0.propose_admitted(command, waiter, admitted);
+        self.0.host.quietly(propose).attend_last().await;
+        reply(Wait(slot).await)
+    }
+}

@@ -1,0 +1,98 @@
+//! [`Handle`], through which the rest of the process reaches a running member.
+//!
+//! | File | Caller |
+//! |---|---|
+//! | `backend` | etcd's services: proposals, reads, leases, members, maintenance |
+//! | `account` | the accountant of accountable mode |
+//! | `forwarding` | the same, for calls that only the leader can answer |
+//! | `peers` | the peer transport |
+//! | `stores` | the store of regions |
+//! | `advice` | the adviser |
+//! | `sites` | the layer of sites |
+//! | `space` | the watcher of the disk |
+//! | `console` | the web console |
+//! | `duties` | the registry of subsystems |
+//! | `trough` | the load forecast, and the work that follows it |
+//! | `backlog` | tests that look for leaked requests |
+
+mod account;
+mod advice;
+mod backend;
+mod backlog;
+mod console;
+mod duties;
+mod forwarding;
+mod peers;
+mod sites;
+mod space;
+mod stores;
+mod trough;
+
+pub use backlog::{Held, held_by_apply, held_by_raft, made_by_apply};
+
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_disk::backup::Provenance;
+use quorate_host::{Host, Identity as ClusterIdentity, Unanswered, Waiter};
+use std::sync::Arc;
+
+use crate::members::health_check;
+use crate::shared::Shared;
+
+/// A handle on the server, one for each connection.
+#[derive(Clone, Debug)]
+pub struct Handle(pub(crate) Arc<Shared>);
+
+impl Handle {
+    /// The cluster's description for a backup.
+    pub fn provenance(&self) -> Provenance {
+        Provenance { members: self.members(), version: self.0.config.reported_version.clone() }
+    }
+
+    /// The process, which may have further groups.
+    pub fn host(&self) -> &Arc<Host> {
+        &self.0.host
+    }
+
+    /// The ids of this member, its cluster and the founding members.
+    pub fn membership(&self) -> &ClusterIdentity {
+        &self.0.host.identity
+    }
+
+    /// Calls `announce` when this member begins to serve clients; at once if it has.
+    pub fn announce_when_ready(&self, announce: impl FnOnce() + Send + 'static) {
+        self.0.readiness.announce(Waiter::Call(Box::new(|_| announce())));
+    }
+
+    /// Whether clients are served: this member has caught up since its start.
+    pub fn serves(&self) -> bool {
+        self.0.readiness.serves()
+    }
+
+    /// The number of unanswered proposals of this member's clients, including clients that have
+    /// left.
+    pub fn proposals_waiting(&self) -> usize {
+        self.0.pending.tasks()
+    }
+
+    /// Asks the Raft side to keep a flight recording: `flight/NNNNNNNN-asked.flight` in the data
+    /// directory, soon.
+    pub fn keep_recording(&self) {
+        self.0.host.keep_recording();
+    }
+
+    /// Asks the Raft side to stop, after transferring leadership if that is quick.
+    pub fn stop_raft(&self) {
+        self.0.host.stop_raft();
+    }
+
+    /// Asks the apply side to stop, with a durable state.
+    pub fn stop_apply(&self) {
+        self.0.replica.stop_apply();
+    }
+
+    /// Fails all pending requests because the server has stopped. Call it last.
+    pub fn answer_all(&self) {
+        self.0.pending.stop(quorate_host::Error::Stopped);
+        health_check::stop(&self.0);
+    }
+}

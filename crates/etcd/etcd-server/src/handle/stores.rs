@@ -1,0 +1,56 @@
+//! The entry points for the program's store of regions.
+
+use quorate_etcd_api::{backend::ServerError, handle::cluster::check_member_loss};
+use quorate_etcd_kv::{Command, StoreChange, StoreCommand};
+use quorate_host::Waiter;
+use quorate_node::Scope;
+
+use super::Handle;
+
+impl Handle {
+    /// Proposes a change of the store table. `done` runs once the change is visible to reads, or
+    /// has failed or timed out, and must return quickly. Below feature level 4 it fails.
+    pub fn change_stores(&self, change: StoreChange, done: impl FnOnce() + Send + 'static) {
+        let command = Command::Stores(StoreCommand { change: Some(change) });
+        self.0.propose(&command, Scope::Anywhere, Some(Waiter::Call(Box::new(|_| done()))));
+    }
+
+    /// Notes the highest feature level that a joined store supports, from its handshake. `None`:
+    /// its connection has ended, and it may return with another build.
+    pub fn note_joined_level(&self, store: u32, level_max: Option<u8>) {
+        let mut levels = self.0.joined_levels.lock();
+        match level_max {
+            Some(level) => levels.insert(store, level),
+            None => levels.remove(&store),
+        };
+    }
+
+    /// Raises the feature level of a cluster that was restored with regions, as `upgrade finalize`
+    /// does. No caller is checked: the operator who wrote the data directory has asked for it.
+    pub async fn raise_level_after_restore(&self, level: u8) -> Result<(), ServerError> {
+        crate::upgrade::raise_level(&self.0, level.into(), async { Ok(()) }).await
+    }
+
+    /// Whether etcd's authentication is on, as this member has applied it.
+    pub fn has_auth(&self) -> bool {
+        self.0.state.reader.load().auth().is_enabled()
+    }
+
+    /// Refuses to let `member` go if a subsystem needs it. `is_rebuilt`: a successor goes on in its
+    /// directory, and so keeps its store if the feature level allows.
+    pub fn check_member_loss(&self, member: u64, is_rebuilt: bool) -> Result<(), ServerError> {
+        let reader = self.0.state.reader.load();
+        let (table, level) = (reader.store_table()?, reader.feature_level()?);
+        if is_rebuilt && table.as_ref().is_some_and(|it| it.handover(level, member, 0).is_some()) {
+            return Ok(());
+        }
+        check_member_loss(&self.0.metrics.subsystems, table.as_ref(), member)
+    }
+
+    /// Warns, if the cluster has stores, that a backup which is being taken lacks their regions.
+    pub fn warn_if_backup_lacks_regions(&self) {
+        if self.0.state.reader.load().store_table().is_ok_and(|table| table.is_some()) {
+            tracing::warn!("a backup holds etcd's keys only, and no data of TiKV's API");
+        }
+    }
+}

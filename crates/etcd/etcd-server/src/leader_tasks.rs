@@ -1,0 +1,226 @@
+//! The periodic tasks. A leader expires and checkpoints leases and compacts old revisions. Every
+//! member resends lost snapshot chunks, and a starting member checks whether it may serve clients.
+//!
+//! Decisions take effect only through the log. Proposals are bound to the leadership that made
+//! them, so a deposed leader's view of a lease never reaches the log.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory};
+use quorate_etcd_proto::etcdserverpb::CompactionRequest;
+use quorate_host::{Error, Inspection, Waiter, nanoseconds};
+use quorate_node::Scope;
+use quorate_raft::Mono;
+
+use crate::config::Bug;
+use crate::diagnostics::{DiskMonitor, LeaderMonitor};
+use crate::maintenance::{
+    AutoCompactor, CorruptionMonitor, SpaceMonitor, TroughWait, file_compaction, space_alarm,
+};
+use crate::members::{MembersMonitor, Removed, changes, health_check};
+use crate::shared::Shared;
+use crate::{leases, members, new_cluster, readiness};
+
+/// The size of the state's file, in quotas, above which clients lose the old views that pin space
+/// in it. Live data and the engine's overhead fit unless keys and values are very small.
+const STATE_FILE_QUOTAS_MAX: u64 = 2;
+/// Old views may pin this many times `--memtable-bytes` in memory.
+const OLD_MEMTABLES_MAX: u64 = 32;
+/// This many streams keep their views regardless, so that a backup does not fail because another
+/// client pins one huge deletion.
+const STREAMS_SPARED: usize = 8;
+/// How long a member with known damage leads, if reelected, before its second leadership transfer.
+/// The pause then grows.
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
+/// The longest such pause.
+const HAND_OVER_PAUSE_MAX: Duration = Duration::from_hours(1);
+
+/// How long automatic compaction waits for a trough of the load, at most.
+const COMPACTION_WAIT: Duration = Duration::from_hours(2);
+
+/// The side that runs the periodic tasks.
+#[derive(Debug)]
+pub struct LeaderTasks {
+    shared: Arc<Shared>,
+    compactor: AutoCompactor,
+    compaction_wait: TroughWait,
+    leader_monitor: LeaderMonitor,
+    disk_monitor: DiskMonitor,
+    members_monitor: MembersMonitor,
+    space_monitor: SpaceMonitor,
+    corruption_monitor: CorruptionMonitor,
+    /// The number of ticks as leader.
+    ticks: usize,
+    /// With known damage: what the log-structured engine remembered of it at the start.
+    tolerated_damage: Option<String>,
+    /// With known damage: the time of the next leadership transfer, and the pause after it.
+    hands_over_at: Mono,
+    hand_over_pause: Duration,
+}
+
+impl LeaderTasks {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        let compactor = AutoCompactor::new(shared.config.auto_compaction, shared.host.clock.now());
+        let (leader_monitor, disk_monitor) = (LeaderMonitor::default(), DiskMonitor::default());
+        let members_monitor = MembersMonitor::default();
+        let damage = shared.config.known_damage.as_ref().and(shared.state.reader.load().damage());
+        Self {
+            tolerated_damage: damage.map(|damage| damage.to_string()),
+            space_monitor: SpaceMonitor::start(&shared),
+            corruption_monitor: CorruptionMonitor::default(),
+            shared,
+            compactor,
+            compaction_wait: TroughWait::new(COMPACTION_WAIT),
+            leader_monitor,
+            disk_monitor,
+            members_monitor,
+            ticks: 0,
+            hands_over_at: Mono(0),
+            hand_over_pause: HAND_OVER_PAUSE,
+        }
+    }
+
+    /// Runs the tasks once. Call it every [`TICK`](crate::TICK).
+    pub fn tick(&mut self) {
+        self.disk_monitor.tick(&self.shared, self.shared.host.log_busy_for());
+        self.leader_monitor.tick(&self.shared);
+        self.shared.host.tick();
+        readiness::tick(&self.shared);
+        new_cluster::raise(&self.shared, Box::new(|_| ()));
+        self.shared.auth_index.observe(&self.shared.state.reader.load());
+        self.bound_state_file();
+        self.bound_old_memtables();
+        file_compaction::tick(&self.shared);
+        space_alarm::tick(&self.shared);
+        self.space_monitor.tick(&self.shared);
+        self.corruption_monitor.tick(&self.shared);
+        self.end_if_damaged();
+        self.tell_directories();
+        self.members_monitor.tick(&self.shared);
+        health_check::tick(&self.shared);
+        let leads = self.shared.replica.status.leads();
+        if let Some(term) = leads {
+            self.hand_over_if_damaged();
+            leases::expire_and_checkpoint(&self.shared, term);
+            self.ticks = self.ticks.wrapping_add(1);
+            changes::set_lease(&self.shared);
+            changes::promote_ready(&self.shared, self.ticks);
+            members::forget_removed(&self.shared);
+        }
+        let reader = self.shared.state.reader.load();
+        let revisions = (reader.revision(), reader.compact_revision());
+        let due = self.compactor.due(self.shared.host.clock.now(), revisions);
+        // The compactor repeats a target that was not reached.
+        if let (Some(term), Some(revision), false) = (leads, due, self.holds_compaction()) {
+            tracing::info!(revision, "auto compaction");
+            let mut asked = self.shared.compaction_asked.lock();
+            *asked = (revision, if revisions.1 < asked.0 { asked.1 + 1 } else { 0 });
+            drop(asked);
+            let request = CompactionRequest { revision, physical: false };
+            self.shared.propose(&Command::Compaction(request), Scope::LeaderOf(term), None);
+        }
+    }
+
+    /// Whether compaction waits for a trough of the load. It does not once half of the quota is
+    /// used.
+    fn holds_compaction(&mut self) -> bool {
+        let Shared { config, state, host, trough_in_seconds, .. } = &*self.shared;
+        let trough_in = Duration::from_secs(trough_in_seconds.load(Relaxed));
+        self.compaction_wait.holds(host.clock.now(), trough_in)
+            && state.sizes.live.load(Relaxed) < config.quota_bytes() / 2
+    }
+
+    /// Whether this member was removed from its cluster. It should then stop soon, so that its
+    /// clients move to other members.
+    pub fn removed(&self) -> Option<Removed> {
+        let member = self.shared.host.identity.me.0;
+        self.members_monitor.is_removed.then_some(Removed { member })
+    }
+
+    /// If the state's file has outgrown its bound, revokes the views that clients opened before.
+    /// The space deleted since is freed by the next checkpoint.
+    fn bound_state_file(&self) {
+        let Shared { config, state, views, metrics, .. } = &*self.shared;
+        let file_bytes = state.sizes.total.load(Relaxed);
+        let bound_bytes = config.quota_bytes().saturating_mul(STATE_FILE_QUOTAS_MAX);
+        if file_bytes <= bound_bytes || self.shared.makes(Bug::ViewsKept) {
+            return;
+        }
+        let streams = views.take_back(file_bytes);
+        if streams > 0 {
+            metrics.views_taken_back.add(streams as u64);
+            tracing::warn!(file_bytes, bound_bytes, streams, "old states of clients taken back");
+        }
+    }
+
+    /// Old views pin their memtables. If those take too much memory, revokes the older half of the
+    /// clients' views.
+    fn bound_old_memtables(&self) {
+        let Shared { config, state, views, metrics, .. } = &*self.shared;
+        // Reset, so that no further view is revoked before the next measurement.
+        let pinned_bytes = state.sizes.pinned.swap(0, Relaxed);
+        let bound_bytes = (config.memtable_bytes as u64).saturating_mul(OLD_MEMTABLES_MAX);
+        if pinned_bytes <= bound_bytes {
+            return;
+        }
+        let streams = views.take_back_older_half(STREAMS_SPARED);
+        if streams > 0 {
+            metrics.views_taken_back.add(streams as u64);
+            tracing::warn!(pinned_bytes, bound_bytes, streams, "old states of clients taken back");
+        }
+    }
+
+    /// Stops the member if a read found damage, which that read only reported to its client. The
+    /// next start can handle it, as can a snapshot that is being received.
+    fn end_if_damaged(&self) {
+        if self.shared.replica.receives_snapshot() {
+            return;
+        }
+        if let Some(damage) = self.shared.state.reader.load().damage()
+            && self.tolerated_damage != Some(damage.to_string())
+        {
+            self.shared.host.end(anyhow::Error::new(damage).context("read the state"));
+        }
+    }
+
+    /// Transfers leadership away if this member has a damaged file: at once, then with growing
+    /// pauses, since the others may be damaged too.
+    fn hand_over_if_damaged(&mut self) {
+        let now = self.shared.host.clock.now();
+        if self.shared.config.known_damage.is_none() || now < self.hands_over_at {
+            return;
+        }
+        self.hands_over_at = now.after(nanoseconds(self.hand_over_pause));
+        self.hand_over_pause = (self.hand_over_pause * 4).min(HAND_OVER_PAUSE_MAX);
+        let server = Arc::clone(&self.shared);
+        let seen = move |seen: Result<Inspection, Error>| {
+            if let Some(to) = seen.ok().as_ref().and_then(changes::successor) {
+                server.replica.transfer_leader(to);
+            }
+        };
+        self.shared.replica.inspect(Waiter::Call(Box::new(seen)));
+    }
+
+    /// Proposes the directories that only this member knows. A member that was down then learns
+    /// them from the log before it can meet a peer with a replaced directory.
+    fn tell_directories(&self) {
+        let shared = &self.shared;
+        // An accountable member believes only its own handshakes.
+        let is_untold = shared.config.is_accountable || shared.makes(Bug::DirectoriesUntold);
+        if shared.replica.status.leader().is_none() || is_untold {
+            return;
+        }
+        let Some(known) = shared.host.directories_to_propose() else { return };
+        let members = known.into_iter().map(|(member, directory)| MemberDirectory {
+            member: member.0,
+            directory: directory.0,
+        });
+        let known = MemberDirectories { members: members.collect() };
+        let host = Arc::clone(&shared.host);
+        let then = Waiter::Call(Box::new(move |_| host.directories_proposed()));
+        shared.propose(&Command::MemberDirectories(known), Scope::Anywhere, Some(then));
+    }
+}

@@ -1,0 +1,83 @@
+//! One member of an etcd-compatible cluster: everything that a server does, except threads, sockets
+//! and the system clock.
+//!
+//! It builds on `quorate-host`. The key space of `quorate-etcd-kv` is the state machine of the host's
+//! first group, and this crate adds what etcd's clients expect of a server. The program or a
+//! simulator drives its four sides:
+//!
+//! | Side | Owns | Turns |
+//! |---|---|---|
+//! | [`RaftLoop`] | the node | events into messages, log records and answers |
+//! | [`LogLoop`] | the log, while it writes | records into durable records |
+//! | [`ApplyLoop`] | the key space | committed entries into state, watch events and replies |
+//! | [`LeaderTasks`] | the periodic tasks | time into lease expiries and compactions |
+//!
+//! A write goes client → Raft → (log and peers at once) → apply → client, and each of the three
+//! handoffs batches all that is waiting. A linearizable read goes client → Raft → client. A
+//! serializable read stays on the client's thread.
+//!
+//! Each module imports only those listed after it:
+//!
+//! | Module | Topic |
+//! |---|---|
+//! | `serve` | [`serve_clients`] opens the client port |
+//! | `start` | opens the data directory and assembles the sides |
+//! | [`invariants`] | the live check of a cluster's invariants |
+//! | `handle` | [`Handle`]: the backend of `quorate-etcd-api`, and the entry points for peers |
+//! | `leader_tasks` | the periodic tasks |
+//! | `apply` | the state machine, and the order in which its results become visible |
+//! | `upgrade`, `new_cluster` | the feature level |
+//! | `peer_calls` | serves calls between members |
+//! | `readiness`, `diagnostics` | when a member serves clients, and reports of why it cannot |
+//! | `leases`, `members`, `maintenance` | the leader's work on leases, membership, upkeep |
+//! | `screen` | what a member of an accountable cluster refuses of its peers |
+//! | `shared` | the state that the sides share |
+//! | `messages`, `metrics`, `config` | plain values |
+//!
+//! Left out: sockets of clients (`quorate-rpc`) and of peers (`quorate-net`), signals and flags
+//! (the program).
+
+mod apply;
+mod config;
+mod diagnostics;
+mod handle;
+pub mod invariants;
+mod leader_tasks;
+mod leases;
+mod maintenance;
+mod members;
+mod messages;
+mod metrics;
+mod new_cluster;
+mod peer_calls;
+mod readiness;
+mod screen;
+mod serve;
+mod shared;
+mod start;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+mod upgrade;
+
+pub use apply::{ApplyLoop, KvMachine};
+#[cfg(feature = "mutants")]
+pub use config::Breaks;
+pub use config::{
+    AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, LowerLimits,
+    QUOTA_BYTES_DEFAULT, ServerConfig, TICK, TikvSettings,
+};
+pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
+pub use leader_tasks::LeaderTasks;
+pub use maintenance::{AutoCompactor, TroughWait};
+pub use members::{
+    InitialClusterError, JoinError, Removed, ReplacementStatus, fate, fate_by, identity, join,
+    join_by, same_urls,
+};
+pub use metrics::count_applied;
+pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
+pub use screen::ACCOUNTABLE_REQUEST_BYTES_MAX;
+pub use serve::serve_clients;
+pub use shared::{Respond, Respondent};
+pub use start::{ServerStartError, Started, start, start_with};

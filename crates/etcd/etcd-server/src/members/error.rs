@@ -1,0 +1,103 @@
+//! Why a member cannot determine its identity. The texts are written for operators.
+
+use quorate_etcd_kv::COMMAND_VERSION;
+
+/// Why the configured initial cluster is invalid.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InitialClusterError {
+    /// A name or URL holds a control character.
+    #[error("{word:?} of member {name:?} holds a control character")]
+    ControlCharacter {
+        /// The name or URL.
+        word: String,
+        /// The member's name.
+        name: String,
+    },
+    /// Two members, named here, have the same peer URLs.
+    #[error("members {0:?} and {1:?} have the same peer URLs")]
+    SamePeerUrls(String, String),
+    /// This member's name is not listed.
+    #[error("member {name:?} is not in the initial cluster {listed:?}")]
+    NotListed {
+        /// This member's name.
+        name: String,
+        /// The listed names.
+        listed: Vec<String>,
+    },
+}
+
+/// Why a member cannot join a running cluster, or learn whether it was replaced.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum JoinError {
+    /// A member list cannot be decoded.
+    #[error("what the cluster tells of its members can't be read")]
+    Malformed(#[source] prost::DecodeError),
+    /// No member sent a list.
+    #[error("nobody tells who the members are")]
+    NoAnswer,
+    /// The cluster writes commands of this version, which is too new for this program.
+    #[error(
+        "the cluster writes commands of version {0}, and this program knows {COMMAND_VERSION}: \
+         start a later one"
+    )]
+    TooOld(u32),
+    /// A configured member was not added to the cluster.
+    #[error(
+        "--initial-cluster: no member of the cluster is found at {}, where {name:?} is to be: add \
+         it first, with `member add`",
+        urls.join(",")
+    )]
+    NotAdded {
+        /// Its name.
+        name: String,
+        /// Its peer URLs.
+        urls: Vec<String>,
+    },
+    /// The member with these peer URLs is configured twice.
+    #[error("--initial-cluster names the member at {} twice", .0.join(","))]
+    NamedTwice(Vec<String>),
+    /// The configuration and the cluster differ in their number of members.
+    #[error(
+        "--initial-cluster names {named} members, and the cluster has {known}: {}",
+        urls.join(",")
+    )]
+    CountDiffers {
+        /// The number in the configuration.
+        named: usize,
+        /// The number in the cluster.
+        known: usize,
+        /// The peer URLs of the cluster's members.
+        urls: Vec<String>,
+    },
+    /// The configuration lacks this member's name.
+    #[error("--initial-cluster does not name {0:?}")]
+    NotNamed(String),
+    /// These peer URLs are equivalent to those of several members.
+    #[error(
+        "--initial-cluster: {} is the address of several members: spell it as `member list` does",
+        .0.join(",")
+    )]
+    Ambiguous(Vec<String>),
+    /// The founding member with this id has run before, from another directory.
+    #[error(
+        "member {0:x} has started before, and this directory does not say that it is that \
+         member's. Put its own back as it was when it last ran; if it is lost, `quorate ctl member \
+         replace {0:x}` makes room for a new member, which is to be started like this one, with an \
+         empty directory"
+    )]
+    StartedBefore(u64),
+    /// Too few voters answer to rule out that a founding member has run before.
+    #[error(
+        "too few members answer to rule out that member {id:x} has started before: start those at \
+         {}. If this member has never run, start it with --initial-cluster-state new",
+        silent.join(",")
+    )]
+    TooFewAnswers {
+        /// The member's id.
+        id: u64,
+        /// A peer URL of each voter that did not answer.
+        silent: Vec<String>,
+    },
+}

@@ -1,0 +1,151 @@
+//! Updates the metrics that belong to no other module.
+
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use quorate_etcd_api::metrics::{Counter, Metrics, success};
+use quorate_etcd_kv::{ApplyOutput, LeaseChange, Reply};
+use quorate_etcd_proto::mvccpb::event::EventType;
+use quorate_host::{Activity, Observed, Observer};
+use quorate_raft::NodeId;
+
+/// Sets the gauge of leases.
+pub(crate) fn count_leases(metrics: &Metrics, count: usize) {
+    metrics.leases.set(i64::try_from(count).unwrap_or(i64::MAX));
+}
+
+/// Records how long one run of the state machine took, and logs a slow one.
+pub(crate) fn time_applied(
+    metrics: &Metrics,
+    expected_duration: Duration,
+    output: &ApplyOutput,
+    took: Duration,
+) {
+    let commands = output.names.len();
+    metrics.backend_commit_seconds.observe(took);
+    let each = took / u32::try_from(commands.max(1)).unwrap_or(u32::MAX);
+    for (name, reply) in output.names.iter().zip(&output.replies) {
+        metrics.apply_seconds.feed(["v3", name, success(reply)], |it| it.observe(each));
+    }
+    tracing::debug!(commands, first = output.names.first(), ?took, "applied a batch");
+    if took > expected_duration {
+        metrics.applies_slow.increment();
+        let first = output.names.first();
+        tracing::warn!(?took, ?expected_duration, commands, first, "apply request took too long");
+    }
+}
+
+/// Records that a compaction is completely purged.
+pub(crate) fn count_purged(metrics: &Metrics, compact_revision: i64, took: Duration) {
+    metrics.purge_ms.observe(took);
+    // Only reported: no decision depends on the system clock.
+    metrics.purged_at.set(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed());
+    tracing::info!(compact_revision, ?took, "finished scheduled compaction");
+}
+
+/// Counts the changes of one run of the state machine. Returns the change in the number of keys.
+pub fn count_applied(metrics: &Metrics, output: &ApplyOutput) -> i64 {
+    let is_txn = |reply: &&Result<Reply, _>| matches!(reply, Ok(Reply::Txn(_)));
+    metrics.txns.add(output.replies.iter().filter(is_txn).count() as u64);
+    let events = output.revisions.iter().flat_map(|revision| &revision.events);
+    let (mut puts, mut put_bytes, mut created) = (0, 0, 0);
+    let mut deletes: u64 = output.revisions.iter().map(|one| one.unlisted.count() as u64).sum();
+    for event in events {
+        if event.r#type == i32::from(EventType::Delete) {
+            deletes += 1;
+        } else if let Some(pair) = &event.kv {
+            puts += 1;
+            put_bytes += pair.key.len() + pair.value.len();
+            created += i64::from(pair.version == 1);
+        }
+    }
+    metrics.puts.add(puts);
+    metrics.put_bytes.shift(0, put_bytes);
+    metrics.deletes.add(deletes);
+    for change in &output.leases {
+        match change {
+            LeaseChange::Granted { ttl, .. } => {
+                metrics.leases_granted.increment();
+                metrics.lease_ttl_seconds.observe(Duration::from_secs(ttl.unsigned_abs()));
+            }
+            LeaseChange::Revoked { .. } => metrics.leases_revoked.increment(),
+            LeaseChange::Checkpointed { .. } => {}
+        }
+    }
+    created - deletes.cast_signed()
+}
+
+/// Turns the host's observations into metrics.
+#[derive(Debug)]
+pub(crate) struct MetricsObserver {
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) heartbeat_interval: Duration,
+}
+
+impl Observer for MetricsObserver {
+    fn observe(&self, observed: Observed) {
+        let metrics = &self.metrics;
+        match observed {
+            Observed::LogSynced(took) => metrics.wal_fsync_seconds.observe(took),
+            Observed::LogAppended(took) => metrics.wal_write_seconds.observe(took),
+            Observed::LogWritten(bytes) => metrics.wal_write_bytes.set(bytes.cast_signed()),
+            Observed::LogBatch { entries, bytes } => {
+                metrics.batch_entries.observe_size(entries);
+                metrics.batch_bytes.observe_size(bytes);
+            }
+            Observed::LeaderLate(by) => {
+                metrics.heartbeats_late.add((by > self.heartbeat_interval).into());
+            }
+            Observed::ProposalFailed => metrics.proposals_failed.increment(),
+            Observed::ReadFailed => metrics.read_indexes_failed.increment(),
+            Observed::LeaderChanged => metrics.leader_changes_seen.increment(),
+            Observed::TermJumped => metrics.term_jumps.increment(),
+            Observed::CommandsRefused(count) => metrics.commands_refused.add(count),
+            Observed::Began(activity) => count_under_way(metrics, activity, 1),
+            Observed::Ended(activity, took) => {
+                count_under_way(metrics, activity, -1);
+                count_ended(metrics, activity, took);
+            }
+        }
+    }
+}
+
+fn count_under_way(metrics: &Metrics, activity: Activity, more: i64) {
+    match activity {
+        Activity::Sending(to) => metrics.snapshots_sending.feed([&label(to)], |it| it.add(more)),
+        Activity::Receiving(from) => {
+            metrics.snapshots_receiving.feed([&label(from)], |it| it.add(more));
+        }
+        Activity::Installing => metrics.snapshots_installing.add(more),
+    }
+}
+
+fn count_ended(metrics: &Metrics, activity: Activity, took: Option<Duration>) {
+    match (activity, took) {
+        (Activity::Sending(to), Some(took)) => {
+            metrics.snapshots_sent.feed([&label(to)], Counter::increment);
+            metrics.snapshot_send_seconds.feed([&label(to)], |it| it.observe(took));
+        }
+        (Activity::Sending(to), None) => {
+            metrics.snapshots_unsent.feed([&label(to)], Counter::increment);
+        }
+        (Activity::Receiving(from), Some(took)) => {
+            metrics.snapshots_received.feed([&label(from)], Counter::increment);
+            metrics.snapshot_receive_seconds.feed([&label(from)], |it| it.observe(took));
+            metrics.snapshot_save_seconds.observe(took);
+        }
+        (Activity::Receiving(from), None) => {
+            metrics.snapshots_unreceived.feed([&label(from)], Counter::increment);
+        }
+        (Activity::Installing, Some(took)) => metrics.snapshot_install_seconds.observe(took),
+        // A failed install stops the process.
+        (Activity::Installing, None) => {}
+    }
+}
+
+/// A member's label in metrics.
+pub(crate) fn label(member: NodeId) -> String {
+    format!("{:x}", member.0)
+}

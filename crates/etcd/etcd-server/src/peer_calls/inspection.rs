@@ -1,0 +1,90 @@
+//! Reports of a member's Raft state, as `quorate ctl endpoint invariants` reads them.
+
+use std::{sync::Arc, time::Duration};
+
+use prost::Message as _;
+use quorate_etcd_api::backend::{MembersError, ServerError};
+use quorate_etcd_kv::COMMAND_VERSION;
+use quorate_etcd_proto::inspect::{self, RaftResponse};
+use quorate_host::{Inspection, Waiter};
+use quorate_raft::{EntryId, NodeId, Role};
+
+use super::dispatch::call_once;
+use crate::messages::{Answer, Call, Capabilities};
+use crate::shared::Shared;
+
+/// Asks a witness, which clients cannot reach.
+pub(crate) async fn ask_witness(
+    shared: &Arc<Shared>,
+    witness: NodeId,
+) -> Result<RaftResponse, ServerError> {
+    if !witness.is_witness() || !shared.replica.members().contains(witness) {
+        return Err(ServerError::Members(MembersError::NotFound));
+    }
+    ask(shared, witness, shared.config.election_timeout).await.ok_or(ServerError::Timeout)
+}
+
+/// Asks any member, including this one.
+pub(crate) async fn ask(
+    shared: &Arc<Shared>,
+    member: NodeId,
+    timeout: Duration,
+) -> Option<RaftResponse> {
+    let Answer::Inspected(encoded) = call_once(shared, member, Call::Inspect, timeout).await?
+    else {
+        return None;
+    };
+    RaftResponse::decode(encoded).ok()
+}
+
+/// Answers `Call::Inspect`.
+pub(crate) fn tell(shared: &Shared, done: impl FnOnce(Answer) + Send + 'static) {
+    let build = shared.config.build.clone();
+    let answer = |found| {
+        let parts = [response(found, build).encode_to_vec(), Capabilities::OWN.encode_to_vec()];
+        Answer::Inspected(parts.concat().into())
+    };
+    let then = move |found: Result<_, _>| done(found.map_or(Answer::TryAgain, answer));
+    shared.replica.inspect(Waiter::Call(Box::new(then)));
+}
+
+/// Converts an inspection to its message.
+pub(crate) fn response(found: Inspection, build: String) -> RaftResponse {
+    RaftResponse {
+        header: None,
+        build,
+        feature_level_max: COMMAND_VERSION.into(),
+        incarnation: found.incarnation,
+        role: role(found.role).into(),
+        term: found.term.0,
+        vote: number(found.vote),
+        leader: number(found.leader),
+        commit: found.commit.0,
+        durable: found.durable.0,
+        applied: found.applied.0,
+        base: Some(entry_id(found.base)),
+        last: Some(entry_id(found.last)),
+        runs: found.runs.into_iter().map(entry_id).collect(),
+        voters: found.voters.into_iter().map(|voter| voter.0).collect(),
+        voters_since: found.voters_since.0,
+        awaiting_vote: Vec::new(),
+        broken: found.broken.map(|broken| broken.0.to_owned()).unwrap_or_default(),
+    }
+}
+
+fn entry_id(id: EntryId) -> inspect::EntryId {
+    inspect::EntryId { index: id.index.0, term: id.term.0 }
+}
+
+fn number(node: Option<NodeId>) -> u64 {
+    node.map_or(0, |node| node.0)
+}
+
+fn role(role: Role) -> inspect::Role {
+    match role {
+        Role::Follower => inspect::Role::Follower,
+        Role::PreCandidate => inspect::Role::PreCandidate,
+        Role::Candidate => inspect::Role::Candidate,
+        Role::Leader => inspect::Role::Leader,
+    }
+}

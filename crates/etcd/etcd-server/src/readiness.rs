@@ -1,0 +1,156 @@
+//! When a member that has just started serves clients.
+//!
+//! At its start a member's state is its last checkpoint, or empty if it has just joined. Such a
+//! state may lack acknowledged writes and may say that authentication is off, so no client is
+//! served from it, however long catching up takes. The member serves once
+//!
+//! 1. a linearizable read of its own has completed, so it has applied all that was committed when
+//!    it started, and
+//! 2. the member list shows its name and client URLs, from which clients take their endpoints.
+//!
+//! Until then a request waits for [`cluster_ready_wait`](crate::ServerConfig::cluster_ready_wait),
+//! which covers an election, and is then refused. A member that has had a leader for that long is
+//! in a long transfer and refuses at once, so that clients try another member.
+//!
+//! Source: etcd serves clients once its own publish request is applied (`server/embed/serve.go`,
+//! `server/etcdserver/server.go`).
+
+use std::{
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
+
+use quorate_etcd_api::backend::ServerError;
+use quorate_etcd_kv::Command;
+use quorate_host::{Waiter, oneshot::Wait};
+use quorate_node::Scope;
+
+use crate::config::Bug;
+use crate::shared::Shared;
+use crate::{members, new_cluster};
+
+/// Resolves once the member serves clients.
+///
+/// # Errors
+/// [`ServerError::CatchingUp`] when it does not in time; [`ServerError::TooManyRequests`] when
+/// too many requests wait already.
+pub(crate) async fn wait(shared: &Shared) -> Result<(), ServerError> {
+    if shared.readiness.serves() {
+        return Ok(());
+    }
+    if let Some(slot) = shared.readiness.enqueue(shared.host.clock.now())? {
+        Wait(slot).await;
+    }
+    obstacle(shared).map_or(Ok(()), |why| Err(ServerError::CatchingUp(why)))
+}
+
+/// What the member waits for before it serves; `None` once it does. Unauthenticated callers read
+/// it, so it tells no more than `/metrics`.
+pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
+    if shared.readiness.serves() {
+        return None;
+    }
+    let status = &shared.replica.status;
+    Some(if shared.replica.receives_snapshot() {
+        "it is receiving a snapshot".to_owned()
+    } else if status.leader().is_some() {
+        format!("it has applied the log up to index {}", status.applied())
+    } else if let Some(count) = founders(shared) {
+        // The Helm chart's start script looks for these words.
+        format!("it is founding a cluster of {count} members, and knows no leader")
+    } else {
+        "it knows no leader".to_owned()
+    })
+}
+
+/// How many members the cluster has, if this is one of them and none has served clients yet.
+fn founders(shared: &Shared) -> Option<usize> {
+    let members = members::list(shared);
+    let is_listed = members.iter().any(|member| member.id == shared.host.identity.me.0);
+    let is_new = members.iter().all(|member| member.client_ur_ls.is_empty());
+    let status = &shared.replica.status;
+    // Committed entries that are not applied yet may hold client URLs.
+    (is_listed && is_new && status.applied() >= status.commit()).then_some(members.len())
+}
+
+/// Takes the first step towards serving.
+pub(crate) fn begin(shared: &Arc<Shared>) {
+    tracing::info!("catching up; clients are served once this member has what is committed");
+    if shared.makes(Bug::ServesAtOnce) {
+        shared.readiness.serve();
+    }
+    advance(shared);
+}
+
+/// Refuses overdue requests and repeats a step that failed. To be called at each tick.
+pub(crate) fn tick(shared: &Arc<Shared>) {
+    let (readiness, now) = (&shared.readiness, shared.host.clock.now());
+    if readiness.serves() && readiness.has_caught_up() {
+        return;
+    }
+    if readiness.pass_time(now, shared.replica.status.leader().is_some())
+        && let Some(reason) = obstacle(shared)
+    {
+        let seconds = Duration::from_nanos(now.since(readiness.started_at)).as_secs();
+        tracing::warn!(seconds, reason, "still catching up; clients are not served");
+    }
+    advance(shared);
+}
+
+/// Asks for the linearizable read, or publishes after it, unless either is under way.
+fn advance(shared: &Arc<Shared>) {
+    if shared.readiness.is_busy.swap(true, SeqCst) {
+        return;
+    }
+    if shared.readiness.has_caught_up() {
+        return publish(shared);
+    }
+    let server = Arc::clone(shared);
+    let then = move |outcome: Result<(), _>| {
+        if outcome.is_err() {
+            return server.readiness.is_busy.store(false, SeqCst);
+        }
+        server.readiness.has_caught_up.store(true, SeqCst);
+        // Publishing reads the state, which the Raft thread must not do.
+        let host = Arc::clone(&server.host);
+        host.beside(Box::new(move |has_room| {
+            if has_room {
+                publish(&server);
+            } else {
+                server.readiness.is_busy.store(false, SeqCst);
+            }
+        }));
+    };
+    shared.replica.read_surely(Waiter::Call(Box::new(then)));
+}
+
+/// Serves clients as soon as the member list shows this member's attributes.
+/// A new cluster's level rises first, so that its first client finds that level.
+fn publish(shared: &Arc<Shared>) {
+    new_cluster::caught_up(shared);
+    let server = Arc::clone(shared);
+    let then = move |may_read| {
+        if may_read {
+            publish_attributes(&server);
+        } else {
+            server.readiness.is_busy.store(false, SeqCst);
+        }
+    };
+    new_cluster::raise(shared, Box::new(then));
+}
+
+fn publish_attributes(shared: &Arc<Shared>) {
+    let me = shared.host.identity.me.0;
+    let listed = members::list(shared).into_iter().find(|member| member.id == me);
+    let Some(info) = listed.and_then(|listed| members::unpublished(shared, &listed)) else {
+        return shared.readiness.serve();
+    };
+    let server = Arc::clone(shared);
+    let then = move |applied: Result<_, _>| {
+        if applied.is_ok() {
+            server.readiness.serve();
+        }
+        server.readiness.is_busy.store(false, SeqCst);
+    };
+    shared.propose(&Command::MemberInfo(info), Scope::Anywhere, Some(Waiter::Call(Box::new(then))));
+}

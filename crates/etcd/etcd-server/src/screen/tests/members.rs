@@ -1,0 +1,217 @@
+//! Commands, calls and handshakes at whole members.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+};
+
+use prost::Message as _;
+use quorate_accountable::{PeerAnomaly, RegistryChange};
+use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Table};
+use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
+use quorate_etcd_kv::{
+    Command, MemberDirectories, MemberDirectory, MemberInfo, RequestError, Store,
+};
+use quorate_etcd_proto::etcdserverpb::{AlarmRequest, PutRequest, RequestOp, TxnRequest};
+use quorate_host::oneshot::Slot;
+use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage, Scope};
+use quorate_raft::NodeId;
+
+use super::put;
+use crate::{
+    config::ServerConfig,
+    messages::{Answer, Call},
+    screen::{commands::*, hearsay::STRANGERS_MAX},
+    shared::CallGuard,
+    testing::{self, Cluster, MS},
+};
+
+fn accountable(size: usize) -> (Cluster, usize) {
+    let config = ServerConfig { is_accountable: true, ..ServerConfig::default() };
+    let mut cluster = Cluster::new(size, &config);
+    let leader = cluster.leader();
+    (cluster, leader)
+}
+
+fn is_ignored<T>(reply: &Result<T, ServerError>) -> bool {
+    matches!(reply, Err(ServerError::Request(RequestError::TooManyOps)))
+}
+
+#[test]
+fn commands_beyond_fixed_limits_stay_out_of_the_log() {
+    let txn = |count| {
+        Command::Txn(TxnRequest {
+            success: vec![RequestOp::default(); count],
+            ..Default::default()
+        })
+    };
+    let note = |bytes| {
+        Command::MemberInfo(MemberInfo { peer_urls: vec!["x".repeat(bytes)], ..Default::default() })
+    };
+    let taken = |command: Command| version_of(&command.encode()).is_some();
+    let (bytes, operations) = (SCREENED_COMMAND_BYTES_MAX, SCREENED_OPERATIONS_MAX);
+    assert!(taken(put("k", bytes - 20)) && !taken(put("k", bytes)), "{bytes} bytes");
+    assert!(taken(txn(operations)) && !taken(txn(operations + 1)), "{operations} operations");
+    assert!(taken(note(MEMBER_NOTE_BYTES_MAX - 9)) && !taken(note(MEMBER_NOTE_BYTES_MAX)));
+}
+
+#[test]
+fn false_directory_of_a_member_stops_it_neither_now_nor_at_a_restart() {
+    let (mut cluster, leader) = accountable(3);
+    let victim = (leader + 1) % 3;
+    for peer in [victim, (leader + 2) % 3].map(|peer| cluster.handle(peer)) {
+        cluster.handle(leader).admits(peer.membership().me, peer.card());
+    }
+    let member = cluster.handle(victim).membership().me;
+    let members = vec![MemberDirectory { member: member.0, directory: 1 }];
+    let command = Command::MemberDirectories(MemberDirectories { members });
+    let reply = cluster.propose(leader, &command);
+    assert!(is_ignored(&reply), "{reply:?}");
+    cluster.pass_ms(300);
+    let counted = BTreeMap::from([((member, PeerAnomaly::IgnoredCommand), 1)]);
+    assert_eq!(cluster.handle(victim).take_anomalies(), counted);
+    cluster.crash(victim);
+    cluster.propose(victim, &put("k", 1)).unwrap();
+}
+
+#[test]
+fn records_of_members_and_alarms_are_bounded() {
+    let info = |id| MemberInfo { id, is_gone: true, ..MemberInfo::default() };
+    let alarm = |member_id| Command::Alarm(AlarmRequest { action: 1, member_id, alarm: 1 });
+    let (mut engine, mut rows) = (MemoryEngine::new(), Batch::new());
+    for id in 1..=MEMBER_ROWS_MAX as u64 {
+        rows.put(Table("member_info"), id.to_be_bytes(), info(id).encode_to_vec());
+    }
+    for id in 1..=ALARM_ROWS_MAX as u64 {
+        rows.put(Table("alarm"), [&1_i32.to_be_bytes()[..], &id.to_be_bytes()].concat(), []);
+    }
+    engine.commit(rows, Durability::Relaxed).unwrap();
+    let full = Store::open(Box::new(engine)).unwrap().reader();
+    let empty = Store::open(Box::new(MemoryEngine::new())).unwrap().reader();
+    for id in [0, 1] {
+        for command in [Command::MemberInfo(info(id)), alarm(id)] {
+            let guarded = Guarded::of(&command.encode()).unwrap();
+            let allowed = [&empty, &full].map(|state| guarded.is_allowed(state, true).unwrap());
+            assert_eq!(allowed, [true, id == 1], "{command:?}");
+        }
+    }
+}
+
+#[test]
+fn small_command_cannot_rewrite_large_values_once_the_mode_is_fixed() {
+    let (mut cluster, leader) = accountable(1);
+    let handle = cluster.handle(leader);
+    handle.declare_accountant(true).unwrap();
+    let bytes = usize::try_from(REWRITTEN_BYTES_MAX).unwrap();
+    let keep =
+        Command::Put(PutRequest { key: "k".into(), ignore_value: true, ..Default::default() });
+    let fix = Command::Accountable(RegistryChange::Register(Vec::new()).encode().into());
+    for command in [put("k", bytes + 1), keep.clone(), Command::RaiseLevel(3)] {
+        cluster.propose(leader, &command).unwrap();
+    }
+    for command in [Command::RaiseLevel(4), fix, put("k", bytes), keep.clone()] {
+        cluster.propose(leader, &command).unwrap();
+    }
+    // Both come in one batch: the second is judged on the state after the first.
+    handle.0.propose(&put("k", bytes + 1), Scope::Anywhere, None);
+    let reply = cluster.propose(leader, &keep);
+    assert!(is_ignored(&reply), "{reply:?}");
+}
+
+#[test]
+fn member_stops_only_on_the_word_of_a_majority() {
+    let (cluster, _) = accountable(3);
+    let (handle, id) = (cluster.handle(0), |member| cluster.handle(member).membership().me);
+    handle.is_removed(id(1));
+    handle.is_removed(NodeId(99));
+    handle.peer_connected(id(1));
+    handle.is_removed(id(2));
+    assert!(!handle.host().was_removed(), "{:?}", handle.take_anomalies());
+    handle.is_removed(id(1));
+    assert!(handle.host().was_removed(), "{:?}", handle.take_anomalies());
+}
+
+#[test]
+fn only_the_called_member_answers_a_call() {
+    let (cluster, _) = accountable(3);
+    let (handle, id) = (cluster.handle(0), |member| cluster.handle(member).membership().me);
+    let (shared, slot) = (&handle.0, Slot::anywhere());
+    let (mut asked, call) = (CallGuard::new(shared), shared.calls.next_id() + 1);
+    shared.calls.ask(shared, (id(1), &Call::Hash { revision: 1 }), &slot, &mut asked);
+    let reply = PeerMessage::ServiceReply { id: call, body: Answer::TryAgain.encode() };
+    handle.take_peer_message(id(2), reply.clone());
+    assert_eq!(shared.calls.callee(call), Some(id(1)));
+    handle.take_peer_message(id(1), reply);
+    assert_eq!(shared.calls.callee(call), None);
+    assert_eq!(handle.take_anomalies(), [((id(2), PeerAnomaly::Hearsay), 1)].into());
+}
+
+#[test]
+fn old_builds_and_ever_new_strangers_are_not_admitted() {
+    let handle = accountable(1).0.handle(0);
+    let admits = |peer, command_version| {
+        let card = PeerInfo { directory: DirectoryId(1), command_version };
+        handle.admits(NodeId(peer), card) == Admission::Admitted
+    };
+    assert!(!admits(1, 3), "a build without the mode is admitted");
+    assert_eq!((1..100).filter(|peer| admits(*peer, 4)).count(), STRANGERS_MAX);
+}
+
+#[test]
+fn witness_is_refused_by_name() {
+    let (mut cluster, leader) = accountable(3);
+    let peer_urls = vec!["http://w:2380".to_owned()];
+    let change = MembersChange::Add { peer_urls, is_learner: false, is_witness: true };
+    let error = cluster.wait(cluster.handle(leader).change_members(change)).unwrap_err();
+    assert!(error.to_string().contains("--consensus accountable"), "{error}");
+}
+
+/// Adds the site `s`.
+fn add_site() -> Command {
+    let mut bytes = vec![4];
+    prost::encoding::bytes::encode(100_020, &vec![0x12, 5, 0x0a, 1, b's', 0x10, 1], &mut bytes);
+    Command::decode(&bytes).unwrap()
+}
+
+#[test]
+fn commands_of_sites_stay_out_of_the_log() {
+    assert_eq!(version_of(&add_site().encode()), None);
+    let (mut cluster, leader) = accountable(1);
+    let error = cluster.wait(cluster.handle(leader).propose_for_sites(&add_site())).unwrap_err();
+    assert!(error.to_string().contains("--consensus accountable"), "{error}");
+}
+
+#[test]
+fn cluster_whose_sites_are_only_in_its_log_is_not_converted() {
+    let mut cluster = Cluster::new(1, &ServerConfig::default());
+    let leader = cluster.leader();
+    for command in [Command::RaiseLevel(3), Command::RaiseLevel(4), add_site()] {
+        cluster.propose(leader, &command).unwrap();
+    }
+    let (disk, now) = (Arc::new(cluster.copy_disk(leader)), Arc::new(AtomicU64::new(1)));
+    let config = ServerConfig { is_accountable: true, ..ServerConfig::default() };
+    let mut server = testing::started(&disk, &now, config);
+    server.handle.declare_accountant(true).unwrap();
+    for _ in 0..3_000 {
+        now.fetch_add(MS, SeqCst);
+        server.turn().unwrap();
+        if now.load(SeqCst) / MS == 2_900 {
+            assert!(server.handle.0.replica.status.leads().is_some(), "it does not lead");
+            server.handle.change_key_registry(&RegistryChange::Register(Vec::new()));
+        }
+    }
+    let error = (0..100).find_map(|_| server.apply.round().err()).unwrap();
+    assert!(format!("{error:#}").contains("a parent of sites"), "{error:#}");
+    drop(server);
+    // The attempt has not fixed the mode.
+    let mut server = testing::started(&disk, &now, ServerConfig::default());
+    for _ in 0..3_000 {
+        now.fetch_add(MS, SeqCst);
+        server.turn().unwrap();
+        server.apply.round().unwrap();
+    }
+    assert!(server.handle.has_sites(), "the site is lost");
+}

@@ -1,0 +1,23 @@
+//! Each check of the screen at its limit. `quorate-cli` has a liar meet real servers.
+
+mod members;
+mod raft;
+mod snapshot;
+
+use bytes::{Bytes, BytesMut};
+use quorate_etcd_kv::Command;
+use quorate_etcd_proto::etcdserverpb::PutRequest;
+use quorate_node::Envelope;
+use quorate_raft::NodeId;
+
+fn put(key: &str, value_bytes: usize) -> Command {
+    let (key, value) = (key.to_owned().into(), vec![7; value_bytes].into());
+    Command::Put(PutRequest { key, value, ..PutRequest::default() })
+}
+
+fn sealed(origin: NodeId, command: &Command) -> Bytes {
+    let mut out = BytesMut::new();
+    Envelope::begin(origin, 0, &mut out);
+    out.extend_from_slice(&command.encode());
+    out.freeze()
+}

@@ -1,0 +1,14 @@
+//! Opens the client port of a member.
+
+use quorate_etcd_api::serve::{Running, ServeConfig, ServeError, serve};
+
+use crate::handle::Handle;
+
+/// Serves etcd's API of the member behind `handle`, and [`ServeConfig::services`] on the same
+/// addresses. The function is not generic, so etcd's handlers are compiled here and not in callers.
+///
+/// # Errors
+/// [`ServeError::Listen`] names the address that failed; nothing is left open then.
+pub fn serve_clients(handle: Handle, config: &ServeConfig) -> Result<Running, ServeError> {
+    serve(handle, config)
+}

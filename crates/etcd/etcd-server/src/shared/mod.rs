@@ -1,0 +1,249 @@
+//! [`Shared`]: the state that a member's threads share, and the way to propose a command.
+//!
+//! Every topic folder builds on this one, so the data that a topic shares between threads is
+//! defined here and its logic lives with the topic: `health_checks` and `auth_index` belong to
+//! `members`, `maintenance` and `hashes` to the folder `maintenance`, `readiness_gate` to
+//! `readiness`, and `calls` and `respondent` to `peer_calls`.
+
+pub(crate) mod account;
+pub(crate) mod advice;
+mod auth_index;
+mod calls;
+pub(crate) mod connections;
+mod errors;
+mod founding;
+pub(crate) mod hashes;
+mod health_checks;
+pub(crate) mod key_count;
+mod maintenance;
+mod proposal_trace;
+mod readiness_gate;
+mod respondent;
+
+pub(crate) use auth_index::AuthIndex;
+pub(crate) use calls::{CallGuard, Calls, send};
+pub(crate) use connections::{Connections, DiscoveredAddress};
+pub(crate) use errors::{reply, server_error};
+pub(crate) use founding::Founding;
+pub(crate) use hashes::CompactionHashes;
+pub(crate) use health_checks::{Check, Failure, HealthChecks, Healthy, Requirement};
+pub(crate) use key_count::SharedKeyCount;
+pub(crate) use maintenance::{Defragments, SpaceAlarm};
+pub(crate) use readiness_gate::Readiness;
+pub use respondent::{Respond, Respondent};
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use quorate_engine::Table;
+use quorate_etcd_api::{
+    backend::Admitted, metrics::Metrics, open_views::OpenViews, watches::Watches,
+};
+use quorate_etcd_kv::{
+    Command, FEATURE_LEVEL_FIRST, Lessor, Reader, Reply, RequestError, WITNESS_TABLES,
+    auth::{Caller, ROOT},
+};
+use quorate_host::{
+    Host, NewestState, Pending, Replica, StateSource, Waiter, WarningThrottle, oneshot::WakeBatch,
+};
+use quorate_node::{ProposeError, Scope};
+use quorate_raft::{EntryId, Index, NodeId, Term};
+
+use self::proposal_trace::ProposalTrace;
+use crate::config::{Bug, ServerConfig};
+
+/// The state machine's reply to a command.
+pub(crate) type Answered = Result<Reply, RequestError>;
+
+/// The state that the sides share.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) config: ServerConfig,
+    pub(crate) host: Arc<Host>,
+    /// The group whose state is the key space.
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) pending: Arc<Pending<Answered, Admitted>>,
+    pub(crate) state: Arc<Published>,
+    /// The state machine's pending inputs, other than entries.
+    pub(crate) machine: Mutex<Vec<MachineInput>>,
+    pub(crate) calls: Calls,
+    pub(crate) advice: advice::AdviceHooks,
+    pub(crate) respondent: OnceLock<Weak<dyn Respondent>>,
+    /// The handler of the questions that begin with the byte 1.
+    pub(crate) health: OnceLock<Weak<dyn Respondent>>,
+    /// The revision that automatic compaction last proposed, and how many proposals in a row had
+    /// no effect before.
+    pub(crate) compaction_asked: Mutex<(i64, u64)>,
+    pub(crate) space_alarm: Mutex<SpaceAlarm>,
+    pub(crate) defragments: Defragments,
+    /// The forecast time until the load is low; 0 without a forecast.
+    pub(crate) trough_in_seconds: AtomicU64,
+    pub(crate) keys: SharedKeyCount,
+    pub(crate) connections: Connections,
+    /// The number of hashes being computed for comparisons of members.
+    pub(crate) hashes_compared: AtomicU64,
+    pub(crate) watches: Arc<Watches>,
+    pub(crate) views: Arc<OpenViews>,
+    pub(crate) lessor: Mutex<Lessor>,
+    pub(crate) readiness: Readiness,
+    pub(crate) founding: Mutex<Founding>,
+    /// The highest feature level that each connected joined store supports, by the store's id.
+    pub(crate) joined_levels: Mutex<BTreeMap<u32, u8>>,
+    pub(crate) account: account::AccountLink,
+    pub(crate) auth_index: AuthIndex,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) hashes: CompactionHashes,
+    /// A membership change is in progress.
+    pub(crate) changes_members: AtomicBool,
+    /// The number of membership changes that this process has begun to execute.
+    pub(crate) changes_begun: AtomicU64,
+    pub(crate) health_checks: HealthChecks,
+    /// Rate-limits the warning about replacement requests with an unknown directory.
+    pub(crate) impostors: Mutex<WarningThrottle>,
+    /// The addresses of peers that claim to be members and are missing from the list or differ from
+    /// it.
+    pub(crate) found: Mutex<BTreeMap<NodeId, DiscoveredAddress>>,
+}
+
+/// An input to the state machine from this process, outside the log.
+#[derive(Debug)]
+pub(crate) enum MachineInput {
+    /// A client waits until the compaction up to this revision is purged.
+    Purged(i64, Waiter<()>),
+    /// Hashing a compaction succeeded or failed.
+    Hashed(anyhow::Result<()>),
+    /// A job has compacted the engine's files.
+    FilesCompacted,
+}
+
+impl Shared {
+    /// Whether this bug is injected: never without the feature `mutants`.
+    pub(crate) fn makes(&self, bug: Bug) -> bool {
+        self.config.makes(bug)
+    }
+
+    /// Proposes one of the server's own commands. A `waiter` must return quickly.
+    pub(crate) fn propose(
+        &self,
+        command: &Command,
+        scope: Scope,
+        waiter: Option<Waiter<Answered>>,
+    ) {
+        if !self.has_level_for(command) {
+            return waiter.into_iter().for_each(refuse);
+        }
+        let waiter = waiter.map(|waiter| (waiter, None));
+        // A command that races with the entry that enables authentication is refused, and retried
+        // like a lost one.
+        let bytes = if command.needs_caller() && self.state.reader.load().auth().is_enabled() {
+            Command::By(Caller::certified(ROOT), Box::new(command.clone())).encode()
+        } else {
+            command.encode()
+        };
+        self.replica.propose(&self.pending, &bytes, scope, waiter);
+    }
+
+    /// Proposes a client's command. The caller must keep a sampled call's trace until the reply.
+    pub(crate) fn propose_admitted(
+        &self,
+        command: &Command,
+        waiter: Waiter<Answered>,
+        admitted: Admitted,
+    ) -> Option<Box<ProposalTrace>> {
+        if !self.has_level_for(command) {
+            refuse(waiter);
+            return None;
+        }
+        let trace = admitted.trace();
+        let mut room = Some(admitted);
+        if self.makes(Bug::RoomGivenBackEarly) {
+            room = None;
+        }
+        if self.makes(Bug::RoomKept) {
+            room.take().into_iter().for_each(std::mem::forget);
+        }
+        if self.makes(Bug::RefusedWithoutLeader) && self.replica.status.leader().is_none() {
+            waiter.give(Err(ProposeError::NoLeader.into()), &mut WakeBatch::default());
+            return None;
+        }
+        let waiter = Some((waiter, room));
+        let Some(call) = trace else {
+            self.replica.propose(&self.pending, &command.encode(), Scope::Anywhere, waiter);
+            return None;
+        };
+        let stopwatch = self.replica.propose_timed(&self.pending, &command.encode(), waiter)?;
+        Some(Box::new(ProposalTrace { call, stopwatch }))
+    }
+
+    /// Whether the cluster's feature level allows a command. The level never falls, so this
+    /// member's state is enough to tell.
+    fn has_level_for(&self, command: &Command) -> bool {
+        let needed = command.level();
+        needed <= FEATURE_LEVEL_FIRST
+            || self.state.reader.load().feature_level().is_ok_and(|level| needed <= level)
+    }
+
+    /// Queues an input for the state machine and wakes it.
+    pub(crate) fn tell_machine(&self, input: MachineInput) {
+        self.machine.lock().push(input);
+        self.replica.wake_machine();
+    }
+
+    /// How long a request may take (etcd: `ReqTimeout`).
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.host.config.request_timeout
+    }
+}
+
+fn refuse(waiter: Waiter<Answered>) {
+    waiter.give(Err(ProposeError::Refused.into()), &mut WakeBatch::default());
+}
+
+/// The newest state that is visible to reads.
+#[derive(Debug)]
+pub(crate) struct Published {
+    pub(crate) reader: ArcSwap<Reader>,
+    pub(crate) sizes: Sizes,
+}
+
+/// How large the state is, as the apply side last saw it, in bytes.
+#[derive(Debug, Default)]
+pub(crate) struct Sizes {
+    pub(crate) total: AtomicU64,
+    pub(crate) live: AtomicU64,
+    /// Memtables that only readers of older states keep in memory.
+    pub(crate) pinned: AtomicU64,
+    /// Files that only readers of older states keep on disk.
+    pub(crate) retained: AtomicU64,
+    /// How far flushes and compaction are behind, in thousandths.
+    pub(crate) pressure: AtomicU64,
+}
+
+impl StateSource for Published {
+    fn newest(&self) -> NewestState {
+        let held_bytes = self.sizes.live.load(Relaxed);
+        let reader = self.reader.load_full();
+        // Either reading of the size may belong to the previous run.
+        let held_bytes = held_bytes.max(self.sizes.live.load(Relaxed));
+        let applied = reader.applied();
+        let applied = EntryId { term: Term(applied.term), index: Index(applied.index) };
+        NewestState {
+            view: Arc::clone(reader.view()),
+            tables: reader.tables(),
+            applied,
+            held_bytes,
+        }
+    }
+
+    fn witness_tables(&self) -> Vec<Table> {
+        WITNESS_TABLES.to_vec()
+    }
+}

@@ -1,0 +1,287 @@
+//! Starts a member: opens and checks the data directory, and assembles the sides around the key
+//! space.
+
+use std::sync::{Arc, atomic::AtomicBool};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use quorate_etcd_api::{metrics::Metrics, watches::Watches};
+use quorate_etcd_kv::{
+    COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, watch::WatchLimits,
+};
+use quorate_host::{
+    AlreadyBootstrapped, DataDirError, Env, HostBuilder, HostConfig, Identity, LogLoop, OpenState,
+    Parts, Pending, RaftLoop, Replica, SYSTEM_GROUP, StartError, StateMachine, nanoseconds,
+};
+use quorate_node::{CommandPort, GroupConfig, NodeConfig};
+use quorate_raft::{Config, NodeId};
+use quorate_storage::{EngineConfig, WalConfig, snapshot::CHUNK_BYTES};
+
+use crate::apply::{ApplyLoop, Chain, KvMachine, directory};
+use crate::config::{Bug, ServerConfig};
+use crate::handle::Handle;
+use crate::leader_tasks::LeaderTasks;
+use crate::metrics::MetricsObserver;
+use crate::readiness;
+use crate::screen::{self, Screen};
+use crate::shared::{
+    AuthIndex, Calls, CompactionHashes, Connections, Defragments, HealthChecks, Published,
+    Readiness, Shared, SharedKeyCount, Sizes,
+};
+
+/// A server whose sides wait to be driven.
+#[derive(Debug)]
+pub struct Started {
+    /// The entry point for clients and peers.
+    pub handle: Handle,
+    /// The Raft side.
+    pub raft: RaftLoop,
+    /// The log side.
+    pub log: LogLoop,
+    /// The apply side.
+    pub apply: ApplyLoop,
+    /// The periodic tasks.
+    pub tasks: LeaderTasks,
+}
+
+/// Why a member cannot start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServerStartError {
+    /// The host cannot open or recover the data directory.
+    #[error(transparent)]
+    Host(StartError),
+    /// The files of the key space cannot be opened.
+    #[error(transparent)]
+    DataDir(DataDirError),
+    /// The group knows this member with another data directory.
+    #[error(transparent)]
+    AlreadyBootstrapped(AlreadyBootstrapped),
+    /// The key space cannot be opened.
+    #[error("open the state")]
+    OpenState(#[source] quorate_etcd_kv::Error),
+    /// The size of the key space cannot be determined.
+    #[error("measure the state")]
+    MeasureState(#[source] quorate_etcd_kv::Error),
+    /// The members' directories cannot be read.
+    #[error("read the members")]
+    ReadMembers(#[source] quorate_etcd_kv::ReadError),
+    /// The records of accountable mode cannot be read.
+    #[error("read the hash chain")]
+    ReadChain(#[source] anyhow::Error),
+    /// A parent or a site was started in accountable mode.
+    #[error("{}", crate::shared::account::HAS_SITES)]
+    HasSites,
+    /// The leases cannot be read.
+    #[error("read the leases")]
+    ReadLeases(#[source] quorate_etcd_kv::ReadError),
+}
+
+/// Opens the data directory of `config` and recovers its contents. A used directory keeps its
+/// stored identity; a new one gets `identity`.
+///
+/// # Errors
+/// The directory is in use, damaged or incomplete. The error names the file and position.
+pub fn start(
+    config: ServerConfig,
+    identity: Identity,
+    env: Env,
+    metrics: Arc<Metrics>,
+) -> Result<Started, ServerStartError> {
+    start_with(config, identity, env, metrics, |_| Ok(())).map(|(started, ())| started)
+}
+
+/// The same for a process that has further groups: `open` opens those that the log knows, and adds
+/// them.
+///
+/// # Errors
+/// As [`start`], and those of `open`.
+pub fn start_with<T, E: From<ServerStartError>>(
+    config: ServerConfig,
+    identity: Identity,
+    env: Env,
+    metrics: Arc<Metrics>,
+    open: impl FnOnce(&mut HostBuilder) -> Result<T, E>,
+) -> Result<(Started, T), E> {
+    let mut wal = WalConfig::default();
+    wal.segment_bytes = config.wal_segment_bytes.unwrap_or(wal.segment_bytes);
+    let observer = Arc::new(MetricsObserver {
+        metrics: Arc::clone(&metrics),
+        heartbeat_interval: config.heartbeat_interval,
+    });
+    let mut opening = HostBuilder::open(host_config(&config), identity, wal, env, observer)
+        .map_err(ServerStartError::Host)?;
+    let OpenState { dir, engine, installed } = opening
+        .open_system_state(quorate_etcd_disk::state::open)
+        .map_err(ServerStartError::DataDir)?;
+    let mut limits = config.store_limits;
+    if config.makes(Bug::RunsUnbounded) {
+        limits.run_bytes_max = usize::MAX;
+    }
+    let store = Store::open(engine).map_err(ServerStartError::OpenState)?.with_limits(limits);
+    if config.is_accountable && store.reader().has_sites() {
+        return Err(ServerStartError::HasSites.into());
+    }
+    let agreed = store.reader().member_directories().map_err(ServerStartError::ReadMembers)?;
+    opening
+        .host()
+        .learn_directories(agreed.iter().filter(|_| !config.is_accountable).map(directory))
+        .map_err(ServerStartError::AlreadyBootstrapped)?;
+    let host = Arc::clone(opening.host());
+    let (node, seed) = (node_config(&config, host.identity.me, opening.draw()), opening.draw());
+    let pending = Arc::new(Pending::new(host.identity.me, opening.draw()));
+    let state = Arc::new(published(&store)?);
+    let parts = Parts {
+        dir: dir.clone(),
+        unanswered: Arc::clone(&pending) as _,
+        state: Arc::clone(&state) as _,
+        membership: host.identity.membership(),
+    };
+    let applied = store.applied().index;
+    let replica = Replica::new(host, SYSTEM_GROUP, applied, parts, || opening.draw());
+    let replica = Arc::new(replica);
+    let group = group_config(&config);
+    let shared = Arc::new(share(config, metrics, &replica, pending, state)?);
+    if shared.config.is_accountable {
+        shared.host.screen_peers(Arc::new(Screen::new(&shared)));
+    }
+    let mut chain = Chain::load(&store.reader()).map_err(ServerStartError::ReadChain)?;
+    chain.publish(&shared);
+    let machine = KvMachine::new(Arc::clone(&shared), store, dir, chain);
+    opening.add(&replica, (machine.applied(), installed), group);
+    let further = open(&mut opening)?;
+    let (raft, log) = opening.start(node, seed).map_err(ServerStartError::Host)?;
+    crate::new_cluster::begin(&shared);
+    readiness::begin(&shared);
+    let started = Started {
+        handle: Handle(Arc::clone(&shared)),
+        raft,
+        log,
+        apply: ApplyLoop::new(replica, machine),
+        tasks: LeaderTasks::new(shared),
+    };
+    started.handle.register_duties();
+    Ok((started, further))
+}
+
+fn host_config(config: &ServerConfig) -> HostConfig {
+    let lower = config.lower_limits.map(|lower| lower.snapshot_chunk_bytes);
+    HostConfig {
+        engine: EngineConfig { memtable_bytes: config.memtable_bytes, ..EngineConfig::default() },
+        data_dir: config.data_dir.clone(),
+        election_timeout: config.election_timeout,
+        request_timeout: config.request_timeout(),
+        snapshot_chunk_bytes: lower.unwrap_or(CHUNK_BYTES),
+        snapshot_bytes_per_second: config.snapshot_bytes_per_second,
+        command_versions: (COMMAND_VERSION_FIRST, COMMAND_VERSION),
+        forces_new_cluster: config.forces_new_cluster,
+        #[cfg(feature = "mutants")]
+        breaks: config.breaks.of_host(),
+    }
+}
+
+fn node_config(config: &ServerConfig, me: NodeId, incarnation: u64) -> NodeConfig {
+    let raft = Config {
+        id: me,
+        heartbeat_interval_ns: nanoseconds(config.heartbeat_interval),
+        election_timeout_ns: nanoseconds(config.election_timeout),
+        adaptive_timeout: config.adaptive_timeout,
+        quiesces: config.quiesces,
+        #[cfg(feature = "mutants")]
+        mutant: config.core_mutant(),
+        ..Config::default()
+    };
+    let mut usual = NodeConfig::new(raft, incarnation);
+    usual.apply_lag_max = config.limits.apply_lag_max;
+    if let Some(lower) = &config.lower_limits {
+        lower.lower_node(&mut usual);
+    }
+    if config.makes(Bug::ForwardsByNumber) {
+        usual.inbox_bytes_max = u64::MAX;
+    }
+    NodeConfig { apply_bytes_max: config.apply_bytes_max.unwrap_or(usual.apply_bytes_max), ..usual }
+}
+
+fn group_config(config: &ServerConfig) -> GroupConfig {
+    GroupConfig {
+        commands: commands(config),
+        snapshot_count: config.snapshot_count,
+        snapshot_catchup_entries: config.snapshot_catchup_entries,
+        flight_bytes_max: config.flight_recorder_bytes,
+    }
+}
+
+/// The functions that validate this state machine's commands.
+fn commands(config: &ServerConfig) -> CommandPort {
+    if config.makes(Bug::CommandsUnexamined) {
+        return CommandPort::default();
+    }
+    let version_of =
+        if config.is_accountable { screen::commands::version_of } else { Command::version_of };
+    let is_for_witnesses = Command::is_for_witnesses;
+    CommandPort { newest: COMMAND_VERSION, version_of, is_for_witnesses }
+}
+
+fn published(store: &Store) -> Result<Published, ServerStartError> {
+    let size = store.size().map_err(ServerStartError::MeasureState)?;
+    let sizes = Sizes { total: size.total.into(), live: size.in_use.into(), ..Sizes::default() };
+    Ok(Published { reader: ArcSwap::from_pointee(store.reader()), sizes })
+}
+
+fn share(
+    config: ServerConfig,
+    metrics: Arc<Metrics>,
+    replica: &Arc<Replica>,
+    pending: Arc<Pending<crate::shared::Answered, quorate_etcd_api::backend::Admitted>>,
+    state: Arc<Published>,
+) -> Result<Shared, ServerStartError> {
+    let reader = state.reader.load_full();
+    let leases = reader.leases().map_err(ServerStartError::ReadLeases)?;
+    crate::metrics::count_leases(&metrics, leases.len());
+    let checkpoint_seconds = config.lease_checkpoint_interval.as_secs();
+    let checkpoint_seconds = u32::try_from(checkpoint_seconds).unwrap_or(u32::MAX);
+    let mut watch_limits = WatchLimits {
+        watchers_max: config.limits.watchers_max,
+        stream_watchers_max: config.limits.stream_watchers_max,
+        ..WatchLimits::default()
+    };
+    if let Some(lower) = &config.lower_limits {
+        lower.lower_watches(&mut watch_limits);
+    }
+    let host = Arc::clone(&replica.host);
+    let readiness = Readiness::new(host.clock.now(), config.cluster_ready_wait);
+    Ok(Shared {
+        host,
+        replica: Arc::clone(replica),
+        pending,
+        state,
+        machine: Mutex::default(),
+        calls: Calls::default(),
+        advice: crate::shared::advice::AdviceHooks::default(),
+        respondent: std::sync::OnceLock::new(),
+        health: std::sync::OnceLock::new(),
+        compaction_asked: Mutex::default(),
+        space_alarm: Mutex::default(),
+        defragments: Defragments::default(),
+        trough_in_seconds: 0.into(),
+        keys: SharedKeyCount::new(&reader),
+        connections: Connections::default(),
+        hashes_compared: 0.into(),
+        watches: Arc::new(Watches::new(reader.revision(), watch_limits)),
+        views: Arc::default(),
+        lessor: Mutex::new(Lessor::new(leases, checkpoint_seconds)),
+        readiness,
+        founding: Mutex::default(),
+        joined_levels: Mutex::default(),
+        account: crate::shared::account::AccountLink::default(),
+        auth_index: AuthIndex::default(),
+        metrics,
+        hashes: CompactionHashes::default(),
+        changes_members: AtomicBool::new(false),
+        changes_begun: 0.into(),
+        health_checks: HealthChecks::default(),
+        found: Mutex::default(),
+        impostors: Mutex::default(),
+        config,
+    })
+}

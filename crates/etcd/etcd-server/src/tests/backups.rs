@@ -1,0 +1,173 @@
+//! A member's snapshot becomes members again.
+
+use std::{path::Path, sync::Arc};
+
+use quorate_engine::MemoryEngine;
+use quorate_etcd_api::backend::{Backend, MembersChange};
+use quorate_etcd_disk::backup::{Database, NewMember, Restored, Stage, StoppedMember, restore};
+use quorate_etcd_kv::{
+    Command, HashKv,
+    auth::{Caller, ROOT},
+};
+use quorate_etcd_proto::etcdserverpb::{
+    AlarmRequest, AlarmType, PutRequest, RangeRequest, alarm_request::AlarmAction,
+};
+use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
+
+use crate::config::ServerConfig;
+use crate::members::identity;
+use crate::testing::{Cluster, try_start};
+
+fn small() -> ServerConfig {
+    ServerConfig { wal_segment_bytes: Some(64 << 10), ..ServerConfig::default() }
+}
+
+fn put(cluster: &mut Cluster, key: u8) {
+    let request = PutRequest { key: vec![key].into(), ..PutRequest::default() };
+    let leader = cluster.leader();
+    cluster.propose(leader, &Command::Put(request)).unwrap();
+}
+
+fn hash(cluster: &Cluster, number: usize) -> HashKv {
+    cluster.handle(number).reader().hash_kv(0).unwrap()
+}
+
+/// The snapshot of a member that has one key, and its hash.
+fn backup(key: u8) -> (Database, HashKv) {
+    let mut cluster = Cluster::new(1, &small());
+    put(&mut cluster, key);
+    snapshot(&cluster)
+}
+
+fn snapshot(cluster: &Cluster) -> (Database, HashKv) {
+    let chunks = cluster.handle(0).snapshot().unwrap().chunks;
+    let (vfs, path) = (MemoryVfs::new(), Path::new("backup"));
+    vfs.put(path, &chunks.flat_map(|chunk| chunk.unwrap().0).collect::<Vec<u8>>());
+    (Database::open(&vfs, path).unwrap(), hash(cluster, 0))
+}
+
+fn restored(
+    disk: &MemoryVfs,
+    config: &ServerConfig,
+    backup: &Database,
+    bump_revisions: u64,
+) -> anyhow::Result<Restored> {
+    let member = NewMember { identity: identity(config)?, term: 1, bump_revisions };
+    let load = |engine| backup.load(engine);
+    Ok(restore(&(Arc::new(disk.clone()) as _), &config.data_dir, member, load, &mut |_| {})?)
+}
+
+fn started(disk: &MemoryVfs) -> anyhow::Result<crate::start::Started> {
+    try_start(Arc::new(disk.clone()), &Arc::default(), small())
+}
+
+#[test]
+fn three_are_restored_and_a_fourth_gets_the_data() {
+    let (backup, expected) = backup(1);
+    let mut cluster = Cluster::new(3, &small());
+    for number in 0..3 {
+        let disk = MemoryVfs::with_seed(number as u64);
+        restored(&disk, &cluster.handle(number).0.config, &backup, 0).unwrap();
+        cluster.put_back(number, disk);
+        assert_eq!(hash(&cluster, number), expected);
+    }
+    put(&mut cluster, 2);
+    let leader = cluster.leader();
+    let (handle, peer_urls) = (cluster.handle(leader), vec!["http://m3:2380".to_owned()]);
+    let add = MembersChange::Add { peer_urls, is_learner: false, is_witness: false };
+    cluster.wait(handle.change_members(add)).unwrap();
+    let new = cluster.join(leader);
+    cluster.run_until(|cluster| hash(cluster, new) == hash(cluster, leader));
+}
+
+#[test]
+fn members_with_other_data_are_of_other_clusters() {
+    let mut config = small();
+    config.initial_cluster.insert("other".into(), vec!["http://other:2380".into()]);
+    let id = |(key, bump)| {
+        restored(&MemoryVfs::new(), &config, &backup(key).0, bump).unwrap().identity.cluster_id
+    };
+    let [first, same, other, bumped] = [(1, 0), (1, 0), (2, 0), (1, 5)].map(id);
+    assert_eq!(first, same);
+    assert!(![other, bumped, identity(&config).unwrap().cluster_id].contains(&first));
+}
+
+#[test]
+fn a_bump_compacts_and_shows_no_key_and_no_member_is_restored_over() {
+    let (disk, config, (backup, _)) = (MemoryVfs::new(), small(), backup(1));
+    restored(&disk, &config, &backup, u64::MAX).unwrap_err();
+    restored(&disk, &config, &backup, 100).unwrap();
+    assert!(restored(&disk, &config, &backup, 0).unwrap_err().to_string().contains("not empty"));
+    let server = started(&disk).unwrap();
+    let reader = server.handle.reader();
+    assert_eq!((reader.revision(), reader.compact_revision()), (102, 102));
+    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+    assert_eq!(reader.range(&all).unwrap().count, 1);
+}
+
+#[test]
+fn a_power_cut_at_any_call_of_a_restore_leaves_nothing_a_refusal_or_the_member() {
+    let (config, (backup, expected)) = (small(), backup(1));
+    for (call, style) in (0..).zip(CrashStyle::ALL.into_iter().cycle()) {
+        let disk = MemoryVfs::new();
+        disk.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
+        let is_done = restored(&disk, &config, &backup, 0).is_ok();
+        disk.crash(if is_done { CrashStyle::LoseAll } else { style }, call);
+        if disk.files().is_empty() && !is_done {
+            continue;
+        }
+        let server = started(&disk).unwrap_or_else(|refusal| {
+            assert!(
+                !is_done && refusal.to_string().contains("run it again"),
+                "call {call}: {refusal:#}"
+            );
+            restored(&disk, &config, &backup, 0).unwrap();
+            started(&disk).unwrap()
+        });
+        assert_eq!(server.handle.reader().hash_kv(0).unwrap(), expected, "call {call}");
+        if is_done {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_member_that_was_killed_is_exported_with_what_only_its_log_has() {
+    let config = small();
+    let mut cluster = Cluster::new(1, &config);
+    (1..5).for_each(|key| put(&mut cluster, key));
+    let disk: Arc<dyn Vfs> = Arc::new(cluster.copy_disk(0));
+    let member = StoppedMember::open(&disk, &config.data_dir).unwrap();
+    let mut told = Vec::new();
+    let store = member.newest(Box::new(MemoryEngine::new()), &mut |it| told.push(it)).unwrap();
+    let (first, last) = (told[0], told[told.len() - 1]);
+    assert_eq!((first.stage, last.stage), (Stage::Copy, Stage::Replay));
+    assert!(last.done == last.total && last.total >= 4, "{told:?}");
+    assert_eq!(store.reader().hash_kv(0).unwrap(), hash(&cluster, 0));
+    let server = try_start(disk, &Arc::default(), config).unwrap();
+    assert_eq!(server.handle.reader().revision(), 1, "its own state is as it was");
+}
+
+#[test]
+fn a_restore_leaves_the_space_alarm_behind_and_no_other() {
+    let (mut cluster, disk) = (Cluster::new(1, &small()), MemoryVfs::new());
+    cluster.leader();
+    for alarm in [AlarmType::Nospace, AlarmType::Corrupt].map(i32::from) {
+        let raise = AlarmRequest { action: AlarmAction::Activate.into(), member_id: 7, alarm };
+        cluster.propose(0, &Command::Alarm(raise)).unwrap();
+    }
+    restored(&disk, &small(), &snapshot(&cluster).0, 0).unwrap();
+    let reader = started(&disk).unwrap().handle.reader();
+    assert!(!reader.is_out_of_space() && reader.is_corrupt());
+}
+
+#[test]
+fn a_bump_ends_the_tokens_from_after_the_backup() {
+    let ((mut cluster, _), disk) = (super::auth::guarded(), MemoryVfs::new());
+    cluster.run_until(|cluster| cluster.handle(0).reader().auth().is_enabled());
+    restored(&disk, &small(), &snapshot(&cluster).0, 100).unwrap();
+    let reader = started(&disk).unwrap().handle.reader();
+    let holds = |revision| reader.access(Some(&Caller { user: ROOT.into(), revision })).is_ok();
+    assert!(!holds(cluster.handle(0).reader().auth().revision() + 5));
+    assert!(holds(reader.auth().revision()));
+}

@@ -1,0 +1,222 @@
+//! What the clients of each kind of load ask of etcd's API. Every answer is checked: a server that refuses is not a fast one.
+
+use std::{net::SocketAddr, ops::Range};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use quorate_etcd_proto::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
+
+use crate::{
+    client::{Call, Channel, patiently},
+    load::{Kind, Workload},
+    run::Asks,
+    writers::Writers,
+};
+
+pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
+const RANGE: &str = "/etcdserverpb.KV/Range";
+const TXN: &str = "/etcdserverpb.KV/Txn";
+const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
+const COMPACT: &str = "/etcdserverpb.KV/Compact";
+const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
+const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+
+/// How many keys one request clears away: other clients' writes wait for it.
+const CLEARED_KEYS_MAX: u32 = 5_000;
+
+/// Of a `RangeResponse`, without the cost of its pairs.
+#[derive(prost::Message)]
+struct RangeCount {
+    #[prost(uint32, tag = "4")]
+    count: u32,
+}
+
+/// Refuses a cluster that has keys where a load writes and deletes. Answers its id.
+pub(crate) async fn check_unused(channel: &Channel, load: &Workload) -> Result<u64> {
+    let prefix = &load.prefix;
+    let Range { start: key, end: range_end } = load.whole_prefix();
+    let request = pb::RangeRequest { key, range_end, count_only: true, ..Default::default() };
+    let pb::RangeResponse { count, header, .. } = channel.unary(RANGE, &request).await?;
+    ensure!(
+        count == 0,
+        "{prefix} has {count} keys: give another --prefix, or delete them if an earlier run has left them"
+    );
+    Ok(header.unwrap_or_default().cluster_id)
+}
+
+/// Refuses the etcd inside TiKV's placement driver, whose leadership and timestamps hang on that store's speed.
+pub(crate) async fn check_not_pd(channel: &Channel) -> Result<()> {
+    let request = pb::RangeRequest { key: "/pd/cluster_id".into(), ..Default::default() };
+    // A user may be forbidden to read it; PD has no users.
+    let is_pd = matches!(channel.unary(RANGE, &request).await, Ok(RangeCount { count: 1.. }));
+    ensure!(
+        !is_pd,
+        "this is the store of TiKV's placement driver: for TiKV, put tikv:// before its endpoints"
+    );
+    Ok(())
+}
+
+/// Deletes the load's keys from `first` on. Puts whose connection broke may come later, so it goes on until it finds none.
+pub(crate) async fn clear(channel: &Channel, load: &Workload, first: u32) -> Result<()> {
+    for from in (first..u32::MAX - CLEARED_KEYS_MAX).step_by(CLEARED_KEYS_MAX as usize) {
+        if delete(channel, load, from..from + CLEARED_KEYS_MAX).await? == 0 {
+            break;
+        }
+    }
+    let rest = async {
+        while delete(channel, load, first..u32::MAX).await? > 0 {}
+        Ok(())
+    };
+    patiently(rest).await
+}
+
+async fn delete(channel: &Channel, load: &Workload, keys: Range<u32>) -> Result<i64> {
+    let request = pb::DeleteRangeRequest {
+        key: load.key(keys.start),
+        range_end: load.key(keys.end),
+        prev_kv: false,
+    };
+    Ok(patiently(channel.unary::<pb::DeleteRangeResponse>(DELETE, &request)).await?.deleted)
+}
+
+pub(crate) fn put(number: u32, load: &Workload) -> pb::PutRequest {
+    pb::PutRequest { key: load.key(number), value: load.value(), ..Default::default() }
+}
+
+fn put_op(number: u32, load: &Workload) -> pb::RequestOp {
+    pb::RequestOp { request: Some(Request::RequestPut(put(number, load))) }
+}
+
+/// The status of a member that has applied all earlier writes, as a linearizable read of `key` shows.
+pub(crate) async fn caught_up(channel: &Channel, key: Bytes) -> Result<pb::StatusResponse> {
+    channel.unary::<()>(RANGE, &pb::RangeRequest { key, ..Default::default() }).await?;
+    channel.unary(STATUS, &()).await.context("ask a member for its status")
+}
+
+/// Whether a member leads, once it has answered a linearizable read.
+pub(crate) async fn leads(address: SocketAddr) -> Result<bool> {
+    let status = caught_up(&Channel::connect(address).await?, "health".into()).await?;
+    Ok(status.header.is_some_and(|header| header.member_id == status.leader))
+}
+
+/// Writes so many keys of the load once.
+pub(crate) async fn fill(
+    channel: &Channel,
+    writers: &Writers,
+    load: &Workload,
+    keys: u32,
+) -> Result<()> {
+    let write = |numbers: Range<u32>| {
+        let success = numbers.map(|number| put_op(number, load)).collect();
+        let (channel, txn) = (channel.clone(), pb::TxnRequest { success, ..Default::default() });
+        async move { channel.write(TXN, &txn).await }
+    };
+    load.fill(writers, keys, write).await
+}
+
+pub(crate) async fn delete_all(channel: &Channel, load: &Workload) -> Result<()> {
+    let deleted = delete(channel, load, 0..load.keys).await?;
+    ensure!(deleted == i64::from(load.keys), "{deleted} keys were deleted");
+    Ok(())
+}
+
+pub(crate) async fn compact(channel: &Channel) -> Result<()> {
+    let status: pb::StatusResponse = channel.unary(STATUS, &()).await?;
+    let revision = status.header.unwrap_or_default().revision;
+    channel.unary(COMPACT, &pb::CompactionRequest { revision, physical: true }).await
+}
+
+/// One client, with one request under way at a time.
+#[derive(Debug)]
+pub(crate) struct Asker {
+    channel: Channel,
+    load: Workload,
+    /// The number of a key that nobody else writes.
+    own: u32,
+    asked: u32,
+    renewals: Option<(Call, pb::LeaseKeepAliveRequest)>,
+}
+
+impl Asks for Asker {
+    async fn ask(&mut self) -> Result<()> {
+        let Workload { kind, keys, span_keys, .. } = self.load;
+        self.asked += 1;
+        let turn = self.asked + self.own;
+        match kind {
+            _ if self.load.is_put(turn) => self.put(self.load.random_key(turn)).await,
+            Kind::Get | Kind::Serializable | Kind::Mixed => {
+                self.range(self.load.random_key(turn), span_keys, 0).await
+            }
+            Kind::Count | Kind::Restart | Kind::Disk => self.range(0, keys, 1).await,
+            Kind::Swap => self.swap().await,
+            Kind::KeepAlive => self.renew().await,
+            Kind::Put
+            | Kind::Delete
+            | Kind::Compact
+            | Kind::Watch
+            | Kind::SlowWatch
+            | Kind::IdleWatch => self.put(self.own).await,
+        }
+    }
+}
+
+impl Asker {
+    pub(crate) fn new(channel: Channel, load: &Workload, number: u32) -> Self {
+        Self { channel, load: load.clone(), own: load.keys + number, asked: 0, renewals: None }
+    }
+
+    /// All clients of a load, who share the channels.
+    pub(crate) fn all(channels: &[Channel], load: &Workload) -> impl Iterator<Item = Self> {
+        let clients = (0..load.clients).zip(channels.iter().cycle());
+        clients.map(|(number, channel)| Self::new(channel.clone(), load, number))
+    }
+
+    async fn put(&self, number: u32) -> Result<()> {
+        self.channel.write(PUT, &put(number, &self.load)).await
+    }
+
+    async fn range(&self, first: u32, keys: u32, limit: i64) -> Result<()> {
+        let range_end = if keys > 1 { self.load.key(first + keys) } else { Bytes::new() };
+        let serializable = self.load.kind == Kind::Serializable;
+        let request = pb::RangeRequest {
+            key: self.load.key(first),
+            range_end,
+            limit,
+            serializable,
+            ..Default::default()
+        };
+        let RangeCount { count } = self.channel.unary(RANGE, &request).await?;
+        ensure!(count == keys, "a range of {keys} keys has {count}");
+        Ok(())
+    }
+
+    async fn swap(&self) -> Result<()> {
+        let target_union = Some(TargetUnion::Version(i64::from(self.asked) - 1));
+        let compare =
+            vec![pb::Compare { key: self.load.key(self.own), target_union, ..Default::default() }];
+        let txn = pb::TxnRequest {
+            compare,
+            success: vec![put_op(self.own, &self.load)],
+            failure: Vec::new(),
+        };
+        let pb::TxnResponse { succeeded, .. } = self.channel.write(TXN, &txn).await?;
+        ensure!(succeeded, "a key has another version than its only writer gave it");
+        Ok(())
+    }
+
+    async fn renew(&mut self) -> Result<()> {
+        let (call, _) = if let Some(renewals) = &mut self.renewals {
+            renewals.0.send(&renewals.1)?;
+            renewals
+        } else {
+            let grant = pb::LeaseGrantRequest { id: 0, ttl: 60 };
+            let pb::LeaseGrantResponse { id, .. } = self.channel.unary(GRANT, &grant).await?;
+            let request = pb::LeaseKeepAliveRequest { id };
+            self.renewals.insert((self.channel.stream(KEEP_ALIVE, &request).await?, request))
+        };
+        ensure!(call.next::<pb::LeaseKeepAliveResponse>().await?.ttl > 0, "a lease is lost");
+        Ok(())
+    }
+}

@@ -1,0 +1,353 @@
+//! Loads on a cluster that speaks TiKV's API: raw, or in transactions, in version 1 or 2.
+//!
+//! Keys lie in regions that split, merge and change their leaders, and transactions collide. TiKV's clients try again then, and so do
+//! these: the time counts for the operation's latency. Any other refusal, or a broken connection, ends the run.
+//!
+//! Each request is a call of its own, as in TiKV's Rust client; the Go client gathers them into `BatchCommands`.
+
+mod client;
+mod keyspace;
+mod placement;
+mod requests;
+mod router;
+
+use std::{
+    fmt,
+    ops::Range,
+    path::Path,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use bytes::Bytes;
+use quorate_tikv_proto::kvrpcpb::KvPair;
+
+pub use self::client::{TikvClient, TxnKeyRecord};
+use self::{
+    keyspace::{ApiVersion, Keyspace, Mode},
+    placement::{Pd, RegionCache},
+    requests::Operation,
+    router::{Backoff, Conflict, Router},
+};
+use crate::{
+    client::{Dial, patiently},
+    load::{Kind, Workload},
+    processes::Processes,
+    report::{Figure, Figures},
+    run::{self, Asks},
+    writers::Writers,
+};
+
+/// The kinds of load that TiKV's API has requests for.
+pub(crate) const KINDS: [Kind; 4] = [Kind::Put, Kind::Get, Kind::Mixed, Kind::Swap];
+
+/// How a load writes and reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Raw,
+    /// Optimistic transactions.
+    TwoPhase,
+    /// The same, but a put is committed by its prewrite.
+    OnePhase,
+}
+
+/// A cluster that runs already, or one that is started for the run.
+#[derive(Debug)]
+pub(crate) struct Cluster<D> {
+    endpoints: Vec<String>,
+    dial: D,
+    keyspace: Keyspace,
+    protocol: Protocol,
+    is_filled: bool,
+    processes: Option<Processes>,
+}
+
+impl<D: Dial> Cluster<D> {
+    /// Starts members with `--tikv`, and waits until their stores serve.
+    pub(crate) async fn start(
+        program: &Path,
+        dir: &Path,
+        protocol: Protocol,
+        dial: &D,
+        load: &Workload,
+    ) -> Result<Self> {
+        let mut processes = Processes::start(program, dir, load.members, &["--tikv"])?;
+        processes.ready().await?;
+        let endpoints: Vec<_> = processes.addresses().map(|at| format!("http://{at}")).collect();
+        let cluster = retried(|| Self::join(&endpoints, protocol, dial, load)).await?;
+        Ok(Self { processes: Some(processes), ..cluster })
+    }
+
+    /// Finds out the version of its API, and refuses a cluster that the load would harm.
+    pub(crate) async fn join(
+        endpoints: &[String],
+        protocol: Protocol,
+        dial: &D,
+        load: &Workload,
+    ) -> Result<Self> {
+        let mode = if protocol == Protocol::Raw { Mode::Raw } else { Mode::Txn };
+        let pd = Pd::connect(endpoints, dial).await?;
+        let router = |keyspace| Router::new(Arc::new(RegionCache::new(&pd, keyspace)), dial);
+        let [v1, v2] = [ApiVersion::V1, ApiVersion::V2].map(|version| Keyspace { mode, version });
+        let keyspace = if let Err(not_v2) = patiently(probe(&router(v2), load)).await {
+            let probed = patiently(probe(&router(v1), load)).await;
+            // Where raw keys bound the regions, this explains why the probe has failed.
+            check_mode(&pd, v1, dial).await.and(probed).map(|()| v1).map_err(|error| {
+                if error.is::<OtherMode>() {
+                    return error;
+                }
+                anyhow!("by version 1 of the API: {error:#}; by version 2: {not_v2:#}")
+            })?
+        } else {
+            v2
+        };
+        ensure!(
+            !patiently(has_keys(&router(keyspace), load.whole_prefix())).await?,
+            "{} has keys: give another --prefix, or delete them with a client of TiKV if an earlier run has left them",
+            load.prefix
+        );
+        let (endpoints, dial) = (endpoints.to_vec(), dial.clone());
+        Ok(Self { endpoints, dial, keyspace, protocol, is_filled: false, processes: None })
+    }
+
+    pub(crate) async fn run(
+        &mut self,
+        writers: &Writers,
+        load: &Workload,
+        lasts: Duration,
+    ) -> Result<Figures> {
+        let regions = self.regions().await?;
+        let router = || Arc::new(Router::new(Arc::clone(&regions), &self.dial));
+        if !std::mem::replace(&mut self.is_filled, true) {
+            // Once more: another column of the table may be the same cluster, and have been filled meanwhile.
+            check_mode(&regions.pd, self.keyspace, &self.dial).await?;
+            let router = router();
+            load.fill(writers, load.keys, |numbers| {
+                put_all(Arc::clone(&router), load.clone(), numbers)
+            })
+            .await?;
+        }
+        let routers: Vec<_> = (0..load.connections()).map(|_| router()).collect();
+        for router in &routers {
+            patiently(connect_to_leaders(router, load)).await?;
+        }
+        let askers = (0..load.clients).zip(routers.iter().cycle()).map(|(number, router)| Asker {
+            router: Arc::clone(router),
+            load: load.clone(),
+            protocol: self.protocol,
+            own: load.keys + number,
+            asked: 0,
+            swapped: None,
+        });
+        let retries = || routers.iter().map(|router| router.retries.load(Relaxed)).sum::<u64>();
+        let before = retries();
+        let work = run::ask(askers, writers, load, lasts);
+        let mut figures = run::measure(self.processes.as_ref(), load, lasts, work).await?;
+        figures.insert(Figure::Retries, (retries() - before) as f64);
+        Ok(figures)
+    }
+
+    /// The loss of a store, or of PD's leader, may be what has ended the run: it waits for their successors.
+    pub(crate) async fn clean_up(self, load: &Workload) -> Result<()> {
+        if self.processes.is_some() {
+            return Ok(());
+        }
+        retried(|| self.clear(load)).await
+    }
+
+    async fn clear(&self, load: &Workload) -> Result<()> {
+        let router = Router::new(self.regions().await?, &self.dial);
+        let keys = load.key(0)..load.key(u32::MAX);
+        Operation::begin(&router).await?.delete_range(within(&router, keys.clone())).await?;
+        ensure!(!has_keys(&router, keys).await?, "keys come after they were deleted");
+        Ok(())
+    }
+
+    /// From a new connection to PD: its leader may have changed.
+    async fn regions(&self) -> Result<Arc<RegionCache>> {
+        let pd = Pd::connect(&self.endpoints, &self.dial).await?;
+        Ok(Arc::new(RegionCache::new(&pd, self.keyspace)))
+    }
+}
+
+/// Repeats `attempt` after any error, for as long as a request is repeated.
+async fn retried<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+    let mut pauses = Backoff::default();
+    patiently(async {
+        loop {
+            match attempt().await {
+                Ok(done) => return Ok(done),
+                Err(error) => tokio::time::sleep(pauses.next().ok_or(error)?).await,
+            }
+        }
+    })
+    .await
+}
+
+/// A get, which a store refuses if it has another version of the API.
+async fn probe(router: &Router<impl Dial>, load: &Workload) -> Result<()> {
+    let key = router.regions.keyspace.key(load.key(0));
+    let got = Operation::begin(router).await?.get(&key).await;
+    got.map(drop).or_else(|error| if error.is::<Conflict>() { Ok(()) } else { Err(error) })
+}
+
+/// How the first region that holds anything was written, told by its column families. Only version 1 lets a client look there.
+async fn mode_of_data(raw: &Router<impl Dial>) -> Result<Option<Mode>> {
+    let (operation, mut rest) = (Operation::begin(raw).await?, Bytes::new()..Bytes::new());
+    loop {
+        let mut next = Bytes::new();
+        for (family, mode) in [("write", Mode::Txn), ("lock", Mode::Txn), ("", Mode::Raw)] {
+            let (pairs, end) = operation.scan_region(&rest, 1, family).await?;
+            if !pairs.is_empty() {
+                return Ok(Some(mode));
+            }
+            next = end;
+        }
+        if next.is_empty() {
+            return Ok(None);
+        }
+        rest.start = next;
+    }
+}
+
+/// Under version 1 both modes share their regions. One that splits at a raw key can't be read by transactions any more, TiDB's included.
+async fn check_mode(pd: &Pd, wanted: Keyspace, dial: &impl Dial) -> Result<()> {
+    if wanted.version == ApiVersion::V2 {
+        return Ok(());
+    }
+    let regions = RegionCache::new(pd, Keyspace { mode: Mode::Raw, ..wanted });
+    match patiently(mode_of_data(&Router::new(Arc::new(regions), dial))).await? {
+        Some(found) if found != wanted.mode => bail!(OtherMode(found)),
+        _ => Ok(()),
+    }
+}
+
+/// How a cluster's data were written, which the load would have written otherwise.
+#[derive(Debug)]
+struct OtherMode(Mode);
+
+impl fmt::Display for OtherMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (data, scheme) = match self.0 {
+            Mode::Raw => ("raw keys", "tikv://"),
+            Mode::Txn => ("keys of transactions", "tikv+txn://"),
+        };
+        write!(
+            f,
+            "this cluster holds {data}, and under version 1 of TiKV's API keys of both kinds damage it: name it by {scheme}"
+        )
+    }
+}
+
+async fn has_keys(router: &Router<impl Dial>, keys: Range<Bytes>) -> Result<bool> {
+    match Operation::begin(router).await?.scan(within(router, keys), 1).await {
+        Err(error) if error.is::<Conflict>() => Ok(true),
+        count => Ok(count? > 0),
+    }
+}
+
+/// Reads a key of each region, so that no measured request waits for a connection.
+async fn connect_to_leaders(router: &Router<impl Dial>, load: &Workload) -> Result<()> {
+    let mut rest = within(router, load.key(0)..load.key(u32::MAX));
+    let operation = Operation::begin(router).await?;
+    while !rest.is_empty() {
+        rest.start = operation.scan_region(&rest, 1, "").await?.1;
+    }
+    Ok(())
+}
+
+async fn put_all(
+    router: Arc<Router<impl Dial>>,
+    load: Workload,
+    numbers: Range<u32>,
+) -> Result<()> {
+    let pairs: Vec<_> = numbers.map(|number| pair(&router, &load, number)).collect();
+    Operation::begin(&router).await?.put(&pairs).await
+}
+
+fn pair<D>(router: &Router<D>, load: &Workload, number: u32) -> KvPair {
+    let key = router.regions.keyspace.key(load.key(number));
+    KvPair { key, value: load.value(), ..KvPair::default() }
+}
+
+fn within<D>(router: &Router<D>, keys: Range<Bytes>) -> Range<Bytes> {
+    router.regions.keyspace.key(keys.start)..router.regions.keyspace.key(keys.end)
+}
+
+/// One client, with one operation under way at a time.
+#[derive(Debug)]
+struct Asker<D> {
+    router: Arc<Router<D>>,
+    load: Workload,
+    protocol: Protocol,
+    /// The number of a key that nobody else writes.
+    own: u32,
+    asked: u32,
+    /// What the last swap has put there.
+    swapped: Option<Bytes>,
+}
+
+impl<D: Dial> Asks for Asker<D> {
+    async fn ask(&mut self) -> Result<()> {
+        self.asked += 1;
+        let (Self { router, load, .. }, turn) = (&*self, self.asked + self.own);
+        let written = if load.kind == Kind::Swap {
+            Some(pair(router, load, self.own))
+        } else {
+            load.is_put(turn).then(|| pair(router, load, load.random_key(turn)))
+        };
+        let (first, mut backoff) = (load.random_key(turn), Backoff::default());
+        let mut operation = Operation::begin(router).await?;
+        loop {
+            let outcome = match &written {
+                Some(pair) => self.write(&operation, pair).await,
+                None => self.read(&operation, first).await,
+            };
+            match outcome {
+                Err(error) if error.is::<Conflict>() => router.pause(&mut backoff, error).await?,
+                outcome => break outcome?,
+            }
+            // A reader keeps its timestamp, so that later locks are not in its way.
+            if written.is_some() {
+                operation = Operation::begin(router).await?;
+            }
+        }
+        self.swapped = written.filter(|_| load.kind == Kind::Swap).map(|pair| pair.value);
+        Ok(())
+    }
+}
+
+impl<D: Dial> Asker<D> {
+    async fn write(&self, operation: &Operation<'_, D>, pair: &KvPair) -> Result<()> {
+        if let Some(previous) = &self.swapped {
+            let is_raw = self.protocol == Protocol::Raw;
+            let had_it = if is_raw {
+                operation.raw_swap(pair, previous).await?
+            } else {
+                operation.get(&pair.key).await? == previous
+            };
+            ensure!(had_it, "a key has another value than its only writer gave it");
+            if is_raw {
+                return Ok(());
+            }
+        }
+        match self.protocol {
+            Protocol::OnePhase => operation.put_in_one_phase(pair).await,
+            Protocol::Raw | Protocol::TwoPhase => operation.put(std::slice::from_ref(pair)).await,
+        }
+    }
+
+    async fn read(&self, operation: &Operation<'_, D>, first: u32) -> Result<()> {
+        let Self { router, load, .. } = self;
+        if load.span_keys == 1 {
+            let bytes = operation.get(&router.regions.keyspace.key(load.key(first))).await?.len();
+            ensure!(bytes == load.value_bytes as usize, "a value has {bytes} bytes");
+        } else {
+            let keys = load.key(first)..load.key(first + load.span_keys);
+            let count = operation.scan(within(router, keys), load.span_keys).await?;
+            ensure!(count == load.span_keys, "a range of {} keys has {count}", load.span_keys);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,315 @@
+//! Reads and writes, raw or as optimistic transactions (Percolator), in two phases or in one.
+//!
+//! Locks are waited out, not resolved: all under the prefix are those of this run, whose clients live as long as it does.
+
+use std::ops::Range;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use bytes::Bytes;
+use quorate_tikv_proto::kvrpcpb::{self as pb, KvPair};
+
+use super::{
+    keyspace::Mode,
+    placement::Region,
+    router::{Router, check_key_error, check_raw_error},
+};
+use crate::client::Dial;
+
+const RAW_GET: &str = "/tikvpb.Tikv/RawGet";
+const RAW_PUT: &str = "/tikvpb.Tikv/RawPut";
+const RAW_BATCH_PUT: &str = "/tikvpb.Tikv/RawBatchPut";
+const RAW_CAS: &str = "/tikvpb.Tikv/RawCompareAndSwap";
+const RAW_SCAN: &str = "/tikvpb.Tikv/RawScan";
+const RAW_DELETE_RANGE: &str = "/tikvpb.Tikv/RawDeleteRange";
+const GET: &str = "/tikvpb.Tikv/KvGet";
+const SCAN: &str = "/tikvpb.Tikv/KvScan";
+const PREWRITE: &str = "/tikvpb.Tikv/KvPrewrite";
+const COMMIT: &str = "/tikvpb.Tikv/KvCommit";
+const SCAN_LOCK: &str = "/tikvpb.Tikv/KvScanLock";
+const ROLLBACK: &str = "/tikvpb.Tikv/KvBatchRollback";
+const DELETE_RANGE: &str = "/tikvpb.Tikv/KvDeleteRange";
+
+/// As long as TiKV's clients give a transaction that they keep alive.
+const LOCK_TTL_MS: u64 = 20_000;
+/// How many keys one scan asks for: the most that TiKV's clients allow.
+pub(super) const SCAN_KEYS_MAX: u32 = 10_240;
+
+/// One operation: raw requests, or a transaction.
+#[derive(Debug)]
+pub(super) struct Operation<'a, D> {
+    router: &'a Router<D>,
+    /// `None`: it is raw.
+    start_ts: Option<u64>,
+}
+
+impl<'a, D: Dial> Operation<'a, D> {
+    pub(super) async fn begin(router: &'a Router<D>) -> Result<Self> {
+        let start_ts = match router.regions.keyspace.mode {
+            Mode::Raw => None,
+            Mode::Txn => Some(router.regions.pd.timestamp().await?),
+        };
+        Ok(Self { router, start_ts })
+    }
+
+    /// Empty where there is no key.
+    pub(super) async fn get(&self, key: &Bytes) -> Result<Bytes> {
+        let Some(version) = self.start_ts else {
+            return Ok(self.raw_get(key).await?.unwrap_or_default());
+        };
+        let request = |context, _: &_| pb::GetRequest {
+            context,
+            key: key.clone(),
+            version,
+            ..Default::default()
+        };
+        let pb::GetResponse { error, value, .. } = self.router.send(GET, key, request).await?.0;
+        check_key_error(error.as_deref()).map(|()| value)
+    }
+
+    /// The value of a raw key, if it exists.
+    pub(super) async fn raw_get(&self, key: &Bytes) -> Result<Option<Bytes>> {
+        let request =
+            |context, _: &_| pb::RawGetRequest { context, key: key.clone(), ..Default::default() };
+        let pb::RawGetResponse { error, value, not_found, .. } =
+            self.router.send(RAW_GET, key, request).await?.0;
+        check_raw_error(&error).map(|()| (!not_found).then_some(value))
+    }
+
+    /// Reads the first `limit` keys of a range, and counts them.
+    pub(super) async fn scan(&self, mut range: Range<Bytes>, limit: u32) -> Result<u32> {
+        let mut count = 0;
+        while count < limit && !range.is_empty() {
+            let asked = (limit - count).min(SCAN_KEYS_MAX);
+            let (pairs, region_end) = self.scan_region(&range, asked, "").await?;
+            let found = u32::try_from(pairs.len())?;
+            ensure!(found <= asked, "a scan for {asked} keys gives {found}");
+            count += found;
+            range.start = match pairs.last() {
+                Some(last) if found == asked => [&last.key, &[0][..]].concat().into(),
+                _ => region_end,
+            };
+        }
+        Ok(count)
+    }
+
+    /// The first pairs of a range as far as its first region goes, and where that part ends. Only raw scans have a `column_family`.
+    pub(super) async fn scan_region(
+        &self,
+        Range { start, end }: &Range<Bytes>,
+        limit: u32,
+        column_family: &str,
+    ) -> Result<(Vec<KvPair>, Bytes)> {
+        let (pairs, region) = if let Some(version) = self.start_ts {
+            let request = |context, region: &Region| {
+                let (start_key, end_key) = (start.clone(), region.clip(end));
+                pb::ScanRequest {
+                    context,
+                    start_key,
+                    limit,
+                    version,
+                    end_key,
+                    ..Default::default()
+                }
+            };
+            let (answer, region): (pb::ScanResponse, _) =
+                self.router.send(SCAN, start, request).await?;
+            check_key_error(answer.error.as_deref())?;
+            (answer.pairs, region)
+        } else {
+            let request = |context, region: &Region| {
+                let (start_key, end_key, cf) =
+                    (start.clone(), region.clip(end), column_family.into());
+                pb::RawScanRequest { context, start_key, limit, cf, end_key, ..Default::default() }
+            };
+            let (answer, region): (pb::RawScanResponse, _) =
+                self.router.send(RAW_SCAN, start, request).await?;
+            (answer.kvs, region)
+        };
+        check_key_error(pairs.iter().find_map(|pair| pair.error.as_deref()))?;
+        Ok((pairs, region.clip(end)))
+    }
+
+    /// Writes pairs that are sorted by key, and commits.
+    pub(super) async fn put(&self, pairs: &[KvPair]) -> Result<()> {
+        if let Some(start_ts) = self.start_ts {
+            self.prewrite(pairs, start_ts).await?;
+            // Whatever keeps it from being committed is no conflict after which nothing is left.
+            return self
+                .commit(pairs, start_ts)
+                .await
+                .map_err(|error| anyhow!("commit: {error:#}"));
+        }
+        let mut rest = pairs;
+        while let [first, ..] = rest {
+            let KvPair { key, value, .. } = first;
+            let (error, region) = if pairs.len() == 1 {
+                let request = |context, _: &_| {
+                    let (key, value) = (key.clone(), value.clone());
+                    pb::RawPutRequest { context, key, value, ..Default::default() }
+                };
+                let (pb::RawPutResponse { error, .. }, region) =
+                    self.router.send(RAW_PUT, key, request).await?;
+                (error, region)
+            } else {
+                let request = |context, region: &_| {
+                    let pairs = split(rest, region).0.to_vec();
+                    pb::RawBatchPutRequest { context, pairs, ..Default::default() }
+                };
+                let (pb::RawBatchPutResponse { error, .. }, region) =
+                    self.router.send(RAW_BATCH_PUT, key, request).await?;
+                (error, region)
+            };
+            check_raw_error(&error)?;
+            rest = split(rest, &region).1;
+        }
+        Ok(())
+    }
+
+    /// Commits one pair by its prewrite, at a timestamp that the store chooses.
+    pub(super) async fn put_in_one_phase(&self, pair: &KvPair) -> Result<()> {
+        let start_version = self.start_ts.context("a raw put has no phases")?;
+        let request = |context, _: &_| pb::PrewriteRequest {
+            context,
+            mutations: vec![mutation(pair)],
+            primary_lock: pair.key.clone(),
+            start_version,
+            lock_ttl: LOCK_TTL_MS,
+            min_commit_ts: start_version + 1,
+            try_one_pc: true,
+            ..Default::default()
+        };
+        let answer: pb::PrewriteResponse = self.router.send(PREWRITE, &pair.key, request).await?.0;
+        check_key_error(answer.errors.first())?;
+        if answer.one_pc_commit_ts != 0 {
+            return Ok(());
+        }
+        // The store has fallen back to two phases.
+        let committed = self.commit(std::slice::from_ref(pair), start_version).await;
+        committed.map_err(|error| anyhow!("commit: {error:#}"))
+    }
+
+    /// Writes a raw pair if its key has the `previous` value, and answers whether it had.
+    pub(super) async fn raw_swap(&self, pair: &KvPair, previous: &Bytes) -> Result<bool> {
+        let request = |context, _: &_| pb::RawCasRequest {
+            context,
+            key: pair.key.clone(),
+            value: pair.value.clone(),
+            previous_value: previous.clone(),
+            ..Default::default()
+        };
+        let answer: pb::RawCasResponse = self.router.send(RAW_CAS, &pair.key, request).await?.0;
+        check_raw_error(&answer.error)?;
+        // A leader that refuses a request as stale may have had it committed by the next one.
+        Ok(answer.succeed || answer.previous_value == pair.value)
+    }
+
+    /// Removes a range with all its versions, past any transaction.
+    pub(super) async fn delete_range(&self, Range { mut start, end }: Range<Bytes>) -> Result<()> {
+        if let Some(now) = self.start_ts {
+            self.roll_back_all(start.clone()..end.clone(), now).await?;
+        }
+        while start < end {
+            let (error, region) = if self.start_ts.is_some() {
+                let request = |context, region: &Region| {
+                    let (start_key, end_key) = (start.clone(), region.clip(&end));
+                    pb::DeleteRangeRequest { context, start_key, end_key, ..Default::default() }
+                };
+                let (pb::DeleteRangeResponse { error, .. }, region) =
+                    self.router.send(DELETE_RANGE, &start, request).await?;
+                (error, region)
+            } else {
+                let request = |context, region: &Region| {
+                    let (start_key, end_key) = (start.clone(), region.clip(&end));
+                    pb::RawDeleteRangeRequest { context, start_key, end_key, ..Default::default() }
+                };
+                let (pb::RawDeleteRangeResponse { error, .. }, region) =
+                    self.router.send(RAW_DELETE_RANGE, &start, request).await?;
+                (error, region)
+            };
+            check_raw_error(&error)?;
+            start = region.clip(&end);
+        }
+        Ok(())
+    }
+
+    /// A store's resolved timestamp takes no notice of a lock that goes with a range, and would wait for it for ever (tikv/tikv,
+    /// `components/resolved_ts`). So those that a broken run has left are rolled back first.
+    async fn roll_back_all(&self, mut range: Range<Bytes>, max_version: u64) -> Result<()> {
+        while !range.is_empty() {
+            let request = |context, region: &Region| pb::ScanLockRequest {
+                context,
+                max_version,
+                start_key: range.start.clone(),
+                limit: SCAN_KEYS_MAX,
+                end_key: region.clip(&range.end),
+            };
+            let (pb::ScanLockResponse { error, mut locks, .. }, region) =
+                self.router.send(SCAN_LOCK, &range.start, request).await?;
+            check_key_error(error.as_deref())?;
+            // Older stores take no end.
+            locks.retain(|lock| range.contains(&lock.key));
+            if locks.is_empty() {
+                range.start = region.clip(&range.end);
+            }
+            for pb::LockInfo { lock_version: start_version, key, .. } in locks {
+                let request = |context, _: &_| pb::BatchRollbackRequest {
+                    context,
+                    start_version,
+                    keys: vec![key.clone()],
+                };
+                let answer: pb::BatchRollbackResponse =
+                    self.router.send(ROLLBACK, &key, request).await?.0;
+                check_key_error(answer.error.as_deref())?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn prewrite(&self, pairs: &[KvPair], start_version: u64) -> Result<()> {
+        let Some(primary) = pairs.first() else { return Ok(()) };
+        let mut rest = pairs;
+        while let [first, ..] = rest {
+            let request = |context, region: &_| pb::PrewriteRequest {
+                context,
+                mutations: split(rest, region).0.iter().map(mutation).collect(),
+                primary_lock: primary.key.clone(),
+                start_version,
+                lock_ttl: LOCK_TTL_MS,
+                ..Default::default()
+            };
+            let (answer, region): (pb::PrewriteResponse, _) =
+                self.router.send(PREWRITE, &first.key, request).await?;
+            check_key_error(answer.errors.first())?;
+            rest = split(rest, &region).1;
+        }
+        Ok(())
+    }
+
+    /// The primary key is the first, so its region decides before any other is told.
+    async fn commit(&self, mut rest: &[KvPair], start_version: u64) -> Result<()> {
+        let commit_version = self.router.regions.pd.timestamp().await?;
+        while let [first, ..] = rest {
+            let request = |context, region: &_| pb::CommitRequest {
+                context,
+                start_version,
+                keys: split(rest, region).0.iter().map(|pair| pair.key.clone()).collect(),
+                commit_version,
+            };
+            let (answer, region): (pb::CommitResponse, _) =
+                self.router.send(COMMIT, &first.key, request).await?;
+            check_key_error(answer.error.as_deref())?;
+            rest = split(rest, &region).1;
+        }
+        Ok(())
+    }
+}
+
+/// Sorted pairs that begin in `region`: those in it, and those behind it.
+fn split<'a>(pairs: &'a [KvPair], region: &Region) -> (&'a [KvPair], &'a [KvPair]) {
+    pairs.split_at(pairs.partition_point(|pair| region.contains(&pair.key)))
+}
+
+/// The mutation that puts `pair`.
+fn mutation(pair: &KvPair) -> pb::Mutation {
+    pb::Mutation { key: pair.key.clone(), value: pair.value.clone(), ..Default::default() }
+}

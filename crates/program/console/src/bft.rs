@@ -1,0 +1,190 @@
+//! The console of a member with `--consensus bft`.
+//!
+//! It serves the same files. Its calls are the picture of the cluster, the members' history, this
+//! member's settings and the state of consensus; the others are refused by name. Another member's
+//! report is that member's word.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use http::{Response, request::Parts};
+use parking_lot::Mutex;
+use quorate_etcd_api::{
+    Site, SiteAnswer, SiteVisitor, backend::Backend, errors::EtcdError, metrics::Metrics,
+};
+use quorate_etcd_bft_server::BftHandle;
+use quorate_etcd_server::{Respond, Respondent, ServerConfig};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tonic::Status;
+
+use crate::{
+    SettingInForce, calls, cluster, files, hex,
+    history::{History, Readings},
+    member::{self, Question},
+    turns::BrowserTurns,
+};
+
+const NOT_SERVED: &str = "this is not served with --consensus bft";
+
+/// The calls of [`calls`] that this mode has.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Call {
+    Cluster,
+    Ask { member: String, question: Question },
+    CheckYaml(String),
+    Consensus(serde::de::IgnoredAny),
+}
+
+/// The console of one Byzantine-safe member.
+#[derive(Debug)]
+pub struct BftConsole {
+    handle: BftHandle,
+    metrics: Arc<Metrics>,
+    settings: Vec<SettingInForce>,
+    build: String,
+    quota_bytes: u64,
+    txn_ops_max: usize,
+    opened: Instant,
+    history: Mutex<History>,
+    turns: BrowserTurns,
+}
+
+impl BftConsole {
+    /// Opens the console of a running member, which answers those of the others from now on.
+    pub fn open(
+        handle: &BftHandle,
+        metrics: &Arc<Metrics>,
+        config: &ServerConfig,
+        settings: &[SettingInForce],
+    ) -> Arc<Self> {
+        let console = Arc::new(Self {
+            handle: handle.clone(),
+            metrics: Arc::clone(metrics),
+            settings: settings.to_vec(),
+            build: config.build.clone(),
+            quota_bytes: config.quota_bytes(),
+            txn_ops_max: config.max_txn_ops,
+            opened: Instant::now(),
+            history: Mutex::default(),
+            turns: BrowserTurns::new(),
+        });
+        handle.set_respondent(Arc::<Self>::downgrade(&console));
+        console
+    }
+
+    /// Keeps the history. Call it every [`quorate_etcd_server::TICK`].
+    pub fn tick(&self) {
+        let (now, status) = (self.opened.elapsed(), self.handle.status());
+        self.history.lock().note(now, &status, &self.metrics, || Readings {
+            watchers: self.handle.watches().stats().watchers,
+            quota_bytes: self.quota_bytes,
+            ..Readings::default()
+        });
+    }
+
+    async fn answer(self: Arc<Self>, visitor: SiteVisitor, body: &[u8]) -> Result<Value, Status> {
+        let call = serde_json::from_slice(body).map_err(|_| Status::unimplemented(NOT_SERVED))?;
+        let (user, console) = (visitor.user.as_deref(), Arc::clone(&self));
+        match call {
+            Call::Cluster => {
+                let cluster = self.turns.picture(async move {
+                    let ask = |id| Arc::clone(&console).ask(id, Question::Report);
+                    cluster::picture(&console.handle, console.txn_ops_max, ask).await
+                });
+                let (mut cluster, rights) = (cluster.await?, calls::rights(&self.handle, &visitor));
+                let quorum = self.handle.members().len();
+                let quorum = quorum.saturating_sub(self.handle.report().faults_tolerated);
+                if let Some(fields) = cluster.as_object_mut() {
+                    fields.insert("quorum".into(), quorum.into());
+                }
+                Ok(json!({ "cluster": cluster, "visitor": rights }))
+            }
+            Call::Ask { question, .. } if question.needs_root() && !visitor.is_root => {
+                Err(EtcdError::PermissionDenied.into())
+            }
+            Call::Ask { member, question: Question::Settings }
+                if calls::member_id(&member)? == self.handle.identity().member_id =>
+            {
+                self.handle.confirm_root(visitor.caller.as_ref()).await?;
+                Ok(json!(self.settings))
+            }
+            Call::Ask { member, question } => {
+                let ask = console.ask(calls::member_id(&member)?, question);
+                self.turns.questions.turn(user, ask).await?.map_err(Status::unavailable)
+            }
+            Call::CheckYaml(text) => {
+                let check =
+                    async { tokio::task::spawn_blocking(move || calls::yaml_problem(&text)).await };
+                let problem = self.turns.yaml_checks.turn(user, check).await?;
+                let problem = problem.map_err(|_| Status::internal("the check gave no answer"))?;
+                Ok(json!({ "problem": problem }))
+            }
+            Call::Consensus(_) => Ok(self.consensus()),
+        }
+    }
+
+    async fn ask(self: Arc<Self>, member: u64, question: Question) -> Result<Value, String> {
+        let body = json!(question).to_string().into();
+        let answer = self.handle.question(member, body, question.patience()).await;
+        serde_json::from_slice(&answer.ok_or("this member does not answer")?)
+            .map_err(|_| "this member's answer can't be read")?
+    }
+
+    fn consensus(&self) -> Value {
+        let report = self.handle.report();
+        let figures = [
+            ("Members that may lie", report.faults_tolerated.to_string()),
+            ("Leader", hex(report.leader)),
+            ("Epoch", report.epoch.to_string()),
+            ("View", report.view.to_string()),
+            ("Height", report.height.to_string()),
+            ("Certified height", report.certified_height.to_string()),
+        ];
+        let counters = report.refusals.iter().map(|((peer, kind), count)| {
+            let explanation = "Refused, and without effect. A count is no proof of who sent it.";
+            json!({ "peer": hex(*peer), "kind": kind, "count": count, "explanation": explanation })
+        });
+        json!({
+            "mode": "bft",
+            "notes": ["This mode has not been audited.", "This page is the serving member's word."],
+            "figures": figures.map(|(name, value)| json!({ "name": name, "value": value })),
+            "counters": counters.collect::<Value>(),
+            "evidence": [],
+            "keys": [],
+        })
+    }
+}
+
+impl Respondent for BftConsole {
+    /// A peer may lie about its user, so it is told only what `/metrics` tells.
+    fn respond(self: Arc<Self>, question: &[u8], respond: Respond) {
+        let (now, history) = (self.opened.elapsed(), &self.history);
+        let answer = match serde_json::from_slice(question) {
+            Ok(Question::Report) => {
+                let about = (&*self.build, self.quota_bytes);
+                Ok(member::report(&self.handle, &self.metrics, about, history, now))
+            }
+            Ok(Question::History { seconds }) => {
+                Ok(history.lock().samples(now, Duration::from_secs(seconds)))
+            }
+            Ok(Question::Settings) => Err("with --consensus bft, open that member's own console"),
+            Ok(_) | Err(_) => Err(NOT_SERVED),
+        };
+        respond(json!(answer).to_string().into());
+    }
+}
+
+impl Site for BftConsole {
+    fn file(&self, name: &str, request: &Parts) -> Response<Bytes> {
+        files::serve(name, request)
+    }
+
+    fn call(self: Arc<Self>, visitor: SiteVisitor, body: Vec<u8>) -> SiteAnswer {
+        Box::pin(async move { Ok(self.answer(visitor, &body).await?.to_string().into()) })
+    }
+}

@@ -1,0 +1,274 @@
+//! What a browser may ask. Every caller is a user, or authentication is off: the front door has seen to that.
+
+use std::sync::Arc;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use quorate_etcd_api::{SiteVisitor, backend::Backend, errors::EtcdError};
+use quorate_etcd_server::invariants::{Ruling, judge};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use serde_saphyr::granit_parser::{Parser, options};
+use tokio::task::spawn_blocking;
+use tonic::Status;
+
+use crate::{Console, member::Question, regions::RegionQuery};
+
+/// How much of a parser's complaint is told. It may quote all of its input, escaped.
+const COMPLAINT_CHARS_MAX: usize = 300;
+
+/// The body of `POST /ui/api`.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Call {
+    /// All members, and the caller's own rights.
+    Cluster,
+    /// The live check.
+    Invariants,
+    /// A question to the member with this id.
+    Ask { member: String, question: Question },
+    /// What is wrong with this text as YAML, if anything. Browsers have no parser for it.
+    CheckYaml(String),
+    /// Has the member with this id lead.
+    MoveLeader { to: String },
+    /// The mode of consensus.
+    Consensus(crate::ConsensusCall),
+    /// The stores with their load.
+    Stores,
+    /// The sites, their grants and their backlogs.
+    Sites,
+    /// A page of regions.
+    Regions(RegionQuery),
+    /// The locks in the regions from this region key on.
+    Locks { from: String },
+    /// One of placement's routes. With a body it changes something.
+    Placement { route: String, body: Option<Value> },
+}
+
+impl Call {
+    fn parse(body: &[u8]) -> Result<Self, Status> {
+        serde_json::from_slice(body).map_err(|error| {
+            let why = error.to_string();
+            Status::invalid_argument(format!(
+                "not a call of the console: {why:.COMPLAINT_CHARS_MAX$}"
+            ))
+        })
+    }
+
+    /// Keys, the names of clients and all changes are for `root` alone.
+    fn needs_root(&self) -> bool {
+        match self {
+            Self::Cluster | Self::Invariants | Self::CheckYaml(_) | Self::Stores => false,
+            Self::Ask { question, .. } => question.needs_root(),
+            Self::Consensus(call) => call.needs_root(),
+            Self::MoveLeader { .. }
+            | Self::Regions(_)
+            | Self::Locks { .. }
+            | Self::Sites
+            | Self::Placement { .. } => true,
+        }
+    }
+
+    /// Regions may answer a member that is cut off from etcd's majority, and so has not heard that
+    /// authentication was turned on. It must neither read their keys nor change them.
+    fn needs_majority(&self) -> bool {
+        matches!(self, Self::Locks { .. } | Self::Placement { body: Some(_), .. })
+    }
+}
+
+pub(crate) fn member_id(text: &str) -> Result<u64, Status> {
+    let unknown = |_| Status::invalid_argument("a member's id is a hexadecimal number");
+    u64::from_str_radix(text, 16).map_err(unknown)
+}
+
+/// What `user get` and `role get` tell the caller of themselves. Pages offer only what will be allowed; the gateway decides.
+pub(crate) fn rights(handle: &impl Backend, visitor: &SiteVisitor) -> Value {
+    let reader = handle.reader();
+    let auth = reader.auth();
+    let roles = visitor.user.iter().filter_map(|name| auth.user(name)).flat_map(|user| &user.roles);
+    let permissions = roles.filter_map(|role| auth.permissions(role)).flatten().map(|granted| {
+        json!({
+            "kind": granted.perm_type().as_str_name(),
+            "key": BASE64_STANDARD.encode(&granted.key),
+            "range_end": BASE64_STANDARD.encode(&granted.range_end),
+        })
+    });
+    json!({ "user": visitor.user, "is_root": visitor.is_root, "permissions": permissions.collect::<Value>() })
+}
+
+/// Leaves a line like those of the API's audit log.
+pub(crate) fn audit(visitor: &SiteVisitor, subject: &str, outcome: &Result<Value, Status>) {
+    let (user, error) = (visitor.user.as_deref(), outcome.as_ref().err().map(Status::message));
+    let subject = format!("{subject:.COMPLAINT_CHARS_MAX$}");
+    tracing::info!(method = "Console", user, subject, error, "audit");
+}
+
+impl Console {
+    pub(crate) async fn answer(
+        self: &Arc<Self>,
+        visitor: &SiteVisitor,
+        body: &[u8],
+    ) -> Result<Value, Status> {
+        let (user, call) = (visitor.user.as_deref(), Call::parse(body)?);
+        if call.needs_root() && !visitor.is_root {
+            return Err(EtcdError::PermissionDenied.into());
+        }
+        // Awaited when it is the call's turn, since the role may have been revoked meanwhile.
+        let confirmed = {
+            let (handle, caller) = (self.handle.clone(), visitor.caller.clone());
+            let (needs_root, needs_majority) = (call.needs_root(), call.needs_majority());
+            async move {
+                if needs_majority {
+                    handle.read_barrier().await?;
+                }
+                if needs_root { handle.confirm_root(caller.as_ref()).await } else { Ok(()) }
+            }
+        };
+        match call {
+            Call::Cluster => {
+                let cluster = self.cluster().await?;
+                Ok(json!({ "cluster": cluster, "visitor": rights(&self.handle, visitor) }))
+            }
+            Call::Invariants => {
+                let check = Arc::clone(self).invariants(visitor.clone());
+                self.turns.invariant_checks.turn(user, check).await?
+            }
+            // It would name its own caller.
+            Call::Ask { question: Question::HandOver { .. }, .. } => {
+                Err(Status::invalid_argument("the leader is moved by the call move_leader"))
+            }
+            Call::Ask { member, question } => {
+                let (id, console) = (member_id(&member)?, Arc::clone(self));
+                let ask = async move {
+                    confirmed.await?;
+                    console.ask(id, question).await.map_err(Status::unavailable)
+                };
+                self.turns.questions.turn(user, ask).await?
+            }
+            Call::Sites => {
+                confirmed.await?;
+                self.sites()
+            }
+            Call::Consensus(call) => {
+                let answer = Arc::clone(self).answer_consensus(call, visitor.clone());
+                let act = async move {
+                    confirmed.await?;
+                    answer.await
+                };
+                self.turns.consensus_calls.turn(user, act).await?
+            }
+            Call::CheckYaml(text) => {
+                let check = async move { spawn_blocking(move || yaml_problem(&text)).await };
+                let problem = self.turns.yaml_checks.turn(user, check).await?;
+                let problem = problem.map_err(|_| Status::internal("the check gave no answer"))?;
+                Ok(json!({ "problem": problem }))
+            }
+            Call::MoveLeader { to } => {
+                let (to, console, visitor) = (member_id(&to)?, Arc::clone(self), visitor.clone());
+                let act = async move {
+                    confirmed.await?;
+                    let outcome = console.move_leader(visitor.caller.clone(), to).await;
+                    audit(&visitor, &format!("move-leader {to:x}"), &outcome);
+                    outcome
+                };
+                self.turns.actions.turn(user, act).await?
+            }
+            Call::Stores => self.turns.store_reads.turn(user, self.store()?.stores()).await?,
+            Call::Regions(query) => {
+                let store = self.store()?;
+                let read = async move {
+                    confirmed.await?;
+                    store.regions(query).await
+                };
+                self.turns.store_reads.turn(user, read).await?
+            }
+            Call::Locks { from } => {
+                let store = self.store()?;
+                let read = async move {
+                    confirmed.await?;
+                    store.locks(&from).await
+                };
+                self.turns.store_reads.turn(user, read).await?
+            }
+            Call::Placement { route, body } => {
+                let (store, visitor) = (self.store()?, visitor.clone());
+                let change = body.as_ref().map(|body| format!("{route} {body}"));
+                let line =
+                    if change.is_some() { &self.turns.actions } else { &self.turns.store_reads };
+                let act = async move {
+                    confirmed.await?;
+                    let outcome = store.placement(&route, body).await;
+                    change.inspect(|change| audit(&visitor, change, &outcome));
+                    outcome
+                };
+                line.turn(user, act).await?
+            }
+        }
+    }
+
+    async fn invariants(self: Arc<Self>, visitor: SiteVisitor) -> Result<Value, Status> {
+        let mut survey = self.handle.survey().await;
+        if visitor.is_root {
+            match self.handle.confirm_root(visitor.caller.as_ref()).await {
+                Ok(()) => self.handle.add_hashes(&mut survey).await,
+                Err(error) => {
+                    survey.hashes_missing.push(format!("the role root is not confirmed: {error}"));
+                }
+            }
+        } else {
+            survey.hashes_missing.push("hashing the state needs the role root".into());
+        }
+        if survey.members.is_empty() {
+            return Err(Status::unavailable(survey.missing.join("; ")));
+        }
+        let row = |(name, ruling): &(&str, Ruling)| {
+            let (verdict, why) = ruling.words();
+            json!({ "name": name, "verdict": verdict, "why": why })
+        };
+        let invariants: Value = judge(&survey).iter().map(row).collect();
+        Ok(json!({ "invariants": invariants, "members": survey.members.len() }))
+    }
+}
+
+/// Checks the syntax only. Building values copies what is under anchors and in keys, once for each level: thousands of times the text.
+pub(crate) fn yaml_problem(text: &str) -> Option<String> {
+    let options = options! { emit_comments: false };
+    let error = Parser::new_from_str_with_options(text, options).find_map(Result::err)?;
+    let (at, why) = (error.marker(), error.info());
+    Some(format!("line {} column {}: {why:.COMPLAINT_CHARS_MAX$}", at.line(), at.col() + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn yaml_is_checked_without_building_its_values() {
+        let nested_anchors = "&a [".repeat(60) + &"a,".repeat(30_000) + &"]".repeat(60);
+        let comments = format!("a:\n{}  - b", "  # c\n".repeat(500));
+        for valid in [&nested_anchors, &comments, "a: .inf", "a: !!binary /w==", "\u{feff}a: 1", ""]
+        {
+            assert_eq!(yaml_problem(valid), None, "{valid:.40}");
+        }
+        for wrong in ["a: [1", "a: *nowhere", &"[".repeat(5000), &"- ".repeat(5000)] {
+            assert!(yaml_problem(wrong).is_some(), "{wrong:.40}");
+        }
+        assert_eq!(yaml_problem("a\n---\nb: 'c").unwrap(), "line 3 column 4: unclosed quote");
+    }
+
+    #[test]
+    fn locks_and_changes_of_placement_need_the_majority() {
+        let needs =
+            |call: Value| Call::parse(call.to_string().as_bytes()).unwrap().needs_majority();
+        let route = "quorate/stores/4/drain";
+        assert!(needs(json!({ "locks": { "from": "" } })));
+        assert!(needs(json!({ "placement": { "route": route, "body": {} } })));
+        assert!(!needs(json!({ "placement": { "route": route } })) && !needs(json!("stores")));
+    }
+
+    #[test]
+    fn a_malformed_call_is_not_sent_back_whole() {
+        let body = json!({ "ask": "\x7f".repeat(10_000) }).to_string();
+        let refusal = Call::parse(body.as_bytes()).unwrap_err();
+        assert!(refusal.message().len() < 2 * COMPLAINT_CHARS_MAX);
+    }
+}

@@ -1,0 +1,91 @@
+//! The picture of all members, as the serving one gathers it.
+
+use std::sync::Arc;
+
+use quorate_etcd_api::backend::{Backend, ServerError};
+use quorate_raft::NodeId;
+use serde_json::{Value, json};
+
+use crate::{Console, hex, member::Question};
+
+impl Console {
+    pub(crate) async fn cluster(self: &Arc<Self>) -> Result<Value, ServerError> {
+        let console = Arc::clone(self);
+        self.turns.picture(async move { console.gather().await }).await
+    }
+
+    /// Puts a question to a member.
+    pub(crate) fn ask(
+        &self,
+        member: u64,
+        question: Question,
+    ) -> impl Future<Output = Result<Value, String>> + use<> {
+        let handle = self.handle.clone();
+        let is_reached = member == handle.identity().member_id
+            || self.metrics.peers().iter().any(|(id, peer)| *id == member && peer.active.get() > 0);
+        async move {
+            if !is_reached {
+                return Err("there is no connection to this member".into());
+            }
+            let body = json!(question).to_string().into();
+            let answer = handle.question(NodeId(member), body, question.patience()).await;
+            let answer =
+                answer.ok_or("this member does not answer: it hangs, or runs without a console")?;
+            serde_json::from_slice(&answer)
+                .map_err(|error| format!("this member's answer can't be read: {error}"))?
+        }
+    }
+
+    async fn gather(&self) -> Result<Value, ServerError> {
+        let ask = |member| self.ask(member, Question::Report);
+        let mut cluster = picture(&self.handle, self.txn_ops_max, ask).await?;
+        if let Some(sharding) = cluster.get_mut("sharding") {
+            *sharding = json!(self.sharding().await);
+        }
+        Ok(cluster)
+    }
+}
+
+/// The members with the reports that `ask` gets of them, and the key space.
+pub(crate) async fn picture<F>(
+    handle: &impl Backend,
+    txn_ops_max: usize,
+    ask: impl Fn(u64) -> F,
+) -> Result<Value, ServerError>
+where
+    F: Future<Output = Result<Value, String>> + Send + 'static,
+{
+    let listed = handle.members();
+    let asked: Vec<_> = listed.iter().map(|member| tokio::spawn(ask(member.id))).collect();
+    let mut members = Vec::new();
+    for (member, report) in listed.iter().zip(asked) {
+        let report = report.await.map_err(|_| ServerError::Stopped)?;
+        members.push(json!({
+            "id": hex(member.id),
+            "name": if member.name.is_empty() { hex(member.id) } else { member.name.clone() },
+            "client_urls": member.client_ur_ls,
+            "peer_urls": member.peer_ur_ls,
+            "has_started": !member.name.is_empty(),
+            "is_learner": member.is_learner,
+            "is_witness": NodeId(member.id).is_witness(),
+            "report": report.as_ref().ok(),
+            "silence": report.as_ref().err(),
+        }));
+    }
+    let (identity, reader) = (handle.identity(), handle.reader());
+    let alarms = reader.alarms()?.into_iter().map(
+        |alarm| json!({ "member": hex(alarm.member_id), "kind": alarm.alarm().as_str_name() }),
+    );
+    Ok(json!({
+        "id": hex(identity.cluster_id),
+        "serving": hex(identity.member_id),
+        "revision": reader.revision().to_string(),
+        "compacted": reader.compact_revision().to_string(),
+        "keys": handle.key_count(),
+        "txn_ops_max": txn_ops_max,
+        "has_sites": handle.reader().has_sites(),
+        "alarms": alarms.collect::<Value>(),
+        "members": members,
+        "sharding": null,
+    }))
+}

@@ -1,0 +1,165 @@
+//! The web console of a member: its files, and what it gathers from the cluster.
+//!
+//! The pages are the modules under `assets/`, served as they are written. Keys, leases and logging in go from the browser to the
+//! JSON gateway, so this crate never sees a stored value or a password. Everything else is a call to `/ui/api`, which the serving
+//! member answers by putting questions to the members, itself included:
+//!
+//! - `files`: what the browser loads, and its content policy;
+//! - `calls`: what a browser may ask, and who; `cluster`: the picture of all members; `consensus`: the mode and its evidence;
+//! - `turns`, `lines`, `jobs`: how much of that is done at once, and for whom;
+//! - `member`: what one member answers; `history`: its last hour; `archive`: its weeks before; `flight`: its recording, step by step;
+//! - `workload`: its sampled requests; `regions`: its store; `leadership`: moving the leader;
+//! - `bft`: the console of a Byzantine-safe member.
+//!
+//! Ids, terms, indexes and revisions are strings in JSON: JavaScript's numbers have 53 bits. Times are ages, so no two clocks need to
+//! agree. Why it is built so: `docs/decisions/0027-the-console-is-plain-modules.md`.
+
+mod archive;
+mod bft;
+mod calls;
+mod cluster;
+mod consensus;
+mod files;
+mod flight;
+mod history;
+mod jobs;
+mod leadership;
+mod lines;
+mod member;
+mod regions;
+mod sites;
+mod turns;
+mod workload;
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Instant,
+};
+
+use bytes::Bytes;
+use http::{Response, request::Parts};
+use parking_lot::Mutex;
+use quorate_advice_runner::MemberAdviser;
+use quorate_etcd_api::{Site, SiteAnswer, SiteVisitor, backend::Backend, metrics::Metrics};
+use quorate_etcd_server::{Handle, ServerConfig};
+use serde::Serialize;
+
+pub use crate::bft::BftConsole;
+pub use crate::consensus::{ConsensusCall, ConsensusSource};
+pub use crate::regions::{ConsoleStore, ConsoleStoreSource};
+use crate::{
+    flight::Taken,
+    history::{History, Readings},
+    jobs::Jobs,
+    turns::BrowserTurns,
+    workload::{TikvCounts, Workload},
+};
+
+/// The console of one member.
+#[derive(Debug)]
+pub struct Console {
+    handle: Handle,
+    metrics: Arc<Metrics>,
+    settings: Vec<SettingInForce>,
+    build: String,
+    quota_bytes: u64,
+    txn_ops_max: usize,
+    opened: Instant,
+    history: Mutex<History>,
+    workload: Mutex<Workload>,
+    /// Unset in plain Raft.
+    consensus: OnceLock<Arc<dyn ConsensusSource>>,
+    recording: Mutex<Option<Arc<Taken>>>,
+    /// Unset without `--tikv`.
+    store: OnceLock<Arc<dyn ConsoleStoreSource>>,
+    /// Unset with `--advice off`.
+    adviser: OnceLock<Arc<MemberAdviser>>,
+    /// The last census of regions, and until when it is shown.
+    census: Mutex<Option<(Instant, serde_json::Value)>>,
+    turns: BrowserTurns,
+    jobs: Jobs,
+}
+
+/// One row of the page of settings.
+#[derive(Clone, Debug, Serialize)]
+pub struct SettingInForce {
+    /// The flag, without dashes.
+    pub name: &'static str,
+    /// `None`: it is a secret.
+    pub value: Option<String>,
+    /// The flag, variable, or file and line that gave it; `None`: it is the default.
+    pub origin: Option<String>,
+    /// What it does.
+    pub help: String,
+}
+
+impl Console {
+    /// Opens the console of a running member, which answers those of the others from now on.
+    pub fn open(
+        handle: &Handle,
+        metrics: &Arc<Metrics>,
+        config: &ServerConfig,
+        settings: &[SettingInForce],
+    ) -> Arc<Self> {
+        let console = Arc::new(Self {
+            handle: handle.clone(),
+            metrics: Arc::clone(metrics),
+            settings: settings.to_vec(),
+            build: config.build.clone(),
+            quota_bytes: config.quota_bytes(),
+            txn_ops_max: config.max_txn_ops,
+            opened: Instant::now(),
+            history: Mutex::default(),
+            workload: Mutex::default(),
+            consensus: OnceLock::new(),
+            recording: Mutex::default(),
+            store: OnceLock::new(),
+            adviser: OnceLock::new(),
+            census: Mutex::default(),
+            turns: BrowserTurns::new(),
+            jobs: Jobs::default(),
+        });
+        handle.set_respondent(Arc::<Self>::downgrade(&console));
+        // The first drain switches the sampler on.
+        metrics.sampler.drain();
+        console
+    }
+
+    /// Adds the pages about stores and regions. Only the first call has an effect.
+    pub fn attach_store(&self, source: Arc<dyn ConsoleStoreSource>) {
+        self.store.get_or_init(|| source);
+    }
+
+    /// Adds the page of advice, and older samples to the plots. Only the first call has an effect.
+    pub fn attach_adviser(&self, adviser: Arc<MemberAdviser>) {
+        self.adviser.get_or_init(|| adviser);
+    }
+
+    /// Keeps the history. Call it every [`quorate_etcd_server::TICK`], which is how exactly elections are timed.
+    pub fn tick(&self) {
+        let (now, status) = (self.opened.elapsed(), self.handle.status());
+        self.history.lock().note(now, &status, &self.metrics, || {
+            let batch = self.metrics.sampler.drain();
+            let tikv = TikvCounts::of(&batch);
+            self.workload.lock().push(now, batch);
+            let watchers = self.handle.watches().stats().watchers;
+            Readings { watchers, quota_bytes: self.quota_bytes, tikv }
+        });
+        self.recording.lock().take_if(|taken| taken.has_expired(now));
+    }
+}
+
+impl Site for Console {
+    fn file(&self, name: &str, request: &Parts) -> Response<Bytes> {
+        files::serve(name, request)
+    }
+
+    fn call(self: Arc<Self>, visitor: SiteVisitor, body: Vec<u8>) -> SiteAnswer {
+        Box::pin(async move { Ok(self.answer(&visitor, &body).await?.to_string().into()) })
+    }
+}
+
+/// A member or a cluster, as `quorate ctl` names it.
+fn hex(id: u64) -> String {
+    format!("{id:x}")
+}

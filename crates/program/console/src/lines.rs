@@ -1,0 +1,115 @@
+//! Work for which there is little room. Users wait in line, and none can take all of it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use parking_lot::Mutex;
+use quorate_etcd_api::backend::ServerError;
+use tokio::sync::Semaphore;
+
+/// How many calls of one user work or wait in one line.
+const USER_CALLS_MAX: usize = 64;
+
+/// A line in front of some room. A user holds or waits for half of the room at most; their other
+/// calls wait behind those.
+#[derive(Debug)]
+pub(crate) struct Line {
+    room: Arc<Semaphore>,
+    size: usize,
+    /// The share of each user who has a call here. `None`: authentication is off, and callers
+    /// can't be told apart.
+    shares: Mutex<BTreeMap<Option<String>, Weak<Semaphore>>>,
+}
+
+impl Line {
+    /// With room for `size` calls, two at least.
+    pub(crate) fn new(size: usize) -> Self {
+        Self { room: Arc::new(Semaphore::new(size)), size, shares: Mutex::default() }
+    }
+
+    /// Does `work` when it is this user's turn. A turn lasts in a task of its own: hanging up
+    /// does not end it.
+    pub(crate) async fn turn<T: Send + 'static>(
+        &self,
+        user: Option<&str>,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, ServerError> {
+        let share = self.share_of(user)?.acquire_owned().await;
+        let room = Arc::clone(&self.room).acquire_owned().await;
+        let turn = tokio::spawn(async move {
+            let _held = (share, room);
+            work.await
+        });
+        turn.await.map_err(|_| ServerError::Stopped)
+    }
+
+    /// Each call holds one reference to its user's share, while it waits and while it works.
+    fn share_of(&self, user: Option<&str>) -> Result<Arc<Semaphore>, ServerError> {
+        let mut shares = self.shares.lock();
+        shares.retain(|_, share| share.strong_count() > 0);
+        let known = shares.entry(user.map(str::to_owned)).or_default();
+        if known.strong_count() >= USER_CALLS_MAX {
+            return Err(ServerError::TooManyRequests);
+        }
+        let size = if user.is_some() { self.size / 2 } else { self.size };
+        let share = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(size)));
+        *known = Arc::downgrade(&share);
+        Ok(share)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        future::{pending, ready},
+        time::Duration,
+    };
+
+    use tokio::{
+        task::JoinSet,
+        time::{Instant, sleep, timeout},
+    };
+
+    use super::*;
+
+    const WORK: Duration = Duration::from_secs(1);
+
+    /// Each user makes one call more than they may, which is refused.
+    async fn flooded(users: &[&'static str]) -> (Arc<Line>, JoinSet<Result<(), ServerError>>) {
+        let (line, mut calls) = (Arc::new(Line::new(2)), JoinSet::new());
+        for &user in users {
+            for _ in 0..=USER_CALLS_MAX {
+                let line = Arc::clone(&line);
+                calls
+                    .spawn(async move { line.turn(Some(user), async { sleep(WORK).await }).await });
+            }
+            let first = calls.join_next().await.unwrap().unwrap();
+            assert!(matches!(first, Err(ServerError::TooManyRequests)));
+        }
+        (line, calls)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn users_who_flood_a_line_delay_another_by_one_turn_at_most() {
+        for (users, delay) in [(&["a"][..], Duration::ZERO), (&["a", "b", "c"], WORK)] {
+            let (line, calls) = flooded(users).await;
+            let begun = Instant::now();
+            line.turn(Some("root"), ready(())).await.unwrap();
+            assert_eq!(begun.elapsed(), delay);
+            assert!(calls.join_all().await.iter().all(Result::is_ok));
+            line.turn(None, ready(())).await.unwrap();
+            assert_eq!(line.shares.lock().len(), 1);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_keep_their_room_when_their_browsers_hang_up() {
+        let line = Line::new(4);
+        for open in 1..=4 {
+            timeout(WORK, line.turn(None, pending::<()>())).await.unwrap_err();
+            assert_eq!(timeout(WORK, line.turn(None, ready(()))).await.is_ok(), open < 4);
+        }
+    }
+}

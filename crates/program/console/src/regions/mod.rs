@@ -1,0 +1,271 @@
+//! The sharded side, through the serving member's store: the census behind the banner, pages of
+//! regions, and placement's own routes for load, plans and draining. `locks` finds transactions.
+//!
+//! Region keys are hexadecimal, as in PD's API.
+
+mod locks;
+
+use std::{
+    fmt::{Debug, Write},
+    ops::ControlFlow,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use http::{Request, StatusCode, header::CONTENT_TYPE};
+use http_body_util::{BodyExt, Full};
+use quorate_rpc::{ClientInfo, ClientTransport, RequestBody, Service};
+use quorate_tikv_api::TikvStore;
+use quorate_tikv_pd::{PdAgent, RegionHealth, RegionOverview};
+use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+use tonic::Status;
+
+use crate::Console;
+
+/// The regions of one page.
+const PAGE_REGIONS_MAX: usize = 50;
+/// A census is shown again for so many times as long as it took.
+const CENSUS_PAUSE_FACTOR: u32 = 50;
+
+/// The running store of the serving member.
+#[derive(Clone, Debug)]
+pub struct ConsoleStore {
+    /// Placement's agent.
+    pub agent: Arc<PdAgent>,
+    /// PD's service, without a gate in front.
+    pub pd: Arc<dyn Service>,
+    /// TiKV's side.
+    pub tikv: Arc<TikvStore>,
+}
+
+/// Where the console finds its member's store, which opens later than the console.
+pub trait ConsoleStoreSource: Debug + Send + Sync {
+    /// The store, or why it does not run.
+    fn store(&self) -> Result<ConsoleStore, String>;
+}
+
+/// Which regions a page lists.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct RegionQuery {
+    id: Option<u64>,
+    /// The page begins with the region that has this region key.
+    from: String,
+    store: Option<u32>,
+    health: Option<RegionHealth>,
+}
+
+impl RegionQuery {
+    fn admits(&self, found: &RegionOverview) -> bool {
+        self.health.is_none_or(|health| health == found.health)
+            && self.store.is_none_or(|store| found.region.replica_on(StoreId(store)).is_some())
+    }
+}
+
+#[derive(Debug, Default)]
+struct RegionPage {
+    regions: Vec<RegionOverview>,
+    /// The start of the first region that did not fit.
+    next: Option<String>,
+}
+
+impl RegionPage {
+    fn offer(
+        &mut self,
+        found: RegionOverview,
+        length: usize,
+        query: &RegionQuery,
+    ) -> ControlFlow<()> {
+        if query.admits(&found) {
+            if self.regions.len() == length {
+                self.next = Some(to_hex(&found.region.start));
+                return ControlFlow::Break(());
+            }
+            self.regions.push(found);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+impl Console {
+    pub(crate) fn store(&self) -> Result<ConsoleStore, Status> {
+        let none = || Status::failed_precondition("this member runs without --tikv");
+        self.store.get().ok_or_else(none)?.store().map_err(Status::unavailable)
+    }
+
+    /// The stores and the census, for the picture of the cluster. It has no keys, so any user may
+    /// see it. `null` without `--tikv`.
+    pub(crate) async fn sharding(&self) -> Value {
+        let agent = match self.store.get().map(|source| source.store()) {
+            None => return Value::Null,
+            Some(Err(reason)) => return json!({ "obstacle": reason }),
+            Some(Ok(store)) => store.agent,
+        };
+        let kept = self.census.lock().clone().filter(|(until, _)| Instant::now() < *until);
+        if let Some((_, census)) = kept {
+            return census;
+        }
+        let begun = Instant::now();
+        let census = spawn_blocking(move || {
+            let stores = agent.store_overviews().into_iter().map(|store| {
+                let down_seconds = store.down_for.as_ref().map(Duration::as_secs);
+                json!({ "id": store.id.0, "name": store.name, "down_seconds": down_seconds })
+            });
+            json!({ "stores": stores.collect::<Value>(), "census": agent.region_census() })
+        });
+        let census = census.await.unwrap_or_else(|_| json!({ "obstacle": "the member stops" }));
+        *self.census.lock() = Some((begun + begun.elapsed() * CENSUS_PAUSE_FACTOR, census.clone()));
+        census
+    }
+}
+
+impl ConsoleStore {
+    /// A page of regions, and the key at which the next begins.
+    pub(crate) async fn regions(self, query: RegionQuery) -> Result<Value, Status> {
+        if let Some(id) = query.id {
+            let found = self.agent.region_overview(RegionId(id));
+            return Ok(json!({ "regions": found.iter().map(region).collect::<Value>() }));
+        }
+        let page = self.page(from_hex(&query.from)?, PAGE_REGIONS_MAX, query).await?;
+        let regions: Value = page.regions.iter().map(region).collect();
+        Ok(json!({ "regions": regions, "next": page.next }))
+    }
+
+    async fn page(
+        &self,
+        from: Vec<u8>,
+        length: usize,
+        query: RegionQuery,
+    ) -> Result<RegionPage, Status> {
+        let agent = Arc::clone(&self.agent);
+        let walk = spawn_blocking(move || {
+            let mut page = RegionPage::default();
+            agent.walk_regions(&from, |found| page.offer(found, length, &query));
+            page
+        });
+        walk.await.map_err(|_| Status::unavailable("the member stops"))
+    }
+
+    /// The load of the stores, without the keys of their hottest regions.
+    pub(crate) async fn stores(self) -> Result<Value, Status> {
+        let mut load = self.placement("quorate/load?limit=1", None).await?;
+        load.as_object_mut().and_then(|load| load.remove("regions"));
+        Ok(load)
+    }
+
+    /// Calls a route under `/pd/api/v1/`: a POST if there is a body.
+    pub(crate) async fn placement(self, route: &str, body: Option<Value>) -> Result<Value, Status> {
+        let request = Request::builder()
+            .method(if body.is_some() { "POST" } else { "GET" })
+            .uri(format!("/pd/api/v1/{}", checked_route(route)?))
+            .header(CONTENT_TYPE, "application/json");
+        let body = Bytes::from(body.map(|body| body.to_string()).unwrap_or_default());
+        let request = request.body(RequestBody::new(Full::new(body)));
+        let request = request.map_err(|_| Status::invalid_argument("the route is malformed"))?;
+        let connection = Arc::new(ClientTransport::default()).connect(ClientInfo::default());
+        let (head, body) = self.pd.http(connection, request).await.into_parts();
+        let Ok(body) = body.collect().await;
+        let answer: Value = serde_json::from_slice(&body.to_bytes())
+            .map_err(|error| Status::internal(format!("placement's answer: {error}")))?;
+        let why = || answer.as_str().unwrap_or("placement refuses").to_owned();
+        match head.status {
+            StatusCode::OK => Ok(answer),
+            status if status.is_client_error() => Err(Status::invalid_argument(why())),
+            _ => Err(Status::unavailable(why())),
+        }
+    }
+}
+
+/// The pages need the operators and Quorate's own routes. PD's others can answer with all regions.
+fn checked_route(route: &str) -> Result<&str, Status> {
+    if route == "operators" || route.starts_with("quorate/") {
+        return Ok(route);
+    }
+    Err(Status::invalid_argument("the route is `operators`, or begins with `quorate/`"))
+}
+
+fn region(found: &RegionOverview) -> Value {
+    let region = &found.region;
+    let replica = |replica: ReplicaId| {
+        let is_learner = region.members.learners.contains(&replica.member());
+        json!({ "store": replica.store().0, "is_learner": is_learner })
+    };
+    json!({
+        "id": region.id.0,
+        "has_range": region.has_range(),
+        "start_key": to_hex(&region.start),
+        "end_key": to_hex(&region.end),
+        "version": region.epoch.version,
+        "conf_version": region.epoch.conf_version,
+        "replicas": region.replicas().map(replica).collect::<Value>(),
+        "leader": found.leader.map(|store| store.0),
+        "bytes": found.size.map(|(bytes, _)| bytes),
+        "keys": found.size.map(|(_, keys)| keys),
+        "health": found.health,
+    })
+}
+
+fn to_hex(key: &[u8]) -> String {
+    key.iter().fold(String::new(), |mut text, byte| {
+        _ = write!(text, "{byte:02X}");
+        text
+    })
+}
+
+fn from_hex(text: &str) -> Result<Vec<u8>, Status> {
+    let digit = |digit: u8| char::from(digit).to_digit(16);
+    let byte = |pair: &[u8]| match *pair {
+        [high, low] => u8::try_from(digit(high)? << 4 | digit(low)?).ok(),
+        _ => None,
+    };
+    let key: Option<_> = text.as_bytes().chunks(2).map(byte).collect();
+    key.ok_or_else(|| Status::invalid_argument("a region key is not hexadecimal"))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_tikv_region::RegionDescriptor;
+
+    use super::*;
+
+    /// Regions that start at the numbers from 1 on, in two bytes. The even ones are degraded.
+    pub(super) fn overviews() -> impl Iterator<Item = RegionOverview> {
+        let boundaries: Vec<Bytes> =
+            (1..1000_u16).map(|it| it.to_be_bytes().to_vec().into()).collect();
+        let regions = RegionDescriptor::founding(&[StoreId(1)].into(), &boundaries);
+        let healths = [RegionHealth::Healthy, RegionHealth::Degraded].into_iter().cycle();
+        regions.into_iter().skip(2).zip(healths).map(|(region, health)| RegionOverview {
+            region: Arc::new(region),
+            leader: None,
+            size: None,
+            health,
+        })
+    }
+
+    #[test]
+    fn page_ends_at_its_length_and_names_the_next_region() {
+        let page = |length, query: RegionQuery| {
+            let mut page = RegionPage::default();
+            _ = overviews().try_for_each(|found| page.offer(found, length, &query));
+            (page.regions.len(), page.next)
+        };
+        let degraded =
+            RegionQuery { health: Some(RegionHealth::Degraded), ..RegionQuery::default() };
+        assert_eq!(page(PAGE_REGIONS_MAX, degraded), (50, Some("0066".into())));
+        let all = page(locks::SEARCHED_REGIONS_MAX, RegionQuery::default());
+        assert_eq!(all, (256, Some("0101".into())));
+        assert_eq!(page(1, RegionQuery { store: Some(2), ..RegionQuery::default() }), (0, None));
+    }
+
+    #[test]
+    fn malformed_keys_and_foreign_routes_are_refused() {
+        assert_eq!(from_hex(&to_hex(b"\0a\xff")).unwrap(), b"\0a\xff");
+        assert!(["6", "+1", "zz", "é"].iter().all(|text| from_hex(text).is_err()));
+        assert!(checked_route("quorate/plans/7/cancel").is_ok());
+        assert!(["regions", "../v2/keyspaces", ""].iter().all(|it| checked_route(it).is_err()));
+    }
+}

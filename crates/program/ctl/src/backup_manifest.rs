@@ -1,0 +1,297 @@
+//! The directory of a whole backup: a file for each part, and a manifest, which is written last.
+//!
+//! The format is in `docs/formats/whole-backup.md`.
+
+use std::{
+    fs::{self, DirBuilder, File},
+    io::{self, Read, Write},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use quorate_cli_common::{
+    go,
+    progress::{ProgressReporter, ProgressUnit, files},
+};
+use quorate_duties::BackupPart;
+use quorate_vfs::{RealVfs, Vfs};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use tempfile::TempDir;
+
+use crate::{
+    backup_file::{MANIFEST, directory_of, draft_of, publish},
+    print::{Answer, Lines},
+};
+
+const FORMAT: u64 = 1;
+const PARTS: [BackupPart; 2] = [BackupPart::Keys, BackupPart::Regions];
+/// The size of a manifest that is read.
+const MANIFEST_BYTES_MAX: u64 = 4 << 20;
+/// How many gaps, and how many warnings, a manifest lists. The others are counted.
+const LISTED_NOTES_MAX: usize = 32;
+
+/// What a whole backup holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BackupManifest {
+    /// The format's version.
+    quorate_backup: u64,
+    is_encrypted: bool,
+    parts: Vec<PartFile>,
+    /// The data that it is known to lack.
+    pub(crate) gaps: Vec<String>,
+    /// What else an operator should know before relying on it.
+    pub(crate) warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PartFile {
+    part: BackupPart,
+    size_bytes: u64,
+    sha256: String,
+}
+
+impl PartFile {
+    fn of(part: BackupPart, path: &Path) -> Result<Self> {
+        let progress =
+            ProgressReporter::begin("hash backup", ProgressUnit::Bytes, files::size_bytes(path));
+        let mut hash = Sha256::new();
+        let size_bytes = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hash));
+        let size_bytes =
+            progress.end(size_bytes).with_context(|| format!("read {}", path.display()))?;
+        Ok(Self { part, size_bytes, sha256: format!("{:x}", hash.finalize()) })
+    }
+}
+
+fn file_name(part: BackupPart, is_encrypted: bool) -> String {
+    let name = match part {
+        BackupPart::Keys => "keys.db",
+        BackupPart::Regions => "tikv.regions",
+    };
+    if is_encrypted { format!("{name}.age") } else { name.to_owned() }
+}
+
+/// The first of `notes`, and how many more there are.
+pub(crate) fn shortened(mut notes: Vec<String>) -> Vec<String> {
+    if let Some(more @ 1..) = notes.len().checked_sub(LISTED_NOTES_MAX) {
+        notes.truncate(LISTED_NOTES_MAX);
+        notes.push(format!("and {more} more"));
+    }
+    notes
+}
+
+/// A whole backup that is being written. It leaves no file unless it is published.
+#[derive(Debug)]
+pub(crate) struct WholeBackupDraft {
+    dir: PathBuf,
+    scratch: TempDir,
+    pub(crate) manifest: BackupManifest,
+}
+
+impl WholeBackupDraft {
+    /// Makes `dir` if it is missing, and refuses one that has a backup or a part of one.
+    pub(crate) fn begin(dir: &Path, is_encrypted: bool) -> Result<Self> {
+        let shown = dir.display();
+        ensure!(
+            dir.is_dir() || !dir.exists(),
+            "{shown} is a file, and a whole backup is a directory"
+        );
+        refuse_taken(dir)?;
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        let scratch = made.and_then(|()| TempDir::with_suffix_in(".part", dir));
+        let scratch = scratch.with_context(|| format!("write to the directory {shown}"))?;
+        let manifest =
+            BackupManifest { quorate_backup: FORMAT, is_encrypted, ..Default::default() };
+        Ok(Self { dir: dir.to_owned(), scratch, manifest })
+    }
+
+    /// Where a part is written. The backup has the parts whose files exist.
+    pub(crate) fn path_of(&self, part: BackupPart) -> PathBuf {
+        self.scratch.path().join(file_name(part, self.manifest.is_encrypted))
+    }
+
+    /// Gives the parts, which are durable, their names, and then writes the manifest.
+    pub(crate) fn publish(self) -> Result<WholeBackup> {
+        let parts: Vec<_> = PARTS.into_iter().filter(|part| self.path_of(*part).exists()).collect();
+        let Self { dir, scratch, mut manifest } = self;
+        let is_encrypted = manifest.is_encrypted;
+        let path = |dir: &Path, part| dir.join(file_name(part, is_encrypted));
+        let hashed = parts.iter().map(|part| PartFile::of(*part, &path(scratch.path(), *part)));
+        manifest.parts = hashed.collect::<Result<_>>()?;
+        (manifest.gaps, manifest.warnings) =
+            (shortened(manifest.gaps), shortened(manifest.warnings));
+        refuse_taken(&dir)?;
+        let renamed =
+            parts.iter().try_for_each(|it| fs::rename(path(scratch.path(), *it), path(&dir, *it)));
+        renamed
+            .and_then(|()| RealVfs.sync_dir(&dir))
+            .and_then(|()| RealVfs.sync_dir(directory_of(&dir)))
+            .with_context(|| format!("write to the directory {}", dir.display()))?;
+        let mut draft = draft_of(&dir.join(MANIFEST))?;
+        writeln!(draft, "{}", serde_json::to_string_pretty(&manifest)?)?;
+        publish(draft, &dir.join(MANIFEST))?;
+        Ok(WholeBackup { dir, manifest })
+    }
+}
+
+fn refuse_taken(dir: &Path) -> Result<()> {
+    let parts = PARTS.into_iter();
+    let names =
+        parts.flat_map(|part| [false, true].map(|is_encrypted| file_name(part, is_encrypted)));
+    match names.chain([MANIFEST.to_owned()]).find(|name| dir.join(name).symlink_metadata().is_ok())
+    {
+        Some(name) => bail!(
+            "{} already has {name}, and no backup is overwritten: give a new directory",
+            dir.display()
+        ),
+        None => Ok(()),
+    }
+}
+
+/// A whole backup whose files match its manifest.
+#[derive(Debug)]
+pub(crate) struct WholeBackup {
+    dir: PathBuf,
+    pub(crate) manifest: BackupManifest,
+}
+
+impl WholeBackup {
+    /// Whether `dir` has a manifest.
+    pub(crate) fn is_in(dir: &Path) -> bool {
+        dir.join(MANIFEST).is_file()
+    }
+
+    /// Reads the manifest, and checks every file against it.
+    pub(crate) fn open(dir: &Path) -> Result<Self> {
+        let (shown, path) = (dir.display(), dir.join(MANIFEST));
+        if let Some(kind) = crate::backup_keys::kind_of(dir) {
+            bail!("{shown} is no directory of a whole backup, but {kind}");
+        }
+        ensure!(dir.is_dir(), "there is no directory {shown}");
+        ensure!(
+            Self::is_in(dir),
+            "{shown} has no {MANIFEST}: it is no whole backup, or saving it was interrupted"
+        );
+        let manifest = read_manifest(&path).with_context(|| {
+            format!(
+                "{} cannot be used (`quorate snapshot restore` and `quorate ctl region backup \
+                 restore` take the parts without it)",
+                path.display()
+            )
+        })?;
+        for listed in &manifest.parts {
+            let path = dir.join(file_name(listed.part, manifest.is_encrypted));
+            ensure!(
+                PartFile::of(listed.part, &path)? == *listed,
+                "{} does not match {MANIFEST}: it is damaged, or belongs to another backup",
+                path.display()
+            );
+        }
+        Ok(Self { dir: dir.to_owned(), manifest })
+    }
+
+    /// The file of a part, if the backup has it.
+    pub(crate) fn file(&self, part: BackupPart) -> Option<PathBuf> {
+        let has_it = self.manifest.parts.iter().any(|listed| listed.part == part);
+        has_it.then(|| self.dir.join(file_name(part, self.manifest.is_encrypted)))
+    }
+}
+
+fn read_manifest(path: &Path) -> Result<BackupManifest> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MANIFEST_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() as u64 <= MANIFEST_BYTES_MAX, "it has over {MANIFEST_BYTES_MAX} bytes");
+    let json: serde_json::Value = serde_json::from_str(&quorate_text::decode(&bytes)?)?;
+    let format = json.get("quorate_backup").and_then(serde_json::Value::as_u64);
+    let format = format.context("it is not Quorate's")?;
+    ensure!(format == FORMAT, "a later version wrote it: its format is {format}");
+    let manifest: BackupManifest = serde_json::from_value(json)?;
+    ensure!(!manifest.parts.is_empty(), "it lists no part");
+    Ok(manifest)
+}
+
+impl Answer for WholeBackup {
+    fn simple(&self, out: &mut Lines) {
+        let BackupManifest { is_encrypted, parts, gaps, warnings, .. } = &self.manifest;
+        let kind = if gaps.is_empty() { "a whole" } else { "an incomplete" };
+        out.line(format_args!("{} holds {kind} backup", self.dir.display()));
+        for PartFile { part, size_bytes, .. } in parts {
+            out.line(format_args!(
+                "{}: {}",
+                file_name(*part, *is_encrypted),
+                go::size(*size_bytes)
+            ));
+        }
+        for gap in gaps {
+            out.line(format_args!("gap: {gap}"));
+        }
+        for warning in warnings {
+            out.line(format_args!("warning: {warning}"));
+        }
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        let BackupManifest { is_encrypted, parts, gaps, warnings, .. } = &self.manifest;
+        for PartFile { part, size_bytes, .. } in parts {
+            out.quoted("File", file_name(*part, *is_encrypted).as_bytes());
+            out.field("Size", size_bytes);
+        }
+        for gap in gaps {
+            out.quoted("Gap", gap.as_bytes());
+        }
+        for warning in warnings {
+            out.quoted("Warning", warning.as_bytes());
+        }
+    }
+
+    fn json(&self) -> impl Serialize {
+        &self.manifest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn save(dir: &Path, gaps: usize) -> Result<WholeBackup> {
+        let mut draft = WholeBackupDraft::begin(dir, false)?;
+        fs::write(draft.path_of(BackupPart::Keys), "keys")?;
+        draft.manifest.gaps = vec!["gap".to_owned(); gaps];
+        draft.publish()
+    }
+
+    #[test]
+    fn whole_backup_is_checked_and_never_overwritten() {
+        let home = tempfile::tempdir().unwrap();
+        let dir = &home.path().join("new");
+        let refusal = |result: Result<WholeBackup>| format!("{:#}", result.unwrap_err());
+        drop(WholeBackupDraft::begin(dir, false).unwrap());
+        assert!(refusal(WholeBackup::open(dir)).contains("interrupted"));
+        let saved = save(dir, 0).unwrap();
+        assert_eq!(WholeBackup::open(dir).unwrap().manifest, saved.manifest);
+        assert_eq!(
+            (fs::read_dir(dir).unwrap().count(), saved.file(BackupPart::Regions)),
+            (2, None)
+        );
+        assert!(refusal(save(dir, 0)).contains("give a new directory"));
+        fs::write(dir.join("keys.db"), "kees").unwrap();
+        assert!(refusal(WholeBackup::open(dir)).contains("keys.db does not match"));
+        fs::write(dir.join(MANIFEST), r#"{"quorate_backup":2,"new":1}"#).unwrap();
+        assert!(refusal(WholeBackup::open(dir)).contains("a later version"));
+    }
+
+    #[test]
+    fn manifest_is_bounded() {
+        let home = tempfile::tempdir().unwrap();
+        let gaps = save(home.path(), LISTED_NOTES_MAX + 2).unwrap().manifest.gaps;
+        assert_eq!(gaps[LISTED_NOTES_MAX..], ["and 2 more"]);
+        let file = File::create(home.path().join(MANIFEST)).unwrap();
+        file.set_len(MANIFEST_BYTES_MAX + 1).unwrap();
+        assert!(
+            format!("{:#}", WholeBackup::open(home.path()).unwrap_err()).contains("it has over")
+        );
+    }
+}

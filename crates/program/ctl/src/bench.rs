@@ -1,0 +1,121 @@
+//! `quorate bench`: the loads of `quorate-bench`, on endpoints that are reached as `ctl` reaches them.
+
+use std::{ffi::OsString, fs, path::PathBuf};
+
+use anyhow::{Context, anyhow};
+use clap::Parser;
+use quorate_bench::{Bench, Dial, Dialled, Subject, Workload};
+use quorate_cli_common::{
+    CliError, output,
+    progress::{ProgressReporter, ProgressUnit},
+};
+use tonic::codegen::{
+    Service,
+    http::uri::{Scheme, Uri},
+};
+
+use crate::{
+    Program,
+    args::{Global, syntax},
+    client::session::{CallError, Session, Target},
+    not_run,
+    print::Format,
+    signals::StopSignals,
+};
+
+#[derive(Debug, Parser)]
+#[command(name = "quorate bench", about = "Measure clusters of Quorate, etcd or TiKV, and compare them", long_about = None)]
+struct BenchLine {
+    #[command(flatten)]
+    bench: Bench,
+    /// Write a plot to this SVG file
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
+    #[command(flatten)]
+    global: Global,
+}
+
+/// Its flags, for completion and the manual.
+pub fn grammar() -> clap::Command {
+    syntax::grammar::<BenchLine>()
+}
+
+/// Runs the loads and prints the table, or with `-w json` one object for each load.
+///
+/// # Errors
+/// Wrong arguments; a cluster refuses a request, or answers it wrongly.
+pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+    let BenchLine { mut bench, plot, mut global } = match syntax::parse(grammar(), arguments) {
+        Ok(line) => line,
+        Err(error) => return not_run(Program::Quorate, &error),
+    };
+    // An `https://` among them turns TLS on.
+    global.endpoints.extend(bench.subjects.iter().flat_map(Subject::endpoints).cloned());
+    let session = Session::new(Program::Quorate, global, "Password: ")?;
+    if bench.subjects.is_empty() {
+        bench.subjects.push(Subject::running("cluster", session.endpoints()));
+    }
+    let loads = bench.loads().map_err(|error| CliError::Usage(format!("{:#}", anyhow!(error))))?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(measure(&bench, &loads, &session, plot))
+}
+
+async fn measure(
+    bench: &Bench,
+    loads: &[Workload],
+    session: &Session,
+    plot: Option<PathBuf>,
+) -> Result<(), CliError> {
+    // Before the first load too: a path that can't be written is better found at once.
+    let draw = |comparisons: &[_]| {
+        let Some(path) = &plot else { return Ok(()) };
+        fs::write(path, bench.plot(comparisons))
+            .with_context(|| format!("write {}", path.display()))
+    };
+    let (mut comparisons, mut stop) = (Vec::new(), StopSignals::listen()?);
+    draw(&comparisons)?;
+    let is_json = matches!(session.format, Format::Json);
+    match bench.floor().await.map_err(anyhow::Error::new)? {
+        Some(floor) if is_json => output::line(floor.json())?,
+        Some(floor) => output::line(format_args!("{floor}\n"))?,
+        None => {}
+    }
+    for load in loads {
+        let progress =
+            ProgressReporter::begin(&load.name, ProgressUnit::Items("runs"), Some(bench.runs()));
+        let compared = bench.compare(load, session, || progress.add(1), stop.asked()).await;
+        let comparison = progress.end(compared).map_err(anyhow::Error::new)?;
+        if is_json {
+            output::line(bench.json(&comparison))?;
+        } else {
+            if comparisons.is_empty() {
+                output::line(bench.head())?;
+            }
+            output::line(comparison.to_string().trim_end())?;
+        }
+        comparisons.push(comparison);
+        draw(&comparisons)?;
+    }
+    Ok(())
+}
+
+impl Dial for Session {
+    /// By way of a usual connection, which says best what is wrong with an endpoint. The token is this endpoint's own: the last one may
+    /// be another cluster's.
+    async fn dial(&self, endpoint: &str, has_users: bool) -> anyhow::Result<Dialled> {
+        let told = |error: CallError| anyhow!(error.text);
+        let usual = self.dial_first(&mut [endpoint.to_owned()].into()).await.map_err(told)?;
+        let token = if has_users {
+            self.credentials.forget_token();
+            self.credentials.token(usual).await.map_err(|status| told(status.into()))?
+        } else {
+            None
+        };
+        let Target { uri, mut connector, is_secure, .. } =
+            self.target(endpoint).map_err(anyhow::Error::msg)?;
+        let socket = Box::new(connector.call(uri.clone()).await?.into_inner());
+        let mut parts = uri.into_parts();
+        parts.scheme = Some(if is_secure { Scheme::HTTPS } else { Scheme::HTTP });
+        Ok(Dialled { socket, uri: Uri::from_parts(parts)?, token })
+    }
+}

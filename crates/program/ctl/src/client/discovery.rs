@@ -1,0 +1,83 @@
+//! The client that a server is of its discovery service: another cluster, reached as `ctl` reaches any.
+
+use std::time::Duration;
+
+use clap::Parser;
+use quorate_cli_common::{CliError, discovery::DiscoveryClient};
+use quorate_etcd_proto::{
+    etcdserverpb::{PutRequest, RangeRequest},
+    mvccpb::KeyValue,
+};
+use tokio::runtime::{Builder, Runtime};
+
+use super::session::{CallError, Session};
+use crate::{
+    Program,
+    args::{Global, prefix_end, syntax},
+};
+
+/// The pause before a service that could not be reached is asked again. It is waited for without an end, as by etcd.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Parser)]
+struct Flags {
+    #[command(flatten)]
+    global: Global,
+}
+
+#[derive(Debug)]
+struct GrpcDiscovery {
+    session: Session,
+    runtime: Runtime,
+}
+
+/// A client with these flags of `ctl`. It ignores `ETCDCTL_*`: those variables are meant for the
+/// cluster that is being founded.
+pub fn connect_discovery(flags: Vec<String>) -> Result<Box<dyn DiscoveryClient>, CliError> {
+    let grammar = syntax::grammar::<Flags>().mut_args(|flag| flag.env(None));
+    let Flags { global } = syntax::parse(grammar, flags.into_iter().map(Into::into).collect())
+        .map_err(|error| CliError::Usage(format!("--discovery-*: {error}")))?;
+    let session = Session::new(Program::Quorate, global, "Password for discovery: ")?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    Ok(Box::new(GrpcDiscovery { session, runtime }))
+}
+
+impl DiscoveryClient for GrpcDiscovery {
+    fn list(&self, prefix: &str) -> Result<Vec<KeyValue>, CliError> {
+        let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()));
+        let request = RangeRequest { key, range_end, ..RangeRequest::default() };
+        self.retry(async |session| {
+            Ok(session
+                .call(super::session::kv(session.connect().await?).range(request.clone()))
+                .await?
+                .kvs)
+        })
+    }
+
+    fn put(&self, key: String, value: String) -> Result<(), CliError> {
+        let request = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
+        self.retry(async |session| {
+            session
+                .call(super::session::kv(session.connect().await?).put(request.clone()))
+                .await
+                .map(drop)
+        })
+    }
+}
+
+impl GrpcDiscovery {
+    fn retry<T>(
+        &self,
+        mut call: impl AsyncFnMut(&Session) -> Result<T, CallError>,
+    ) -> Result<T, CliError> {
+        loop {
+            match self.runtime.block_on(call(&self.session)) {
+                Err(error) if error.may_pass => {
+                    tracing::warn!(error = error.text, "the discovery service does not answer");
+                    std::thread::sleep(RETRY_PAUSE);
+                }
+                outcome => return Ok(outcome?),
+            }
+        }
+    }
+}

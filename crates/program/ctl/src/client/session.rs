@@ -1,0 +1,374 @@
+//! Connections to endpoints, and what becomes of errors on the way.
+
+use std::{
+    collections::VecDeque,
+    fmt,
+    future::Future,
+    hash::{BuildHasher, RandomState},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use quorate_cli_common::{CliError, output};
+use quorate_etcd_proto::grpc::{
+    auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient,
+    lease_client::LeaseClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
+};
+use quorate_tls::{DatedKind, Tls};
+use tokio::sync::oneshot;
+use tonic::{
+    Code, Request, Response, Status,
+    metadata::MetadataValue,
+    transport::{Channel as Connection, Endpoint, Uri},
+};
+
+use super::{
+    channel::Channel,
+    connector::{Connector, FirstWord},
+    credentials::Credentials,
+    dial_error::{self, DialError},
+};
+use crate::{
+    Program,
+    args::{Global, coded},
+    exit,
+    print::{self, Answer, Format},
+};
+
+/// What etcdctl says when there is no answer in time.
+const LATE: &str = "context deadline exceeded";
+
+/// Go's gRPC library pings no more often whatever the flag says, and etcd hangs up on who pings more than every 5 s.
+const ETCDCTL_PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// How long to wait before a broken stream is taken up again, at the next endpoint.
+pub(crate) const RESUME_PAUSE: Duration = Duration::from_millis(200);
+
+/// One run of `ctl`.
+#[derive(Clone, Debug)]
+pub(crate) struct Session {
+    pub(crate) program: Program,
+    pub(crate) global: Arc<Global>,
+    pub(crate) credentials: Arc<Credentials>,
+    pub(crate) format: Format,
+    /// None: endpoints without a scheme are spoken to plainly.
+    tls: Option<Arc<Tls>>,
+}
+
+/// How an endpoint is reached.
+#[derive(Debug)]
+pub(crate) struct Target {
+    pub(crate) uri: Uri,
+    pub(crate) connector: Connector,
+    pub(crate) is_secure: bool,
+    spoke: oneshot::Receiver<FirstWord>,
+}
+
+/// A call failed: what to say of it.
+#[derive(Clone, Debug)]
+pub(crate) struct CallError {
+    /// The server's text, or ours when no server answered.
+    pub(crate) text: String,
+    /// Another server, or the same one later, may answer.
+    pub(crate) may_pass: bool,
+}
+
+impl CallError {
+    /// What went wrong before any server answered.
+    pub(crate) fn unanswered(text: String) -> Self {
+        Self { text, may_pass: true }
+    }
+
+    /// Whether the user's name and password were refused.
+    pub(crate) fn is_wrong_password(&self) -> bool {
+        self.text.starts_with("etcdserver: authentication failed")
+    }
+}
+
+impl From<Status> for CallError {
+    fn from(status: Status) -> Self {
+        // What broke on the way has a cause; a server's refusal has none.
+        let is_broken = std::error::Error::source(&status).is_some();
+        let may_pass = status.code() == Code::Unavailable || is_broken;
+        let late = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled);
+        let text = if late && !status.message().starts_with("etcdserver") {
+            LATE.to_owned()
+        } else if is_broken {
+            format!("the connection broke: {}", dial_error::root_cause(&status))
+        } else if status.message().starts_with("etcdserver") {
+            status.message().to_owned()
+        } else {
+            format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+        };
+        Self { text, may_pass }
+    }
+}
+
+impl From<CallError> for CliError {
+    fn from(error: CallError) -> Self {
+        coded(if error.is_wrong_password() { exit::CONNECTION } else { 1 }, error.text)
+    }
+}
+
+impl Session {
+    /// A password that the flags lack is asked for with `prompt`.
+    ///
+    /// # Errors
+    /// For flags that can't be followed.
+    pub(crate) fn new(
+        program: Program,
+        mut global: Global,
+        prompt: &str,
+    ) -> Result<Self, CliError> {
+        global.discover()?;
+        if global.dial_timeout.is_zero() {
+            global.dial_timeout = global.command_timeout;
+        }
+        if program == Program::Etcdctl && !global.keepalive_time.is_zero() {
+            global.keepalive_time = global.keepalive_time.max(ETCDCTL_PING_INTERVAL_MIN);
+        }
+        let format = print::format_named(&global.write_out)?;
+        let tls = global.tls()?.map(Arc::new);
+        let credentials = Arc::new(Credentials::new(&global, prompt)?);
+        Ok(Self { program, global: Arc::new(global), credentials, format, tls })
+    }
+
+    /// The same without password or token, for an address that the user has not named.
+    pub(crate) fn anonymous(&self) -> Self {
+        Self { credentials: Arc::new(Credentials::none()), ..self.clone() }
+    }
+
+    /// Says so if the certificate that this client shows has expired. A server may close such a
+    /// connection before its reason arrives.
+    pub(crate) fn expired_certificate(&self) -> Option<String> {
+        let now = (quorate_etcd_api::examination::wall_clock_ms() / 1000).cast_signed();
+        let mut items = self.tls.as_ref()?.file_report().items.into_iter();
+        let expired = items.find(|it| it.kind == DatedKind::Shown && it.not_after < now)?;
+        Some(format!("this client's certificate in {} has expired", expired.path.display()))
+    }
+
+    /// Tells what goes on, under `--debug`.
+    pub(crate) fn debug(&self, text: fmt::Arguments<'_>) {
+        if self.global.debug {
+            output::complain(text);
+        }
+    }
+
+    /// The endpoints that were given.
+    pub(crate) fn endpoints(&self) -> Vec<String> {
+        self.global.endpoints.iter().map(|endpoint| endpoint.trim().to_owned()).collect()
+    }
+
+    /// Writes an answer in the format asked for.
+    ///
+    /// # Errors
+    /// See [`print::show`].
+    pub(crate) fn show(&self, answer: &impl Answer) -> Result<(), CliError> {
+        print::show(self.format, self.global.hex, answer)
+    }
+
+    /// A connection to the first endpoint whose server answers. Under the name `etcdctl` any may be asked first, as by the original.
+    ///
+    /// # Errors
+    /// When none does: each with its reason.
+    pub(crate) async fn connect(&self) -> Result<Channel, CallError> {
+        let turn = match self.program {
+            Program::Quorate => 0,
+            Program::Etcdctl => usize::try_from(RandomState::new().hash_one(()) >> 32).unwrap_or(0),
+        };
+        self.connect_from(turn).await
+    }
+
+    /// The same, but the endpoint at `turn`, counted round and round, is asked first: whoever has lost one endpoint begins
+    /// with the next.
+    ///
+    /// # Errors
+    /// See [`Session::connect`].
+    pub(crate) async fn connect_from(&self, turn: usize) -> Result<Channel, CallError> {
+        let mut endpoints = self.endpoints();
+        let first = turn.checked_rem(endpoints.len()).unwrap_or_default();
+        endpoints.rotate_left(first);
+        self.connect_among(endpoints.into()).await
+    }
+
+    /// A connection to this endpoint.
+    ///
+    /// # Errors
+    /// When there is none in time, or no server that speaks.
+    pub(crate) async fn connect_to(&self, endpoint: &str) -> Result<Channel, CallError> {
+        self.connect_among([endpoint.to_owned()].into()).await
+    }
+
+    /// Scripts start a server and call etcdctl at once, so under that name a refusal is waited out.
+    async fn connect_among(&self, endpoints: VecDeque<String>) -> Result<Channel, CallError> {
+        let began = Instant::now();
+        loop {
+            let mut untried = endpoints.clone();
+            match self.dial_first(&mut untried).await {
+                Ok(connection) => return Ok(Channel::new(self.clone(), connection, untried)),
+                Err(error) if self.program == Program::Quorate => return Err(error),
+                Err(error) if began.elapsed() >= self.global.dial_timeout => {
+                    return Err(CallError::unanswered(format!("{LATE}: {}", error.text)));
+                }
+                Err(_) => tokio::time::sleep(RESUME_PAUSE).await,
+            }
+        }
+    }
+
+    /// Takes endpoints out of `untried` until the server of one speaks.
+    pub(crate) async fn dial_first(
+        &self,
+        untried: &mut VecDeque<String>,
+    ) -> Result<Connection, CallError> {
+        let mut problems = Vec::new();
+        while let Some(endpoint) = untried.pop_front() {
+            self.debug(format_args!("connecting to {endpoint}"));
+            match self.dial(&endpoint).await {
+                Ok(connection) => return Ok(connection),
+                Err(problem) => problems.push(format!("{endpoint}: {problem}")),
+            }
+        }
+        Err(CallError::unanswered(problems.join("; ")))
+    }
+
+    /// How `endpoint` is reached, or what is wrong with it.
+    pub(crate) fn target(&self, endpoint: &str) -> Result<Target, String> {
+        let path = endpoint.strip_prefix("unix:").or_else(|| endpoint.strip_prefix("unixs:"));
+        let path = path.map(|path| path.strip_prefix("//").unwrap_or(path));
+        // As by etcdctl, a socket whose file is called `HOST:PORT` is addressed so.
+        let name = path.and_then(|path| path.rsplit('/').next());
+        let name = name.filter(|name| dial_error::uri(name, None).is_ok());
+        let (address, default_port, tls) = match endpoint.split_once("://") {
+            _ if path.is_some() => (name.unwrap_or("localhost"), Some(80), self.tls.clone()),
+            None => (endpoint, None, self.tls.clone()),
+            Some(("http", address)) => (address, Some(80), None),
+            Some(("https", address)) => (address, Some(443), self.tls.clone()),
+            Some((scheme, _)) => {
+                return Err(format!(
+                    "not a valid endpoint: {scheme} is none of http, https, unix and unixs"
+                ));
+            }
+        };
+        // An endpoint from the list of members: a password must not go there in the clear.
+        if tls.is_none() && ["https:", "unixs:"].iter().any(|scheme| endpoint.starts_with(scheme)) {
+            return Err("it speaks TLS: give --cacert, or --insecure-transport=false".to_owned());
+        }
+        // The connector knows better than the library what is spoken.
+        let uri = dial_error::uri(address, default_port)?;
+        let is_secure = tls.is_some();
+        let (connector, spoke) = Connector::new(tls, path, self.global.server_name());
+        Ok(Target { uri, connector, is_secure, spoke })
+    }
+
+    async fn dial(&self, endpoint: &str) -> Result<Connection, String> {
+        let Target { uri, connector, is_secure, mut spoke } = self.target(endpoint)?;
+        let address =
+            uri.authority().filter(|_| !endpoint.starts_with("unix")).map(ToString::to_string);
+        let mut target = Endpoint::from(uri).connect_timeout(self.global.dial_timeout);
+        if !self.global.keepalive_time.is_zero() {
+            target = target
+                .http2_keep_alive_interval(self.global.keepalive_time)
+                .keep_alive_timeout(self.global.keepalive_timeout);
+        }
+        let timeout = self.global.dial_timeout;
+        let error = match target.connect_with_connector(connector).await {
+            Err(error) => match spoke.try_recv() {
+                Ok(Err(refusal)) => DialError::Failed(refusal),
+                Ok(Ok(_)) | Err(_) => DialError::of(&error),
+            },
+            Ok(channel) => match tokio::time::timeout(timeout, spoke).await {
+                // A frame begins with its length, and settings are short.
+                Ok(Ok(Ok(0))) => return Ok(channel),
+                Ok(Ok(Ok(first))) => DialError::Foreign(first),
+                Ok(Ok(Err(refusal))) => DialError::Failed(refusal),
+                Ok(Err(_)) => DialError::Closed,
+                Err(_) => {
+                    return Err(format!(
+                        "it takes connections, but no server has spoken within {timeout:?} (--dial-timeout)"
+                    ));
+                }
+            },
+        };
+        if let (DialError::Closed, Program::Quorate, Some(address)) =
+            (&error, self.program, address)
+            && self.is_peer_port(address, is_secure).await
+        {
+            return Err("this is the peer port of a member, and no client port".to_owned());
+        }
+        Err(error.text(is_secure))
+    }
+
+    /// Whether `address` answers the question of a member that joins, which changes nothing there.
+    async fn is_peer_port(&self, address: String, is_secure: bool) -> bool {
+        let (tls, timeout) = (self.tls.clone().filter(|_| is_secure), self.global.dial_timeout);
+        let ask = move || quorate_net::inquire(&address, None, tls.as_deref(), timeout).is_ok();
+        tokio::task::spawn_blocking(ask).await.unwrap_or(false)
+    }
+
+    /// Makes one call; it may take as long as `--command-timeout` says.
+    ///
+    /// # Errors
+    /// The server's, or a timeout.
+    pub(crate) async fn call<T>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, CallError> {
+        within(self.global.command_timeout, call).await.map(Response::into_inner)
+    }
+}
+
+/// Waits for a call, no longer than `timeout`.
+///
+/// # Errors
+/// The server's, or a timeout.
+pub(crate) async fn within<T>(
+    timeout: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, CallError> {
+    let outcome = tokio::time::timeout(timeout, call).await;
+    Ok(outcome.map_err(|_| CallError::unanswered(LATE.to_owned()))??)
+}
+
+/// A call that ends with "no leader" where its member has lost the cluster, so that it goes on at another (etcd's
+/// `WithRequireLeader`; etcdctl asks so for watches and for keeping leases alive).
+pub(crate) fn leader_required<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+    request
+}
+
+/// Keys.
+pub(crate) fn kv(channel: Channel) -> KvClient<Channel> {
+    let limit = channel.answer_bytes_max();
+    KvClient::new(channel).max_decoding_message_size(limit)
+}
+
+/// Watches.
+pub(crate) fn watch(channel: Channel) -> WatchClient<Channel> {
+    let limit = channel.answer_bytes_max();
+    WatchClient::new(channel).max_decoding_message_size(limit)
+}
+
+/// Leases.
+pub(crate) fn lease(channel: Channel) -> LeaseClient<Channel> {
+    let limit = channel.answer_bytes_max();
+    LeaseClient::new(channel).max_decoding_message_size(limit)
+}
+
+/// Members.
+pub(crate) fn cluster(channel: Channel) -> ClusterClient<Channel> {
+    let limit = channel.answer_bytes_max();
+    ClusterClient::new(channel).max_decoding_message_size(limit)
+}
+
+/// One server's state.
+pub(crate) fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
+    let limit = channel.answer_bytes_max();
+    MaintenanceClient::new(channel).max_decoding_message_size(limit)
+}
+
+/// Users and roles.
+pub(crate) fn auth(channel: Channel) -> AuthClient<Channel> {
+    let limit = channel.answer_bytes_max();
+    AuthClient::new(channel).max_decoding_message_size(limit)
+}

@@ -1,0 +1,85 @@
+//! Entries as lines.
+
+use std::{
+    io::{self, BufWriter, Write},
+    ops::RangeInclusive,
+};
+
+use anyhow::bail;
+use quorate_etcd_kv::Command;
+use quorate_node::{Entry, Envelope};
+use quorate_raft::{EntryKind, Index};
+use serde_json::{Value, json};
+
+use super::{GROUP, protojson, reader::Found};
+
+/// More of a request is not shown in a line for people, in characters.
+const SHOWN_MAX: usize = 160;
+
+/// What kind of entry it is.
+pub(super) fn kind(entry: &Entry) -> &'static str {
+    match entry.meta.kind {
+        EntryKind::Normal => "request",
+        EntryKind::Noop => "empty",
+        EntryKind::Membership => "membership",
+    }
+}
+
+/// What an entry asks for, in the form of etcd's raft log; null for one that asks for nothing. Quorate's own commands are
+/// null too, unless `own_commands` are wanted.
+fn request(entry: &Entry, own_commands: bool) -> anyhow::Result<Value> {
+    Ok(match entry.meta.kind {
+        EntryKind::Noop | EntryKind::Membership => Value::Null,
+        EntryKind::Normal => {
+            let command = Command::decode(Envelope::open(&entry.payload)?.command)?;
+            let is_shown = own_commands || protojson::is_etcds(&command);
+            if is_shown { protojson::request(&command) } else { Value::Null }
+        }
+    })
+}
+
+/// A committed entry, with the fields in the order that is promised.
+pub(super) fn request_line(
+    index: Index,
+    entry: &Entry,
+    own_commands: bool,
+) -> anyhow::Result<String> {
+    let (term, request) = (entry.meta.term, request(entry, own_commands)?);
+    Ok(format!(r#"{{"index":{index},"term":{term},"request":{request}}}"#))
+}
+
+/// Prints the entries of the key space's log that are in `range`.
+///
+/// # Errors
+/// There are none, or nobody takes the lines.
+pub(super) fn print(found: &Found, range: RangeInclusive<Index>, json: bool) -> anyhow::Result<()> {
+    let Some(log) = found.groups.get(&GROUP) else {
+        bail!("{} holds no log of the key space", found.directory.display());
+    };
+    let (first, last) = (log.base().index.next(), log.last_index());
+    let numbered = (first.0..).map(Index).zip(&log.entries);
+    let mut wanted = numbered.filter(|(index, _)| range.contains(index)).peekable();
+    if wanted.peek().is_none() {
+        bail!("the log holds none of these entries, but those from {first} to {last}");
+    }
+    let mut out = BufWriter::new(io::stdout().lock());
+    for (index, entry) in wanted {
+        let (term, bytes) = (entry.meta.term.0, entry.meta.bytes);
+        let request =
+            request(entry, true).unwrap_or_else(|error| Value::from(format!("{error:#}")));
+        if json {
+            let line = json!({"index": index.0, "term": term, "kind": kind(entry), "bytes": bytes, "request": request});
+            writeln!(out, "{line}")?;
+        } else {
+            let text = if request.is_null() { String::new() } else { request.to_string() };
+            let shown: String = text.chars().take(SHOWN_MAX).collect();
+            let more = if shown.len() < text.len() { "..." } else { "" };
+            writeln!(
+                out,
+                "{index:>10} term {term:<6} {:<10} {bytes:>8} bytes  {shown}{more}",
+                kind(entry)
+            )?;
+        }
+    }
+    Ok(out.flush()?)
+}

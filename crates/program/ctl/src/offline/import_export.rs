@@ -1,0 +1,283 @@
+//! `import` and `export`: all data of a cluster that has stopped, with no revision changed.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use quorate_age::{AgeWriter, BackupRecipients};
+use quorate_cli_common::{
+    CliError,
+    datadir::{etcd_dir::EtcdDir, holds_member, member_dir::restore},
+    output,
+    progress::{
+        files::{self, Metered, Traffic},
+        stages,
+    },
+};
+use quorate_engine::Engine;
+use quorate_etcd_disk::backup::{Database, Export, Provenance, Restored, hash_kv};
+use quorate_etcd_kv::{Applied, HashKv, Store};
+use quorate_etcd_proto::etcdserverpb::RangeRequest;
+use quorate_vfs::{RealVfs, Vfs};
+use tempfile::TempDir;
+
+use super::restore::{MemberArgs, tell_members};
+use crate::{
+    Program,
+    args::Global,
+    backup_file,
+    backup_keys::EncryptionArgs,
+    backup_manifest::WholeBackup,
+    client::session::{self, Session},
+    verbs::{maintenance::snapshot, tikv::backup::import::TikvImportArgs},
+};
+
+/// `import`
+#[derive(Debug, Args)]
+pub(super) struct ImportArgs {
+    /// A snapshot, the data directory of a stopped etcd, or the client URL of one that runs. If --data-dir holds a stopped member of etcd,
+    /// the new member takes its place. Or `tikv://PD,PD`: a running TiKV, whose keys are copied to --dest-endpoints
+    source: PathBuf,
+    /// The --wal-dir of the etcd whose data directory is read, if it had one
+    #[arg(long)]
+    etcd_wal_dir: Option<PathBuf>,
+    #[command(flatten)]
+    member: MemberArgs,
+    #[command(flatten)]
+    client: Global,
+    #[command(flatten)]
+    tikv: TikvImportArgs,
+}
+
+/// `export`
+#[derive(Debug, Args)]
+pub(super) struct ExportArgs {
+    /// The backup that is written
+    file: PathBuf,
+    /// The member's data directory
+    #[arg(long)]
+    data_dir: PathBuf,
+    /// Its --wal-dir, if it is a member of etcd and had one
+    #[arg(long)]
+    etcd_wal_dir: Option<PathBuf>,
+    /// The etcd that is to start on the backup: none takes that of a later version
+    #[arg(long, value_parser = ["3.5", "3.6", "3.7"])]
+    etcd_version: Option<String>,
+    #[command(flatten)]
+    encryption: EncryptionArgs,
+}
+
+#[allow(clippy::large_enum_variant, reason = "an import makes one")]
+enum Source {
+    File(Database),
+    Directory(EtcdDir),
+}
+
+pub(super) fn import(args: ImportArgs) -> Result<(), CliError> {
+    let ImportArgs { source, etcd_wal_dir, member, client, tikv } = args;
+    if let Some(endpoints) = tikv.endpoints(source.to_str())? {
+        return tikv.run(endpoints, client);
+    }
+    let wal_dir = etcd_wal_dir.as_deref();
+    let Some(url) = source.to_str().filter(|source| source.contains("://")) else {
+        import_files(&source, wal_dir, &member)?;
+        return Ok(());
+    };
+    let client = Global { endpoints: vec![url.to_owned()], ..client };
+    let session = Session::new(Program::Quorate, client, "Password: ")?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let data_dir = member.data_dir();
+    let home = RealVfs.create_dir_all(&data_dir).and_then(|()| TempDir::new_in(&data_dir));
+    let home = home.with_context(|| format!("write to {}", data_dir.display()))?;
+    let file = home.path().join("snapshot.db");
+    // After this the member has all that was acknowledged.
+    runtime.block_on(cluster_revision(&session))?;
+    runtime.block_on(snapshot::save(&session, &file, None))?;
+    let imported = import_files(&file, wal_dir, &member)?;
+    let revision = runtime.block_on(cluster_revision(&session))?;
+    if revision > imported {
+        tracing::warn!(
+            imported,
+            revision,
+            "the source is still written to: what came after the snapshot is not imported"
+        );
+    }
+    Ok(())
+}
+
+async fn cluster_revision(session: &Session) -> Result<i64, CliError> {
+    let mut client = session::kv(session.connect().await?);
+    let request = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
+    Ok(session.call(client.range(request)).await?.header.unwrap_or_default().revision)
+}
+
+/// The revision that it came to.
+fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Result<i64> {
+    let shown = path.display();
+    let source = if path.is_dir() && !WholeBackup::is_in(path) {
+        let etcd = open_etcd(path, wal_dir)?;
+        Source::Directory(etcd.with_context(|| {
+            format!("{shown} holds no member of etcd; one of Quorate is copied by quorate export, and import of that file")
+        })?)
+    } else {
+        ensure!(
+            path.exists(),
+            "there is no file or directory {shown}; a running etcd is given by its URL, as http://HOST:2379"
+        );
+        Source::File(member.open(path)?)
+    };
+    let (data_dir, load) = (member.data_dir(), |engine| source.load(engine));
+    let restored @ Restored { hash, .. } = if let Some(etcd) = EtcdDir::open(&data_dir, wal_dir)? {
+        ensure!(
+            member.initial_cluster.is_none(),
+            "{} says who the members are: leave out --initial-cluster",
+            data_dir.display()
+        );
+        source.check_covers(&etcd)?;
+        etcd.replace(load)?
+    } else {
+        source.check_new_cluster(member)?;
+        let member = member.new_member(0)?;
+        stages::follow(|meter| restore(&data_dir, member, load, meter))?
+    };
+    tell_members(&restored);
+    tell("Imported into", &data_dir, hash)?;
+    Ok(hash.hash_revision)
+}
+
+impl Source {
+    fn load(&self, engine: Box<dyn Engine>) -> Result<Store> {
+        match self {
+            Self::File(database) => super::load(database, engine),
+            Self::Directory(etcd) => etcd.load(engine),
+        }
+    }
+
+    fn origin(&self) -> (Applied, Provenance) {
+        match self {
+            Self::File(database) => (database.last(), database.provenance()),
+            Self::Directory(etcd) => (etcd.member.last(), etcd.member.provenance()),
+        }
+    }
+
+    /// A mistyped directory would make one member of several a cluster of its own, with the right hash, that takes writes.
+    fn check_new_cluster(&self, member: &MemberArgs) -> Result<()> {
+        let (data_dir, members) = (member.data_dir(), self.origin().1.members.len());
+        let shown = data_dir.display();
+        ensure!(
+            !(EtcdDir::is_in(&data_dir) && holds_member(&data_dir)),
+            "data-dir \"{shown}\" not empty: its member of etcd is imported already"
+        );
+        ensure!(
+            members <= 1 || member.initial_cluster.is_some(),
+            "the source has {members} members, and {shown} holds none of them: give a member's directory as --data-dir, or name the \
+             members of a new cluster by --initial-cluster, even if it is one"
+        );
+        Ok(())
+    }
+
+    /// Raft's rule for votes: data that a majority takes in place of its own has every committed entry.
+    fn check_covers(&self, replaced: &EtcdDir) -> Result<()> {
+        let (last, provenance) = self.origin();
+        let ids = |of: Provenance| of.members.into_iter().map(|it| (it.id, it.is_learner));
+        ensure!(
+            ids(provenance).eq(ids(replaced.member.provenance())),
+            "the source has other members than the etcd in --data-dir: import into an empty directory. A snapshot of etcd before 3.6 may \
+             also name former members: then import a file of `quorate export`"
+        );
+        let Applied { index, term } = replaced.member.last();
+        // A snapshot of etcd 3.4 has no term, and only what was committed.
+        let covers = if last.term == 0 || term == 0 {
+            last.index >= index
+        } else {
+            (last.term, last.index) >= (term, index)
+        };
+        ensure!(
+            covers,
+            "the etcd in --data-dir is at term {term}, index {index}, and the source at term {}, index {}: writes could be lost. Export this \
+             member, and import that on all",
+            last.term,
+            last.index
+        );
+        Ok(())
+    }
+}
+
+pub(super) fn export(
+    ExportArgs { file, data_dir, etcd_wal_dir, etcd_version, encryption }: ExportArgs,
+) -> Result<()> {
+    let recipients = encryption.recipients()?;
+    backup_file::check_target(&file)?;
+    let (_home, engine) = scratch_for(&file, recipients.as_ref())?;
+    let (store, provenance) = if let Some(etcd) = open_etcd(&data_dir, etcd_wal_dir.as_deref())? {
+        (etcd.load(engine)?, etcd.member.provenance())
+    } else {
+        let member = super::open_stopped(&data_dir)?;
+        (stages::follow(|meter| member.newest(engine, meter))?, Provenance::default())
+    };
+    let provenance =
+        Provenance { version: etcd_version.unwrap_or(provenance.version), ..provenance };
+    if store.reader().store_table()?.is_some() {
+        tracing::warn!("{}", backup_file::LACKS_REGIONS);
+    }
+    write_backup(&store, provenance, &file, recipients.as_ref())?;
+    let Applied { index, term } = store.applied();
+    let hash = stages::follow(|meter| hash_kv(&store, 0, meter))?;
+    tell(&format!("Exported term {term}, index {index} to"), &file, hash)
+}
+
+/// An empty engine for a copy of the state that `file` is to hold.
+pub(super) fn scratch_for(
+    file: &Path,
+    recipients: Option<&BackupRecipients>,
+) -> Result<(TempDir, Box<dyn Engine>)> {
+    // The copy is plain, so it stays away from an encrypted backup's disk.
+    let beside = || backup_file::directory_of(file).to_owned();
+    super::scratch(&if recipients.is_some() { std::env::temp_dir() } else { beside() })
+}
+
+/// Writes a backup of etcd's keys, which gets its name when it is whole and durable.
+pub(super) fn write_backup(
+    store: &Store,
+    provenance: Provenance,
+    file: &Path,
+    recipients: Option<&BackupRecipients>,
+) -> Result<()> {
+    let draft = backup_file::draft_of(file)?;
+    let mut export = Export::new(store.reader(), provenance);
+    let in_use_bytes = store.size()?.in_use;
+    let size_bytes = stages::follow(|meter| export.measure(in_use_bytes, meter))?;
+    files::measure_by(Traffic::Writes, "write backup", Some(size_bytes), || {
+        if let Some(recipients) = recipients {
+            let mut out = AgeWriter::begin(draft.as_file(), recipients)?;
+            export.write_to(&mut out)?;
+            out.finish()?;
+        } else {
+            export.save(&Metered(RealVfs), draft.path())?;
+        }
+        anyhow::Ok(())
+    })?;
+    backup_file::publish(draft, file)
+}
+
+fn open_etcd(dir: &Path, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>> {
+    let Some(etcd) = EtcdDir::open(dir, wal_dir)? else { return Ok(None) };
+    etcd.member.check_log()?;
+    if !etcd.member.is_complete() {
+        tracing::warn!(
+            "one of several members: only that with the highest term, and then index, is sure to have every write"
+        );
+    }
+    Ok(Some(etcd))
+}
+
+fn tell(
+    what: &str,
+    path: &Path,
+    HashKv { hash, compact_revision, hash_revision }: HashKv,
+) -> Result<()> {
+    let path = path.display();
+    Ok(output::line(format_args!(
+        "{what} {path}: revision {hash_revision}, compacted {compact_revision}, HashKV {hash}"
+    ))?)
+}

@@ -1,0 +1,193 @@
+//! The verbs that work on files: etcdutl's, with its flags and formats, and `import`, `export` and `backup`.
+//!
+//! They are verbs of `quorate` itself, and of the binary under the name `etcdutl`. Left out: `migrate`, which changes etcd's schema.
+
+mod import_export;
+mod inspect;
+mod keygen;
+mod restore;
+mod whole_backup;
+
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use anyhow::Context;
+use clap::{Parser, Subcommand};
+use clap_complete::Shell;
+use quorate_cli_common::{
+    CliError,
+    datadir::member_dir,
+    logging::{self, LogConfig, LogFormat},
+    output,
+    progress::{
+        files::{self, Metered},
+        stages,
+    },
+};
+use quorate_engine::Engine;
+use quorate_etcd_disk::backup::{Database, StoppedMember};
+use quorate_etcd_kv::Store;
+use quorate_storage::{EngineConfig, RedbEngine};
+use quorate_vfs::{RealVfs, Vfs};
+use tempfile::TempDir;
+
+use crate::{
+    Program,
+    args::{bad_arguments, syntax},
+    backup_keys::DecryptionArgs,
+    not_run, print,
+};
+
+/// The verbs that are commands of `quorate` too.
+pub const VERBS: [&str; 6] = ["backup", "snapshot", "hashkv", "defrag", "import", "export"];
+
+/// Backups and data directories, of Quorate and of etcd.
+#[derive(Debug, Parser)]
+struct Arguments {
+    /// Output format: fields, json, simple or table
+    #[arg(short, long, global = true, default_value = "simple")]
+    write_out: String,
+    /// No effect: a directory that is in use is refused at once
+    #[arg(long = "timeout", global = true, hide = true)]
+    _timeout: Option<String>,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Save from stopped members, check and restore everything that a cluster holds
+    #[command(subcommand)]
+    Backup(whole_backup::OfflineBackupVerb),
+    /// Check and restore backups of etcd's keys
+    #[command(subcommand)]
+    Snapshot(SnapshotVerb),
+    /// Print the hash of a backup's history, as a member would
+    Hashkv {
+        file: PathBuf,
+        /// The last revision that is hashed; 0 for the newest
+        #[arg(long, default_value_t = 0)]
+        rev: i64,
+        #[command(flatten)]
+        decryption: DecryptionArgs,
+    },
+    /// Give back the free space of a stopped member
+    Defrag {
+        /// Its data directory
+        #[arg(long)]
+        data_dir: PathBuf,
+    },
+    /// Make a member of etcd's data, with its revisions, history, leases and users; or copy TiKV's keys
+    Import(Box<import_export::ImportArgs>),
+    /// Write a backup of a stopped member, of Quorate or of etcd
+    Export(import_export::ExportArgs),
+    /// Say which version of etcdutl this stands for
+    Version,
+    /// Print a script that completes commands in a shell
+    Completion { shell: Shell },
+}
+
+#[derive(Debug, Subcommand)]
+enum SnapshotVerb {
+    /// Make the data directory of a member of a new cluster
+    Restore(restore::RestoreArgs),
+    /// Check a backup, and print its hash, revision, keys, size and version
+    Status {
+        file: Vec<PathBuf>,
+        #[command(flatten)]
+        decryption: DecryptionArgs,
+    },
+    /// Make a pair of keys for encrypted backups
+    Keygen(keygen::KeygenArgs),
+}
+
+/// Runs one command. `name` is `quorate` or `etcdutl`.
+///
+/// # Errors
+/// With etcdutl's exit code.
+pub fn run(name: &'static str, arguments: Vec<OsString>) -> Result<(), CliError> {
+    let grammar = || syntax::grammar::<Arguments>().name(name).bin_name(name);
+    let Arguments { write_out, verb, .. } = match syntax::parse(grammar(), arguments) {
+        Ok(arguments) => arguments,
+        Err(error) if name == "quorate" => return not_run(Program::Quorate, &error),
+        Err(error) => return not_run(Program::Etcdctl, &error),
+    };
+    let format = print::format_named(&write_out)?;
+    logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
+    match verb {
+        Verb::Backup(verb) => whole_backup::run(verb, format),
+        Verb::Snapshot(SnapshotVerb::Restore(args)) => restore::run(&args),
+        Verb::Snapshot(SnapshotVerb::Status { file, decryption }) => {
+            print::show(format, false, &inspect::status(only(&file, "status")?, &decryption)?)
+        }
+        Verb::Snapshot(SnapshotVerb::Keygen(args)) => Ok(keygen::run(args)?),
+        Verb::Hashkv { file, rev, decryption } => {
+            print::show(format, false, &inspect::hash_kv(&file, rev, &decryption)?)
+        }
+        Verb::Defrag { data_dir } => Ok(defrag(&data_dir)?),
+        Verb::Import(args) => import_export::import(*args),
+        Verb::Export(args) => Ok(import_export::export(args)?),
+        Verb::Version => Ok(output::line(crate::ETCDCTL_VERSION.replace("etcdctl", name))?),
+        Verb::Completion { shell } => crate::print_completion(shell, grammar()),
+    }
+}
+
+/// Those of [`VERBS`], each with the flags that all have, for completion and the manual.
+pub fn grammars() -> Vec<clap::Command> {
+    let all = syntax::grammar::<Arguments>();
+    let own = all.get_subcommands().filter(|verb| VERBS.contains(&verb.get_name()));
+    let whole = |verb: &clap::Command| {
+        let lacks =
+            |flag: &&clap::Arg| verb.get_arguments().all(|own| own.get_id() != flag.get_id());
+        verb.clone().display_order(None).args(all.get_arguments().filter(lacks))
+    };
+    own.map(whole).collect()
+}
+
+fn defrag(data_dir: &Path) -> anyhow::Result<()> {
+    let member = open_by(StoppedMember::open, data_dir)?;
+    let (before_bytes, after_bytes) = stages::follow(|meter| member.defragment(meter))?;
+    tracing::info!(path = %data_dir.display(), before_bytes, after_bytes, "finished defragmenting directory");
+    Ok(())
+}
+
+fn only<'f>(files: &'f [PathBuf], verb: &str) -> Result<&'f Path, CliError> {
+    match files {
+        [file] => Ok(file),
+        _ => Err(bad_arguments(format!("snapshot {verb} requires exactly one argument"))),
+    }
+}
+
+/// Puts the data of a backup, which is open on a [`Metered`] disk, into an empty engine.
+fn load(database: &Database, engine: Box<dyn Engine>) -> anyhow::Result<Store> {
+    Ok(files::measure("load backup", Some(database.size_bytes()), || database.load(engine))?)
+}
+
+/// Opens a stopped member without changing its directory.
+fn open_stopped(data_dir: &Path) -> anyhow::Result<StoppedMember> {
+    open_by(StoppedMember::open_read_only, data_dir)
+}
+
+/// Opens a stopped member, which reads all of its log.
+fn open_by(
+    open: fn(&Arc<dyn Vfs>, &Path) -> Result<StoppedMember, quorate_etcd_disk::backup::Error>,
+    data_dir: &Path,
+) -> anyhow::Result<StoppedMember> {
+    let data_dir = &member_dir::locate(data_dir)?;
+    let open = || open(&(Arc::new(Metered(RealVfs)) as _), data_dir);
+    Ok(files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)?)
+}
+
+fn disk() -> Arc<dyn Vfs> {
+    Arc::new(RealVfs)
+}
+
+/// An empty engine below `dir`, which goes with its directory.
+fn scratch(dir: &Path) -> anyhow::Result<(TempDir, Box<dyn Engine>)> {
+    let home = TempDir::with_prefix_in(".quorate-", dir).context("make a temporary directory")?;
+    let engine = RedbEngine::open(disk(), home.path(), EngineConfig::default())?;
+    Ok((home, Box::new(engine)))
+}

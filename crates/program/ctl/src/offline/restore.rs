@@ -1,0 +1,154 @@
+//! `snapshot restore`, and the flags that say which member a directory is made for.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{anyhow, ensure};
+use clap::Args;
+use quorate_cli_common::{
+    CliError,
+    datadir::{etcd_dir::EtcdDir, member_dir::restore},
+    flags, logging,
+    progress::{files, stages},
+};
+use quorate_engine::Engine;
+use quorate_etcd_disk::backup::{Database, NewMember, Restored};
+use quorate_etcd_kv::Store;
+use quorate_etcd_server::{ServerConfig, identity};
+
+use crate::{args::bad_arguments, backup_keys::DecryptionArgs};
+
+/// More revisions than a cluster makes in a day at 10,000 writes a second.
+const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
+
+/// `snapshot restore`
+#[derive(Debug, Args)]
+pub(super) struct RestoreArgs {
+    /// The backup
+    pub(super) file: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(super) member: MemberArgs,
+    /// Skip this many revisions and compact there, so that clients that saw later data start over; 0 keeps revisions and history
+    #[arg(long, default_value_t = BUMP_REVISIONS_DEFAULT)]
+    bump_revision: u64,
+    /// Implied by every bump
+    #[arg(long)]
+    mark_compacted: bool,
+    /// No effect: the log is in the data directory
+    #[arg(long, hide = true, default_value = "")]
+    wal_dir: String,
+    /// No effect: nothing is mapped
+    #[arg(long = "initial-memory-map-size", hide = true)]
+    _map_bytes: Option<u64>,
+}
+
+/// The server's flags of the same names, and how a backup is read.
+#[derive(Debug, Args)]
+pub(super) struct MemberArgs {
+    /// The data directory that is made; NAME.etcd without it
+    #[arg(long)]
+    data_dir: Option<PathBuf>,
+    /// The member's name
+    #[arg(long, default_value = "default")]
+    name: String,
+    /// All members of the new cluster, as NAME=URL with commas between; this one alone without it
+    #[arg(long)]
+    pub(super) initial_cluster: Option<String>,
+    /// Keeps clusters with the same addresses apart
+    #[arg(long, default_value = "etcd-cluster")]
+    initial_cluster_token: String,
+    /// Where the others find this member
+    #[arg(long, default_value = "http://localhost:2380")]
+    initial_advertise_peer_urls: String,
+    /// Take a file whose hash is missing or wrong, such as a copy of etcd's member/snap/db
+    #[arg(long)]
+    skip_hash_check: bool,
+    #[command(flatten)]
+    pub(super) decryption: DecryptionArgs,
+}
+
+pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
+    let (file, data_dir) = (super::only(&args.file, "restore")?, args.member.data_dir());
+    let member = args.new_member()?;
+    tracing::info!(path = %file.display(), "data-dir" = %data_dir.display(), "restoring snapshot");
+    let database = args.member.open(file)?;
+    Ok(args.make_member(file, member, |engine| super::load(&database, engine))?)
+}
+
+impl RestoreArgs {
+    /// Checks the flags, and returns the member that they name.
+    pub(super) fn new_member(&self) -> Result<NewMember, CliError> {
+        if self.mark_compacted && self.bump_revision == 0 {
+            return Err(bad_arguments("--mark-compacted needs --bump-revision above 0"));
+        }
+        if !self.wal_dir.is_empty() {
+            tracing::warn!("--wal-dir has no effect: the log is in --data-dir");
+        }
+        Ok(self.member.new_member(self.bump_revision)?)
+    }
+
+    /// Makes the directory of `member`, with what `load` reads from the backup at `path`.
+    pub(super) fn make_member(
+        &self,
+        path: &Path,
+        member: NewMember,
+        load: impl FnOnce(Box<dyn Engine>) -> anyhow::Result<Store>,
+    ) -> anyhow::Result<()> {
+        let data_dir = self.member.data_dir();
+        let restored = stages::follow(|meter| restore(&data_dir, member, load, meter))?;
+        let revision = restored.hash.hash_revision;
+        if self.bump_revision > 0 {
+            tracing::info!(
+                "bump-amount" = self.bump_revision,
+                "new-latest-revision" = revision,
+                "bumping latest revision"
+            );
+            tracing::info!(revision, "marking revision compacted");
+        }
+        tell_members(&restored);
+        tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
+        Ok(())
+    }
+}
+
+pub(super) fn tell_members(Restored { identity, .. }: &Restored) {
+    logging::names::learn_first(identity);
+    for member in identity.members.values() {
+        tracing::info!(
+            "cluster-id" = format!("{:x}", identity.cluster_id),
+            "added-peer-id" = format!("{:x}", member.id.0),
+            "added-peer-peer-urls" = member.peer_urls.join(","),
+            "added member"
+        );
+    }
+}
+
+impl MemberArgs {
+    pub(super) fn data_dir(&self) -> PathBuf {
+        self.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", self.name).into())
+    }
+
+    pub(super) fn open(&self, file: &Path) -> anyhow::Result<Database> {
+        let disk = self.decryption.disk_of_keys(file)?;
+        let open = if self.skip_hash_check { Database::open } else { Database::open_backup };
+        Ok(files::measure("verify checksum", files::size_bytes(file), || open(&*disk, file))?)
+    }
+
+    /// The member that a server with these flags would be.
+    pub(super) fn new_member(&self, bump_revisions: u64) -> anyhow::Result<NewMember> {
+        let data_dir = self.data_dir();
+        ensure!(
+            !EtcdDir::is_in(&data_dir),
+            "data-dir \"{}\" not empty: it holds files of etcd",
+            data_dir.display()
+        );
+        let (own, all) = (&self.initial_advertise_peer_urls, self.initial_cluster.as_deref());
+        let config = ServerConfig {
+            name: self.name.clone(),
+            initial_cluster: flags::first_members(&self.name, own, all)
+                .map_err(|text| anyhow!(text))?,
+            initial_cluster_token: self.initial_cluster_token.clone(),
+            ..ServerConfig::default()
+        };
+        Ok(NewMember { identity: identity(&config)?, term: 1, bump_revisions })
+    }
+}

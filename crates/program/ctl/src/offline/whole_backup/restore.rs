@@ -1,0 +1,69 @@
+//! `backup restore`: the directory of a new member, as by `snapshot restore`.
+//!
+//! One member's directory also gets a copy of the regions, which its server writes into the new
+//! cluster. Every host picks the same member, so the command is the same on all.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+};
+
+use anyhow::Context;
+use quorate_cli_common::{CliError, datadir::PENDING_REGIONS, output};
+use quorate_duties::BackupPart;
+use quorate_etcd_kv::Store;
+use quorate_vfs::{RealVfs, Vfs};
+
+use crate::{
+    args::bad_arguments,
+    backup_manifest::WholeBackup,
+    offline::{load, restore::RestoreArgs},
+    verbs::tikv::backup as regions,
+};
+
+pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
+    let [directory] = args.file.as_slice() else {
+        return Err(bad_arguments("backup restore takes one argument, the backup's directory"));
+    };
+    let (member, data_dir) = (args.new_member()?, args.member.data_dir());
+    let backup = WholeBackup::open(directory)?;
+    for note in backup.manifest.gaps.iter().chain(&backup.manifest.warnings) {
+        output::complain(format_args!("Warning: {note}"));
+    }
+    let database = backup.file(BackupPart::Keys).map(|file| args.member.open(&file)).transpose()?;
+    let regions = backup.file(BackupPart::Regions);
+    let regions = regions.map(|file| regions::check(&file, &args.member.decryption)).transpose()?;
+    let loader = member.identity.members.values().find(|it| !it.id.is_witness());
+    let loader = loader.map(|it| (it.name.clone(), it.id == member.identity.me));
+    let (loader, is_loader) = loader.context("--initial-cluster has no member with data")?;
+    let has_regions = regions.is_some();
+    args.make_member(directory, member, |engine| {
+        if let Some(regions) = regions.filter(|_| is_loader) {
+            let path = data_dir.join(PENDING_REGIONS);
+            let copied = copy(&mut regions.into_plaintext()?, &path, &data_dir);
+            copied.with_context(|| format!("write {}", path.display()))?;
+        }
+        match &database {
+            Some(database) => load(database, engine),
+            None => Ok(Store::open(engine)?),
+        }
+    })?;
+    output::line(format_args!("Restored {} into {}", directory.display(), data_dir.display()))?;
+    if has_regions {
+        output::line(format_args!(
+            "Start all members with --tikv. Member {loader} then loads the regions, and `quorate ctl \
+             doctor` reports restore-unfinished until they are verified."
+        ))?;
+    }
+    Ok(())
+}
+
+/// Needs no draft: no server starts on a directory whose restore is not finished.
+fn copy(from: &mut dyn Read, path: &Path, data_dir: &Path) -> io::Result<()> {
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    io::copy(from, &mut file)?;
+    file.sync_all()?;
+    RealVfs.sync_dir(data_dir)
+}

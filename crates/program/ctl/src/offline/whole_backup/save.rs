@@ -1,0 +1,190 @@
+//! `backup save`: a whole backup from the directories of stopped members and stores.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use quorate_age::BackupRecipients;
+use quorate_cli_common::progress::{ProgressReporter, ProgressUnit, stages};
+use quorate_duties::BackupPart;
+use quorate_etcd_disk::backup::{Provenance, StoppedMember};
+use quorate_tikv_api::{StoppedRegions, TikvMachine};
+use quorate_tikv_backup::{DataSpace, RegionBackupWriter};
+use quorate_tikv_store::StoppedStore;
+use quorate_tikv_txn::LockOutcomes;
+
+use super::directories::StoppedCluster;
+use crate::{
+    backup_file::{draft_of, publish},
+    backup_keys::{BackupSink, EncryptionArgs},
+    backup_manifest::{BackupManifest, WholeBackup, WholeBackupDraft, shortened},
+    offline::import_export::{scratch_for, write_backup},
+    verbs::tikv::backup::check_written,
+};
+
+/// `backup save`
+#[derive(Debug, Args)]
+pub(in crate::offline) struct StoppedSaveArgs {
+    /// The directory that is written; it must hold no backup
+    directory: PathBuf,
+    /// The data directory of a member or a joined store; repeat it, or put commas between several
+    #[arg(long, required = true, value_delimiter = ',')]
+    data_dir: Vec<PathBuf>,
+    /// Save what there is, even if etcd's keys or ranges of regions are missing or damaged
+    #[arg(long)]
+    allow_incomplete: bool,
+    #[command(flatten)]
+    encryption: EncryptionArgs,
+}
+
+pub(super) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
+    let recipients = args.encryption.recipients()?;
+    let cluster = StoppedCluster::open(&args.data_dir)?;
+    let mut draft = WholeBackupDraft::begin(&args.directory, recipients.is_some())?;
+    draft.manifest.warnings = [&cluster.member_problems[..], &cluster.store_problems].concat();
+    let pending = cluster.pending_regions.iter().map(|path| path.display());
+    draft.manifest.gaps.extend(pending.map(|it| format!("the regions in {it} are not loaded yet")));
+    let is_damaged = !cluster.member_problems.is_empty();
+    let has_table = write_keys(cluster.members, is_damaged, recipients.as_ref(), &mut draft);
+    let has_regions = cluster.has_stores || has_table == Some(true);
+
+    let (dirs, stores): (Vec<_>, Vec<_>) = cluster.stores.into_iter().unzip();
+    let cluster_id = stores.first().map_or(0, |store| store.identity().cluster);
+    let progress = ProgressReporter::begin("verify regions", ProgressUnit::Bytes, None);
+    let stores = StoppedStore::replay_all(stores, &TikvMachine)?;
+    let regions = has_regions.then(|| StoppedRegions::assemble(&stores));
+    progress.finish();
+    let mut is_damaged = !cluster.store_problems.is_empty();
+    for (dir, store) in dirs.iter().zip(&stores) {
+        is_damaged |= !store.has_log;
+        let problems = store.problems.iter().map(|problem| format!("{}: {problem}", dir.display()));
+        draft.manifest.warnings.extend(problems);
+    }
+    for report in regions.iter().flat_map(|regions| &regions.reports) {
+        let BackupManifest { gaps, warnings, .. } = &mut draft.manifest;
+        if report.is_loss() || is_damaged { gaps } else { warnings }.push(report.to_string());
+    }
+    let has_data = has_table.is_some() || !stores.is_empty();
+    check_gaps(&draft.manifest, args.allow_incomplete, has_data)?;
+
+    if let Some(regions) = regions.filter(|_| !stores.is_empty()) {
+        let path = draft.path_of(BackupPart::Regions);
+        write_regions(&regions, cluster_id, &path, recipients.as_ref(), &mut draft.manifest)
+            .context("save the regions")?;
+    }
+    check_gaps(&draft.manifest, args.allow_incomplete, has_data)?;
+    draft.publish()
+}
+
+/// Saves etcd's keys from the newest of `members` that can be read. Returns whether its cluster has
+/// stores, or `None` if none can be read.
+fn write_keys(
+    mut members: Vec<(PathBuf, u64, StoppedMember)>,
+    mut is_damaged: bool,
+    recipients: Option<&BackupRecipients>,
+    draft: &mut WholeBackupDraft,
+) -> Option<bool> {
+    let (path, manifest) = (draft.path_of(BackupPart::Keys), &mut draft.manifest);
+    let newest = members.last().map(|(.., member)| member.last());
+    let given: BTreeSet<_> = members.iter().map(|(_, id, _)| *id).collect();
+    while let Some((dir, _, member)) = members.pop() {
+        let (absent, is_newest) = (member.absent_majority(&given), Some(member.last()) == newest);
+        let written = scratch_for(&path, recipients).and_then(|(_home, engine)| {
+            let store = stages::follow(|meter| member.newest(engine, meter))?;
+            let has_table = store.reader().store_table()?.is_some();
+            write_backup(&store, Provenance::default(), &path, recipients).map(|()| has_table)
+        });
+        let has_table = match written {
+            Ok(has_table) => has_table,
+            Err(error) => {
+                manifest
+                    .warnings
+                    .push(format!("etcd's keys in {} are left out: {error:#}", dir.display()));
+                is_damaged = true;
+                continue;
+            }
+        };
+        if !is_newest {
+            manifest.gaps.push(format!(
+                "etcd's keys are from {}, whose log is not the newest",
+                dir.display()
+            ));
+        } else if !absent.is_empty() {
+            let absent: Vec<_> = absent.iter().map(|id| format!("{id:x}")).collect();
+            let note = format!(
+                "etcd's keys may lack their latest writes: also give member {}",
+                absent.join(" or ")
+            );
+            if is_damaged { &mut manifest.gaps } else { &mut manifest.warnings }.push(note);
+        }
+        return Some(has_table);
+    }
+    manifest.gaps.push("etcd's keys are missing: no given directory has them".to_owned());
+    None
+}
+
+fn check_gaps(manifest: &BackupManifest, allows_incomplete: bool, has_data: bool) -> Result<()> {
+    let notes = [shortened(manifest.gaps.clone()), shortened(manifest.warnings.clone())].concat();
+    let notes = notes.join("\n  ");
+    ensure!(has_data, "the directories have no data that can be read:\n  {notes}");
+    if !manifest.gaps.is_empty() && !allows_incomplete {
+        bail!(
+            "the backup would be incomplete:\n  {notes}\nGive more directories with --data-dir, or \
+             save the rest with --allow-incomplete"
+        );
+    }
+    Ok(())
+}
+
+fn write_regions(
+    regions: &StoppedRegions,
+    cluster_id: u64,
+    path: &Path,
+    recipients: Option<&BackupRecipients>,
+    manifest: &mut BackupManifest,
+) -> Result<()> {
+    let draft = draft_of(path)?;
+    let mut sink = BackupSink::begin(draft.as_file(), recipients)?;
+    let timestamp = regions.timestamp_bound()?;
+    let mut writer =
+        RegionBackupWriter::begin(&mut sink, timestamp, cluster_id, &regions.boundaries)?;
+    let progress = ProgressReporter::begin("save regions", ProgressUnit::Bytes, None);
+    let mut locks = LockOutcomes::default();
+    let saved = regions.read(|state| {
+        for space in DataSpace::ALL {
+            let push = &mut |key: bytes::Bytes, value: bytes::Bytes, expiry_ms| {
+                progress.add((key.len() + value.len()) as u64);
+                anyhow::Ok(writer.push(space, key, value, expiry_ms)?)
+            };
+            if space == DataSpace::Txn {
+                locks = state.visit_transactional(push)?;
+            } else {
+                state.visit_raw(space == DataSpace::RawV2, &space.column_family(), push)?;
+            }
+        }
+        anyhow::Ok(())
+    });
+    progress.end(saved)?;
+    if writer.met_unfinished_restore() {
+        manifest
+            .gaps
+            .push("the regions hold a restore or an import that did not finish".to_owned());
+    }
+    let LockOutcomes { committed, rolled_back, undecided } = locks;
+    if committed + rolled_back > 0 {
+        manifest.warnings.push(format!(
+            "locks of open transactions are resolved: {committed} committed, {rolled_back} rolled back"
+        ));
+    }
+    if undecided > 0 {
+        manifest.gaps.push(format!(
+            "{undecided} locked keys keep their earlier values: the outcome is in a missing range"
+        ));
+    }
+    writer.finish(regions.keyspaces()?)?;
+    check_written(draft.path(), sink.finish()?.as_ref())?;
+    publish(draft, path)
+}

@@ -1,0 +1,237 @@
+//! The five output formats, and the parts that responses have in common.
+//!
+//! [`json`] and `table` hold what those two formats need.
+
+pub(crate) mod json;
+mod table;
+
+use std::{
+    fmt::{self, Write as _},
+    io::{self, Write as _},
+};
+
+use prost::Message;
+use quorate_cli_common::{
+    CliError, go,
+    terminal::{self, Screen},
+};
+use quorate_etcd_proto::{
+    etcdserverpb::{LeaseRevokeResponse, ResponseHeader},
+    mvccpb::KeyValue,
+};
+use serde::Serialize;
+
+use crate::{args::coded, exit};
+pub(crate) use table::Table;
+
+/// How answers are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// For people, and for the simplest scripts.
+    Simple,
+    /// One JSON object a line; byte strings in base64.
+    Json,
+    /// One field a line.
+    Fields,
+    /// A drawn table; some answers only.
+    Table,
+    /// The server's message, where the answer is one.
+    Protobuf,
+}
+
+/// The output format of this name.
+///
+/// # Errors
+/// For one that is not known.
+pub(crate) fn format_named(name: &str) -> Result<Format, CliError> {
+    match name {
+        "simple" => Ok(Format::Simple),
+        "json" => Ok(Format::Json),
+        "fields" => Ok(Format::Fields),
+        "table" => Ok(Format::Table),
+        "protobuf" => Ok(Format::Protobuf),
+        _ if terminal::stands_in_for_etcd() => {
+            Err(coded(exit::FEATURE, "unsupported output format"))
+        }
+        _ => Err(coded(exit::FEATURE, format!("unsupported output format {name:?}"))),
+    }
+}
+
+/// An answer that can be written in all formats.
+pub(crate) trait Answer {
+    /// For people.
+    fn simple(&self, out: &mut Lines);
+    /// One field a line.
+    fn fields(&self, out: &mut Lines);
+    /// For programs.
+    fn json(&self) -> impl Serialize;
+    /// A table, when it has one.
+    fn table(&self) -> Option<Table> {
+        None
+    }
+    /// The server's message, when it is one.
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        None
+    }
+}
+
+/// An answer that is a header and nothing else.
+#[derive(Debug)]
+pub(crate) struct Done {
+    /// What people are told.
+    pub(crate) text: String,
+    pub(crate) header: Option<ResponseHeader>,
+}
+
+impl Answer for Done {
+    fn simple(&self, out: &mut Lines) {
+        out.line(&self.text);
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        out.header(self.header.as_ref());
+    }
+
+    fn json(&self) -> impl Serialize {
+        json::with_header(self.header.as_ref(), ())
+    }
+
+    /// All such messages are encoded alike.
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(LeaseRevokeResponse { header: self.header }.encode_to_vec())
+    }
+}
+
+/// Text on its way out.
+#[derive(Debug, Default)]
+pub(crate) struct Lines {
+    bytes: Vec<u8>,
+    hex: bool,
+}
+
+impl Lines {
+    /// No text yet; `hex`: byte strings are shown in hexadecimal.
+    pub(crate) fn new(hex: bool) -> Self {
+        Self { bytes: Vec::new(), hex }
+    }
+
+    /// Adds a line.
+    pub(crate) fn line(&mut self, text: impl fmt::Display) {
+        // Writing to memory does not fail.
+        let _ = writeln!(self.bytes, "{text}");
+    }
+
+    /// Adds a line that holds a byte string, as it is or in hexadecimal.
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        if self.hex {
+            let mut text = String::new();
+            for byte in bytes {
+                let _ = write!(text, "\\x{byte:02x}");
+            }
+            self.line(text);
+        } else {
+            self.bytes.extend_from_slice(bytes);
+            self.bytes.push(b'\n');
+        }
+    }
+
+    /// Adds a field.
+    pub(crate) fn field(&mut self, name: &str, value: impl fmt::Display) {
+        self.line(format_args!("\"{name}\" : {value}"));
+    }
+
+    /// Adds a field that holds text.
+    pub(crate) fn quoted(&mut self, name: &str, value: &[u8]) {
+        self.field(name, go::quoted(value));
+    }
+
+    /// Adds a field that holds any number of texts.
+    pub(crate) fn names(&mut self, name: &str, values: &[String]) {
+        let quoted = values.iter().map(|value| go::quoted(value.as_bytes()));
+        self.line(quoted.fold(format!("\"{name}\" :"), |line, value| line + " " + &value));
+    }
+
+    /// Adds a field that holds an id: of a cluster or a member.
+    pub(crate) fn id(&mut self, name: &str, id: u64) {
+        if self.hex { self.field(name, format_args!("{id:x}")) } else { self.field(name, id) }
+    }
+
+    /// Adds a field that holds a lease's id.
+    pub(crate) fn lease(&mut self, name: &str, id: i64) {
+        if self.hex { self.field(name, format_args!("{id:016x}")) } else { self.field(name, id) }
+    }
+
+    /// Adds the fields of a header.
+    pub(crate) fn header(&mut self, header: Option<&ResponseHeader>) {
+        let header = header.copied().unwrap_or_default();
+        self.id("ClusterID", header.cluster_id);
+        self.id("MemberID", header.member_id);
+        if header.revision > 0 {
+            self.field("Revision", header.revision);
+        }
+        self.field("RaftTerm", header.raft_term);
+    }
+
+    /// Adds the fields of a key, their names behind `prefix`.
+    pub(crate) fn key_value(&mut self, prefix: &str, kv: &KeyValue) {
+        self.quoted(&format!("{prefix}Key"), &kv.key);
+        self.field(&format!("{prefix}CreateRevision"), kv.create_revision);
+        self.field(&format!("{prefix}ModRevision"), kv.mod_revision);
+        self.field(&format!("{prefix}Version"), kv.version);
+        self.quoted(&format!("{prefix}Value"), &kv.value);
+        self.lease(&format!("{prefix}Lease"), kv.lease);
+    }
+
+    /// Adds a key and its value, a line each.
+    pub(crate) fn pair(&mut self, kv: &KeyValue) {
+        self.bytes(&kv.key);
+        self.bytes(&kv.value);
+    }
+
+    /// Writes everything to standard output.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        out.write_all(&self.bytes)?;
+        self.bytes.clear();
+        out.flush()
+    }
+}
+
+/// Writes `answer` to standard output.
+///
+/// # Errors
+/// For a table of what has none, and when the output fails.
+pub(crate) fn show(format: Format, hex: bool, answer: &impl Answer) -> Result<(), CliError> {
+    Ok(render(format, hex, answer)?.flush()?)
+}
+
+/// Writes `answer` to memory.
+///
+/// # Errors
+/// For a table of what has none.
+fn render(format: Format, hex: bool, answer: &impl Answer) -> Result<Lines, CliError> {
+    let mut out = Lines::new(hex);
+    let unsupported = |name| coded(exit::FEATURE, format!("{name} not supported as output format"));
+    match format {
+        Format::Simple => answer.simple(&mut out),
+        Format::Fields => answer.fields(&mut out),
+        Format::Json => out.line(json_text(&answer.json())?),
+        Format::Table => out.line(
+            answer.table().ok_or_else(|| unsupported("table"))?.draw(Screen::of(&io::stdout())),
+        ),
+        Format::Protobuf => out.bytes = answer.protobuf().ok_or_else(|| unsupported("protobuf"))?,
+    }
+    Ok(out)
+}
+
+/// JSON as Go writes it: three signs that browsers could take for markup are escaped.
+fn json_text(value: &impl Serialize) -> Result<String, CliError> {
+    let text = serde_json::to_string(value).map_err(anyhow::Error::from)?;
+    Ok(text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
+}
+
+#[cfg(test)]
+mod tests;

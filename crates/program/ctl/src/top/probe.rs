@@ -1,0 +1,133 @@
+//! Asking one endpoint, again and again.
+//!
+//! Only its status and list of members are needed. etcd has no `Inspect` service, and a port may serve no `/metrics`: those figures are
+//! missing then.
+
+use std::time::{Duration, Instant};
+
+use quorate_duties::HealthFinding;
+use quorate_etcd_proto::{
+    etcdserverpb::{Member, MemberListRequest, ResponseHeader, StatusRequest, StatusResponse},
+    grpc_inspect::inspect_client::InspectClient,
+    inspect::{NetworkRequest, PeerLink},
+};
+
+use crate::client::{
+    channel::Channel,
+    health,
+    metrics::Metrics,
+    session::{self, CallError, Session},
+};
+
+/// What an endpoint told, or why it told nothing.
+pub(super) type Finding = Result<Report, String>;
+
+/// A member at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    /// When it was asked for.
+    pub(super) round: Option<Instant>,
+    pub(super) header: ResponseHeader,
+    pub(super) status: StatusResponse,
+    /// Empty if it does not tell, as a learner.
+    pub(super) members: Vec<Member>,
+    pub(super) links: Vec<PeerLink>,
+    /// Empty for etcd and older releases.
+    pub(super) findings: Vec<HealthFinding>,
+    /// Quorate's own version. `None` for etcd, and without `/metrics`.
+    pub(super) build: Option<String>,
+    pub(super) memory_bytes: Option<u64>,
+    pub(super) file_bytes: Option<u64>,
+    /// `None` in the first report of a connection.
+    pub(super) load: Option<Load>,
+}
+
+/// What a member did between two reports.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    pub(super) commits_per_second: Option<u64>,
+    pub(super) reads_per_second: Option<u64>,
+    pub(super) cpu_share: Option<f64>,
+    pub(super) request_p50: Option<Duration>,
+    pub(super) request_p99: Option<Duration>,
+    pub(super) fsync_p99: Option<Duration>,
+}
+
+/// The connection to one endpoint, and the counters that came through it last.
+pub(super) struct Probe {
+    session: Session,
+    pub(super) endpoint: String,
+    last: Option<(Channel, Metrics, Instant)>,
+}
+
+impl Probe {
+    pub(super) fn new(session: Session, endpoint: String) -> Self {
+        Self { session, endpoint, last: None }
+    }
+
+    /// Asks at the time of this `round`.
+    pub(super) async fn ask_in(mut self, round: Instant) -> (Self, Finding) {
+        tokio::time::sleep_until(round.into()).await;
+        let finding = self.ask().await.map(|report| Report { round: Some(round), ..report });
+        (self, finding.map_err(|error| error.text))
+    }
+
+    async fn ask(&mut self) -> Result<Report, CallError> {
+        let Self { session, endpoint, last } = self;
+        let (channel, before) = match last.take() {
+            Some((channel, page, at)) => (channel, Some((page, at))),
+            None => (session.connect_to(endpoint).await?, None),
+        };
+        // Until then its last report stands, so it gets no longer than a new connection.
+        let (patience, mut maintenance) =
+            (session.global.dial_timeout, session::maintenance(channel.clone()));
+        let status = session::within(patience, maintenance.status(StatusRequest {})).await;
+        let status = status
+            .map_err(|error| CallError { text: format!("{endpoint}: {}", error.text), ..error })?
+            .into_inner();
+        let mut cluster = session::cluster(channel.clone());
+        let mut inspect = InspectClient::new(channel.clone());
+        let (list, network, health, page) = tokio::join!(
+            session.call(cluster.member_list(MemberListRequest { linearizable: false })),
+            session.call(inspect.network(NetworkRequest {})),
+            health::report(session, channel.clone(), None),
+            Metrics::fetch(session, endpoint, channel.clone()),
+        );
+        let page = page.unwrap_or_default();
+        let report = Report {
+            round: None,
+            header: status.header.unwrap_or_default(),
+            status,
+            members: list.unwrap_or_default().members,
+            links: network.unwrap_or_default().peers,
+            findings: health.map(|(process, _)| process.health.findings).unwrap_or_default(),
+            build: page.label("quorate_build_info"),
+            memory_bytes: page.count("process_resident_memory_bytes", ""),
+            file_bytes: page.count("quorate_state_file_bytes", ""),
+            load: before.map(|(before, at)| Load::between(&before, &page, at.elapsed())),
+        };
+        *last = Some((channel, page, Instant::now()));
+        Ok(report)
+    }
+}
+
+impl Load {
+    fn between(before: &Metrics, now: &Metrics, elapsed: Duration) -> Self {
+        let rate = |name| {
+            let more = now.count(name, "")?.checked_sub(before.count(name, "")?)?;
+            let elapsed_ms = elapsed.as_millis();
+            (u128::from(more) * 1000 + elapsed_ms / 2).checked_div(elapsed_ms)?.try_into().ok()
+        };
+        let cpu = |page: &Metrics| page.sum("process_cpu_seconds_total", "");
+        let cpu_seconds = cpu(now).zip(cpu(before)).map(|(now, before)| (now - before).max(0.0));
+        let request = |share| now.quantile(before, "etcd_server_request_duration_seconds", share);
+        Self {
+            commits_per_second: rate("etcd_server_proposals_committed_total"),
+            reads_per_second: rate("etcd_mvcc_range_total"),
+            cpu_share: cpu_seconds.map(|seconds| seconds / elapsed.as_secs_f64()),
+            request_p50: request(0.5),
+            request_p99: request(0.99),
+            fsync_p99: now.quantile(before, "etcd_disk_wal_fsync_duration_seconds", 0.99),
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! `advice` and `recovery`: what the members' advisers know and do.
+//!
+//! A family's report is printed without knowing the family, so a new one needs nothing here.
+
+use std::fmt::Write;
+
+use clap::Subcommand;
+use quorate_advice::{AdviceAnswer, AdviceCall, AdviceMode, FamilyReport, ReportTable};
+use quorate_cli_common::{CliError, output};
+use quorate_etcd_proto::{
+    etcdserverpb::MemberListRequest, grpc_inspect::advice_client::AdviceClient,
+    inspect::AdviceRequest,
+};
+use serde::Serialize;
+use tonic::{Code, Response, Status};
+use unicode_width::UnicodeWidthStr;
+
+use super::cluster::member_id;
+use crate::{
+    args::coded,
+    client::session::{self, Session},
+    print::{Answer, Lines},
+};
+
+/// `advice`
+#[derive(Debug, Subcommand)]
+pub(crate) enum AdviceVerb {
+    /// Show each family's mode, state, advice, evidence and track record
+    Status {
+        /// Only this family
+        family: Option<String>,
+        /// The member that is asked, by name or ID; without it, the leader
+        #[arg(long)]
+        member: Option<String>,
+    },
+    /// Set the mode of a family on all members, until each restarts
+    Mode {
+        /// A family, or all
+        family: String,
+        /// off, shadow, advise or act
+        mode: AdviceMode,
+    },
+    /// Give a command to a family, at the leader
+    Run {
+        /// The family
+        family: String,
+        /// The command and its arguments
+        #[arg(required = true)]
+        words: Vec<String>,
+    },
+}
+
+/// `recovery`
+#[derive(Debug, Subcommand)]
+pub(crate) enum RecoveryVerb {
+    /// List the recoveries that were proposed or run
+    Log,
+    /// Show the evidence, the alternatives and the steps of one
+    Why {
+        /// Its number in the log
+        id: u64,
+    },
+    /// Show what would be done about each symptom now, and change nothing
+    DryRun,
+    /// Let a proposed recovery run
+    Approve {
+        /// Its number in the log
+        id: u64,
+        /// Another action than the proposed one: move-leader, throttle, demote, rebuild or replace
+        #[arg(long)]
+        action: Option<String>,
+    },
+}
+
+/// Runs a verb of `advice`.
+pub(crate) async fn run(session: &Session, verb: AdviceVerb) -> Result<(), CliError> {
+    match verb {
+        AdviceVerb::Status { family, member } => {
+            let member = match member {
+                Some(member) => Some(member_id::listed(session, &member).await?),
+                None => None,
+            };
+            let answer = call(session, member, &AdviceCall::Status(family)).await?;
+            let sections = answer
+                .families
+                .iter()
+                .map(|it| format!("{} ({}): {}", it.name, it.mode.name(), render(&it.report)));
+            let text = sections.collect::<Vec<_>>().join("\n\n");
+            session.show(&Shown(format!("as {} sees it\n\n{text}", plain(&answer.member)), answer))
+        }
+        AdviceVerb::Mode { family, mode } => set_mode(session, &family, mode).await,
+        AdviceVerb::Run { family, words } => show_command(session, &family, words).await,
+    }
+}
+
+/// Runs a verb of `recovery`.
+pub(crate) async fn recovery(session: &Session, verb: RecoveryVerb) -> Result<(), CliError> {
+    let words = match verb {
+        RecoveryVerb::Log => vec!["log".into()],
+        RecoveryVerb::Why { id } => vec!["why".into(), id.to_string()],
+        RecoveryVerb::DryRun => vec!["dry-run".into()],
+        RecoveryVerb::Approve { id, action } => {
+            ["approve".into(), id.to_string()].into_iter().chain(action).collect()
+        }
+    };
+    show_command(session, "recovery", words).await
+}
+
+/// Tries every member, and fails if one was not reached.
+async fn set_mode(session: &Session, family: &str, mode: AdviceMode) -> Result<(), CliError> {
+    let mut client = session::cluster(session.connect().await?);
+    let listed =
+        session.call(client.member_list(MemberListRequest { linearizable: false })).await?;
+    let (order, mut done, mut outcome) = (AdviceCall::Mode(family.into(), mode), vec![], Ok(()));
+    for member in &listed.members {
+        match call(session, Some(member.id), &order).await {
+            Ok(answer) => done.push(plain(&answer.member)),
+            Err(error) => outcome = Err(error),
+        }
+    }
+    if !done.is_empty() {
+        done.sort();
+        let text = format!("{family}: {} on {}", mode.name(), output::listed(&done));
+        session.show(&Shown(text, done))?;
+    }
+    outcome
+}
+
+async fn show_command(session: &Session, family: &str, words: Vec<String>) -> Result<(), CliError> {
+    let report = command_at(session, None, family, words).await?;
+    session.show(&Shown(render(&report), report))
+}
+
+/// Gives a command to a family on a member; `None`: on the leader.
+pub(crate) async fn command_at(
+    session: &Session,
+    member: Option<u64>,
+    family: &str,
+    words: Vec<String>,
+) -> Result<FamilyReport, CliError> {
+    Ok(call(session, member, &AdviceCall::Command(family.into(), words)).await?.report)
+}
+
+/// Calls the adviser of a member; `None`: of the leader.
+pub(crate) async fn call(
+    session: &Session,
+    member: Option<u64>,
+    call: &AdviceCall,
+) -> Result<AdviceAnswer, CliError> {
+    let json = serde_json::to_string(call).map_err(anyhow::Error::from)?;
+    let request = AdviceRequest { member: member.unwrap_or(0), call: json };
+    let mut client = AdviceClient::new(session.connect().await?);
+    let asked = async {
+        let is_read = matches!(call, AdviceCall::Status(_));
+        let answer =
+            if is_read { client.read(request).await } else { client.change(request).await };
+        match answer {
+            Ok(response) => Ok(response.map(Ok)),
+            Err(status) => refusal(&status).map(|why| Response::new(Err(why))).ok_or(status),
+        }
+    };
+    let response = session.call(asked).await?.map_err(|why| coded(1, why))?;
+    let unread = |error| anyhow::anyhow!("the adviser's answer can't be read: {error}");
+    Ok(serde_json::from_str(&response.answer).map_err(unread)?)
+}
+
+/// The adviser's own words, which need no gRPC code before them.
+fn refusal(status: &Status) -> Option<String> {
+    if status.code() == Code::Unimplemented {
+        return Some("this server has no adviser: it is etcd, a store, or an older release".into());
+    }
+    let is_refusal = matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument);
+    (is_refusal && !status.message().starts_with("etcdserver")).then(|| plain(status.message()))
+}
+
+/// A report as text: its state, and below it all the rest.
+pub(crate) fn render(report: &FamilyReport) -> String {
+    let mut text = plain(&report.state);
+    for (title, figures) in [("Evidence", &report.evidence), ("Track record", &report.record)] {
+        let rows = figures.iter().map(|(name, value)| vec![name.clone(), value.clone()]);
+        add_table(&mut text, &ReportTable::new(title, &[], rows.collect()));
+    }
+    report.tables.iter().for_each(|table| add_table(&mut text, table));
+    text
+}
+
+fn add_table(text: &mut String, table: &ReportTable) {
+    if table.rows.is_empty() {
+        return;
+    }
+    let head: Vec<_> = table.columns.iter().map(|column| column.to_uppercase()).collect();
+    let rows = Some(&head).filter(|head| !head.is_empty()).into_iter().chain(&table.rows);
+    let rows: Vec<Vec<_>> = rows.map(|row| row.iter().map(|cell| plain(cell)).collect()).collect();
+    let width = |at: usize| rows.iter().filter_map(|row| row.get(at)).map(|it| it.width()).max();
+    let widths: Vec<_> = (0..).map_while(width).collect();
+    // Writing to memory does not fail.
+    let _ = write!(text, "\n  {}", plain(&table.title));
+    for row in &rows {
+        let cells =
+            row.iter().zip(&widths).map(|(it, to)| it.clone() + &" ".repeat(to - it.width()));
+        let _ = write!(text, "\n    {}", cells.collect::<Vec<_>>().join("  ").trim_end());
+    }
+}
+
+/// Members' names are users' text, which must not steer a terminal.
+pub(super) fn plain(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+/// Text for people, and its content for programs.
+pub(super) struct Shown<T>(pub(super) String, pub(super) T);
+
+impl<T: Serialize> Answer for Shown<T> {
+    fn simple(&self, out: &mut Lines) {
+        out.line(&self.0);
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        self.0.lines().for_each(|line| out.quoted("Line", line.as_bytes()));
+    }
+
+    fn json(&self) -> impl Serialize {
+        &self.1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_advisers_own_refusals_lose_their_code() {
+        let refused = Status::failed_precondition("there is no recovery 1");
+        assert_eq!(refusal(&refused).as_deref(), Some("there is no recovery 1"));
+        assert_eq!(refusal(&Status::invalid_argument("etcdserver: user name is empty")), None);
+        assert_eq!(refusal(&Status::unavailable("broken")), None);
+    }
+
+    #[test]
+    fn report_is_aligned_and_control_characters_are_replaced() {
+        let rows = vec![vec!["a\x1b[2J".to_owned(), "1".to_owned()]];
+        let tables = vec![ReportTable::new("Members", &["id", "n"], rows)];
+        let report = FamilyReport { state: "fine".into(), tables, ..FamilyReport::default() };
+        assert_eq!(render(&report), "fine\n  Members\n    ID     N\n    a\u{fffd}[2J  1");
+    }
+}

@@ -1,0 +1,120 @@
+//! `quorate audit verify`: checks a proof or a receipt with nothing but the root's public key.
+
+use std::{
+    ffi::OsString,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use anyhow::{Context, bail, ensure};
+use clap::{CommandFactory, FromArgMatches, Parser};
+use quorate_accountable::{
+    Conviction, MisdeedProof, PROOF_MAGIC, RECEIPT_MAGIC, StatementVerifier, WriteReceipt,
+};
+use quorate_cli_common::{CliError, evidence::RootVerifier, go, output};
+use quorate_etcd_kv::Command;
+use quorate_keys::signing::RootPublicKey;
+use quorate_node::Envelope;
+
+use super::{PROOF_BYTES_MAX, read_file, read_up_to};
+use crate::{Program, log, not_run};
+
+/// Check the evidence of accountable mode without a cluster
+#[derive(Debug, Parser)]
+enum Task {
+    /// Check a proof or a receipt
+    Verify {
+        /// The proof or the receipt
+        file: PathBuf,
+        /// The root's public key
+        #[arg(long)]
+        trusted_root_file: PathBuf,
+        /// How many members must have signed a receipt: a majority of the cluster's voters
+        #[arg(long, default_value_t = 2)]
+        signers: usize,
+    },
+}
+
+/// The grammar of `quorate audit`.
+pub fn grammar() -> clap::Command {
+    Task::command().name("audit")
+}
+
+/// Runs `quorate audit`.
+///
+/// # Errors
+/// The file does not verify.
+pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+    let matches =
+        grammar().bin_name("quorate audit").no_binary_name(true).try_get_matches_from(arguments);
+    let Task::Verify { file, trusted_root_file, signers } =
+        match matches.and_then(|matches| Task::from_arg_matches(&matches)) {
+            Ok(task) => task,
+            Err(error) => return not_run(Program::Quorate, &error),
+        };
+    let root = root(&trusted_root_file)?;
+    let bytes = read_up_to(&file, PROOF_BYTES_MAX);
+    let bytes = bytes.with_context(|| format!("read {}", file.display()))?;
+    Ok(verify(&bytes, &root, signers)
+        .with_context(|| format!("{} is not valid", file.display()))?)
+}
+
+pub(super) fn root(path: &Path) -> anyhow::Result<Arc<dyn StatementVerifier>> {
+    let root = RootPublicKey::from_pem(&quorate_text::decode_lossy(&read_file(path)?));
+    let root = root.with_context(|| format!("--trusted-root-file {}", path.display()))?;
+    Ok(Arc::new(RootVerifier::Offline(root)))
+}
+
+fn verify(bytes: &[u8], root: &Arc<dyn StatementVerifier>, signers: usize) -> anyhow::Result<()> {
+    if bytes.starts_with(PROOF_MAGIC) {
+        let proofs = MisdeedProof::decode_file(bytes)?;
+        let found = proofs.iter().map(|proof| proof.verify(root)).collect::<Result<Vec<_>, _>>()?;
+        return Ok(found.iter().try_for_each(print_conviction)?);
+    }
+    if !bytes.starts_with(RECEIPT_MAGIC) {
+        bail!("it is neither a proof nor a receipt");
+    }
+    let receipt = WriteReceipt::decode_file(bytes)?;
+    let (cluster, names) = receipt.verify(root)?;
+    ensure!(
+        names.len() >= signers,
+        "{} members signed it, and --signers is {signers}",
+        names.len()
+    );
+    let command = Command::decode(Envelope::open(&receipt.content)?.command)?;
+    let (index, term) = (receipt.at.index, receipt.at.term);
+    output::line(format_args!("valid receipt: index {index}, term {term}, cluster {cluster:?}"))?;
+    output::line(format_args!(
+        "signed by {}",
+        output::listed(
+            names
+                .iter()
+                .map(|(name, serial)| format!("{} (key serial {serial})", name.escape_debug()))
+        )
+    ))?;
+    Ok(output::line(describe(&command))?)
+}
+
+fn describe(command: &Command) -> String {
+    if let Command::By(caller, inner) = command {
+        format!("user {:?}: {}", caller.user, describe(inner))
+    } else if let Command::Put(put) = command {
+        format!("put {} {}", go::quoted(&put.key), go::quoted(&put.value))
+    } else {
+        log::protojson::request(command).to_string()
+    }
+}
+
+pub(super) fn print_conviction(found: &Conviction) -> io::Result<()> {
+    let [first, second] = &found.keys;
+    output::line(format_args!(
+        "valid proof: member {:?} of cluster {:?} {} (term {}, key serials {} and {})",
+        first.name,
+        first.cluster,
+        found.misdeed.description(),
+        found.term,
+        first.serial,
+        second.serial
+    ))
+}

@@ -1,0 +1,120 @@
+//! `endpoint network`: how well each member reaches the others, as the members see it.
+
+use std::time::Duration;
+
+use quorate_cli_common::{CliError, go, output};
+use quorate_etcd_proto::{
+    grpc_inspect::inspect_client::InspectClient,
+    inspect::{NetworkRequest, NetworkResponse, PeerLink},
+};
+use serde::Serialize;
+
+use crate::{
+    client::session::{CallError, Session},
+    print::{Answer, Lines, Table},
+};
+
+const HEAD: [&str; 7] = ["MEMBER", "PEER", "CONNECTED", "ROUND TRIP", "JITTER", "LATE", "PHI"];
+
+/// Asks and tells. Ends with 1 if somebody does not answer.
+///
+/// # Errors
+/// Nobody takes the answer.
+pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(), CliError> {
+    let mut links = Links(Vec::new());
+    let mut is_whole = true;
+    for endpoint in endpoints {
+        match ask(session, &endpoint).await {
+            Ok(answer) => {
+                let member = answer.header.map_or(0, |header| header.member_id);
+                links.0.extend(answer.peers.into_iter().map(|link| Link { member, link }));
+            }
+            Err(error) => {
+                output::complain(format_args!("no answer: {}", error.text));
+                is_whole = false;
+            }
+        }
+    }
+    session.show(&links)?;
+    if is_whole { Ok(()) } else { Err(CliError::Silent(1)) }
+}
+
+async fn ask(session: &Session, endpoint: &str) -> Result<NetworkResponse, CallError> {
+    let mut client = InspectClient::new(session.connect_to(endpoint).await?);
+    session.call(client.network(NetworkRequest {})).await
+}
+
+/// Every way that was told of, in one direction each.
+struct Links(Vec<Link>);
+
+struct Link {
+    member: u64,
+    link: PeerLink,
+}
+
+impl Link {
+    fn row(&self) -> Vec<String> {
+        let PeerLink { peer, connected, .. } = self.link;
+        let head = [format!("{:x}", self.member), format!("{peer:x}"), connected.to_string()];
+        head.into_iter().chain(figures(&self.link)).collect()
+    }
+}
+
+/// Round trip, jitter, late answers and phi, for people.
+pub(crate) fn figures(link: &PeerLink) -> [String; 4] {
+    let PeerLink { connected, round_trip_ns, jitter_ns, late_ppm, phi_milli, .. } = *link;
+    let time = |ns: u64| go::duration(Duration::from_micros(ns / 1000));
+    // Nothing was ever heard of it.
+    let is_unknown = !connected && phi_milli == 0;
+    let phi = format!("{}.{}", phi_milli / 1000, phi_milli / 100 % 10);
+    let trip = if round_trip_ns == 0 { "-".to_owned() } else { time(round_trip_ns) };
+    [
+        trip,
+        time(jitter_ns),
+        format!("{}.{}%", late_ppm / 10_000, late_ppm / 1_000 % 10),
+        if is_unknown { "-".to_owned() } else { phi },
+    ]
+}
+
+impl Answer for Links {
+    fn simple(&self, out: &mut Lines) {
+        self.0.iter().for_each(|link| out.line(link.row().join(", ")));
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        for link in &self.0 {
+            for (name, value) in HEAD.iter().zip(link.row()) {
+                out.quoted(name, value.as_bytes());
+            }
+            out.line("");
+        }
+    }
+
+    fn json(&self) -> impl Serialize {
+        let link = |Link { member, link }: &Link| LinkJson {
+            member: *member,
+            peer: link.peer,
+            connected: link.connected,
+            round_trip_ns: link.round_trip_ns,
+            jitter_ns: link.jitter_ns,
+            late_ppm: link.late_ppm,
+            phi_milli: link.phi_milli,
+        };
+        self.0.iter().map(link).collect::<Vec<_>>()
+    }
+
+    fn table(&self) -> Option<Table> {
+        Some(Table::new(&HEAD, self.0.iter().map(Link::row)))
+    }
+}
+
+#[derive(Serialize)]
+struct LinkJson {
+    member: u64,
+    peer: u64,
+    connected: bool,
+    round_trip_ns: u64,
+    jitter_ns: u64,
+    late_ppm: u64,
+    phi_milli: u64,
+}

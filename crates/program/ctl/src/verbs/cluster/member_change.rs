@@ -1,0 +1,324 @@
+//! `member add remove update promote replace`.
+
+use anyhow::Context;
+use clap::Args;
+use prost::Message;
+use quorate_cli_common::CliError;
+use quorate_etcd_proto::{
+    etcdserverpb::{
+        Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
+        MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
+    },
+    grpc::cluster_client::ClusterClient,
+    grpc_inspect::inspect_client::InspectClient,
+    inspect::{RaftRequest, RaftResponse},
+};
+use quorate_raft::NodeId;
+use serde::Serialize;
+use tonic::{Code, Request, Response, metadata::MetadataValue};
+
+use super::{approvals, member::MemberJson, member_id, member_wait};
+use crate::{
+    args::{bad_arguments, coded},
+    client::{
+        channel::Channel,
+        session::{self, CallError, Session},
+    },
+    print::{Answer, Lines, json},
+};
+
+/// `member add`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct AddArgs {
+    /// Name of the new member
+    arguments: Vec<String>,
+    /// Comma separated peer URLs for the new member
+    #[arg(long, default_value = "")]
+    peer_urls: String,
+    /// Add it as a non-voting member, until it is promoted
+    #[arg(long)]
+    learner: bool,
+    /// Add it as a witness: it votes and has no data
+    #[arg(long, conflicts_with = "learner")]
+    witness: bool,
+}
+
+/// `member update`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct UpdateArgs {
+    /// Member ID in hexadecimal, or the name of the member
+    arguments: Vec<String>,
+    /// Comma separated peer URLs for the updated member
+    #[arg(long, default_value = "")]
+    peer_urls: String,
+}
+
+/// `member remove`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RemoveArgs {
+    /// Member ID in hexadecimal, or the name of the member
+    arguments: Vec<String>,
+    /// Remove it although regions need its store; see `store recover` (not in etcdctl)
+    #[arg(long)]
+    force: bool,
+}
+
+/// `member promote` and `wait`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct IdArgs {
+    /// Member ID in hexadecimal, or the name of the member
+    arguments: Vec<String>,
+}
+
+/// `member replace`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ReplaceArgs {
+    /// Member ID in hexadecimal, or the name of the member
+    arguments: Vec<String>,
+    /// Comma separated peer URLs for the new member, if it is not found where the old one was
+    #[arg(long, default_value = "")]
+    peer_urls: String,
+    /// Then follow the new member until it has been started, has all data and, unless it is a learner, votes
+    #[arg(long)]
+    wait: bool,
+    /// Replace it although regions need its store; see `store recover`
+    #[arg(long)]
+    force: bool,
+}
+
+/// One more member. What it prints for people is what the new one has to be started with.
+pub(crate) async fn add(session: &Session, args: &AddArgs) -> Result<(), CliError> {
+    let [name] = &args.arguments[..] else {
+        return Err(bad_arguments("member name not provided"));
+    };
+    let peer_urls =
+        urls(&args.peer_urls).ok_or_else(|| bad_arguments("member peer urls not provided"))?;
+    let (is_learner, is_witness) = (args.learner, args.witness);
+    let request = MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness };
+    let answer =
+        approvals::ask(session, async |mut at| at.member_add(request.clone()).await).await?;
+    session.show(&Added { name: name.clone(), answer, hex: session.global.hex })
+}
+
+/// One less.
+pub(crate) async fn remove(session: &Session, args: &RemoveArgs) -> Result<(), CliError> {
+    let id = id_of(session, &args.arguments).await?;
+    let remove = async |mut at: ClusterClient<_>| at.member_remove(removal(id, args.force)).await;
+    let answer = approvals::ask(session, remove).await?;
+    session.show(&Changed {
+        id,
+        what: "removed from",
+        header: answer.header,
+        members: answer.members,
+        hex: session.global.hex,
+    })
+}
+
+fn removal(id: u64, is_forced: bool) -> Request<MemberRemoveRequest> {
+    let mut request = Request::new(MemberRemoveRequest { id });
+    if is_forced {
+        request.metadata_mut().insert("quorate-force", MetadataValue::from_static("true"));
+    }
+    request
+}
+
+/// One is found elsewhere.
+pub(crate) async fn update(session: &Session, args: &UpdateArgs) -> Result<(), CliError> {
+    let id = id_of(session, &args.arguments).await?;
+    let peer_ur_ls =
+        urls(&args.peer_urls).ok_or_else(|| bad_arguments("member peer urls not provided"))?;
+    let request = MemberUpdateRequest { id, peer_ur_ls };
+    let update = async |mut at: ClusterClient<_>| at.member_update(request.clone()).await;
+    let answer = approvals::ask(session, update).await?;
+    session.show(&Changed {
+        id,
+        what: "updated in",
+        header: answer.header,
+        members: answer.members,
+        hex: session.global.hex,
+    })
+}
+
+/// One gets a vote.
+pub(crate) async fn promote(session: &Session, args: &IdArgs) -> Result<(), CliError> {
+    let id = id_of(session, &args.arguments).await?;
+    let mut client = session::cluster(session.connect().await?);
+    let answer = session.call(client.member_promote(MemberPromoteRequest { id })).await?;
+    session.show(&Changed {
+        id,
+        what: "promoted in",
+        header: answer.header,
+        members: answer.members,
+        hex: session.global.hex,
+    })
+}
+
+/// A new one in the place of one that is lost, with its name and role. The old one is removed first: it may be the one that a majority lacks next.
+pub(crate) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(), CliError> {
+    let id = id_of(session, &args.arguments).await?;
+    let channel = session.connect().await?;
+    let mut client = session::cluster(channel.clone());
+    let listed = session.call(client.member_list(MemberListRequest { linearizable: true })).await?;
+    let (old, others): (Vec<_>, Vec<_>) =
+        listed.members.into_iter().partition(|member| member.id == id);
+    let Member { name, peer_ur_ls, is_learner, .. } =
+        old.into_iter().next().with_context(|| format!("member {id:x} is not in the cluster"))?;
+    let peer_ur_ls = urls(&args.peer_urls).unwrap_or(peer_ur_ls);
+    if let Some(url) = peer_ur_ls.iter().find(|url| {
+        !matches!(url.split_once("://"), Some(("http" | "https" | "unix" | "unixs", _)))
+    }) {
+        return Err(bad_arguments(format!("{url} is no peer URL such as http://host:2380")));
+    }
+    let taken = |other: &&Member| other.peer_ur_ls.iter().any(|url| peer_ur_ls.contains(url));
+    if let Some(other) = others.iter().find(taken) {
+        let (other, urls) = (other.id, peer_ur_ls.join(","));
+        return Err(coded(1, format!("member {other:x} is found at {urls}: nothing is changed")));
+    }
+    let is_learner = is_learner && !is_to_vote(session, channel, id).await?;
+    session.call(client.member_remove(removal(id, args.force))).await?;
+    let is_witness = NodeId(id).is_witness();
+    let request = MemberAddRequest { peer_ur_ls, is_learner, is_witness };
+    let added = session.call(client.member_add(request)).await;
+    let answer = added.map_err(|CallError { text, .. }| {
+        coded(1, format!("member {id:x} is removed, and none is added in its place yet: {text}"))
+    })?;
+    let added = Added { name, answer, hex: session.global.hex };
+    session.show(&added)?;
+    if args.wait { member_wait::run(session, added.member().id, !is_learner).await } else { Ok(()) }
+}
+
+/// Whether a member that is listed as a learner was added as a voter. etcd has no such learners.
+async fn is_to_vote(session: &Session, channel: Channel, id: u64) -> Result<bool, CallError> {
+    let mut client = InspectClient::new(channel);
+    let call = async {
+        match client.raft(RaftRequest::default()).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok(Response::new(RaftResponse::default()))
+            }
+            answer => answer,
+        }
+    };
+    let told = session.call(call).await?;
+    // It may have been promoted since it was listed.
+    Ok(told.awaiting_vote.contains(&id) || told.voters.contains(&id))
+}
+
+/// Until one votes.
+pub(crate) async fn wait(session: &Session, args: &IdArgs) -> Result<(), CliError> {
+    member_wait::run(session, id_of(session, &args.arguments).await?, true).await
+}
+
+async fn id_of(session: &Session, arguments: &[String]) -> Result<u64, CliError> {
+    let [id] = arguments else { return Err(bad_arguments("member ID is not provided")) };
+    member_id::resolve(session, id).await
+}
+
+fn urls(text: &str) -> Option<Vec<String>> {
+    (!text.is_empty()).then(|| text.split(',').map(str::to_owned).collect())
+}
+
+struct Added {
+    name: String,
+    answer: MemberAddResponse,
+    hex: bool,
+}
+
+impl Added {
+    fn member(&self) -> Member {
+        self.answer.member.clone().unwrap_or_default()
+    }
+
+    /// What `--initial-cluster` of the new one is.
+    fn initial_cluster(&self) -> String {
+        let own = self.member().id;
+        let of = |member: &Member| {
+            let name = if member.id == own { &self.name } else { &member.name };
+            member.peer_ur_ls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>()
+        };
+        self.answer.members.iter().flat_map(of).collect::<Vec<_>>().join(",")
+    }
+}
+
+impl Answer for Added {
+    fn simple(&self, out: &mut Lines) {
+        let cluster = self.answer.header.as_ref().map_or(0, |header| header.cluster_id);
+        let member = self.member();
+        let role = if member.is_learner { " as learner" } else { "" };
+        out.line(format!("Member {:16x} added{role} to cluster {cluster:16x}", member.id));
+        out.line("");
+        out.line(format!("ETCD_NAME={:?}", self.name));
+        out.line(format!("ETCD_INITIAL_CLUSTER={:?}", self.initial_cluster()));
+        let advertised = member.peer_ur_ls.join(",");
+        out.line(format!("ETCD_INITIAL_ADVERTISE_PEER_URLS={advertised:?}"));
+        out.line("ETCD_INITIAL_CLUSTER_STATE=\"existing\"");
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        let member = self.member();
+        out.header(self.answer.header.as_ref());
+        out.id("ID", member.id);
+        out.quoted("Name", self.name.as_bytes());
+        member.peer_ur_ls.iter().for_each(|url| out.quoted("PeerURL", url.as_bytes()));
+    }
+
+    fn json(&self) -> impl Serialize {
+        AddedJson {
+            header: json::header_in(self.answer.header.as_ref(), self.hex),
+            member: MemberJson::of(&self.member(), self.hex),
+            members: self.answer.members.iter().map(|one| MemberJson::of(one, self.hex)).collect(),
+        }
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.answer.encode_to_vec())
+    }
+}
+
+#[derive(Serialize)]
+struct AddedJson {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    header: Option<json::Header>,
+    member: MemberJson,
+    members: Vec<MemberJson>,
+}
+
+struct Changed {
+    id: u64,
+    what: &'static str,
+    header: Option<ResponseHeader>,
+    members: Vec<Member>,
+    hex: bool,
+}
+
+impl Answer for Changed {
+    fn simple(&self, out: &mut Lines) {
+        let cluster = self.header.as_ref().map_or(0, |header| header.cluster_id);
+        out.line(format!("Member {:16x} {} cluster {cluster:16x}", self.id, self.what));
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        out.header(self.header.as_ref());
+    }
+
+    fn json(&self) -> impl Serialize {
+        ChangedJson {
+            header: json::header_in(self.header.as_ref(), self.hex),
+            members: self.members.iter().map(|one| MemberJson::of(one, self.hex)).collect(),
+        }
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(
+            MemberListResponse { header: self.header, members: self.members.clone() }
+                .encode_to_vec(),
+        )
+    }
+}
+
+#[derive(Serialize)]
+struct ChangedJson {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    header: Option<json::Header>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    members: Vec<MemberJson>,
+}

@@ -1,0 +1,91 @@
+//! `move-leader`: hands leadership to another member, before the leader's machine is taken away, say.
+
+use clap::Args;
+use prost::Message;
+use quorate_cli_common::CliError;
+use quorate_etcd_proto::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse, StatusRequest};
+use serde::Serialize;
+
+use super::member_id;
+use crate::{
+    args::bad_arguments,
+    client::{
+        channel::Channel,
+        session::{self, CallError, Session},
+    },
+    print::{Answer, Lines},
+};
+
+/// `move-leader`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct MoveLeaderArgs {
+    /// ID of the member that is to lead, in hexadecimal, or its name
+    arguments: Vec<String>,
+}
+
+/// Asks the leader among the endpoints.
+///
+/// # Errors
+/// No endpoint is the leader's; or what the leader answers.
+pub(crate) async fn run(session: &Session, args: &MoveLeaderArgs) -> Result<(), CliError> {
+    let [target] = args.arguments.as_slice() else {
+        return Err(bad_arguments("move-leader command needs 1 argument"));
+    };
+    let to = member_id::resolve(session, target).await?;
+    let (channel, from) = leader(session).await?;
+    let mut client = session::maintenance(channel);
+    session.call(client.move_leader(MoveLeaderRequest { target_id: to })).await?;
+    session.show(&Moved { from, to })
+}
+
+/// A connection to the leader, and its id.
+async fn leader(session: &Session) -> Result<(Channel, u64), CliError> {
+    let mut problems = Vec::new();
+    for endpoint in session.endpoints() {
+        match who_leads(session, &endpoint).await {
+            Ok((channel, member, leader)) if member == leader => return Ok((channel, leader)),
+            Ok(_) => {}
+            Err(error) => problems.push(format!("; no answer: {}", error.text)),
+        }
+    }
+    let endpoints = session.endpoints().join(" ");
+    let problems = problems.concat();
+    Err(bad_arguments(format!("no leader endpoint given at [{endpoints}]{problems}")))
+}
+
+/// The member at an endpoint, and whom it knows as the leader.
+async fn who_leads(session: &Session, endpoint: &str) -> Result<(Channel, u64, u64), CallError> {
+    let channel = session.connect_to(endpoint).await?;
+    let mut client = session::maintenance(channel.clone());
+    let status = session.call(client.status(StatusRequest {})).await?;
+    Ok((channel, status.header.unwrap_or_default().member_id, status.leader))
+}
+
+/// Who led, and who leads.
+struct Moved {
+    from: u64,
+    to: u64,
+}
+
+impl Answer for Moved {
+    fn simple(&self, out: &mut Lines) {
+        out.line(format_args!("Leadership transferred from {:x} to {:x}", self.from, self.to));
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        out.id("From", self.from);
+        out.id("To", self.to);
+    }
+
+    /// As in etcd the answer itself is empty.
+    fn json(&self) -> impl Serialize {
+        Empty {}
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(MoveLeaderResponse::default().encode_to_vec())
+    }
+}
+
+#[derive(Serialize)]
+struct Empty {}

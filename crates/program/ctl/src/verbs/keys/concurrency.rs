@@ -1,0 +1,284 @@
+//! `lock` and `elect`: wait for a turn, keep it while a command runs or until told to stop, and give it back.
+//!
+//! Both are calls to the server's own services, so whoever waits is one request and not a crowd of watches. With the turn comes a fencing token: the
+//! revision at which the key was made, which grows from holder to holder. What a lock protects should refuse a smaller one than
+//! it has seen: a process may stand still for longer than its lease, and go on as if it were its turn.
+
+use std::{ffi::OsString, os::unix::ffi::OsStringExt, process::Command};
+
+use bytes::Bytes;
+use clap::Args;
+use quorate_cli_common::CliError;
+use quorate_etcd_proto::{
+    etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RangeResponse},
+    grpc_election::election_client::ElectionClient,
+    grpc_lock::lock_client::LockClient,
+    v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse},
+    v3lockpb::LockRequest,
+};
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::lease;
+use crate::{
+    Program,
+    args::{bad_arguments, bytes, coded},
+    client::session::{self, CallError, RESUME_PAUSE, Session, leader_required},
+    print::{Format, Lines},
+    signals::StopSignals,
+};
+
+/// `lock`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct LockArgs {
+    /// Seconds for which the lock outlives this process, if it can't give it back
+    #[arg(long, default_value_t = 10)]
+    ttl: i64,
+    /// Name of the lock
+    name: Option<OsString>,
+    /// The same as --exec
+    #[arg(conflicts_with = "exec")]
+    command: Vec<OsString>,
+    /// Run the rest of the line while the lock is held, with `ETCD_LOCK_KEY`, `ETCD_LOCK_REV` and `QUORATE_FENCING_TOKEN` in its environment
+    #[arg(long, num_args = 1.., allow_hyphen_values = true, value_name = "COMMAND")]
+    exec: Vec<OsString>,
+}
+
+/// `elect`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ElectArgs {
+    /// Only tell who leads, now and from now on
+    #[arg(short, long, conflicts_with = "exec")]
+    listen: bool,
+    /// Seconds for which leadership outlives this process, if it can't give it back
+    #[arg(long, default_value_t = 60)]
+    ttl: i64,
+    /// Name of the election, and what is said of whoever leads
+    arguments: Vec<OsString>,
+    /// Run the rest of the line while leading, with the same environment as under a lock
+    #[arg(long, num_args = 1.., allow_hyphen_values = true, value_name = "COMMAND")]
+    exec: Vec<OsString>,
+}
+
+/// What is waited for.
+enum Claim {
+    Lock { name: Bytes },
+    Leadership { name: Bytes, proposal: Bytes },
+}
+
+/// A turn that has come.
+struct Turn {
+    key: Bytes,
+    /// Greater than that of all before.
+    token: i64,
+    /// The key, as it was read when the turn had come.
+    read: RangeResponse,
+}
+
+/// Runs `lock`.
+///
+/// # Errors
+/// The server's; the lease's end; the command's exit code.
+pub(crate) async fn lock(session: &Session, args: LockArgs) -> Result<(), CliError> {
+    let wrong = "lock takes a lock name argument and an optional command to execute";
+    let name = bytes(args.name.ok_or_else(|| bad_arguments(wrong))?);
+    hold(session, &Claim::Lock { name }, args.ttl, &[args.command, args.exec].concat()).await
+}
+
+/// Runs `elect`.
+///
+/// # Errors
+/// As [`lock`].
+pub(crate) async fn elect(session: &Session, args: ElectArgs) -> Result<(), CliError> {
+    let arguments: Vec<Bytes> = args.arguments.into_iter().map(bytes).collect();
+    match (&arguments[..], args.listen) {
+        ([name], true) => {
+            let mut stop = StopSignals::listen()?;
+            tokio::select! {
+                failure = listen(session, name) => Err(failure),
+                () = stop.asked() => Ok(()),
+            }
+        }
+        ([name, proposal], false) => {
+            let claim = Claim::Leadership { name: name.clone(), proposal: proposal.clone() };
+            hold(session, &claim, args.ttl, &args.exec).await
+        }
+        ([_], false) => Err(bad_arguments("no proposal argument but -l not set")),
+        ([_, _], true) => Err(bad_arguments("proposal given but -l is set")),
+        _ => Err(bad_arguments(
+            "elect takes one election name argument and an optional proposal argument",
+        )),
+    }
+}
+
+/// Tells who leads, at whichever member answers.
+async fn listen(session: &Session, name: &Bytes) -> CliError {
+    let mut at = 0;
+    loop {
+        match observe(session, name, at).await {
+            Err(Lost::Server(error)) if error.may_pass => at += 1,
+            Err(Lost::Server(error)) => return error.into(),
+            Err(Lost::Reader(failure)) => return failure,
+            Ok(()) => {}
+        }
+        tokio::time::sleep(RESUME_PAUSE).await;
+    }
+}
+
+/// Why nobody is told any more who leads.
+enum Lost {
+    Server(CallError),
+    Reader(CliError),
+}
+
+/// Tells who leads for as long as one member answers.
+async fn observe(session: &Session, name: &Bytes, at: usize) -> Result<(), Lost> {
+    let lost = |status| Lost::Server(CallError::from(status));
+    let channel = session.connect_from(at).await.map_err(Lost::Server)?;
+    let request = leader_required(LeaderRequest { name: name.clone() });
+    let answer = ElectionClient::new(channel).observe(request).await;
+    let mut leaders = answer.map_err(lost)?.into_inner();
+    while let Some(LeaderResponse { header, kv }) = leaders.message().await.map_err(lost)? {
+        let leader = RangeResponse { header, kvs: kv.into_iter().collect(), ..Default::default() };
+        session.show(&leader).map_err(Lost::Reader)?;
+    }
+    Ok(())
+}
+
+/// Waits for a turn with a lease, uses it, and gives the lease back. All ends when the lease does.
+async fn hold(
+    session: &Session,
+    claim: &Claim,
+    ttl: i64,
+    command: &[OsString],
+) -> Result<(), CliError> {
+    let mut stop = StopSignals::listen()?;
+    let grant = async {
+        let mut client = session::lease(session.connect().await?);
+        Ok(session.call(client.lease_grant(LeaseGrantRequest { ttl, id: 0 })).await?.id)
+    };
+    let lease = stop.cancels(grant).await?;
+    let use_turn = async {
+        let turn = stop.cancels(claim.wait(session, lease)).await?;
+        if let [program, arguments @ ..] = command {
+            return run(program, arguments, &turn, &mut stop).await;
+        }
+        claim.show(session, &turn)?;
+        stop.asked().await;
+        Ok(())
+    };
+    let outcome = tokio::select! {
+        outcome = Box::pin(use_turn) => outcome,
+        lost = lease::keep(session, lease) => Err(lost),
+    };
+    // The member that granted it may be gone. The lease ends by itself if nobody hears this.
+    if let Ok(channel) = session.connect().await {
+        let mut client = session::lease(channel);
+        let _ = session.call(client.lease_revoke(LeaseRevokeRequest { id: lease })).await;
+    }
+    outcome
+}
+
+impl Claim {
+    async fn wait(&self, session: &Session, lease: i64) -> Result<Turn, CliError> {
+        let mut at = 0;
+        let read = loop {
+            match self.ask(session, lease, at).await {
+                Ok(read) => break read,
+                // Another member may know of the same line.
+                Err(error) if error.may_pass => tokio::time::sleep(RESUME_PAUSE).await,
+                Err(error) => return Err(error.into()),
+            }
+            at += 1;
+        };
+        let pair = read.kvs.first().ok_or_else(|| coded(1, "lock lost on init"))?;
+        Ok(Turn { key: pair.key.clone(), token: pair.create_revision, read })
+    }
+
+    /// Waits at one member, and reads the key: etcd's lock does not tell when that was made.
+    async fn ask(
+        &self,
+        session: &Session,
+        lease: i64,
+        at: usize,
+    ) -> Result<RangeResponse, CallError> {
+        let channel = session.connect_from(at).await?;
+        let key = match self {
+            Self::Lock { name } => {
+                let request = LockRequest { name: name.clone(), lease };
+                LockClient::new(channel.clone()).lock(request).await?.into_inner().key
+            }
+            Self::Leadership { name, proposal } => {
+                let request =
+                    CampaignRequest { name: name.clone(), lease, value: proposal.clone() };
+                let answer = ElectionClient::new(channel.clone()).campaign(request).await?;
+                answer.into_inner().leader.unwrap_or_default().key
+            }
+        };
+        session.call(session::kv(channel).range(RangeRequest { key, ..Default::default() })).await
+    }
+
+    /// The other formats have the token as the key's create revision.
+    fn show(&self, session: &Session, turn: &Turn) -> Result<(), CliError> {
+        if session.program == Program::Etcdctl || session.format != Format::Simple {
+            return session.show(&turn.read);
+        }
+        let mut out = Lines::new(session.global.hex);
+        out.bytes(&turn.key);
+        if let Self::Leadership { proposal, .. } = self {
+            out.bytes(proposal);
+        }
+        out.line(turn.token);
+        Ok(out.flush()?)
+    }
+}
+
+/// Runs a command to its end. Whoever stops waiting ends it: its turn is over.
+async fn run(
+    program: &OsString,
+    arguments: &[OsString],
+    turn: &Turn,
+    stop: &mut StopSignals,
+) -> Result<(), CliError> {
+    let mut child = Command::new(program)
+        .args(arguments)
+        .env("ETCD_LOCK_KEY", OsString::from_vec(turn.key.to_vec()))
+        .env("ETCD_LOCK_REV", turn.read.header.unwrap_or_default().revision.to_string())
+        .env("QUORATE_FENCING_TOKEN", turn.token.to_string())
+        .spawn()
+        .map_err(|error| coded(1, format!("run {}: {error}", program.display())))?;
+    let mut running = Running(Some(Pid::from_child(&child)));
+    let ended = tokio::task::spawn_blocking(move || child.wait());
+    tokio::pin!(ended);
+    let ended = loop {
+        tokio::select! {
+            ended = &mut ended => break ended,
+            // The lock is held for as long as the command runs, which is asked to end.
+            () = stop.asked() => running.ask_to_end(),
+        }
+    };
+    let status = ended.map_err(|error| coded(1, error.to_string()))??;
+    running.0 = None;
+    match status.code() {
+        Some(0) => Ok(()),
+        Some(code) => Err(coded(u8::try_from(code).unwrap_or(1), format!("exit status {code}"))),
+        None => Err(coded(1, format!("{}: {status}", program.display()))),
+    }
+}
+
+/// A command that ends with its turn.
+struct Running(Option<Pid>);
+
+impl Running {
+    fn ask_to_end(&self) {
+        if let Some(process) = self.0 {
+            // It may have ended by itself.
+            let _ = kill_process(process, Signal::TERM);
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.ask_to_end();
+    }
+}

@@ -1,0 +1,106 @@
+//! `snapshot save`: a backup of one member, which gets its name when it is whole and durable.
+
+use std::{
+    io::Write,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{anyhow, ensure};
+use clap::Subcommand;
+use quorate_age::{AgeWriter, BackupRecipients};
+use quorate_cli_common::{
+    CliError, output,
+    progress::{ProgressReporter, ProgressUnit, files::Metered},
+};
+use quorate_etcd_proto::etcdserverpb::SnapshotRequest;
+use quorate_vfs::RealVfs;
+
+use crate::{
+    Program,
+    args::{bad_arguments, coded},
+    backup_file::{LACKS_REGIONS, check_hash, draft_of, publish},
+    backup_keys::{EncryptionArgs, TrailingHash},
+    client::{
+        pd_http,
+        session::{self, CallError, Session},
+    },
+    exit,
+};
+
+/// `snapshot`
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum SnapshotVerb {
+    /// Store a backup of one member in a file
+    Save {
+        /// The file
+        arguments: Vec<PathBuf>,
+        #[command(flatten)]
+        encryption: EncryptionArgs,
+    },
+}
+
+/// # Errors
+/// With etcdctl's exit code.
+pub(crate) async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), CliError> {
+    let SnapshotVerb::Save { arguments, encryption } = verb;
+    let [path] = arguments.as_slice() else {
+        return Err(bad_arguments("snapshot save expects one argument <filename>"));
+    };
+    let version = save(session, path, encryption.recipients()?.as_ref())
+        .await
+        .map_err(|error| coded(exit::INTERRUPTED, format!("{error:#}")))?;
+    output::line(format_args!("Snapshot saved at {}", path.display()))?;
+    if !version.is_empty() {
+        output::line(format_args!("Server version {version}"))?;
+    }
+    if session.program == Program::Quorate && pd_http::is_served(session).await {
+        output::complain(LACKS_REGIONS);
+    }
+    Ok(())
+}
+
+/// Saves the snapshot of the session's endpoint, and checks its hash. The server's version.
+///
+/// # Errors
+/// The server's, and the disk's. `path` is as it was then.
+pub(crate) async fn save(
+    session: &Session,
+    path: &Path,
+    recipients: Option<&BackupRecipients>,
+) -> anyhow::Result<String> {
+    let endpoints = session.endpoints();
+    ensure!(
+        endpoints.len() == 1,
+        "snapshot must be requested to one selected node, not multiple [{}]",
+        endpoints.join(" ")
+    );
+    let failed = |error: CallError| anyhow!(error.text);
+    let mut client = session::maintenance(session.connect().await.map_err(failed)?);
+    let (progress, mut saved_bytes) =
+        (ProgressReporter::begin("save snapshot", ProgressUnit::Bytes, None), 0);
+    let pieces =
+        client.snapshot(SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
+    let (mut pieces, draft, mut version) = (pieces.into_inner(), draft_of(path)?, String::new());
+    let encrypted = recipients.map(|to| AgeWriter::begin(draft.as_file(), to)).transpose()?;
+    let mut encrypted = encrypted.map(|out| (out, TrailingHash::default()));
+    while let Some(piece) = pieces.message().await.map_err(|status| failed(status.into()))? {
+        if let Some((out, hash)) = &mut encrypted {
+            hash.update(&piece.blob);
+            out.write_all(&piece.blob)?;
+        } else {
+            draft.as_file().write_all(&piece.blob)?;
+        }
+        saved_bytes += piece.blob.len() as u64;
+        progress.set(saved_bytes, saved_bytes.saturating_add(piece.remaining_bytes));
+        version = piece.version;
+    }
+    progress.finish();
+    if let Some((out, hash)) = encrypted {
+        hash.check()?;
+        out.finish()?;
+    } else {
+        ensure!(check_hash(&Metered(RealVfs), draft.path())?, "sha256 checksum not found");
+    }
+    publish(draft, path)?;
+    Ok(version)
+}

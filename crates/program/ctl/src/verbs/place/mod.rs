@@ -1,0 +1,137 @@
+//! `place plan`, `explain`, `apply` and `clear`: where the prefixes of a topology file should be.
+//!
+//! `owners` observes etcd's prefixes and hands them over, and `regions` does the same for TiKV's.
+//! `quorate-advice` decides. `docs/book/locality.md` is the manual.
+
+mod owners;
+mod regions;
+mod report;
+
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use anyhow::{anyhow, bail};
+use clap::{Args, Subcommand};
+use quorate_advice::locality::{Assessment, Candidate, DataApi, DataSpec, Topology};
+use quorate_cli_common::{CliError, flags, topology_file};
+
+use self::{owners::OwnerSurvey, regions::RegionSurvey};
+use crate::{client::session::Session, print::Done};
+
+/// A store counts origins only while it is asked at least each minute.
+const OBSERVATION_STEP: Duration = Duration::from_secs(20);
+/// What the model assumes for a synced write.
+const SYNC: Duration = Duration::from_millis(2);
+
+/// `place`
+#[derive(Debug, Subcommand)]
+pub(crate) enum PlaceVerb {
+    /// Observe the requests, and say where each prefix of the file should be
+    Plan(PlaceArgs),
+    /// The same, with the costs of the other candidates and why some are forbidden
+    Explain(PlaceArgs),
+    /// Make a plan, and carry it out
+    Apply(PlaceArgs),
+    /// Drop all rules that tie regions to zones, with their constraints
+    Clear,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PlaceArgs {
+    /// The file with the places, and the prefixes with their constraints
+    #[arg(long, value_name = "FILE")]
+    topology: PathBuf,
+    /// How long requests are counted
+    #[arg(long, default_value = "10s", value_parser = flags::duration)]
+    observe: Duration,
+}
+
+/// One prefix, with what was observed of it.
+struct Finding<'a> {
+    data: &'a DataSpec,
+    /// The requests a second, by place.
+    requests: Vec<(usize, f64)>,
+    assessment: Assessment,
+    /// The zones that may have a replica, if any may not.
+    permitted: Vec<usize>,
+}
+
+impl Finding<'_> {
+    fn choice(&self) -> anyhow::Result<&Candidate> {
+        self.assessment.choice().ok_or_else(|| {
+            anyhow!(
+                "no placement of {:?} meets its constraints, so nothing is changed; see `place explain`",
+                self.data.prefix
+            )
+        })
+    }
+}
+
+/// Runs one of them.
+pub(crate) async fn run(session: &Session, verb: PlaceVerb) -> Result<(), CliError> {
+    let (PlaceVerb::Plan(args) | PlaceVerb::Explain(args) | PlaceVerb::Apply(args)) = &verb else {
+        regions::store_rules(session, Vec::new()).await?;
+        return session.show(&Done { text: "OK".to_owned(), header: None });
+    };
+    let topology = topology_file::read(&args.topology)?;
+    let findings = observe(session, &topology, args.observe).await?;
+    if matches!(verb, PlaceVerb::Explain(_)) {
+        return session.show(&report::candidates(&topology, &findings));
+    }
+    session.show(&report::plan(&topology, &findings))?;
+    findings.iter().try_for_each(|finding| finding.choice().map(drop))?;
+    if matches!(verb, PlaceVerb::Apply(_)) {
+        let (prefixes, ranges): (Vec<_>, Vec<_>) =
+            findings.iter().partition(|finding| finding.data.api == DataApi::Etcd);
+        if !ranges.is_empty() {
+            let rules = ranges.into_iter().map(|finding| regions::rule(&topology, finding));
+            regions::store_rules(session, rules.collect::<anyhow::Result<_>>()?).await?;
+        }
+        for finding in prefixes {
+            owners::hand_over(session, &topology, finding).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn observe<'a>(
+    session: &Session,
+    topology: &'a Topology,
+    time: Duration,
+) -> Result<Vec<Finding<'a>>, CliError> {
+    check(topology, time)?;
+    let has = |api| topology.data.iter().any(|data| data.api == api);
+    let owners = if has(DataApi::Etcd) { Some(OwnerSurvey::begin(session).await?) } else { None };
+    let regions = if has(DataApi::Tikv) { Some(RegionSurvey::begin(session).await?) } else { None };
+    let began = Instant::now();
+    while let Some(left) = time.checked_sub(began.elapsed()) {
+        tokio::time::sleep(left.min(OBSERVATION_STEP)).await;
+        if let Some(regions) = regions.as_ref().filter(|_| left > OBSERVATION_STEP) {
+            regions.counts().await?;
+        }
+    }
+    let (seconds, mut findings) = (began.elapsed().as_secs_f64(), Vec::new());
+    if let Some(owners) = owners {
+        findings.extend(owners.end(session, topology, seconds).await?);
+    }
+    if let Some(regions) = regions {
+        findings.extend(regions.end(session, topology, seconds).await?);
+    }
+    Ok(findings)
+}
+
+fn check(topology: &Topology, time: Duration) -> anyhow::Result<()> {
+    if topology.data.is_empty() {
+        bail!("the topology file lists no `data` to place");
+    } else if time < Duration::from_secs(1) {
+        bail!("--observe is at least 1s");
+    }
+    Ok(())
+}
+
+#[expect(clippy::cast_precision_loss, reason = "an estimate")]
+fn amount(count: u64) -> f64 {
+    count as f64
+}

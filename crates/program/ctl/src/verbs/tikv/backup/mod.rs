@@ -1,0 +1,208 @@
+//! `region backup save`, `status` and `restore`. [`import`] is `quorate import` from TiKV.
+
+pub(crate) mod import;
+mod report;
+mod start_over;
+
+use std::{
+    future::Future,
+    path::{Path, PathBuf},
+    pin::Pin,
+    time::Duration,
+};
+
+use anyhow::{Context, anyhow};
+use clap::Subcommand;
+use quorate_age::{BackupRecipients, ReadBackKey};
+use quorate_cli_common::{
+    CliError,
+    progress::{ProgressReporter, ProgressUnit, files},
+};
+use quorate_text::FileKind;
+use quorate_tikv_backup::{CheckedBackup, ClusterClient, ClusterDialer};
+use tonic::transport::Channel;
+
+use self::{report::Report, start_over::StartOverArgs};
+use super::region;
+use crate::{
+    backup_file::{directory_of, draft_of, publish, refuse_directory},
+    backup_keys::{BackupSink, DecryptionArgs, EncryptionArgs},
+    backup_manifest::WholeBackup,
+    client::session::Session,
+    print::Done,
+    signals::StopSignals,
+};
+
+/// `region`
+#[derive(Debug, Subcommand)]
+pub(crate) enum RegionCommand {
+    #[command(flatten)]
+    Placement(region::RegionVerb),
+    /// Save, check and restore a backup of all regions
+    #[command(subcommand)]
+    Backup(BackupVerb),
+}
+
+/// `region backup`. They take as long as they need, whatever `--command-timeout` says.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupVerb {
+    /// Store all raw and transactional keys, and the keyspaces, in a file
+    Save {
+        file: PathBuf,
+        #[command(flatten)]
+        encryption: EncryptionArgs,
+    },
+    /// Check a file and show what it holds; without one, fail if the cluster's restore is unfinished
+    Status {
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        decryption: DecryptionArgs,
+    },
+    /// Write a backup into a running cluster that has no keys of TiKV's API
+    Restore {
+        file: PathBuf,
+        #[command(flatten)]
+        start_over: StartOverArgs,
+        #[command(flatten)]
+        decryption: DecryptionArgs,
+    },
+}
+
+/// Runs a verb of `region`.
+pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(), CliError> {
+    match command {
+        RegionCommand::Placement(verb) => region::run(session, verb).await,
+        RegionCommand::Backup(BackupVerb::Save { file, encryption }) => {
+            let (recipients, cluster) = (encryption.recipients()?, connect(session).await?);
+            let mut stop = StopSignals::listen()?;
+            let saved = save(&cluster, SavedCluster::Whole, &file, recipients.as_ref(), &mut stop);
+            let title = format!("Regions saved at {}", file.display());
+            session.show(&Report::of_file(title, Box::pin(saved).await?.info()))
+        }
+        RegionCommand::Backup(BackupVerb::Status { file: Some(file), decryption }) => {
+            let title = format!("{} is a whole backup of regions", file.display());
+            session.show(&Report::of_file(title, check(&file, &decryption)?.info()))
+        }
+        RegionCommand::Backup(BackupVerb::Status { file: None, .. }) => {
+            let found = connect(session).await?.unfinished_restore().await;
+            if let Some(restore) = found.map_err(anyhow::Error::new)? {
+                return Err(anyhow!("{restore}: if it no longer runs, run it again").into());
+            }
+            session.show(&Done { text: "no restore is unfinished".to_owned(), header: None })
+        }
+        RegionCommand::Backup(BackupVerb::Restore { file, start_over, decryption }) => {
+            Box::pin(restore(session, &file, &start_over, &decryption)).await
+        }
+    }
+}
+
+/// Which clusters a backup accepts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SavedCluster {
+    /// Only one without an unfinished restore.
+    Whole,
+    /// Also one with an unfinished restore.
+    Unfinished,
+}
+
+/// Saves the regions, and reads the file back. A signal removes the draft and releases the safe point.
+pub(crate) async fn save(
+    cluster: &ClusterClient,
+    scope: SavedCluster,
+    path: &Path,
+    recipients: Option<&BackupRecipients>,
+    stop: &mut StopSignals,
+) -> Result<CheckedBackup, CliError> {
+    let draft = draft_of(path)?;
+    let saved = stop.cancels(async {
+        let progress = ProgressReporter::begin("save regions", ProgressUnit::Bytes, None);
+        let (mut out, count) =
+            (BackupSink::begin(draft.as_file(), recipients)?, |bytes| progress.add(bytes));
+        let saved = match scope {
+            SavedCluster::Whole => quorate_tikv_backup::save(cluster, &mut out, &count).await,
+            SavedCluster::Unfinished => {
+                quorate_tikv_backup::save_unfinished(cluster, &mut out, &count).await
+            }
+        };
+        progress.end(saved).context("save the regions")?;
+        let (key, written) = (out.finish()?, draft.path().to_owned());
+        let checked = tokio::task::spawn_blocking(move || check_written(&written, key.as_ref()));
+        Ok(checked.await.context("check the backup")??)
+    });
+    let saved = Box::pin(saved).await;
+    cluster.release_safe_point().await;
+    let backup = saved?;
+    publish(draft, path)?;
+    Ok(backup)
+}
+
+/// Reads back a file that was just written.
+pub(crate) fn check_written(
+    path: &Path,
+    key: Option<&ReadBackKey>,
+) -> anyhow::Result<CheckedBackup> {
+    measure(path, |count| match key {
+        Some(key) => CheckedBackup::read_back(path, key, count),
+        None => CheckedBackup::open(path, count),
+    })
+}
+
+async fn restore(
+    session: &Session,
+    path: &Path,
+    start_over: &StartOverArgs,
+    decryption: &DecryptionArgs,
+) -> Result<(), CliError> {
+    let mut backup = check(path, decryption)?;
+    let cluster = connect(session).await?;
+    let mut stop = StopSignals::listen()?;
+    let set_aside =
+        start_over.set_aside(&cluster, directory_of(path), decryption.is_given(), &mut stop);
+    let starts_over = Box::pin(set_aside).await?;
+    let total = Some(backup.info().contents.total().bytes);
+    let progress = ProgressReporter::begin("restore regions", ProgressUnit::Bytes, total);
+    let restored = stop.cancels(async {
+        let restored = backup.restore(&cluster, starts_over, &|bytes| progress.add(bytes)).await;
+        Ok(restored.with_context(|| format!("restore {}", path.display()))?)
+    });
+    let restored = Box::pin(restored).await;
+    let outcome = progress.end(restored)?;
+    session.show(&Report::of_outcome(format!("Restored and verified {}", path.display()), outcome))
+}
+
+/// Opens a backup of regions, and checks all of it.
+pub(crate) fn check(path: &Path, decryption: &DecryptionArgs) -> anyhow::Result<CheckedBackup> {
+    if WholeBackup::is_in(path) {
+        refuse_directory(path)?;
+    }
+    match decryption.open(path, FileKind::RegionBackup)? {
+        Some(file) => measure(path, |count| CheckedBackup::of(Box::new(file), count)),
+        None => measure(path, |count| CheckedBackup::open(path, count)),
+    }
+}
+
+fn measure(
+    path: &Path,
+    check: impl FnOnce(&dyn Fn(u64)) -> Result<CheckedBackup, quorate_tikv_backup::Error>,
+) -> anyhow::Result<CheckedBackup> {
+    let total = files::size_bytes(path);
+    let progress = ProgressReporter::begin("verify checksum", ProgressUnit::Bytes, total);
+    let checked = check(&|bytes| progress.add(bytes));
+    progress.end(checked).with_context(|| path.display().to_string())
+}
+
+pub(crate) async fn connect(session: &Session) -> anyhow::Result<ClusterClient> {
+    let dialer = Box::new(session.clone());
+    Ok(Box::pin(ClusterClient::connect(dialer, session.endpoints(), Duration::ZERO)).await?)
+}
+
+impl ClusterDialer for Session {
+    fn dial<'a>(
+        &'a self,
+        url: &'a str,
+    ) -> Pin<Box<dyn Future<Output = Result<Channel, String>> + 'a>> {
+        Box::pin(async move {
+            self.dial_first(&mut [url.to_owned()].into()).await.map_err(|error| error.text)
+        })
+    }
+}

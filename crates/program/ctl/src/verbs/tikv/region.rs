@@ -1,0 +1,166 @@
+//! `region list`, `show`, `split`, `merge`, `move` and `transfer-leader`, and the way to the others.
+
+use std::{ffi::OsString, fmt::Write};
+
+use anyhow::Context;
+use clap::Subcommand;
+use quorate_cli_common::{CliError, go};
+use quorate_tikv_txn::memcomparable;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{
+    listing::{PdListing, key_text},
+    load,
+    plan::{self, PlanArgs, SchedulerArgs},
+    settings::{self, SafePointArgs},
+};
+use crate::{
+    args::{bad_arguments, bytes},
+    client::{pd_http::PdHttp, session::Session},
+    print::Done,
+};
+
+const HEAD: &[&str] = &["ID", "START", "END", "STORES", "LEADER", "SIZE"];
+
+/// `region`. A change returns when it is done. A move or a merge outlives `--command-timeout`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RegionVerb {
+    /// List the regions in the order of their keys
+    List,
+    /// Show one region; 1 is placement's own
+    Show { id: u64 },
+    /// Have a region start at each of these keys
+    Split {
+        #[arg(required = true)]
+        keys: Vec<OsString>,
+    },
+    /// Merge a region into its neighbour, moving it to the neighbour's stores first
+    Merge { source: u64, target: u64 },
+    /// Move a region, so that it has a replica on each of these stores and on no other
+    Move {
+        id: u64,
+        #[arg(required = true)]
+        stores: Vec<u32>,
+    },
+    /// Have the replica on this store lead a region
+    TransferLeader { id: u64, store: u32 },
+    /// List the busiest regions with their load in a second
+    Load {
+        /// How many; 0: all that are not idle
+        #[arg(long, default_value_t = 20)]
+        limit: u32,
+    },
+    /// List the open plans with their reasons and expected effects; approve or cancel them
+    Plan(PlanArgs),
+    /// Show or set whether the scheduler runs by itself, asks first or pauses, and how fast
+    Scheduler(SchedulerArgs),
+    /// Show the safe point of garbage collection and the services that hold it; release one
+    SafePoint(SafePointArgs),
+}
+
+/// Runs one of them.
+pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliError> {
+    let pd = PdHttp::connect(session).await?;
+    let operator = match verb {
+        RegionVerb::List => {
+            let json: Value = pd.get("regions").await?;
+            let Regions { regions } = Regions::deserialize(&json).context("read PD's regions")?;
+            let rows = regions.iter().map(Region::row).collect();
+            return session.show(&PdListing { head: HEAD, rows, json });
+        }
+        RegionVerb::Show { id } => {
+            let json: Value = pd.get(&format!("region/id/{id}")).await?;
+            let rows = vec![Region::deserialize(&json).context("read PD's region")?.row()];
+            return session.show(&PdListing { head: HEAD, rows, json });
+        }
+        RegionVerb::Load { limit } => return load::regions(session, &pd, limit).await,
+        RegionVerb::Plan(args) => return plan::plan(session, &pd, args).await,
+        RegionVerb::Scheduler(args) => return plan::scheduler(session, &pd, args).await,
+        RegionVerb::SafePoint(args) => return settings::safe_point(session, &pd, args).await,
+        RegionVerb::Split { keys } => {
+            if keys.iter().any(|key| key.is_empty()) {
+                return Err(bad_arguments("a region cannot be split at the empty key"));
+            }
+            let keys: Vec<_> = keys.into_iter().map(|key| boundary(&bytes(key))).collect();
+            json!({ "name": "split-region", "keys": keys })
+        }
+        RegionVerb::Merge { source, target } => {
+            json!({ "name": "merge-region", "source_region_id": source, "target_region_id": target })
+        }
+        RegionVerb::Move { id, stores } => {
+            json!({ "name": "transfer-region", "region_id": id, "to_store_ids": stores })
+        }
+        RegionVerb::TransferLeader { id, store } => {
+            json!({ "name": "transfer-leader", "region_id": id, "to_store_id": store })
+        }
+    };
+    pd.post("operators", &operator).await?;
+    session.show(&Done { text: "OK".to_owned(), header: None })
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Regions {
+    pub(crate) regions: Vec<Region>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Region {
+    pub(crate) id: u64,
+    start_key: String,
+    end_key: String,
+    pub(crate) peers: Vec<Peer>,
+    pub(crate) leader: Peer,
+    pub(crate) approximate_bytes: u64,
+}
+
+/// A region without a leader has an empty one.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Peer {
+    pub(crate) store_id: Option<u64>,
+    pub(crate) is_learner: bool,
+}
+
+impl Peer {
+    fn text(&self) -> String {
+        let role = if self.is_learner { "(learner)" } else { "" };
+        self.store_id.map_or_else(|| "none".to_owned(), |store| format!("{store}{role}"))
+    }
+}
+
+impl Region {
+    fn row(&self) -> Vec<String> {
+        let mut peers: Vec<_> = self.peers.iter().collect();
+        peers.sort_by_key(|peer| peer.store_id);
+        vec![
+            self.id.to_string(),
+            key_text(&self.start_key),
+            key_text(&self.end_key),
+            peers.into_iter().map(Peer::text).collect::<Vec<_>>().join(" "),
+            self.leader.text(),
+            go::size(self.approximate_bytes),
+        ]
+    }
+}
+
+/// A key as a boundary in PD's form: memcomparable, in hexadecimal.
+pub(crate) fn boundary(key: &[u8]) -> String {
+    memcomparable::encode(key).iter().fold(String::new(), |mut text, byte| {
+        // Writing to a string does not fail.
+        let _ = write!(text, "{byte:02X}");
+        text
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn boundary_is_shown_as_its_key() {
+        assert_eq!(boundary(b"m"), "6D00000000000000F8");
+        assert_eq!(key_text(&boundary(b"longer than eight")), "\"longer than eight\"");
+        assert_eq!(key_text("6D"), "6D");
+    }
+}

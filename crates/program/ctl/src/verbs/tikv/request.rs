@@ -1,0 +1,23 @@
+//! Runs one request of a TiKV client within the session's time limit.
+
+use anyhow::{Context, anyhow};
+use quorate_bench::{Error, TikvClient};
+
+use crate::client::session::Session;
+
+/// Connects, and runs `request` within `--command-timeout`.
+pub(super) async fn run<T>(
+    session: &Session,
+    is_v2: bool,
+    request: impl AsyncFnOnce(&TikvClient<Session>) -> Result<T, Error>,
+) -> anyhow::Result<T> {
+    let whole = async {
+        let client = Box::pin(TikvClient::connect(&session.endpoints(), session, is_v2)).await?;
+        request(&client).await
+    };
+    let timeout = session.global.command_timeout;
+    let outcome = tokio::time::timeout(timeout, Box::pin(whole)).await.ok();
+    let outcome =
+        outcome.with_context(|| format!("no answer within {timeout:?} (--command-timeout)"));
+    outcome?.map_err(|error| anyhow!(error))
+}

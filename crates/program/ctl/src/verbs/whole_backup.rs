@@ -1,0 +1,160 @@
+//! `backup save`: everything that a running cluster holds, in one directory.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use anyhow::{Context, anyhow, bail};
+use clap::Subcommand;
+use quorate_age::BackupRecipients;
+use quorate_cli_common::CliError;
+use quorate_duties::{BackupPart, codes::backups::RESTORE_UNFINISHED};
+use quorate_etcd_proto::etcdserverpb::MemberListRequest;
+
+use super::{maintenance::snapshot, tikv::backup as regions};
+use crate::{
+    args::Global,
+    backup_keys::EncryptionArgs,
+    backup_manifest::WholeBackupDraft,
+    client::{
+        health,
+        pd_http::PdHttp,
+        session::{self, Session},
+    },
+    signals::StopSignals,
+};
+
+/// `backup`
+#[derive(Debug, Subcommand)]
+pub(crate) enum WholeBackupVerb {
+    /// Store etcd's keys and, if the cluster has them, its regions; `quorate backup` restores them
+    Save {
+        /// The directory that is written; it must hold no backup
+        directory: PathBuf,
+        #[command(flatten)]
+        encryption: EncryptionArgs,
+    },
+}
+
+/// Takes as long as it needs, whatever `--command-timeout` says.
+pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), CliError> {
+    let WholeBackupVerb::Save { directory, encryption } = verb;
+    let recipients = encryption.recipients()?;
+    let endpoints = all_endpoints(session).await?;
+    // From here on a signal removes the draft.
+    let mut stop = StopSignals::listen()?;
+    let mut draft = WholeBackupDraft::begin(&directory, recipients.is_some())?;
+    let warnings = &mut draft.manifest.warnings;
+    let has_regions = stop.cancels(async {
+        refuse_during_restore(session, &endpoints).await?;
+        Ok(has_regions(session, &endpoints, warnings).await?)
+    });
+    let has_regions = Box::pin(has_regions).await?;
+    let path = draft.path_of(BackupPart::Keys);
+    Box::pin(stop.cancels(save_keys(session, &path, recipients.as_ref()))).await?;
+    if has_regions {
+        let path = draft.path_of(BackupPart::Regions);
+        let cluster = regions::connect(&at(session, endpoints)).await.context(
+            "reach the regions (`quorate ctl snapshot save` saves etcd's keys alone, and `quorate \
+             backup save` reads stopped stores)",
+        )?;
+        let scope = regions::SavedCluster::Whole;
+        Box::pin(regions::save(&cluster, scope, &path, recipients.as_ref(), &mut stop)).await?;
+    }
+    session.show(&draft.publish()?)
+}
+
+fn at(session: &Session, endpoints: Vec<String>) -> Session {
+    let mut session = session.clone();
+    session.global = Arc::new(Global { endpoints, ..Global::clone(&session.global) });
+    session
+}
+
+/// The given endpoints, then those of all members: the given ones may have no store.
+async fn all_endpoints(session: &Session) -> Result<Vec<String>, CliError> {
+    let mut client = session::cluster(session.connect().await?);
+    let listed = session.call(client.member_list(MemberListRequest::default())).await?;
+    let mut endpoints = session.endpoints();
+    // With the scheme that was given, so that no member can turn TLS off.
+    let scheme = endpoints.first().and_then(|first| first.split_once("://"));
+    let scheme = scheme.filter(|it| it.0.starts_with("http")).map(|it| format!("{}://", it.0));
+    for url in listed.members.iter().filter_map(|member| member.client_ur_ls.first()) {
+        let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
+        let endpoint = address.map(|it| format!("{}{it}", scheme.as_deref().unwrap_or_default()));
+        endpoints.extend(endpoint.filter(|endpoint| !endpoints.contains(endpoint)));
+    }
+    Ok(endpoints)
+}
+
+/// Regions that still wait in a member's directory would be lacking in the backup.
+async fn refuse_during_restore(session: &Session, endpoints: &[String]) -> anyhow::Result<()> {
+    for endpoint in endpoints {
+        let session = at(session, vec![endpoint.clone()]);
+        if let Ok(channel) = session.connect().await
+            && let Ok((report, _)) = health::report(&session, channel, None).await
+            && report.health.findings.iter().any(|it| it.code == RESTORE_UNFINISHED.name)
+        {
+            bail!(
+                "{endpoint} has not finished the restore of the regions: follow `quorate ctl \
+                 doctor`, or save etcd's keys alone with `quorate ctl snapshot save`"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Whether a member lists regions among its parts, or serves TiKV's API, even if not to this client.
+/// Release 8b1d4e8c lists no parts, and neither does a member whose store is not open.
+async fn has_regions(
+    session: &Session,
+    endpoints: &[String],
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<bool> {
+    if let Ok(channel) = session.connect().await
+        && let Ok((report, _)) = health::report(session, channel, None).await
+        && (report.backup_parts.contains(&BackupPart::Regions) || !report.joined_stores.is_empty())
+    {
+        return Ok(true);
+    }
+    let mut silent = Vec::new();
+    for endpoint in endpoints {
+        let ask = async {
+            let pd = PdHttp::connect(&at(session, vec![endpoint.clone()])).await?;
+            pd.get::<serde_json::Value>("stores").await
+        };
+        match Box::pin(ask).await.map_err(|error| format!("{error:#}")) {
+            Err(text) if text.contains("start it with --tikv") => {}
+            Err(text) if !text.contains("HTTP status") => silent.push((endpoint, text)),
+            Ok(_) | Err(_) => return Ok(true),
+        }
+    }
+    if let Some((_, why)) = silent.first().filter(|_| silent.len() == endpoints.len()) {
+        bail!(
+            "no member says whether the cluster has regions ({why}): `quorate ctl snapshot save` \
+             saves etcd's keys alone"
+        );
+    }
+    warnings.extend(silent.iter().map(|(endpoint, _)| {
+        format!(
+            "{endpoint} did not answer: if only that member runs with --tikv, regions are lacking"
+        )
+    }));
+    Ok(false)
+}
+
+/// From the first given endpoint that can give them.
+async fn save_keys(
+    session: &Session,
+    path: &Path,
+    recipients: Option<&BackupRecipients>,
+) -> Result<(), CliError> {
+    let mut problems = Vec::new();
+    for endpoint in session.endpoints() {
+        match snapshot::save(&at(session, vec![endpoint.clone()]), path, recipients).await {
+            Ok(_) => return Ok(()),
+            Err(error) => problems.push(format!("{endpoint}: {error:#}")),
+        }
+    }
+    Err(anyhow!("save etcd's keys: {}", problems.join("; ")).into())
+}

@@ -1,0 +1,182 @@
+//! `quorate demo --topology FILE`: a parent and its sites, behind proxies that delay and can be cut.
+//!
+//! Ports are those of any demo, the parent's members first. A member of the parent advertises its
+//! usual peer port, where a proxy listens, and listens itself on the port after that. A site
+//! reaches the parent's member *i* through a proxy on its own first client port + 10 + *i*.
+
+mod links;
+mod proxy;
+
+use std::{
+    io::{self, BufRead},
+    path::Path,
+    process::Command,
+    sync::Arc,
+    thread,
+};
+
+use anyhow::{Context, ensure};
+use quorate_advice::locality::{DataApi, Topology};
+use quorate_cli_common::{output, topology_file};
+use tokio::runtime::{Builder, Runtime};
+
+use self::{links::Links, proxy::Origin};
+use super::{Demo, node::Plan, ports, signals::Signals};
+
+/// How many processes a topology's demo starts.
+const TOPOLOGY_NODES_MAX: u16 = 32;
+/// How far behind a site's first client port its proxies to the parent begin.
+const UPLINK_OFFSET: u16 = 10;
+/// The file that says that the topology's grants have been made in this directory.
+const GRANTED: &str = "granted";
+
+pub(super) fn run(path: &Path, port: u16, home: &Path, signals: Signals) -> anyhow::Result<()> {
+    let topology = topology_file::read(path)?;
+    let mut plans = plans(&topology, port, home)?;
+    for cluster in plans.chunk_by(|one, other| one.site == other.site) {
+        ensure!(
+            super::other_ports(cluster).is_none(),
+            "--data-dir {} holds a demo with another topology or --port",
+            home.display()
+        );
+    }
+    let links = Arc::new(Links::new(topology.clone()));
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    connect(&topology, &mut plans, &links, &runtime)?;
+    let mut demo = Demo::start(&plans, home, signals)?;
+    if !demo.wait_ready(0)? {
+        return Ok(());
+    }
+    let parent = endpoints(&plans, None);
+    if !home.join(GRANTED).exists() {
+        grant(&topology, &parent)?;
+        std::fs::write(home.join(GRANTED), "")?;
+    }
+    for site in topology.sites.iter().map(|site| topology.name(site.place)) {
+        output::line(format_args!("site {site} endpoints={}", endpoints(&plans, Some(site))))?;
+    }
+    output::line(links::USAGE)?;
+    thread::Builder::new().name("demo-links".to_owned()).spawn(move || obey(&links))?;
+    demo.tend(&plans)
+}
+
+fn plans(topology: &Topology, port: u16, home: &Path) -> anyhow::Result<Vec<Plan>> {
+    let mut members: Vec<(Option<&str>, String)> = Vec::new();
+    for (number, place) in (1..).zip(&topology.parent) {
+        let name = topology.name(*place);
+        let is_alone = topology.parent.iter().filter(|other| *other == place).count() == 1;
+        members.push((None, if is_alone { name.to_owned() } else { format!("{name}.{number}") }));
+    }
+    for site in &topology.sites {
+        let name = topology.name(site.place);
+        members.extend((1..=site.members).map(|it| (Some(name), format!("{name}.site{it}"))));
+    }
+    let count = u16::try_from(members.len()).ok().filter(|count| *count <= TOPOLOGY_NODES_MAX);
+    let count = count.with_context(|| {
+        format!(
+            "the topology has {} members, and a demo at most {TOPOLOGY_NODES_MAX}",
+            members.len()
+        )
+    })?;
+    let plan = |((site, name), ports): ((Option<&str>, String), (u16, u16))| {
+        let mut plan = Plan::member(home, name, ports);
+        plan.site = site.map(str::to_owned);
+        plan
+    };
+    // One step more leaves room for the last site's proxies.
+    Ok(members.into_iter().zip(ports(port, count + 1)?).map(plan).collect())
+}
+
+/// Starts the proxies, and gives the nodes the flags that lead through them.
+fn connect(
+    topology: &Topology,
+    plans: &mut [Plan],
+    links: &Arc<Links>,
+    runtime: &Runtime,
+) -> anyhow::Result<()> {
+    plans
+        .iter()
+        .flat_map(Plan::ports)
+        .try_for_each(|(port, name)| super::check_free(port, name))?;
+    let (parent, sites) = plans.split_at_mut(topology.parent.len());
+    let places = || topology.parent.iter().copied();
+    let addresses = parent.iter().map(|plan| format!("127.0.0.1:{}", plan.peer_port()));
+    let members = Origin::Member(addresses.zip(places()).collect());
+    for (plan, place) in parent.iter_mut().zip(places()) {
+        let own = plan.peer_port() + 1;
+        super::check_free(own, &plan.name)?;
+        proxy::start(runtime, links, (members.clone(), plan.peer_port()), (place, own))?;
+        plan.more_arguments.push(format!("--listen-peer-urls=http://127.0.0.1:{own}"));
+    }
+    let clusters = sites.chunk_by_mut(|one, other| one.site == other.site);
+    for (cluster, site) in clusters.zip(&topology.sites) {
+        let first = cluster.first().map_or(0, Plan::client_port) + UPLINK_OFFSET;
+        let mut urls = Vec::new();
+        for ((plan, place), port) in parent.iter().zip(places()).zip(first..) {
+            let origin = (Origin::Place(site.place), port);
+            proxy::start(runtime, links, origin, (place, plan.client_port()))?;
+            let trip = topology.distances.hop(site.place, place).map(|hop| hop.round_trip);
+            urls.push((trip, format!("http://127.0.0.1:{port}")));
+        }
+        urls.sort();
+        let urls: Vec<String> = urls.into_iter().map(|(_, url)| url).collect();
+        for plan in cluster {
+            let name = topology.name(site.place);
+            plan.more_arguments.push(format!("--site-parent={name}={}", urls.join(",")));
+        }
+    }
+    Ok(())
+}
+
+fn endpoints(plans: &[Plan], site: Option<&str>) -> String {
+    let cluster = plans.iter().filter(|plan| plan.site.as_deref() == site);
+    cluster.map(Plan::endpoint).collect::<Vec<_>>().join(",")
+}
+
+/// Tells the parent of its sites, shares the listed data with all, and grants each its own.
+fn grant(topology: &Topology, parent: &str) -> anyhow::Result<()> {
+    let ctl = |verb: &str, flags: &[&str], words: &[&str]| {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.env_clear().args(["ctl", "--command-timeout=1m", "--endpoints", parent, "site"]);
+        let ran = command.arg(verb).args(flags).arg("--").args(words).output()?;
+        let error = String::from_utf8_lossy(&ran.stderr);
+        ensure!(ran.status.success(), "site {verb} {}: {}", words.join(" "), error.trim());
+        Ok(())
+    };
+    for site in &topology.sites {
+        let name = topology.name(site.place);
+        ctl("add", &["--insecure"], &[name])?;
+        let mut shared = topology.data.iter().filter(|data| data.api == DataApi::Etcd);
+        shared.try_for_each(|data| ctl("share", &[], &[&data.prefix, name]))?;
+        site.owns.iter().try_for_each(|prefix| ctl("grant", &[], &[prefix, name]))?;
+    }
+    Ok(())
+}
+
+/// Carries out the lines of standard input, until it ends.
+fn obey(links: &Links) {
+    for line in io::stdin().lock().lines().map_while(Result::ok) {
+        if !line.trim().is_empty() && output::line(links.obey(&line)).is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topology_with_too_many_members_is_no_demo() {
+        let list = |item: fn(usize) -> String| (1..12).map(item).collect::<Vec<_>>().join(",");
+        let text = format!(
+            "places: [{{name: p0}},{}]\nlinks: [{}]\nparent: [p0]\nsites: [{}]",
+            list(|at| format!("{{name: p{at}}}")),
+            list(|at| format!("{{between: [p0, p{at}], round-trip-ms: 1}}")),
+            list(|at| format!("{{place: p{at}, members: 3}}")),
+        );
+        let error =
+            plans(&Topology::parse(text.as_bytes()).unwrap(), 2379, Path::new("")).unwrap_err();
+        assert_eq!(error.to_string(), "the topology has 34 members, and a demo at most 32");
+    }
+}

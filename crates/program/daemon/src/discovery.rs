@@ -1,0 +1,196 @@
+//! Finding the first members of a cluster where `--initial-cluster` does not name them: in DNS, or in another cluster.
+//!
+//! Only a first start does it; a data directory knows its members.
+//!
+//! Source: etcd `server/etcdserver/api/v3discovery/discovery.go` for the keys.
+
+use std::{
+    collections::BTreeMap, fmt, net::ToSocketAddrs, num::NonZeroUsize, thread, time::Duration,
+};
+
+use anyhow::{Context, anyhow, ensure};
+use quorate_cli_common::{
+    CliError, discovery::DiscoveryConnector, dns::urls_in_dns, flags::values,
+};
+use quorate_etcd_proto::mvccpb::KeyValue;
+use quorate_etcd_server::{ServerConfig, identity};
+use quorate_host::address;
+
+/// How often the discovery service is asked whether all have registered.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Names and peer URLs.
+type Members = BTreeMap<String, Vec<String>>;
+
+/// The `--discovery-*` flags; empty where not given.
+#[derive(Default)]
+pub(crate) struct Discovery {
+    pub(crate) domain: String,
+    pub(crate) service_suffix: String,
+    pub(crate) endpoints: String,
+    pub(crate) token: String,
+    /// How the endpoints are reached, as flags of `ctl`. A password may be among them.
+    pub(crate) client_flags: Vec<String>,
+}
+
+impl fmt::Debug for Discovery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Discovery").finish_non_exhaustive()
+    }
+}
+
+impl Discovery {
+    /// # Errors
+    /// Which flags don't go together.
+    pub(crate) fn check(&self, has_initial_cluster: bool) -> Result<(), String> {
+        let ways = [has_initial_cluster, !self.domain.is_empty(), !self.endpoints.is_empty()];
+        if ways.into_iter().filter(|is_given| *is_given).count() > 1 {
+            return Err(
+                "give only one of --initial-cluster, --discovery-endpoints and --discovery-srv"
+                    .into(),
+            );
+        }
+        if self.endpoints.is_empty() != self.token.is_empty() {
+            return Err("--discovery-token and --discovery-endpoints go together".into());
+        }
+        Ok(())
+    }
+
+    /// Puts the others into a configuration that names this member alone. May wait for them.
+    ///
+    /// # Errors
+    /// They can't be found, or this member is none of them.
+    pub(crate) fn complete(
+        &self,
+        config: &mut ServerConfig,
+        connect: DiscoveryConnector,
+    ) -> Result<(), CliError> {
+        if self.domain.is_empty() && self.token.is_empty() {
+            return Ok(());
+        }
+        let own = config.initial_cluster.get(&config.name).cloned().unwrap_or_default();
+        config.initial_cluster = if self.token.is_empty() {
+            let found = urls_in_dns("etcd-server", &self.service_suffix, &self.domain)
+                .and_then(|urls| name_urls(urls, &config.name, &own));
+            found.with_context(|| format!("--discovery-srv {}", self.domain))?
+        } else {
+            config.initial_cluster_token.clone_from(&self.token);
+            self.register(config, &own, connect)?
+        };
+        let members =
+            config.initial_cluster.iter().map(|(name, urls)| format!("{name}={}", urls.join(" ")));
+        tracing::info!(
+            members = members.collect::<Vec<_>>().join(","),
+            "discovered the first members"
+        );
+        Ok(())
+    }
+
+    fn register(
+        &self,
+        config: &ServerConfig,
+        own: &[String],
+        connect: DiscoveryConnector,
+    ) -> Result<Members, CliError> {
+        let endpoints = format!("--endpoints={}", self.endpoints);
+        let registry = connect(self.client_flags.iter().cloned().chain([endpoints]).collect())?;
+        let prefix = format!("/_etcd/registry/{}/", self.token);
+        let member = format!("{:x}", identity(config).map_err(anyhow::Error::new)?.me.0);
+        let key = format!("{prefix}members/{member}");
+        // Nothing is written under a token that is not known, or whose cluster is full.
+        registered(&prefix, registry.list(&prefix)?, &key)?;
+        let named: Vec<_> = own.iter().map(|url| format!("{}={url}", config.name)).collect();
+        registry.put(key.clone(), named.join(","))?;
+        tracing::info!(member, "registered with the discovery service; waiting for the others");
+        loop {
+            if let Some(members) = registered(&prefix, registry.list(&prefix)?, &key)? {
+                return Ok(members);
+            }
+            thread::sleep(LOOK_INTERVAL);
+        }
+    }
+}
+
+/// Those that registered first, once they are as many as the cluster is to have.
+///
+/// Errors do not quote keys: `prefix` holds the token.
+fn registered(
+    prefix: &str,
+    mut pairs: Vec<KeyValue>,
+    own_key: &str,
+) -> anyhow::Result<Option<Members>> {
+    let (size_key, members) = (format!("{prefix}_config/size"), format!("{prefix}members/"));
+    let text = |pair: &KeyValue| String::from_utf8_lossy(&pair.value).trim().to_owned();
+    let size = pairs.iter().find(|pair| pair.key == size_key).map(text);
+    let size = size.context("discovery: there is no key _config/size under --discovery-token")?;
+    let size: NonZeroUsize =
+        size.parse().with_context(|| format!("discovery: _config/size is {size:?}"))?;
+    pairs.retain(|pair| pair.key.starts_with(members.as_bytes()));
+    pairs.sort_by_key(|pair| pair.create_revision);
+    let Some(first) = pairs.get(..size.get()) else { return Ok(None) };
+    ensure!(
+        first.iter().any(|pair| pair.key == own_key),
+        "discovery: cluster is full: {size} members have registered"
+    );
+    let all = first.iter().map(text).collect::<Vec<_>>().join(",");
+    let found =
+        values::cluster(&all).map_err(|problem| anyhow!("discovery: a registration: {problem}"))?;
+    ensure!(found.len() == size.get(), "discovery: {all:?} has not {size} different names");
+    Ok(Some(found))
+}
+
+/// One member for each URL: this one where it leads to an address of its own. The others go by their URLs until they tell their names.
+fn name_urls(urls: Vec<String>, name: &str, own: &[String]) -> anyhow::Result<Members> {
+    let resolve = |url: &String| address(url).to_socket_addrs().into_iter().flatten();
+    let addresses: Vec<_> = own.iter().flat_map(resolve).collect();
+    let has_scheme =
+        |url: &String| own.iter().any(|own| own.split(':').next() == url.split(':').next());
+    let is_own = |url: &String| {
+        own.contains(url) || (has_scheme(url) && resolve(url).any(|it| addresses.contains(&it)))
+    };
+    let (mine, others): (Vec<_>, Vec<_>) = urls.into_iter().partition(is_own);
+    ensure!(mine.len() == 1, "one record must lead to {own:?}: {mine:?} do, and {others:?} don't");
+    let others = others.into_iter().map(|url| (address(&url).to_owned(), vec![url]));
+    Ok(others.chain([(name.to_owned(), mine)]).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn those_that_register_first_are_the_cluster() {
+        let all = [
+            ("members/a", "a=http://a:1", 9),
+            ("_config/size", "2", 2),
+            ("members/b", "b=http://b:1", 3),
+            ("members/c", "c=http://c:1", 4),
+        ];
+        let all = all.map(|(key, value, create_revision)| KeyValue {
+            key: key.into(),
+            value: value.into(),
+            create_revision,
+            ..KeyValue::default()
+        });
+        let ask = |known: usize, me| registered("", all[..known].to_vec(), me);
+        assert!(ask(1, "members/a").unwrap_err().to_string().contains("no key _config/size"));
+        assert_eq!(ask(2, "members/a").unwrap(), None);
+        assert!(ask(4, "members/c").unwrap().unwrap().keys().eq(["b", "c"]));
+        assert!(ask(4, "members/a").unwrap_err().to_string().contains("cluster is full"));
+    }
+
+    #[test]
+    fn a_member_knows_its_record_by_the_address() {
+        let urls = || vec!["http://localhost:1".to_owned(), "http://localhost:2".to_owned()];
+        let members = name_urls(urls(), "me", &["http://127.0.0.1:2".into()]).unwrap();
+        assert_eq!((members.len(), &*members["me"][0]), (2, "http://localhost:2"));
+        assert!(name_urls(urls(), "me", &["http://127.0.0.1:3".into()]).is_err());
+        assert!(name_urls(urls(), "me", &["https://127.0.0.1:2".into()]).is_err());
+    }
+
+    #[test]
+    fn errors_do_not_show_the_token() {
+        let error = registered("/_etcd/registry/hunter2/", Vec::new(), "").unwrap_err();
+        assert!(!format!("{error:#}").contains("hunter2"), "{error:#}");
+    }
+}

@@ -1,0 +1,81 @@
+//! The settings in force and where each came from, for the console. Secrets end here: the console never holds one.
+
+use std::collections::BTreeMap;
+
+use quorate_cli_common::flags::secrets::is_secret;
+use quorate_console::SettingInForce;
+use quorate_etcd_server::ServerConfig;
+
+use super::table::{self, Effect, Flag};
+
+/// The last value that was given for each flag, and where.
+#[derive(Debug, Default)]
+pub(super) struct Origins(BTreeMap<&'static str, (String, String)>);
+
+impl Origins {
+    pub(super) fn note(&mut self, flag: &'static str, value: &str, place: &str) {
+        self.0.insert(present_name(flag), (value.to_owned(), place.to_owned()));
+    }
+
+    /// Every flag that has an effect or was given.
+    pub(super) fn in_force(&self, server: &ServerConfig) -> Vec<SettingInForce> {
+        let flags = table::flags().filter(|flag| present_name(flag.name) == flag.name);
+        flags.filter_map(|flag| self.row(flag, server)).collect()
+    }
+
+    fn row(&self, flag: &Flag, server: &ServerConfig) -> Option<SettingInForce> {
+        let given = self.0.get(flag.name);
+        let help = match flag.effect {
+            Effect::Set(_, help) => help.to_owned(),
+            Effect::Ignored(reason) | Effect::Refused(_, reason) => {
+                given.map(|_| format!("Has no effect: {reason}."))?
+            }
+        };
+        let value = match given {
+            Some((value, _)) => (!is_secret(flag.name, value)).then(|| value.clone()),
+            None => Some(default(flag, server)),
+        };
+        Some(SettingInForce {
+            name: flag.name,
+            value,
+            origin: given.map(|(_, place)| place.clone()),
+            help,
+        })
+    }
+}
+
+/// A flag that was experimental once sets the same under both names.
+fn present_name(flag: &'static str) -> &'static str {
+    flag.strip_prefix("experimental-").filter(|name| table::find(name).is_some()).unwrap_or(flag)
+}
+
+/// Some defaults follow from other settings.
+fn default(flag: &Flag, server: &ServerConfig) -> String {
+    match flag.name {
+        "data-dir" => server.data_dir.display().to_string(),
+        "initial-cluster" => String::new(),
+        "quota-backend-bytes" => server.quota_bytes().to_string(),
+        "strict-reconfig-check" => server.changes_need_connections.to_string(),
+        _ => flag.default.replace('\'', ""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_name_their_origin_and_no_secret() {
+        let mut origins = Origins::default();
+        for flag in ["discovery-password", "discovery-user", "discovery", "auth-token"] {
+            origins.note(flag, "hunter2", "somewhere");
+        }
+        origins.note("discovery-proxy", "http://me:hunter2@proxy", "somewhere");
+        origins.note("experimental-max-learners", "3", "ETCD_EXPERIMENTAL_MAX_LEARNERS");
+        let rows = origins.in_force(&ServerConfig::default());
+        assert!(!format!("{rows:?}").contains("hunter2"));
+        let learners = rows.iter().find(|row| row.name == "max-learners").unwrap();
+        assert_eq!(learners.value.as_deref(), Some("3"));
+        assert_eq!(learners.origin.as_deref(), Some("ETCD_EXPERIMENTAL_MAX_LEARNERS"));
+    }
+}

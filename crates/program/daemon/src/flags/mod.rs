@@ -1,0 +1,334 @@
+//! A server's settings: etcd's flags, its `ETCD_*` variables, its config file.
+//!
+//! [`table`] has one row for each flag that etcd 3.7 knows and a few it knew earlier: what it sets, or why it has no effect
+//! here. Order of strength: flag, then variable, then default; a config file makes both be ignored, as in etcd. Every error
+//! names the flag (or variable, or file and key) and the value, unless that is secret. Sources: `etcd --help` of 3.7.2 and its behaviour.
+//!
+//! This module turns text into a [`Settings`]; it starts nothing.
+
+mod command_line;
+mod config_file;
+mod consensus;
+mod effective;
+mod post_quantum;
+mod quantum;
+mod settings;
+mod table;
+mod tls;
+mod unused;
+mod upkeep;
+
+use std::{collections::BTreeMap, ffi::OsString, path::Path};
+
+use quorate_cli_common::{
+    flags::{
+        go_integer,
+        secrets::{self, shown},
+        values,
+    },
+    logging::LogConfig,
+    terminal,
+};
+use quorate_console::SettingInForce;
+use quorate_etcd_server::ServerConfig;
+
+use crate::{
+    consensus::Consensus,
+    discovery::Discovery,
+    traces::{ExportOptions, OtelVariables},
+};
+use command_line::Given;
+use config_file::Setting;
+use settings::Draft;
+use table::{Effect, Flag, Kind};
+pub(crate) use tls::TlsPlans;
+use unused::Loss;
+
+/// What the command line asks for.
+#[derive(Debug)]
+pub(crate) enum Asked {
+    /// To run a server.
+    Serve(Box<Settings>),
+    /// To say how to use it.
+    Help,
+    /// To say which etcd it stands in for.
+    Version(String),
+}
+
+/// All that a server process is told.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// The server's own.
+    pub(crate) server: ServerConfig,
+    /// The URLs of `--tikv-join`; empty for a member.
+    pub(crate) join_urls: Vec<String>,
+    /// What is spoken at its ports.
+    pub(crate) tls: TlsPlans,
+    /// Its mode of consensus, with the keys.
+    pub(crate) consensus: Consensus,
+    /// What its console shows of all this; `None`: it has no console.
+    pub(crate) console: Option<Vec<SettingInForce>>,
+    /// How it finds the first members, if they are not given.
+    pub(crate) discovery: Discovery,
+    /// What is mixed into the system's randomness.
+    pub(crate) entropy: Option<crate::quantum::EntropyPlan>,
+    /// Where its log goes.
+    pub(crate) log: LogConfig,
+    /// How its spans are exported, beyond what the flags say.
+    pub(crate) traces: ExportOptions,
+    /// What was given and has no effect.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Reads everything. `program` is how it was called, for messages.
+///
+/// # Errors
+/// A text for the user that names what is wrong.
+pub(crate) fn read(
+    program: &str,
+    arguments: Vec<OsString>,
+    environment: Vec<(OsString, OsString)>,
+) -> Result<Asked, String> {
+    let arguments = arguments.into_iter().map(text).collect::<Result<Vec<String>, _>>()?;
+    let given = command_line::parse(&arguments)
+        .map_err(|error| format!("{error}\n{program} --help lists the flags"))?;
+    if given.help {
+        return Ok(Asked::Help);
+    }
+    let otel = OtelVariables::of(&environment);
+    let environment = etcd_variables(environment)?;
+    let mut draft = Draft::default();
+    draft.upkeep.changes_need_connections = program == "etcd";
+    let files = [
+        (given.value("config-file"), "--config-file"),
+        (environment.get(&variable("config-file")), "ETCD_CONFIG_FILE"),
+    ];
+    match files
+        .into_iter()
+        .find_map(|(path, place)| Some((path.filter(|it| !it.is_empty())?, place)))
+    {
+        Some((path, place)) => {
+            draft.origins.note("config-file", path, place);
+            apply_file(&mut draft, Path::new(path), &given, &environment)?;
+        }
+        None => apply_given(&mut draft, &given, &environment)?,
+    }
+    if given.version {
+        return Ok(Asked::Version(draft.reported_version));
+    }
+    draft.finish(otel).map(|settings| Asked::Serve(Box::new(settings)))
+}
+
+/// All flags, for people.
+pub(crate) fn help(program: &str) -> String {
+    let mut lines = vec![
+        format!("Usage: {program} [flags]"),
+        String::new(),
+        "Each flag may be given as --flag value, --flag=value, or as a variable ETCD_FLAG."
+            .to_owned(),
+        String::new(),
+    ];
+    for flag in table::flags() {
+        lines.push(format!("  --{} {}", flag.name, flag.default));
+        lines.push(format!("      {}", flag.help()));
+    }
+    lines.join("\n")
+}
+
+/// The same, for completion and the manual. Lines are read by `command_line`, as Go reads them.
+pub fn grammar() -> clap::Command {
+    let argument = |flag: &Flag| {
+        let argument = clap::Arg::new(flag.name).long(flag.name).help(flag.help());
+        let default = Some(flag.default.trim_matches('\'')).filter(|it| !it.is_empty());
+        let argument = argument.default_value(default);
+        match flag.kind {
+            Kind::Bool => argument.value_name("BOOL").num_args(0..=1).require_equals(true),
+            Kind::Duration => argument.value_name("DURATION"),
+            Kind::Text => argument.value_name("VALUE"),
+        }
+    };
+    clap::Command::new("server")
+        .about("Run one member of a cluster; takes etcd's flags and ETCD_* variables")
+        .args(table::flags().map(argument))
+}
+
+fn text(argument: OsString) -> Result<String, String> {
+    argument.into_string().map_err(|bad| match bad.to_string_lossy() {
+        flag if flag.starts_with("--") => format!("{}: not UTF-8", secrets::name_only(&flag)),
+        _ => "a value on the command line is not UTF-8".to_owned(),
+    })
+}
+
+/// The variable that stands for a flag.
+fn variable(flag: &str) -> String {
+    format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
+}
+
+fn etcd_variables(
+    environment: Vec<(OsString, OsString)>,
+) -> Result<BTreeMap<String, String>, String> {
+    let ours = environment.into_iter().filter_map(|(name, value)| {
+        let name = name.into_string().ok().filter(|name| name.starts_with("ETCD_"))?;
+        Some((name, value))
+    });
+    ours.map(|(name, value)| match value.into_string() {
+        Ok(value) => Ok((name, value)),
+        Err(_) => Err(format!("{name}: not UTF-8")),
+    })
+    .collect()
+}
+
+/// The file alone counts, as in etcd. Flags and variables are reported as unused.
+fn apply_file(
+    draft: &mut Draft,
+    path: &Path,
+    given: &Given,
+    environment: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let file = config_file::read(path)?;
+    for (loss, text) in &file.unused {
+        draft.unused(*loss, text.clone())?;
+    }
+    for Setting { flag, value, items, place, .. } in file.settings.values() {
+        match apply(draft, flag, value, place) {
+            Err(problem) if file.is_dormant(flag.name) => draft.warnings.push(problem),
+            outcome => outcome?,
+        }
+        if let (Some(names), Some(items)) = (allowed_names(draft, flag.name), items) {
+            // The flag would cut "Example, Inc." in two, and let in a certificate of "Example".
+            names.clone_from(items);
+        }
+    }
+    for (name, value) in environment {
+        if !value.is_empty() && table::flags().all(|flag| variable(flag.name) != *name) {
+            unknown_variable(draft, name)?;
+        }
+    }
+    // With a file, etcd advertises its default URL when none is given.
+    draft.given.insert("advertise-client-urls");
+    for flag in table::flags().map(|flag| flag.name).filter(|flag| *flag != "config-file") {
+        let in_force = file.settings.get(flag).map(|setting| &*setting.value);
+        let from_variable = environment.get(&variable(flag)).filter(|value| !value.is_empty());
+        for (place, value) in
+            [(format!("--{flag}"), given.value(flag)), (variable(flag), from_variable)]
+        {
+            let Some(value) = value else { continue };
+            let text =
+                format!("{place}={}: not used, only {} counts", shown(flag, value), path.display());
+            draft.unused(Loss::of_value(flag, value, in_force), text)?;
+        }
+    }
+    Ok(())
+}
+
+/// Warns of a variable that names no setting, or refuses it if it resembles one that must not be lost.
+fn unknown_variable(draft: &mut Draft, name: &str) -> Result<(), String> {
+    let loss = Loss::of_name(name.trim_start_matches("ETCD_"));
+    let hint = table::suggestion(name, variable);
+    draft.unused(loss, format!("{}: no such setting{hint}", secrets::name_only(name)))
+}
+
+fn apply_given(
+    draft: &mut Draft,
+    given: &Given,
+    environment: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    for (name, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
+        let Some(flag) = table::flags().find(|flag| variable(flag.name) == *name) else {
+            unknown_variable(draft, name)?;
+            continue;
+        };
+        let Some(stronger) = given.value(flag.name) else {
+            apply_spelt_as_in_go(draft, flag, value, name)?;
+            continue;
+        };
+        let loss = Loss::of_value(flag.name, value, Some(stronger));
+        let (value, stronger) = (shown(flag.name, value), shown(flag.name, stronger));
+        draft.unused(
+            loss,
+            format!("{name}={value}: not used, --{}={stronger} is given too", flag.name),
+        )?;
+    }
+    for (name, value) in &given.values {
+        if let Some(flag) = table::find(name) {
+            apply_spelt_as_in_go(draft, flag, value, &format!("--{name}"))?;
+        }
+        if let Some(later) = given.value(name).filter(|later| *later != value) {
+            let (value, later) = (shown(name, value), shown(name, later));
+            let lost = format!("--{name}={value}: not used, --{name}={later} is given later");
+            draft.warnings.push(lost);
+        }
+    }
+    Ok(())
+}
+
+/// Applies a flag or a variable, where a number may be written as `0x10` or `1_000`.
+fn apply_spelt_as_in_go(
+    draft: &mut Draft,
+    flag: &Flag,
+    value: &str,
+    place: &str,
+) -> Result<(), String> {
+    match go_integer(value, terminal::stands_in_for_etcd()).filter(|_| flag.is_number()) {
+        Some(number) => apply(draft, flag, &number.to_string(), place),
+        None => apply(draft, flag, value, place),
+    }
+}
+
+/// Applies one setting that came from `place`.
+fn apply(draft: &mut Draft, flag: &Flag, value: &str, place: &str) -> Result<(), String> {
+    let Flag { name, default, .. } = flag;
+    draft.origins.note(name, value, place);
+    match flag.effect {
+        Effect::Set(set, help) => {
+            check(draft, name, value).and_then(|()| set(draft, value)).map_err(|problem| {
+                let value = secrets::quoted(name, value);
+                format!("invalid value {value} for {place}: {problem}\n  --{name} {default}\n      {help}")
+            })?;
+            draft.given.insert(name);
+        }
+        Effect::Ignored(reason) => {
+            if default.trim_matches('\'') != value {
+                draft.warnings.push(format!("{place}={}: {reason}", shown(name, value)));
+            }
+        }
+        Effect::Refused(harmless, reason) => {
+            if !harmless.contains(&value) {
+                return Err(format!("{place}={} can't be served: {reason}", shown(name, value)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Refuses what a flag's own parser would take for something else.
+fn check(draft: &mut Draft, flag: &str, value: &str) -> Result<(), values::ValueError> {
+    // Later errors would quote it as a path.
+    if secrets::is_key_material(value) {
+        return Err("give the path of a file, not its content".to_owned());
+    }
+    let restricts = flag == "host-whitelist" || allowed_names(draft, flag).is_some();
+    if restricts && !value.is_empty() && value.split(',').all(|name| name.trim().is_empty()) {
+        return Err("the list has no name, and would restrict nothing".to_owned());
+    }
+    // Typically the carriage return of an environment file that was written on Windows.
+    if ["data-dir", "initial-cluster-token"].contains(&flag) && value.contains(char::is_control) {
+        let value = secrets::quoted(flag, value);
+        draft.first_start_errors.push(format!("--{flag} {value} holds a control character"));
+    }
+    Ok(())
+}
+
+/// The names that certificates must have, if `flag` sets any.
+fn allowed_names<'d>(draft: &'d mut Draft, flag: &str) -> Option<&'d mut Vec<String>> {
+    match flag {
+        "client-cert-allowed-cn" => Some(&mut draft.client_tls.allowed_cns),
+        "client-cert-allowed-hostname" => Some(&mut draft.client_tls.allowed_hostnames),
+        "peer-cert-allowed-cn" => Some(&mut draft.peer_tls.allowed_cns),
+        "peer-cert-allowed-hostname" => Some(&mut draft.peer_tls.allowed_hostnames),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

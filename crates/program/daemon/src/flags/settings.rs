@@ -1,0 +1,419 @@
+//! Settings while they are collected, and the checks that look at several of them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::Duration,
+};
+
+use quorate_cli_common::{
+    datadir::holds_member,
+    flags::{initial_cluster, values},
+    logging::LogConfig,
+};
+use quorate_etcd_api::{HttpAccess, Limits, auth::AuthSettings};
+use quorate_etcd_server::{AutoCompaction, BackupSchedule, ServerConfig, TikvSettings};
+use quorate_net::Limits as PeerLimits;
+use quorate_tls::Policy;
+
+use super::{
+    Settings, consensus::ConsensusDraft, effective::Origins, tls::TlsDraft, upkeep::UpkeepDraft,
+};
+use crate::{discovery::Discovery, traces::OtelVariables};
+
+/// The longest election timeout, in milliseconds (etcd's limit).
+const ELECTION_MS_MAX: u64 = 50_000;
+/// An election waits for at least this many signs of life (etcd's limit).
+const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
+/// Watches are told of their progress no more often than this (etcd's limit).
+const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// What a frame holds beside one request: the envelope of the command, the entry's head, the message's fields. Far below this.
+const FRAME_OVERHEAD_BYTES: usize = 64 << 10;
+
+/// What was given so far; everything else stands at its default.
+#[derive(Debug)]
+pub(super) struct Draft {
+    pub(super) given: BTreeSet<&'static str>,
+    pub(super) warnings: Vec<String>,
+    /// Errors at a first start; warnings once the data directory holds a member.
+    pub(super) first_start_errors: Vec<String>,
+    pub(super) name: String,
+    pub(super) data_dir: String,
+    pub(super) listen_client_urls: Vec<String>,
+    pub(super) listen_client_http_urls: Vec<String>,
+    pub(super) http: HttpAccess,
+    pub(super) has_console: bool,
+    pub(super) origins: Origins,
+    pub(super) limits: Limits,
+    pub(super) listen_metrics_urls: Vec<String>,
+    pub(super) advertise_client_urls: Vec<String>,
+    pub(super) listen_peer_urls: Vec<String>,
+    pub(super) initial_advertise_peer_urls: Vec<String>,
+    pub(super) initial_cluster: BTreeMap<String, Vec<String>>,
+    pub(super) join_urls: Vec<String>,
+    pub(super) site: super::table::sites::SiteFlags,
+    pub(super) initial_cluster_token: String,
+    /// Whether the cluster is said to exist already.
+    pub(super) existing: bool,
+    pub(super) forces_new_cluster: bool,
+    pub(super) replaces_damaged: bool,
+    pub(super) compresses_for_peers: bool,
+    pub(super) compressed_round_trip_min: Duration,
+    pub(super) speaks_http_to_peers: bool,
+    pub(super) backups: BackupSchedule,
+    pub(super) quantum: super::quantum::QuantumDraft,
+    pub(super) tikv: TikvSettings,
+    pub(super) learners_max: usize,
+    pub(super) upkeep: UpkeepDraft,
+    pub(super) discovery: Discovery,
+    pub(super) read_leases: bool,
+    pub(super) snapshot_bytes_per_second: u64,
+    pub(super) disk_reserve_bytes: Option<u64>,
+    pub(super) heartbeat_ms: u64,
+    pub(super) election_ms: u64,
+    pub(super) adaptive_timeout: bool,
+    pub(super) snapshot_count: u64,
+    pub(super) snapshot_catchup_entries: u64,
+    pub(super) quota_backend_bytes: i64,
+    pub(super) max_request_bytes: u32,
+    pub(super) max_txn_ops: usize,
+    pub(super) client_threads: usize,
+    pub(super) compaction_mode: CompactionMode,
+    pub(super) compaction_retention: String,
+    pub(super) progress_interval: Duration,
+    pub(super) auth: AuthSettings,
+    pub(super) serializable_age_max: Duration,
+    pub(super) cluster_ready_wait: Duration,
+    pub(super) reported_version: String,
+    pub(super) flight_recorder_bytes: usize,
+    pub(super) memtable_bytes: usize,
+    pub(super) unsafe_no_fsync: bool,
+    #[cfg(feature = "mutants")]
+    pub(super) breaks: quorate_etcd_server::Breaks,
+    pub(super) consensus: ConsensusDraft,
+    pub(super) client_tls: TlsDraft,
+    pub(super) peer_tls: TlsDraft,
+    pub(super) tls_policy: Policy,
+    pub(super) self_signed_years: u16,
+    pub(super) log: LogConfig,
+}
+
+/// What `--auto-compaction-retention` counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CompactionMode {
+    Periodic,
+    Revision,
+}
+
+impl Default for Draft {
+    fn default() -> Self {
+        let server = ServerConfig::default();
+        let url = |port| vec![format!("http://localhost:{port}")];
+        Self {
+            given: BTreeSet::new(),
+            warnings: Vec::new(),
+            first_start_errors: Vec::new(),
+            name: server.name,
+            data_dir: String::new(),
+            listen_client_urls: url(2379),
+            listen_client_http_urls: Vec::new(),
+            http: server.http,
+            has_console: true,
+            origins: Origins::default(),
+            limits: server.limits,
+            listen_metrics_urls: Vec::new(),
+            advertise_client_urls: url(2379),
+            listen_peer_urls: url(2380),
+            initial_advertise_peer_urls: url(2380),
+            initial_cluster: BTreeMap::new(),
+            join_urls: Vec::new(),
+            site: super::table::sites::SiteFlags::default(),
+            initial_cluster_token: server.initial_cluster_token,
+            existing: false,
+            forces_new_cluster: false,
+            replaces_damaged: server.replaces_damaged,
+            compresses_for_peers: server.compresses_for_peers,
+            compressed_round_trip_min: server.compressed_round_trip_min,
+            speaks_http_to_peers: server.speaks_http_to_peers,
+            backups: server.backups,
+            quantum: super::quantum::QuantumDraft::default(),
+            tikv: server.tikv,
+            learners_max: server.learners_max,
+            upkeep: UpkeepDraft::default(),
+            discovery: Discovery::default(),
+            read_leases: server.read_leases,
+            snapshot_bytes_per_second: server.snapshot_bytes_per_second,
+            disk_reserve_bytes: None,
+            adaptive_timeout: server.adaptive_timeout,
+            heartbeat_ms: 100,
+            election_ms: 1000,
+            snapshot_count: server.snapshot_count,
+            snapshot_catchup_entries: server.snapshot_catchup_entries,
+            quota_backend_bytes: 0,
+            max_request_bytes: server.max_request_bytes,
+            max_txn_ops: server.max_txn_ops,
+            client_threads: server.client_threads,
+            compaction_mode: CompactionMode::Periodic,
+            compaction_retention: "0".to_owned(),
+            cluster_ready_wait: server.cluster_ready_wait,
+            progress_interval: server.watch_progress_notify_interval,
+            auth: server.auth,
+            serializable_age_max: server.serializable_age_max,
+            reported_version: server.reported_version,
+            flight_recorder_bytes: server.flight_recorder_bytes,
+            memtable_bytes: server.memtable_bytes,
+            unsafe_no_fsync: false,
+            #[cfg(feature = "mutants")]
+            breaks: quorate_etcd_server::Breaks::default(),
+            consensus: ConsensusDraft::default(),
+            client_tls: TlsDraft::default(),
+            peer_tls: TlsDraft::default(),
+            tls_policy: Policy::default(),
+            self_signed_years: 1,
+            log: LogConfig::default(),
+        }
+    }
+}
+
+impl Draft {
+    /// Checks what concerns several settings at once, and gives the whole.
+    ///
+    /// # Errors
+    /// A text that names the flags and their values.
+    pub(super) fn finish(mut self, otel: OtelVariables) -> Result<Settings, String> {
+        self.check_times()?;
+        self.check_sizes()?;
+        self.log.check()?;
+        self.check_join()?;
+        self.discovery.check(!self.initial_cluster.is_empty())?;
+        if self.given.contains("listen-client-urls")
+            && !self.given.contains("advertise-client-urls")
+        {
+            return Err(
+                "--advertise-client-urls is required when --listen-client-urls is set".to_owned()
+            );
+        }
+        let has_flag = |flag: &str| {
+            self.given.contains(flag) || self.given.contains(&*format!("experimental-{flag}"))
+        };
+        let traces = otel.apply(&mut self.upkeep.reporting.traces, has_flag, &mut self.warnings);
+        let data_dir = self.data_dir();
+        let consensus = self.consensus()?;
+        self.upkeep.reporting.evidence = consensus.evidence();
+        let tls = self.tls(&data_dir)?;
+        let entropy = self.entropy()?;
+        self.check_backup_keys()?;
+        self.note_tikv_flags();
+        let is_member =
+            self.join_urls.is_empty() && !matches!(consensus, crate::consensus::Consensus::Bft(_));
+        let uplink = self.site.open(is_member, self.tls_policy.clone())?;
+        self.tikv.requires_certificates =
+            tls.client.as_ref().is_some_and(|plan| plan.config.requires_client_cert);
+        let was_used = holds_member(&data_dir);
+        if !was_used && !self.first_start_errors.is_empty() {
+            return Err(self.first_start_errors.join("\n"));
+        }
+        self.warnings.append(&mut self.first_start_errors);
+        let joins = self.existing && !was_used;
+        let auto_compaction = self.auto_compaction()?;
+        let initial_cluster = initial_cluster::checked(
+            &self.name,
+            &self.initial_advertise_peer_urls,
+            &self.initial_cluster,
+            was_used,
+        )?;
+        let listen = |flag, urls| addresses(flag, urls, values::client_address);
+        let listen_client = listen("--listen-client-urls", &self.listen_client_urls)?;
+        let listen_client_http =
+            listen("--listen-client-http-urls", &self.listen_client_http_urls)?;
+        let listen_metrics = listen("--listen-metrics-urls", &self.listen_metrics_urls)?;
+        let server = ServerConfig {
+            build: crate::version::build(),
+            data_dir,
+            listen_client,
+            listen_client_http,
+            http: self.http,
+            listen_metrics,
+            advertise_client_urls: self.advertise_client_urls,
+            listen_peer: addresses(
+                "--listen-peer-urls",
+                &self.listen_peer_urls,
+                values::peer_address,
+            )?,
+            initial_cluster,
+            joins,
+            new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
+            // Set with the mode's keys, in `run_mode`.
+            is_accountable: false,
+            forces_new_cluster: self.forces_new_cluster,
+            replaces_damaged: self.replaces_damaged,
+            advice: self.upkeep.advice.clone(),
+            recovery_auto: self.upkeep.recovery_auto.clone(),
+            leader_preference: self.upkeep.leader_preference.clone(),
+            leader_hold_time: self.upkeep.leader_hold_time,
+            known_damage: None,
+            client_tls: None,
+            peer_tls: None,
+            compresses_for_peers: self.compresses_for_peers,
+            compressed_round_trip_min: self.compressed_round_trip_min,
+            speaks_http_to_peers: self.speaks_http_to_peers,
+            backups: self.backups,
+            tikv: self.tikv,
+            uplink,
+            learners_max: self.learners_max,
+            changes_need_connections: self.upkeep.changes_need_connections,
+            corruption_checks: self.upkeep.corruption_checks(),
+            start_defragment_bytes: self.upkeep.start_defragment_bytes,
+            defragments_unasked: self.upkeep.defragments_unasked,
+            etcd_wal_dir: self.upkeep.etcd_wal_dir.clone(),
+            reporting: self.upkeep.reporting,
+            read_leases: self.read_leases,
+            snapshot_bytes_per_second: self.snapshot_bytes_per_second,
+            disk: quorate_etcd_server::DiskSettings {
+                reserve_bytes: self.disk_reserve_bytes,
+                ..Default::default()
+            },
+            adaptive_timeout: self.adaptive_timeout,
+            quiesces: false,
+            initial_cluster_token: self.initial_cluster_token,
+            heartbeat_interval: Duration::from_millis(self.heartbeat_ms),
+            election_timeout: Duration::from_millis(self.election_ms),
+            snapshot_count: self.snapshot_count,
+            snapshot_catchup_entries: self.snapshot_catchup_entries,
+            // A negative quota switches the limit off, as in etcd.
+            quota_backend_bytes: u64::try_from(self.quota_backend_bytes).unwrap_or(u64::MAX),
+            max_request_bytes: self.max_request_bytes,
+            max_txn_ops: self.max_txn_ops,
+            client_threads: self.client_threads,
+            limits: self.limits,
+            auto_compaction,
+            cluster_ready_wait: self.cluster_ready_wait,
+            lease_checkpoint_interval: ServerConfig::default().lease_checkpoint_interval,
+            watch_progress_notify_interval: self.progress_interval,
+            auth: AuthSettings {
+                client_cert_auth: self.client_tls.requires_client_cert,
+                ..self.auth
+            },
+            serializable_age_max: self.serializable_age_max,
+            reported_version: self.reported_version,
+            wal_segment_bytes: None,
+            apply_bytes_max: None,
+            defragment_step_bytes: None,
+            store_limits: quorate_etcd_kv::StoreLimits::default(),
+            memtable_bytes: self.memtable_bytes,
+            lower_limits: None,
+            flight_recorder_bytes: self.flight_recorder_bytes,
+            unsafe_no_fsync: self.unsafe_no_fsync,
+            #[cfg(feature = "mutants")]
+            breaks: self.breaks,
+            name: self.name,
+        };
+        Ok(Settings {
+            console: self.has_console.then(|| self.origins.in_force(&server)),
+            server,
+            join_urls: self.join_urls,
+            tls,
+            consensus,
+            entropy,
+            log: self.log,
+            discovery: if was_used { Discovery::default() } else { self.discovery },
+            traces,
+            warnings: self.warnings,
+        })
+    }
+
+    fn check_times(&mut self) -> Result<(), String> {
+        let (heartbeat, election) = (self.heartbeat_ms, self.election_ms);
+        if heartbeat == 0 {
+            return Err(format!("--heartbeat-interval must be >0 (set to {heartbeat}ms)"));
+        }
+        if election < heartbeat.saturating_mul(HEARTBEATS_PER_ELECTION_MIN) {
+            return Err(format!(
+                "--election-timeout[{election}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
+            ));
+        }
+        if election > ELECTION_MS_MAX {
+            return Err(format!(
+                "--election-timeout[{election}ms] is too long, and should be set less than {ELECTION_MS_MAX}ms"
+            ));
+        }
+        if self.progress_interval < PROGRESS_INTERVAL_MIN {
+            self.warnings.push(format!(
+                "--watch-progress-notify-interval[{:?}] is raised to {PROGRESS_INTERVAL_MIN:?}",
+                self.progress_interval
+            ));
+            self.progress_interval = PROGRESS_INTERVAL_MIN;
+        }
+        Ok(())
+    }
+
+    /// What a client may send must fit into one frame between members: a larger entry would reach nobody, and nothing behind it
+    /// either. All members have the same limit for frames, whatever their flags say.
+    fn check_sizes(&self) -> Result<(), String> {
+        let (request, largest) = (self.max_request_bytes as usize, request_bytes_max());
+        if request > largest {
+            return Err(format!(
+                "--max-request-bytes[{request}] should be at most {largest}: members send each other no more than {} bytes at a time",
+                PeerLimits::default().frame_bytes_max
+            ));
+        }
+        let (held, least) = (self.limits.client_bytes_max, 4 * request);
+        if held < least {
+            return Err(format!(
+                "--max-client-bytes[{held}] should be at least {least}, four times --max-request-bytes: one request would close its connection"
+            ));
+        }
+        Ok(())
+    }
+
+    fn data_dir(&self) -> PathBuf {
+        if self.data_dir.is_empty() {
+            PathBuf::from(format!("{}.etcd", self.name))
+        } else {
+            PathBuf::from(&self.data_dir)
+        }
+    }
+
+    fn auto_compaction(&self) -> Result<AutoCompaction, String> {
+        let text = self.compaction_retention.as_str();
+        let problem =
+            |problem| format!("invalid value {text:?} for --auto-compaction-retention: {problem}");
+        Ok(match self.compaction_mode {
+            CompactionMode::Revision => match values::number(text).map_err(problem)? {
+                0 => AutoCompaction::Off,
+                count if count > 0 => AutoCompaction::Revision(count),
+                _ => return Err(problem("less than nothing".to_owned())),
+            },
+            CompactionMode::Periodic => match periodic(text).map_err(problem)? {
+                Duration::ZERO => AutoCompaction::Off,
+                age => AutoCompaction::Periodic(age),
+            },
+        })
+    }
+}
+
+/// The largest request that fits into a frame between members, with what is around it there.
+pub(super) fn request_bytes_max() -> usize {
+    PeerLimits::default().frame_bytes_max - FRAME_OVERHEAD_BYTES
+}
+
+/// A plain number counts hours.
+fn periodic(text: &str) -> Result<Duration, values::ValueError> {
+    match text.parse::<u32>() {
+        _ if text.is_empty() => Ok(Duration::ZERO),
+        Ok(hours) => Ok(Duration::from_secs(u64::from(hours) * 3600)),
+        Err(_) => values::duration(text),
+    }
+}
+
+fn addresses<T>(
+    flag: &str,
+    urls: &[String],
+    read: fn(&str) -> Result<T, values::ValueError>,
+) -> Result<Vec<T>, String> {
+    let address = |url: &String| {
+        read(url).map_err(|problem| format!("invalid value {url:?} for {flag}: {problem}"))
+    };
+    urls.iter().map(address).collect()
+}

@@ -1,0 +1,101 @@
+//! Flags of tokens and passwords.
+
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
+
+use quorate_cli_common::flags::values::{self, ValueError};
+use quorate_etcd_api::auth::{AuthSettings, Jwt, PASSWORD_BYTES_MAX};
+
+use super::{Flag, used::text};
+use crate::flags::settings::Draft;
+
+const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
+
+/// In the order of `etcd --help`.
+pub(in super::super) const FLAGS: &[Flag] = &[
+    text(
+        "auth-token",
+        "'simple'",
+        token,
+        "'simple', or 'jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m'.",
+    ),
+    text("bcrypt-cost", "'10'", bcrypt_cost, "What hashing a new password costs, from 4 to 31."),
+    text(
+        "auth-token-ttl",
+        "'300'",
+        token_ttl,
+        "Seconds that a simple token lasts when it is not used.",
+    ),
+    text(
+        "auth-password-min-length",
+        "'0'",
+        password_min_length,
+        "The fewest characters of a new password (Quorate's own flag).",
+    ),
+];
+
+fn token(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    let mut parts = value.split(',');
+    draft.auth.jwt = match parts.next() {
+        Some("simple" | "") => None,
+        Some("jwt") => Some(Arc::new(jwt(parts, &mut draft.warnings)?)),
+        _ => return Err("must begin with simple or jwt".to_owned()),
+    };
+    Ok(())
+}
+
+fn jwt<'v>(
+    parts: impl Iterator<Item = &'v str>,
+    warnings: &mut Vec<String>,
+) -> Result<Jwt, ValueError> {
+    let mut options = BTreeMap::new();
+    for part in parts {
+        let (name, value) =
+            part.split_once('=').ok_or_else(|| "an option is not NAME=VALUE".to_owned())?;
+        if options.insert(name, value).is_some() {
+            return Err("an option is given twice".to_owned());
+        }
+    }
+    let mut file = |name| match options.remove(name) {
+        None | Some("") => Ok(Vec::new()),
+        // Not the path: a shared secret may stand in its place.
+        Some(path) => std::fs::read(path).map_err(|error| format!("the file of {name}: {error}")),
+    };
+    let (public, private) = (file("pub-key")?, file("priv-key")?);
+    let ttl = values::duration(options.remove("ttl").unwrap_or("5m"))?;
+    let method = options.remove("sign-method").unwrap_or_default();
+    if !options.is_empty() {
+        warnings.push(
+            "--auth-token has only the options sign-method, pub-key, priv-key and ttl".into(),
+        );
+    }
+    Jwt::new(method, &public, &private, ttl).map_err(|error| error.to_string())
+}
+
+/// etcd starts with a cost that there is not.
+fn bcrypt_cost(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    let cost = values::number(value)?;
+    if BCRYPT_COSTS.contains(&cost) {
+        draft.auth.bcrypt_cost = cost;
+    } else {
+        let kept = draft.auth.bcrypt_cost;
+        draft.warnings.push(format!("--bcrypt-cost {cost} is not from 4 to 31: {kept} is taken"));
+    }
+    Ok(())
+}
+
+fn token_ttl(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.auth.token_ttl = match values::number(value)? {
+        0 => AuthSettings::default().token_ttl,
+        seconds => Duration::from_secs(seconds),
+    };
+    Ok(())
+}
+
+fn password_min_length(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    let chars: u8 = values::number(value)?;
+    if usize::from(chars) > PASSWORD_BYTES_MAX {
+        return Err(format!("no password is longer than {PASSWORD_BYTES_MAX}"));
+    }
+    draft.auth.password_chars_min = chars;
+    Ok(())
+}

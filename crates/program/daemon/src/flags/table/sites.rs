@@ -1,0 +1,115 @@
+//! The flags that make a cluster a site.
+
+#![allow(clippy::unnecessary_wraps, reason = "all setters have the type of those that can fail")]
+
+use std::{path::PathBuf, sync::Arc};
+
+use quorate_cli_common::flags::values::{self, ValueError};
+use quorate_etcd_api::sites::UplinkConfig;
+use quorate_tls::{CertificateFiles, Tls, TlsConfig};
+
+use super::{Flag, used::text};
+use crate::flags::settings::Draft;
+
+pub(super) const FLAGS: &[Flag] = &[
+    text(
+        "site-parent",
+        "''",
+        parent,
+        "Run as a site: NAME=URL,URL with the site's name and client URLs of its parent.",
+    ),
+    text(
+        "site-cert-file",
+        "''",
+        |draft, text| file(&mut draft.site.cert_file, text),
+        "The certificate that a site shows to its parent; its common name is the site's name.",
+    ),
+    text(
+        "site-key-file",
+        "''",
+        |draft, text| file(&mut draft.site.key_file, text),
+        "The key of --site-cert-file.",
+    ),
+    text(
+        "site-trusted-ca-file",
+        "''",
+        |draft, text| file(&mut draft.site.trusted_ca_file, text),
+        "The authorities that certify the parent; without it, those of the system.",
+    ),
+];
+
+/// How a site reaches its parent. Without URLs this cluster is none.
+#[derive(Clone, Debug, Default)]
+pub(in crate::flags) struct SiteFlags {
+    name: String,
+    urls: Vec<String>,
+    cert_file: Option<PathBuf>,
+    key_file: Option<PathBuf>,
+    trusted_ca_file: Option<PathBuf>,
+}
+
+impl SiteFlags {
+    /// Refuses files that would not count, and a site that is no member of a Raft cluster.
+    fn check(&self, is_member: bool) -> Result<(), String> {
+        let has_files =
+            [&self.cert_file, &self.key_file, &self.trusted_ca_file].iter().any(|it| it.is_some());
+        let is_plain = self.urls.is_empty() || self.urls.iter().any(|url| url.starts_with("http:"));
+        let problem = if self.cert_file.is_some() != self.key_file.is_some() {
+            "--site-cert-file and --site-key-file go together"
+        } else if has_files && is_plain {
+            "a site's TLS files need --site-parent with https URLs only"
+        } else if !self.urls.is_empty() && !is_member {
+            "--site-parent goes neither with --tikv-join nor with --consensus bft"
+        } else {
+            return Ok(());
+        };
+        Err(problem.to_owned())
+    }
+
+    /// Checks the flags, and reads their files.
+    pub(in crate::flags) fn open(
+        &self,
+        is_member: bool,
+        policy: quorate_tls::Policy,
+    ) -> Result<Option<UplinkConfig>, String> {
+        self.check(is_member)?;
+        if self.urls.is_empty() {
+            return Ok(None);
+        }
+        let files = self.cert_file.clone().zip(self.key_file.clone());
+        let config = TlsConfig {
+            client_identity: files
+                .map(|(cert_file, key_file)| CertificateFiles { cert_file, key_file }),
+            trusted_ca_file: self.trusted_ca_file.clone(),
+            policy,
+            ..TlsConfig::default()
+        };
+        let is_secure = self.urls.iter().any(|url| url.starts_with("https:"));
+        let tls = is_secure.then(|| Tls::open(config)).transpose();
+        let tls = tls
+            .map_err(|error| format!("TLS for --site-parent: {:#}", anyhow::Error::from(error)))?
+            .map(Arc::new);
+        Ok(Some(UplinkConfig { name: self.name.clone(), urls: self.urls.clone(), tls }))
+    }
+}
+
+fn parent(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    if text.is_empty() {
+        draft.site.urls.clear();
+        return Ok(());
+    }
+    let (name, urls) =
+        text.split_once('=').ok_or("expected NAME=URL, such as shop=https://hq:2379")?;
+    let urls = values::urls(urls)?;
+    quorate_sites::check_site_name(name)?;
+    if !urls.iter().all(|url| url.starts_with("http")) {
+        return Err("a parent's URL begins with http:// or https://".to_owned());
+    }
+    (draft.site.name, draft.site.urls) = (name.to_owned(), urls);
+    Ok(())
+}
+
+fn file(path: &mut Option<PathBuf>, text: &str) -> Result<(), ValueError> {
+    *path = (!text.is_empty()).then(|| text.into());
+    Ok(())
+}

@@ -1,0 +1,219 @@
+//! `quorate pki`: makes a cluster's keys and certificates.
+
+use std::{ffi::OsString, path::PathBuf, time::Duration};
+
+use clap::{ArgGroup, Args, Parser, Subcommand};
+use quorate_cli_common::{CliError, output};
+use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
+use quorate_keys::signing::SignatureSuite;
+
+/// Make a cluster's root, certificates and signing keys
+#[derive(Debug, Parser)]
+#[command(name = "quorate pki")]
+struct Arguments {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Make a new directory with a root, an X.509 authority, and the keys of members and clients
+    Init(Init),
+    /// Add a member, store or client to a directory, or a member's next signing key
+    Issue(Issue),
+    /// Have the root revoke a member's signing key
+    Revoke(Revoke),
+}
+
+#[derive(Debug, Args)]
+struct Init {
+    /// Where the files go; it must be missing or empty
+    directory: PathBuf,
+    /// The members' names, separated by commas; NAME=ID binds the hexadecimal member id too
+    #[arg(long, required = true, value_delimiter = ',', value_parser = member)]
+    members: Vec<(String, Option<u64>)>,
+    /// The clients' user names, separated by commas
+    #[arg(long, value_delimiter = ',', default_value = "root")]
+    clients: Vec<String>,
+    /// The cluster's --initial-cluster-token
+    #[arg(long, default_value = "etcd-cluster")]
+    cluster: String,
+    /// Use ML-DSA-65 certificates, Ed25519 + ML-DSA-65 signing keys and an SLH-DSA root
+    #[arg(long)]
+    pq: bool,
+    #[command(flatten)]
+    terms: Terms,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("holder").required(true)))]
+#[command(mut_arg("hosts", |hosts| hosts.default_value_if("renew", "true", None)))]
+struct Issue {
+    /// What `quorate pki init` made
+    directory: PathBuf,
+    /// A member: it gets a certificate and a signing key
+    #[arg(long, group = "holder", value_name = "NAME")]
+    member: Option<String>,
+    /// A store that is not a member
+    #[arg(long, group = "holder", value_name = "NAME")]
+    store: Option<String>,
+    /// A client, by its user name
+    #[arg(long, group = "holder", value_name = "NAME")]
+    client: Option<String>,
+    /// The member that gets its next signing key
+    #[arg(long, group = "holder", value_name = "NAME")]
+    signing_key: Option<String>,
+    /// Bind this hexadecimal member id too, as `ctl member add` and `member list` print it
+    #[arg(long, conflicts_with_all = ["store", "client"], value_parser = member_id)]
+    member_id: Option<u64>,
+    /// The holder exists: write its next TLS key and certificate beside the old ones, with the last one's hosts and member id unless others are given
+    #[arg(long, conflicts_with = "signing_key")]
+    renew: bool,
+    #[command(flatten)]
+    terms: Terms,
+}
+
+#[derive(Debug, Args)]
+struct Terms {
+    /// Host names and addresses of the members, separated by commas; NAME=HOST is for one member only
+    #[arg(long, value_delimiter = ',', default_value = "localhost,127.0.0.1,::1")]
+    hosts: Vec<String>,
+    /// How many days the TLS certificates are valid
+    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=3650))]
+    days: u64,
+    /// The signing keys' suite, if not the directory's usual one: ed25519 or ed25519+ml-dsa-65
+    #[arg(long)]
+    suite: Option<SignatureSuite>,
+}
+
+#[derive(Debug, Args)]
+struct Revoke {
+    /// What `quorate pki init` made
+    directory: PathBuf,
+    /// The member's name
+    #[arg(long)]
+    member: String,
+    /// Which of its signing keys; the first is 1
+    #[arg(long)]
+    serial: u64,
+}
+
+/// Its verbs and flags, for completion and the manual.
+pub fn grammar() -> clap::Command {
+    <Arguments as clap::CommandFactory>::command()
+}
+
+/// Runs one verb, and prints what it wrote.
+pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+    let program = OsString::from("quorate pki");
+    let written = match Arguments::try_parse_from([program].into_iter().chain(arguments)) {
+        Ok(Arguments { verb: Verb::Init(init) }) => init.run()?,
+        Ok(Arguments { verb: Verb::Issue(issue) }) => issue.run()?,
+        Ok(Arguments { verb: Verb::Revoke(revoke) }) => revoke.run()?,
+        Err(error) if error.use_stderr() => return Err(CliError::Usage(error.to_string())),
+        Err(help) => return Ok(output::line(help)?),
+    };
+    Ok(output::line(format_args!("wrote {written}"))?)
+}
+
+impl Init {
+    fn run(self) -> anyhow::Result<String> {
+        let Self { directory, members, clients, cluster, pq, terms } = self;
+        let applicants = (members.iter().map(|(name, id)| (HolderRole::Member, name, *id)))
+            .chain(clients.iter().map(|name| (HolderRole::Client, name, None)))
+            .map(|(role, name, id)| terms.applicant(role, name, id));
+        let applicants: Vec<_> = applicants.collect();
+        terms.check_hosts(&applicants)?;
+        let root = PkiDirectory::init(&directory, &cluster, pq, &applicants)?.root_algorithm();
+        let certificates = if pq { "ml-dsa-65" } else { "ecdsa-p256" };
+        Ok(format!(
+            "{}: cluster {cluster}, root {root}, certificates {certificates}\n\
+             No member needs root.key or ca.key: keep them elsewhere.",
+            directory.display()
+        ))
+    }
+}
+
+impl Issue {
+    fn run(self) -> anyhow::Result<String> {
+        let rotates = self.signing_key.is_some();
+        let (role, name) = match (self.member.or(self.signing_key), self.store) {
+            (Some(name), _) => (HolderRole::Member, name),
+            (None, Some(name)) => (HolderRole::Store, name),
+            (None, None) => (HolderRole::Client, self.client.unwrap_or_default()),
+        };
+        let applicant = self.terms.applicant(role, &name, self.member_id);
+        self.terms.check_hosts(std::slice::from_ref(&applicant))?;
+        let pki = PkiDirectory::open(&self.directory)?;
+        let path = match (rotates, self.renew) {
+            (true, _) => pki.rotate(&applicant)?,
+            (false, true) => pki.renew(&applicant)?,
+            (false, false) => return Ok(pki.issue(&applicant)?.display().to_string()),
+        };
+        Ok(format!("{} and {}", path.display(), path.with_extension("key").display()))
+    }
+}
+
+impl Revoke {
+    fn run(self) -> anyhow::Result<String> {
+        let path = PkiDirectory::open(&self.directory)?.revoke(&self.member, self.serial)?;
+        Ok(path.display().to_string())
+    }
+}
+
+impl Terms {
+    fn applicant(&self, role: HolderRole, name: &str, member_id: Option<u64>) -> Applicant {
+        let hosts = self.hosts.iter().filter_map(|host| match host.split_once('=') {
+            Some((owner, host)) => (owner == name).then(|| host.to_owned()),
+            None => Some(host.clone()),
+        });
+        Applicant {
+            role,
+            name: name.to_owned(),
+            member_id,
+            hosts: hosts.collect(),
+            validity: Duration::from_hours(24 * self.days),
+            suite: self.suite,
+        }
+    }
+
+    fn check_hosts(&self, applicants: &[Applicant]) -> anyhow::Result<()> {
+        let servers = || applicants.iter().filter(|it| it.role != HolderRole::Client);
+        for (owner, _) in self.hosts.iter().filter_map(|host| host.split_once('=')) {
+            let is_known = servers().any(|server| server.name == owner);
+            anyhow::ensure!(is_known, "--hosts names {owner:?}, which is no member here");
+        }
+        match servers().find(|server| server.hosts.is_empty() && !self.hosts.is_empty()) {
+            Some(server) => anyhow::bail!("--hosts has no host for {:?}", server.name),
+            None => Ok(()),
+        }
+    }
+}
+
+fn member(text: &str) -> Result<(String, Option<u64>), String> {
+    match text.split_once('=') {
+        Some((name, id)) => Ok((name.to_owned(), Some(member_id(id)?))),
+        None => Ok((text.to_owned(), None)),
+    }
+}
+
+fn member_id(text: &str) -> Result<u64, String> {
+    let id = u64::from_str_radix(text, 16).ok().filter(|id| *id != 0);
+    id.ok_or_else(|| format!("{text:?} is no member id in hexadecimal"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_first_certificate_is_for_loopback_by_default() {
+        for (flags, count) in [("", 3), ("--renew", 0), ("--renew --hosts a", 1)] {
+            let line = format!("pki issue dir --member a {flags}");
+            let parsed = Arguments::try_parse_from(line.split_whitespace()).unwrap();
+            let Verb::Issue(Issue { terms, .. }) = parsed.verb else { panic!("{line}") };
+            assert_eq!(terms.hosts.len(), count, "{line}");
+            terms.check_hosts(&[terms.applicant(HolderRole::Member, "a", None)]).unwrap();
+        }
+    }
+}

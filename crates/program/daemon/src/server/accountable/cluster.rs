@@ -1,0 +1,105 @@
+//! What the accountant knows of its cluster during one round.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_accountable::{Accountant, AccountedCluster, Conviction, Signatory};
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_server::Handle;
+use quorate_node::DirectoryId;
+use quorate_raft::NodeId;
+
+pub(super) struct Cluster<'a> {
+    handle: &'a Handle,
+    me: Signatory,
+    leadership: (u64, Option<u64>),
+    voters: BTreeSet<u64>,
+    /// Empty for a member that has not started yet.
+    names: BTreeMap<u64, String>,
+}
+
+impl<'a> Cluster<'a> {
+    pub(super) fn of(handle: &'a Handle, me: Signatory) -> Self {
+        let (known, members) = handle.leadership_and_members();
+        let first = &handle.membership().members;
+        let fixed = |id| first.get(&NodeId(id)).map(|it| it.name.as_str());
+        let published = handle.members().into_iter().map(|it| (it.id, it.name));
+        Self {
+            handle,
+            me,
+            leadership: (known.term.0, known.leader.map(|leader| leader.0)),
+            voters: members.voters.iter().map(|voter| voter.0).collect(),
+            names: names(published.collect(), fixed),
+        }
+    }
+
+    pub(super) fn is_led_by(&self, member: NodeId) -> bool {
+        self.leadership.1 == Some(member.0)
+    }
+
+    pub(super) fn peers(&self) -> Vec<u64> {
+        self.names.keys().copied().filter(|id| *id != self.me.member).collect()
+    }
+
+    /// The proved misdeeds of present members. An alarm ends with its member's removal.
+    pub(super) fn accused(
+        &self,
+        accountant: &'a Accountant,
+    ) -> impl Iterator<Item = &'a Conviction> {
+        // Its directory was checked with the proof. Publishing another one must not end the alarm.
+        let is_member =
+            |it: &&Conviction| self.names.get(&it.by.member).is_some_and(|name| name == it.name());
+        accountant.convictions().filter(is_member)
+    }
+}
+
+/// Any member can write a name into the state, but not into this member's own identity, which
+/// gives the `fixed` ones. A liar that gave its own name to another member could sign under that
+/// member's id, and have it removed.
+fn names<'a>(
+    mut published: BTreeMap<u64, String>,
+    fixed: impl Fn(u64) -> Option<&'a str>,
+) -> BTreeMap<u64, String> {
+    let fixed = |id: &u64| Some((*id, fixed(*id).filter(|name| !name.is_empty())?));
+    let fixed: BTreeMap<_, _> = published.keys().filter_map(fixed).collect();
+    for (id, name) in &mut published {
+        if let Some(own) = fixed.get(id) {
+            (*own).clone_into(name);
+        } else if fixed.values().any(|taken| *taken == name.as_str()) {
+            name.clear();
+        }
+    }
+    published
+}
+
+impl AccountedCluster for Cluster<'_> {
+    fn leadership(&self) -> (u64, Option<u64>) {
+        self.leadership
+    }
+
+    fn admits(&self, by: Signatory, name: &str) -> bool {
+        let is_named = match self.names.get(&by.member).filter(|known| !known.is_empty()) {
+            Some(known) => known == name,
+            None => self.names.values().all(|taken| taken != name),
+        };
+        let has_directory =
+            || self.handle.host().knows(NodeId(by.member), DirectoryId(by.directory));
+        is_named && (by == self.me || has_directory())
+    }
+
+    fn voters(&self) -> BTreeSet<u64> {
+        self.voters.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_founders_name_cannot_be_given_to_another_member() {
+        let published = [(1, "x"), (2, "liar"), (3, "gone")].map(|(id, it)| (id, it.to_owned()));
+        let fixed = BTreeMap::from([(1, "liar"), (2, ""), (9, "gone")]);
+        let names = names(published.into(), |id| fixed.get(&id).copied());
+        assert_eq!(names.into_values().collect::<Vec<_>>(), ["liar", "", "gone"]);
+    }
+}

@@ -1,0 +1,294 @@
+//! Accountable mode in a server: one thread drives the member's [`Accountant`].
+//!
+//! The transport diverts votes and the accountants' packets into the `inbox`. The thread signs and
+//! checks them, writes the `journal`, and only then sends. Writes never wait for it; an election
+//! waits for one sync of the journal at the candidate and one at each voter. `calls` answers the
+//! console and `quorate ctl audit`.
+
+mod calls;
+mod cluster;
+mod duties;
+mod inbox;
+mod journal;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, bail, ensure};
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
+use quorate_accountable::{
+    Accountant, AccountantEffects, AccountedCluster, KeyRegistry, KeyState, PeerAnomaly,
+    RegistryChange, Signatory,
+};
+use quorate_cli_common::evidence::{MemberSigner, RootVerifier, holder_of};
+use quorate_etcd_api::metrics::Metrics;
+use quorate_etcd_server::{ACCOUNTABLE_REQUEST_BYTES_MAX, Handle, SYSTEM_GROUP, ServerConfig};
+use quorate_node::PeerMessage;
+use quorate_raft::NodeId;
+
+use self::{
+    cluster::Cluster,
+    duties::{AccountDuties, AccountStanding},
+    inbox::Input,
+    journal::Journal,
+};
+pub(crate) use self::{inbox::AccountInbox, journal::verify_journal};
+use crate::consensus::AccountKeys;
+
+/// How often a leader signs a batch.
+const BATCH_INTERVAL: Duration = Duration::from_millis(100);
+/// Every so many batch intervals, waiting records are written and a registration is repeated.
+const UPKEEP_TICKS: u64 = 10;
+/// After so many batch intervals under a leader, a mode that is not fixed is reported.
+const UNFIXED_TICKS_MAX: u64 = 100;
+
+/// Refuses what this mode does not cover.
+pub(crate) fn check_settings(config: &ServerConfig, join_urls: &[String]) -> anyhow::Result<()> {
+    for (is_set, flag, why) in [
+        (config.tikv.is_enabled || !join_urls.is_empty(), "--tikv", "regions are not signed"),
+        (config.uplink.is_some(), "--site-parent", "the records of sites are not screened"),
+        (config.unsafe_no_fsync, "--unsafe-no-fsync", "a member must remember what it has signed"),
+        (
+            config.forces_new_cluster,
+            "--force-new-cluster",
+            "it rewrites the log; restore a backup instead",
+        ),
+    ] {
+        ensure!(!is_set, "{flag} does not work with --consensus accountable: {why}");
+    }
+    ensure!(
+        config.max_request_bytes <= ACCOUNTABLE_REQUEST_BYTES_MAX,
+        "--max-request-bytes is at most {ACCOUNTABLE_REQUEST_BYTES_MAX} with --consensus accountable"
+    );
+    Ok(())
+}
+
+/// One member's accountant with its journal.
+#[derive(Debug)]
+pub(crate) struct Accounting {
+    handle: Handle,
+    metrics: Arc<Metrics>,
+    me: Signatory,
+    pub(crate) inbox: Arc<AccountInbox>,
+    /// Held until the journal is synced, so that no call reveals a statement before that.
+    books: Mutex<Books>,
+    /// Signalled after each round.
+    progress: Condvar,
+    stops: AtomicBool,
+    standing: Arc<Mutex<AccountStanding>>,
+}
+
+#[derive(Debug)]
+struct Books {
+    accountant: Accountant,
+    effects: AccountantEffects,
+    journal: Journal,
+    keys: AccountKeys,
+    registry: Option<Arc<KeyRegistry>>,
+    /// Whether every statement that was signed is durable.
+    is_settled: bool,
+    /// The ticks under a leader without a registry.
+    unfixed_ticks: u64,
+}
+
+impl Books {
+    fn key_state(&self) -> KeyState {
+        self.accountant.key_state(&holder_of(self.keys.keys.claims()))
+    }
+
+    fn is_registered(&self) -> bool {
+        let own = self.keys.keys.certificate.as_bytes();
+        self.registry.iter().flat_map(|it| &it.certificates).any(|known| known == own)
+    }
+
+    fn follow(&mut self, handle: &Handle) {
+        self.accountant.follow(handle.take_chain_feed());
+        if let Some(registry) = handle.key_registry()
+            && !self.registry.as_ref().is_some_and(|known| Arc::ptr_eq(known, &registry))
+        {
+            self.accountant.follow_registry(&registry, &mut self.effects);
+            self.registry = Some(registry);
+        }
+    }
+}
+
+impl Accounting {
+    /// Recovers the accountant from the journal in the data directory.
+    pub(crate) fn open(
+        handle: &Handle,
+        metrics: &Arc<Metrics>,
+        keys: &AccountKeys,
+    ) -> anyhow::Result<Arc<Self>> {
+        let identity = handle.membership();
+        ensure!(
+            !identity.me.is_witness(),
+            "a witness does not work with --consensus accountable: it has no entries to sign"
+        );
+        let directory = handle.card().directory.0;
+        let me = Signatory { cluster: identity.cluster_id, member: identity.me.0, directory };
+        let dir = &handle.host().config.data_dir;
+        let signer = Arc::new(MemberSigner(keys.keys.clone()));
+        let verifier = Arc::new(RootVerifier::Member(Box::new(keys.keys.clone())));
+        let accountant = Accountant::recover(me, signer, verifier, Journal::read(dir)?);
+        let mut books = Books {
+            journal: Journal::create(dir, &accountant.records())?,
+            accountant,
+            effects: AccountantEffects::default(),
+            keys: keys.clone(),
+            registry: None,
+            is_settled: true,
+            unfixed_ticks: 0,
+        };
+        books.follow(handle);
+        ensure!(
+            books.key_state() == KeyState::Current,
+            "--signing-cert-file {}: this key was revoked or replaced; `quorate pki issue` makes a new one",
+            keys.cert_file.display()
+        );
+        let standing = Arc::default();
+        metrics.subsystems.register(Arc::new(AccountDuties(Arc::clone(&standing))));
+        Ok(Arc::new(Self {
+            standing,
+            handle: handle.clone(),
+            metrics: Arc::clone(metrics),
+            me,
+            inbox: Arc::new(AccountInbox::new(identity.me)),
+            books: Mutex::new(books),
+            progress: Condvar::new(),
+            stops: AtomicBool::new(false),
+        }))
+    }
+
+    /// Ends [`Accounting::drive`] within a batch interval.
+    pub(crate) fn stop(&self) {
+        self.stops.store(true, Relaxed);
+    }
+
+    /// Runs until it is stopped.
+    ///
+    /// # Errors
+    /// The journal or the key failed, or the cluster runs in another mode.
+    pub(crate) fn drive(&self) -> anyhow::Result<()> {
+        let (mut due, mut ticks) = (Instant::now(), 0);
+        while !self.stops.load(Relaxed) {
+            let inputs = self.inbox.take(due);
+            let tick = (Instant::now() >= due).then(|| {
+                (due, ticks) = (Instant::now() + BATCH_INTERVAL, ticks + 1);
+                ticks
+            });
+            self.round(inputs, tick)?;
+        }
+        let books = &mut *self.books.lock();
+        books.journal.append(&mut books.effects.records, &books.accountant)
+    }
+
+    fn round(&self, inputs: Vec<(NodeId, Input)>, tick: Option<u64>) -> anyhow::Result<()> {
+        let mut guard = self.books.lock();
+        let books = &mut *guard;
+        books.is_settled = false;
+        books.follow(&self.handle);
+        let cluster = Cluster::of(&self.handle, self.me);
+        let (accountant, out) = (&mut books.accountant, &mut books.effects);
+        for ((peer, anomaly), count) in self.handle.take_anomalies() {
+            accountant.count_many(peer.0, anomaly, count);
+        }
+        for (peer, input) in inputs {
+            match input {
+                Input::Packet(packet) => accountant.receive(peer.0, &packet, &cluster, out),
+                Input::OwnVote(to, vote) => accountant.send_vote(to.0, &vote, out)?,
+                Input::Refused(anomaly, count) => accountant.count_many(peer.0, anomaly, count),
+                Input::RunsRaft if books.registry.is_none() && cluster.is_led_by(peer) => bail!(
+                    "this cluster runs --consensus raft, and this member was started with --consensus accountable"
+                ),
+                Input::RunsRaft => accountant.count(peer.0, PeerAnomaly::UnsignedVote),
+            }
+        }
+        match tick {
+            Some(_) => accountant.tick(&cluster, out)?,
+            None => accountant.acknowledge(&cluster, out)?,
+        }
+        let is_upkeep = tick.is_some_and(|tick| tick.is_multiple_of(UPKEEP_TICKS));
+        if std::mem::take(&mut out.must_sync) || is_upkeep {
+            books.journal.append(&mut out.records, accountant).context("keep signed statements")?;
+        }
+        books.is_settled = true;
+        self.carry_out(&mut books.effects, &cluster);
+        if tick.is_some() {
+            self.register(books, &cluster, is_upkeep);
+            self.report(books, &cluster);
+        }
+        drop(guard);
+        self.progress.notify_all();
+        Ok(())
+    }
+
+    fn carry_out(&self, effects: &mut AccountantEffects, cluster: &Cluster<'_>) {
+        for (to, packet) in effects.packets.drain(..) {
+            let body = Bytes::from(packet);
+            for peer in to.map_or_else(|| cluster.peers(), |to| vec![to]) {
+                let message = PeerMessage::ServiceRequest { id: 0, body: body.clone() };
+                // Raft repeats a lost vote, and the gossip a lost statement.
+                self.handle.host().send(NodeId(peer), message);
+            }
+        }
+        for (from, vote) in effects.votes.drain(..) {
+            let message = vote.map_entries(|()| Vec::new());
+            self.handle.take_peer_message(
+                NodeId(from),
+                PeerMessage::Raft { group: SYSTEM_GROUP, message },
+            );
+        }
+        for found in effects.alarms.drain(..) {
+            let (name, misdeed) = (found.name(), found.misdeed.description());
+            tracing::error!(name, misdeed, term = found.term, "a member's misdeed is proved");
+        }
+    }
+
+    /// Only a leader fixes the mode: its signed votes show that a majority runs in it.
+    fn register(&self, books: &Books, cluster: &Cluster<'_>, is_upkeep: bool) {
+        let is_due = match books.registry {
+            None => cluster.is_led_by(NodeId(self.me.member)),
+            Some(_) => is_upkeep && cluster.leadership().1.is_some() && !books.is_registered(),
+        };
+        if is_due {
+            let certificate = books.keys.keys.certificate.as_bytes().to_vec();
+            self.handle.change_key_registry(&RegistryChange::Register(certificate));
+        }
+        if is_upkeep
+            && cluster.leadership().1.is_some()
+            && let Some(registry) = &books.registry
+            && let Some(revocation) = books.accountant.unregistered_revocation(registry)
+        {
+            self.handle.change_key_registry(&RegistryChange::Revoke(revocation.to_vec()));
+        }
+    }
+
+    fn report(&self, books: &mut Books, cluster: &Cluster<'_>) {
+        let mut alarms: Vec<_> = cluster.accused(&books.accountant).map(calls::alarm).collect();
+        self.metrics.proved_misdeeds.set((alarms.len() as u64).cast_signed());
+        self.metrics.attested_index.set(books.accountant.attested_index().cast_signed());
+        let is_unfixed = books.registry.is_none() && cluster.leadership().1.is_some();
+        books.unfixed_ticks = if is_unfixed { books.unfixed_ticks + 1 } else { 0 };
+        let is_key_revoked = books.key_state() != KeyState::Current;
+        *self.standing.lock() = AccountStanding {
+            misdeeds: alarms.clone(),
+            is_key_revoked,
+            is_mode_unfixed: books.unfixed_ticks > UNFIXED_TICKS_MAX,
+            journal_bytes: books.journal.size_bytes(),
+        };
+        if is_key_revoked {
+            alarms.push("this member's signing key was revoked or replaced".to_owned());
+        }
+        self.handle.set_account_alarms(alarms);
+        for ((peer, anomaly), count) in books.accountant.counters() {
+            let labels = [&format!("{peer:x}"), anomaly.name()];
+            self.metrics.peer_anomalies.feed(labels, |it| it.add(count.saturating_sub(it.get())));
+        }
+    }
+}

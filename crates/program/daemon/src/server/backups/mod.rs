@@ -1,0 +1,269 @@
+//! Backups on a schedule. The threads are not waited for when the server stops: what they leave
+//! half done has no backup's name.
+//!
+//! etcd's keys and the [`regions`] have a thread each, so that neither delays the other or ages out
+//! its files. They share the metrics, so that a member's backups look fresh only if both are.
+//! [`health`] reports their failures, and [`restore`] loads the regions of a restored backup.
+
+mod cipher;
+mod health;
+mod regions;
+mod restore;
+
+use std::{
+    num::NonZeroUsize,
+    sync::{
+        Arc,
+        mpsc::{self, Receiver, RecvTimeoutError},
+    },
+    thread,
+    time::{Duration, Instant, SystemTime},
+};
+
+use anyhow::{Context, ensure};
+use parking_lot::Mutex;
+use quorate_age::BackupRecipients;
+use quorate_duties::BackupPart;
+use quorate_etcd_api::{backend::Backend, metrics::Metrics};
+use quorate_etcd_disk::backup::{BackupDir, BackupSource};
+use quorate_etcd_server::{Handle, ServerConfig, TroughWait};
+use quorate_host::RecoveredIdentity;
+use quorate_tikv_backup::RegionBackupSeries;
+use quorate_vfs::{RealVfs, Vfs};
+
+use self::{cipher::AgeCipher, health::BackupHealth};
+
+/// After a failure the next try comes no later than this.
+const BACKUP_RETRY_MAX: Duration = Duration::from_mins(1);
+/// A backup whose disk takes nothing for so long is given up.
+const BACKUP_STALL_MAX: Duration = Duration::from_mins(1);
+/// Syncing, verifying and naming a backup show no progress. They may take so many times as long as writing it.
+const BACKUP_FINISH_FACTOR: u64 = 10;
+/// How long a backup waits for a trough of the load, at most. Three quarters of the interval bound
+/// it too.
+const BACKUP_WAIT: Duration = Duration::from_hours(18);
+
+/// Begins to take the backups that `config` asks for. A restart does not put the next one off.
+///
+/// # Errors
+/// There is no thread for it. A directory that can't be used is a backup that fails, and keeps no member from serving.
+pub(super) fn begin(
+    config: &ServerConfig,
+    handle: &Handle,
+    metrics: &Arc<Metrics>,
+) -> anyhow::Result<()> {
+    let health = Arc::new(BackupHealth::default());
+    metrics.subsystems.register(Arc::clone(&health) as _);
+    if restore::is_pending(config) {
+        restore::begin(config, handle, Arc::clone(&health))?;
+    }
+    let has_data = !handle.membership().me.is_witness();
+    let Some(dir) = config.backups.dir.clone().filter(|_| has_data) else { return Ok(()) };
+    let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
+    let own = RecoveredIdentity::find(&vfs, &config.data_dir)
+        .context("read the data directory's number")?;
+    let (series, keep, interval) = (own.directory.0, config.backups.keep, config.backups.interval);
+    let regions_keep = config.backups.regions_keep.map_or(Some(keep), NonZeroUsize::new);
+    let freshness = Arc::new(Freshness {
+        metrics: Arc::clone(metrics),
+        handle: handle.clone(),
+        health,
+        saves_regions: regions_keep.is_some(),
+        newest: Mutex::default(),
+    });
+    let recipients = config.backups.encrypt_to.as_deref().map(BackupRecipients::read);
+    let recipients = recipients.transpose()?.map(Arc::new);
+    if let Some(keep) = regions_keep {
+        let series =
+            RegionBackupSeries { dir: dir.clone(), series, keep, recipients: recipients.clone() };
+        regions::begin(config, series, Arc::clone(&freshness))?;
+    }
+    let dir = BackupDir { vfs, dir, series, keep };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let (handle, metrics) = (handle.clone(), Arc::clone(metrics));
+    let cipher = recipients.map(|recipients| AgeCipher::new(recipients, &config.data_dir));
+    let backups = Backups { dir, cipher, runtime, handle, metrics, freshness };
+    let work = move || backups.run(interval);
+    thread::Builder::new().name("backups".into()).spawn(work).context("start a thread")?;
+    Ok(())
+}
+
+/// When the newest backups were begun, in seconds since 1970; 0 if there is none.
+#[derive(Default)]
+struct Newest {
+    keys: u64,
+    regions: u64,
+}
+
+/// Publishes the time up to which all of the cluster's data is saved.
+struct Freshness {
+    metrics: Arc<Metrics>,
+    handle: Handle,
+    health: Arc<BackupHealth>,
+    saves_regions: bool,
+    newest: Mutex<Newest>,
+}
+
+impl Freshness {
+    /// Calls `take` every `interval`, and sooner after a failure. `newest` is the time in the name
+    /// of the newest backup so far.
+    fn keep(
+        &self,
+        part: BackupPart,
+        interval: Duration,
+        newest: Option<u64>,
+        take: impl Fn(u64) -> anyhow::Result<()>,
+    ) {
+        // A time in the future says nothing of a backup's age.
+        let newest = newest.filter(|seconds| *seconds <= now_seconds()).unwrap_or(0);
+        self.note(part, newest);
+        let mut pause = first_pause(interval, newest);
+        self.health.watch(part, interval, pause);
+        loop {
+            thread::sleep(pause);
+            if pause == interval {
+                await_trough(&self.handle, interval);
+            }
+            let (seconds, begun) = (now_seconds(), Instant::now());
+            pause = interval;
+            if let Err(error) = take(seconds) {
+                let error = format!("{error:#}");
+                self.fail(part, error.clone());
+                match part {
+                    BackupPart::Keys => tracing::error!(error, "a backup failed"),
+                    BackupPart::Regions => tracing::error!(error, "a backup of regions failed"),
+                }
+                pause = interval.min(BACKUP_RETRY_MAX);
+            } else {
+                self.note(part, seconds);
+                self.health.succeeded(part, begun.elapsed());
+                self.metrics.backups.increment();
+            }
+        }
+    }
+
+    fn fail(&self, part: BackupPart, why: String) {
+        self.health.failed(part, why);
+        self.metrics.backup_failures.increment();
+    }
+
+    fn note(&self, part: BackupPart, seconds: u64) {
+        let mut newest = self.newest.lock();
+        match part {
+            BackupPart::Keys => newest.keys = seconds,
+            BackupPart::Regions => newest.regions = seconds,
+        }
+        let regions = if self.owes_regions() { newest.regions } else { u64::MAX };
+        self.metrics.backup_seconds.set(newest.keys.min(regions).cast_signed());
+    }
+
+    /// A store table that cannot be read counts as one with stores.
+    fn owes_regions(&self) -> bool {
+        self.saves_regions && !matches!(self.handle.reader().store_table(), Ok(None))
+    }
+}
+
+struct Backups {
+    dir: BackupDir,
+    cipher: Option<AgeCipher>,
+    runtime: tokio::runtime::Runtime,
+    handle: Handle,
+    metrics: Arc<Metrics>,
+    freshness: Arc<Freshness>,
+}
+
+impl Backups {
+    fn run(&self, interval: Duration) {
+        let newest = self.dir.newest_seconds().ok().flatten();
+        self.freshness.keep(BackupPart::Keys, interval, newest, |seconds| self.take(seconds));
+    }
+
+    /// Watches over a backup until it has ended. One that hangs counts as a failure at once, since it may never end.
+    fn guard(&self, source: &BackupSource, ended: &Receiver<()>) {
+        let mut patience = Patience::default();
+        while ended.recv_timeout(BACKUP_STALL_MAX) == Err(RecvTimeoutError::Timeout) {
+            if patience.is_over(source.is_released()) || source.give_up_if_stalled() {
+                let why = format!("the disk of {} hangs", self.dir.dir.display());
+                self.freshness.fail(BackupPart::Keys, why);
+                tracing::error!(dir = %self.dir.dir.display(), "the disk of a backup hangs");
+                return;
+            }
+        }
+    }
+
+    fn take(&self, seconds: u64) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        // A member that is cut off must not pass an old state for a new backup.
+        self.runtime.block_on(self.handle.read_barrier()).context("catch up with the cluster")?;
+        let reader = self.handle.reader();
+        ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
+        if !self.freshness.saves_regions {
+            self.handle.warn_if_backup_lacks_regions();
+        }
+        let revision = reader.revision();
+        let source = &BackupSource::new(reader, self.handle.provenance())?;
+        let (path, size_bytes) = thread::scope(|scope| {
+            let (_running, ended) = mpsc::channel();
+            thread::Builder::new()
+                .spawn_scoped(scope, move || self.guard(source, &ended))
+                .context("start a thread")?;
+            let cipher = self.cipher.as_ref().map(|cipher| cipher as _);
+            anyhow::Ok(self.dir.take_with(cipher, source, seconds)?)
+        })?;
+        self.metrics.backup_bytes.set(size_bytes.cast_signed());
+        tracing::info!(path = %path.display(), revision, size_bytes, took = ?begun.elapsed(), "saved and verified a backup");
+        Ok(())
+    }
+}
+
+/// How often a backup was looked at while it was written, and since.
+#[derive(Default)]
+struct Patience {
+    writing: u64,
+    finishing: u64,
+}
+
+impl Patience {
+    /// One more look. Whether finishing has taken too long.
+    fn is_over(&mut self, is_written: bool) -> bool {
+        self.writing += u64::from(!is_written);
+        self.finishing += u64::from(is_written);
+        self.finishing >= (1 + self.writing) * BACKUP_FINISH_FACTOR
+    }
+}
+
+/// Sleeps while a backup that is due waits for a trough of the load. Retries, and the first backup
+/// after a start, do not wait.
+fn await_trough(handle: &Handle, interval: Duration) {
+    let mut wait = TroughWait::new((interval / 4 * 3).min(BACKUP_WAIT));
+    let mut holds = || wait.holds(handle.host().clock.now(), handle.trough_in());
+    if holds() {
+        tracing::info!(trough_in = ?handle.trough_in(), "a backup waits for a trough of the load");
+    }
+    while holds() {
+        thread::sleep(Duration::from_secs(1));
+    }
+}
+
+/// What is left of the interval since the newest backup.
+fn first_pause(interval: Duration, newest_seconds: u64) -> Duration {
+    interval.saturating_sub(Duration::from_secs(now_seconds().saturating_sub(newest_seconds)))
+}
+
+fn now_seconds() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finishing_a_backup_may_take_ten_times_as_long_as_writing_it() {
+        for (writing, finishing) in [(0, 10), (3, 40)] {
+            let mut patience = Patience::default();
+            let over = (1..100).find(|look| patience.is_over(*look > writing));
+            assert_eq!(over, Some(writing + finishing));
+        }
+    }
+}

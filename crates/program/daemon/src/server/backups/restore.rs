@@ -1,0 +1,185 @@
+//! Loads the regions that `quorate backup restore` has left in this member's directory.
+//!
+//! The member raises the new cluster's feature level, and restores the file as a client of its own
+//! cluster. That writes only into a cluster without keys, or continues the same restore, so a
+//! restart is safe at any point. The file is a copy, and is deleted once all of it is verified.
+//!
+//! Once the restore has met keys that are not the backup's, it stays stopped, also after a restart:
+//! clients use the cluster, and another run would write the backup's values over theirs.
+
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use anyhow::{Context, anyhow, ensure};
+use quorate_cli_common::datadir::PENDING_REGIONS;
+use quorate_duties::{Severity, codes::backups::RESTORE_UNFINISHED};
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_kv::FEATURE_LEVEL_STORES;
+use quorate_etcd_server::{Handle, ServerConfig};
+use quorate_tikv_backup::{CheckedBackup, Error};
+use quorate_vfs::{RealVfs, Vfs};
+
+use super::{health::BackupHealth, regions::OwnCluster};
+
+/// The pause before another try.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The file that keeps a restore stopped. It holds the reason.
+pub(super) const STOPPED_RESTORE: &str = "restore.stopped";
+/// Without `--start-over`, a restore by hand would overwrite the clients' values too.
+const STOPPED_REMEDY: &str = "Stop the clients, and run `quorate ctl region backup restore FILE \
+    --start-over`, which saves the cluster's keys to a file first. \
+    If it says that the cluster is not empty, the regions are loaded already or clients came first: \
+    check the data, or restore into a new cluster. Then delete the file.";
+
+/// Whether regions wait in the member's directory.
+pub(super) fn is_pending(config: &ServerConfig) -> bool {
+    config.data_dir.join(PENDING_REGIONS).exists()
+}
+
+pub(super) fn begin(
+    config: &ServerConfig,
+    handle: &Handle,
+    health: Arc<BackupHealth>,
+) -> anyhow::Result<()> {
+    let restore = PendingRestore {
+        path: config.data_dir.join(PENDING_REGIONS),
+        has_store: config.tikv.is_enabled,
+        level: config.new_cluster_level.max(FEATURE_LEVEL_STORES),
+        cluster: OwnCluster::new(config, handle),
+        health,
+    };
+    restore.report("the member is starting");
+    thread::Builder::new()
+        .name("restore".into())
+        .spawn(move || restore.run())
+        .context("start a thread")?;
+    Ok(())
+}
+
+struct PendingRestore {
+    path: PathBuf,
+    has_store: bool,
+    level: u8,
+    cluster: OwnCluster,
+    health: Arc<BackupHealth>,
+}
+
+impl PendingRestore {
+    fn run(&self) {
+        let note = self.path.with_file_name(STOPPED_RESTORE);
+        let earlier = stop_reason(&note).inspect(|reason| self.report(reason));
+        let (mut is_refused, mut logged) = (earlier.is_some(), String::new());
+        // An operator who restores by hand, or gives up, deletes the file.
+        while !matches!(self.path.try_exists(), Ok(false)) {
+            if !is_refused && self.cluster.handle.serves() {
+                let Err(error) = self.attempt() else { break };
+                is_refused = error.downcast_ref().is_some_and(needs_operator);
+                if let Err(error) = note_stop(&note, &error) {
+                    tracing::warn!(%error, path = %note.display(), "can't write it: a restart may restore again");
+                }
+                let error = format!("{error:#}");
+                self.report(&error);
+                if error != logged {
+                    tracing::warn!(error, "the regions of the backup are not restored yet");
+                    logged = error;
+                }
+            }
+            thread::sleep(RETRY_PAUSE);
+        }
+        // A note that stays has no effect without the regions' file.
+        _ = fs::remove_file(&note);
+        *self.health.restore.lock() = None;
+    }
+
+    fn report(&self, state: &str) {
+        let what = format!("The regions in {} are not restored yet: {state}.", self.path.display());
+        let mut finding = RESTORE_UNFINISHED.finding(Severity::Critical, what);
+        if self.path.with_file_name(STOPPED_RESTORE).exists() {
+            finding = finding.with_remedy(STOPPED_REMEDY);
+        }
+        *self.health.restore.lock() = Some(finding);
+    }
+
+    fn attempt(&self) -> anyhow::Result<()> {
+        ensure!(self.has_store, "this member runs without --tikv");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let outcome = runtime.block_on(async {
+            let handle = &self.cluster.handle;
+            if handle.reader().feature_level()? < self.level {
+                let raised = handle.raise_level_after_restore(self.level).await;
+                raised.map_err(|error| anyhow!("all members must run: {error}"))?;
+            }
+            let cluster = self.cluster.connect().await?;
+            // Fails at once if this client is refused, before the whole file is read.
+            cluster.unfinished_restore().await?;
+            self.report("they are being written");
+            let mut backup = CheckedBackup::open(&self.path, &|_| {})?;
+            anyhow::Ok(Box::pin(backup.restore(&cluster, false, &|_| {})).await?)
+        })?;
+        fs::remove_file(&self.path).context("they are verified, but the file cannot be deleted")?;
+        self.path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))?;
+        let (keys, expired_keys) = (outcome.contents.total().keys, outcome.expired_keys);
+        tracing::info!(keys, expired_keys, "restored and verified the regions of the backup");
+        Ok(())
+    }
+}
+
+/// Whether another try would fail alike, or could surprise: a cluster that has keys now must not
+/// get the backup's when it is emptied later.
+fn needs_operator(error: &Error) -> bool {
+    !matches!(
+        error,
+        Error::Unavailable(_) | Error::GaveUp { .. } | Error::Refused(_) | Error::Io { .. }
+    )
+}
+
+/// Durably notes `error` at `path`, if it shows that the cluster has other keys than the backup's.
+fn note_stop(path: &Path, error: &anyhow::Error) -> io::Result<()> {
+    let Some(Error::Mismatch { .. } | Error::NotEmpty { .. } | Error::OtherRestore(_)) =
+        error.downcast_ref::<Error>()
+    else {
+        return Ok(());
+    };
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    write!(file, "{error:#}")?;
+    file.sync_all()?;
+    path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))
+}
+
+/// Why an earlier process has stopped the restore. A note that cannot be read counts too.
+fn stop_reason(path: &Path) -> Option<String> {
+    let reason = match fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return None,
+        read => read.unwrap_or_else(|error| format!("read {}: {error}", path.display())),
+    };
+    Some(format!("the restore was refused before this start: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_tikv_backup::DataSpace;
+
+    use super::*;
+
+    #[test]
+    fn restore_that_met_a_clients_key_stays_stopped() {
+        let home = tempfile::tempdir().unwrap();
+        let note = home.path().join(STOPPED_RESTORE);
+        note_stop(&note, &Error::Refused("no certificate".into()).into()).unwrap();
+        assert_eq!(stop_reason(&note), None);
+        let met = Error::Mismatch { space: DataSpace::RawV1, key: b"k".into(), what: "is new" };
+        note_stop(&note, &met.into()).unwrap();
+        assert!(stop_reason(&note).unwrap().contains("\"k\" is new"));
+        fs::write(&note, [0xff]).unwrap();
+        assert!(stop_reason(&note).is_some());
+    }
+}

@@ -1,0 +1,49 @@
+//! The first start: this member hands out its card, and asks the others for theirs.
+
+use std::{collections::BTreeMap, sync::mpsc, time::Duration};
+
+use anyhow::{Context, Result};
+use quorate_etcd_bft_server::{BftFounding, BftOrigin, BftPeers};
+use quorate_etcd_server::ServerConfig;
+use quorate_keys::signing::MemberKeys;
+use quorate_net::Transport;
+use quorate_node::Admission;
+use signal_hook::consts::SIGUSR1;
+
+use super::peers::{BftSockets, transport_config};
+use crate::server::News;
+
+/// The pause between two rounds of questions.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Waits until the cards suffice. `None`: a signal came first.
+pub(super) fn find_origin(
+    config: &ServerConfig,
+    keys: &MemberKeys,
+    news: &mpsc::Receiver<News>,
+) -> Result<Option<BftOrigin>> {
+    let mut founding = BftFounding::new(config, keys)?;
+    let card = founding.card()?;
+    // It has no cluster and no peers yet, so it only answers questions.
+    let waiting = transport_config(config, 1, 1);
+    let transport = Transport::start(waiting, |_, _| Admission::Unavailable, |_, _| {});
+    let transport = transport.context("listen for peers")?;
+    transport.serve_member_list(move |_| card.clone());
+    let (sockets, mut logged) = (BftSockets::new(config), BTreeMap::new());
+    loop {
+        for (name, url) in founding.others() {
+            if let Err(error) = sockets.card_at(&url).and_then(|card| founding.take(&name, &card)) {
+                let why = format!("{error:#}");
+                if logged.insert(name.clone(), why.clone()).as_ref() != Some(&why) {
+                    tracing::warn!(name, why, "waiting for a member's key certificate");
+                }
+            }
+        }
+        if let Some(origin) = founding.origin()? {
+            return Ok(Some(origin));
+        }
+        if matches!(news.recv_timeout(PAUSE), Ok(News::Signal(signal)) if signal != SIGUSR1) {
+            return Ok(None);
+        }
+    }
+}

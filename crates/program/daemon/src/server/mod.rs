@@ -1,0 +1,582 @@
+//! One server process: the threads that drive a `quorate-etcd-server`, and its sockets.
+//!
+//! | Thread | Owns | Waits for |
+//! |---|---|---|
+//! | `raft` | the node, the log | peers, clients, the disk, time |
+//! | `raft-standby` | the node, while the disk takes long | the same |
+//! | `apply` | the state machine | committed entries |
+//! | `client-N` | connections of clients | requests, answers |
+//! | `peer-*` | connections of members | messages |
+//! | `tasks` | the clock's work of a leader | time |
+//! | `tikv`, `store*` | with `--tikv`: placement's and TiKV's timers; the store | time; peers, clients, the disk |
+//! | `accountant` | in accountable mode: the signing key, the journal | votes, statements, time, the disk |
+//! | `names` | the log's names of members | time, the disk |
+//! | `directories` | the data that is set aside | time, the disk |
+//! | `advice`, `advice-files` | the adviser; its files | time, peers; the disk |
+//! | `health`, `clocks` | the log of findings; the comparison of clocks | time; peers |
+//! | `disk` | the measurements of free space, and their alarm | time, the disk |
+//! | `backups` | backups on a schedule | time, the disk |
+//! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
+//! | `traces` | the connection to a collector | time, the collector |
+//! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one job beside | the disk, locks |
+
+pub(crate) mod accountable;
+mod backups;
+pub(crate) mod bft;
+pub(crate) mod bootstrap;
+mod descriptors;
+mod directories;
+mod peers;
+mod rebuild;
+mod sd_notify;
+mod shutdown;
+mod space;
+mod tikv;
+mod vfs;
+
+use std::{
+    collections::hash_map::RandomState,
+    hash::{BuildHasher, Hasher},
+    os::unix::fs::PermissionsExt,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+        mpsc,
+    },
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use quorate_advice_runner::MemberAdviser;
+use quorate_cli_common::{
+    datadir::{JOINED_STORE_DIR, etcd_dir},
+    logging,
+    output::listed,
+};
+use quorate_console::{Console, SettingInForce};
+use quorate_etcd_api::{
+    Settings,
+    metrics::Metrics,
+    serve::{self, Running, ServeConfig},
+};
+use quorate_etcd_server::{
+    ApplyLoop, AutoCompaction, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity,
+    start,
+};
+use quorate_host::{Clock, Env, JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage};
+use quorate_net::PeerListener;
+use quorate_vfs::{RealVfs, Vfs};
+use signal_hook::{
+    consts::{SIGINT, SIGTERM, SIGUSR1},
+    iterator::Signals,
+};
+
+use self::{
+    accountable::Accounting,
+    bootstrap::{join, replace},
+    directories::Directories,
+    peers::{member_names, peer_counts::PeerCounts, peer_hints, sockets::PeerSockets},
+    tikv::{StoreAdmission, Tikv},
+    vfs::no_fsync::UnsyncedVfs,
+};
+use crate::{
+    consensus::AccountKeys,
+    demo,
+    flags::TlsPlans,
+    health,
+    tls::TlsPlan,
+    traces::{ExportOptions, Traces},
+};
+
+/// A step of stopping that takes longer hangs: a disk does not answer.
+const STOP_STEP_MAX: Duration = Duration::from_secs(30);
+
+/// What the process hears of.
+#[derive(Debug)]
+enum News {
+    /// SIGUSR1 keeps a flight recording, the others end the server.
+    Signal(i32),
+    /// It can't go on.
+    Failed(anyhow::Error),
+}
+
+/// Runs a server until it is told to stop by SIGTERM or SIGINT. SIGUSR1 keeps a flight recording.
+/// With `join_urls` it is a store that is not a member.
+///
+/// # Errors
+/// What kept it from starting, or what stopped it: the message names file, offset or value.
+pub(crate) fn run(
+    config: &ServerConfig,
+    join_urls: &[String],
+    tls: &TlsPlans,
+    keys: Option<&AccountKeys>,
+    console: Option<&[SettingInForce]>,
+    export: &ExportOptions,
+) -> anyhow::Result<()> {
+    let data_dir = &config.data_dir;
+    ensure!(
+        data_dir.is_dir() || !data_dir.exists(),
+        "--data-dir {} is not a directory",
+        data_dir.display()
+    );
+    bft::refuse_directory(data_dir)?;
+    tell_settings(config);
+    let (sender, news) = mpsc::channel();
+    listen_for_signals(sender.clone())?;
+    let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
+    let client_tls = open(&tls.client).context("set up TLS for clients")?;
+    let peer_tls = open(&tls.peer).context("set up TLS between members")?;
+    let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
+    if !join_urls.is_empty() {
+        warn_if_open_to_others(data_dir);
+        return tikv::joined::run(config, join_urls, &sender, &news);
+    }
+    ensure!(
+        !data_dir.join(JOINED_STORE_DIR).exists(),
+        "{} holds a store that is not a member: start it with --tikv-join, or take another --data-dir",
+        data_dir.display()
+    );
+    etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
+    warn_if_open_to_others(data_dir);
+    let home = directories::arrange(data_dir, config.joins && config.tikv.is_enabled)?;
+    let config = &ServerConfig { data_dir: home, ..config.clone() };
+    tikv::check_directory(config)?;
+    let Ok(known_damage) = replace::make_up_for_noted(config, &news) else { return Ok(()) };
+    let config = &ServerConfig { known_damage, ..config.clone() };
+    let server = match Server::begin(config, keys, console, export, &sender) {
+        Err(damage) if config.replaces_damaged && is_damage(&damage) => {
+            if let Err(error) = replace::replace(config, &format!("{damage:#}"), &news) {
+                if error.is::<replace::Interrupted>() {
+                    return Ok(());
+                }
+                return Err(damage.context(format!("this member can't be replaced: {error:#}")));
+            }
+            // What the old member's files lacked is nothing to the new one.
+            Server::begin(
+                &ServerConfig { known_damage: None, ..config.clone() },
+                keys,
+                console,
+                export,
+                &sender,
+            )?
+        }
+        begun => begun?,
+    };
+    loop {
+        match news.recv().context("every thread has ended")? {
+            News::Signal(SIGUSR1) => server.handle.keep_recording(),
+            News::Signal(signal) => {
+                tracing::info!(signal, "stopping");
+                return shutdown::within(STOP_STEP_MAX, move |step| server.stop(step));
+            }
+            News::Failed(error) if error.is::<rebuild::RebuildOrdered>() => {
+                tracing::warn!(%error, "stopping");
+                let member = server.handle.membership().me;
+                shutdown::within(STOP_STEP_MAX, move |step| server.stop(step))?;
+                return Err(rebuild::restart(config, member));
+            }
+            News::Failed(error) if error.is::<Removed>() => {
+                tracing::error!(%error, "stopping");
+                shutdown::within(STOP_STEP_MAX, move |step| server.stop(step))?;
+                let was_replaced = replace::was_replaced(config)?;
+                ensure!(!was_replaced, "it was replaced: the next start goes on as the new member");
+                return Ok(());
+            }
+            News::Failed(error) => {
+                if is_damage(&error) {
+                    replace::note_end(config, server.handle.membership().me, &error);
+                }
+                return Err(error);
+            }
+        }
+    }
+}
+
+/// The running threads.
+struct Server {
+    handle: Handle,
+    front: Running,
+    adviser: Option<Arc<MemberAdviser>>,
+    raft: [JoinHandle<()>; 2],
+    accounting: Option<(Arc<Accounting>, JoinHandle<()>)>,
+    apply: JoinHandle<()>,
+    tasks: JoinHandle<()>,
+    tasks_stop: Arc<AtomicBool>,
+    /// Threads that end when their sender is dropped.
+    followers: [mpsc::Sender<()>; 2],
+    health: [health::HealthThread; 2],
+    tikv: Option<(Tikv, JoinHandle<()>)>,
+    traces: Option<Traces>,
+    _disk: space::DiskWatch,
+}
+
+impl Server {
+    fn begin(
+        config: &ServerConfig,
+        keys: Option<&AccountKeys>,
+        console: Option<&[SettingInForce]>,
+        export: &ExportOptions,
+        exit: &mpsc::Sender<News>,
+    ) -> anyhow::Result<Self> {
+        let config = &space::fit_keys(config);
+        let identity = if config.joins { join::identity(config)? } else { identity(config)? };
+        // After the first start the directory says who this is, whatever the flags do.
+        let kept = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &config.data_dir);
+        logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
+        try_addresses(config)?;
+        keys.map_or(Ok(()), |_| accountable::verify_journal(&config.data_dir))?;
+        let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
+        tell_breakable(config, &metrics);
+        metrics.build.feed([&config.build], |gauge| gauge.set(1));
+        *metrics.evidence.lock() = config.reporting.evidence;
+        let findings = health::watch(&metrics, config)?;
+        let env = Env {
+            vfs: disk(config),
+            clock: Clock::start(),
+            peers: Arc::clone(&peers) as _,
+            jobs: Arc::new(JobThreads),
+            turns: Arc::new(NeverYield),
+            random: Box::new(random),
+        };
+        let Started { handle, raft, log, apply, tasks } =
+            start(config.clone(), identity, env, Arc::clone(&metrics))?;
+        let health = [findings, health::compare_clocks(handle.clone(), &metrics)?];
+        handle.wait_out_pauses();
+        handle.declare_accountant(keys.is_some())?;
+        let accounting = keys.map(|keys| Accounting::open(&handle, &metrics, keys)).transpose()?;
+        let accounting = accounting.map(|accounting| {
+            peers.divert_votes(Arc::clone(&accounting.inbox));
+            let driven = Arc::clone(&accounting);
+            spawn(exit, "accountant", move || driven.drive()).map(|thread| (accounting, thread))
+        });
+        let accounting = accounting.transpose()?;
+        let apply = spawn(exit, "apply", move || drive_apply(apply))?;
+        let threads = RaftThreads::new(raft, log, config.heartbeat_interval);
+        let second = Arc::clone(&threads);
+        let raft = [
+            spawn(exit, "raft", move || threads.drive())?,
+            spawn(exit, "raft-standby", move || second.stand_by())?,
+        ];
+        let console = console.map(|settings| Console::open(&handle, &metrics, config, settings));
+        let rebuild = rebuild::hook(config, exit.clone());
+        let adviser = MemberAdviser::start(&handle, &metrics, config, rebuild);
+        let adviser = adviser.context("start the adviser")?;
+        if let Some((console, adviser)) = console.as_ref().zip(adviser.as_ref()) {
+            console.attach_adviser(Arc::clone(adviser));
+        }
+        if let Some((console, (accounting, _))) = console.as_ref().zip(accounting.as_ref()) {
+            console.attach_consensus(Arc::clone(accounting) as _);
+        }
+        let sampled = console.clone();
+        let tasks_stop = Arc::new(AtomicBool::new(false));
+        let (stop, counted) = (Arc::clone(&tasks_stop), (Arc::clone(&peers), Arc::clone(&metrics)));
+        let tasks = spawn(exit, "tasks", move || {
+            drive_tasks(tasks, &stop, &counted, sampled.as_deref())
+                .map_or(Ok(()), |removed| Err(removed.into()))
+        })?;
+        let hints = peer_hints::PeerHints::open(Arc::clone(&handle.host().vfs), &config.data_dir);
+        let names = member_names::follow(handle.clone(), hints, config.peer_tls.clone())
+            .context("start a thread")?;
+        let directories = Directories::register(&config.data_dir, &metrics.subsystems);
+        let aside = Arc::clone(&directories).follow(handle.clone()).context("start a thread")?;
+        let followers = [names, aside];
+        let tikv = Tikv::new(config, &handle, &peers);
+        let admission = StoreAdmission::new(handle.clone(), tikv.as_ref());
+        let answers = move |question: &[u8]| admission.answer(question);
+        peers
+            .open(config, &handle, tikv.as_ref().map(Tikv::inbox), answers)
+            .context("listen for peers")?;
+        backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
+        let disk = space::DiskWatch::of_member(config, &metrics, &handle)?;
+        let traces =
+            Traces::begin(config, export, &metrics).context("set up distributed tracing")?;
+        let front = open_front(
+            config,
+            &handle,
+            metrics,
+            (console, adviser.clone()),
+            traces.as_ref(),
+            tikv.as_ref(),
+        )?;
+        let tikv = tikv.map(|tikv| {
+            let driven = tikv.clone();
+            spawn(exit, "tikv", move || driven.drive(&directories)).map(|thread| (tikv, thread))
+        });
+        let tikv = tikv.transpose()?;
+        // Not before clients are listened to, which may take longer.
+        let (member, cluster) = (handle.membership().me.0, handle.membership().cluster_id);
+        handle.announce_when_ready(move || tell_ready(member, cluster));
+        Ok(Self {
+            handle,
+            front,
+            adviser,
+            raft,
+            accounting,
+            apply,
+            tasks,
+            tasks_stop,
+            followers,
+            health,
+            tikv,
+            traces,
+            _disk: disk,
+        })
+    }
+
+    /// Clients first, so that what they began can end; then leadership, then the disk. Says before each step what it is to do.
+    fn stop(self, step: &dyn Fn(&'static str)) {
+        drop((self.followers, self.health));
+        step("answer the clients' open calls");
+        self.front.stop();
+        step("save the adviser's state");
+        self.adviser.inspect(|adviser| adviser.stop());
+        step("close the store of regions");
+        let mut clean = self.tikv.is_none_or(|(tikv, thread)| {
+            tikv.stop();
+            thread.join().is_ok()
+        });
+        self.tasks_stop.store(true, Relaxed);
+        step("hand leadership over and end the log");
+        self.handle.stop_raft();
+        clean &= self.raft.into_iter().all(|thread| thread.join().is_ok());
+        clean &= self.accounting.is_none_or(|(accounting, thread)| {
+            accounting.stop();
+            thread.join().is_ok()
+        });
+        step("make the state durable, which the log can replay");
+        self.handle.stop_apply();
+        clean &= self.apply.join().is_ok() && self.tasks.join().is_ok();
+        self.handle.answer_all();
+        if let Some(traces) = self.traces {
+            traces.flush();
+        }
+        tracing::info!(clean, "stopped");
+    }
+}
+
+fn tell_settings(config: &ServerConfig) {
+    let auto_compaction = match config.auto_compaction {
+        AutoCompaction::Off => "off".to_owned(),
+        AutoCompaction::Periodic(kept) => format!("keeps {kept:?}"),
+        AutoCompaction::Revision(kept) => format!("keeps {kept} revisions"),
+    };
+    tracing::info!(
+        version = crate::version::VERSION,
+        etcd_version = config.reported_version,
+        name = config.name,
+        data_dir = %config.data_dir.display(),
+        heartbeat_interval = ?config.heartbeat_interval,
+        election_timeout = ?config.election_timeout,
+        snapshot_count = config.snapshot_count,
+        snapshot_catchup_entries = config.snapshot_catchup_entries,
+        quota_backend_bytes = config.quota_bytes(),
+        auto_compaction,
+        listen_client_urls = listed(&config.listen_client),
+        listen_client_http_urls = listed(&config.listen_client_http),
+        listen_metrics_urls = listed(&config.listen_metrics),
+        listen_peer_addresses = listed(&config.listen_peer),
+        "starting a server"
+    );
+}
+
+fn tell_ready(member: u64, cluster: u64) {
+    let (member, cluster) = (format!("{member:x}"), format!("{cluster:x}"));
+    tracing::info!(member, cluster, "ready to serve client requests");
+    sd_notify::ready();
+}
+
+/// A first start makes the directory its member's for good, with the addresses that are configured. So they are tried before.
+fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
+    if config.data_dir.join("identity").exists() {
+        return Ok(());
+    }
+    let peers = config.listen_peer.iter().map(|address| PeerListener::bind(address));
+    let _peers = peers.collect::<Result<Vec<_>, _>>()?;
+    serve::try_addresses(&[
+        &config.listen_client,
+        &config.listen_client_http,
+        &config.listen_metrics,
+    ])
+    .context("listen for clients")
+}
+
+/// Nobody may take this build for one that keeps its promises.
+#[cfg(feature = "mutants")]
+fn tell_breakable(config: &ServerConfig, metrics: &Metrics) {
+    metrics.breakable.set(1);
+    let quorate_etcd_server::Breaks {
+        stale_reads, vote_not_persisted, power_cut, no_fsync, ..
+    } = config.breaks;
+    tracing::warn!(
+        stale_reads,
+        vote_not_persisted,
+        power_cut,
+        no_fsync,
+        "a build for tests, which can break its promises: never for data that anybody needs"
+    );
+}
+
+/// This build keeps its promises.
+#[cfg(not(feature = "mutants"))]
+fn tell_breakable(_: &ServerConfig, _: &Metrics) {}
+
+/// What the server makes is for its own user alone; a directory that was there before may not be.
+fn warn_if_open_to_others(dir: &Path) {
+    let mode = std::fs::metadata(dir).map_or(0, |found| found.permissions().mode() & 0o777);
+    if mode & 0o077 != 0 {
+        let (dir, mode) = (dir.display(), format!("{mode:03o}"));
+        tracing::warn!(%dir, mode, "others on this machine can look into the data directory; 0700 is right");
+    }
+}
+
+fn disk(config: &ServerConfig) -> Arc<dyn Vfs> {
+    #[cfg(feature = "mutants")]
+    if config.breaks.power_cut || config.breaks.no_fsync {
+        return Arc::new(vfs::power_cut::PowerCutVfs::new(!config.breaks.no_fsync));
+    }
+    if config.unsafe_no_fsync { Arc::new(UnsyncedVfs) } else { Arc::new(RealVfs) }
+}
+
+fn drive_apply(mut apply: ApplyLoop) -> anyhow::Result<()> {
+    loop {
+        apply.wait();
+        if apply.round()? {
+            return Ok(());
+        }
+    }
+}
+
+/// Until it is to stop, or the member was removed.
+fn drive_tasks(
+    mut tasks: LeaderTasks,
+    stop: &AtomicBool,
+    counted: &(Arc<PeerSockets>, Arc<Metrics>),
+    console: Option<&Console>,
+) -> Option<Removed> {
+    let mut counts = PeerCounts::default();
+    while !stop.load(Relaxed) {
+        thread::park_timeout(TICK);
+        counted.0.count(&mut counts, &counted.1);
+        tasks.tick();
+        if let Some(console) = console {
+            console.tick();
+        }
+        if let Some(removed) = tasks.removed() {
+            return Some(removed);
+        }
+    }
+    None
+}
+
+fn open_front(
+    config: &ServerConfig,
+    handle: &Handle,
+    metrics: Arc<Metrics>,
+    (console, adviser): (Option<Arc<Console>>, Option<Arc<MemberAdviser>>),
+    traces: Option<&Traces>,
+    tikv: Option<&Tikv>,
+) -> anyhow::Result<Running> {
+    if let Some(tikv) = tikv {
+        tikv.register(&metrics.subsystems);
+    }
+    if let Some((tikv, console)) = tikv.zip(console.as_ref()) {
+        tikv.show_in(console);
+    }
+    if let Some((tikv, adviser)) = tikv.zip(adviser.as_ref()) {
+        tikv.report_to(adviser);
+    }
+    let mut serve_config = ServeConfig {
+        listen: config.listen_client.clone(),
+        listen_http: config.listen_client_http.clone(),
+        listen_metrics: config.listen_metrics.clone(),
+        threads: config.client_threads,
+        tls: config.client_tls.clone(),
+        settings: Settings {
+            tikv: tikv.map(Tikv::side),
+            advice: adviser.map(|adviser| adviser as _),
+            ..settings(config, console, traces)
+        },
+        services: tikv.map(Tikv::services).unwrap_or_default(),
+        metrics,
+        ..ServeConfig::default()
+    };
+    let sites = quorate_sites_uplink::SiteDriver::start(handle.clone(), config.uplink.clone())
+        .context("start a thread")?;
+    serve_config.metrics.subsystems.register(sites.subsystem());
+    serve_config.settings.sites = Some(Arc::clone(&sites) as _);
+    serve_config.services.push(sites);
+    let running = quorate_etcd_server::serve_clients(handle.clone(), &serve_config)
+        .context("listen for clients")?;
+    demo::tell_parent();
+    for address in &config.listen_client {
+        tracing::info!(%address, "serving client traffic");
+    }
+    Ok(running)
+}
+
+/// What the front door is told.
+fn settings(
+    config: &ServerConfig,
+    console: Option<Arc<Console>>,
+    traces: Option<&Traces>,
+) -> Settings {
+    Settings {
+        version: config.reported_version.clone(),
+        max_request_bytes: config.max_request_bytes as usize,
+        http: config.http.clone(),
+        console: console.map(|console| console as _),
+        advice: None,
+        tikv: None,
+        max_txn_ops: config.max_txn_ops,
+        sites: None,
+        reporting: config.reporting.clone(),
+        tracer: traces.map(|traces| Arc::clone(&traces.tracer)),
+        quota_backend_bytes: config.quota_bytes(),
+        election_timeout: config.election_timeout,
+        watch_progress_notify_interval: config.watch_progress_notify_interval,
+        auth: config.auth.clone(),
+        serializable_age_max: config.serializable_age_max,
+        limits: quorate_etcd_api::Limits {
+            connections_max: descriptors::connections_max(config.limits.connections_max),
+            ..config.limits.clone()
+        },
+    }
+}
+
+/// Runs `work` on a thread of its own; its error or panic ends the server.
+fn spawn(
+    exit: &mpsc::Sender<News>,
+    name: &'static str,
+    work: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
+) -> anyhow::Result<JoinHandle<()>> {
+    let exit = exit.clone();
+    let guarded = move || {
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+        let outcome = outcome.unwrap_or_else(|_| Err(anyhow::anyhow!("thread {name} panicked")));
+        if let Err(error) = outcome {
+            // Nobody listens any more: it ends already.
+            let _ = exit.send(News::Failed(error));
+        }
+    };
+    thread::Builder::new().name(name.into()).spawn(guarded).context("start a thread")
+}
+
+fn listen_for_signals(exit: mpsc::Sender<News>) -> anyhow::Result<()> {
+    let mut signals = Signals::new([SIGINT, SIGTERM, SIGUSR1]).context("listen for signals")?;
+    let wait = move || {
+        for signal in signals.forever() {
+            if exit.send(News::Signal(signal)).is_err() {
+                return;
+            }
+        }
+    };
+    thread::Builder::new().name("signals".into()).spawn(wait).context("start a thread")?;
+    Ok(())
+}
+
+/// A number that nobody can guess, from the system's source.
+fn random() -> u64 {
+    RandomState::new().build_hasher().finish()
+}

@@ -1,0 +1,224 @@
+//! The sockets to the other members, and to the stores that are not members.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, OnceLock},
+};
+
+use quorate_etcd_api::metrics::Metrics;
+use quorate_etcd_server::{Handle, ServerConfig};
+use quorate_host::Peers;
+use quorate_net::{
+    Config, Damaged, Lane, Limits, PeerEvent, StorePacket, Transport, is_store_node,
+};
+use quorate_node::{Admission, PeerInfo, PeerMessage};
+use quorate_raft::{GroupId, NodeId};
+use quorate_tikv_store::LinkEvent;
+
+use super::peer_counts::PeerCounts;
+use crate::server::accountable::AccountInbox;
+
+/// Takes what the transport has for a member's store.
+pub(crate) trait StoreInbox: Send + Sync {
+    /// Whether a joined store with this card may be talked to.
+    fn admits(&self, store: NodeId, card: PeerInfo) -> Admission;
+
+    /// A packet of the store of member `from`.
+    fn packet(&self, from: NodeId, packet: StorePacket);
+
+    /// News of the connection to `member`.
+    fn link(&self, member: NodeId, event: LinkEvent);
+
+    /// Runs `deliver`, and then the store's round for the packets that it has brought.
+    fn deliver_within(&self, deliver: &mut dyn FnMut());
+}
+
+/// The way to the other members; open from the moment that the server can take what they say.
+#[derive(Debug, Default)]
+pub(crate) struct PeerSockets(OnceLock<Transport>, OnceLock<Arc<AccountInbox>>);
+
+impl Peers for PeerSockets {
+    fn send(&self, to: NodeId, message: PeerMessage) -> bool {
+        if self.1.get().is_some_and(|inbox| inbox.diverts_outgoing(to, &message)) {
+            return true;
+        }
+        self.0.get().is_some_and(|transport| transport.send(to, message).is_ok())
+    }
+
+    fn send_all(&self, messages: &mut Vec<(NodeId, PeerMessage)>) -> Vec<(GroupId, NodeId)> {
+        if let Some(inbox) = self.1.get() {
+            messages.retain(|(to, message)| !inbox.diverts_outgoing(*to, message));
+        }
+        self.0.get().map(|transport| transport.send_all(messages)).unwrap_or_default()
+    }
+
+    fn meet(&self, members: &BTreeMap<NodeId, String>, removed: &BTreeSet<NodeId>) -> bool {
+        let Some(transport) = self.0.get() else { return false };
+        transport.part_from(removed);
+        if let Err(error) = transport.meet(members) {
+            tracing::error!(%error, "some members can't be talked to");
+        }
+        true
+    }
+}
+
+impl PeerSockets {
+    /// Starts to talk to the other members. `answers` replies to the questions of joined stores.
+    ///
+    /// # Errors
+    /// The address can't be listened on.
+    pub(crate) fn open(
+        &self,
+        config: &ServerConfig,
+        handle: &Handle,
+        store: Option<Arc<dyn StoreInbox>>,
+        answers: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static,
+    ) -> anyhow::Result<()> {
+        let identity = handle.membership();
+        let config = Config {
+            me: identity.me,
+            cluster_id: identity.cluster_id,
+            card: handle.card(),
+            address: handle.own_address(),
+            listen: config.listen_peer.clone(),
+            peers: handle.first_peers()?,
+            tls: config.peer_tls.clone(),
+            limits: limits(config),
+        };
+        let (door, server) = (handle.clone(), handle.clone());
+        let stores = store.clone();
+        let admits = move |peer, card: PeerInfo| match &stores {
+            Some(stores) if is_store_node(peer) => {
+                let admission = stores.admits(peer, card);
+                if admission == Admission::Admitted {
+                    door.note_joined_level(store_of_node(peer), Some(card.command_version));
+                }
+                admission
+            }
+            Some(_) | None => door.admits(peer, card),
+        };
+        let inbox = store.clone();
+        let account = self.1.get().cloned();
+        let take = move |from, event| {
+            if let (Some(account), PeerEvent::Message(message)) = (&account, &event)
+                && account.diverts_incoming(from, message)
+            {
+                return;
+            }
+            take_in(&server, inbox.as_deref(), from, event);
+        };
+        let transport = Transport::start(config, admits, take)?;
+        let server = handle.clone();
+        transport.serve_member_list(move |damaged| {
+            if let Some(Damaged { member, directory, .. }) = damaged {
+                server.replace(member, directory);
+            }
+            server.roster()
+        });
+        let host = Arc::clone(handle.host());
+        transport.deliver_within(move |deliver| match &store {
+            Some(store) => store.deliver_within(&mut || host.quietly(&mut *deliver).attend()),
+            None => host.quietly(deliver).attend(),
+        });
+        transport.answer_stores(answers);
+        self.set(transport);
+        Ok(())
+    }
+
+    /// Has votes go through an accountant in both directions. Call it before [`Self::open`].
+    pub(crate) fn divert_votes(&self, inbox: Arc<AccountInbox>) {
+        self.1.get_or_init(|| inbox);
+    }
+
+    /// Takes the process's one transport.
+    pub(crate) fn set(&self, transport: Transport) {
+        self.0.get_or_init(|| transport);
+    }
+
+    /// These are the joined stores from now on.
+    pub(crate) fn meet_stores(&self, stores: &BTreeMap<NodeId, String>) {
+        if let Some(Err(error)) = self.0.get().map(|transport| transport.meet_stores(stores)) {
+            tracing::error!(%error, "some stores can't be talked to");
+        }
+    }
+
+    /// Sends a packet to the store of member `to`, and says whether it was taken.
+    pub(crate) fn send_packet(&self, to: NodeId, lane: Lane, packet: StorePacket) -> bool {
+        self.0.get().is_some_and(|transport| transport.send_packet(to, lane, packet).is_ok())
+    }
+
+    /// Copies what was counted.
+    pub(crate) fn count(&self, counts: &mut PeerCounts, metrics: &Metrics) {
+        if let Some(transport) = self.0.get() {
+            let mut members = transport.stats();
+            members.retain(|peer| !is_store_node(peer.node));
+            counts.copy(metrics, &members);
+            let refusals = transport.refusals().into_iter();
+            let refusals = refusals.map(|it| (it.kind, it.peer.map(|peer| peer.0), it.count));
+            metrics.set_peer_refusals(refusals.collect());
+        }
+    }
+}
+
+/// The transport's limits under these flags.
+pub(crate) fn limits(config: &ServerConfig) -> Limits {
+    let mut limits = Limits {
+        speaks_http: config.speaks_http_to_peers,
+        compressed_round_trip_min: config.compressed_round_trip_min,
+        ..Limits::default()
+    };
+    if !config.compresses_for_peers {
+        limits.compressed_bytes_min = usize::MAX;
+    }
+    limits
+}
+
+/// Gives a store the events that concern it.
+pub(crate) fn pass_to_store(store: &dyn StoreInbox, from: NodeId, event: PeerEvent) {
+    match event {
+        PeerEvent::Store(packet) => store.packet(from, packet),
+        PeerEvent::Connected(_) => store.link(from, LinkEvent::Up),
+        PeerEvent::Disconnected(_) => store.link(from, LinkEvent::Down),
+        PeerEvent::Gone => store.link(from, LinkEvent::Gone),
+        PeerEvent::Message(_)
+        | PeerEvent::KnowsOtherDirectory
+        | PeerEvent::Removed
+        | PeerEvent::FoundAt(_) => {}
+    }
+}
+
+fn take_in(server: &Handle, store: Option<&dyn StoreInbox>, from: NodeId, event: PeerEvent) {
+    let peer = || format!("{:x}", from.0);
+    match event {
+        PeerEvent::Disconnected(_) | PeerEvent::Gone if is_store_node(from) => {
+            server.note_joined_level(store_of_node(from), None);
+        }
+        // Nothing that a joined store says reaches the member.
+        _ if is_store_node(from) => {}
+        PeerEvent::Message(message) => return server.take_peer_message(from, message),
+        PeerEvent::FoundAt(address) => return server.found_at(from, address),
+        PeerEvent::Store(_) => {}
+        PeerEvent::Connected(lane) => {
+            tracing::debug!(peer = peer(), %lane, "connected");
+            server.peer_connected(from);
+        }
+        PeerEvent::Gone => {
+            tracing::info!(peer = peer(), "the member's process has ended");
+            server.peer_gone(from);
+        }
+        PeerEvent::KnowsOtherDirectory => server.is_known_from_elsewhere(from),
+        PeerEvent::Removed => server.is_removed(from),
+        PeerEvent::Disconnected(lane) => {
+            tracing::debug!(peer = peer(), %lane, "disconnected");
+            server.peer_disconnected(from);
+        }
+    }
+    if let Some(store) = store {
+        pass_to_store(store, from, event);
+    }
+}
+
+/// The store's id in the lower half of a joined store's node id.
+fn store_of_node(node: NodeId) -> u32 {
+    u32::try_from(node.0 & u64::from(u32::MAX)).unwrap_or_default()
+}

@@ -1,0 +1,46 @@
+//! A rebuild that the leader's recovery has ordered.
+//!
+//! The member stops, leaves the note of a damaged one, and executes its own command line again
+//! under the same process id. The new process finds the note, and has the member replaced.
+
+use std::{env, fmt, os::unix::process::CommandExt, process::Command, sync::mpsc};
+
+use quorate_advice_runner::RebuildHook;
+use quorate_etcd_server::ServerConfig;
+use quorate_raft::NodeId;
+
+use super::{News, bootstrap::replace};
+
+/// Why the member stops.
+#[derive(Debug)]
+pub(super) struct RebuildOrdered;
+
+impl fmt::Display for RebuildOrdered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the leader's recovery has ordered a rebuild")
+    }
+}
+
+impl std::error::Error for RebuildOrdered {}
+
+/// Takes the order, unless the replacement would be refused.
+pub(super) fn hook(config: &ServerConfig, news: mpsc::Sender<News>) -> RebuildHook {
+    let (is_allowed, data_dir) = (config.replaces_damaged, config.data_dir.clone());
+    Box::new(move || {
+        if !is_allowed {
+            return Err("its flags forbid that it is replaced".into());
+        }
+        replace::check_disk(&data_dir).map_err(|error| error.to_string())?;
+        news.send(News::Failed(RebuildOrdered.into())).map_err(|_| "it is stopping".into())
+    })
+}
+
+/// Starts the program anew, once the member has stopped. Returns only if that fails.
+pub(super) fn restart(config: &ServerConfig, member: NodeId) -> anyhow::Error {
+    replace::note_end(config, member, &RebuildOrdered.into());
+    let mut arguments = env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    let program = env::current_exe().unwrap_or_else(|_| name.clone().into());
+    let error = Command::new(program).arg0(name).args(arguments).exec();
+    anyhow::Error::from(error).context("start anew for a rebuild: the next start goes on with it")
+}

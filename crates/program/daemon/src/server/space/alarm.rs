@@ -1,0 +1,175 @@
+//! The alarm NOSPACE of a member whose disk is full.
+//!
+//! A follower must store whatever its leader commits, so the whole cluster has to stop growing. The
+//! member clears only an alarm that it has raised itself. An empty file remembers that across a
+//! restart, so that an operator's alarm stays.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    pin::Pin,
+    task::{Context, Poll, Waker},
+    time::{Duration, Instant},
+};
+
+use quorate_duties::DiskRoom;
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_bft_server::BftHandle;
+use quorate_etcd_proto::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmType, alarm_request::AlarmAction,
+};
+use quorate_etcd_server::Handle;
+
+/// The file that says that the member's alarm is the disk's.
+pub(super) const MARK_FILE: &str = "disk-alarm";
+/// A proposal that has failed, or has no answer, is followed by the next after this long.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Whether a proposal was applied.
+type Applied = Pin<Box<dyn Future<Output = bool> + Send>>;
+
+/// What the alarm needs of a member.
+pub(in crate::server) trait AlarmPort: Send + 'static {
+    /// Whether its alarm is raised. `None`: it has not caught up, or never raises one.
+    fn is_raised(&self) -> Option<bool>;
+
+    /// Proposes to raise or clear it.
+    fn change(&self, action: AlarmAction) -> Applied;
+
+    /// Tells it the reserve.
+    fn keep_reserve(&self, _bytes: u64) {}
+}
+
+fn is_raised(member: &impl Backend) -> Option<bool> {
+    // A witness stores no values, so others' writes don't fill its disk.
+    if member.catching_up().is_some() || member.is_witness() {
+        return None;
+    }
+    let AlarmRequest { member_id, alarm, .. } = request(member, AlarmAction::Get);
+    Some(member.reader().alarms().ok()?.contains(&AlarmMember { member_id, alarm }))
+}
+
+fn request(member: &impl Backend, action: AlarmAction) -> AlarmRequest {
+    let member_id = member.identity().member_id;
+    AlarmRequest { action: action.into(), member_id, alarm: AlarmType::Nospace.into() }
+}
+
+impl AlarmPort for Handle {
+    fn is_raised(&self) -> Option<bool> {
+        is_raised(self)
+    }
+
+    fn change(&self, action: AlarmAction) -> Applied {
+        Box::pin(self.propose_alarm(request(self, action)))
+    }
+
+    fn keep_reserve(&self, bytes: u64) {
+        self.host().keep_free_of_snapshots(bytes / 2);
+    }
+}
+
+impl AlarmPort for BftHandle {
+    fn is_raised(&self) -> Option<bool> {
+        is_raised(self)
+    }
+
+    fn change(&self, action: AlarmAction) -> Applied {
+        Box::pin(self.propose_alarm(request(self, action)))
+    }
+}
+
+pub(super) struct DiskAlarm<P> {
+    member: P,
+    mark: PathBuf,
+    is_marked: bool,
+    /// The last proposal and its time, until it is known to be applied.
+    proposed: Option<(AlarmAction, Instant, Applied)>,
+}
+
+impl<P: AlarmPort> DiskAlarm<P> {
+    pub(super) fn new(member: P, data_dir: &Path) -> Self {
+        let mark = data_dir.join(MARK_FILE);
+        Self { member, is_marked: mark.exists(), mark, proposed: None }
+    }
+
+    /// Makes the alarm follow `room`.
+    pub(super) fn tend(&mut self, room: &DiskRoom) {
+        self.member.keep_reserve(room.reserve_bytes());
+        if let Some((action, at, applied)) = &mut self.proposed {
+            match applied.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(true) if *action == AlarmAction::Deactivate => self.set_mark(false),
+                Poll::Ready(true) => {}
+                _ if at.elapsed() >= RETRY_INTERVAL => {}
+                Poll::Ready(false) => return *applied = Box::pin(std::future::pending()),
+                Poll::Pending => return,
+            }
+            self.proposed = None;
+        }
+        let is_full = room.level().is_full();
+        if !is_full && !self.is_marked {
+            return;
+        }
+        let action = match self.member.is_raised() {
+            Some(false) if is_full => AlarmAction::Activate,
+            // Also if it is not raised: a proposal to raise it may still be on its way.
+            Some(_) if !is_full => AlarmAction::Deactivate,
+            Some(_) | None => return,
+        };
+        self.set_mark(true);
+        self.proposed = Some((action, Instant::now(), self.member.change(action)));
+        tracing::info!(action = action.as_str_name(), "the alarm NOSPACE follows the disk");
+    }
+
+    fn set_mark(&mut self, is_marked: bool) {
+        if std::mem::replace(&mut self.is_marked, is_marked) == is_marked {
+            return;
+        }
+        let changed = if is_marked { create(&self.mark) } else { fs::remove_file(&self.mark) };
+        if let Err(error) = changed {
+            let file = self.mark.display();
+            tracing::warn!(%file, %error, "after a restart, clear the alarm NOSPACE by hand");
+        }
+    }
+}
+
+fn create(path: &Path) -> std::io::Result<()> {
+    use quorate_vfs::{Open, RealVfs, Vfs};
+    RealVfs.open(path, Open::Create)?;
+    path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    };
+
+    use super::*;
+
+    impl AlarmPort for Arc<AtomicBool> {
+        fn is_raised(&self) -> Option<bool> {
+            Some(self.load(Relaxed))
+        }
+
+        fn change(&self, action: AlarmAction) -> Applied {
+            self.store(action == AlarmAction::Activate, Relaxed);
+            Box::pin(std::future::ready(true))
+        }
+    }
+
+    #[test]
+    fn member_clears_its_own_alarm_after_a_restart_and_leaves_an_operators() {
+        let (dir, raised) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+        let run_with = |free_bytes| {
+            let (mut alarm, room) =
+                (DiskAlarm::new(raised.clone(), dir.path()), DiskRoom::default());
+            room.observe(free_bytes, 100);
+            (0..3).for_each(|_| alarm.tend(&room));
+            raised.load(Relaxed)
+        };
+        assert_eq!([500, 99, 99, 500].map(run_with), [false, true, true, false]);
+        raised.store(true, Relaxed);
+        assert_eq!([500, 99, 500].map(run_with), [true; 3]);
+    }
+}

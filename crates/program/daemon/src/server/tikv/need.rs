@@ -1,0 +1,65 @@
+//! Whether the regions need a store. A member whose store is closed has no region table, so it asks
+//! the stores that run, over their peer ports.
+
+use std::{thread, time::Duration};
+
+use prost::Message;
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_kv::StoreTable;
+use quorate_etcd_server::Handle;
+use quorate_host::dial_address;
+use quorate_net::ask_member;
+use quorate_tikv_lifecycle::StoreNeed;
+use quorate_tikv_region::StoreId;
+use quorate_tls::Tls;
+
+use super::{
+    gate::Gate,
+    questions::{NeedAnswer, StoreAnswer, StoreAnswerFrame, StoreQuestion},
+};
+
+/// How long a store may take for each step of an answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Asks the other stores of `table` about `store`, all at once.
+pub(super) fn ask(handle: &Handle, tls: Option<&Tls>, table: &StoreTable, store: u32) -> StoreNeed {
+    let (me, members) = (handle.membership().me.0, handle.members());
+    let others = members.iter().filter(|it| it.id != me && table.of_member(it.id).is_some());
+    let urls = others.filter_map(|member| member.peer_ur_ls.first());
+    let urls = urls.chain(table.joined.iter().map(|joined| &joined.peer_url));
+    // Release 8b1d4e8c refuses a question without a peer URL, and changes nothing.
+    let question = StoreQuestion { nonce: table.nonce, about: store, ..StoreQuestion::default() };
+    let question = &question.encode_to_vec();
+    let ask_one = move |url: &str| {
+        let answer = ask_member(dial_address(url), question, tls, PATIENCE).ok()?;
+        let answer = StoreAnswerFrame::decode(answer.as_slice()).ok()?.answer?;
+        let StoreAnswer::Need(NeedAnswer { kind, reason }) = answer else { return None };
+        let reason = reason.escape_debug().to_string();
+        Some(match kind {
+            1 => StoreNeed::Unused,
+            2 => StoreNeed::Spare,
+            3 => StoreNeed::Needed(reason),
+            _ => StoreNeed::Unknown(reason),
+        })
+    };
+    thread::scope(|scope| {
+        let spawn = |url| thread::Builder::new().spawn_scoped(scope, move || ask_one(url)).ok();
+        let asking: Vec<_> = urls.map(String::as_str).filter_map(spawn).collect();
+        StoreNeed::combine(asking.into_iter().filter_map(|thread| thread.join().ok()?))
+    })
+}
+
+/// The answer of the store behind `gate`, which was given out by the table with this `nonce`.
+pub(super) fn answer(gate: Option<&Gate>, nonce: u64, question: &StoreQuestion) -> StoreAnswer {
+    let Some(agent) = gate.and_then(Gate::agent).filter(|_| question.nonce == nonce) else {
+        return StoreAnswer::Later("no store of that cluster is open here".to_owned());
+    };
+    let (groups, is_complete) = agent.copies_on(StoreId(question.about));
+    let (kind, reason) = match StoreNeed::of(question.about, &groups, is_complete) {
+        StoreNeed::Unused => (1, String::new()),
+        StoreNeed::Spare => (2, String::new()),
+        StoreNeed::Needed(reason) => (3, reason),
+        StoreNeed::Unknown(reason) => (4, reason),
+    };
+    StoreAnswer::Need(NeedAnswer { kind, reason })
+}

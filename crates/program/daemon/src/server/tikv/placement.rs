@@ -1,0 +1,38 @@
+//! What placement is told of this store: its labels, its disk, and its patience with others.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use quorate_duties::DiskRoom;
+use quorate_etcd_server::ServerConfig;
+use quorate_tikv_pd::{DiskGauge, PdConfig, SettingName};
+use quorate_vfs::Vfs;
+
+#[derive(Debug)]
+struct StoreDisk {
+    vfs: Arc<dyn Vfs>,
+    dir: PathBuf,
+    room: Arc<DiskRoom>,
+}
+
+impl DiskGauge for StoreDisk {
+    fn free_bytes(&self) -> Option<u64> {
+        // The reserve is no room for replicas.
+        let is_full = self.room.level().is_full();
+        let free_bytes = self.vfs.free_bytes(&self.dir)?;
+        Some(if is_full { 0 } else { free_bytes.saturating_sub(self.room.reserve_bytes()) })
+    }
+}
+
+/// Applies the flags for balancing to the agent of the store in `dir`.
+pub(super) fn configure(pd: &mut PdConfig, config: &ServerConfig, vfs: &Arc<dyn Vfs>, dir: &Path) {
+    let (settings, room) = (&config.tikv, Arc::clone(&config.disk.regions));
+    pd.store.labels.clone_from(&settings.labels);
+    let is_given = |name: &SettingName| settings.given_flags.contains(&name.flag());
+    pd.given_flags = SettingName::ALL.into_iter().filter(is_given).collect();
+    pd.replace_delay = settings.store_down_time;
+    pd.capacity_bytes = settings.capacity_bytes;
+    pd.disk = Some(Arc::new(StoreDisk { vfs: Arc::clone(vfs), dir: dir.to_owned(), room }));
+}

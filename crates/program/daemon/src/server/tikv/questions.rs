@@ -1,0 +1,94 @@
+//! What a joined store asks a member, and the answer. Format: `docs/formats/stores.md`.
+
+use quorate_etcd_kv::StoreTable;
+use quorate_etcd_proto::etcdserverpb::Member;
+
+/// The state of the store that asks.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct StoreQuestion {
+    /// The id of its directory.
+    #[prost(uint64, tag = "1")]
+    pub(super) directory: u64,
+    /// The nonce of the table that gave it its id.
+    #[prost(uint64, tag = "2")]
+    pub(super) nonce: u64,
+    /// Its id; 0 while it has none.
+    #[prost(uint32, tag = "3")]
+    pub(super) store: u32,
+    /// Where it is reached.
+    #[prost(string, tag = "4")]
+    pub(super) peer_url: String,
+    /// This process has had no view yet. Only then may it change its store's URL.
+    #[prost(bool, tag = "5")]
+    pub(super) is_starting: bool,
+    /// Its files are complete.
+    #[prost(bool, tag = "6")]
+    pub(super) is_created: bool,
+    /// The number that this process has given its start; 0 if none.
+    #[prost(uint64, tag = "7")]
+    pub(super) start: u64,
+    /// If not 0, a member asks whether the regions need this store, and only `nonce` counts besides.
+    #[prost(uint32, tag = "8")]
+    pub(super) about: u32,
+    /// The highest feature level that it supports; 0 from a build that knows only the stores' first.
+    #[prost(uint32, tag = "15")]
+    pub(super) feature_level_max: u32,
+}
+
+/// A member's answer.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub(super) enum StoreAnswer {
+    /// The store belongs to this cluster.
+    #[prost(message, tag = "1")]
+    View(ClusterView),
+    /// This member can't tell now, for this reason.
+    #[prost(string, tag = "2")]
+    Later(String),
+    /// The store must end, for this reason.
+    #[prost(string, tag = "3")]
+    Refused(String),
+    /// The store does not belong to this member's cluster, which has this id.
+    #[prost(uint64, tag = "4")]
+    Foreign(u64),
+    /// The store, which had this id, has left the table for good.
+    #[prost(uint32, tag = "5")]
+    Retired(u32),
+    /// The answer to a question about a store.
+    #[prost(message, tag = "6")]
+    Need(NeedAnswer),
+}
+
+/// Whether the regions need a store.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct NeedAnswer {
+    /// 1: none lists it; 2: all can spare it; 3: one needs it; else: unknown.
+    #[prost(uint32, tag = "1")]
+    pub(super) kind: u32,
+    #[prost(string, tag = "2")]
+    pub(super) reason: String,
+}
+
+/// Group 0's state, read linearizably after the question arrived.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct ClusterView {
+    /// The cluster's id in handshakes.
+    #[prost(uint64, tag = "1")]
+    pub(super) cluster_id: u64,
+    #[prost(message, required, tag = "2")]
+    pub(super) table: StoreTable,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) members: Vec<Member>,
+    /// Required to be true for open access, so that a missing field closes it.
+    #[prost(bool, tag = "4")]
+    pub(super) is_auth_off: bool,
+    /// The cluster's feature level; 0 from a member that knows only the stores' first.
+    #[prost(uint32, tag = "5")]
+    pub(super) feature_level: u32,
+}
+
+/// An answer on the wire.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct StoreAnswerFrame {
+    #[prost(oneof = "StoreAnswer", tags = "1, 2, 3, 4, 5, 6")]
+    pub(super) answer: Option<StoreAnswer>,
+}

@@ -1,0 +1,88 @@
+//! Opens the state directory of one group.
+
+use std::{path::Path, sync::Arc};
+
+use quorate_engine::{Engine, Error};
+use quorate_raft::{EntryId, Index, Membership, SnapshotMeta, Term};
+use quorate_storage::{EngineConfig, StateDir, snapshot::SnapshotHead};
+use quorate_vfs::Vfs;
+
+use super::DataDirError;
+use crate::snapshot::read_head;
+
+/// A group's open state.
+#[derive(Debug)]
+pub struct OpenState {
+    /// Its directory.
+    pub dir: StateDir,
+    /// Its storage engine.
+    pub engine: Box<dyn Engine>,
+    /// The snapshot from which the state began, if any.
+    pub installed: Option<SnapshotMeta>,
+}
+
+/// Opens the engine in a state directory that is locked.
+pub type OpenEngine = fn(&StateDir) -> Result<Box<dyn Engine>, Error>;
+
+pub(crate) fn open_redb(dir: &StateDir) -> Result<Box<dyn Engine>, Error> {
+    Ok(Box::new(dir.open_redb()?))
+}
+
+pub(crate) fn open_state(
+    vfs: &Arc<dyn Vfs>,
+    path: &Path,
+    config: EngineConfig,
+) -> Result<OpenState, DataDirError> {
+    open_state_of(vfs, path, (config, open_redb), None)
+}
+
+/// Releases with a fixed membership left it out of a snapshot's head, which was empty or held only
+/// the state's size. Such a snapshot has the `first` membership.
+pub(crate) fn open_state_of(
+    vfs: &Arc<dyn Vfs>,
+    path: &Path,
+    (config, open): (EngineConfig, OpenEngine),
+    first: Option<Membership>,
+) -> Result<OpenState, DataDirError> {
+    let unopened = |source| DataDirError::State { action: "open the state".to_owned(), source };
+    let dir = StateDir::lock(Arc::clone(vfs), path, config).map_err(unopened)?;
+    let engine = open(&dir).map_err(unopened)?;
+    let installed =
+        engine.view().and_then(|view| dir.installed_snapshot(&*view)).map_err(unopened)?;
+    let read = |head: SnapshotHead| {
+        let last = EntryId { term: Term(head.term), index: Index(head.index) };
+        let first = first.filter(|_| [0, size_of::<u64>()].contains(&head.header.len()));
+        first
+            .map(|membership| SnapshotMeta { last, membership })
+            .or_else(|| read_head(&head))
+            .ok_or_else(|| DataDirError::SnapshotWithoutMembers(path.to_owned()))
+    };
+    let installed = installed.map(read).transpose()?;
+    Ok(OpenState { dir, engine, installed })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_engine::Batch;
+    use quorate_raft::NodeId;
+    use quorate_vfs::MemoryVfs;
+
+    use super::*;
+
+    #[test]
+    fn snapshot_head_without_members_gets_the_first_membership() {
+        let (path, config) = (Path::new("state"), EngineConfig::default());
+        let membership = Membership::of_voters([NodeId(1), NodeId(2)]);
+        let last = EntryId { term: Term(3), index: Index(40) };
+        for (header_bytes, is_known) in [(0, true), (8, true), (9, false)] {
+            let vfs: Arc<dyn Vfs> = Arc::new(MemoryVfs::new());
+            let origin = [&40_u64.to_le_bytes()[..], &3_u64.to_le_bytes(), &vec![7; header_bytes]];
+            let mut state = open_state(&vfs, path, config).unwrap();
+            state.engine.commit_snapshot(Batch::new(), origin.concat().into()).unwrap();
+            drop(state);
+            let found = open_state_of(&vfs, path, (config, open_redb), Some(membership.clone()));
+            let expected = is_known.then(|| SnapshotMeta { last, membership: membership.clone() });
+            assert_eq!(found.ok().and_then(|state| state.installed), expected, "{header_bytes}");
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! The handles that the loops and the rest of a program share.
+//!
+//! A [`Host`] holds what all groups have in common: disk, clock, transport and the Raft loop's
+//! queue. A [`Replica`] holds one group's part. Their methods put `inputs` into the loops' queues
+//! and read the `status` that the loops publish; the loops themselves are in `raft`, `log` and
+//! `apply`. `peers` has the methods that the transport calls.
+
+mod config;
+mod inputs;
+mod inspection;
+mod membership_history;
+mod peers;
+mod registry;
+mod replica;
+mod status;
+mod tuning;
+mod waker;
+
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use anyhow::Context;
+use parking_lot::Mutex;
+use quorate_node::{GroupConfig, ProposeError};
+use quorate_raft::GroupId;
+use quorate_vfs::Vfs;
+
+pub use self::{
+    config::HostConfig,
+    inspection::Inspection,
+    replica::{Parts, Replica},
+    status::{Leadership, RaftStatus},
+    tuning::HostTuning,
+    waker::RaftWaker,
+};
+pub(crate) use self::{
+    inputs::{ApplyInput, NewGroup, RaftInput},
+    registry::Replicas,
+    waker::InlineDriver,
+};
+use crate::{
+    Error,
+    bugs::Bug,
+    datadir::{DataDirError, Identity, OpenState, group_files, open_state},
+    env::{Clock, Jobs, Observed, Observer, Peers, Turns},
+    log::LogQueue,
+    oneshot::WakeBatch,
+    peers::PeerAdmission,
+    queue::{BlockingQueue, Queue, Source},
+    requests::{Stopwatches, Waiter},
+    snapshot::{SnapshotEnv, Snapshots},
+};
+
+/// What all groups of a process share.
+#[derive(Debug)]
+pub struct Host {
+    /// The settings.
+    pub config: HostConfig,
+    /// The identity of this member and of its first peers.
+    pub identity: Identity,
+    /// Its disk.
+    pub vfs: Arc<dyn Vfs>,
+    /// Its clock.
+    pub clock: Clock,
+    /// Runs background jobs.
+    pub jobs: Arc<dyn Jobs>,
+    /// The yield points.
+    pub turns: Arc<dyn Turns>,
+    pub(crate) observer: Arc<dyn Observer>,
+    pub(crate) peers: Arc<dyn Peers>,
+    pub(crate) admission: PeerAdmission,
+    pub(crate) tuning: Mutex<HostTuning>,
+    pub(crate) raft: Queue<RaftInput>,
+    /// The driver of the Raft loop, if it runs on threads.
+    pub(crate) threads: OnceLock<Weak<dyn InlineDriver>>,
+    pub(crate) log: Arc<LogQueue>,
+    pub(crate) stopwatches: Arc<Stopwatches>,
+    pub(crate) blocking: BlockingQueue,
+    pub(crate) replicas: Replicas,
+    /// Serializes the creation and removal of groups' states.
+    pub(crate) making: Mutex<()>,
+    pub(crate) snapshot_env: SnapshotEnv,
+}
+
+impl Host {
+    /// The replica of `group`, if it is on this process.
+    pub fn replica(&self, group: GroupId) -> Option<Arc<Replica>> {
+        self.replicas.get(group)
+    }
+
+    /// Creates the empty state of a group that is to be [added](Self::add_group), and removes what
+    /// a crash left of an earlier attempt.
+    ///
+    /// Ids are never reused. A group that was removed from this process, in any run, may have voted
+    /// and acknowledged here. Under its id this process would vote again, and acknowledged entries
+    /// could be lost.
+    ///
+    /// # Errors
+    /// [`Error::Exists`]: the group is here, as the first always is, or the log has not forgotten
+    /// it yet. [`Error::Removed`]: it was removed. [`Error::InUse`]: another caller is creating it.
+    /// Or the disk failed.
+    pub fn make_state(&self, group: GroupId) -> anyhow::Result<OpenState> {
+        self.create_state(group).map_err(DataDirError::into_anyhow)
+    }
+
+    pub(crate) fn create_state(&self, group: GroupId) -> Result<OpenState, DataDirError> {
+        let _alone = self.making.lock();
+        self.replicas.check_free(group).map_err(|source| DataDirError::Group {
+            action: format!("make group {group}"),
+            source,
+        })?;
+        group_files::make(&*self.vfs, &self.config.data_dir, group)?;
+        open_state(&self.vfs, &group_files::state(&self.config.data_dir, group), self.config.engine)
+    }
+
+    /// Adds the group of `replica`, whose id must be unused here and whose state must be empty.
+    /// Every other member must do the same. The group is in the log before it votes or
+    /// acknowledges, so after a restart the log [knows](crate::HostBuilder::groups) it unless it
+    /// had done neither.
+    ///
+    /// `waiter` is answered when the group runs, or with the error that its id is or was in use.
+    pub fn add_group(&self, replica: Arc<Replica>, config: GroupConfig, waiter: Waiter<()>) {
+        self.ask(RaftInput::Add(Box::new(NewGroup { replica, config }), waiter));
+    }
+
+    /// Removes a group from this process for good; its id is never reused here. Its pending
+    /// requests fail and its apply loop ends. Other members are not affected. The
+    /// [first](crate::SYSTEM_GROUP) group cannot be removed.
+    ///
+    /// `waiter` is answered when the log has durably forgotten the group. If the tombstone cannot
+    /// be written, it gets an error and the group stays. The files may be
+    /// [removed](Self::remove_state) once the apply loop has ended.
+    pub fn remove_group(&self, group: GroupId, waiter: Waiter<()>) {
+        self.ask(RaftInput::Remove(group, waiter));
+    }
+
+    /// Deletes the files of a [removed](Self::remove_group) group. Its apply loop must be dropped,
+    /// and its replica [closed](Replica::close), since a job may still hold the replica.
+    ///
+    /// # Errors
+    /// [`Error::Exists`]: the group is here, or the log has not forgotten it yet. [`Error::InUse`]:
+    /// the apply loop is not dropped, the replica is not closed, or a job is using the directory;
+    /// try again shortly. Nothing has changed in these cases. Or the disk failed.
+    pub fn remove_state(&self, group: GroupId) -> anyhow::Result<()> {
+        let _alone = self.making.lock();
+        if self.replicas.check_free(group) == Err(Error::Exists) {
+            return Err(Error::Exists)
+                .with_context(|| format!("remove the state of group {group}"));
+        }
+        group_files::remove(&*self.vfs, &self.config.data_dir, group)
+            .map_err(DataDirError::into_anyhow)
+    }
+
+    /// Asks the Raft loop to write the flight recording of each group that has one, to
+    /// `flight/NNNNNNNN-asked.flight` in the data directory.
+    pub fn keep_recording(&self) {
+        self.raft.put(RaftInput::KeepRecording);
+    }
+
+    /// Passes a group's flight recording to `waiter` without writing a file; `None` if the group
+    /// has no recorder.
+    pub fn recording(&self, group: GroupId, waiter: Waiter<Option<Vec<u8>>>) {
+        let refused = self.raft.offer(Source::Client, RaftInput::Recording(group, waiter), 0).err();
+        if let Some(RaftInput::Recording(_, waiter)) = refused {
+            waiter.give(Err(self.refusal()), &mut WakeBatch::default());
+        }
+    }
+
+    /// Asks the Raft loop to stop, after transferring leadership if that is quick.
+    pub fn stop_raft(&self) {
+        self.raft.put(RaftInput::Stop);
+    }
+
+    /// Ends the Raft loop with a fatal error that arose outside the log.
+    pub fn end(&self, error: anyhow::Error) {
+        self.raft.put(RaftInput::Failed(error));
+    }
+
+    /// Runs the timers of snapshot transfers. Call it every 200 ms.
+    pub fn tick(&self) {
+        let groups = self.snapshot_env.transferring.lock().clone();
+        for group in groups {
+            let replica = self.replica(group);
+            if let Some(replica) = &replica {
+                Snapshots::tick(replica);
+            }
+            // A transfer registers its group after it has begun, so checking under the lock misses
+            // none.
+            let mut transferring = self.snapshot_env.transferring.lock();
+            if replica.is_none_or(|replica| replica.snapshots.are_over()) {
+                transferring.remove(&group);
+            }
+        }
+    }
+
+    /// How long the log loop's current job has taken; `None` if it is idle.
+    pub fn log_busy_for(&self) -> Option<Duration> {
+        self.log.busy_for(self.clock.now().0)
+    }
+
+    /// The length of the Raft loop's queue.
+    pub fn inputs(&self) -> usize {
+        self.raft.len()
+    }
+
+    /// How many callbacks of [`Host::beside`] are queued.
+    pub fn waiting_beside(&self) -> usize {
+        self.blocking.len()
+    }
+
+    /// Queues a short callback that may block on the disk or a lock. Callbacks run in order in a
+    /// background job, with `true`. If there is no room, the callback is called with `false` and
+    /// must answer without blocking.
+    pub fn beside(&self, act: Box<dyn FnOnce(bool) + Send>) {
+        self.blocking.put(&*self.jobs, act);
+    }
+
+    /// Whether this injected bug is switched on.
+    pub(crate) fn makes(&self, bug: Bug) -> bool {
+        self.config.makes(bug)
+    }
+
+    pub(crate) fn read(&self, group: GroupId, waiter: Waiter<()>) {
+        let refused = self.raft.offer(Source::Client, RaftInput::Read(group, waiter), 0).err();
+        if let Some(RaftInput::Read(_, waiter)) = refused {
+            self.observer.observe(Observed::ReadFailed);
+            waiter.give(Err(self.refusal()), &mut WakeBatch::default());
+        }
+    }
+
+    pub(crate) fn inspect(&self, group: GroupId, waiter: Waiter<Inspection>) {
+        let refused = self.raft.offer(Source::Client, RaftInput::Inspect(group, waiter), 0).err();
+        if let Some(RaftInput::Inspect(_, waiter)) = refused {
+            waiter.give(Err(self.refusal()), &mut WakeBatch::default());
+        }
+    }
+
+    /// Queues a request that is never refused for lack of room. Its waiter gets an error if the
+    /// loop has stopped.
+    pub(crate) fn ask(&self, input: RaftInput) {
+        if let Err(
+            RaftInput::Add(_, waiter)
+            | RaftInput::Remove(_, waiter)
+            | RaftInput::Read(_, waiter)
+            | RaftInput::Change(_, _, waiter),
+        ) = self.raft.put_awaited(input)
+        {
+            waiter.give(Err(Error::Stopped), &mut WakeBatch::default());
+        }
+    }
+
+    /// The error for a client whose request the Raft loop's queue refused.
+    pub(crate) fn refusal(&self) -> Error {
+        if self.raft.is_open() { ProposeError::Overloaded.into() } else { Error::Stopped }
+    }
+
+    pub(crate) fn count_refused_proposal(&self) {
+        self.observer.observe(Observed::ProposalFailed);
+    }
+}

@@ -1,0 +1,362 @@
+//! The Raft loop's end of the log: gathers writes and reads into jobs, which take turns.
+//!
+//! Nothing here uses the disk. A read first fails with `Busy` and is noted. The log loop reads the
+//! range, and the entries are available during the round in which the log returns. The node asks
+//! again in that round, and the entries are dropped at its end. Overwritten entries are never
+//! returned: whatever is not durable yet is in the node's memory, and the log is not written while
+//! it is read.
+//!
+//! Invariants:
+//! - The log is either here or in the one running job.
+//! - A group's records reach the log in the order in which they were staged. The record of an
+//!   install, and the group's later records, wait until its state machine has installed the
+//!   snapshot. Other groups do not wait for that.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use anyhow::Context;
+use quorate_node::{Entry, LogError, LogRecord, LogStore, NodeIo};
+use quorate_raft::{EntryRange, GroupId, IoToken};
+use quorate_storage::Wal;
+
+use super::job::{CompletedJob, Fetched, LogJob, ReadRange, Work};
+
+/// The most payload in one batch, in bytes; a larger record goes alone. The backlog behind a
+/// stalled disk must not become one batch: beyond
+/// [`BATCH_BYTES_MAX`](quorate_storage::wal::BATCH_BYTES_MAX) the log refuses it, which is fatal.
+const WRITE_BYTES_MAX: u64 = 16 << 20;
+/// The most ranges in one read job. For each group, the node asks for one range for the state
+/// machine and one for each peer.
+const WANTED_MAX: usize = 64;
+
+/// The log as the Raft loop sees it.
+#[derive(Debug)]
+pub(crate) struct LogWriter {
+    /// `None` while the log loop has it.
+    log: Option<Box<Wal>>,
+    /// The records that may be written, in order.
+    staged: Vec<NodeIo>,
+    /// For each group that installs a snapshot: the record of the install and the records after it.
+    installing: BTreeMap<GroupId, VecDeque<NodeIo>>,
+    /// The ranges that were requested in this round and are not fetched.
+    wanted: BTreeMap<GroupId, Vec<ReadRange>>,
+    /// The group that was served last by a read.
+    read_last: Option<GroupId>,
+    /// The entries that are available in this round.
+    fetched: Vec<Fetched>,
+    /// The kind of the running job, or of the last one.
+    last: LastJob,
+    /// How many of the staged records precede the last read. They are written before the next read.
+    staged_before: usize,
+    /// How many records of each group were staged, and how many of them are durable.
+    counts: BTreeMap<GroupId, (u64, u64)>,
+    /// Staged records wait, so that the next write is larger. Reads go on.
+    pub(crate) holds_writes: bool,
+    /// [`WRITE_BYTES_MAX`], except in tests.
+    write_bytes_max: u64,
+    /// An injected bug: reads go to the disk on the caller's thread.
+    reads_at_once: bool,
+}
+
+/// The kind of a job. Writes and reads take turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LastJob {
+    Write,
+    Read,
+}
+
+impl LogWriter {
+    pub(crate) fn new(log: Wal, reads_at_once: bool) -> Self {
+        Self {
+            log: Some(Box::new(log)),
+            staged: Vec::new(),
+            installing: BTreeMap::new(),
+            wanted: BTreeMap::new(),
+            read_last: None,
+            fetched: Vec::new(),
+            last: LastJob::Read,
+            staged_before: 0,
+            counts: BTreeMap::new(),
+            holds_writes: false,
+            write_bytes_max: WRITE_BYTES_MAX,
+            reads_at_once,
+        }
+    }
+
+    /// Stages records for writing, in order.
+    pub(crate) fn stage(&mut self, io: &mut Vec<NodeIo>) {
+        for io in io.drain(..) {
+            let group = io.record().group();
+            self.counts.entry(group).or_default().0 += 1;
+            if matches!(io, NodeIo::Removed { .. }) {
+                // A removed group's pending install is dropped with it.
+                self.installing.remove(&group);
+            }
+            match self.installing.get_mut(&group) {
+                Some(behind) => behind.push_back(io),
+                None if is_install(&io) => {
+                    self.installing.insert(group, VecDeque::from([io]));
+                }
+                None => self.staged.push(io),
+            }
+        }
+    }
+
+    /// The state machine of `group` has installed its next snapshot. Releases the record of that
+    /// install and the following ones, up to the next install.
+    pub(crate) fn installed(&mut self, group: GroupId) {
+        let Some(waiting) = self.installing.get_mut(&group) else { return };
+        self.staged.extend(waiting.pop_front());
+        while waiting.front().is_some_and(|io| !is_install(io)) {
+            self.staged.extend(waiting.pop_front());
+        }
+        if waiting.is_empty() {
+            self.installing.remove(&group);
+        }
+    }
+
+    /// Whether an install waits for a state machine.
+    pub(crate) fn is_installing(&self) -> bool {
+        !self.installing.is_empty()
+    }
+
+    /// Whether records are waiting for the disk and for nothing else.
+    pub(crate) fn is_writing(&self) -> bool {
+        !self.staged.is_empty() || self.runs_write()
+    }
+
+    /// Whether records would be written now, were they not held.
+    pub(crate) fn has_held_write(&self) -> bool {
+        self.holds_writes && self.log.is_some() && !self.staged.is_empty()
+    }
+
+    /// Whether the running job is a write.
+    pub(crate) fn runs_write(&self) -> bool {
+        self.log.is_none() && self.last == LastJob::Write
+    }
+
+    /// How many records of `group` were staged so far, and how many of them are durable.
+    pub(crate) fn counts(&self, group: GroupId) -> (u64, u64) {
+        self.counts.get(&group).copied().unwrap_or_default()
+    }
+
+    /// Whether everything is durable.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.is_writing() && !self.is_installing()
+    }
+
+    /// The next job, with the log; `None` while one runs or there is no work. Call it at the end of
+    /// each round.
+    pub(crate) fn next_job(&mut self) -> Option<LogJob> {
+        self.fetched.clear();
+        let wanted = std::mem::take(&mut self.wanted);
+        let log = self.log.take()?;
+        let is_turn_over = self.last == LastJob::Write && self.staged_before == 0;
+        let reads_first = is_turn_over && !wanted.is_empty();
+        let io = if reads_first || self.holds_writes { Vec::new() } else { self.next_batch() };
+        let (last, work) = match (io.is_empty(), wanted.is_empty()) {
+            (true, true) => {
+                self.log = Some(log);
+                return None;
+            }
+            (true, false) => {
+                self.staged_before = self.staged.len();
+                (LastJob::Read, Work::Read(self.next_ranges(wanted)))
+            }
+            (false, _) => (LastJob::Write, Work::Write(io)),
+        };
+        self.last = last;
+        Some(LogJob {
+            log,
+            work,
+            #[cfg(feature = "mutants")]
+            forget: None,
+        })
+    }
+
+    /// Takes as many staged records as fit into a batch. A batch may end after any record, since
+    /// data that must be atomic is one record.
+    fn next_batch(&mut self) -> Vec<NodeIo> {
+        let mut bytes = 0;
+        let fits = |(nth, io): &(usize, &NodeIo)| {
+            bytes += io.bytes();
+            *nth == 0 || bytes <= self.write_bytes_max
+        };
+        let count = self.staged.iter().enumerate().take_while(fits).count();
+        self.staged_before = self.staged_before.saturating_sub(count);
+        let rest = self.staged.split_off(count);
+        std::mem::replace(&mut self.staged, rest)
+    }
+
+    /// Chooses the ranges to read: whole groups in round-robin order. A group that is left out asks
+    /// again.
+    fn next_ranges(&mut self, wanted: BTreeMap<GroupId, Vec<ReadRange>>) -> Vec<ReadRange> {
+        let is_later = |(group, _): &(GroupId, _)| Some(*group) > self.read_last;
+        let (later, earlier): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_later);
+        let mut next = Vec::new();
+        for (group, mut ranges) in later.into_iter().chain(earlier) {
+            if next.len() + ranges.len() > WANTED_MAX {
+                break;
+            }
+            next.append(&mut ranges);
+            self.read_last = Some(group);
+        }
+        next
+    }
+
+    /// Takes the log back from a job. Returns each group's newest durable token; fetched entries
+    /// are available in this round.
+    ///
+    /// # Errors
+    /// The job failed. That is fatal.
+    pub(crate) fn take_back(
+        &mut self,
+        written: CompletedJob,
+    ) -> anyhow::Result<Vec<(GroupId, IoToken)>> {
+        let CompletedJob { job: LogJob { log, work, .. }, outcome } = written;
+        self.log = Some(log);
+        match work {
+            Work::Write(io) => {
+                outcome.context("the log can't be written")?;
+                for written in &io {
+                    let group = written.record().group();
+                    self.counts.entry(group).or_default().1 += 1;
+                    if matches!(written, NodeIo::Removed { .. }) {
+                        self.counts.remove(&group);
+                    }
+                }
+                Ok(NodeIo::newest_tokens(&io))
+            }
+            Work::Read(_) => {
+                self.fetched = outcome.context("the log can't be read")?;
+                Ok(Vec::new())
+            }
+        }
+    }
+}
+
+fn is_install(io: &NodeIo) -> bool {
+    matches!(io, NodeIo::Install { .. })
+}
+
+/// Serves the node's reads from the entries that the log loop has fetched.
+impl LogStore for LogWriter {
+    fn append(&mut self, _: &[LogRecord<'_>]) -> Result<(), LogError> {
+        Err(LogError::Busy)
+    }
+
+    fn sync(&mut self) -> Result<(), LogError> {
+        Err(LogError::Busy)
+    }
+
+    fn read(
+        &mut self,
+        group: GroupId,
+        range: EntryRange,
+        bytes_max: u64,
+    ) -> Result<Vec<Entry>, LogError> {
+        if let Some(log) = self.log.as_mut().filter(|_| self.reads_at_once) {
+            return log.read(group, range, bytes_max);
+        }
+        let wanted = ReadRange { group, range, bytes_max };
+        if let Some(entries) = self.fetched.iter().find_map(|fetched| fetched.give(wanted)) {
+            return Ok(entries);
+        }
+        let of_group = self.wanted.entry(group).or_default();
+        if of_group.len() < WANTED_MAX && !of_group.contains(&wanted) {
+            of_group.push(wanted);
+        }
+        Err(LogError::Busy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{path::Path, sync::Arc};
+
+    use bytes::Bytes;
+    use quorate_raft::{EntryKind, EntryMeta, Index, Term};
+    use quorate_storage::WalConfig;
+    use quorate_vfs::MemoryVfs;
+
+    use super::*;
+
+    fn save(group: u64, token: u64, bytes: usize) -> NodeIo {
+        let size = u32::try_from(bytes).unwrap();
+        let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes: size };
+        let entries = vec![Entry { meta, payload: Bytes::from(vec![7; bytes]) }];
+        let (group, token, first) = (GroupId(group), IoToken(token), Index(token));
+        NodeIo::Save { group, token, hard_state: None, first, entries }
+    }
+
+    fn writer() -> LogWriter {
+        let (vfs, config) = (Arc::new(MemoryVfs::new()), WalConfig::default());
+        let (log, _) = Wal::open(vfs, Path::new("wal"), config).unwrap();
+        LogWriter::new(log, false)
+    }
+
+    /// Groups with low ids must not fill every read job.
+    #[test]
+    fn reads_serve_groups_round_robin() {
+        let mut writer = writer();
+        let mut read = BTreeMap::new();
+        for _ in 0..3 {
+            for group in (0..80).map(GroupId) {
+                for first in [1, 500] {
+                    let range = EntryRange { first: Index(first), last: Index(900) };
+                    assert!(matches!(writer.read(group, range, 100), Err(LogError::Busy)));
+                }
+            }
+            let job = writer.next_job().unwrap();
+            let Work::Read(ranges) = &job.work else { panic!("{job:?}") };
+            assert_eq!(ranges.len(), WANTED_MAX);
+            for one in ranges {
+                *read.entry(one.group).or_insert(0) += 1;
+            }
+            writer.take_back(CompletedJob { job, outcome: Ok(Vec::new()) }).unwrap();
+        }
+        assert_eq!((read.len(), read.values().sum::<usize>()), (80, 3 * WANTED_MAX));
+    }
+
+    /// Otherwise each batch of a backlog would wait for a read, and so would the votes behind it.
+    #[test]
+    fn backlog_is_written_before_the_next_read() {
+        let mut writer = writer();
+        writer.write_bytes_max = 100;
+        let (mut token, mut jobs) = (0, String::new());
+        for _ in 0..12 {
+            for _ in 0..if token < 6 { 3 } else { 0 } {
+                token += 1;
+                writer.stage(&mut vec![save(1, token, 60)]);
+            }
+            let range = EntryRange { first: Index(1), last: Index(900) };
+            assert!(matches!(writer.read(GroupId(2), range, 100), Err(LogError::Busy)));
+            let job = writer.next_job().unwrap();
+            jobs.push(if matches!(job.work, Work::Read(_)) { 'r' } else { 'w' });
+            writer.take_back(CompletedJob { job, outcome: Ok(Vec::new()) }).unwrap();
+        }
+        assert_eq!(jobs, "wrwwwwwrrrrr");
+    }
+
+    #[test]
+    fn backlog_is_written_in_order_in_bounded_batches() {
+        let mut writer = writer();
+        writer.write_bytes_max = 100;
+        let (one, two) = (GroupId(1), GroupId(2));
+        writer.stage(&mut vec![save(1, 1, 40), save(2, 1, 40), save(1, 2, 40), save(1, 3, 500)]);
+        writer.stage(&mut vec![save(2, 2, 60), save(1, 4, 40)]);
+        let mut batches = Vec::new();
+        while let Some(mut job) = writer.next_job() {
+            let outcome = job.perform(|| ());
+            batches.push(writer.take_back(CompletedJob { job, outcome }).unwrap());
+        }
+        let done = [
+            vec![(one, IoToken(1)), (two, IoToken(1))],
+            vec![(one, IoToken(2))],
+            vec![(one, IoToken(3))],
+            vec![(one, IoToken(4)), (two, IoToken(2))],
+        ];
+        assert_eq!(batches, done);
+        assert!(writer.is_idle());
+    }
+}

@@ -1,0 +1,145 @@
+//! Bugs between the core and the clients, by their number in [`mutants`](crate::mutants).
+
+#[cfg(feature = "mutants")]
+use quorate_etcd_api::HandlerBug;
+#[cfg(feature = "mutants")]
+use quorate_etcd_server::Bug;
+use quorate_etcd_server::ServerConfig;
+#[cfg(feature = "mutants")]
+use quorate_host::Bug as HostBug;
+use quorate_vfs::MemoryVfs;
+
+use super::{focus::Focus, plan::InjectedFault};
+
+/// The first number of a bug that only a world of whole servers can show.
+pub(crate) const FIRST: u16 = 200;
+
+/// A bug of installs, which takes a world of its own.
+pub(super) const OF_INSTALLS: u16 = 210;
+
+/// A bug of the disk: salts can be guessed.
+const GUESSED_SALTS: u16 = 211;
+
+/// A member's disk. Where salts can be guessed, whoever forges headers of the log uses the right one.
+pub(super) fn disk(mutant: u16, seed: u64) -> MemoryVfs {
+    if mutant == GUESSED_SALTS { MemoryVfs::predictable() } else { MemoryVfs::with_seed(seed) }
+}
+
+/// A bug of the transport: a frame's checksum is not looked at.
+pub(super) const UNCHECKED_FRAMES: u16 = 275;
+
+/// A bug of a leader whose apply side stands still.
+pub(super) const OF_LEADERSHIPS: u16 = 241;
+
+/// A bug of members that have just started, best all at once.
+const OF_STARTS: u16 = 242;
+
+/// A bug that takes several groups.
+pub(super) const OF_GROUPS: u16 = 280;
+
+/// A bug of members that read and write more than they count.
+pub(super) const OF_READS: u16 = 276;
+
+/// A bug that only a client in no hurry shows.
+pub(super) const OF_VIEWS: u16 = 244;
+
+/// A bug of proposals that other members forward.
+pub(super) const OF_FORWARDS: u16 = 254;
+
+/// A bug that shows where states that are still read are replaced by snapshots.
+pub(super) const OF_REPLACED_STATES: u16 = 243;
+
+/// The focus that a bug needs.
+pub(super) fn focus(mutant: u16) -> Option<Focus> {
+    match mutant {
+        290..300 => Some(Focus::Access),
+        300 => Some(Focus::WatchSteps),
+        301 | 304 => Some(Focus::MembershipRestarts),
+        302 => Some(Focus::LateAnswers),
+        303 => Some(Focus::MovingBase),
+        _ => None,
+    }
+}
+
+/// What goes wrong in the world of a bug that takes one of its own.
+pub(super) fn faults(mutant: u16) -> Option<Vec<InjectedFault>> {
+    match mutant {
+        OF_INSTALLS => Some(vec![InjectedFault::Strand, InjectedFault::InstallCut]),
+        OF_LEADERSHIPS => Some(vec![InjectedFault::Depose]),
+        OF_VIEWS => Some(vec![InjectedFault::Pause]),
+        OF_STARTS => Some(vec![InjectedFault::CrashAll]),
+        GUESSED_SALTS => {
+            Some(vec![InjectedFault::Forge, InjectedFault::Forge, InjectedFault::Crash])
+        }
+        _ => None,
+    }
+}
+
+/// What shows a bug beside the usual faults.
+pub(super) fn further_fault(mutant: u16) -> Option<InjectedFault> {
+    match mutant {
+        202 => Some(InjectedFault::Depose),
+        220 | 221 => Some(InjectedFault::Wipe),
+        222 => Some(InjectedFault::WildTerm),
+        223 => Some(InjectedFault::BadProposal),
+        224 => Some(InjectedFault::Mislabel),
+        _ => None,
+    }
+}
+
+/// Every bug and its number.
+#[cfg(feature = "mutants")]
+const BUGS: &[(u16, Bug)] = &[
+    (200, Bug::StaleHashEnds),
+    (201, Bug::EventsForgotten),
+    (202, Bug::RevocationUnbound),
+    (203, Bug::Host(HostBug::CheckpointUnsynced)),
+    (204, Bug::LeasesNotReloaded),
+    (205, Bug::ReadUnconfirmed),
+    (206, Bug::Host(HostBug::CheckpointOvertaken)),
+    (OF_INSTALLS, Bug::Host(HostBug::InstallByIndex)),
+    (260, Bug::RenewalsShort),
+    (250, Bug::RoomGivenBackEarly),
+    (251, Bug::RoomKept),
+    (273, Bug::CallsKept),
+    (274, Bug::Host(HostBug::UnwantedKept)),
+    (240, Bug::CheckpointNotTakenBack),
+    (OF_LEADERSHIPS, Bug::LessorOfAnyTerm),
+    (OF_STARTS, Bug::ServesAtOnce),
+    (230, Bug::Host(HostBug::RaftWaitsForDisk)),
+    (231, Bug::Host(HostBug::DeafWhileInstalling)),
+    (232, Bug::RefusedWithoutLeader),
+    (OF_REPLACED_STATES, Bug::Host(HostBug::ReplacedStateCloses)),
+    (220, Bug::Host(HostBug::WipedReadmitted)),
+    (221, Bug::DirectoriesUntold),
+    (222, Bug::TermUnbounded),
+    (223, Bug::CommandsUnexamined),
+    (224, Bug::Host(HostBug::SnapshotUnchecked)),
+    (OF_GROUPS, Bug::Host(HostBug::GroupsMixed)),
+    (OF_VIEWS, Bug::ViewsKept),
+    (OF_READS, Bug::RunsUnbounded),
+    (252, Bug::Host(HostBug::ChunksReadAtOnce)),
+    (253, Bug::Host(HostBug::RaftReadsLog)),
+    (OF_FORWARDS, Bug::ForwardsByNumber),
+    (290, Bug::ServesAtOnce),
+    (291, Bug::Handler(HandlerBug::BackupUnconfirmed)),
+    (292, Bug::Handler(HandlerBug::CheckedAtHeadersOnly)),
+    (293, Bug::Handler(HandlerBug::WatchOutlivesPermission)),
+    (294, Bug::ForwardedCallerTrusted),
+    (300, Bug::Handler(HandlerBug::WatchViewBeforePull)),
+    (301, Bug::Host(HostBug::LastMembershipForgotten)),
+    (302, Bug::LeaseFromAcknowledgement),
+    (303, Bug::Host(HostBug::MovedBasePatched)),
+    (304, Bug::RemovalUnchecked),
+];
+
+/// Switches a bug on, in a build that has switches.
+#[cfg(feature = "mutants")]
+pub(super) fn switch_on(config: &mut ServerConfig, number: u16) {
+    let bug = BUGS.iter().find(|(known, _)| *known == number).map(|(_, bug)| *bug);
+    config.breaks.bug = bug;
+}
+
+/// Switches nothing on: this build has no switches.
+#[cfg(not(feature = "mutants"))]
+pub(super) const fn switch_on(_: &mut ServerConfig, _: u16) {}

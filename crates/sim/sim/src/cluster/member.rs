@@ -1,0 +1,403 @@
+//! One member: a real server behind its sockets, over a disk in memory, with a clock of its own.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use quorate_etcd_api::{Front, PROPOSAL_BYTES, Settings, metrics::Metrics};
+use quorate_etcd_kv::{
+    Reader,
+    auth::{Caller, ROOT},
+};
+use quorate_etcd_proto::etcdserverpb::Member as Listed;
+use quorate_etcd_server::{
+    ApplyLoop, Handle, LeaderTasks, LogLoop, RaftLoop, ServerConfig, Started, start_with,
+};
+use quorate_host::{Clock, Env, Identity};
+use quorate_node::GroupConfig;
+use quorate_raft::{GroupId, Mono, NodeId};
+use quorate_vfs::MemoryVfs;
+
+use super::{
+    bugs,
+    conservation::Views,
+    groups::{self, Further},
+    operator::NOBODY,
+    plan::Plan,
+    ports::{Backlog, Chances, Outbox, OwnBacklog},
+    tally::Ledger,
+    workloads::COMMAND_BYTES_MAX,
+    world::Side,
+};
+use crate::rng::{Rng, mix};
+
+/// What a flight recorder keeps, in bytes: enough to wrap around in a long run.
+const FLIGHT_BYTES: usize = 256 << 10;
+/// So little that writes, snapshots and crashes come between the steps of a rewrite.
+const DEFRAGMENT_STEP_BYTES: usize = 500;
+
+/// How further groups are set, and who notes what they do.
+pub(super) type FurtherPlan = (GroupConfig, Ledger);
+
+/// Where the member of this number is found by the others.
+pub(super) fn peer_urls(number: usize) -> Vec<String> {
+    vec![format!("http://m{number}:2380")]
+}
+
+/// A member, running or not.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) number: usize,
+    pub(super) id: NodeId,
+    identity: Identity,
+    config: ServerConfig,
+    /// As whom its clients call.
+    caller: Option<Caller>,
+    pub(super) disk: MemoryVfs,
+    clock: MemberClock,
+    pub(super) running: Option<Running>,
+    /// How often it was started.
+    pub(super) boots: u64,
+    /// What its process draws at its starts.
+    rng: Rng,
+    /// How many of a million places between two things that its apply side makes visible end the round.
+    turn_ppm: u32,
+    /// Nothing happens here before: the process stands still.
+    pub(super) paused_until: u64,
+    /// Whether the last crash was that of a machine, which loses what its disk had not synced.
+    pub(super) power_was_lost: bool,
+    /// How many clients may raise the feature level. Their proposals take no room of the clients'.
+    finalizers: u64,
+    /// Whether it was seen at the feature level at which its state migrates.
+    pub(super) has_risen: bool,
+    /// Every sync takes this much longer until then.
+    pub(super) slow_disk: (u64, u64),
+    /// Nothing is written to its disk before.
+    pub(super) hung_until: u64,
+    /// Since when its process has run without standing still.
+    pub(super) awake_since: u64,
+    /// Since when it has served clients. Before, they wait without an end of their own.
+    pub(super) serves_since: u64,
+    /// Since when a write has been under way.
+    pub(super) writes_since: Option<u64>,
+    /// Since when its state has been becoming a snapshot.
+    pub(super) installs_since: Option<u64>,
+    /// Since when something has waited for its Raft side.
+    pub(super) unheard_since: Option<u64>,
+}
+
+/// The process.
+pub(super) struct Running {
+    pub(super) handle: Handle,
+    pub(super) raft: RaftLoop,
+    pub(super) log: LogLoop,
+    /// Shared only while it is to run in the middle of a request.
+    pub(super) apply: Arc<Mutex<ApplyLoop>>,
+    pub(super) turns: Arc<Chances>,
+    /// The further groups that are here.
+    pub(super) groups: BTreeMap<GroupId, Further>,
+    /// Groups that were removed from here and whose files are still to go.
+    pub(super) leftovers: BTreeSet<GroupId>,
+    pub(super) tasks: LeaderTasks,
+    pub(super) front: Arc<Front<Handle>>,
+    pub(super) outbox: Arc<Outbox>,
+    /// How many proposals of clients may be on their way.
+    pub(super) proposals_max: u64,
+    /// What a run of its state machine may make, in bytes.
+    pub(super) run_bytes_max: usize,
+    /// The views that it has published.
+    pub(super) views: Views,
+    /// When the next round of each side is planned.
+    pub(super) planned: [Option<u64>; 4],
+    /// The state machine does nothing until then.
+    busy_until: u64,
+    /// The last to go.
+    pub(super) backlog: OwnBacklog,
+}
+
+/// Whoever still waits for an answer may hold the whole process in memory.
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.handle.answer_all();
+    }
+}
+
+impl std::fmt::Debug for Running {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Running").field("raft", &self.raft).finish_non_exhaustive()
+    }
+}
+
+impl Running {
+    /// The apply side of the key space.
+    pub(super) fn apply(&self) -> MutexGuard<'_, ApplyLoop> {
+        self.apply.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The state machine does nothing before `until`.
+    pub(super) fn hang(&mut self, until: u64) {
+        self.busy_until = self.busy_until.max(until);
+    }
+
+    /// The state machine goes on now.
+    pub(super) fn resume(&mut self) {
+        self.busy_until = 0;
+    }
+
+    /// When an apply side has something to do: now, or at the latest then.
+    fn next_apply(&self) -> (bool, Option<Mono>) {
+        let apply = self.apply();
+        let first = (apply.is_ready(), apply.next_deadline());
+        let further = self.groups.values().map(Further::next_round);
+        further.fold(first, |(ready, due), (is_ready, deadline)| {
+            (ready || is_ready, due.into_iter().chain(deadline).min())
+        })
+    }
+
+    /// Until when a side does nothing.
+    pub(super) fn busy_until(&self, side: Side) -> u64 {
+        if side == Side::Apply { self.busy_until } else { 0 }
+    }
+}
+
+/// A clock that runs a little fast or slow.
+#[derive(Clone, Debug)]
+struct MemberClock {
+    shown: Arc<AtomicU64>,
+    /// How much faster than the world's, in millionths; it may be negative.
+    drift_ppm: i64,
+}
+
+impl MemberClock {
+    fn local(&self, world: u64) -> u64 {
+        let gained = i128::from(world) * i128::from(self.drift_ppm) / 1_000_000;
+        u64::try_from(i128::from(world) + gained).unwrap_or(0)
+    }
+
+    /// The first moment of the world at which it shows at least `local`.
+    fn world(&self, local: u64) -> u64 {
+        let scaled = i128::from(local) * 1_000_000 / i128::from(1_000_000 + self.drift_ppm);
+        let mut world = u64::try_from(scaled).unwrap_or(0);
+        while self.local(world) < local {
+            world += 1;
+        }
+        world
+    }
+}
+
+impl Member {
+    /// All members of a cluster, not yet started.
+    pub(super) fn all(plan: &Plan) -> Vec<Self> {
+        let of = |number: usize| (format!("m{number}"), peer_urls(number));
+        let cluster: BTreeMap<_, _> = (0..plan.members).map(of).collect();
+        let member = |number: usize| {
+            let mut rng = Rng::fork(plan.seed, 0x3e3b ^ mix(number as u64));
+            let mut config = ServerConfig {
+                name: format!("m{number}"),
+                data_dir: "data".into(),
+                initial_cluster: cluster.clone(),
+                quota_backend_bytes: plan.quota_bytes,
+                snapshot_count: plan.snapshot_count,
+                snapshot_catchup_entries: plan.catchup_entries,
+                wal_segment_bytes: Some(plan.segment_bytes),
+                lower_limits: plan.lower_limits,
+                apply_bytes_max: Some(plan.apply_bytes_max),
+                defragment_step_bytes: Some(DEFRAGMENT_STEP_BYTES),
+                store_limits: plan.store_limits,
+                memtable_bytes: plan.memtable_bytes,
+                new_cluster_level: plan.new_cluster_level(),
+                flight_recorder_bytes: FLIGHT_BYTES,
+                limits: plan.limits.clone(),
+                lease_checkpoint_interval: Duration::from_secs(plan.lease_checkpoint_seconds),
+                read_leases: plan.read_leases,
+                adaptive_timeout: plan.adaptive_timeout,
+                quiesces: plan.quiesces,
+                heartbeat_interval: Duration::from_nanos(plan.heartbeat_ns),
+                election_timeout: Duration::from_nanos(plan.election_ns),
+                ..ServerConfig::default()
+            };
+            bugs::switch_on(&mut config, plan.mutant);
+            let first = ServerConfig { name: "m0".into(), ..config.clone() };
+            let is_first = number < plan.members;
+            let known =
+                quorate_etcd_server::identity(if is_first { &config } else { &first }).ok()?;
+            let identity = if is_first { known } else { Identity { me: NOBODY, ..known } };
+            let drift = rng.within(0, 2 * plan.drift_ppm).cast_signed();
+            let drift_ppm = drift - plan.drift_ppm.cast_signed();
+            Some(Self {
+                number,
+                id: identity.me,
+                identity,
+                config,
+                disk: bugs::disk(plan.mutant, rng.draw()),
+                clock: MemberClock { shown: Arc::default(), drift_ppm },
+                running: None,
+                caller: plan.authenticates().then(|| Caller::certified(ROOT)),
+                boots: 0,
+                rng,
+                turn_ppm: plan.turn_ppm,
+                paused_until: 0,
+                power_was_lost: false,
+                finalizers: if plan.load.finalizes { plan.load.clients as u64 } else { 0 },
+                has_risen: false,
+                slow_disk: (0, 0),
+                hung_until: 0,
+                awake_since: 0,
+                serves_since: 0,
+                writes_since: None,
+                installs_since: None,
+                unheard_since: None,
+            })
+        };
+        (0..plan.everybody()).filter_map(member).collect()
+    }
+
+    /// Becomes a member of a cluster that runs, by what one of the others told.
+    ///
+    /// # Errors
+    /// It is not the one that was added.
+    pub(super) fn join(&mut self, told: Vec<u8>, list: &[Listed]) -> anyhow::Result<()> {
+        let own = peer_urls(self.number);
+        let name = |one: &Listed| {
+            if one.peer_ur_ls == own { self.config.name.clone() } else { one.name.clone() }
+        };
+        let cluster = list.iter().map(|one| (name(one), one.peer_ur_ls.clone())).collect();
+        self.config.initial_cluster = cluster;
+        self.identity = quorate_etcd_server::join(&self.config, &[told])?;
+        self.id = self.identity.me;
+        Ok(())
+    }
+
+    /// Shows the world's time on this member's clock.
+    pub(super) fn tell_time(&self, now: u64) {
+        self.clock.shown.store(self.clock.local(now), SeqCst);
+    }
+
+    /// When this member's clock shows `local`.
+    pub(super) fn world_time(&self, local: u64) -> u64 {
+        self.clock.world(local)
+    }
+
+    /// Starts the process on its disk.
+    ///
+    /// # Errors
+    /// What the server says of its disk.
+    pub(super) fn start(&mut self, now: u64, further: &FurtherPlan) -> anyhow::Result<()> {
+        self.running = None;
+        let running = self.start_on(&self.disk.clone(), now, further)?;
+        self.running = Some(running);
+        (self.awake_since, self.unheard_since) = (now, None);
+        (self.writes_since, self.installs_since) = (None, None);
+        Ok(())
+    }
+
+    /// Starts a process on a disk that looks like this member's.
+    pub(super) fn start_on(
+        &mut self,
+        disk: &MemoryVfs,
+        now: u64,
+        (config, ledger): &FurtherPlan,
+    ) -> anyhow::Result<Running> {
+        self.boots += 1;
+        self.tell_time(now);
+        let (outbox, backlog) = (Arc::new(Outbox::default()), Arc::new(Backlog::default()));
+        let metrics = Arc::new(Metrics::default());
+        let mut rng = Rng::new(self.rng.draw());
+        let turns = Arc::new(Chances::new(Rng::new(rng.draw()), self.turn_ppm));
+        let env = Env {
+            vfs: Arc::new(disk.clone()),
+            clock: Clock::Simulated(Arc::clone(&self.clock.shown)),
+            peers: Arc::clone(&outbox) as _,
+            jobs: Arc::clone(&backlog) as _,
+            turns: Arc::clone(&turns) as _,
+            random: Box::new(move || rng.draw()),
+        };
+        let (started, groups) = start_with(
+            self.config.clone(),
+            self.identity.clone(),
+            env,
+            Arc::clone(&metrics),
+            |opening| groups::open(opening, *config, ledger),
+        )?;
+        let Started { handle, raft, log, apply, tasks } = started;
+        let front = Arc::new(
+            Front::new(handle.clone(), self.settings(), metrics).for_caller(self.caller.clone()),
+        );
+        let (planned, busy_until) = ([None; 4], 0);
+        let proposals_max = (self.config.limits.proposal_bytes_max / PROPOSAL_BYTES).max(1);
+        let proposals_max = proposals_max + self.finalizers;
+        let run_bytes_max = self.config.store_limits.run_bytes_max + COMMAND_BYTES_MAX;
+        let views = Views::default();
+        Ok(Running {
+            handle,
+            raft,
+            log,
+            apply: Arc::new(Mutex::new(apply)),
+            turns,
+            groups,
+            leftovers: BTreeSet::new(),
+            tasks,
+            front,
+            outbox,
+            proposals_max,
+            run_bytes_max,
+            views,
+            planned,
+            busy_until,
+            backlog: OwnBacklog(backlog),
+        })
+    }
+
+    fn settings(&self) -> Settings {
+        Settings {
+            election_timeout: self.config.election_timeout,
+            watch_progress_notify_interval: Duration::from_mins(10),
+            limits: self.config.limits.clone(),
+            ..Settings::default()
+        }
+    }
+
+    /// The process, if clients find anything there: they go on from a witness.
+    pub(super) fn served(&self) -> Option<&Running> {
+        self.running.as_ref().filter(|_| !self.id.is_witness())
+    }
+
+    /// The newest state that this member has applied, if it runs.
+    pub(super) fn reader(&self) -> Option<Reader> {
+        use quorate_etcd_api::backend::Backend;
+        self.running.as_ref().map(|running| running.handle.reader())
+    }
+}
+
+impl Member {
+    /// When the state is the snapshot that it is to become, if it is to become one.
+    pub(super) fn install_end(&mut self, side: Side, now: u64, lasts_ns: u64) -> u64 {
+        let installs = self.running.as_ref().is_some_and(|running| running.raft.is_installing());
+        if side != Side::Apply || !installs {
+            self.installs_since = self.installs_since.filter(|_| installs);
+            return 0;
+        }
+        *self.installs_since.get_or_insert(now) + lasts_ns
+    }
+
+    /// When a side has something to do; `None`: not before something happens.
+    pub(super) fn next_round(&self, side: Side, now: u64) -> Option<u64> {
+        let running = self.running.as_ref()?;
+        let busy = running.busy_until(side);
+        let (ready, deadline) = match side {
+            Side::Raft => (running.raft.is_ready(), running.raft.next_deadline()),
+            Side::Apply => running.next_apply(),
+            Side::Beside => (running.backlog.len() > 0, None),
+            Side::Log => (running.log.is_ready(), None),
+        };
+        if ready {
+            return Some(now.max(busy));
+        }
+        deadline.map(|deadline| self.world_time(deadline.0).max(now).max(busy))
+    }
+}

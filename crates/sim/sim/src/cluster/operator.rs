@@ -1,0 +1,257 @@
+//! Whoever runs the cluster: adds a member, waits until it votes, removes another one, and begins again.
+//!
+//! He asks as clients do, of any member that runs, and looks at the members' lists for what became of it. Whoever was removed has to end
+//! by itself, and nobody else may end so. What was begun is finished in a healed world.
+
+use std::{
+    collections::BTreeSet,
+    future::Future,
+    pin::Pin,
+    task::{Context, Waker},
+};
+
+use quorate_etcd_api::backend::{Backend, MembersChange};
+use quorate_etcd_proto::etcdserverpb::Member as Listed;
+use quorate_etcd_server::Handle;
+use quorate_net::handshake::CallerStanding;
+use quorate_raft::NodeId;
+use quorate_vfs::CrashStyle;
+
+use super::{
+    member::{Member, peer_urls},
+    plan::{MS, SECOND},
+    world::{Event, World},
+};
+use crate::core::world::{Judge, Violation, hold};
+
+/// How often he looks.
+const LOOKS_NS: u64 = 100 * MS;
+/// How long he waits between two changes, at most.
+const RESTS_NS: u64 = 10 * SECOND;
+
+/// What he is at.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Step {
+    #[default]
+    Rests,
+    /// The member of this number is to come.
+    Adds(usize),
+    /// It is to get its vote.
+    Waits(usize),
+    /// The member of this number is to go.
+    Removes(usize),
+}
+
+/// What he asked of a member, while he waits for its answer.
+struct Asked {
+    member: usize,
+    boot: u64,
+    answer: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl std::fmt::Debug for Asked {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Asked").field("member", &self.member).finish_non_exhaustive()
+    }
+}
+
+/// He, and what he knows.
+#[derive(Debug, Default)]
+pub(super) struct Operator {
+    step: Step,
+    asked: Option<Asked>,
+    /// He does nothing before.
+    next_at: u64,
+    /// Who has never been a member.
+    to_come: BTreeSet<usize>,
+    /// Whom he has begun to remove.
+    removed: BTreeSet<usize>,
+    /// Who has ended since.
+    gone: BTreeSet<usize>,
+}
+
+impl Operator {
+    /// The members of these numbers are to come.
+    pub(super) fn new(to_come: impl Iterator<Item = usize>) -> Self {
+        Self { to_come: to_come.collect(), ..Self::default() }
+    }
+
+    /// Whether there is no such member, not yet or not any more.
+    pub(super) fn is_out(&self, member: usize) -> bool {
+        self.to_come.contains(&member) || self.gone.contains(&member)
+    }
+
+    /// How many have never been members.
+    pub(super) fn to_come(&self) -> usize {
+        self.to_come.len()
+    }
+
+    /// A process ends: it answers nobody.
+    pub(super) fn disconnect(&mut self, member: usize) {
+        self.asked = self.asked.take().filter(|asked| asked.member != member);
+    }
+
+    /// What he has not finished.
+    pub(super) fn unfinished(&self) -> Option<String> {
+        (self.step != Step::Rests).then(|| format!("the operator is at {:?}", self.step))
+    }
+}
+
+impl World {
+    /// He looks, and does the next thing.
+    pub(super) fn turn_of_operator(&mut self) -> Result<(), Violation> {
+        self.put(self.now + LOOKS_NS, Event::Operator);
+        self.hear_answer();
+        self.check_removal()?;
+        let step = self.operator.step;
+        let next = match step {
+            Step::Rests if self.now < self.operator.next_at || self.healed_at.is_some() => step,
+            Step::Rests if self.operator.removed.is_empty() && self.removes_first() => {
+                Step::Removes(self.rng.position(self.plan.members))
+            }
+            Step::Rests => self.operator.to_come.first().copied().map_or(step, Step::Adds),
+            Step::Adds(new) => {
+                if self.join(new)? {
+                    Step::Waits(new)
+                } else {
+                    self.change(MembersChange::Add {
+                        peer_urls: peer_urls(new),
+                        is_learner: false,
+                        is_witness: self.plan.has_witness && new == self.plan.members,
+                    });
+                    step
+                }
+            }
+            Step::Waits(new) => {
+                let votes =
+                    |list: &[Listed]| list.iter().any(|one| is(one, new) && !one.is_learner);
+                if self.lists().any(|(_, list)| votes(&list)) {
+                    let staying = |one: &usize| *one != new && !self.operator.is_out(*one);
+                    let staying: Vec<_> = (0..self.members.len()).filter(staying).collect();
+                    self.rng.pick(&staying).copied().map_or(Step::Rests, Step::Removes)
+                } else {
+                    step
+                }
+            }
+            Step::Removes(old) => {
+                let Some(id) = self.members.get(old).map(|one| one.id.0) else { return Ok(()) };
+                let is_removed = |list: &[Listed]| !list.iter().any(|one| one.id == id);
+                if self.lists().any(|(number, list)| number != old && is_removed(&list)) {
+                    Step::Rests
+                } else {
+                    self.operator.removed.insert(old);
+                    self.change(MembersChange::Remove(id));
+                    step
+                }
+            }
+        };
+        if next != step {
+            self.operator.asked = None;
+            self.operator.next_at = self.now + self.rng.below(RESTS_NS);
+            self.chronicle.fault(self.now, None, format!("the operator: {next:?}"), None);
+            if let Step::Removes(old) = next
+                && !self.operator.removed.contains(&old)
+            {
+                self.before_removal(old);
+            }
+        }
+        self.operator.step = next;
+        Ok(())
+    }
+
+    /// What each running member says of the members.
+    fn lists(&self) -> impl Iterator<Item = (usize, Vec<Listed>)> {
+        let list = |one: &Member| Some((one.number, one.running.as_ref()?.handle.members()));
+        self.members.iter().filter_map(list)
+    }
+
+    /// The answer may have come, or never will.
+    fn hear_answer(&mut self) {
+        let Some(asked) = &mut self.operator.asked else { return };
+        let Some(one) = self.members.get(asked.member) else { return };
+        one.tell_time(self.now);
+        let has_ended = one.running.is_none() || one.boots != asked.boot;
+        if has_ended
+            || asked.answer.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        {
+            self.operator.asked = None;
+        }
+    }
+
+    /// Asks anybody for a change, unless he waits for an answer.
+    fn change(&mut self, change: MembersChange) {
+        let member = self.rng.position(self.members.len());
+        let Some(one) = self.members.get(member) else { return };
+        let Some(running) = one.running.as_ref().filter(|_| one.paused_until <= self.now) else {
+            return;
+        };
+        if self.operator.asked.is_none() {
+            let handle: Handle = running.handle.clone();
+            // Whatever he is told, the lists show what became of it.
+            let answer = Box::pin(async move { drop(handle.change_members(change).await) });
+            self.operator.asked = Some(Asked { member, boot: one.boots, answer });
+        }
+    }
+
+    /// Starts a new member, if it was added. It knows of the others what one of them tells.
+    fn join(&mut self, new: usize) -> Result<bool, Violation> {
+        let found = self.lists().find(|(_, list)| list.iter().any(|one| is(one, new)));
+        let Some((by, list)) = found else { return Ok(false) };
+        let told = self.members.get(by).and_then(|one| one.running.as_ref());
+        let told = told.map(|running| running.handle.roster()).unwrap_or_default();
+        let Some(one) = self.members.get_mut(new) else { return Ok(false) };
+        one.join(told, &list).map_err(|error| {
+            Violation::new(Judge::Contract, format!("member {new} can't join: {error:#}"))
+        })?;
+        let id = one.id;
+        self.meet(id, new);
+        self.operator.to_come.remove(&new);
+        self.put(self.now, Event::Restart(new));
+        Ok(true)
+    }
+
+    /// A process ends since its member was removed; it does not come back.
+    pub(super) fn leaves(&mut self, member: usize) -> Result<(), Violation> {
+        hold(self.operator.removed.contains(&member), Judge::Contract, || {
+            format!("member {member} ends as one that was removed, and it was not")
+        })?;
+        self.chronicle.fault(self.now, Some(member), "ends: it was removed".into(), None);
+        if let Some(one) = self.members.get(member) {
+            one.disk.crash(CrashStyle::KeepAll, 0);
+        }
+        self.operator.gone.insert(member);
+        self.lose_process(member);
+        Ok(())
+    }
+
+    /// Whoever has no connection to this member tries again and again. One that was removed is told so; one that is not known here is
+    /// heard of.
+    pub(super) fn redialled(&self, member: usize) {
+        let Some(one) = self.members.get(member) else { return };
+        let Some(running) = &one.running else { return };
+        let others = self.members.iter().filter(|other| other.number != member);
+        for other in others.filter(|other| !self.network.is_cut(self.now, other.number, member)) {
+            let Some(dials) = &other.running else { continue };
+            if dials.outbox.standing(one.id) != CallerStanding::Member
+                || other.paused_until > self.now
+            {
+                continue;
+            }
+            match running.outbox.standing(other.id) {
+                CallerStanding::Member => {}
+                CallerStanding::Removed => dials.handle.is_removed(one.id),
+                CallerStanding::Unknown => {
+                    running.handle.found_at(other.id, format!("m{}:2380", other.number));
+                }
+            }
+        }
+    }
+}
+
+/// Whether it is the member of this number.
+fn is(listed: &Listed, number: usize) -> bool {
+    listed.peer_ur_ls == peer_urls(number)
+}
+
+/// No member has it.
+pub(super) const NOBODY: NodeId = NodeId(0);

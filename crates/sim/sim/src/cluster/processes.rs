@@ -1,0 +1,131 @@
+//! Processes begin and end: by themselves, by a crash, and again.
+
+use std::sync::Arc;
+
+use quorate_raft::NodeId;
+use quorate_vfs::CrashStyle;
+
+use super::{
+    plan::{MS, SECOND},
+    world::{Event, TICK_NS, World},
+};
+use crate::core::world::{Judge, Violation};
+
+impl World {
+    /// A process is gone: its clients notice, its peers a little later.
+    pub(super) fn lose_process(&mut self, member: usize) {
+        let now = self.now;
+        for session in self.sessions.iter_mut().filter(|session| session.member == member) {
+            session.disconnect(now, &mut self.history);
+        }
+        for watcher in self.watchers.iter_mut().filter(|watcher| watcher.member == member) {
+            watcher.disconnect(now, &mut self.history.watches);
+        }
+        for slow_reader in
+            self.slow_readers.iter_mut().filter(|slow_reader| slow_reader.member == member)
+        {
+            slow_reader.disconnect(now);
+        }
+        if let Some(one) = self.members.get_mut(member) {
+            if let Some(running) = one.running.take() {
+                self.lost.push(Arc::downgrade(running.handle.host()));
+            }
+            one.paused_until = 0;
+        }
+        self.operator.disconnect(member);
+        self.access.disconnect(member);
+        self.boundaries.disconnect(member);
+        self.connections(member, false);
+    }
+
+    /// The member of this number has an id now.
+    pub(super) fn meet(&mut self, id: NodeId, number: usize) {
+        self.numbers.insert(id, number);
+    }
+
+    /// Whether this member counts for nothing: its disk is lost, it is not one yet, or not any more.
+    pub(super) fn is_out(&self, member: usize) -> bool {
+        self.doors.is_wiped(member) || self.operator.is_out(member)
+    }
+
+    /// The other members hear of this one.
+    fn connections(&mut self, member: usize, up: bool) {
+        let others = (0..self.members.len()).filter(|other| *other != member);
+        for other in others.filter(|other| !self.operator.is_out(*other)).collect::<Vec<_>>() {
+            let at = self.now + self.rng.within(MS, 20 * MS);
+            self.put(at, Event::Connection { at: other, peer: member, up });
+            if up {
+                self.put(at, Event::Connection { at: member, peer: other, up });
+            }
+        }
+    }
+
+    /// A process ended by itself, with an error: it must have been told so by its disk.
+    pub(super) fn stopped(
+        &mut self,
+        member: usize,
+        error: &anyhow::Error,
+    ) -> Result<(), Violation> {
+        if self.ends_for_its_directory(member, error)? {
+            return Ok(());
+        }
+        if !self.excused.contains(&member) {
+            let detail = format!("member {member} stopped: {error:#}");
+            return Err(Violation::new(Judge::Contract, detail));
+        }
+        self.chronicle.fault(self.now, Some(member), format!("stops: {error:#}"), None);
+        self.crash(member);
+        Ok(())
+    }
+
+    /// The process dies, and what its disk had not made durable is in doubt. It starts again in a while.
+    pub(super) fn crash(&mut self, member: usize) {
+        self.counts.crashes += 1;
+        let style = self.rng.pick(&CrashStyle::ALL).copied().unwrap_or(CrashStyle::LoseAll);
+        let seed = self.rng.draw();
+        self.chronicle.crash(self.now, member);
+        if let Some(one) = self.members.get_mut(member) {
+            // First, so that nothing that is dropped can still write.
+            one.disk.crash(style, seed);
+            one.power_was_lost = style != CrashStyle::KeepAll;
+        }
+        self.excused.remove(&member);
+        self.lose_process(member);
+        let most_ns = if self.healed_at.is_some() { 300 * MS } else { 5 * SECOND };
+        let at = self.now + self.rng.within(20 * MS, most_ns);
+        self.put(at, Event::Restart(member));
+    }
+
+    pub(super) fn restart(&mut self, member: usize) -> Result<(), Violation> {
+        let now = self.now;
+        if self.operator.is_out(member) {
+            return Ok(());
+        }
+        if self.rotten.remove(&member) && !self.doors.is_wiped(member) {
+            self.try_a_flipped_bit(member)?;
+        }
+        let further = (self.group_config(), self.groups.ledger.clone());
+        let Some(one) = self.members.get_mut(member) else { return Ok(()) };
+        match one.start(now, &further) {
+            Ok(()) => {
+                let boot = one.boots;
+                self.history.starts(member);
+                let ticks_at = now + self.rng.below(TICK_NS);
+                self.put(ticks_at, Event::Tick { member, boot });
+                self.connections(member, true);
+                self.chronicle.fault(now, Some(member), "starts".into(), None);
+                self.note_start(member);
+                self.check_member_list(member)?;
+                self.settle(member)
+            }
+            Err(_) if self.excused.contains(&member) => {
+                self.crash(member);
+                Ok(())
+            }
+            Err(error) => {
+                let detail = format!("member {member} can't start: {error:#}");
+                Err(Violation::new(Judge::Recovery, detail))
+            }
+        }
+    }
+}

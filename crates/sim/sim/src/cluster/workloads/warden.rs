@@ -1,0 +1,148 @@
+//! Turns authentication on, then grants a guest one key after another and takes it away again. The guest tries each time, at any member.
+
+use quorate_check::Outcome;
+use quorate_etcd_api::{
+    Front,
+    backend::ServerError,
+    handle::{auth, kv},
+};
+use quorate_etcd_kv::{
+    RequestError,
+    auth::{AuthChange, AuthError, Caller, ROOT},
+};
+use quorate_etcd_proto::{
+    authpb::{Permission, User},
+    etcdserverpb::{self as pb, request_op::Request},
+};
+use quorate_etcd_server::Handle;
+
+use super::{Heard, Who, Workload};
+use crate::cluster::{
+    call::{Answer, Ask},
+    history::History,
+};
+
+const GUEST: &str = "guest";
+
+/// What is asked about one key, in this order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Grant,
+    Granted,
+    Revoke,
+    Revoked,
+}
+
+/// Holds every member to each grant and revocation that was acknowledged.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Warden {
+    /// How much of [`preparations`] is done.
+    prepared: usize,
+    /// No key is granted twice: a change whose outcome is unknown may still come.
+    key: u64,
+    stage: Stage,
+}
+
+impl Workload for Warden {
+    fn ask(&mut self, who: &mut Who, _: u64) -> Ask {
+        if let Some(change) = preparations().into_iter().nth(self.prepared) {
+            return Ask::Auth(change);
+        }
+        let (role, key) = (GUEST.to_owned(), format!("guarded{}", self.key).into());
+        match self.stage {
+            Stage::Grant => {
+                let perm = Some(Permission { key, ..Permission::default() });
+                Ask::Auth(AuthChange::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
+                    name: role,
+                    perm,
+                }))
+            }
+            Stage::Revoke => {
+                Ask::Auth(AuthChange::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
+                    role,
+                    key,
+                    ..Default::default()
+                }))
+            }
+            Stage::Granted | Stage::Revoked => {
+                // One that is nested goes through the log, and changes nothing.
+                let nested =
+                    pb::RequestOp { request: Some(Request::RequestTxn(pb::TxnRequest::default())) };
+                let success = who.rng.chance(500_000).then_some(nested).into_iter().collect();
+                let compare = vec![pb::Compare { key, ..pb::Compare::default() }];
+                Ask::AsGuest(pb::TxnRequest { compare, success, failure: Vec::new() })
+            }
+        }
+    }
+
+    fn hear(&mut self, _: &mut Who, heard: &Heard<'_>, history: &mut History) -> Option<u64> {
+        let is_answered = matches!(heard.outcome, Outcome::Ok(_));
+        if self.prepared < preparations().len() {
+            self.prepared += usize::from(is_answered);
+            return None;
+        }
+        if let Outcome::Ok(Answer::Permitted(was)) = heard.outcome
+            && *was != (self.stage == Stage::Granted)
+        {
+            history
+                .misjudges(format!("key {} is {:?}, and permitted: {was}", self.key, self.stage));
+        }
+        self.stage = match self.stage {
+            Stage::Grant if is_answered => Stage::Granted,
+            Stage::Granted => Stage::Revoke,
+            Stage::Revoke if is_answered => Stage::Revoked,
+            Stage::Grant | Stage::Revoke | Stage::Revoked => {
+                self.key += 1;
+                Stage::Grant
+            }
+        };
+        None
+    }
+}
+
+/// Each may be carried out twice.
+fn preparations() -> [AuthChange; 6] {
+    let user =
+        |name: &'static str| AuthChange::UserAdd(User { name: name.into(), ..User::default() });
+    let grant = |name: &str| {
+        AuthChange::UserGrantRole(pb::AuthUserGrantRoleRequest {
+            user: name.into(),
+            role: name.into(),
+        })
+    };
+    [
+        user(ROOT),
+        grant(ROOT),
+        user(GUEST),
+        AuthChange::RoleAdd(GUEST.into()),
+        grant(GUEST),
+        AuthChange::Enable(true),
+    ]
+}
+
+/// Changes users or roles, unless an earlier try has.
+pub(in crate::cluster) async fn change(
+    front: &Front<Handle>,
+    change: AuthChange,
+) -> Result<Answer, ServerError> {
+    match auth::change(front, change).await {
+        Ok(_)
+        | Err(ServerError::Request(RequestError::Auth(
+            AuthError::UserExists | AuthError::RoleExists,
+        ))) => Ok(Answer::Done),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether the guest may.
+pub(in crate::cluster) async fn as_guest(
+    front: &Front<Handle>,
+    txn: pb::TxnRequest,
+) -> Result<Answer, ServerError> {
+    match kv::txn(&front.for_caller(Some(Caller::certified(GUEST))), txn).await {
+        Ok(_) => Ok(Answer::Permitted(true)),
+        Err(ServerError::Request(RequestError::Auth(_))) => Ok(Answer::Permitted(false)),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,208 @@
+//! What a seed chooses before a run. Each run leaves out some kinds of faults and orders, so that
+//! the others reach deeper states (Groce et al., "Swarm Testing", 2012).
+
+use std::time::Duration;
+
+use quorate_lsm::LsmConfig;
+use quorate_storage::wal::WalConfig;
+use quorate_tikv_store::StoreConfig;
+
+use crate::{
+    StoreRng,
+    world::{Fault, Order},
+};
+
+/// A millisecond of simulated time, which counts nanoseconds.
+pub(crate) const MS: u64 = 1_000_000;
+
+/// What a run concentrates on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    /// Everything, at random rates.
+    Mixed,
+    /// Splits that meet changes of leader.
+    Splits,
+    /// Merges of a few hot regions, with a fault at each of their steps.
+    Merges,
+    /// Moves while stores are paused or cut off.
+    Moves,
+    /// Leaders that sleep while their regions move away.
+    Evictions,
+    /// Short logs, so that replicas catch up by snapshots, and power cuts during installs.
+    Snapshots,
+    /// Flipped bits on one store.
+    Damage,
+    /// Hundreds of regions.
+    Crowd,
+}
+
+/// The settings of one run.
+#[derive(Clone, Debug)]
+pub struct StorePlan {
+    /// The seed of all choices.
+    pub seed: u64,
+    /// What it concentrates on.
+    pub scenario: Scenario,
+    /// The settings of all stores.
+    pub config: StoreConfig,
+    /// Whether to keep a trace.
+    pub is_traced: bool,
+    /// How many keys the workload should use.
+    pub keys: usize,
+    /// How many clients it should have.
+    pub clients: usize,
+    pub(crate) stores: u32,
+    pub(crate) first_regions: usize,
+    pub(crate) split_keys_max: u64,
+    pub(crate) replicas_min: u64,
+    pub(crate) faults_end: u64,
+    pub(crate) orders: Vec<(Order, u64)>,
+    pub(crate) order_gap: u64,
+    pub(crate) faults: Vec<(Fault, u64)>,
+    pub(crate) fault_gap: u64,
+    /// One in so many changes of a region is followed by a fault at once. 0: none.
+    pub(crate) ambush_odds: u64,
+    /// One in so many merges cuts off the source's leader before it hears of the commit.
+    pub(crate) strand_odds: u64,
+    /// One in so many snapshot jobs is followed by a power cut.
+    pub(crate) install_cut_odds: u64,
+    pub(crate) loss_odds: u64,
+    pub(crate) repeat_odds: u64,
+    /// One in so many packets, jobs and rounds is late.
+    pub(crate) delay_odds: u64,
+    /// One in so many rounds for input is a brief one.
+    pub(crate) brief_odds: u64,
+}
+
+impl StorePlan {
+    /// The plan of `seed`.
+    pub fn new(seed: u64) -> Self {
+        let scenarios = [
+            (Scenario::Mixed, 24),
+            (Scenario::Splits, 6),
+            (Scenario::Merges, 10),
+            (Scenario::Moves, 8),
+            (Scenario::Snapshots, 6),
+            (Scenario::Damage, 8),
+            (Scenario::Evictions, 2),
+            (Scenario::Crowd, 1),
+        ];
+        Self::of(StoreRng::new(!seed).weighted(&scenarios).unwrap_or(Scenario::Mixed), seed)
+    }
+
+    /// The plan of `seed` within one scenario.
+    pub fn of(scenario: Scenario, seed: u64) -> Self {
+        let rng = &mut StoreRng::new(seed.rotate_left(32) ^ 0x706c_616e);
+        let mut plan = Self {
+            seed,
+            scenario,
+            config: config(rng),
+            is_traced: false,
+            keys: rng.one_of([12, 24, 60]),
+            clients: 2 + rng.index(4),
+            stores: rng.one_of([3, 4, 4, 5, 6]),
+            first_regions: 1 + rng.index(5),
+            split_keys_max: rng.one_of([1, 1, 3]),
+            replicas_min: rng.one_of([1, 2, 3]),
+            faults_end: rng.between(1_000, 2_600) * MS,
+            orders: Order::ALL.map(|order| (order, rng.one_of([0, 1, 2, 4]))).into(),
+            order_gap: rng.one_of([10, 30, 80]) * MS,
+            faults: Fault::COMMON.map(|fault| (fault, rng.one_of([0, 1, 1, 3]))).into(),
+            fault_gap: rng.one_of([120, 300, 800]) * MS,
+            ambush_odds: rng.one_of([0, 15, 60]),
+            strand_odds: rng.one_of([0, 0, 4]),
+            install_cut_odds: rng.one_of([0, 0, 30]),
+            loss_odds: rng.one_of([0, 0, 100, 12]),
+            repeat_odds: rng.one_of([0, 100, 12]),
+            delay_odds: rng.one_of([0, 300, 40]),
+            brief_odds: seed % 3,
+        };
+        plan.aim(rng);
+        plan
+    }
+
+    pub(crate) fn gives(&self, order: Order) -> bool {
+        self.orders.iter().any(|(given, weight)| *given == order && *weight > 0)
+    }
+
+    fn aim(&mut self, rng: &mut StoreRng) {
+        use Order::{Checksum, Merge, Place, Split, Transfer};
+        match self.scenario {
+            Scenario::Mixed => {}
+            Scenario::Splits => {
+                self.orders = vec![(Split, 3), (Merge, 2), (Transfer, 4)];
+                (self.keys, self.clients, self.order_gap) = (12, 5, 10 * MS);
+            }
+            Scenario::Merges => {
+                self.orders =
+                    vec![(Split, 3), (Merge, 5), (Transfer, 2), (Place, rng.between(0, 1))];
+                (self.keys, self.clients, self.order_gap) = (6, 5, 20 * MS);
+                (self.ambush_odds, self.strand_odds) = rng.one_of([(8, 0), (15, 3), (0, 1)]);
+                self.faults.push((Fault::Crash, 4));
+                self.fault_gap = 1_000 * MS;
+            }
+            Scenario::Moves => {
+                self.orders = vec![(Place, 8), (Split, 1), (Merge, 2), (Transfer, 1)];
+                self.orders.push((Order::Learn, rng.one_of([0, 3])));
+                self.faults.extend([(Fault::Pause, 10), (Fault::Isolate, 4)]);
+                self.faults.push((Fault::Outage, rng.one_of([0, 12])));
+                (self.stores, self.order_gap) = (rng.one_of([5, 6]), 20 * MS);
+            }
+            Scenario::Evictions => {
+                self.orders = vec![(Place, 12), (Split, 1), (Merge, 1), (Order::Learn, 1)];
+                self.faults = vec![(Fault::PauseLeader, 1)];
+                (self.stores, self.first_regions, self.replicas_min) = (5, 2, 3);
+                (self.order_gap, self.fault_gap, self.ambush_odds) = (40 * MS, 200 * MS, 0);
+            }
+            Scenario::Snapshots => {
+                self.faults.push((Fault::Isolate, 10));
+                (self.config.log_bytes_max, self.install_cut_odds) = (256, 4);
+                (self.fault_gap, self.clients) = (300 * MS, 5);
+            }
+            Scenario::Damage => {
+                self.orders.extend([(Checksum, 2), (Split, 1)]);
+                self.faults.push((Fault::Flip, 12));
+                (self.replicas_min, self.fault_gap, self.keys) = (3, 200 * MS, 60);
+                self.config.engine.cache_bytes = 1 << 10;
+            }
+            Scenario::Crowd => {
+                self.orders = vec![(Split, 4), (Merge, 3), (Place, 3), (Transfer, 1)];
+                (self.keys, self.first_regions) = (600, 100 + rng.index(150));
+                (self.split_keys_max, self.order_gap) = (8, 10 * MS);
+                (self.config.wakes_per_heartbeat, self.ambush_odds) = (32, 0);
+                (self.faults_end, self.fault_gap) = (1_500 * MS, 400 * MS);
+            }
+        }
+    }
+}
+
+/// Limits so small that a few hundred writes reach them.
+fn config(rng: &mut StoreRng) -> StoreConfig {
+    let ms = Duration::from_millis;
+    StoreConfig {
+        engine: LsmConfig::tiny(),
+        wal: WalConfig { segment_bytes: 32 << 10, spare_segments_max: 1, on_sync: None },
+        heartbeat_interval: ms(40),
+        election_timeout: ms(200),
+        wakes_per_heartbeat: rng.one_of([1, 4, 64]),
+        waits_full_timeout: false,
+        hold_time: ms(rng.one_of([20, 200])),
+        requests_max: rng.one_of([4, 64, 64]),
+        request_bytes_max: 4 << 10,
+        packet_backlog_bytes_max: rng.one_of([8 << 10, 1 << 20]),
+        log_bytes_max: rng.one_of([512, 4 << 10, 1 << 20]),
+        idle_flush_delay: ms(200),
+        apply_workers: 1 + rng.index(3),
+        parallel_apply_entries_min: 2,
+        split_bytes: 512,
+        split_keys: 16,
+        transfers_max: 1 + rng.index(3),
+        chunk_bytes: rng.one_of([32, 256, 4 << 10]),
+        transfer_timeout: ms(600),
+        merge_timeout: ms(rng.one_of([60, 400])),
+        move_timeout: ms(3_000),
+        checksum_interval: rng.one_in(8).then_some(ms(500)),
+        flight_bytes_max: 256 << 10,
+        bug: None,
+    }
+}

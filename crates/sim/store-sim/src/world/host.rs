@@ -1,0 +1,214 @@
+//! One store's machine: its disk, and its process with the ports that the simulator fills.
+
+use std::{collections::BTreeMap, path::Path, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_tikv_region::{RegionId, StoreId};
+use quorate_tikv_store::{
+    Executor, JobKind, PacketLane, RegionStatus, RegionStore, StoreEnv, StoreError, StoreEvent,
+    StoreIdentity, StoreJob, StoreNetwork, StoreObserver,
+};
+use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
+
+use super::{Event, World};
+use crate::{Breach, Coverage, StoreCheck, plan::MS};
+
+#[derive(Default)]
+pub(crate) struct Host {
+    pub(super) vfs: MemoryVfs,
+    /// The disk fault that is planned or has happened since the last power cycle.
+    pub(super) fault: Option<Faults>,
+    pub(crate) is_flipped: bool,
+    pub(super) paused_until: u64,
+    pub(super) stalled_until: BTreeMap<JobKind, u64>,
+    pub(crate) process: Option<Process>,
+}
+
+pub(crate) struct Process {
+    pub(crate) store: RegionStore,
+    /// The replicas as its observer knows them. `None` before the first round.
+    pub(crate) reported: Option<BTreeMap<RegionId, RegionStatus>>,
+    pub(crate) jobs: BTreeMap<u64, (JobKind, StoreJob)>,
+    pub(super) started: u64,
+    pub(super) round_at: u64,
+    /// `round_at` takes the waiting input into account.
+    pub(super) is_called: bool,
+    ports: Arc<Ports>,
+}
+
+/// What a round has given to the ports.
+#[derive(Default)]
+pub(super) struct Output {
+    pub(super) packets: Vec<(StoreId, Bytes)>,
+    pub(super) jobs: Vec<(JobKind, StoreJob)>,
+    pub(super) events: Vec<StoreEvent>,
+    /// The stores for which the transport takes no packet.
+    refused: Vec<StoreId>,
+}
+
+#[derive(Default)]
+struct Ports(Mutex<Output>);
+
+impl std::fmt::Debug for Ports {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Ports")
+    }
+}
+
+impl StoreNetwork for Ports {
+    fn send(&self, to: StoreId, _: PacketLane, packet: Bytes) -> bool {
+        let mut output = self.0.lock();
+        let is_taken = !output.refused.contains(&to);
+        output.packets.extend(is_taken.then_some((to, packet)));
+        is_taken
+    }
+}
+
+impl Executor for Ports {
+    fn spawn(&self, kind: JobKind, job: StoreJob) {
+        self.0.lock().jobs.push((kind, job));
+    }
+
+    fn join(&self, jobs: Vec<StoreJob>) {
+        jobs.into_iter().rev().for_each(|job| job());
+    }
+}
+
+impl StoreObserver for Ports {
+    fn observe(&self, mut events: Vec<StoreEvent>) {
+        self.0.lock().events.append(&mut events);
+    }
+}
+
+impl Process {
+    pub(super) fn take_output(&self) -> Output {
+        let mut output = self.ports.0.lock();
+        let next = Output { refused: output.refused.clone(), ..Output::default() };
+        std::mem::replace(&mut output, next)
+    }
+
+    pub(super) fn set_connected(&self, other: StoreId, is_connected: bool) {
+        let refused = &mut self.ports.0.lock().refused;
+        refused.retain(|store| *store != other);
+        refused.extend((!is_connected).then_some(other));
+    }
+}
+
+impl Host {
+    /// Whether the planned disk fault has happened.
+    pub(super) fn has_disk_failed(&self) -> bool {
+        let (Some(fault), counts) = (self.fault, self.vfs.counts()) else { return false };
+        let calls = [
+            (fault.power_off_at_call, counts.total),
+            (fault.fail_write, counts.writes),
+            (fault.fail_sync, counts.syncs),
+        ];
+        calls.into_iter().any(|(at, count)| at.is_some_and(|at| at < count))
+    }
+
+    /// Fails unless an injected fault explains the error of a read.
+    pub(crate) fn excuse(&self, error: &quorate_engine::Error) -> Result<(), Breach> {
+        let is_damage = matches!(error, quorate_engine::Error::Corrupt { .. });
+        let is_injected = if is_damage { self.is_flipped } else { self.has_disk_failed() };
+        StoreCheck::Failure.require(is_injected, || format!("a read failed: {error}"))
+    }
+
+    /// Adds the counters of the running process.
+    pub(super) fn count(&self, coverage: &mut Coverage) {
+        let Some(process) = &self.process else { return };
+        let stats = process.store.handle().stats();
+        coverage.add("splits", stats.splits);
+        coverage.add("merges", stats.merges);
+        coverage.add("aborts", stats.merges_aborted);
+        coverage.add("snapshots", stats.snapshots_installed);
+        coverage.add("removals", stats.replicas_removed);
+        coverage.add("checksums", stats.checksums_compared);
+    }
+
+    /// Continues on a new disk with what a crash leaves. The old one keeps every deleted file.
+    fn power_cycle(&mut self, style: CrashStyle, seed: u64) {
+        self.vfs.crash(style, seed);
+        let next = MemoryVfs::with_seed(seed);
+        for (path, _) in self.vfs.files() {
+            next.put(&path, &self.vfs.content(&path).unwrap_or_default());
+        }
+        (self.vfs, self.fault) = (next, None);
+    }
+}
+
+impl World<'_> {
+    pub(super) fn start(&mut self, id: StoreId) -> Result<(), Breach> {
+        if self.cluster.process(id).is_some() {
+            return Ok(());
+        }
+        if self.cluster.rng.one_in(self.odds(12)) {
+            self.apply_fault(super::Fault::PowerCut, id);
+        }
+        self.cluster.note(|| format!("store {id} starts"));
+        let (seed, now) = (self.cluster.rng.draw(), self.cluster.now);
+        let Some(host) = self.cluster.hosts.get_mut(&id) else { return Ok(()) };
+        let ports = Arc::new(Ports::default());
+        let env = StoreEnv {
+            vfs: Arc::new(host.vfs.clone()),
+            machine: Arc::clone(&self.machine),
+            network: ports.clone(),
+            executor: ports.clone(),
+            observer: ports.clone(),
+        };
+        let (identity, config) =
+            (StoreIdentity { cluster: 1, store: id }, self.plan.config.clone());
+        let dir = Path::new("/store");
+        let store = match RegionStore::open(dir, identity, &self.founding, config, env, seed) {
+            Ok(store) => store,
+            Err(error) => return self.failed(id, &error),
+        };
+        self.workload.started(&store.handle());
+        host.process = Some(Process {
+            store,
+            reported: None,
+            jobs: BTreeMap::new(),
+            started: now,
+            round_at: now,
+            is_called: true,
+            ports,
+        });
+        if !host.is_flipped {
+            self.invariants.audit(id, host, &*self.machine)?;
+        }
+        self.announce_start(id);
+        Ok(())
+    }
+
+    /// A store has returned an error, which only an injected disk fault may cause.
+    pub(super) fn failed(&mut self, id: StoreId, error: &StoreError) -> Result<(), Breach> {
+        let is_injected = self.cluster.hosts.get(&id).is_some_and(Host::has_disk_failed);
+        StoreCheck::Failure.require(is_injected, || format!("store {id} failed: {error}"))?;
+        self.cluster.coverage.add("disk_faults", 1);
+        self.crash(id, true);
+        Ok(())
+    }
+
+    /// Ends a store's process, and plans its next start.
+    pub(super) fn crash(&mut self, id: StoreId, loses_power: bool) {
+        let longest = self.cluster.rng.one_of([10, 100, 600]) * MS;
+        let downtime = self.cluster.rng.between(MS, longest);
+        self.crash_for(id, loses_power, downtime);
+    }
+
+    pub(super) fn crash_for(&mut self, id: StoreId, loses_power: bool, downtime: u64) {
+        let cluster = &mut self.cluster;
+        let Some(host) = cluster.hosts.get_mut(&id) else { return };
+        host.count(&mut cluster.coverage);
+        cluster.coverage.add("crashes", 1);
+        let style =
+            cluster.rng.pick(CrashStyle::ALL).filter(|_| loses_power || host.fault.is_some());
+        if let Some(style) = style {
+            host.power_cycle(style, cluster.rng.draw());
+        }
+        (host.process, host.paused_until) = (None, 0);
+        cluster.note(|| format!("store {id} crashes: {style:?}"));
+        self.schedule(downtime, Event::Start(id));
+        self.announce_crash(id);
+    }
+}

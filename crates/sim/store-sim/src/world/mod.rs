@@ -1,0 +1,296 @@
+//! The event loop. One event runs at a time: a round, a job, a packet's arrival, an order or a fault.
+
+mod cluster;
+mod faults;
+mod host;
+mod network;
+mod placement;
+mod table;
+
+use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use quorate_tikv_region::{RegionDescriptor, StoreId};
+use quorate_tikv_store::{JobKind, RegionMachine, StoreEvent};
+
+pub use self::{cluster::StoreCluster, table::RegionLocation};
+pub(crate) use self::{faults::Fault, host::Host, placement::Order};
+use self::{network::Network, placement::Placement};
+use crate::{
+    Breach, StoreCheck, StorePlan, StoreRun, StoreWorkload,
+    checks::{Invariants, unquiet, unsettled},
+    plan::MS,
+};
+
+/// How long each phase after the faults may take.
+const PHASE_NS: u64 = 60_000 * MS;
+/// How often all engines are read.
+const AUDIT_GAP_NS: u64 = 200 * MS;
+/// More rounds than this in one run mean that a store spins.
+const ROUNDS_MAX: u64 = 1_000_000;
+
+enum Event {
+    Packet { from: StoreId, to: StoreId, packet: Bytes },
+    Job(StoreId, u64),
+    Start(StoreId),
+    Reconnect(StoreId, StoreId),
+    Clients,
+    Order,
+    Fault,
+    Audit,
+}
+
+struct World<'a> {
+    plan: &'a StorePlan,
+    workload: &'a mut dyn StoreWorkload,
+    machine: Arc<dyn RegionMachine>,
+    founding: Vec<RegionDescriptor>,
+    cluster: StoreCluster,
+    network: Network,
+    placement: Placement,
+    invariants: Invariants,
+    /// By time and number.
+    events: BTreeMap<(u64, u64), Event>,
+    numbered: u64,
+    rounds: u64,
+    hash: u64,
+    is_healed: bool,
+}
+
+/// Runs `plan` with `workload`, up to the first check that fails.
+pub fn simulate(plan: &StorePlan, workload: &mut dyn StoreWorkload) -> StoreRun {
+    let mut world = World::new(plan, workload);
+    let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
+    let outcome = outcome.unwrap_or_else(|_| Err(StoreCheck::Failure.breach("a panic")));
+    let StoreCluster { hosts, mut coverage, trace, now, .. } = world.cluster;
+    for host in hosts.values() {
+        host.count(&mut coverage);
+    }
+    coverage.add("rounds", world.rounds);
+    let dated = |it: Breach| it.check.breach(format!("at {} ms: {}", now / MS, it.detail));
+    let breach = outcome.err().map(dated);
+    StoreRun { breach, hash: world.hash, coverage, trace: trace.unwrap_or_default() }
+}
+
+impl<'a> World<'a> {
+    fn new(plan: &'a StorePlan, workload: &'a mut dyn StoreWorkload) -> Self {
+        let mut cluster = StoreCluster::new(plan);
+        let (placement, founding) = Placement::new(plan, workload.boundaries(), &mut cluster.rng);
+        cluster.table.found(&founding);
+        Self {
+            plan,
+            machine: workload.machine(),
+            workload,
+            founding,
+            cluster,
+            network: Network::default(),
+            placement,
+            invariants: Invariants::default(),
+            events: BTreeMap::new(),
+            numbered: 0,
+            rounds: 0,
+            hash: 0,
+            is_healed: false,
+        }
+    }
+
+    fn run(&mut self) -> Result<(), Breach> {
+        for store in self.cluster.stores() {
+            self.schedule(0, Event::Start(store));
+        }
+        for event in [Event::Clients, Event::Order, Event::Fault, Event::Audit] {
+            self.schedule(250 * MS, event);
+        }
+        self.advance_to(self.plan.faults_end)?;
+        self.heal();
+        self.wait_until(|world| unsettled(&world.cluster, &*world.machine))?;
+        self.wait_until(|world| {
+            let is_served = world.workload.finish(&mut world.cluster);
+            (!is_served).then(|| "a region does not serve".to_owned())
+        })?;
+        // Periodic checksums keep a small cluster awake.
+        let falls_quiet = self.plan.config.checksum_interval.is_none();
+        self.wait_until(|world| {
+            let waiting = || world.placement.unanswered();
+            let awake = || falls_quiet.then(|| unquiet(&world.cluster)).flatten();
+            unsettled(&world.cluster, &*world.machine).or_else(waiting).or_else(awake)
+        })?;
+        self.audit()?;
+        self.cluster.coverage.add("regions", self.cluster.table.iter().count() as u64);
+        self.workload.check()
+    }
+
+    /// Runs until `obstacle` names none.
+    fn wait_until(&mut self, obstacle: impl Fn(&mut Self) -> Option<String>) -> Result<(), Breach> {
+        let deadline = self.cluster.now + PHASE_NS;
+        while let Some(obstacle) = obstacle(self) {
+            StoreCheck::Liveness.require(self.cluster.now < deadline, || obstacle)?;
+            self.advance_to(self.cluster.now + 100 * MS)?;
+        }
+        Ok(())
+    }
+
+    fn advance_to(&mut self, end: u64) -> Result<(), Breach> {
+        loop {
+            let round = self.next_round();
+            let event_at = self.events.first_key_value().map_or(u64::MAX, |((at, _), _)| *at);
+            let at = round.map_or(event_at, |(at, _)| at.min(event_at));
+            // No two events share an instant, so the history's order is the real one.
+            self.cluster.now = at.min(end).max(self.cluster.now + 1);
+            if at > end {
+                return Ok(());
+            } else if let Some((_, store)) = round.filter(|(at, _)| *at < event_at) {
+                self.round(store)?;
+            } else if let Some((_, event)) = self.events.pop_first() {
+                self.handle(event)?;
+            }
+        }
+    }
+
+    fn next_round(&mut self) -> Option<(u64, StoreId)> {
+        let odds = self.odds(self.plan.delay_odds);
+        let StoreCluster { hosts, rng, now, .. } = &mut self.cluster;
+        let due = hosts.iter_mut().filter_map(|(id, host)| {
+            let process = host.process.as_mut()?;
+            if !process.is_called && process.store.has_input() {
+                let wait = if rng.one_in(odds) { 10 * MS } else { MS / 2 };
+                process.round_at = process.round_at.min(*now + rng.between(0, wait));
+                process.is_called = true;
+            }
+            Some((process.round_at.max(host.paused_until), *id))
+        });
+        due.min()
+    }
+
+    /// The odds of a fault, which are none after healing.
+    fn odds(&self, odds: u64) -> u64 {
+        if self.is_healed { 0 } else { odds }
+    }
+
+    fn schedule(&mut self, delay: u64, event: Event) {
+        self.numbered += 1;
+        self.events.insert((self.cluster.now + delay, self.numbered), event);
+    }
+
+    fn handle(&mut self, event: Event) -> Result<(), Breach> {
+        match event {
+            Event::Packet { from, to, packet } => self.deliver(from, to, packet),
+            Event::Job(store, number) => self.run_job(store, number),
+            Event::Start(store) => self.start(store)?,
+            Event::Reconnect(store, other) => self.reconnect(store, other),
+            Event::Audit => {
+                self.audit()?;
+                self.schedule(AUDIT_GAP_NS, event);
+            }
+            Event::Clients | Event::Order | Event::Fault if self.is_healed => {}
+            Event::Clients => {
+                self.workload.act(&mut self.cluster);
+                self.schedule(MS, event);
+            }
+            Event::Order => {
+                self.placement.order(self.plan, &mut self.cluster);
+                let gap = self.cluster.rng.between(0, 2 * self.plan.order_gap);
+                self.schedule(gap, event);
+            }
+            Event::Fault => {
+                self.inject(None);
+                let gap = self.cluster.rng.between(0, 2 * self.plan.fault_gap);
+                self.schedule(gap, event);
+            }
+        }
+        Ok(())
+    }
+
+    fn round(&mut self, store: StoreId) -> Result<(), Breach> {
+        self.rounds += 1;
+        StoreCheck::Liveness.require(self.rounds < ROUNDS_MAX, || "the stores spin".into())?;
+        let now = self.cluster.now;
+        self.hash = quorate_random::mix(self.hash ^ now);
+        let may_be_brief = self.cluster.rng.one_in(self.plan.brief_odds);
+        let Some(process) = self.cluster.process(store) else { return Ok(()) };
+        let elapsed = Duration::from_nanos(now - process.started);
+        // As on threads: input brings a brief round, and a deadline a full one.
+        let outcome = if may_be_brief && elapsed < process.store.next_deadline() {
+            process.store.brief_round(elapsed)
+        } else {
+            process.store.round(elapsed)
+        };
+        let deadline = u64::try_from(process.store.next_deadline().as_nanos()).unwrap_or(u64::MAX);
+        process.round_at = process.started.saturating_add(deadline).max(now + MS / 20);
+        process.is_called = false;
+        let output = process.take_output();
+        for (to, packet) in output.packets {
+            self.send(store, to, packet);
+        }
+        for (kind, job) in output.jobs {
+            self.queue_job(store, kind, job);
+        }
+        self.workload.collect(&mut self.cluster)?;
+        if let Err(error) = outcome {
+            return self.failed(store, &error);
+        }
+        self.observe(store, &output.events)
+    }
+
+    fn observe(&mut self, store: StoreId, events: &[StoreEvent]) -> Result<(), Breach> {
+        self.placement.collect(&mut self.cluster)?;
+        if events.is_empty() {
+            return Ok(());
+        }
+        for event in events {
+            self.cluster.note(|| format!("store {store}: {event:?}"));
+        }
+        self.workload.observe(store, events);
+        self.cluster.table.merge(events)?;
+        let has_changed = self.invariants.observe(&mut self.cluster, store, events)?;
+        if let Some(leader) = self.cluster.table.replaced_leader.take()
+            && self.cluster.rng.one_in(self.odds(self.plan.strand_odds))
+        {
+            self.apply_fault(Fault::Isolate, leader);
+        }
+        if has_changed && self.cluster.rng.one_in(self.odds(self.plan.ambush_odds)) {
+            let is_here = self.cluster.rng.one_in(2);
+            self.inject(is_here.then_some(store));
+        }
+        Ok(())
+    }
+
+    fn audit(&mut self) -> Result<(), Breach> {
+        for (store, host) in &self.cluster.hosts {
+            // The store's own reads and compactions should be the first to meet damage.
+            if self.is_healed || !host.is_flipped {
+                self.invariants.audit(*store, host, &*self.machine)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn queue_job(&mut self, store: StoreId, kind: JobKind, job: quorate_tikv_store::StoreJob) {
+        let (odds, number) = (self.odds(self.plan.delay_odds), self.numbered);
+        let StoreCluster { hosts, rng, now, .. } = &mut self.cluster;
+        let Some(host) = hosts.get_mut(&store) else { return };
+        let usual = if kind == JobKind::Log { MS } else { 6 * MS };
+        let longest = if rng.one_in(odds) { 40 * usual } else { usual };
+        let stalled = host.stalled_until.get(&kind).map_or(0, |until| until.saturating_sub(*now));
+        let delay = stalled + rng.between(MS / 20, longest);
+        if let Some(process) = &mut host.process {
+            process.jobs.insert(number, (kind, job));
+        }
+        self.schedule(delay, Event::Job(store, number));
+    }
+
+    fn run_job(&mut self, store: StoreId, number: u64) {
+        let process = self.cluster.process(store);
+        let Some((kind, job)) = process.and_then(|it| it.jobs.remove(&number)) else { return };
+        job();
+        let odds = self.odds(self.plan.install_cut_odds);
+        if kind == JobKind::Snapshot && self.cluster.rng.one_in(odds) {
+            self.apply_fault(Fault::PowerCut, store);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Packets between stores, cut links, and what the transport tells a store of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_tikv_region::StoreId;
+use quorate_tikv_store::LinkEvent;
+
+use super::{Event, World};
+use crate::plan::MS;
+
+#[derive(Debug, Default)]
+pub(super) struct Network {
+    /// Until when packets from the first store to the second are lost.
+    pub(super) cut_until: BTreeMap<(StoreId, StoreId), u64>,
+    /// The first store has been told that the second is down.
+    told_down: BTreeSet<(StoreId, StoreId)>,
+}
+
+impl World<'_> {
+    pub(super) fn send(&mut self, from: StoreId, to: StoreId, packet: Bytes) {
+        self.hash = quorate_random::mix(self.hash ^ u64::from(crc32c::crc32c(&packet)));
+        let odds = [self.plan.loss_odds, self.plan.repeat_odds];
+        let [is_lost, is_repeated] = odds.map(|odds| self.cluster.rng.one_in(self.odds(odds)));
+        if is_lost {
+            return;
+        }
+        if is_repeated {
+            let longest = self.cluster.rng.one_of([2, 50, 1_500]) * MS;
+            let delay = self.cluster.rng.between(0, longest);
+            self.schedule(delay, Event::Packet { from, to, packet: packet.clone() });
+        }
+        let is_late = self.cluster.rng.one_in(self.odds(self.plan.delay_odds));
+        let delay = self.cluster.rng.between(MS / 5, if is_late { 150 * MS } else { MS / 2 });
+        self.schedule(delay, Event::Packet { from, to, packet });
+    }
+
+    pub(super) fn deliver(&mut self, from: StoreId, to: StoreId, packet: Bytes) {
+        let is_cut = self.network.cut_until.get(&(from, to)) > Some(&self.cluster.now);
+        if let Some(handle) = self.cluster.handle(to).filter(|_| !is_cut) {
+            self.cluster.note(|| {
+                format!("{from} > {to}: {}", quorate_tikv_store::describe_packet(&packet))
+            });
+            handle.receive(from, packet);
+        }
+    }
+
+    /// Loses the packets from `from` to `to` for a while. The transport may notice.
+    pub(super) fn cut(&mut self, from: StoreId, to: StoreId, duration: u64, is_noticed: bool) {
+        self.network.cut_until.insert((from, to), self.cluster.now + duration);
+        if is_noticed {
+            self.tell(from, to, LinkEvent::Down);
+            self.schedule(duration, Event::Reconnect(from, to));
+        }
+    }
+
+    pub(super) fn reconnect(&mut self, store: StoreId, other: StoreId) {
+        if self.network.told_down.contains(&(store, other)) && self.cluster.process(other).is_some()
+        {
+            self.tell(store, other, LinkEvent::Up);
+        }
+    }
+
+    pub(super) fn announce_crash(&mut self, crashed: StoreId) {
+        let news = [Some(LinkEvent::Gone), Some(LinkEvent::Down), None];
+        if let Some(event) = self.cluster.rng.one_of(news) {
+            for store in self.cluster.stores() {
+                self.tell(store, crashed, event);
+            }
+        }
+    }
+
+    /// A new process has new connections, so a store that had noticed nothing does now.
+    pub(super) fn announce_start(&mut self, started: StoreId) {
+        for store in self.cluster.stores().into_iter().filter(|store| *store != started) {
+            if !self.network.told_down.contains(&(store, started)) {
+                self.tell(store, started, LinkEvent::Down);
+            }
+            self.tell(store, started, LinkEvent::Up);
+            let runs = self.cluster.process(store).is_some();
+            self.tell(started, store, if runs { LinkEvent::Up } else { LinkEvent::Down });
+        }
+    }
+
+    fn tell(&mut self, store: StoreId, other: StoreId, event: LinkEvent) {
+        let Some(process) = self.cluster.process(store) else { return };
+        process.set_connected(other, event == LinkEvent::Up);
+        process.store.handle().link(other, event);
+        if event == LinkEvent::Up {
+            self.network.told_down.remove(&(store, other));
+        } else {
+            self.network.told_down.insert((store, other));
+        }
+        self.cluster.note(|| format!("store {store} is told: {other} is {event:?}"));
+    }
+}

@@ -1,0 +1,151 @@
+//! The layer of sites as a subsystem of the process. `quorate_sites::health` makes the findings.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use quorate_duties::{
+    BackupPart, ClusterSetting, HealthReport, OwnedFile, SpaceUse, Subsystem, UnsafeStep,
+};
+use quorate_etcd_api::backend::Backend;
+use quorate_sites::{
+    health::{self, LinkFailure, LinkFault, ParentObservations},
+    parent::{self, SilenceWatch},
+};
+
+use crate::{SiteDriver, now_ms};
+
+/// How often the findings are made anew.
+const EXAMINATION_INTERVAL: Duration = Duration::from_secs(1);
+/// A refused call is reported for so long. A site that is refused calls four times a second.
+const REFUSAL_MEMORY: Duration = Duration::from_secs(10);
+/// The most sites whose refusals are remembered. Any caller may name a site.
+const REFUSED_SITES_MAX: usize = 64;
+
+/// What this member has seen beside the replicated state.
+#[derive(Debug, Default)]
+pub(crate) struct Observed {
+    /// At a site: why the last exchange or probe failed.
+    pub(crate) failure: Option<LinkFailure>,
+    /// When a certificate was last refused.
+    certificate_refused: Option<Instant>,
+    /// At a parent: the sites' silence.
+    pub(crate) watch: SilenceWatch,
+    /// At a parent: the last refused call of each site.
+    refusals: BTreeMap<String, (LinkFailure, Instant)>,
+    report: HealthReport,
+}
+
+impl SiteDriver {
+    /// The driver as a subsystem. It does not keep the driver alive.
+    pub fn subsystem(self: &Arc<Self>) -> Arc<dyn Subsystem> {
+        Arc::new(SiteDuties(Arc::downgrade(self)))
+    }
+
+    /// Notes how a call to the parent ended.
+    pub(crate) fn note_exchange(&self, failure: Option<LinkFailure>) {
+        let mut observed = self.observed.lock();
+        let is_recent = |at: Instant| at.elapsed() < REFUSAL_MEMORY;
+        match failure.as_ref().map(|failure| failure.fault) {
+            // A parent that refuses a certificate may close the connection before its alert is read.
+            Some(LinkFault::Unreachable) if observed.certificate_refused.is_some_and(is_recent) => {
+                return;
+            }
+            fault => {
+                observed.certificate_refused =
+                    (fault == Some(LinkFault::Certificate)).then(Instant::now);
+            }
+        }
+        observed.failure = failure;
+    }
+
+    /// Notes how a call of a site ended.
+    pub(crate) fn note_call(&self, site: &str, refusal: Option<(LinkFault, String)>) {
+        let refusals = &mut self.observed.lock().refusals;
+        match refusal {
+            Some(_) if refusals.len() >= REFUSED_SITES_MAX && !refusals.contains_key(site) => None,
+            Some((fault, text)) => {
+                refusals.insert(site.to_owned(), (LinkFailure { fault, text }, Instant::now()))
+            }
+            None => refusals.remove(site),
+        };
+    }
+
+    /// Keeps the findings current, so that an examination reads no disk.
+    pub(crate) async fn keep_report(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(EXAMINATION_INTERVAL).await;
+            // A restored parent has no sites, and learns of them only from their calls.
+            let is_called = {
+                let refusals = &mut self.observed.lock().refusals;
+                refusals.retain(|_, (_, at)| at.elapsed() < REFUSAL_MEMORY);
+                !refusals.is_empty()
+            };
+            let is_concerned = is_called || self.parent.is_some() || self.handle.has_sites();
+            if self.handle.is_witness() || !is_concerned {
+                self.observed.lock().report = HealthReport::default();
+                continue;
+            }
+            // A state that cannot be read is damage, which its own subsystem reports.
+            let Ok(status) = self.look(|view| parent::status(view, now_ms())) else { continue };
+            let is_full = self.handle.reader().is_out_of_space();
+            let (mut observed, mut report) = (self.observed.lock(), HealthReport::default());
+            if self.parent.is_some() {
+                health::examine_site(&status, observed.failure.as_ref(), &mut report);
+            } else if status.link.is_some() {
+                let text = "this member runs without --site-parent".to_owned();
+                let failure = LinkFailure { fault: LinkFault::Unreachable, text };
+                health::examine_site(&status, Some(&failure), &mut report);
+            } else {
+                let refusals = observed.refusals.iter();
+                let failures: Vec<_> =
+                    refusals.map(|(site, (failure, _))| (site.clone(), failure.clone())).collect();
+                let seen =
+                    ParentObservations { watch: &observed.watch, is_full, failures: &failures };
+                health::examine_parent(&status, seen, &mut report);
+            }
+            observed.report = report;
+        }
+    }
+}
+
+struct SiteDuties(Weak<SiteDriver>);
+
+/// The state of sites is a table of the key space, whose subsystem answers for its copies, its
+/// space and its files.
+impl Subsystem for SiteDuties {
+    fn name(&self) -> &'static str {
+        "sites"
+    }
+
+    fn examine(&self, report: &mut HealthReport) {
+        let Some(driver) = self.0.upgrade() else { return };
+        let HealthReport { checked, findings } = driver.observed.lock().report.clone();
+        for subject in &checked {
+            report.check(subject, None);
+        }
+        report.findings.extend(findings);
+    }
+
+    fn check_member_loss(&self, _: u64) -> Result<(), UnsafeStep> {
+        Ok(())
+    }
+
+    fn space(&self) -> Option<SpaceUse> {
+        None
+    }
+
+    fn files(&self) -> &'static [OwnedFile] {
+        &[]
+    }
+
+    fn backup(&self) -> Option<BackupPart> {
+        None
+    }
+
+    fn settings(&self) -> Vec<ClusterSetting> {
+        Vec::new()
+    }
+}

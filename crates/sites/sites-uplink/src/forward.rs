@@ -1,0 +1,217 @@
+//! Writes to a prefix that this site caches.
+//!
+//! The site's revisions are not the parent's, so a comparison can't be sent up. The site evaluates
+//! the request on its cache, and the parent makes the resulting writes only if the prefix has not
+//! changed since. A plain put depends on nothing, and has no such condition.
+
+use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
+
+use quorate_etcd_api::backend::{Backend, ServerError};
+use quorate_etcd_kv::{Command, Reader, Reply, RequestError};
+use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
+use quorate_sites::{
+    Forwarded, KeyWrite, PrefixHolding, SiteRefusal, SiteSpan, SiteView, shown, site,
+};
+use tokio::time::timeout;
+use tonic::Code;
+
+use crate::{SiteDriver, parent_client::ParentClient, refused, unavailable};
+
+/// How often a request is evaluated anew because other writes came first.
+const FORWARD_ATTEMPTS_MAX: usize = 8;
+/// The most keys that one range or deletion of a forwarded request may have.
+const FORWARDED_KEYS_MAX: i64 = 10_000;
+/// How long a write that the parent has made waits for the cache.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A request as the cache has evaluated it.
+#[derive(Default)]
+struct Evaluation {
+    succeeded: bool,
+    responses: Vec<Response>,
+    writes: Vec<KeyWrite>,
+}
+
+impl SiteDriver {
+    pub(crate) fn parent(&self) -> Result<&ParentClient, ServerError> {
+        self.parent.as_ref().ok_or_else(|| unavailable("this member runs without --site-parent"))
+    }
+
+    /// Has the parent make a write, and waits until the cache shows it.
+    pub(crate) async fn forward(
+        &self,
+        command: &Command,
+        spans: &[SiteSpan],
+        held: &PrefixHolding,
+    ) -> Result<Reply, ServerError> {
+        if !held.is_writable {
+            return Err(refused(format!(
+                "{} is shared read-only with this site",
+                shown(&held.prefix)
+            )));
+        }
+        let position_in = |view: &dyn SiteView| {
+            let now = site::link(view)?.holdings.into_iter().find(|it| it.id == held.id)?;
+            now.load_from.is_none().then_some(now.position)
+        };
+        let is_plain = |put: &pb::PutRequest| !(put.prev_kv || put.ignore_value);
+        let is_blind = matches!(command, Command::Put(put) if is_plain(put));
+        for _ in 0..FORWARD_ATTEMPTS_MAX {
+            let reader = self.handle.reader();
+            let position =
+                reader.sites(position_in)?.ok_or(RequestError::Site(SiteRefusal::Moving))?;
+            let evaluation = match evaluate(&reader, command) {
+                // Whether a key is missing depends on the cache being current, as a success does.
+                found @ (Ok(_) | Err(ServerError::Request(RequestError::KeyNotFound))) => found,
+                Err(error) => return Err(error),
+            };
+            let before = reader.revision();
+            drop(reader);
+            let request = Forwarded {
+                site: String::new(),
+                prefix: held.prefix.clone(),
+                feed: held.id,
+                if_position: (!is_blind).then_some(position),
+                writes: evaluation.as_ref().map(|it| it.writes.clone()).unwrap_or_default(),
+                spans: spans.to_vec(),
+            };
+            let outcome = self.parent()?.forward(request).await?;
+            let caught_up = self.wait_for(|view| {
+                position_in(view).filter(|at| *at >= outcome.position).map(|_| view.revision())
+            });
+            let Ok(revision) = timeout(CACHE_TIMEOUT, caught_up).await else {
+                let what = if outcome.is_overtaken {
+                    "nothing was done"
+                } else {
+                    "the parent has the write"
+                };
+                return Err(unavailable(format!(
+                    "{what}, and the cache has not caught up in time"
+                )));
+            };
+            if !outcome.is_overtaken {
+                let (evaluation, shown_at) = (evaluation?, revision?);
+                let made_at = evaluation.revision(&self.handle.reader(), before + 1..=shown_at)?;
+                return Ok(reply(command, evaluation, made_at.unwrap_or(shown_at)));
+            }
+        }
+        let text =
+            format!("{} changes too often at the parent, so nothing was done", shown(&held.prefix));
+        Err(ServerError::Sites(Code::Aborted, text))
+    }
+}
+
+fn evaluate(reader: &Reader, command: &Command) -> Result<Evaluation, ServerError> {
+    let mut evaluation = Evaluation::default();
+    if let Command::Put(put) = command {
+        evaluation.put(reader, put)?;
+    } else if let Command::DeleteRange(delete) = command {
+        evaluation.delete(reader, delete)?;
+    } else if let Command::Txn(txn) = command {
+        let compares = pb::TxnRequest { compare: txn.compare.clone(), ..Default::default() };
+        evaluation.succeeded = reader.txn(&compares)?.succeeded;
+        for op in if evaluation.succeeded { &txn.success } else { &txn.failure } {
+            match &op.request {
+                Some(Request::RequestPut(put)) => evaluation.put(reader, put)?,
+                Some(Request::RequestDeleteRange(delete)) => evaluation.delete(reader, delete)?,
+                Some(Request::RequestRange(range)) if evaluation.writes.is_empty() => {
+                    evaluation.responses.push(Response::ResponseRange(read(reader, range)?));
+                }
+                Some(Request::RequestRange(_) | Request::RequestTxn(_)) | None => {
+                    return Err(refused(
+                        "a transaction on the parent's keys can neither nest nor read after a write",
+                    ));
+                }
+            }
+        }
+    }
+    Ok(evaluation)
+}
+
+fn read(reader: &Reader, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ServerError> {
+    let counted = reader.range(&pb::RangeRequest { count_only: true, ..request.clone() })?;
+    if counted.count > FORWARDED_KEYS_MAX {
+        return Err(refused(format!("a forwarded range has at most {FORWARDED_KEYS_MAX} keys")));
+    }
+    Ok(reader.range(request)?)
+}
+
+impl Evaluation {
+    /// The revision at which the cache took these writes, if a put tells it. Clients compare a
+    /// reply's revision with their key's, and watch from behind it.
+    fn revision(
+        &self,
+        reader: &Reader,
+        within: RangeInclusive<i64>,
+    ) -> Result<Option<i64>, ServerError> {
+        let Some(put) = self.writes.iter().find(|write| !write.is_delete) else { return Ok(None) };
+        let request = pb::RangeRequest { key: put.key.clone(), ..Default::default() };
+        let found = reader.range(&request)?.kvs.pop().filter(|pair| pair.value == put.value);
+        Ok(found.map(|pair| pair.mod_revision).filter(|revision| within.contains(revision)))
+    }
+
+    fn put(&mut self, reader: &Reader, put: &pb::PutRequest) -> Result<(), ServerError> {
+        if put.lease != 0 {
+            return Err(refused("a key that the parent owns cannot have a lease of this site"));
+        }
+        if put.ignore_lease {
+            return Err(refused("a forwarded put cannot keep a lease of the parent"));
+        }
+        let old = reader
+            .range(&pb::RangeRequest { key: put.key.clone(), ..Default::default() })?
+            .kvs
+            .pop();
+        let value = match &old {
+            None if put.ignore_value => {
+                return Err(RequestError::KeyNotFound.into());
+            }
+            Some(old) if put.ignore_value => old.value.clone(),
+            Some(_) | None => put.value.clone(),
+        };
+        self.writes.push(KeyWrite::put(put.key.clone(), value));
+        let prev_kv = old.filter(|_| put.prev_kv);
+        self.responses.push(Response::ResponsePut(pb::PutResponse { header: None, prev_kv }));
+        Ok(())
+    }
+
+    fn delete(
+        &mut self,
+        reader: &Reader,
+        delete: &pb::DeleteRangeRequest,
+    ) -> Result<(), ServerError> {
+        let (key, range_end, keys_only) =
+            (delete.key.clone(), delete.range_end.clone(), !delete.prev_kv);
+        let mut gone =
+            read(reader, &pb::RangeRequest { key, range_end, keys_only, ..Default::default() })?
+                .kvs;
+        let written: BTreeSet<_> = self.writes.iter().map(|write| &write.key).collect();
+        gone.retain(|pair| !written.contains(&pair.key));
+        self.writes.extend(gone.iter().map(|pair| KeyWrite::delete(pair.key.clone())));
+        let deleted = i64::try_from(gone.len()).unwrap_or(i64::MAX);
+        let prev_kvs = if delete.prev_kv { gone } else { Vec::new() };
+        let response = pb::DeleteRangeResponse { header: None, deleted, prev_kvs };
+        self.responses.push(Response::ResponseDeleteRange(response));
+        Ok(())
+    }
+}
+
+/// The client's reply, at a revision of the site that shows the write.
+fn reply(command: &Command, evaluation: Evaluation, revision: i64) -> Reply {
+    let header = Some(pb::ResponseHeader { revision, ..Default::default() });
+    let mut responses = Vec::new();
+    for mut response in evaluation.responses {
+        match &mut response {
+            Response::ResponsePut(put) => put.header = header,
+            Response::ResponseDeleteRange(delete) => delete.header = header,
+            Response::ResponseRange(_) | Response::ResponseTxn(_) => {}
+        }
+        match (command, response) {
+            (Command::Put(_), Response::ResponsePut(put)) => return Reply::Put(put),
+            (Command::DeleteRange(_), Response::ResponseDeleteRange(it)) => {
+                return Reply::DeleteRange(it);
+            }
+            (_, response) => responses.push(pb::ResponseOp { response: Some(response) }),
+        }
+    }
+    Reply::Txn(pb::TxnResponse { header, succeeded: evaluation.succeeded, responses })
+}

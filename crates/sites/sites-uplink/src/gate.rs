@@ -1,0 +1,352 @@
+//! The steps around each request of etcd's API: find its keys' home, and get it its level.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_etcd_api::{
+    backend::{Backend, ServerError},
+    sites::{ConsistencyWish, LayerFuture, SiteLayer, SiteTicket, WriteRoute},
+};
+use quorate_etcd_kv::{Command, RequestError, auth::Caller};
+use quorate_sites::{
+    AdminReply, AdminRequest, Consistency, Forwarded, KeyHome, LinkState, ReadGate, ReadStep,
+    Receipt, SessionToken, SiteChange, SiteRefusal, SiteSpan, SiteView, locate, parent, shown,
+    site,
+};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    POLL, SiteDriver, accepted, now_ms, random, refused, service::LINK_MESSAGE_BYTES_MAX,
+    unavailable,
+};
+
+/// How long a request waits for its last level, and half of it for each one before.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(4);
+/// A site that has not heard from its parent for so long does not begin a `global` request.
+const SILENCE_MS: u64 = 3_000;
+
+impl SiteLayer for SiteDriver {
+    fn is_active(&self) -> bool {
+        self.parent.is_some() || self.handle.has_sites()
+    }
+
+    fn admit_read<'a>(
+        &'a self,
+        spans: Vec<SiteSpan>,
+        wish: Option<&'a ConsistencyWish>,
+    ) -> LayerFuture<'a, SiteTicket> {
+        Box::pin(self.read(spans, wish))
+    }
+
+    fn admit_write<'a>(
+        &'a self,
+        caller: Option<&'a Caller>,
+        command: &'a Command,
+        spans: Vec<SiteSpan>,
+        wish: Option<&'a ConsistencyWish>,
+    ) -> LayerFuture<'a, WriteRoute> {
+        Box::pin(self.write(caller, command, spans, wish))
+    }
+
+    fn confirm<'a>(
+        &'a self,
+        ticket: SiteTicket,
+        wish: Option<&'a ConsistencyWish>,
+    ) -> LayerFuture<'a, ()> {
+        Box::pin(async move {
+            self.check_home(&ticket)?;
+            let Some(wish) = wish else { return Ok(()) };
+            let level = self.await_parent(&ticket, wish).await?;
+            self.answer(wish, Receipt { level, ..ticket.receipt })
+        })
+    }
+
+    fn admin(&self, caller: Option<Caller>, request: AdminRequest) -> LayerFuture<'_, AdminReply> {
+        Box::pin(self.administer(caller, request))
+    }
+}
+
+/// The levels to try, each with whether another follows.
+fn levels(wish: Option<&ConsistencyWish>) -> impl Iterator<Item = (Consistency, bool)> + use<'_> {
+    let levels = wish.map_or(&[Consistency::Site][..], |wish| &wish.levels);
+    levels.iter().zip(1..).map(|(level, count)| (*level, count < levels.len()))
+}
+
+fn holds_all(link: &LinkState, epochs: &[u64]) -> bool {
+    epochs.iter().all(|epoch| link.holdings.iter().any(|held| held.id == *epoch))
+}
+
+impl SiteDriver {
+    async fn read(
+        &self,
+        spans: Vec<SiteSpan>,
+        wish: Option<&ConsistencyWish>,
+    ) -> Result<SiteTicket, ServerError> {
+        let (level, receipt) = (Consistency::Local, Receipt::current(&KeyHome::Parent));
+        let mut ticket = SiteTicket { spans, home: None, level, receipt, is_write: false };
+        // `etcdctl endpoint health` reads this key, and asks only whether the cluster has a quorum.
+        let is_health = ticket.spans == [SiteSpan::key(&Bytes::from_static(b"health"))];
+        if is_health && wish.is_none() && self.prefix_of(&ticket.spans)?.is_none() {
+            return Ok(ticket);
+        }
+        self.begin()?;
+        if levels(wish).all(|(level, _)| matches!(level, Consistency::Global | Consistency::Site)) {
+            self.count(&ticket.spans, false)?;
+        }
+        let (no_session, mut last_error) = (SessionToken::default(), ServerError::Timeout);
+        let session = wish.map_or(&no_session, |wish| &wish.session);
+        for (level, has_fallback) in levels(wish) {
+            let has_barrier = wish.is_none();
+            let gate =
+                ReadGate { spans: &ticket.spans, level, session, has_barrier, position: None };
+            let patience = if has_fallback { LEVEL_TIMEOUT / 2 } else { LEVEL_TIMEOUT };
+            match timeout(patience, self.pass(gate, has_fallback)).await {
+                Ok(Ok((receipt, home))) => {
+                    (ticket.level, ticket.receipt, ticket.home) = (level, receipt, home);
+                    return Ok(ticket);
+                }
+                Ok(Err(error)) => last_error = error,
+                Err(_) => {
+                    last_error =
+                        unavailable(format!("no current copy of the keys within {patience:?}"));
+                }
+            }
+        }
+        Err(last_error)
+    }
+
+    async fn pass(
+        &self,
+        mut gate: ReadGate<'_>,
+        has_fallback: bool,
+    ) -> Result<(Receipt, Option<KeyHome>), ServerError> {
+        loop {
+            match self.look(|view| gate.next(view, now_ms()))?? {
+                ReadStep::Barrier => {
+                    self.handle.read_barrier().await?;
+                    gate.has_barrier = true;
+                }
+                ReadStep::AskParent(held) => {
+                    if has_fallback {
+                        self.check_uplink()?;
+                    }
+                    // The parent vouches for the keys, but not for the site's users and roles.
+                    if !gate.has_barrier {
+                        self.handle.read_barrier().await?;
+                        gate.has_barrier = true;
+                    }
+                    let (prefix, feed) = (held.prefix, held.id);
+                    let question = Forwarded {
+                        prefix,
+                        feed,
+                        spans: gate.spans.to_vec(),
+                        ..Forwarded::default()
+                    };
+                    gate.position = Some((feed, self.parent()?.forward(question).await?.position));
+                }
+                ReadStep::Wait => sleep(POLL).await,
+                ReadStep::Serve(receipt, home) => {
+                    if gate.level == Consistency::Global && receipt.level == Consistency::Site {
+                        self.check_uplink()?;
+                    }
+                    return Ok((receipt, home));
+                }
+            }
+        }
+    }
+
+    async fn write(
+        &self,
+        caller: Option<&Caller>,
+        command: &Command,
+        spans: Vec<SiteSpan>,
+        wish: Option<&ConsistencyWish>,
+    ) -> Result<WriteRoute, ServerError> {
+        self.begin()?;
+        self.count(&spans, true)?;
+        // Whatever `--max-request-bytes` allows, the backlog must fit the link.
+        if self.parent.is_some() && command.record_len() > LINK_MESSAGE_BYTES_MAX / 2 {
+            return Err(ServerError::RequestTooLarge);
+        }
+        let find = || self.look(|view| locate(view, &spans, Some(now_ms())));
+        let mut home = find()?;
+        if matches!(home, Err(_) | Ok(KeyHome::Granted { .. })) {
+            // This member may be behind.
+            self.handle.read_barrier().await?;
+            home = find()?;
+        }
+        let home = home.map_err(RequestError::Site)?;
+        let receipt = Receipt::current(&home);
+        match &home {
+            KeyHome::Granted { owners, is_one_owner: true, .. } => {
+                let (prefix, site) = owners.first().cloned().unwrap_or_default();
+                return Err(refused(format!(
+                    "{} is owned by site {site}: write there",
+                    shown(&prefix)
+                )));
+            }
+            KeyHome::Granted { .. } => {
+                return Err(RequestError::Site(SiteRefusal::CrossesOwners).into());
+            }
+            KeyHome::Cache(held) => {
+                // This member may not have heard that a permission was taken away.
+                self.handle.read_barrier().await?;
+                self.handle.reader().access(caller)?.command(command)?;
+                let reply = self.forward(command, &spans, held).await?;
+                wish.map(|wish| self.answer(wish, receipt)).transpose()?;
+                return Ok(WriteRoute::Forwarded(Box::new(reply)));
+            }
+            KeyHome::Parent | KeyHome::Site(_) => {}
+        }
+        let mut level = Consistency::Site;
+        for (asked, has_fallback) in levels(wish) {
+            let needs_parent = asked == Consistency::Global && receipt.level == Consistency::Site;
+            level = asked;
+            match if needs_parent { self.check_uplink() } else { Ok(()) } {
+                Ok(()) => break,
+                Err(_) if has_fallback => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(WriteRoute::Here(SiteTicket { spans, home: Some(home), level, receipt, is_write: true }))
+    }
+
+    /// Refuses a request in a cluster that is to be a site and is none yet.
+    fn begin(&self) -> Result<(), ServerError> {
+        if self.parent.is_some() && self.look(site::link)?.is_none() {
+            return Err(unavailable(
+                "this cluster has not become a site yet: see `quorate ctl site status` at its leader",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Counts a request that needs its keys' owner. One that a copy serves says nothing about where
+    /// the owner should be.
+    fn count(&self, spans: &[SiteSpan], is_write: bool) -> Result<(), ServerError> {
+        if let Some(prefix) = self.prefix_of(spans)? {
+            let mut counts = self.counts.lock();
+            let (reads, writes) = counts.entry(prefix).or_default();
+            *if is_write { writes } else { reads } += 1;
+        }
+        Ok(())
+    }
+
+    /// The granted or shared prefix of a request's first key.
+    fn prefix_of(&self, spans: &[SiteSpan]) -> Result<Option<Bytes>, ServerError> {
+        let Some(SiteSpan { start, .. }) = spans.first() else { return Ok(None) };
+        self.look(|view| match site::link(view) {
+            Some(link) => {
+                link.holdings.into_iter().map(|it| it.prefix).find(|it| start.starts_with(it))
+            }
+            None => parent::prefix_of(view, start),
+        })
+    }
+
+    fn check_uplink(&self) -> Result<(), ServerError> {
+        let silent_ms =
+            now_ms().saturating_sub(self.look(site::link)?.unwrap_or_default().heard_ms);
+        if silent_ms <= SILENCE_MS {
+            return Ok(());
+        }
+        Err(unavailable("the site is cut off from its parent, so nothing was done"))
+    }
+
+    /// Checks that a site had the keys, within their term, until the request was carried out.
+    fn check_home(&self, ticket: &SiteTicket) -> Result<(), ServerError> {
+        let Some(then @ (KeyHome::Site(_) | KeyHome::Cache(_))) = &ticket.home else {
+            return Ok(());
+        };
+        let is_kept =
+            |view: &dyn SiteView| match (locate(view, &ticket.spans, Some(now_ms())), then) {
+                (Ok(now), _) => then.is_kept(&now),
+                // A release came behind the request, and hands its write over too.
+                (Err(SiteRefusal::Moving), KeyHome::Site(epochs)) if ticket.is_write => {
+                    site::link(view).is_some_and(|link| holds_all(&link, epochs))
+                }
+                (Err(_), _) => false,
+            };
+        match (self.look(is_kept)?, ticket.is_write) {
+            (true, _) => Ok(()),
+            (false, false) => Err(RequestError::Site(SiteRefusal::Moving).into()),
+            (false, true) => {
+                Err(unavailable("the grant ended during the write, which may be stranded"))
+            }
+        }
+    }
+
+    /// For a `global` request for a site's own keys, waits until the parent has all that the site
+    /// has now. Gives the level that the request has then.
+    async fn await_parent(
+        &self,
+        ticket: &SiteTicket,
+        wish: &ConsistencyWish,
+    ) -> Result<Consistency, ServerError> {
+        let (Consistency::Global, Some(KeyHome::Site(epochs))) = (ticket.level, &ticket.home)
+        else {
+            return Ok(ticket.receipt.level);
+        };
+        let has_fallback = wish.levels.iter().any(|level| *level != Consistency::Global);
+        let seq = self.look(site::link)?.unwrap_or_default().last.seq;
+        // The parent acknowledges stranded writes too, but then the grant is gone.
+        let delivered = self.wait_for(|view| {
+            site::link(view)
+                .filter(|link| link.acked.seq >= seq)
+                .map(|link| holds_all(&link, epochs))
+        });
+        let patience = if has_fallback { LEVEL_TIMEOUT / 2 } else { LEVEL_TIMEOUT };
+        match timeout(patience, delivered).await.ok().transpose()? {
+            Some(true) => Ok(Consistency::Global),
+            None if has_fallback => Ok(Consistency::Site),
+            Some(false) => Err(unavailable("the grant ended, and the last writes may be stranded")),
+            None if ticket.is_write => Err(unavailable(
+                "the site has the write, and the parent has not confirmed it in time",
+            )),
+            None => Err(unavailable("the parent has not confirmed the site's writes in time")),
+        }
+    }
+
+    fn answer(&self, wish: &ConsistencyWish, receipt: Receipt) -> Result<(), ServerError> {
+        let mut session = wish.session.clone();
+        self.look(|view| session.observe(view))?;
+        wish.answer(receipt, &session);
+        Ok(())
+    }
+
+    async fn administer(
+        &self,
+        caller: Option<Caller>,
+        request: AdminRequest,
+    ) -> Result<AdminReply, ServerError> {
+        let mut reply = AdminReply { now_ms: now_ms(), ..AdminReply::default() };
+        if let Some(command) = request.command {
+            let change = command.change.filter(SiteChange::is_order);
+            let mut change = change.ok_or_else(|| refused("not an operator's order"))?;
+            if let SiteChange::Add(enrolment) = &mut change {
+                enrolment.nonce = random();
+            }
+            if self.parent.is_some() {
+                return Err(refused("this cluster is a site: give the order to its parent"));
+            }
+            reply.outcome =
+                Some(accepted(self.commit(Some(caller.unwrap_or_default()), change).await?)?);
+            return Ok(reply);
+        }
+        self.handle.read_barrier().await?;
+        reply.listed = Some(match request.listing {
+            None => {
+                let failure = self.observed.lock().failure.clone();
+                let link_error = failure.map(|failure| failure.text).unwrap_or_default();
+                return self
+                    .look(|view| AdminReply { link_error, ..parent::status(view, now_ms()) });
+            }
+            Some(listing) if listing.site.is_empty() => {
+                self.look(|view| site::backlog(view, &listing))?
+            }
+            Some(listing) => {
+                self.look(|view| parent::stranded_writes(view, &listing))?.map_err(refused)?
+            }
+        });
+        Ok(reply)
+    }
+}

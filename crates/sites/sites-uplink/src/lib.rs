@@ -1,0 +1,152 @@
+//! Drives `quorate-sites` in a member, with the clock, the sockets and the waiting that it lacks.
+//!
+//! - `gate`: the steps around each request of etcd's API; `forward`: writes to a cached prefix;
+//! - `service`: what a parent answers its sites; `parent_client`: how a site calls it;
+//! - `tasks`: a site's exchange, the end of terms, and the reports of counts;
+//! - `duties`: what the member reports of all this.
+//!
+//! No decision about ownership is final here: the state machine makes it again.
+
+mod duties;
+mod forward;
+mod gate;
+mod parent_client;
+mod service;
+mod tasks;
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
+    io,
+    sync::Arc,
+    thread,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_etcd_api::{
+    backend::{Backend, ServerError},
+    sites::UplinkConfig,
+};
+use quorate_etcd_kv::{Command, FEATURE_LEVEL_STORES, Reply, auth::Caller};
+use quorate_etcd_server::Handle;
+use quorate_sites::{SiteChange, SiteCommand, SiteOutcome, SiteView};
+use tokio::sync::watch;
+use tonic::Code;
+
+use crate::{duties::Observed, parent_client::ParentClient};
+
+/// How often a request that waits for the state looks at it.
+const POLL: Duration = Duration::from_millis(2);
+
+/// The layer of sites in one member: a [`SiteLayer`](quorate_etcd_api::sites::SiteLayer) for etcd's API,
+/// and the [`Service`](quorate_rpc::Service) that sites call.
+#[derive(Debug)]
+pub struct SiteDriver {
+    handle: Handle,
+    /// `None`: this member was not told of a parent.
+    parent: Option<ParentClient>,
+    /// Reads and writes by prefix since the last report.
+    counts: Mutex<BTreeMap<Bytes, (u64, u64)>>,
+    /// A parent's [version](quorate_sites::parent::version), which sites' calls wait on.
+    version: watch::Sender<u64>,
+    observed: Mutex<Observed>,
+}
+
+impl SiteDriver {
+    /// Starts the driver and its thread, which runs until the process ends.
+    ///
+    /// # Errors
+    /// The system gives no thread.
+    pub fn start(handle: Handle, uplink: Option<UplinkConfig>) -> io::Result<Arc<Self>> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let driver = Arc::new(Self {
+            handle,
+            parent: uplink.map(|config| ParentClient::new(config, runtime.handle().clone())),
+            counts: Mutex::default(),
+            version: watch::Sender::new(0),
+            observed: Mutex::default(),
+        });
+        runtime.spawn(Arc::clone(&driver).exchange());
+        runtime.spawn(Arc::clone(&driver).probe());
+        runtime.spawn(Arc::clone(&driver).keep_terms());
+        runtime.spawn(Arc::clone(&driver).report_counts());
+        runtime.spawn(Arc::clone(&driver).keep_report());
+        thread::Builder::new()
+            .name("sites".into())
+            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+        Ok(driver)
+    }
+
+    /// Looks at the newest state.
+    fn look<R>(&self, look: impl FnOnce(&dyn SiteView) -> R) -> Result<R, ServerError> {
+        Ok(self.handle.reader().sites(look)?)
+    }
+
+    /// Waits until `look` finds something in the newest state. The caller bounds the time.
+    async fn wait_for<R>(
+        &self,
+        look: impl Fn(&dyn SiteView) -> Option<R>,
+    ) -> Result<R, ServerError> {
+        loop {
+            if let Some(found) = self.look(&look)? {
+                return Ok(found);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Commits a change: on the server's own authority, unless there is a `caller`.
+    async fn commit(
+        &self,
+        caller: Option<Caller>,
+        change: SiteChange,
+    ) -> Result<SiteOutcome, ServerError> {
+        if self.handle.reader().feature_level()? < FEATURE_LEVEL_STORES {
+            return Err(refused(format!(
+                "sites need feature level {FEATURE_LEVEL_STORES}: see `quorate ctl upgrade status`"
+            )));
+        }
+        let command = Command::Sites(Box::new(SiteCommand::new(now_ms(), change)));
+        let command = match caller {
+            Some(caller) => Command::By(caller, Box::new(command)),
+            None => command,
+        };
+        if let Reply::Sites(outcome) = self.handle.propose_for_sites(&command).await? {
+            return Ok(outcome);
+        }
+        Err(ServerError::Internal("a command was answered with a reply of another kind".into()))
+    }
+
+    fn leads(&self) -> bool {
+        self.handle.serves()
+            && self.handle.status().leader == Some(self.handle.identity().member_id)
+    }
+}
+
+/// The wall clock. A site's term must outlast a restart and a change of leader, which no
+/// monotonic clock does.
+fn now_ms() -> u64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn random() -> u64 {
+    RandomState::new().hash_one(now_ms())
+}
+
+/// Nothing was done, and asking again does not help.
+fn refused(text: impl Into<String>) -> ServerError {
+    ServerError::Sites(Code::FailedPrecondition, text.into())
+}
+
+/// Asking again may help. As with etcd's timeouts, a write may have been made unless the text says not.
+fn unavailable(text: impl Into<String>) -> ServerError {
+    ServerError::Sites(Code::Unavailable, text.into())
+}
+
+/// An outcome that is a refusal, as an error.
+fn accepted(outcome: SiteOutcome) -> Result<SiteOutcome, ServerError> {
+    if outcome.refusal.is_empty() { Ok(outcome) } else { Err(refused(outcome.refusal)) }
+}

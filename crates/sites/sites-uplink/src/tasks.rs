@@ -1,0 +1,268 @@
+//! The driver's timed work: a site's exchange with its parent, the end of terms, and counts.
+
+use std::{sync::Arc, time::Duration};
+
+use prost::Message;
+use quorate_etcd_api::backend::{Backend, ServerError};
+use quorate_sites::{
+    Absorption, AccessCount, AccessReport, BacklogEffect, LINK_BATCH_BYTES, LinkCall, SiteChange,
+    SiteEnrolment, SiteOutcome, SyncRequest,
+    health::{CUT_OFF_MS, LinkFailure, LinkFault},
+    parent, room, site,
+    term::RENEWAL_MS,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    SiteDriver, now_ms,
+    parent_client::{ParentClient, failure_of},
+    random,
+};
+
+/// How soon a leader notices a write that its parent or its sites wait for.
+const TICK: Duration = Duration::from_millis(10);
+/// The pause after a failure, and between the looks of a member that has nothing to do.
+const PAUSE: Duration = Duration::from_millis(250);
+/// During an outage, its changing causes are logged no more often.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// After an outage of the parent, its sites get so long to renew before a term ends.
+const RENEWAL_GRACE: Duration = Duration::from_secs(10);
+/// How often a follower of a site whose link is silent asks the parent for the cause.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A leader spends at most one part in this many of its time on summing up a held backlog.
+const EFFECT_TIME_PART: u32 = 10;
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+/// What an exchange may take, beside the time for its bytes.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+/// The slowest link on which a full message still arrives in time.
+const SLOWEST_BYTES_PER_SECOND: usize = 32 << 10;
+
+/// What the leader remembers between two exchanges. A new leader does without it.
+#[derive(Default)]
+struct Exchange {
+    renewed: Option<Instant>,
+    /// What the last renewal told the parent; see [`progress`].
+    told: Vec<(u64, bool, bool)>,
+    /// Exchanges that failed in a row.
+    failures: u32,
+    /// Since the parent first held the backlog back: its effect, and when that is computed anew.
+    effect: Option<(Option<BacklogEffect>, Instant)>,
+}
+
+fn failure(fault: LinkFault, text: impl Into<String>) -> LinkFailure {
+    LinkFailure { fault, text: text.into() }
+}
+
+/// An error of the site's own cluster, which keeps the exchange from the parent.
+#[expect(clippy::needless_pass_by_value, reason = "it is given to `map_err`")]
+fn own_failure(error: ServerError) -> LinkFailure {
+    failure(LinkFault::Unreachable, error.to_string())
+}
+
+fn outcome_of(
+    result: Result<SiteOutcome, ServerError>,
+    fault: LinkFault,
+) -> Result<(), LinkFailure> {
+    let refusal = result.map_err(own_failure)?.refusal;
+    if refusal.is_empty() { Ok(()) } else { Err(failure(fault, refusal)) }
+}
+
+/// What the parent learns only from a request that it commits: the binding, loads and releases.
+fn progress(request: &SyncRequest) -> Vec<(u64, bool, bool)> {
+    let owned = request.holdings.iter().filter(|held| held.is_owned);
+    let owned = owned.map(|held| (held.id, held.load_from.is_none(), held.released_at.is_some()));
+    owned.chain([(request.nonce, false, false)]).collect()
+}
+
+impl SiteDriver {
+    /// At a site's leader, repeats the exchange with the parent.
+    pub(crate) async fn exchange(self: Arc<Self>) {
+        let Some(parent) = &self.parent else { return };
+        let (mut exchange, mut logged) = (Exchange::default(), (None, Instant::now()));
+        loop {
+            if !self.leads() {
+                sleep(TICK * 5).await;
+                continue;
+            }
+            let failure = self.exchange_once(parent, &mut exchange).await.err();
+            let problem = failure.as_ref().map(|failure| failure.text.clone());
+            self.note_exchange(failure);
+            let has_turned = problem.is_some() != logged.0.is_some();
+            let is_news = has_turned || (problem != logged.0 && logged.1.elapsed() >= LOG_INTERVAL);
+            match &problem {
+                _ if !is_news => {}
+                Some(error) => tracing::warn!(error, "the site is not in step with its parent"),
+                None => tracing::info!("the site is in step with its parent"),
+            }
+            exchange.failures =
+                if problem.is_some() { exchange.failures.wrapping_add(1) } else { 0 };
+            if problem.is_some() {
+                sleep(PAUSE).await;
+            }
+            if is_news {
+                logged = (problem, Instant::now());
+            }
+        }
+    }
+
+    /// At a site's followers, finds out why the link is silent, since an operator may ask any member.
+    pub(crate) async fn probe(self: Arc<Self>) {
+        let Some(parent) = &self.parent else { return };
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            if self.leads() {
+                continue;
+            }
+            let link = self.look(site::link).ok().flatten();
+            let is_silent = link.is_some_and(|it| now_ms().abs_diff(it.heard_ms) >= CUT_OFF_MS / 4);
+            let failure = if is_silent { parent.probe().await } else { None };
+            if !self.leads() {
+                self.note_exchange(failure);
+            }
+        }
+    }
+
+    async fn exchange_once(
+        &self,
+        parent: &ParentClient,
+        exchange: &mut Exchange,
+    ) -> Result<(), LinkFailure> {
+        let (name, reader) = (&parent.config.name, self.handle.reader());
+        let next = reader.sites(|view| site::request(view, now_ms(), false, LINK_BATCH_BYTES));
+        let Some(mut request) = next.map_err(|error| own_failure(error.into()))? else {
+            let enrolment =
+                SiteEnrolment { name: name.clone(), nonce: random(), ..Default::default() };
+            return match self.commit(None, SiteChange::Join(enrolment)).await {
+                // The feature level is too low, as after a restore.
+                Err(error @ ServerError::Sites(..)) if self.handle.serves() => {
+                    Err(failure(LinkFault::Refused, error.to_string()))
+                }
+                result => outcome_of(result, LinkFault::Refused),
+            };
+        };
+        let revision = reader.revision();
+        drop(reader);
+        if request.site != *name {
+            let text = format!("--site-parent names {name}, and this is site {}", request.site);
+            return Err(failure(LinkFault::Refused, text));
+        }
+        if request.batches.is_empty() {
+            exchange.effect = None;
+        }
+        if let Some((effect, due)) = &mut exchange.effect {
+            effect.take_if(|effect| effect.through <= request.acked.seq);
+            if exchange.failures > 0 && *due <= Instant::now() {
+                let begun = Instant::now();
+                *effect = self.look(room::backlog_effect).map_err(own_failure)?;
+                *due = begun + begun.elapsed() * EFFECT_TIME_PART;
+            }
+            request.effect.clone_from(effect);
+        }
+        let (begun, told) = (Instant::now(), progress(&request));
+        request.renews = told != exchange.told
+            || exchange.renewed.is_none_or(|at| at.elapsed() >= Duration::from_millis(RENEWAL_MS));
+        // The size of a reply is unknown, so some attempts allow for a full one.
+        let is_loading = request.holdings.iter().any(|held| held.load_from.is_some());
+        let reply_bytes =
+            if is_loading || exchange.failures % 8 == 7 { LINK_BATCH_BYTES } else { 0 };
+        let seconds = (request.encoded_len() + reply_bytes) / SLOWEST_BYTES_PER_SECOND;
+        let timeout = SYNC_TIMEOUT + Duration::from_secs(seconds as u64);
+        let written = async {
+            while self.handle.reader().revision() == revision {
+                sleep(TICK).await;
+            }
+        };
+        let reply = tokio::select! {
+            reply = parent.call(LinkCall::Sync(request.clone()), timeout) => reply,
+            // The call only waits for news, and a new write should not wait for it.
+            () = written, if !request.changes_parent() => return Ok(()),
+        };
+        let reply = reply.map_err(|status| failure_of(&status))?.sync;
+        let mut reply =
+            reply.ok_or_else(|| failure(LinkFault::Unreachable, "the parent's reply is empty"))?;
+        let withheld =
+            self.look(|view| site::withhold_overwrites(view, &mut reply)).map_err(own_failure)?;
+        let (refusal, delivered) =
+            (reply.refusal.clone(), reply.is_bound.then_some(reply.delivered));
+        let absorption = SiteChange::Absorb(Absorption::of(&request, reply));
+        outcome_of(self.commit(None, absorption).await, LinkFault::Unreachable)?;
+        if request.renews {
+            (exchange.renewed, exchange.told) = (Some(begun), told);
+        }
+        if !refusal.is_empty() {
+            return Err(failure(LinkFault::Refused, refusal));
+        }
+        if delivered == Some(request.acked) && !request.batches.is_empty() {
+            exchange.effect.get_or_insert((None, begun));
+            let text = "the parent is out of space, or has too many stranded writes";
+            return Err(failure(LinkFault::HeldBack, text));
+        }
+        // A pause would slow down the delivery of the other prefixes.
+        let withheld = withheld.filter(|_| request.batches.is_empty());
+        withheld.map_or(Ok(()), |text| Err(failure(LinkFault::Withheld, text)))
+    }
+
+    /// At a parent, wakes the sites' calls when there is news; its leader ends expired grants.
+    pub(crate) async fn keep_terms(self: Arc<Self>) {
+        let started = Instant::now();
+        let (mut checked, mut leads_since) = (started, started);
+        while self.parent.is_none() {
+            sleep(if self.handle.has_sites() { TICK } else { PAUSE * 4 }).await;
+            if !self.leads() {
+                leads_since = Instant::now();
+            }
+            if !self.handle.has_sites() {
+                continue;
+            }
+            let version = self.look(parent::version).unwrap_or_default();
+            self.version.send_if_modified(|known| std::mem::replace(known, version) != version);
+            // Followers watch too, so that a change of leader does not begin the terms anew.
+            if checked.elapsed() < if self.leads() { PAUSE } else { PAUSE * 4 } {
+                continue;
+            }
+            checked = Instant::now();
+            // A state that was read with an error may seem to lack a renewal, so it ends nothing.
+            let ending = self.look(|view| {
+                let steady_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let watch = &mut self.observed.lock().watch;
+                watch.observe(view, steady_ms);
+                watch.ending(view, now_ms())
+            });
+            if let Ok(Some(ending)) = ending
+                && leads_since.elapsed() >= RENEWAL_GRACE
+            {
+                let error = self.commit(None, ending).await.err();
+                let error = error.map(|error| error.to_string());
+                tracing::warn!(error, "ending the grants of sites that were silent for their term");
+            }
+        }
+    }
+
+    /// Adds this member's counts to the parent's. After a failure they are sent again, so they may
+    /// count twice.
+    pub(crate) async fn report_counts(self: Arc<Self>) {
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            let taken = std::mem::take(&mut *self.counts.lock());
+            if taken.is_empty() {
+                continue;
+            }
+            let counts = taken.clone().into_iter().map(|(prefix, (reads, writes))| AccessCount {
+                site: String::new(),
+                prefix,
+                reads,
+                writes,
+            });
+            let report = AccessReport { counts: counts.collect() };
+            let is_sent = match &self.parent {
+                Some(parent) => parent.call(LinkCall::Report(report), SYNC_TIMEOUT).await.is_ok(),
+                None => self.commit(None, SiteChange::Count(report)).await.is_ok(),
+            };
+            for (prefix, (reads, writes)) in taken.into_iter().filter(|_| !is_sent) {
+                let mut counts = self.counts.lock();
+                let count = counts.entry(prefix).or_default();
+                *count = (count.0 + reads, count.1 + writes);
+            }
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Reads: raising `max_ts`, taking a view, and evaluating on the right thread.
+
+use std::sync::Arc;
+
+use quorate_rpc::admission::MemoryAccount;
+use quorate_tikv_store::{RegionError, RegionRoute, RegionView};
+use quorate_tikv_txn::{KvMethod, KvResponse, Query};
+use tokio::sync::oneshot;
+
+use super::{ELECTIONS_PER_REQUEST_MAX, is_outdated};
+use crate::{TikvStore, errors::Refusal, machine::span_of, scans::offload};
+
+/// The largest response that a serving thread makes. A larger one is made again elsewhere.
+const INLINE_RESPONSE_BYTES_MAX: usize = 256 << 10;
+/// The largest response. A scan that needs more fails, since a client would take a shortened one
+/// for the end of the region.
+const RESPONSE_BYTES_MAX: usize = 128 << 20;
+/// How many prewrites in flight a read waits for before it reports the lock to its client.
+const PREWRITE_WAITS_MAX: usize = 16;
+
+impl TikvStore {
+    pub(crate) async fn read(
+        &self,
+        route: RegionRoute,
+        query: Box<Query>,
+        account: Option<&Arc<MemoryAccount>>,
+    ) -> Result<KvResponse, Refusal> {
+        let method = query.request().method();
+        let view = if method.is_raw() {
+            self.view(route).await?
+        } else {
+            Box::pin(self.snapshot_view(route, &query)).await?
+        };
+        let (now_ms, bugs) = (self.agent.ttl_read_ms(), self.config.bugs);
+        let evaluate = move |budget_bytes| {
+            let span = span_of(&view.region);
+            quorate_tikv_txn::read_with(bugs, &query, &span, &*view.view, now_ms, budget_bytes)
+                .map_err(|error| {
+                    tracing::debug!(region = %view.region.id, %error, "a read failed");
+                    RegionError::Damaged
+                })
+        };
+        // These read a whole range for a small answer.
+        if !matches!(
+            method,
+            KvMethod::RawChecksum | KvMethod::ScanLock | KvMethod::MvccGetByStartTs
+        ) {
+            let reply = evaluate(INLINE_RESPONSE_BYTES_MAX)?;
+            if !reply.is_over_budget {
+                return Ok(reply.response);
+            }
+        }
+        let account = account.cloned();
+        let long = move || {
+            let response = evaluate(RESPONSE_BYTES_MAX)?.response;
+            Ok((account.map(|account| account.charge(response.encoded_len())), response))
+        };
+        let scan = Box::pin(offload(&*self.config.scans, long));
+        let (_charge, response) = scan.await.unwrap_or(Err(RegionError::Overloaded))?;
+        Ok(response)
+    }
+
+    /// A view that has every commit at or below the query's timestamp, or that commit's lock.
+    async fn snapshot_view(
+        &self,
+        route: RegionRoute,
+        query: &Query,
+    ) -> Result<RegionView, Refusal> {
+        let mut result = self.view_in_term(route, query, false).await;
+        for _ in 0..ELECTIONS_PER_REQUEST_MAX {
+            if is_outdated(&result) {
+                result = self.view_in_term(route, query, true).await;
+            }
+        }
+        let view = result?;
+        query.check_safe_point(self.agent.announced_safe_point())?;
+        Ok(view)
+    }
+
+    async fn view_in_term(
+        &self,
+        route: RegionRoute,
+        query: &Query,
+        is_renewed: bool,
+    ) -> Result<RegionView, Refusal> {
+        let leadership = self.leadership(route, is_renewed).await?;
+        let limit = self.limit_for(query.timestamp()).await?;
+        let mut waits_left = if query.timestamp() <= limit { PREWRITE_WAITS_MAX } else { 0 };
+        loop {
+            let (sender, released) = oneshot::channel();
+            {
+                let mut state = leadership.state.lock();
+                match state.manager.admit_read(query, limit) {
+                    Ok(()) => break,
+                    Err(response) if waits_left == 0 => return Err(response.into()),
+                    Err(_) => {
+                        state.blocked_reads.retain(|other| !other.is_closed());
+                        state.blocked_reads.push(sender);
+                    }
+                }
+            }
+            waits_left -= 1;
+            let _ = released.await;
+        }
+        Ok(self.view(leadership.route).await?)
+    }
+}

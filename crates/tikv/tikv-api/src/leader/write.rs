@@ -1,0 +1,186 @@
+//! Writes: locks in memory around a proposal, commands in several parts, and lock waits.
+
+use std::{pin::pin, sync::Arc};
+
+use futures_util::future::{Either, select};
+use quorate_rpc::admission::Charge;
+use quorate_tikv_store::{MachineReply, RegionError, RegionRoute};
+use quorate_tikv_txn::{KvMethod, KvResponse, LockWait, TxnCommand, TxnReply};
+use tokio::sync::oneshot;
+
+use super::{ELECTIONS_PER_REQUEST_MAX, Leadership};
+use crate::{
+    TikvStore,
+    budget::{ClientBudget, CommandPermit},
+    errors::Refusal,
+};
+
+/// A command's reply, the wake-up if it has joined the queue of a lock, and the reply's memory.
+type Applied = (Box<TxnReply>, Option<oneshot::Receiver<()>>, Option<Charge>);
+
+impl TikvStore {
+    pub(crate) async fn write(
+        &self,
+        route: RegionRoute,
+        command: Box<TxnCommand>,
+        budget: Option<&ClientBudget>,
+    ) -> Result<KvResponse, Refusal> {
+        if command.request().method().is_raw() {
+            self.write_lockless(route, command, budget).await
+        } else {
+            Box::pin(self.write_transactional(route, command, budget)).await
+        }
+    }
+
+    /// Proposes a command that touches no lock, part by part.
+    pub(crate) async fn write_parts(
+        &self,
+        route: RegionRoute,
+        command: Box<TxnCommand>,
+    ) -> Result<KvResponse, Refusal> {
+        self.write_lockless(route, command, None).await
+    }
+
+    async fn write_lockless(
+        &self,
+        route: RegionRoute,
+        mut command: Box<TxnCommand>,
+        budget: Option<&ClientBudget>,
+    ) -> Result<KvResponse, Refusal> {
+        let mut withheld_bytes = None;
+        loop {
+            let permit = CommandPermit::acquire(budget, &mut command, withheld_bytes).await?;
+            let (sender, applied) = oneshot::channel();
+            let change = command.sets_ttl().then(|| self.cleanup.writes.ttl(route.region));
+            self.handle.write(route, &command.encode(), move |result| {
+                drop(change);
+                drop(sender.send(txn_reply(result).map(|reply| (permit.applied(&reply), reply))));
+            });
+            let (_charge, reply) = applied.await.unwrap_or(Err(RegionError::Undetermined))?;
+            withheld_bytes = reply.withheld_bytes;
+            match reply.next {
+                Some(next) => *command = next,
+                None if withheld_bytes.is_none() => return Ok(reply.response),
+                None => {}
+            }
+        }
+    }
+
+    async fn write_transactional(
+        &self,
+        route: RegionRoute,
+        mut command: Box<TxnCommand>,
+        budget: Option<&ClientBudget>,
+    ) -> Result<KvResponse, Refusal> {
+        let began_ms = self.now_ms();
+        let mut leadership = self.leadership(route, false).await?;
+        let (mut elections, mut withheld_bytes) = (0, None);
+        loop {
+            let permit = CommandPermit::acquire(budget, &mut command, withheld_bytes).await?;
+            let applied = self.propose(&leadership, &mut command, permit, began_ms).await;
+            let (reply, wake_up, _charge) = match applied {
+                Err(Refusal::Region(RegionError::TermChanged))
+                    if elections < ELECTIONS_PER_REQUEST_MAX =>
+                {
+                    elections += 1;
+                    leadership = self.leadership(route, true).await?;
+                    continue;
+                }
+                applied => applied?,
+            };
+            if reply.withheld_bytes.is_some() {
+                withheld_bytes = reply.withheld_bytes;
+                continue;
+            }
+            let TxnReply { response, blocked, next, .. } = *reply;
+            match (next, blocked.zip(wake_up)) {
+                (Some(next), _) => *command = next,
+                (None, None) => return Ok(response),
+                (None, Some((wait, wake_up))) => {
+                    let waiting = Box::pin(self.wait_for_lock(&wait, wake_up, response));
+                    if let Some(response) = waiting.await {
+                        return Ok(response);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Everything after the proposal happens in the store's callback: in log order, and also when
+    /// the client has left.
+    async fn propose(
+        &self,
+        leadership: &Arc<Leadership>,
+        command: &mut TxnCommand,
+        permit: CommandPermit,
+        began_ms: u64,
+    ) -> Result<Applied, Refusal> {
+        let limit = self.limit_for(command.timestamp()).await?;
+        if command.needs_max_ts() && !leadership.state.lock().manager.is_synced() {
+            let fresh = self.fresh_timestamp().await?;
+            leadership.state.lock().manager.sync(fresh);
+        }
+        let announced = || self.agent.announced_safe_point();
+        let (change, announced) =
+            self.cleanup.writes.transaction(leadership.route.region, announced);
+        let is_gc = command.request().method() == KvMethod::Gc;
+        command.check_safe_point(if is_gc { self.agent.gc_safe_point() } else { announced })?;
+        let memory_lock = leadership.state.lock().manager.admit_write(command, limit)?;
+        let (sender, applied) = oneshot::channel();
+        let (store, leadership, route) =
+            (self.this.clone(), Arc::clone(leadership), leadership.route);
+        self.handle.write(route, &command.encode(), move |result| {
+            drop(change);
+            let mut state = leadership.state.lock();
+            if let Some(id) = memory_lock {
+                state.manager.release(id);
+                state.blocked_reads.clear();
+            }
+            let result = txn_reply(result).map(|reply| {
+                for (_, waiter) in state.lock_waits.wake(&reply.released) {
+                    let _ = waiter.send(());
+                }
+                let wake_up = reply.blocked.clone().and_then(|wait| {
+                    let (waiter, wake_up) = oneshot::channel();
+                    let deadline_ms = began_ms + wait.timeout_ms;
+                    state.lock_waits.push(wait, deadline_ms, waiter).ok().map(|()| wake_up)
+                });
+                let charge = permit.applied(&reply);
+                (reply, wake_up, charge)
+            });
+            drop(state);
+            if let (Ok((_, Some(_), _)), Some(store)) = (&result, store.upgrade()) {
+                store.leaderships.watch_waits(&leadership);
+            }
+            drop(sender.send(result));
+        });
+        Ok(applied.await.unwrap_or(Err(RegionError::Undetermined))?)
+    }
+
+    /// `None`: the lock was released, and the request tries again.
+    async fn wait_for_lock(
+        &self,
+        wait: &LockWait,
+        wake_up: oneshot::Receiver<()>,
+        locked: KvResponse,
+    ) -> Option<KvResponse> {
+        if wait.is_first_lock {
+            return wake_up.await.err().map(|_| locked);
+        }
+        let edge = wait.edge();
+        let outcome = match select(wake_up, pin!(self.detect_deadlock(&edge))).await {
+            Either::Left((woken, _)) => woken,
+            Either::Right((None, wake_up)) => wake_up.await,
+            Either::Right((Some(deadlock), _)) => {
+                return Some(LockWait::deadlock_response(locked, deadlock));
+            }
+        };
+        self.end_wait(&edge);
+        outcome.err().map(|_| locked)
+    }
+}
+
+fn txn_reply(result: Result<MachineReply, RegionError>) -> Result<Box<TxnReply>, RegionError> {
+    // Only `TikvMachine` answers for a region with a range.
+    result?.downcast().map_err(|_| RegionError::Undetermined)
+}

@@ -1,0 +1,34 @@
+//! TiKV's API on a store.
+//!
+//! ```text
+//! service (gRPC) --> TikvStore::execute --> StoreHandle --> Raft --> TikvMachine on every replica
+//!                      leader: max_ts, locks in memory, lock waits
+//!                      cleanup: old locks, old versions, expired keys
+//! ```
+//!
+//! `quorate-tikv-txn` has the semantics, and lists the steps that `leader` takes around them. Only
+//! `service` and the default [`ScanExecutor`] need a runtime or threads: a simulator polls
+//! [`TikvStore::execute`] and calls [`TikvStore::tick`] itself.
+
+mod budget;
+mod cleanup;
+mod errors;
+mod inspect;
+mod leader;
+mod load;
+mod machine;
+mod peers;
+mod scans;
+mod service;
+mod space;
+mod stopped;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use errors::UnknownOutcome;
+pub use machine::{TikvMachine, founding_regions};
+pub use scans::{InlineScans, ScanExecutor};
+pub use service::{tikv_service, tikv_service_spec};
+pub use stopped::{RangeReport, RangeShortfall, StoppedRegions};
+pub use store::{TikvConfig, TikvStore};

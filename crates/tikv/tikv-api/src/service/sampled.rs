@@ -1,0 +1,85 @@
+//! Executes a client's request, and tells the request sampler of it.
+
+use bytes::Bytes;
+use quorate_rpc::{ClientConnection, sampling::SampledApi};
+use quorate_tikv_pd::LoadRates;
+use quorate_tikv_proto::kvrpcpb as pb;
+use quorate_tikv_region::RegionId;
+use quorate_tikv_txn::{KvRequest, KvResponse};
+
+use super::TikvService;
+use crate::{UnknownOutcome, budget::ClientBudget};
+
+impl TikvService {
+    /// A region error counts as a failure; a key error, such as a conflict, is an answer.
+    pub(super) async fn execute(
+        &self,
+        request: KvRequest,
+        request_bytes: usize,
+        connection: &ClientConnection,
+        budget: &ClientBudget,
+    ) -> Result<KvResponse, UnknownOutcome> {
+        let method = request.method();
+        let mut timed = connection.time_request(SampledApi::Tikv, method.name());
+        if let Some(timed) = &mut timed {
+            timed.key = first_key(&request).cloned();
+            (timed.is_write, timed.bytes) = (!method.is_read(), request_bytes);
+        }
+        let region = RegionId(request.context().map_or(0, |context| context.region_id));
+        let response = self.store.execute_within(request, Some(budget)).await?;
+        if let Some(client) = connection.info.remote.filter(|_| response.region_error().is_none()) {
+            self.store.agent.record_origin(region, client.ip(), || {
+                let none = LoadRates::default();
+                if method.is_read() {
+                    LoadRates { reads: 1, read_bytes: response.encoded_len() as u64, ..none }
+                } else {
+                    LoadRates { writes: 1, written_bytes: request_bytes as u64, ..none }
+                }
+            });
+        }
+        if let Some(timed) = timed.filter(|_| response.region_error().is_none()) {
+            timed.succeed(response.encoded_len());
+        }
+        Ok(response)
+    }
+}
+
+fn first_key(request: &KvRequest) -> Option<&Bytes> {
+    use KvRequest as R;
+    match request {
+        R::Get(pb::GetRequest { key, .. })
+        | R::Cleanup(pb::CleanupRequest { key, .. })
+        | R::RawGet(pb::RawGetRequest { key, .. })
+        | R::RawPut(pb::RawPutRequest { key, .. })
+        | R::RawDelete(pb::RawDeleteRequest { key, .. })
+        | R::RawGetKeyTtl(pb::RawGetKeyTtlRequest { key, .. })
+        | R::RawCas(pb::RawCasRequest { key, .. })
+        | R::MvccGetByKey(pb::MvccGetByKeyRequest { key, .. })
+        | R::Scan(pb::ScanRequest { start_key: key, .. })
+        | R::ScanLock(pb::ScanLockRequest { start_key: key, .. })
+        | R::DeleteRange(pb::DeleteRangeRequest { start_key: key, .. })
+        | R::RawScan(pb::RawScanRequest { start_key: key, .. })
+        | R::RawDeleteRange(pb::RawDeleteRangeRequest { start_key: key, .. })
+        | R::UnsafeDestroyRange(pb::UnsafeDestroyRangeRequest { start_key: key, .. })
+        | R::CheckTxnStatus(pb::CheckTxnStatusRequest { primary_key: key, .. })
+        | R::TxnHeartBeat(pb::TxnHeartBeatRequest { primary_lock: key, .. }) => Some(key),
+        R::Commit(pb::CommitRequest { keys, .. })
+        | R::BatchGet(pb::BatchGetRequest { keys, .. })
+        | R::BatchRollback(pb::BatchRollbackRequest { keys, .. })
+        | R::ResolveLock(pb::ResolveLockRequest { keys, .. })
+        | R::RawBatchGet(pb::RawBatchGetRequest { keys, .. })
+        | R::RawBatchDelete(pb::RawBatchDeleteRequest { keys, .. })
+        | R::PessimisticRollback(pb::PessimisticRollbackRequest { keys, .. })
+        | R::CheckSecondaryLocks(pb::CheckSecondaryLocksRequest { keys, .. }) => keys.first(),
+        R::Prewrite(pb::PrewriteRequest { mutations, .. })
+        | R::PessimisticLock(pb::PessimisticLockRequest { mutations, .. }) => {
+            mutations.first().map(|mutation| &mutation.key)
+        }
+        R::RawBatchPut(put) => put.pairs.first().map(|pair| &pair.key),
+        R::RawBatchScan(pb::RawBatchScanRequest { ranges, .. })
+        | R::RawChecksum(pb::RawChecksumRequest { ranges, .. }) => {
+            ranges.first().map(|range| &range.start_key)
+        }
+        R::Gc(_) | R::MvccGetByStartTs(_) => None,
+    }
+}

@@ -1,0 +1,86 @@
+//! Full disks, and large responses to writes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_duties::DiskRoom;
+use quorate_tikv_proto::kvrpcpb::{RawCasRequest, RawCasResponse, RawDeleteRequest, RawPutRequest};
+use quorate_tikv_txn::KvRequest;
+
+use super::{
+    client::{Client, key, unwrapped},
+    cluster::{STORES, Settings},
+    leader::on_two_regions,
+    transaction::Protocol,
+};
+use crate::peers::context_of;
+
+/// The stores that a put and a deletion are refused for.
+async fn refusals(client: &Client) -> [Vec<u64>; 2] {
+    let (region, leader) = client.look_up(&key("a")).await;
+    let context = Some(context_of(&region));
+    let put = RawPutRequest { context: context.clone(), key: key("a"), ..Default::default() };
+    let delete = RawDeleteRequest { context, key: key("a"), ..Default::default() };
+    let full = async |request: KvRequest| {
+        let response = client.execute(leader, request).await.unwrap();
+        let error = response.region_error();
+        error.map(|error| error.disk_full.clone().unwrap().store_id).unwrap_or_default()
+    };
+    [full(put.into()).await, full(delete.into()).await]
+}
+
+#[test]
+fn growth_is_refused_while_any_replica_has_a_full_disk() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        // The leader, a follower, and a store without a replica.
+        for (store, is_refused) in [(STORES[0], true), (STORES[1], true), (STORES[3], false)] {
+            let room = Arc::new(DiskRoom::default());
+            cluster.tikv(store).unwrap().follow_disk(Arc::clone(&room));
+            let begun = client.writing(Protocol::TwoPhase, &["b"], "new").await;
+            begun.prewrite(&[key("b")]).await.unwrap();
+            room.observe(99, 100);
+            cluster.wait(3_000).await;
+            let full = Vec::from_iter(is_refused.then_some(u64::from(store.0)));
+            assert_eq!(refusals(client).await, [full, Vec::new()]);
+            assert_eq!(client.get(&key("a"), client.timestamp().await).await.unwrap(), "old");
+            // The read rolls the expired lock back.
+            assert!(
+                client.get(&key("b"), client.timestamp().await).await.is_none_or(|it| it != "new")
+            );
+            room.observe(10_000, 100);
+            cluster.wait(100).await;
+            assert_eq!(refusals(client).await, [[0; 0]; 2]);
+        }
+    });
+}
+
+#[test]
+fn full_store_that_is_gone_stops_no_write() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        let room = Arc::new(DiskRoom::default());
+        room.observe(0, 100);
+        cluster.tikv(STORES[1]).unwrap().follow_disk(room);
+        cluster.wait(100).await;
+        assert_eq!(refusals(client).await[0].len(), 1);
+        cluster.crash(STORES[1], None);
+        cluster.wait(2_100).await;
+        assert_eq!(refusals(client).await, [[0; 0]; 2]);
+    });
+}
+
+#[test]
+fn withheld_response_reaches_its_client_whole() {
+    on_two_regions(Settings::default(), async |_, client| {
+        let (a, value) = (key("a"), Bytes::from(vec![7; 100_000]));
+        let (region, leader) = client.look_up(&a).await;
+        let context = Some(context_of(&region));
+        let swap =
+            RawCasRequest { context, key: a, previous_not_exist: true, ..Default::default() };
+        for expected in [(true, Bytes::new()), (false, value.clone())] {
+            let request = RawCasRequest { value: value.clone(), ..swap.clone() };
+            let response: RawCasResponse =
+                unwrapped(&client.execute(leader, request.into()).await.unwrap());
+            assert_eq!((response.succeed, response.previous_value), expected);
+        }
+    });
+}

@@ -1,0 +1,100 @@
+//! The raw key that a cluster has from before a restore's first write until after its last check.
+//!
+//! It is an ordinary key that sorts early, so that a first look at the cluster shows it.
+
+use std::fmt;
+
+use bytes::Bytes;
+use quorate_tikv_proto::kvrpcpb as pb;
+
+use super::{ClusterClient, accepted};
+use crate::{DataSpace, Error, error::Result};
+
+const KEY: &[u8] = b"!quorate/unfinished-restore";
+const SPACE: DataSpace = DataSpace::RawV1;
+/// In the key's value, between the origin and the timestamp of the run.
+const SEPARATOR: &str = ", begun at timestamp ";
+
+pub(crate) fn is_marker(space: DataSpace, key: &[u8]) -> bool {
+    space == SPACE && key == KEY
+}
+
+/// A restore or an import that has begun to write to a cluster, and has not ended well.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnfinishedRestore(Bytes);
+
+impl UnfinishedRestore {
+    pub(crate) fn new(origin: &str, timestamp: u64) -> Self {
+        Self(format!("{origin}{SEPARATOR}{timestamp}").into())
+    }
+
+    pub(crate) fn is_from(&self, origin: &str) -> bool {
+        self.0.starts_with(format!("{origin}{SEPARATOR}").as_bytes())
+    }
+}
+
+impl fmt::Display for UnfinishedRestore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, is not finished", self.0.escape_ascii())
+    }
+}
+
+impl ClusterClient {
+    /// The restore or import that runs in this Quorate cluster, or was interrupted there.
+    ///
+    /// # Errors
+    /// As [`ClusterClient::send`].
+    pub async fn unfinished_restore(&self) -> Result<Option<UnfinishedRestore>> {
+        let request = |context| pb::RawGetRequest { context, key: KEY.into(), cf: String::new() };
+        let answer: pb::RawGetResponse = self.send(SPACE, "RawGet", &KEY.into(), request).await?;
+        accepted(&answer.error)?;
+        Ok((!answer.not_found).then_some(UnfinishedRestore(answer.value)))
+    }
+
+    /// Puts `own` in place of `previous`, unless another run has come between.
+    pub(crate) async fn mark(
+        &self,
+        previous: Option<&UnfinishedRestore>,
+        own: &UnfinishedRestore,
+    ) -> Result<()> {
+        let request = |context| pb::RawCasRequest {
+            context,
+            key: KEY.into(),
+            value: own.0.clone(),
+            previous_not_exist: previous.is_none(),
+            previous_value: previous.map(|it| it.0.clone()).unwrap_or_default(),
+            ..Default::default()
+        };
+        let answer: pb::RawCasResponse =
+            self.send(SPACE, "RawCompareAndSwap", &KEY.into(), request).await?;
+        accepted(&answer.error)?;
+        // An earlier copy of the request may have succeeded.
+        if answer.succeed || answer.previous_value == own.0 { Ok(()) } else { Err(overtaken()) }
+    }
+
+    /// Removes the mark, if it is still `own`.
+    pub(crate) async fn unmark(&self, own: &UnfinishedRestore) -> Result<()> {
+        if self.unfinished_restore().await?.as_ref() != Some(own) {
+            return Err(overtaken());
+        }
+        let request =
+            |context| pb::RawDeleteRequest { context, key: KEY.into(), ..Default::default() };
+        let answer: pb::RawDeleteResponse =
+            self.send(SPACE, "RawDelete", &KEY.into(), request).await?;
+        accepted(&answer.error)
+    }
+
+    /// The ranges of `space` on both sides of the marker.
+    pub(crate) fn ranges_beside_marker(space: DataSpace) -> Vec<(Bytes, Bytes)> {
+        let (start, end) = super::Scope::from(space).range();
+        if space == SPACE {
+            vec![(start, KEY.into()), ([KEY, &[0]].concat().into(), end)]
+        } else {
+            vec![(start, end)]
+        }
+    }
+}
+
+fn overtaken() -> Error {
+    Error::Refused("another restore or import has begun in this cluster meanwhile".into())
+}

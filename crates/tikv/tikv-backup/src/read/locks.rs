@@ -1,0 +1,158 @@
+//! What a reader does about locks: Percolator's lock resolution, with TiKV's async commit.
+//!
+//! The primary key decides a transaction's fate. A transaction that is alive is never rolled back:
+//! it is pushed to commit above the reader's timestamp if it allows that, and else waited for.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_tikv_proto::kvrpcpb::{self as pb, Action, LockInfo};
+
+use crate::{
+    ClusterClient,
+    client::{Route, Scope, physical_ms, refusal},
+    error::Result,
+};
+
+enum Fate {
+    /// Committed at this timestamp, or rolled back if it is 0.
+    Decided(u64),
+    /// Alive, and can commit only above the reader's timestamp.
+    CommitsLater,
+    Pending,
+}
+
+pub(super) struct Resolver<'c> {
+    pub(super) client: &'c ClusterClient,
+    pub(super) scope: Scope,
+    /// The reader's.
+    pub(super) timestamp: u64,
+    /// The transactions whose locks the reader may pass.
+    pub(super) commit_later: Vec<u64>,
+}
+
+impl Resolver<'_> {
+    /// Does what can be done about these locks now.
+    pub(super) async fn resolve(&mut self, locks: Vec<LockInfo>) -> Result<()> {
+        let mut transactions = BTreeMap::<u64, (LockInfo, Vec<Bytes>)>::new();
+        for lock in locks {
+            let key = lock.key.clone();
+            transactions.entry(lock.lock_version).or_insert((lock, Vec::new())).1.push(key);
+        }
+        let now = self.client.timestamp().await?;
+        for (start_ts, (lock, keys)) in transactions {
+            match self.fate(&lock, now).await? {
+                Fate::Decided(commit_ts) => self.finish(start_ts, commit_ts, &keys).await?,
+                Fate::CommitsLater => self.commit_later.push(start_ts),
+                Fate::Pending => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn fate(&self, lock: &LockInfo, now: u64) -> Result<Fate> {
+        let has_outlived =
+            |ttl_ms| physical_ms(lock.lock_version).saturating_add(ttl_ms) < physical_ms(now);
+        let mut request = pb::CheckTxnStatusRequest {
+            primary_key: lock.primary_lock.clone(),
+            lock_ts: lock.lock_version,
+            caller_start_ts: self.timestamp,
+            current_ts: now,
+            // Until the lock expires, the primary's prewrite may be on its way.
+            rollback_if_not_exist: has_outlived(lock.lock_ttl),
+            verify_is_primary: true,
+            ..Default::default()
+        };
+        let mut status = self.check_primary(&request).await?;
+        if let Some(primary) = status.lock_info.as_ref().filter(|it| it.use_async_commit) {
+            if !has_outlived(status.lock_ttl) {
+                return Ok(Fate::Pending);
+            }
+            if let Some(commit_ts) = self.check_secondaries(primary).await? {
+                return Ok(Fate::Decided(commit_ts));
+            }
+            request.force_sync_commit = true;
+            status = self.check_primary(&request).await?;
+        }
+        Ok(match status.error.as_deref() {
+            Some(error) if error.txn_not_found.is_some() => Fate::Pending,
+            Some(error) => return Err(refusal(error)),
+            None if status.action() == Action::MinCommitTsPushed => Fate::CommitsLater,
+            None if status.lock_ttl != 0 || status.lock_info.is_some() => Fate::Pending,
+            None => Fate::Decided(status.commit_version),
+        })
+    }
+
+    async fn check_primary(
+        &self,
+        request: &pb::CheckTxnStatusRequest,
+    ) -> Result<pb::CheckTxnStatusResponse> {
+        let routed = |context, _: &Route| {
+            Ok(pb::CheckTxnStatusRequest { context: Some(context), ..request.clone() })
+        };
+        let key = &request.primary_key;
+        Ok(self.client.send_routed(self.scope, "KvCheckTxnStatus", key, routed).await?.0)
+    }
+
+    /// An async commit is complete exactly if all its keys were prewritten. `None`: a prewrite fell
+    /// back to two phases, so the primary decides.
+    async fn check_secondaries(&self, primary: &LockInfo) -> Result<Option<u64>> {
+        let mut keys = primary.secondaries.clone();
+        keys.sort_unstable();
+        let (mut rest, mut commit_ts, mut is_async) = (&keys[..], primary.min_commit_ts, true);
+        while let Some(first) = rest.first() {
+            let request = |context, route: &Route| {
+                Ok(pb::CheckSecondaryLocksRequest {
+                    context: Some(context),
+                    keys: self.split(rest, route).0.to_vec(),
+                    start_version: primary.lock_version,
+                })
+            };
+            let (found, route): (pb::CheckSecondaryLocksResponse, _) = self
+                .client
+                .send_routed(self.scope, "KvCheckSecondaryLocks", first, request)
+                .await?;
+            if let Some(error) = &found.error {
+                return Err(refusal(error));
+            }
+            let asked;
+            (asked, rest) = self.split(rest, &route);
+            if found.locks.len() < asked.len() {
+                return Ok(Some(found.commit_ts));
+            }
+            for lock in found.locks {
+                commit_ts = commit_ts.max(lock.min_commit_ts);
+                is_async &= lock.use_async_commit;
+            }
+        }
+        Ok(is_async.then_some(commit_ts))
+    }
+
+    /// Commits or rolls back the locks on these keys.
+    async fn finish(&self, start_version: u64, commit_version: u64, keys: &[Bytes]) -> Result<()> {
+        let mut rest = keys;
+        while let Some(first) = rest.first() {
+            let request = |context, route: &Route| {
+                Ok(pb::ResolveLockRequest {
+                    context: Some(context),
+                    start_version,
+                    commit_version,
+                    keys: self.split(rest, route).0.to_vec(),
+                    txn_infos: Vec::new(),
+                })
+            };
+            let (pb::ResolveLockResponse { error, .. }, route) =
+                self.client.send_routed(self.scope, "KvResolveLock", first, request).await?;
+            if let Some(error) = &error {
+                return Err(refusal(error));
+            }
+            rest = self.split(rest, &route).1;
+        }
+        Ok(())
+    }
+
+    /// The leading keys that are in the region, and the others.
+    fn split<'k>(&self, keys: &'k [Bytes], route: &Route) -> (&'k [Bytes], &'k [Bytes]) {
+        keys.split_at(keys.iter().take_while(|key| route.contains(self.scope, key)).count())
+    }
+}

@@ -1,0 +1,296 @@
+//! Reads a cluster as records, with calls that both TiKV and Quorate serve.
+//!
+//! Transactional keys come first, so that garbage collection is held back no longer than needed.
+//! Keyspaces come last, so that every key that was read belongs to a listed one.
+
+mod locks;
+mod scan;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use quorate_tikv_proto::{kvrpcpb as pb, pdpb};
+use quorate_tikv_txn::{KEY_BYTES_MAX, memcomparable};
+
+pub(crate) use self::scan::Scanner;
+use crate::{
+    ClusterClient, DataSpace, Error,
+    client::{Backoff, ClusterClock, Route, Scope, accepted},
+    error::Result,
+    record::{Pair, Record},
+};
+
+/// How often the hold on the safe point is renewed.
+const HOLD_INTERVAL: Duration = Duration::from_mins(1);
+/// Few enough for one call that splits and scatters.
+const REGIONS_PER_CALL: i32 = 128;
+/// A scan returns no TTLs, so each key takes a call. So many run at a time.
+const TTL_CALLS_AT_ONCE: usize = 64;
+/// The memcomparable form of a key of up to so many bytes sorts right behind that key.
+const PLAIN_BOUNDARY_BYTES: usize = 7;
+
+/// TiKV's settings `storage.api-version` and `storage.enable-ttl`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TikvApiVersion {
+    /// Version 1 without TTLs.
+    V1,
+    /// Version 1 with TTLs, which has only raw keys.
+    V1Ttl,
+    /// Version 2, with keyspaces.
+    V2,
+}
+
+/// What an import reads. TiKV's API cannot tell what a cluster holds.
+#[derive(Clone, Copy, Debug)]
+pub struct ImportSelection {
+    /// The source's API version.
+    pub version: TikvApiVersion,
+    /// Whether raw keys are read.
+    pub raw: bool,
+    /// Whether transactional keys are read.
+    pub txn: bool,
+}
+
+enum Stage<'c> {
+    /// With the key that comes next, and the last boundary.
+    Boundaries(Bytes, Bytes),
+    Pairs(Scanner<'c>),
+    /// With the id that comes next.
+    Keyspaces(u32),
+    Done,
+}
+
+pub(crate) struct ClusterReader<'c> {
+    client: &'c ClusterClient,
+    timestamp: u64,
+    clock: ClusterClock,
+    is_quorate: bool,
+    has_ttls: bool,
+    has_keyspaces: bool,
+    /// Those that are not begun.
+    scopes: VecDeque<Scope>,
+    /// When the hold on the safe point was last renewed, while there is one.
+    held_at: Option<Instant>,
+    stage: Stage<'c>,
+    ready: VecDeque<Record>,
+}
+
+impl<'c> ClusterReader<'c> {
+    /// Reads all that a Quorate cluster holds.
+    pub(crate) async fn everything(client: &'c ClusterClient) -> Result<Self> {
+        if !client.is_quorate().await? {
+            return Err(Error::Refused("this is TiKV: `quorate import` copies from it".into()));
+        }
+        let scopes = DataSpace::ALL.map(Scope::from).into();
+        Self::begin(client, scopes, TikvApiVersion::V2, true).await
+    }
+
+    /// The same, also if it has an unfinished restore, whose mark is among the pairs.
+    pub(crate) async fn leftovers(client: &'c ClusterClient) -> Result<Self> {
+        Self::begin(client, DataSpace::ALL.map(Scope::from).into(), TikvApiVersion::V2, false).await
+    }
+
+    pub(crate) async fn selected(
+        client: &'c ClusterClient,
+        ImportSelection { version, raw, txn }: ImportSelection,
+    ) -> Result<Self> {
+        let (is_quorate, is_v2) = (client.is_quorate().await?, version == TikvApiVersion::V2);
+        if raw && txn && !is_v2 && !is_quorate {
+            let why = "under API version 1, TiKV holds raw or transactional keys, and not both";
+            return Err(Error::Refused(why.into()));
+        }
+        let is_selected = |space: &DataSpace| match space {
+            DataSpace::Txn => txn,
+            DataSpace::RawV1 | DataSpace::RawV1Lock | DataSpace::RawV1Write => raw && !is_v2,
+            DataSpace::RawV2 => raw && is_v2,
+        };
+        let spaces = DataSpace::ALL.into_iter().filter(is_selected);
+        let scopes = spaces.map(|space| Scope { space, is_v2 }).collect();
+        Self::begin(client, scopes, version, is_quorate).await
+    }
+
+    async fn begin(
+        client: &'c ClusterClient,
+        scopes: VecDeque<Scope>,
+        version: TikvApiVersion,
+        is_quorate: bool,
+    ) -> Result<Self> {
+        // Before the timestamp, at which a restore that ends in between would have only a part.
+        refuse_unfinished(client, is_quorate).await?;
+        let timestamp = client.timestamp().await?;
+        let mut reader = Self {
+            client,
+            timestamp,
+            clock: ClusterClock::at(timestamp),
+            is_quorate,
+            has_ttls: is_quorate || version != TikvApiVersion::V1,
+            has_keyspaces: version == TikvApiVersion::V2,
+            scopes,
+            held_at: None,
+            stage: Stage::Boundaries(Bytes::new(), Bytes::new()),
+            ready: VecDeque::new(),
+        };
+        if reader.scopes.iter().any(|scope| scope.space == DataSpace::Txn) {
+            reader.hold().await?;
+        }
+        Ok(reader)
+    }
+
+    pub(crate) fn timestamp(&self) -> u64 {
+        self.timestamp
+    }
+
+    /// The keyspaces that the cluster has now.
+    pub(crate) async fn keyspace_names(&self) -> Result<BTreeMap<u32, String>> {
+        if self.has_keyspaces { keyspace_names(self.client).await } else { Ok(BTreeMap::new()) }
+    }
+
+    /// `None`: all is read.
+    pub(crate) async fn next(&mut self) -> Result<Option<Record>> {
+        loop {
+            if self.held_at.is_some_and(|at| at.elapsed() >= HOLD_INTERVAL) {
+                self.hold().await?;
+            }
+            if !self.ready.is_empty() || matches!(self.stage, Stage::Done) {
+                return Ok(self.ready.pop_front());
+            }
+            self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
+                Stage::Boundaries(start, last) => Box::pin(self.boundaries(start, last)).await?,
+                Stage::Pairs(scanner) => Box::pin(self.pairs(scanner)).await?,
+                Stage::Keyspaces(start_id) => Box::pin(self.keyspaces(start_id)).await?,
+                Stage::Done => Stage::Done,
+            };
+        }
+    }
+
+    async fn boundaries(&mut self, start_key: Bytes, mut last: Bytes) -> Result<Stage<'c>> {
+        let (header, limit) = (self.client.header(), REGIONS_PER_CALL);
+        let request = pdpb::ScanRegionsRequest { header, start_key, limit, end_key: Bytes::new() };
+        let mut backoff = Backoff::new();
+        let (regions, end) = loop {
+            let pdpb::ScanRegionsResponse { region_metas, .. } =
+                self.client.ask_pd("/pdpb.PD/ScanRegions", &request).await?;
+            match region_metas.last().map(|region| region.end_key.clone()) {
+                Some(end) if end.is_empty() || end > request.start_key => {
+                    break (region_metas, end);
+                }
+                _ => backoff.after(Error::Unavailable("PD lists no region".into())).await?,
+            }
+        };
+        let mut boundaries = Vec::new();
+        for region in regions.iter().filter(|region| !region.end_key.is_empty()) {
+            let boundary = boundary_near(&region.end_key);
+            if boundary > last {
+                last = boundary.clone();
+                boundaries.push(boundary);
+            }
+        }
+        self.ready.extend((!boundaries.is_empty()).then_some(Record::Boundaries(boundaries)));
+        Ok(if end.is_empty() { self.next_scope() } else { Stage::Boundaries(end, last) })
+    }
+
+    async fn pairs(&mut self, mut scanner: Scanner<'c>) -> Result<Stage<'c>> {
+        let scope = scanner.scope;
+        let Some(mut pairs) = scanner.next_page().await? else {
+            if scope.space == DataSpace::Txn {
+                // TiKV serves reads below the safe point, so only this shows that none was.
+                self.hold().await?;
+                self.client.release_safe_point().await;
+                self.held_at = None;
+            }
+            return Ok(self.next_scope());
+        };
+        if self.has_ttls && scope.space.has_ttls() {
+            let mut live = Vec::with_capacity(pairs.len());
+            for chunk in pairs.chunks(TTL_CALLS_AT_ONCE) {
+                let lookups = chunk.iter().map(|pair| self.with_expiry(scope, pair));
+                live.extend(try_join_all(lookups).await?.into_iter().flatten());
+            }
+            pairs = live;
+        }
+        self.ready.extend(Record::batches(scope.space, pairs));
+        Ok(Stage::Pairs(scanner))
+    }
+
+    /// `None`: the key was deleted, or has expired, since the scan.
+    async fn with_expiry(&self, scope: Scope, pair: &Pair) -> Result<Option<Pair>> {
+        let request = |context, _: &Route| {
+            let (context, key) = (Some(context), pair.key.clone());
+            Ok(pb::RawGetKeyTtlRequest { context, key, cf: String::new() })
+        };
+        let (pb::RawGetKeyTtlResponse { error, ttl, not_found, .. }, _) =
+            self.client.send_routed(scope, "RawGetKeyTTL", &pair.key, request).await?;
+        accepted(&error)?;
+        let expiry_ms =
+            if ttl == 0 { 0 } else { self.clock.now_ms().saturating_add(ttl.saturating_mul(1000)) };
+        Ok((!not_found).then(|| Pair { expiry_ms, ..pair.clone() }))
+    }
+
+    async fn keyspaces(&mut self, start_id: u32) -> Result<Stage<'c>> {
+        let listed =
+            if self.has_keyspaces { self.client.keyspaces(start_id).await? } else { Some(vec![]) };
+        let listed = listed.unwrap_or_else(|| {
+            tracing::warn!("this PD cannot list keyspaces: their keys are copied without names");
+            Vec::new()
+        });
+        let Some(next_id) = listed.last().and_then(|last| last.id.checked_add(1)) else {
+            refuse_unfinished(self.client, self.is_quorate).await?;
+            return Ok(Stage::Done);
+        };
+        self.ready.extend(listed.into_iter().map(Record::Keyspace));
+        Ok(Stage::Keyspaces(next_id))
+    }
+
+    fn next_scope(&mut self) -> Stage<'c> {
+        self.scopes.pop_front().map_or(Stage::Keyspaces(0), |scope| {
+            Stage::Pairs(Scanner::new(self.client, scope, scope.range(), self.timestamp))
+        })
+    }
+
+    async fn hold(&mut self) -> Result<()> {
+        self.held_at = Some(Instant::now());
+        self.client.hold_safe_point(self.timestamp).await
+    }
+}
+
+async fn refuse_unfinished(client: &ClusterClient, is_quorate: bool) -> Result<()> {
+    let found = if is_quorate { client.unfinished_restore().await? } else { None };
+    found.map_or(Ok(()), |restore| Err(Error::Unfinished(restore)))
+}
+
+/// The names of a cluster's keyspaces, by id.
+pub(crate) async fn keyspace_names(client: &ClusterClient) -> Result<BTreeMap<u32, String>> {
+    let (mut names, mut next_id) = (BTreeMap::new(), Some(0));
+    while let Some(start_id) = next_id {
+        let listed = client.keyspaces(start_id).await?.unwrap_or_default();
+        next_id = listed.last().and_then(|last| last.id.checked_add(1));
+        names.extend(listed.into_iter().map(|keyspace| (keyspace.id, keyspace.name)));
+    }
+    Ok(names)
+}
+
+/// A boundary that Quorate takes. TiKV bounds the regions of API V1's raw keys by plain keys.
+pub(crate) fn boundary_near(bound: &[u8]) -> Bytes {
+    let (mut key, length) = match memcomparable::decode(bound) {
+        Some(key) => (key, KEY_BYTES_MAX),
+        None => (bound.to_vec(), PLAIN_BOUNDARY_BYTES),
+    };
+    key.truncate(length);
+    memcomparable::encode(&key).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_boundary_becomes_memcomparable() {
+        let encoded = memcomparable::encode(b"longer than eight");
+        assert_eq!(boundary_near(&encoded), encoded);
+        assert_eq!(boundary_near(b"user424242"), memcomparable::encode(b"user424"));
+    }
+}

@@ -1,0 +1,183 @@
+//! Scans a range page by page.
+//!
+//! The only state is the next key, so a split, a merge or a move between two pages changes nothing.
+//! A page with fewer pairs than were asked for is the end of the region that answered.
+
+use bytes::Bytes;
+use quorate_tikv_proto::kvrpcpb::{self as pb, Context, KvPair};
+
+use super::locks::Resolver;
+use crate::{
+    ClusterClient, DataSpace, Error,
+    client::{Backoff, Route, Scope, refusal},
+    error::Result,
+    record::{Pair, RECORD_ITEMS_MAX},
+};
+
+/// A scan is limited by count only, so it begins small and learns the size of values.
+const FIRST_PAGE_KEYS: usize = 16;
+/// The size that pages aim at.
+const PAGE_BYTES: usize = 2 << 20;
+
+pub(crate) struct Scanner<'c> {
+    client: &'c ClusterClient,
+    pub(super) scope: Scope,
+    /// At which transactional keys are read.
+    timestamp: u64,
+    /// `None`: all is read.
+    start: Option<Bytes>,
+    /// Empty for no bound.
+    end: Bytes,
+    /// How many keys the next page asks for.
+    pub(crate) limit: usize,
+}
+
+impl<'c> Scanner<'c> {
+    pub(crate) fn new(
+        client: &'c ClusterClient,
+        scope: Scope,
+        (start, end): (Bytes, Bytes),
+        timestamp: u64,
+    ) -> Self {
+        Self { client, scope, timestamp, start: Some(start), end, limit: FIRST_PAGE_KEYS }
+    }
+
+    /// The next pairs, without their expiries. A page may be empty; `None` follows the last.
+    pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<Pair>>> {
+        let is_inside = |key: &Bytes| self.end.is_empty() || *key < self.end;
+        let Some(start) = self.start.clone().filter(is_inside) else { return Ok(None) };
+        let (found, region_end) = match Box::pin(self.request(&start)).await {
+            // Servers and libraries word "too large" in many ways. Any other refusal comes again.
+            Err(Error::Refused(_)) if self.limit > 1 => {
+                self.limit = 1;
+                Box::pin(self.request(&start)).await?
+            }
+            page => page?,
+        };
+        let is_in_range =
+            |it: &KvPair| it.key >= start && (region_end.is_empty() || it.key < region_end);
+        if !found.iter().all(is_in_range) || !found.is_sorted_by(|one, next| one.key < next.key) {
+            return Err(Error::Refused("a store answers a scan with keys out of order".into()));
+        }
+        self.start = match found.last() {
+            Some(last) if found.len() >= self.limit => Some([&last.key[..], &[0]].concat().into()),
+            _ => (region_end != self.end).then_some(region_end),
+        };
+        let bytes = found.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+        self.limit = next_limit(self.limit, found.len(), bytes);
+        let pair = |KvPair { key, value, .. }| Pair { key, value, expiry_ms: 0 };
+        Ok(Some(found.into_iter().map(pair).collect()))
+    }
+
+    /// The pairs from `start` on in one region, and where the range leaves that region.
+    async fn request(&self, start: &Bytes) -> Result<(Vec<KvPair>, Bytes)> {
+        let limit = self.limit.try_into().unwrap_or(u32::MAX);
+        if self.scope.space == DataSpace::Txn {
+            self.snapshot_page(start, limit).await
+        } else {
+            self.raw_page(start, limit).await
+        }
+    }
+
+    async fn raw_page(&self, start: &Bytes, limit: u32) -> Result<(Vec<KvPair>, Bytes)> {
+        let Self { client, scope, ref end, .. } = *self;
+        let request = |context, route: &Route| {
+            Ok(pb::RawScanRequest {
+                context: Some(context),
+                start_key: start.clone(),
+                end_key: route.clip(scope, end)?,
+                limit,
+                cf: scope.space.column_family(),
+                ..Default::default()
+            })
+        };
+        let (pb::RawScanResponse { kvs, .. }, route) =
+            client.send_routed(scope, "RawScan", start, request).await?;
+        match kvs.iter().find_map(|pair| pair.error.as_deref()) {
+            Some(error) => Err(refusal(error)),
+            None => Ok((kvs, route.clip(scope, end)?)),
+        }
+    }
+
+    /// Repeats the scan until no lock is in its way. Only transactions that began before the
+    /// timestamp can be, so new ones do not starve it.
+    async fn snapshot_page(&self, start: &Bytes, limit: u32) -> Result<(Vec<KvPair>, Bytes)> {
+        let Self { client, scope, timestamp, ref end, .. } = *self;
+        let mut resolver = Resolver { client, scope, timestamp, commit_later: Vec::new() };
+        let mut wait = LockWait::default();
+        loop {
+            let request = |context, route: &Route| {
+                let resolved_locks = resolver.commit_later.clone();
+                Ok(pb::ScanRequest {
+                    context: Some(Context { resolved_locks, ..context }),
+                    start_key: start.clone(),
+                    end_key: route.clip(scope, end)?,
+                    limit,
+                    version: timestamp,
+                    ..Default::default()
+                })
+            };
+            let (pb::ScanResponse { pairs, error, .. }, route) =
+                client.send_routed(scope, "KvScan", start, request).await?;
+            let errors = error.iter().chain(pairs.iter().filter_map(|pair| pair.error.as_ref()));
+            let locks = errors.map(|error| error.locked.clone().ok_or_else(|| refusal(error)));
+            let locks = locks.collect::<Result<Vec<_>>>()?;
+            let Some(first) = locks.first() else { return Ok((pairs, route.clip(scope, end)?)) };
+            let first = (first.key.clone(), first.lock_version);
+            Box::pin(resolver.resolve(locks)).await?;
+            wait.after(first).await?;
+        }
+    }
+}
+
+/// The first lock in a page's way, by its key and its transaction, and the wait for it.
+///
+/// Each lock gets the whole patience. A scan shows only a page of locks at a time, so rolling back
+/// a large transaction takes many tries, none of which has failed.
+#[derive(Default)]
+struct LockWait(Option<((Bytes, u64), Backoff)>);
+
+impl LockWait {
+    /// Pauses, unless this lock has been the first for too long.
+    async fn after(&mut self, lock: (Bytes, u64)) -> Result<()> {
+        self.0.take_if(|(earlier, _)| *earlier != lock);
+        let ((key, owner), backoff) = self.0.get_or_insert_with(|| (lock, Backoff::new()));
+        let locked = format!("transaction {owner} keeps the key \"{}\" locked", key.escape_ascii());
+        backoff.after(Error::Unavailable(locked)).await
+    }
+}
+
+/// The limit after a page of so many keys and bytes.
+fn next_limit(limit: usize, keys: usize, bytes: usize) -> usize {
+    let fitting = (keys * PAGE_BYTES).checked_div(bytes).unwrap_or(limit);
+    let grown = if keys < limit { limit } else { 2 * limit };
+    fitting.min(grown).clamp(1, RECORD_ITEMS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_lock_that_stays_ends_a_scan() {
+        let mut wait = LockWait::default();
+        for page in 0..1000 {
+            wait.after((format!("key{page}").into(), 7)).await.unwrap();
+        }
+        let mut error = None;
+        for _ in 0..1000 {
+            error = wait.after(("last".into(), 7)).await.err();
+        }
+        let expected = "gave up after 120s: transaction 7 keeps the key \"last\" locked";
+        assert_eq!(error.unwrap().to_string(), expected);
+    }
+
+    #[test]
+    fn pages_double_up_to_their_size() {
+        assert_eq!(next_limit(16, 16, 160), 32);
+        assert_eq!(next_limit(16, 0, 0), 16);
+        assert_eq!(next_limit(RECORD_ITEMS_MAX, RECORD_ITEMS_MAX, 10_000), RECORD_ITEMS_MAX);
+        assert_eq!(next_limit(16, 16, 4 * PAGE_BYTES), 4);
+        assert_eq!(next_limit(1, 1, 4 * PAGE_BYTES), 1);
+    }
+}

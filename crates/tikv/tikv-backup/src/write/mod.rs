@@ -1,0 +1,143 @@
+//! Writes records into an empty Quorate cluster, and verifies them.
+//!
+//! 1. Check that the cluster can take the data. Nothing is written before this is known.
+//! 2. Raise its timestamps above the source's, and mark it as holding an unfinished restore.
+//! 3. Split at the source's boundaries, and spread the regions.
+//! 4. Write each batch, and read back the range from the batch before it. With the range behind the
+//!    last batch, these ranges cover each space, so a missing, changed or extra key is found.
+//! 5. Make the keyspaces, and remove the mark.
+//!
+//! Every step can be repeated, so an interrupted run is simply run again. Nothing is ever deleted,
+//! unless the cluster is marked and the caller asks for it.
+
+mod batch;
+mod keyspaces;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::{TryStreamExt, stream::FuturesUnordered};
+use quorate_tikv_proto::pdpb;
+
+use self::batch::Writer;
+use crate::{
+    BackupContents, ClusterClient, DataSpace, Error, UnfinishedRestore,
+    client::{Backoff, ClusterClock, Scope},
+    error::Result,
+    record::{Record, Tally},
+};
+
+/// How many batches are written at a time.
+const BATCHES_AT_ONCE: usize = 4;
+
+/// What is to be written.
+pub(crate) struct Plan<'p> {
+    /// Names the source in the mark. A run continues only one of the same origin.
+    pub(crate) origin: String,
+    /// The source's timestamp and keyspaces.
+    pub(crate) expected: &'p BackupContents,
+    pub(crate) starts_over: bool,
+}
+
+/// What a restore or an import has written and verified.
+#[derive(Clone, Debug)]
+pub struct RestoreOutcome {
+    /// What the source held.
+    pub contents: BackupContents,
+    /// How many of those keys were left out because they had expired.
+    pub expired_keys: u64,
+}
+
+/// Writes the records that `next` gives.
+pub(crate) async fn fill(
+    client: &ClusterClient,
+    plan: &Plan<'_>,
+    mut next: impl AsyncFnMut() -> Result<Option<Record>>,
+    progress: &dyn Fn(u64),
+) -> Result<RestoreOutcome> {
+    let (writer, mark) = Box::pin(prepare(client, plan)).await?;
+    let mut tally = Tally::new(plan.expected.timestamp, plan.expected.cluster_id);
+    // For each space, the first key that no batch's range covers.
+    let mut uncovered: BTreeMap<_, _> =
+        DataSpace::ALL.map(|space| (space, Scope::from(space).range().0)).into();
+    let (mut batches, mut keyspaces, mut expired_keys) = (FuturesUnordered::new(), Vec::new(), 0);
+    while let Some(record) = next().await? {
+        let invalid = |why| Error::Refused(format!("the source's data cannot be copied: {why}"));
+        tally.add(&record).map_err(invalid)?;
+        let bytes = record.data_bytes();
+        match record {
+            Record::Boundaries(boundaries) => split(client, boundaries).await?,
+            Record::Keyspace(keyspace) => keyspaces.push(keyspace),
+            Record::Pairs(space, pairs) => {
+                let Some(last) = pairs.last() else { continue };
+                let end = Bytes::from([&last.key[..], &[0]].concat());
+                let start = uncovered.insert(space, end.clone()).unwrap_or_default();
+                batches.push(async move {
+                    let expired = Box::pin(writer.put(space, &pairs)).await?;
+                    Box::pin(writer.verify(space, (start, end), &pairs)).await?;
+                    progress(bytes);
+                    Ok::<_, Error>(expired)
+                });
+                if batches.len() >= BATCHES_AT_ONCE {
+                    expired_keys += batches.try_next().await?.unwrap_or_default();
+                }
+            }
+        }
+    }
+    while let Some(expired) = batches.try_next().await? {
+        expired_keys += expired;
+    }
+    for (space, start) in uncovered {
+        writer.verify(space, (start, Scope::from(space).range().1), &[]).await?;
+    }
+    Box::pin(keyspaces::create_all(client, keyspaces)).await?;
+    client.unmark(&mark).await?;
+    Ok(RestoreOutcome { contents: tally.contents, expired_keys })
+}
+
+async fn prepare<'c>(
+    client: &'c ClusterClient,
+    plan: &Plan<'_>,
+) -> Result<(Writer<'c>, UnfinishedRestore)> {
+    if !client.is_quorate().await? {
+        return Err(Error::Refused("the cluster to write to is TiKV, and not Quorate".into()));
+    }
+    let writer = Writer { client, clock: ClusterClock::at(client.timestamp().await?) };
+    let previous = client.unfinished_restore().await?;
+    match &previous {
+        None => writer.require_empty().await?,
+        Some(other) if !other.is_from(&plan.origin) && !plan.starts_over => {
+            return Err(Error::OtherRestore(other.clone()));
+        }
+        Some(_) => {}
+    }
+    keyspaces::check(&crate::read::keyspace_names(client).await?, &plan.expected.keyspaces)?;
+    let now = timestamp_above(client, plan.expected.timestamp).await?;
+    let writer = Writer { client, clock: ClusterClock::at(now) };
+    let mark = UnfinishedRestore::new(&plan.origin, now);
+    client.mark(previous.as_ref(), &mark).await?;
+    if previous.is_some() && plan.starts_over {
+        writer.delete_all().await?;
+    }
+    Ok((writer, mark))
+}
+
+/// Timestamps never fall, so after this all that the cluster gives out are above `floor`.
+async fn timestamp_above(client: &ClusterClient, floor: u64) -> Result<u64> {
+    let mut backoff = Backoff::new();
+    loop {
+        let now = client.timestamp().await?;
+        if now > floor {
+            return Ok(now);
+        }
+        if let Err(error) = Box::pin(client.raise_timestamps(floor)).await {
+            backoff.after(error).await?;
+        }
+    }
+}
+
+async fn split(client: &ClusterClient, split_keys: Vec<Bytes>) -> Result<()> {
+    let header = client.header();
+    let request = pdpb::SplitAndScatterRegionsRequest { header, split_keys, ..Default::default() };
+    client.ask_pd::<()>("/pdpb.PD/SplitAndScatterRegions", &request).await
+}

@@ -1,0 +1,40 @@
+//! What a store's directory says of itself.
+
+use quorate_etcd_kv::StoreTable;
+
+/// The file by which an operator has a store opened although it is an old copy, or although no
+/// running store can tell whether it may return. It counts for one start.
+pub const USE_ANYWAY_FILE: &str = "use-anyway";
+
+/// Which store a directory holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreClaim {
+    /// The nonce of the store table that gave out the id.
+    pub nonce: u64,
+    /// The store's id.
+    pub store: u32,
+}
+
+/// A directory that has a store's log or engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FoundStore {
+    /// Which store that is.
+    pub claim: StoreClaim,
+    /// The number of the last start from these files.
+    pub start: u64,
+    /// Whether it has the file [`USE_ANYWAY_FILE`].
+    pub is_forced: bool,
+}
+
+impl FoundStore {
+    /// Whether the store has run from other files since these were copied, so that they may lack
+    /// votes and acknowledged writes. The directory counts each start before the table does.
+    pub fn is_old_copy(&self, table: &StoreTable) -> bool {
+        !self.is_forced && self.start < table.last_start(self.claim.store)
+    }
+
+    /// The number of the next start.
+    pub fn next_start(&self, table: &StoreTable) -> u64 {
+        self.start.max(table.last_start(self.claim.store)).saturating_add(1)
+    }
+}

@@ -1,0 +1,168 @@
+//! The safe point's two steps: announcing it, and finding that no lock is left below it.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use quorate_tikv_placement::{
+    KeyCoverage, LOGICAL_BITS, PlacementCommand, PlacementQuery, PlacementReply, SafePoints,
+    ServiceSafePoint,
+};
+use quorate_tikv_region::PLACEMENT_REGION;
+
+use super::{Core, State, message::Message, unexpected_reply};
+use crate::PdError;
+
+/// The safe point advances so many times in one life time.
+const STEPS_PER_LIFE_TIME: u32 = 10;
+/// It advances at least so often, so that restarts can't keep a long life time from passing.
+const STEP_INTERVAL_MAX: Duration = Duration::from_mins(1);
+/// A message of resolved ranges ends with the range that takes it over this size.
+const RESOLVED_BYTES_MAX: usize = 256 << 10;
+
+/// The ranges that are known to have no lock below `point`.
+#[derive(Default)]
+pub(super) struct Resolved {
+    point: u64,
+    coverage: KeyCoverage,
+    /// Where the next message to the leader begins.
+    next_key: Bytes,
+}
+
+impl State {
+    pub(super) fn note_resolved(&mut self, point: u64, ranges: Vec<(Bytes, Bytes)>) {
+        if point > self.resolved.point {
+            self.resolved = Resolved { point, ..Resolved::default() };
+        }
+        if point == self.resolved.point {
+            for (start, end) in ranges {
+                self.resolved.coverage.add(start, end);
+            }
+        }
+    }
+}
+
+impl Core {
+    pub(crate) fn gc_safe_point(&self) -> u64 {
+        self.state.lock().catalog.gc.collectable
+    }
+
+    /// The safe points, by a linearizable read.
+    pub(crate) async fn safe_points(self: &Arc<Self>) -> Result<SafePoints, PdError> {
+        safe_points(self.read(PlacementQuery::Catalog).await?)
+    }
+
+    /// Announces a client's safe point. From now on it does not advance by itself.
+    pub(crate) async fn announce(self: &Arc<Self>, point: u64) -> Result<SafePoints, PdError> {
+        self.check_past("safe point", point).await?;
+        let now_s = self.proven_seconds();
+        let command = PlacementCommand::AnnounceSafePoint { point, is_by_client: true, now_s };
+        safe_points(self.write(command).await?)
+    }
+
+    /// Holds the safe point at `point` for `ttl_s` seconds; 0 lets it go.
+    pub(crate) async fn hold_safe_point(
+        self: &Arc<Self>,
+        service: Bytes,
+        point: u64,
+        ttl_s: u64,
+    ) -> Result<SafePoints, PdError> {
+        let start_s = self.steady.read().latest_ms(self.wall_clocks()) / 1_000;
+        let expires_s = if ttl_s == 0 { 0 } else { start_s.saturating_add(ttl_s) };
+        let (point, now_s) = (ServiceSafePoint { point, expires_s }, self.proven_seconds());
+        let command = PlacementCommand::SetServiceSafePoint { service, point, now_s };
+        safe_points(self.write(command).await?)
+    }
+
+    /// Refuses a timestamp that has not been given out yet.
+    pub(crate) async fn check_past(
+        self: &Arc<Self>,
+        what: &str,
+        timestamp: u64,
+    ) -> Result<(), PdError> {
+        let now = self.timestamps(1).await?;
+        if timestamp > now {
+            let why = format!("the {what} {timestamp} is above the current timestamp {now}");
+            return Err(PdError::Invalid(why));
+        }
+        Ok(())
+    }
+
+    /// Sends the leader the next part of the resolved ranges. They go round and round until the
+    /// point is collectable, which covers lost messages and new leaders.
+    pub(super) fn send_resolved(&self, state: &mut State) {
+        let leader = state.leader_of(PLACEMENT_REGION).filter(|it| *it != self.config.store.id);
+        let Resolved { point, coverage, next_key } = &mut state.resolved;
+        let Some(leader) = leader.filter(|_| *point > state.catalog.gc.collectable) else { return };
+        let (mut ranges, mut bytes) = (Vec::new(), 0);
+        for (start, end) in coverage.ranges_from(std::mem::take(next_key)) {
+            if bytes >= RESOLVED_BYTES_MAX {
+                *next_key = start.clone();
+                break;
+            }
+            bytes += start.len() + end.len();
+            ranges.push((start.clone(), end.clone()));
+        }
+        self.send(leader, Message::Resolved { point: *point, ranges });
+    }
+
+    /// Tells the pace where the safe point would be by the time alone. Every store does so, since
+    /// any may lead next. After a start the pace begins at the point that was last announced.
+    pub(super) fn pace_safe_point(&self, state: &mut State) {
+        let life_time = self.gc_life_time(state).filter(|_| state.catalog.revision > 0);
+        let Some(life_time) = life_time else { return };
+        let (now, announced_ms) = (self.clocks(), state.catalog.gc.announced >> LOGICAL_BITS);
+        if !state.pace.has_begun() && announced_ms > 0 {
+            state.pace.note(announced_ms, life_time, now.elapsed);
+        }
+        let oracle = state.timestamps.oracle.as_mut();
+        let time_ms = oracle.map_or(now.unix_ms, |oracle| oracle.physical_ms(now));
+        state.pace.note(before(time_ms, life_time).max(announced_ms), life_time, now.elapsed);
+    }
+
+    /// While no point was ever announced, only the timestamps' bound tells of the time before.
+    pub(super) fn pace_from_bound(&self, state: &mut State, bound: u64) {
+        if let Some(life_time) = self.gc_life_time(state)
+            && state.catalog.gc.announced == 0
+            && bound > 0
+        {
+            state.pace.note(before(bound >> LOGICAL_BITS, life_time), life_time, self.now());
+        }
+    }
+
+    /// The next step of the safe point, if one is due. A point is announced only when the one
+    /// before is collectable, so that a slow region can't be outrun for ever.
+    pub(super) fn gc_duty(&self, state: &mut State) -> Option<PlacementCommand> {
+        let (gc, resolved, now) = (&state.catalog.gc, &state.resolved, self.clocks());
+        if resolved.point.min(gc.announced) > gc.collectable && resolved.coverage.is_complete() {
+            return Some(PlacementCommand::AllowCollection(resolved.point));
+        }
+        if gc.is_managed
+            || gc.collectable < gc.announced
+            || state.duties.next_announcement > now.elapsed
+        {
+            return None;
+        }
+        let (life_time, now_s) = (self.gc_life_time(state)?, self.proven_seconds());
+        let interval = STEP_INTERVAL_MAX.min(life_time / STEPS_PER_LIFE_TIME);
+        state.duties.next_announcement = now.elapsed + interval;
+        let point = state.timestamps.oracle.as_mut()?.safe_point(life_time, now);
+        let point = point.min(state.pace.limit_ms(now.elapsed) << LOGICAL_BITS);
+        (gc.allowed(point, now_s) > gc.announced).then_some(PlacementCommand::AnnounceSafePoint {
+            point,
+            is_by_client: false,
+            now_s,
+        })
+    }
+}
+
+fn before(unix_ms: u64, time: Duration) -> u64 {
+    unix_ms.saturating_sub(time.as_millis().try_into().unwrap_or(u64::MAX))
+}
+
+fn safe_points(reply: PlacementReply) -> Result<SafePoints, PdError> {
+    if let PlacementReply::Catalog(catalog) = reply {
+        Ok(catalog.gc)
+    } else {
+        Err(unexpected_reply())
+    }
+}

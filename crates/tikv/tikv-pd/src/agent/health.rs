@@ -1,0 +1,324 @@
+//! Findings about regions, stores and placement, from this store's own knowledge.
+//!
+//! Trouble that starts, elections, splits and moves bring with them is reported only once it lasts.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    ops::ControlFlow,
+    time::Duration,
+};
+
+use quorate_duties::{
+    HealthFinding, HealthReport,
+    Severity::{Critical, Note, Warning},
+    codes::{damage, process, regions as codes},
+};
+use quorate_tikv_placement::{
+    GC_WORKER, LOGICAL_BITS, STEP_PROBATION, StoreProfile, StoreStage, duration_text,
+};
+use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaId, StoreId};
+
+use super::{Core, PdAgent, State};
+
+/// How long a store is silent before it is reported, with its regions.
+const DOWN_GRACE: Duration = Duration::from_secs(5);
+/// The same for placement's leader.
+const LEADERLESS_GRACE: Duration = Duration::from_secs(10);
+/// The time that the scheduler has to add replicas after the stores or the settings have changed.
+const REPAIR_GRACE: Duration = Duration::from_mins(1);
+/// How long a plan or a pass of garbage collection may make no progress.
+pub(super) const STALL_GRACE: Duration = Duration::from_mins(5);
+/// A service is reported when it keeps the safe point back by so many life times.
+const HELD_LIFE_TIMES: u32 = 2;
+/// Timestamps that are further ahead of the clock are reported.
+const AHEAD_MS_MIN: u64 = 60_000;
+/// How many regions or stores one finding names.
+const NAMED_MAX: usize = 8;
+/// How many regions with differing checksums are remembered.
+const DIVERGED_KEPT_MAX: usize = 64;
+
+/// Since when the things have been as they are.
+#[derive(Default)]
+pub(super) struct HealthWatch {
+    led_at: Duration,
+    pub(super) settings_since: Duration,
+    /// The collectable point, and when it last moved or had nothing to wait for.
+    collected: (u64, Duration),
+    /// The two replicas that differed. The entry goes when either is replaced.
+    diverged: BTreeMap<RegionId, [ReplicaId; 2]>,
+}
+
+impl HealthWatch {
+    pub(super) fn new(now: Duration) -> Self {
+        Self { led_at: now, settings_since: now, collected: (0, now), ..Self::default() }
+    }
+}
+
+impl State {
+    pub(super) fn tick_watch(&mut self, now: Duration) {
+        if self.leader_of(PLACEMENT_REGION).is_some() {
+            self.watch.led_at = now;
+        }
+        let Self { watch, table, catalog, .. } = self;
+        if catalog.gc.collectable >= catalog.gc.announced
+            || catalog.gc.collectable != watch.collected.0
+        {
+            watch.collected = (catalog.gc.collectable, now);
+        }
+        watch.diverged.retain(|region, replicas| {
+            let entry = table.get(*region);
+            entry.is_some_and(|it| replicas.iter().all(|replica| !it.descriptor.excludes(*replica)))
+        });
+    }
+
+    pub(super) fn note_divergence(&mut self, region: RegionId, stores: [StoreId; 2]) {
+        if let Some(entry) = self.table.get(region)
+            && let [Some(one), Some(other)] = stores.map(|it| entry.descriptor.replica_on(it))
+            && self.watch.diverged.len() < DIVERGED_KEPT_MAX
+        {
+            self.watch.diverged.insert(region, [one, other]);
+        }
+    }
+}
+
+/// A count, with the first few by name.
+#[derive(Default)]
+struct Examples(usize, Vec<String>);
+
+impl Examples {
+    fn add(&mut self, name: impl Display) {
+        self.0 += 1;
+        if self.1.len() < NAMED_MAX {
+            self.1.push(name.to_string());
+        }
+    }
+
+    /// Such as `2, 3 and 7 more`; `None` if there are none.
+    fn text(&self) -> Option<String> {
+        let (named, more) = (self.1.join(", "), self.0 - self.1.len());
+        (self.0 > 0).then(|| if more > 0 { format!("{named} and {more} more") } else { named })
+    }
+}
+
+fn listed(names: impl IntoIterator<Item = impl Display>) -> Option<String> {
+    let mut examples = Examples::default();
+    for name in names {
+        examples.add(name);
+    }
+    examples.text()
+}
+
+fn seconds(time: Duration) -> String {
+    duration_text(time.as_secs().saturating_mul(1_000))
+}
+
+impl PdAgent {
+    /// Adds the findings about regions, stores, placement and clocks. It needs no quorum.
+    pub fn examine(&self, report: &mut HealthReport) {
+        let (core, now) = (&self.core, self.core.now());
+        let state = core.state.lock();
+        let mut stores = core.known_profiles(&state);
+        stores.retain(|_, it| it.stage != StoreStage::Retired);
+        let age = |it: &StoreProfile| now.saturating_sub(it.condition.since);
+        let is_down = |it: &StoreProfile| !it.condition.is_up && age(it) >= DOWN_GRACE;
+        let down = stores.iter().filter(|(_, it)| is_down(it)).map(|(store, profile)| {
+            let name = state.catalog.stores.get(store).map(|it| format!(" ({})", it.info.name));
+            format!("{store}{} for {}", name.unwrap_or_default(), seconds(age(profile)))
+        });
+        let down = listed(down).map(|it| format!("These stores have not answered: {it}."));
+        let has_hole = down.is_some() && !state.table.is_complete();
+        report.check("stores", down.map(|what| codes::STORE_DOWN.finding(Warning, what)));
+        report.check("addresses of stores", core.shared_addresses(&state));
+        let leaderless = now.saturating_sub(state.watch.led_at);
+        let leaderless = (leaderless >= LEADERLESS_GRACE).then(|| {
+            let what = format!("Placement has had no leader for {}.", seconds(leaderless));
+            codes::PLACEMENT_NO_LEADER.finding(Critical, what)
+        });
+        report.check("placement's leader", leaderless);
+        report.check("copies of regions", core.bad_copies(&state, &stores));
+        report.check("plans and drains", core.stuck_moves(&state, &stores));
+        report.check("garbage collection", core.held_garbage(&state));
+        report.check("clocks of stores", core.clock_skews(&state));
+        let is_settled = stores.values().all(|it| age(it) >= REPAIR_GRACE)
+            && now >= state.watch.settings_since + REPAIR_GRACE;
+        let wanted = if is_settled { core.replicas_in(&state).min(stores.len()) } else { 0 };
+        drop(state);
+        let answering = stores.iter().filter(|(_, it)| !is_down(it)).map(|(store, _)| *store);
+        let mut findings = self.weak_regions(&answering.collect(), wanted);
+        if has_hole {
+            let what = "No store that answers has a replica of some regions.";
+            findings.push(codes::REGION_NO_MAJORITY.finding(Critical, what));
+        }
+        report.check("majorities of regions", findings);
+    }
+
+    /// Walks the table in chunks. A region should have `wanted` voters.
+    fn weak_regions(&self, answering: &BTreeSet<StoreId>, wanted: usize) -> Vec<HealthFinding> {
+        let [mut lost, mut at_risk, mut short] = <[Examples; 3]>::default();
+        let mut judge = |region: &RegionDescriptor| {
+            let sets = [&region.members.voters, &region.members.voters_outgoing];
+            let counts = sets.map(|set| {
+                let stores = set.iter().map(|voter| ReplicaId::from(*voter).store());
+                (stores.filter(|store| answering.contains(store)).count(), set.len())
+            });
+            let weakened = || counts.iter().filter(|(up, all)| up < all);
+            if weakened().any(|(up, all)| 2 * up <= *all) {
+                lost.add(region.id);
+            } else if weakened().any(|(up, all)| 2 * up <= all + 2) {
+                at_risk.add(region.id);
+            } else if region.members.voters.len() < wanted {
+                short.add(region.id);
+            }
+            ControlFlow::Continue(())
+        };
+        _ = self.region_overview(PLACEMENT_REGION).map(|found| judge(&found.region));
+        self.walk_regions(&[], |found| judge(&found.region));
+        let fewer = format!("have fewer than {wanted} replicas");
+        let kinds = [
+            (lost, codes::REGION_NO_MAJORITY, Critical, "have no majority"),
+            (at_risk, codes::REGION_AT_RISK, Critical, "lose their majority with one more store"),
+            (short, codes::REGION_SHORT_OF_REPLICAS, Warning, &fewer),
+        ];
+        let findings = kinds.into_iter().filter_map(|(regions, code, severity, trouble)| {
+            Some(code.finding(severity, format!("These regions {trouble}: {}.", regions.text()?)))
+        });
+        findings.collect()
+    }
+}
+
+impl Core {
+    /// A store that is down may have left its address to its successor.
+    fn shared_addresses(&self, state: &State) -> Vec<HealthFinding> {
+        let mut by_url = BTreeMap::<String, Vec<StoreId>>::new();
+        for store in self.store_views(state) {
+            if let Some(url) = store.info.client_urls.first()
+                && store.down_for.is_none()
+                && !store.is_tombstone()
+            {
+                by_url.entry(url.clone()).or_default().push(store.info.id);
+            }
+        }
+        let shared = by_url.into_iter().filter(|(_, stores)| stores.len() > 1);
+        let findings = shared.filter_map(|(url, stores)| {
+            let what = format!("Stores {} all advertise {url}.", listed(stores)?);
+            Some(codes::STORES_SHARE_ADDRESS.finding(Critical, what))
+        });
+        findings.collect()
+    }
+
+    fn bad_copies(
+        &self,
+        state: &State,
+        stores: &BTreeMap<StoreId, StoreProfile>,
+    ) -> Vec<HealthFinding> {
+        let (mut damaged, mut severity) = (Examples::default(), Warning);
+        for (store, region) in state.table.damaged().filter(|(it, _)| stores.contains_key(it)) {
+            let entry = state.table.get(region);
+            let Some(entry) = entry.filter(|it| it.descriptor.replica_on(store).is_some()) else {
+                continue;
+            };
+            damaged.add(format_args!("region {region} on store {store}"));
+            let is_whole = |it| !state.table.is_damaged(region, it) && state.peers.is_up(it);
+            if !entry.descriptor.voter_stores().into_iter().any(is_whole) {
+                severity = Critical;
+            }
+        }
+        let damaged = damaged.text().map(|replicas| {
+            let more =
+                if severity == Critical { " Some have no whole copy that answers." } else { "" };
+            let what = format!("These replicas are damaged: {replicas}.{more}");
+            damage::REPLICA_DAMAGED.finding(severity, what)
+        });
+        let diverged = state.watch.diverged.iter().map(|(region, [one, other])| {
+            format!("region {region} on stores {} and {}", one.store(), other.store())
+        });
+        let diverged = listed(diverged).map(|replicas| {
+            let what = format!("Store {} saw checksums differ: {replicas}.", self.config.store.id);
+            codes::REPLICAS_DIFFER.finding(Critical, what)
+        });
+        damaged.into_iter().chain(diverged).collect()
+    }
+
+    fn stuck_moves(
+        &self,
+        state: &State,
+        stores: &BTreeMap<StoreId, StoreProfile>,
+    ) -> Vec<HealthFinding> {
+        let has_heard_all = self.now() >= state.peers.started_at + DOWN_GRACE;
+        let draining = stores.iter().filter(|(_, it)| it.stage == StoreStage::Draining);
+        let drains = draining.filter(|_| has_heard_all).filter_map(|(store, _)| {
+            let what =
+                format!("Store {store} is not drained: {}.", self.stuck_drain(state, *store)?);
+            Some(codes::DRAIN_STUCK.finding(Warning, what))
+        });
+        let plans = listed(state.stuck_plans(self.now())).map(|plans| {
+            codes::PLAN_STUCK.finding(Warning, format!("These plans make no progress: {plans}."))
+        });
+        drains.chain(plans).collect()
+    }
+
+    fn held_garbage(&self, state: &State) -> Vec<HealthFinding> {
+        let (gc, now) = (&state.catalog.gc, self.now());
+        let mut findings = Vec::new();
+        let waited = now.saturating_sub(state.watch.collected.1);
+        if waited >= STALL_GRACE {
+            let what = format!(
+                "For {} some region has not resolved its locks below the safe point.",
+                seconds(waited)
+            );
+            findings.push(codes::GC_STALLED.finding(Warning, what));
+        }
+        let Some(life_time) = self.gc_life_time(state) else {
+            if state.leading_term().is_some() && now >= state.peers.started_at + REPAIR_GRACE {
+                let what =
+                    "A joined store leads placement, and the life time is not replicated yet.";
+                let remedy = "Raise the cluster to feature level 5, or move the lead to a member's \
+                              store with `quorate ctl region transfer-leader 1 STORE`.";
+                findings.push(codes::GC_STALLED.finding(Warning, what).with_remedy(remedy));
+            }
+            return findings;
+        };
+        // The collector's own claim is its life time.
+        let (due_ms, now_s) = (state.pace.limit_ms(now), self.proven_seconds());
+        let claims =
+            gc.services.iter().filter(|(name, it)| *name != GC_WORKER && it.expires_s > now_s);
+        let held = claims.filter_map(|(name, claim)| {
+            let behind = Duration::from_millis(due_ms.saturating_sub(claim.point >> LOGICAL_BITS));
+            (behind > life_time.saturating_mul(HELD_LIFE_TIMES))
+                .then(|| format!("\"{}\" by {}", name.escape_ascii(), seconds(behind)))
+        });
+        findings.extend(listed(held).map(|services| {
+            let what = format!("These services keep the safe point back: {services}.");
+            codes::SAFE_POINT_HELD.finding(Warning, what)
+        }));
+        findings
+    }
+
+    fn clock_skews(&self, state: &State) -> Vec<HealthFinding> {
+        let (me, now, steady) = (self.config.store.id, self.wall_clocks(), self.steady.read());
+        let own = steady.own_skew_ms(now).map(|skew_ms| (me, skew_ms));
+        let skews = own.into_iter().chain(steady.other_skews_ms()).map(|(store, skew_ms)| {
+            let by = seconds(Duration::from_millis(skew_ms.unsigned_abs().saturating_add(500)));
+            format!("store {store} is {by} {}", if skew_ms > 0 { "ahead" } else { "behind" })
+        });
+        let skews = listed(skews).map(|skews| {
+            let what = format!(
+                "Wall clocks differ from the time that store {me} keeps: {skews}. A step is \
+                 followed after {}, unless most stores disagree.",
+                seconds(STEP_PROBATION)
+            );
+            process::CLOCK_SKEW.finding(Warning, what)
+        });
+        let oracle = state.timestamps.oracle.as_ref().filter(|_| state.leading_term().is_some());
+        let ahead_ms = oracle.map(|it| it.last_ms().saturating_sub(steady.steady_ms(now)));
+        let ahead = ahead_ms.filter(|it| *it >= AHEAD_MS_MIN).map(|ahead_ms| {
+            let by = seconds(Duration::from_millis(ahead_ms));
+            let remedy = "Check the clocks. If they are right, nothing is needed: timestamps never \
+                          fall, and run an eighth slower until the clock has caught up.";
+            let what = format!("Timestamps are {by} ahead of the clock.");
+            process::CLOCK_SKEW.finding(Note, what).with_remedy(remedy)
+        });
+        skews.into_iter().chain(ahead).collect()
+    }
+}

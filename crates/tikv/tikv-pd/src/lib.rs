@@ -1,0 +1,30 @@
+//! Placement's agent on each store, and PD's API on top of it.
+//!
+//! Every store runs a [`PdAgent`]. The agents report their replicas to each other, so each has the
+//! whole region table and routes clients by itself. The agent whose store leads the placement region
+//! is PD's leader: it gives out timestamps and ids, advances the safe point and runs the scheduler.
+//! The others forward to it. `quorate-tikv-placement` has the rules.
+//!
+//! | Folder | Holds |
+//! |---|---|
+//! | `agent` | reports, calls between stores, timestamps, routing, load, plans, operators, the leader's duties, time, settings, findings |
+//! | `service` | `pdpb.PD`, `keyspacepb.Keyspace` and PD's HTTP routes, as [`pd_service`] |
+//!
+//! The agent has no thread, runtime or clock of its own. It acts in the store's callbacks and in
+//! [`PdAgent::tick`], so a simulator can run it. The service does not authenticate.
+
+mod agent;
+mod config;
+mod error;
+mod service;
+#[cfg(test)]
+mod tests;
+
+pub use agent::overview::{RegionCensus, RegionHealth, RegionOverview, StoreOverview};
+pub use agent::{PdAgent, PdListener};
+pub use config::{DiskGauge, PdClock, PdConfig, SystemPdClock};
+pub use error::PdError;
+pub use quorate_tikv_placement::{
+    LoadRates, SchedulerChange, SchedulerMode, SettingName, StoreInfo,
+};
+pub use service::{keyspaces::keyspace_meta, pd_service, pd_service_spec, peer_meta, region_meta};

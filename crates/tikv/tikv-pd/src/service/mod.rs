@@ -1,0 +1,165 @@
+//! PD's API on the client port. Every store serves all of it, leader or not.
+//!
+//! The server answers a method that is not listed here with `UNIMPLEMENTED` and its name, which is
+//! what makes clients fall back to the older calls.
+
+mod admin;
+mod balance;
+pub(crate) mod cluster;
+pub(crate) mod http;
+mod json;
+pub(crate) mod keyspaces;
+mod locality;
+mod meta;
+mod metrics;
+mod operators;
+mod recovery;
+pub(crate) mod regions;
+pub(crate) mod tso;
+
+use std::sync::Arc;
+
+use ::http::Request;
+use quorate_rpc::{
+    CallFuture, ClientConnection, HttpFuture, RequestBody, Service, ServiceLimits, ServiceSpec,
+    Status,
+    grpc::{CallReply, GrpcCall, MethodSpec, unknown_method},
+};
+use quorate_tikv_proto::pdpb::{self, ErrorType, RequestHeader, ResponseHeader};
+
+pub use self::meta::{peer_meta, region_meta};
+use crate::{PdAgent, PdError, agent::Core};
+
+const TSO: &str = "/pdpb.PD/Tso";
+
+/// `pdpb.PD`, `keyspacepb.Keyspace` and the HTTP routes under `/pd/`.
+pub fn pd_service(agent: Arc<PdAgent>) -> Arc<dyn Service> {
+    Arc::new(PdService { agent })
+}
+
+/// What [`pd_service`] serves, for a server that listens before its store is open.
+pub fn pd_service_spec() -> ServiceSpec {
+    let unary = UNARY.iter().map(|path| MethodSpec::unary(path));
+    ServiceSpec {
+        methods: unary.chain([MethodSpec::bidi_stream(TSO).blocking()]).collect(),
+        http_prefixes: vec!["/pd/"],
+        limits: ServiceLimits::default(),
+    }
+}
+
+#[derive(Debug)]
+struct PdService {
+    agent: Arc<PdAgent>,
+}
+
+/// Lists the unary methods once, for the spec and for the dispatch.
+macro_rules! unary_methods {
+    ($($path:literal => $handler:path,)*) => {
+        const UNARY: &[&str] = &[$($path),*];
+
+        async fn unary(core: &Arc<Core>, call: &mut GrpcCall) -> Result<CallReply, Status> {
+            match call.method().path {
+                $($path => Ok(CallReply::message(&$handler(core, call.message().await?).await?)),)*
+                path => Err(unknown_method(path, |_| true)),
+            }
+        }
+    };
+}
+
+unary_methods! {
+    "/pdpb.PD/GetMembers" => cluster::get_members,
+    "/pdpb.PD/GetClusterInfo" => cluster::get_cluster_info,
+    "/pdpb.PD/IsBootstrapped" => cluster::is_bootstrapped,
+    "/pdpb.PD/AllocID" => cluster::alloc_id,
+    "/pdpb.PD/GetStore" => cluster::get_store,
+    "/pdpb.PD/GetAllStores" => cluster::get_all_stores,
+    "/pdpb.PD/GetGCSafePoint" => cluster::get_gc_safe_point,
+    "/pdpb.PD/UpdateGCSafePoint" => cluster::update_gc_safe_point,
+    "/pdpb.PD/UpdateServiceGCSafePoint" => cluster::update_service_gc_safe_point,
+    "/pdpb.PD/GetMinTS" => tso::get_min_ts,
+    "/pdpb.PD/GetExternalTimestamp" => tso::get_external_timestamp,
+    "/pdpb.PD/SetExternalTimestamp" => tso::set_external_timestamp,
+    "/pdpb.PD/GetRegion" => regions::get_region,
+    "/pdpb.PD/GetPrevRegion" => regions::get_prev_region,
+    "/pdpb.PD/GetRegionByID" => regions::get_region_by_id,
+    "/pdpb.PD/ScanRegions" => regions::scan_regions,
+    "/pdpb.PD/BatchScanRegions" => regions::batch_scan_regions,
+    "/pdpb.PD/SplitRegions" => regions::split_regions,
+    "/pdpb.PD/ScatterRegion" => regions::scatter_region,
+    "/pdpb.PD/SplitAndScatterRegions" => regions::split_and_scatter_regions,
+    "/pdpb.PD/GetOperator" => regions::get_operator,
+    "/keyspacepb.Keyspace/LoadKeyspace" => keyspaces::load_keyspace,
+    "/keyspacepb.Keyspace/GetAllKeyspaces" => keyspaces::get_all_keyspaces,
+    "/keyspacepb.Keyspace/UpdateKeyspaceState" => keyspaces::update_keyspace_state,
+}
+
+impl Service for PdService {
+    fn spec(&self) -> ServiceSpec {
+        pd_service_spec()
+    }
+
+    fn call(self: Arc<Self>, mut call: GrpcCall) -> CallFuture {
+        Box::pin(async move {
+            let core = &self.agent.core;
+            if call.method().path == TSO {
+                return Ok(CallReply::stream(tso::stream(Arc::clone(core), call.messages())));
+            }
+            unary(core, &mut call).await
+        })
+    }
+
+    fn http(
+        self: Arc<Self>,
+        _: Arc<ClientConnection>,
+        request: Request<RequestBody>,
+    ) -> HttpFuture {
+        Box::pin(async move { http::serve(&self.agent.core, request).await })
+    }
+
+    fn is_blocking_http(&self, path: &str) -> bool {
+        path == "/pd/api/v1/operators"
+    }
+}
+
+impl From<PdError> for Status {
+    /// The Go client looks for another member when it reads "not leader".
+    fn from(error: PdError) -> Self {
+        match error {
+            PdError::Invalid(why) => Self::invalid_argument(why),
+            PdError::Unavailable(_) | PdError::Stopped => {
+                Self::unavailable(format!("not leader: {error}"))
+            }
+        }
+    }
+}
+
+/// The header of a reply, after a check of the request's. A request may leave the cluster open.
+fn checked(core: &Core, request: Option<&RequestHeader>) -> Result<Option<ResponseHeader>, Status> {
+    let (own, asked) = (core.config.cluster_id, request.map_or(0, |header| header.cluster_id));
+    if asked != 0 && asked != own {
+        let why = format!("mismatch cluster id, need {own} but got {asked}");
+        return Err(Status::failed_precondition(why));
+    }
+    Ok(Some(ResponseHeader { cluster_id: own, error: None }))
+}
+
+/// The header of a reply that reports an error.
+fn failed(core: &Core, kind: ErrorType, message: String) -> ResponseHeader {
+    let error = Some(pdpb::Error { r#type: kind.into(), message });
+    ResponseHeader { cluster_id: core.config.cluster_id, error }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_tikv_proto::methods;
+
+    use super::*;
+
+    #[test]
+    fn served_methods_have_the_names_of_the_protocol() {
+        for spec in UNARY.iter().chain([&TSO]).map(|path| MethodSpec::unary(path)) {
+            let names = if spec.service() == "pdpb.PD" { methods::PD } else { methods::KEYSPACE };
+            assert!(names.contains(&spec.name()), "{}", spec.path);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The route of `quorate ctl store recover`: `GET` plans, and `POST` also takes steps.
+
+use std::sync::Arc;
+
+use quorate_tikv_region::{PLACEMENT_REGION, RecoveredRange, RecoverySource};
+use serde_json::{Value, json};
+
+use super::json::hex;
+use crate::{
+    PdError,
+    agent::{Core, RecoveryOutcome, RecoveryRequest},
+};
+
+/// The plan as it was before this call's steps, or why there is none yet.
+pub(super) async fn recover(core: &Arc<Core>, request: &RecoveryRequest) -> Result<Value, PdError> {
+    let RecoveryOutcome { survivors, retires, plan } = match core.recover(request).await {
+        Err(PdError::Unavailable(why)) => return Ok(json!({ "state": "waiting", "why": why })),
+        outcome => outcome?,
+    };
+    if let Some(region) = plan.waits_for.first().filter(|_| plan.steps.is_empty()) {
+        let why = format!("a replica of region {region} has to catch up first");
+        return Ok(json!({ "state": "waiting", "why": why }));
+    }
+    Ok(json!({
+        "state": if plan.is_empty() { "whole" } else { "planned" },
+        "survivors": survivors,
+        "retires": retires,
+        "ranges": plan.ranges.iter().map(range).collect::<Value>(),
+    }))
+}
+
+fn range(range: &RecoveredRange) -> Value {
+    let is_placement = range.region == Some(PLACEMENT_REGION);
+    let (source, loss) = match range.source {
+        RecoverySource::Survivor if is_placement => {
+            ("survivor", "changes of keyspaces and settings that reached only lost stores")
+        }
+        RecoverySource::Survivor => ("survivor", "writes that reached only lost stores"),
+        RecoverySource::Damaged => {
+            ("damaged", "writes that this replica lacks, and keys that it cannot read")
+        }
+        RecoverySource::Outdated => ("outdated", "all writes since a split or a merge"),
+        RecoverySource::Nothing if is_placement => (
+            "nothing",
+            "the list of keyspaces, whose data stays: create them again in their old order",
+        ),
+        RecoverySource::Nothing => ("nothing", "all its data, which only a restore brings back"),
+    };
+    json!({
+        "region": range.region,
+        "is_placement": is_placement,
+        "start_key": hex(&range.start),
+        "end_key": hex(&range.end),
+        "store": range.store,
+        "source": source,
+        "may_lose": loss,
+    })
+}

@@ -1,0 +1,79 @@
+//! Why a request failed, and why a store stops.
+
+use std::path::PathBuf;
+
+use quorate_node::LogError;
+use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId};
+
+/// Why a request failed. It has no effect, now or later, unless the error is `Undetermined`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RegionError {
+    /// This store has no replica of the region.
+    #[error("this store has no replica of the region")]
+    NotFound,
+    /// This store's replica does not lead. It names the leader, if it knows one.
+    #[error("this store does not lead the region")]
+    NotLeader(Option<ReplicaId>),
+    /// The route names another epoch. It lists the region and its left neighbour as they are here.
+    #[error("the region's epoch has changed")]
+    EpochChanged(Vec<RegionDescriptor>),
+    /// The route names another term than the one in which this replica leads.
+    #[error("the region has had an election")]
+    TermChanged,
+    /// A merge or another change of the region has to end first.
+    #[error("the region is being split, merged or moved")]
+    Changing,
+    /// The store has too many requests.
+    #[error("the store has too many requests")]
+    Overloaded,
+    /// The command is over [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX).
+    #[error("a command of {0} bytes is too large")]
+    TooLarge(usize),
+    /// The order can't be carried out.
+    #[error("{0}")]
+    Invalid(&'static str),
+    /// This replica's data is damaged. It is being replaced if the region has others.
+    #[error("this replica's data is damaged")]
+    Damaged,
+    /// The request may have taken effect or may yet: leadership was lost, the store stopped, or a
+    /// move was replaced or took too long.
+    #[error("the outcome is unknown")]
+    Undetermined,
+}
+
+/// Why a store can't start or can't go on.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The engine failed.
+    #[error(transparent)]
+    Engine(#[from] quorate_engine::Error),
+    /// The log failed.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// The directory is another store's, or a part of it is missing.
+    #[error("{}: {what}", dir.display())]
+    Directory {
+        /// The store's directory.
+        dir: PathBuf,
+        /// What is wrong with it.
+        what: String,
+    },
+    /// A region's record or log breaks an invariant.
+    #[error("region {region}: {what}")]
+    Region {
+        /// The region.
+        region: RegionId,
+        /// What does not hold.
+        what: String,
+    },
+    /// A thread could not start, or has panicked.
+    #[error("{0}")]
+    Thread(String),
+}
+
+impl StoreError {
+    pub(crate) fn of_region(region: RegionId, what: impl std::fmt::Display) -> Self {
+        Self::Region { region, what: what.to_string() }
+    }
+}

@@ -1,0 +1,244 @@
+//! The way into a store from any thread.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use bytes::Bytes;
+use quorate_engine::{Batch, View};
+use quorate_tikv_region::{
+    RecoveryStep, RegionDescriptor, RegionEpoch, RegionId, StoreId, SurvivingReplica,
+};
+
+use super::{
+    Inbox, Input, MachineReply, RegionError, RegionOrder, RegionRoute, RegionView, Request,
+    Responder, StoreWaker,
+};
+use crate::{RegionStore, StoreError, wire::entry};
+
+/// The largest command: an entry of TiKV's 8 MiB, and room for what the leader adds.
+pub const COMMAND_BYTES_MAX: usize = 9 << 20;
+
+/// What the transport knows of another store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkEvent {
+    /// It is connected.
+    Up,
+    /// The connection is lost, with the packets on it.
+    Down,
+    /// Its process has ended. Its regions elect new leaders without waiting for a timeout.
+    Gone,
+}
+
+/// A store's gauges, refreshed about once an election timeout, and its counters since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreStats {
+    /// Replicas on the store.
+    pub replicas: u64,
+    /// Those that lead.
+    pub leaders: u64,
+    /// Those with damaged data.
+    pub damaged_replicas: u64,
+    /// Bytes of the engine's files.
+    pub engine_bytes: u64,
+    /// Bytes of the entries in the log.
+    pub log_bytes: u64,
+    /// How far compaction lags, from 0 to 1,000.
+    pub write_pressure: u16,
+    /// Commands applied.
+    pub commands_applied: u64,
+    /// Regions made by splits.
+    pub splits: u64,
+    /// Merges committed.
+    pub merges: u64,
+    /// Merges aborted.
+    pub merges_aborted: u64,
+    /// Snapshots that another store took.
+    pub snapshots_sent: u64,
+    /// Snapshots installed.
+    pub snapshots_installed: u64,
+    /// Replicas removed, other than by a merge's commit.
+    pub replicas_removed: u64,
+    /// Unreadable ranges taken from another replica.
+    pub ranges_patched: u64,
+    /// Checksums compared with another replica's.
+    pub checksums_compared: u64,
+    /// Those that differed.
+    pub checksums_differed: u64,
+    /// Packets and messages that were malformed.
+    pub packets_refused: u64,
+}
+
+/// Makes requests of a store. No call waits.
+///
+/// Each callback runs exactly once, usually inside a round of the store, so it must be short. It
+/// may also run before the call returns. A request that meets an election, a split or a merge waits
+/// for [`StoreConfig::hold_time`](crate::StoreConfig::hold_time) before it is refused.
+#[derive(Clone, Debug)]
+pub struct StoreHandle {
+    inbox: Arc<Inbox>,
+}
+
+impl StoreHandle {
+    pub(crate) fn new(inbox: Arc<Inbox>) -> Self {
+        Self { inbox }
+    }
+
+    /// This store.
+    pub fn store(&self) -> StoreId {
+        self.inbox.store
+    }
+
+    /// The cluster's feature level. A command or message that an earlier release cannot read waits
+    /// for its level. A store that was told no level has no earlier release beside it.
+    pub fn feature_level(&self) -> u8 {
+        self.inbox.feature_level.load(Relaxed)
+    }
+
+    /// Tells the store the cluster's feature level: before its first round, and when it rises.
+    pub fn set_feature_level(&self, level: u8) {
+        self.inbox.feature_level.store(level, Relaxed);
+    }
+
+    /// Tells the store how full its disk is. A full store takes no new replica, and hurries to give
+    /// back the space of deleted rows and of its log.
+    pub fn set_disk_level(&self, level: quorate_duties::DiskLevel) {
+        *self.inbox.disk_level.lock() = level;
+    }
+
+    /// Replaces [`StoreConfig::split_bytes`](crate::StoreConfig::split_bytes) from the next sweep on.
+    pub fn set_split_bytes(&self, bytes: u64) {
+        self.inbox.split_bytes.store(bytes, Relaxed);
+    }
+
+    /// Replicates `command` and applies it, if the region then still has the route's version.
+    ///
+    /// While this store leads in the term of the proposal, there is no timeout and `done` is called
+    /// only once the outcome is visible to reads. A lock that is held until `done` therefore covers
+    /// every read of that term that could miss the write.
+    pub fn write(
+        &self,
+        route: RegionRoute,
+        command: &[u8],
+        done: impl FnOnce(Result<MachineReply, RegionError>) + Send + 'static,
+    ) {
+        if command.len() > COMMAND_BYTES_MAX {
+            return done(Err(RegionError::TooLarge(command.len())));
+        }
+        self.request(command.len(), done, |responder| {
+            let sequence = self.inbox.next_sequence();
+            let entry = entry::seal_write(self.store(), sequence, route.version, command);
+            Request::Write { route, sequence, entry, responder }
+        });
+    }
+
+    /// Gets a view for a linearizable read. Nothing is written.
+    pub fn read(
+        &self,
+        route: RegionRoute,
+        done: impl FnOnce(Result<RegionView, RegionError>) + Send + 'static,
+    ) {
+        self.request(0, done, |responder| Request::Read { route, responder });
+    }
+
+    /// Changes a region that this store leads, if it has exactly this epoch.
+    pub fn order(
+        &self,
+        region: RegionId,
+        epoch: RegionEpoch,
+        order: RegionOrder,
+        done: impl FnOnce(Result<Vec<RegionDescriptor>, RegionError>) + Send + 'static,
+    ) {
+        self.request(0, done, |responder| Request::Order { region, epoch, order, responder });
+    }
+
+    /// Lists the next replicas behind the region `after`, for a recovery. An empty page is the last.
+    pub fn survey(
+        &self,
+        after: RegionId,
+        done: impl FnOnce(Result<Vec<SurvivingReplica>, RegionError>) + Send + 'static,
+    ) {
+        self.in_round(done, move |store| store.survey(after).map(Ok));
+    }
+
+    /// Takes a step of a recovery, which overrules Raft: every store that the plan counts as lost
+    /// must be cut off for good. `rows` sees the engine, and its writes are durable together with
+    /// the region's new members. A step that no longer fits is refused as `Changing`.
+    pub fn recover(
+        &self,
+        step: RecoveryStep,
+        rows: impl FnOnce(&dyn View) -> Result<Batch, quorate_engine::Error> + Send + 'static,
+        done: impl FnOnce(Result<(), RegionError>) + Send + 'static,
+    ) {
+        self.in_round(done, move |store| store.recover(step, Box::new(rows)));
+    }
+
+    /// Runs `put`, whose requests and packets for this store wake no thread. Waking one costs more
+    /// than a small round, so the caller can [run the round itself](StoreWaker::attend). There is
+    /// no waker if `put` queued nothing, or if a round is already on its way.
+    pub fn quietly<T>(&self, put: impl FnOnce() -> T) -> (T, Option<StoreWaker>) {
+        self.inbox.quietly(put)
+    }
+
+    /// Takes in a packet from another store's [`StoreNetwork`](crate::StoreNetwork).
+    pub fn receive(&self, from: StoreId, packet: Bytes) {
+        self.inbox.push(Input::Packet(from, packet));
+    }
+
+    /// Takes in news of the connection to another store. Stores count as up until told otherwise.
+    pub fn link(&self, store: StoreId, event: LinkEvent) {
+        self.inbox.push(Input::Link(store, event));
+    }
+
+    /// Sends a message of the program to the observer of a store, which may be this one. It may be
+    /// lost or repeated.
+    pub fn send(&self, to: StoreId, message: Bytes) {
+        self.inbox.push(Input::Send(to, message));
+    }
+
+    /// Shows the store a committed descriptor. It removes its replica if the descriptor excludes it.
+    pub fn learn(&self, region: RegionDescriptor) {
+        self.inbox.push(Input::Learn(region));
+    }
+
+    /// Lets a region that a client is asking for elect a leader ahead of idle ones.
+    pub fn hurry(&self, region: RegionId) {
+        self.inbox.push(Input::Hurry(region));
+    }
+
+    /// The regions whose replica was damaged at the last sweep.
+    pub fn damaged_regions(&self) -> Vec<RegionId> {
+        self.inbox.damaged.lock().iter().copied().collect()
+    }
+
+    /// The store's gauges and counters.
+    pub fn stats(&self) -> StoreStats {
+        *self.inbox.stats.lock()
+    }
+
+    /// Runs `work` in a full round. Its outer error stops the store.
+    fn in_round<T: 'static>(
+        &self,
+        done: impl FnOnce(Result<T, RegionError>) + Send + 'static,
+        work: impl FnOnce(&mut RegionStore) -> Result<Result<T, RegionError>, StoreError>
+        + Send
+        + 'static,
+    ) {
+        let Some(permit) = self.inbox.permit(0) else { return done(Err(RegionError::Overloaded)) };
+        let responder = Responder::new(Box::new(done), permit);
+        let run = move |store: &mut RegionStore| work(store).map(|it| responder.respond(it));
+        self.inbox.push(Input::Completed(Box::new(run)));
+    }
+
+    fn request<T>(
+        &self,
+        bytes: usize,
+        done: impl FnOnce(Result<T, RegionError>) + Send + 'static,
+        make: impl FnOnce(Responder<T>) -> Request,
+    ) {
+        match self.inbox.permit(bytes) {
+            Some(permit) => {
+                self.inbox.push(Input::Request(make(Responder::new(Box::new(done), permit))));
+            }
+            None => done(Err(RegionError::Overloaded)),
+        }
+    }
+}

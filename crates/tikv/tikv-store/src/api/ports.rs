@@ -1,0 +1,152 @@
+//! What a store needs from its program. A server and a simulator fill these ports differently.
+
+use std::{any::Any, fmt, sync::Arc};
+
+use bytes::Bytes;
+use quorate_engine::{Staged, Table};
+use quorate_lsm::RangeSize;
+use quorate_raft::{Index, Term};
+use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId, StoreId};
+use quorate_vfs::Vfs;
+
+/// A command's result, for the store that proposed it. The proposer knows its type.
+pub type MachineReply = Box<dyn Any + Send>;
+
+/// The state machine of all regions. It keeps no state outside the engine.
+pub trait RegionMachine: fmt::Debug + Send + Sync {
+    /// The tables of `region`: one list for the placement region, and one for all others. A region
+    /// owns its key range in each of its tables; the placement region owns its tables whole. Names
+    /// that begin with `store.` are taken. The order is part of the snapshot format: add at the end.
+    fn tables(&self, region: RegionId) -> &'static [Table];
+
+    /// Applies a command. Every replica must write the same, and only inside `region`.
+    ///
+    /// [`Corrupt`](quorate_engine::Error::Corrupt) costs this replica, which is then replaced. Any
+    /// other error stops the store.
+    fn apply(
+        &self,
+        region: &RegionDescriptor,
+        command: &Bytes,
+        state: &mut Staged,
+    ) -> Result<MachineReply, quorate_engine::Error>;
+
+    /// A key near `key` of `table` at which a region may end.
+    fn boundary(&self, table: Table, key: &[u8]) -> Vec<u8>;
+}
+
+/// Which connection a packet takes. Packets of one lane should arrive in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PacketLane {
+    /// Votes, heartbeats and acknowledgements.
+    Urgent,
+    /// Entries and snapshots.
+    Bulk,
+}
+
+/// The way to the other stores. Packets may be lost, repeated or delayed, but not changed.
+pub trait StoreNetwork: fmt::Debug + Send + Sync {
+    /// Sends without waiting, and says whether the packet was taken. `to` is never this store.
+    fn send(&self, to: StoreId, lane: PacketLane, packet: Bytes) -> bool;
+}
+
+/// Work outside the coordinator.
+pub type StoreJob = Box<dyn FnOnce() + Send>;
+
+/// Kinds of jobs. A job must not wait behind one of another kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum JobKind {
+    /// Appends to the log and syncs it.
+    Log,
+    /// Writes a memtable to files.
+    Flush,
+    /// One step of the engine's compaction.
+    Compaction,
+    /// Reads or writes one chunk of a snapshot.
+    Snapshot,
+    /// Reads a region for its checksum.
+    Checksum,
+}
+
+/// Runs jobs.
+pub trait Executor: fmt::Debug + Send + Sync {
+    /// Runs `job` later, outside the coordinator's round.
+    fn spawn(&self, kind: JobKind, job: StoreJob);
+
+    /// Runs all `jobs`, side by side if it can, and returns when they are done.
+    fn join(&self, jobs: Vec<StoreJob>) {
+        for job in jobs {
+            job();
+        }
+    }
+}
+
+/// A replica as placement needs to know it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RegionStatus {
+    /// The region as this replica has applied it.
+    pub descriptor: Arc<RegionDescriptor>,
+    /// This store's replica.
+    pub replica: ReplicaId,
+    /// The leader of `term`, if this replica knows one.
+    pub leader: Option<ReplicaId>,
+    /// The latest term that it has seen.
+    pub term: Term,
+    /// Whether the region takes part in a merge.
+    pub is_merging: bool,
+    /// The region's estimated size. Only a leader measures it, and not at once after a change.
+    pub size: Option<RangeSize>,
+    /// Where to split the region, if it is too large.
+    pub split_key: Option<Bytes>,
+}
+
+impl RegionStatus {
+    /// Whether this store's replica leads.
+    pub fn leads(&self) -> bool {
+        self.leader == Some(self.replica)
+    }
+}
+
+/// Something that happened on a store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreEvent {
+    /// A replica is new or has changed. The first round reports all. A split's regions, and a
+    /// merge's target with the source's removal, come in one call.
+    Changed(RegionStatus),
+    /// This store no longer has a replica of the region.
+    Removed(RegionId),
+    /// What a store gave to [`StoreHandle::send`](crate::StoreHandle::send).
+    Message(StoreId, Bytes),
+    /// A replica's data is damaged, for the given reason.
+    Damaged(RegionId, String),
+    /// Two replicas have different data at the same index.
+    Diverged {
+        /// The region.
+        region: RegionId,
+        /// The index.
+        index: Index,
+        /// The stores of the two replicas.
+        stores: [StoreId; 2],
+    },
+}
+
+/// Is told what happens on a store.
+pub trait StoreObserver: fmt::Debug + Send + Sync {
+    /// The events of one round. It runs inside that round, on any thread, so it must be short and
+    /// must not wait for a request. It may make one.
+    fn observe(&self, events: Vec<StoreEvent>);
+}
+
+/// The ports of one store.
+#[derive(Clone, Debug)]
+pub struct StoreEnv {
+    /// Its disk.
+    pub vfs: Arc<dyn Vfs>,
+    /// The state machine.
+    pub machine: Arc<dyn RegionMachine>,
+    /// The other stores.
+    pub network: Arc<dyn StoreNetwork>,
+    /// Where jobs run.
+    pub executor: Arc<dyn Executor>,
+    /// Placement's agent on this store.
+    pub observer: Arc<dyn StoreObserver>,
+}

@@ -1,0 +1,307 @@
+//! Messages from and to other stores: finding their replica, and answering for one that is not here.
+
+use quorate_node::{Entry, NodeEvent, PeerMessage};
+use quorate_raft::{Message, NodeId};
+use quorate_tikv_region::{MergeState, RegionId, ReplicaId, StoreId};
+
+use super::{Health, RegionStore, Removal, nanos};
+use crate::{
+    LinkEvent, StoreError, StoreEvent,
+    disk::records::{self, Tombstone},
+    wire::{StoreMessage, WireEntry, decode_packet},
+};
+
+/// For so many heartbeat intervals after a write, its region counts as busy. Fewer than the eight
+/// after which a leader falls quiet, so the heartbeat that says so is never left out.
+const BUSY_HEARTBEATS: u64 = 4;
+
+impl RegionStore {
+    pub(super) fn receive(&mut self, from: StoreId, packet: &[u8]) -> Result<(), StoreError> {
+        match decode_packet(packet) {
+            Ok(messages) => self.receive_all(from, messages),
+            Err(error) => {
+                self.refuse_message(from, &error);
+                Ok(())
+            }
+        }
+    }
+
+    pub(super) fn receive_all(
+        &mut self,
+        from: StoreId,
+        messages: Vec<StoreMessage>,
+    ) -> Result<(), StoreError> {
+        self.known.extend((from != self.id).then_some(from));
+        messages.into_iter().try_for_each(|message| self.dispatch(from, message))
+    }
+
+    /// Tells a region that a copy of its entries is durable, and leaves out the heartbeats with
+    /// which its leader would announce a commit at once. Followers serve no clients, so they can
+    /// learn of a committed write with the next append or periodic heartbeat. That halves the
+    /// messages of a lone write.
+    pub(super) fn step_acknowledgement(&mut self, region: RegionId, event: NodeEvent) {
+        let before = self.effects.send.len();
+        self.step(event);
+        if self.effects.send.len() > before && self.commits_only_writes(region) {
+            let is_notice = |(_, message): &mut (NodeId, PeerMessage)| {
+                matches!(
+                    message,
+                    PeerMessage::Raft { message: Message::Heartbeat { quiesce: false, .. }, .. }
+                )
+            };
+            self.effects.send.extract_if(before.., is_notice).for_each(drop);
+        }
+    }
+
+    /// Whether the region is busy with writes, and no election, split, merge or move is under way
+    /// or has just ended: other stores should apply those promptly.
+    fn commits_only_writes(&self, region: RegionId) -> bool {
+        let interval_ns = nanos(self.config.heartbeat_interval);
+        self.replicas.get(region).is_some_and(|replica| {
+            self.now.since(replica.wrote_at) < BUSY_HEARTBEATS * interval_ns
+                && self.now.since(replica.changed_at) >= interval_ns
+                && replica.applied.term == replica.term
+                && replica.pending_admin.is_none()
+                && replica.merge == MergeState::Idle
+                && !self.upkeep.is_moving(region)
+        })
+    }
+
+    /// Counts a malformed message. The log gets the first, and then ever fewer.
+    pub(crate) fn refuse_message(&mut self, from: StoreId, why: &dyn std::fmt::Display) {
+        self.stats.packets_refused += 1;
+        if self.stats.packets_refused.is_power_of_two() {
+            tracing::warn!(store = %from, %why, "refused a store's message");
+        }
+    }
+
+    pub(super) fn link(&mut self, store: StoreId, event: LinkEvent) {
+        let node = store.node();
+        if event == LinkEvent::Up {
+            self.down.remove(&store);
+            self.known.insert(store);
+        } else {
+            self.down.insert(store);
+            self.drop_transfers_with(store);
+        }
+        self.step(match event {
+            LinkEvent::Up => NodeEvent::PeerUp { node },
+            LinkEvent::Down => NodeEvent::PeerDown { node },
+            LinkEvent::Gone => NodeEvent::PeerGone { node },
+        });
+    }
+
+    /// Queues a message of the node. Proposals are never forwarded, so it has only these two kinds.
+    pub(super) fn post(&mut self, to: NodeId, message: PeerMessage) {
+        let to = ReplicaId::from(to);
+        if let PeerMessage::Raft { group, message } = message {
+            // An absorbed region's group lingers without a replica, and stays silent.
+            if let Some(replica) = self.replicas.get(group.into()) {
+                if matches!(message, Message::TimeoutNow { .. }) {
+                    self.requests.successors.insert(replica.region(), to);
+                }
+                let message =
+                    message.map_entries(|all| all.into_iter().map(WireEntry::from).collect());
+                let (region, from) = (replica.region(), replica.id);
+                self.outbox.push(to.store(), StoreMessage::Raft { region, from, to, message });
+            }
+        } else if message == PeerMessage::Alive {
+            self.outbox.push(to.store(), StoreMessage::Alive);
+        }
+    }
+
+    /// Asks the members that this replica knows of whether it is still one of them.
+    pub(crate) fn query_members(&mut self, region: RegionId) {
+        let Some(replica) = self.replicas.get(region) else { return };
+        let mut members = replica.descriptor.members.members();
+        members.extend(
+            self.node.view(region.group()).iter().flat_map(|view| view.membership.members()),
+        );
+        members.extend(replica.leader.map(ReplicaId::member));
+        let stores = members.into_iter().map(|member| ReplicaId::from(member).store());
+        for store in stores.filter(|store| *store != self.id) {
+            self.outbox.push(store, StoreMessage::Query { region, replica: replica.id });
+        }
+    }
+
+    /// Asks any one store the same. While this store was away, the region may have left all the
+    /// members that this replica knows of, and only its later stores have the proof.
+    pub(crate) fn query_any_store(&mut self, region: RegionId) {
+        let choice = crc32c::crc32c(&self.now.0.wrapping_add(region.0).to_le_bytes()) as usize;
+        let store = choice.checked_rem(self.known.len()).and_then(|nth| self.known.iter().nth(nth));
+        if let Some((store, replica)) = store.zip(self.replicas.get(region))
+            && !self.down.contains(store)
+        {
+            self.outbox.push(*store, StoreMessage::Query { region, replica: replica.id });
+        }
+    }
+
+    fn dispatch(&mut self, from: StoreId, message: StoreMessage) -> Result<(), StoreError> {
+        match message {
+            StoreMessage::Alive => {
+                self.step(NodeEvent::Peer { from: from.node(), message: PeerMessage::Alive });
+            }
+            StoreMessage::Raft { region, from: sender, to, message }
+                if sender.store() == from && to.store() == self.id =>
+            {
+                let message = message.map_entries(|all| all.into_iter().map(Entry::from).collect());
+                self.receive_raft(region, sender, to, message)?;
+            }
+            StoreMessage::Absent { region, replica } if replica.store() == from => {
+                self.want_snapshot(region, replica);
+            }
+            StoreMessage::Query { region, replica } if replica.store() == from => {
+                self.tell_if_removed(region, replica)?;
+            }
+            StoreMessage::Damaged { region, replica } if replica.store() == from => {
+                self.note_damage_report(region, replica);
+            }
+            StoreMessage::LogFull { region, replica } if replica.store() == from => {
+                self.note_full_log(region, replica);
+            }
+            StoreMessage::Probe { region, replica } if replica.store() == self.id => {
+                self.tell_if_absent(from, region, replica)?;
+            }
+            StoreMessage::Raft { .. }
+            | StoreMessage::Probe { .. }
+            | StoreMessage::Absent { .. }
+            | StoreMessage::Query { .. }
+            | StoreMessage::LogFull { .. }
+            | StoreMessage::Damaged { .. } => {
+                self.refuse_message(from, &"it names a replica of another store");
+            }
+            StoreMessage::Removed { region, replica, is_merged } => {
+                if self.replicas.get(region).is_some_and(|own| own.id == replica) {
+                    self.remove(
+                        region,
+                        if is_merged { Removal::Merged } else { Removal::Excluded },
+                    )?;
+                }
+            }
+            StoreMessage::MergeRequest { intent, is_aborted } => {
+                self.serve_merge_request(from, &intent, is_aborted)?;
+            }
+            StoreMessage::SourceFrozen(attempt) => self.source_frozen(from, attempt),
+            StoreMessage::SourceReleased(attempt) => self.source_released(attempt),
+            StoreMessage::SnapshotOffer { transfer, offer } => {
+                self.receive_offer(from, transfer, *offer)?;
+            }
+            StoreMessage::SnapshotChunk { transfer, number, chunk } => {
+                self.receive_chunk(from, transfer, number, chunk);
+            }
+            StoreMessage::SnapshotReply { transfer, reply } => {
+                self.receive_snapshot_reply(from, transfer, reply);
+            }
+            StoreMessage::Checksum { region, index, checksum } => {
+                self.compare_checksum(from, region, index, checksum);
+            }
+            StoreMessage::PatchWanted(span) => self.serve_patch(from, &span),
+            StoreMessage::Patch(patch) => self.receive_patch(from, &patch)?,
+            StoreMessage::Program(message) => self.events.push(StoreEvent::Message(from, message)),
+        }
+        Ok(())
+    }
+
+    fn receive_raft(
+        &mut self,
+        region: RegionId,
+        from: ReplicaId,
+        to: ReplicaId,
+        message: Message<Vec<Entry>>,
+    ) -> Result<(), StoreError> {
+        let is_vote = matches!(message, Message::RequestVote { .. });
+        let is_acknowledgement = matches!(message, Message::AppendEntriesReply { .. });
+        let own = self.replicas.get_mut(region).map(|replica| {
+            if let (Health::Stalled, Message::AppendEntries { entries, .. }) =
+                (replica.health, &message)
+            {
+                replica.unapplied_bytes +=
+                    entries.iter().map(|it| u64::from(it.meta.bytes)).sum::<u64>();
+            }
+            (replica.id, replica.is_running())
+        });
+        let message = PeerMessage::Raft { group: region.group(), message };
+        if (is_vote || own.is_none()) && self.tell_if_removed(region, from)? {
+            return Ok(());
+        }
+        match own {
+            Some((id, true)) if id == to && is_acknowledgement => {
+                self.step_acknowledgement(region, NodeEvent::Peer { from: from.member(), message });
+            }
+            Some((id, true)) if id == to => {
+                self.step(NodeEvent::Peer { from: from.member(), message });
+            }
+            Some((id, false)) if id == to => {
+                self.wake(region, false)?;
+                if self.replicas.get(region).is_some_and(super::RegionReplica::is_running) {
+                    self.step(NodeEvent::Peer { from: from.member(), message });
+                } else if is_vote {
+                    self.lifecycle.keep_vote(from, to, message);
+                }
+            }
+            // A store gets a second replica only after the removal of its first is committed.
+            Some((id, _)) if id < to => self.remove(region, Removal::Excluded)?,
+            Some(_) => {}
+            None => {
+                if self.tell_if_absent(from.store(), region, to)? && is_vote {
+                    self.lifecycle.keep_vote(from, to, message);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks `other` for a snapshot if this store never had `replica`. Says whether it has asked.
+    fn tell_if_absent(
+        &mut self,
+        other: StoreId,
+        region: RegionId,
+        replica: ReplicaId,
+    ) -> Result<bool, StoreError> {
+        let is_absent = self.replicas.get(region).is_none()
+            && !records::tombstone(&*self.engine.view, region)?
+                .is_some_and(|it| it.covers(replica));
+        if is_absent {
+            self.outbox.push(other, StoreMessage::Absent { region, replica });
+        }
+        Ok(is_absent)
+    }
+
+    /// Asks for the members that a quiet leader has left behind. One that exists wakes the leader
+    /// by itself, but a store that missed a split or a snapshot knows nothing of the region.
+    pub(crate) fn probe_members(&mut self, region: RegionId) {
+        let Some(view) = self.node.view(region.group()).filter(|view| view.is_quiet) else {
+            return;
+        };
+        let behind = view.peers().filter(|peer| peer.match_index < view.last.index);
+        for replica in behind.map(|peer| ReplicaId::from(peer.node)) {
+            if !self.down.contains(&replica.store()) {
+                self.outbox.push(replica.store(), StoreMessage::Probe { region, replica });
+            }
+        }
+    }
+
+    /// Tells another store's replica that it is removed, if this store has proof. Says whether it has.
+    fn tell_if_removed(
+        &mut self,
+        region: RegionId,
+        replica: ReplicaId,
+    ) -> Result<bool, StoreError> {
+        let removal = match self.replicas.get(region) {
+            Some(own) if own.removal == Some(Removal::Merged) => Some(Removal::Merged),
+            Some(own) => own.descriptor.excludes(replica).then_some(Removal::Excluded),
+            None => match records::tombstone(&*self.engine.view, region)? {
+                Some(Tombstone::Merged) => Some(Removal::Merged),
+                Some(Tombstone::Removed { last_known, .. }) => {
+                    last_known.excludes(replica).then_some(Removal::Excluded)
+                }
+                None => None,
+            },
+        };
+        if let Some(removal) = removal {
+            let is_merged = removal == Removal::Merged;
+            self.outbox.push(replica.store(), StoreMessage::Removed { region, replica, is_merged });
+        }
+        Ok(removal.is_some())
+    }
+}

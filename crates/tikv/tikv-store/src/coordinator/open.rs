@@ -1,0 +1,233 @@
+//! Opening a store: making its engine and its log agree again after a crash.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+};
+
+use quorate_engine::{Batch, Durability, Engine};
+use quorate_lsm::Lsm;
+use quorate_node::{GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig, NodeEffects};
+use quorate_raft::{
+    EntryKind, EntryMeta, EntryRange, GroupId, HardState, Index, Membership, NodeId, SnapshotMeta,
+    Term,
+};
+use quorate_storage::Wal;
+use quorate_tikv_region::{RegionDescriptor, RegionId, RegionState, ReplicaId};
+
+use super::{
+    ORIGIN, Phase, RegionReplica, RegionStore, Replicas,
+    lifecycle::{BIRTH, Lifecycle, group_start},
+    nanos,
+    requests::Requests,
+    spare_heartbeats::SpareHeartbeats,
+};
+use crate::{
+    StoreConfig, StoreEnv, StoreError, StoreIdentity, StoreStats,
+    api::Inbox,
+    disk::{
+        LogWrite, SharedEngine, SharedLog,
+        records::{self, ReplicaRecord},
+    },
+    snapshot::Transfers,
+    upkeep::Upkeep,
+    wire::Outbox,
+};
+
+/// A group that is in every store's log from its start, so that a lost log is told from a new one.
+const SENTINEL: GroupId = GroupId(0);
+/// The sentinel's term once the engine has its identity, so that a lost engine is told from a crash
+/// during the founding.
+const FOUNDED: Term = Term(2);
+
+type Logs = BTreeMap<GroupId, GroupLog<EntryMeta>>;
+
+impl RegionStore {
+    /// Opens the store in `dir`, or makes it. A new store gets a replica of each of the `founding`
+    /// regions that names it; an existing one ignores them. `seed` must differ at each start.
+    ///
+    /// A store whose whole directory is lost can't be told from a new one here, and must not come
+    /// back under its old id: it would have forgotten its votes.
+    pub fn open(
+        dir: &Path,
+        identity: StoreIdentity,
+        founding: &[RegionDescriptor],
+        config: StoreConfig,
+        env: StoreEnv,
+        seed: u64,
+    ) -> Result<Self, StoreError> {
+        let refuse = |what: String| StoreError::Directory { dir: dir.to_owned(), what };
+        let id = identity.store;
+        if !id.is_valid() {
+            return Err(refuse(format!("{id} is not a valid store id")));
+        }
+        let (mut wal, mut logs) =
+            Wal::open(Arc::clone(&env.vfs), &dir.join("wal"), config.wal.clone())?;
+        let mut lsm = Lsm::open(Arc::clone(&env.vfs), &dir.join("engine"), config.engine.clone())?;
+        let sentinel = logs.remove(&SENTINEL).map(|log| log.hard_state.term);
+        let found = records::identity(&*lsm.view()?)?;
+        match found {
+            Some(found) if found != identity => {
+                return Err(refuse(format!(
+                    "it holds store {} of cluster {:x}, not store {id} of cluster {:x}",
+                    found.store, found.cluster, identity.cluster
+                )));
+            }
+            Some(_) if sentinel.is_none() => {
+                return Err(refuse("the store's log is missing".into()));
+            }
+            None if sentinel == Some(FOUNDED) || !logs.is_empty() => {
+                return Err(refuse("the store's engine is missing".into()));
+            }
+            Some(_) => {}
+            None => found_store(&mut wal, &mut lsm, identity, founding)?,
+        }
+        if sentinel != Some(FOUNDED) {
+            write_sentinel(&mut wal, FOUNDED)?;
+        }
+        let engine = SharedEngine::new(lsm)?;
+        let mut upkeep = Upkeep::new(ORIGIN);
+        let replicas = recover(&engine, &mut wal, logs, &mut upkeep)?;
+        let node = Node::recover(node_config(&config, identity, seed), [], ORIGIN, seed);
+        let mut node = node.map_err(|error| refuse(error.to_string()))?;
+        let (mut log, mut effects) = (SharedLog::new(wal), NodeEffects::default());
+        let mut tuning = quorate_node::NodeTuning::default();
+        tuning.raft.waits_full_timeout = config.waits_full_timeout;
+        node.tune(ORIGIN, tuning, &mut log, &mut effects);
+        Ok(Self {
+            id,
+            inbox: Arc::new(Inbox::new(id, &config, seed)),
+            now: ORIGIN,
+            skipped_ns: 0,
+            node,
+            effects,
+            log,
+            outbox: Outbox::default(),
+            lifecycle: Lifecycle::new(replicas.iter().map(RegionReplica::region).collect()),
+            transfers: Transfers::default(),
+            events: Vec::new(),
+            stats: StoreStats::default(),
+            down: BTreeSet::new(),
+            known: BTreeSet::new(),
+            requests: Requests::default(),
+            spares: SpareHeartbeats::default(),
+            committed: Vec::new(),
+            postponed: Vec::new(),
+            spare_inputs: Vec::new(),
+            is_unfinished: true,
+            dir: dir.to_owned(),
+            config,
+            env,
+            engine,
+            replicas,
+            upkeep,
+            seed,
+        })
+    }
+}
+
+fn node_config(config: &StoreConfig, identity: StoreIdentity, seed: u64) -> NodeConfig {
+    let raft = quorate_raft::Config {
+        id: identity.store.node(),
+        heartbeat_interval_ns: nanos(config.heartbeat_interval),
+        election_timeout_ns: nanos(config.election_timeout),
+        adaptive_timeout: true,
+        quiesces: true,
+        ..quorate_raft::Config::default()
+    };
+    NodeConfig {
+        // A leader answers a proposal only with its outcome: see `StoreHandle::write`.
+        request_timeout_ns: 1 << 60,
+        // The inbox bounds requests, and a round applies all that it is handed.
+        apply_lag_max: u64::MAX,
+        apply_bytes_max: 8 << 20,
+        cache_bytes_max: 16 << 20,
+        node_of: |member| ReplicaId::from(member).store().node(),
+        wakes_per_heartbeat: Some(config.wakes_per_heartbeat),
+        shared_flight_bytes_max: config.flight_bytes_max,
+        ..NodeConfig::new(raft, seed)
+    }
+}
+
+/// The log first: an engine with an identity beside a log without the sentinel means a lost log.
+fn found_store(
+    wal: &mut Wal,
+    lsm: &mut Lsm,
+    identity: StoreIdentity,
+    founding: &[RegionDescriptor],
+) -> Result<(), StoreError> {
+    let mut batch = Batch::new();
+    records::put_identity(&mut batch, identity);
+    for region in founding {
+        if let Some(problem) = region.problem() {
+            return Err(StoreError::of_region(region.id, problem));
+        }
+        if let Some(replica) = region.replica_on(identity.store) {
+            let state = RegionState::new(region.clone());
+            let record = ReplicaRecord { replica, state, installed: BIRTH.index };
+            records::put_replica(&mut batch, &record, BIRTH);
+        }
+    }
+    write_sentinel(wal, BIRTH.term)?;
+    Ok(lsm.commit(batch, Durability::Durable)?)
+}
+
+fn write_sentinel(wal: &mut Wal, term: Term) -> Result<(), StoreError> {
+    let snapshot = &SnapshotMeta { last: BIRTH, membership: Membership::of_voters([NodeId(1)]) };
+    let hard_state = HardState { term, vote: None, commit: BIRTH.index };
+    wal.append(&[LogRecord::Install { group: SENTINEL, hard_state, snapshot }])?;
+    Ok(wal.sync()?)
+}
+
+/// Joins each record with its log, and drops the logs of removed replicas.
+fn recover(
+    engine: &SharedEngine,
+    wal: &mut Wal,
+    mut logs: Logs,
+    upkeep: &mut Upkeep,
+) -> Result<Replicas, StoreError> {
+    let (mut replicas, mut begun) = (Replicas::default(), Vec::new());
+    for (record, applied) in records::replicas(&*engine.view)? {
+        let mut replica = RegionReplica::new(record, applied, Phase::Running);
+        let region = replica.region();
+        if let Some(other) = replicas.overlapping(&replica.descriptor).first() {
+            return Err(StoreError::of_region(region, format!("it overlaps region {other}")));
+        }
+        let log = logs.remove(&region.group()).unwrap_or_default();
+        let (mut start, begin) = group_start(&replica, log)?;
+        start.memberships = read_memberships(&start, wal)?;
+        if !start.log.entries.is_empty() {
+            upkeep.logs.note_durable([(region, applied.index)].into());
+        }
+        begun.extend(begin);
+        replica.term = start.log.hard_state.term;
+        replica.phase = Phase::Dormant(Box::new(start));
+        replicas.insert(replica);
+    }
+    let mut repairs: Vec<LogRecord<'_>> = begun.iter().map(LogWrite::record).collect();
+    for group in logs.into_keys() {
+        if records::tombstone(&*engine.view, group.into())?.is_none() {
+            let what = "the log has it and the engine does not: they are not of the same time";
+            return Err(StoreError::of_region(group.into(), what));
+        }
+        repairs.push(LogRecord::Removed { group });
+    }
+    wal.append(&repairs)?;
+    wal.sync()?;
+    Ok(replicas)
+}
+
+fn read_memberships(start: &GroupStart, wal: &mut Wal) -> Result<Vec<Membership>, StoreError> {
+    let indexed = (start.log.base().index.0 + 1..).map(Index).zip(&start.log.entries);
+    let changes = indexed.filter(|(_, meta)| meta.kind == EntryKind::Membership);
+    let read = |(index, _): (Index, &EntryMeta)| {
+        let entries = wal.read(start.group, EntryRange { first: index, last: index }, u64::MAX)?;
+        let membership = entries.first().and_then(|entry| Membership::from_bytes(&entry.payload));
+        membership.ok_or_else(|| {
+            let what = format!("the membership entry at {index} can't be read");
+            StoreError::of_region(RegionId::from(start.group), what)
+        })
+    };
+    changes.map(read).collect()
+}

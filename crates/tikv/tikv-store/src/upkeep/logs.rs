@@ -1,0 +1,76 @@
+//! Cutting the regions' logs, within one budget for the store.
+//!
+//! Below half of the budget only idle regions are cut, and only while all their stores are up: a
+//! store that restarts then catches up from the log instead of from snapshots.
+
+use std::collections::BTreeMap;
+
+use quorate_node::NodeEvent;
+use quorate_raft::{Index, Mono};
+use quorate_tikv_region::{RegionId, ReplicaId};
+
+use crate::{RegionStore, coordinator::nanos};
+
+#[derive(Debug, Default)]
+pub(crate) struct UncutLogs {
+    /// The regions whose logs have entries that the engine holds durably, and up to where.
+    durable: BTreeMap<RegionId, Index>,
+    has_news: bool,
+    /// The engine's count of commits, and since when it has had it.
+    last_commit: (u64, Mono),
+}
+
+impl UncutLogs {
+    pub(crate) fn note_durable(&mut self, applied: BTreeMap<RegionId, Index>) {
+        self.has_news |= !applied.is_empty();
+        self.durable.extend(applied);
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        self.has_news
+    }
+}
+
+impl RegionStore {
+    /// Flushes an engine that has had no commit for a while, or that holds the log over its budget.
+    pub(super) fn flush_if_idle(&mut self) {
+        let (commits, since) = &mut self.upkeep.logs.last_commit;
+        if *commits != self.engine.commits {
+            (*commits, *since) = (self.engine.commits, self.now);
+        }
+        let is_idle = self.now.since(*since) >= nanos(self.config.idle_flush_delay);
+        self.engine.is_flush_wanted |=
+            is_idle || self.log.live_bytes > self.config.log_bytes_max / 4 * 3;
+    }
+
+    pub(super) fn cut_logs(&mut self) {
+        self.upkeep.logs.has_news = false;
+        let (live, budget) = (self.log.live_bytes, self.config.log_bytes_max);
+        let (is_tight, is_over) = (live > budget / 2 || self.disk_level().is_full(), live > budget);
+        let mut uncut = std::mem::take(&mut self.upkeep.logs.durable);
+        let share = budget / 4 / (uncut.len() as u64).max(1);
+        uncut.retain(|region, durable| {
+            let Some(replica) = self.replicas.get(*region) else { return false };
+            let has_all_stores = self.down.is_empty()
+                || replica.descriptor.replicas().all(|other| !self.down.contains(&other.store()));
+            let is_needed =
+                self.transfers.is_sending(*region) || self.upkeep.moves.contains_key(region);
+            if (!has_all_stores && !is_tight) || (is_needed && !is_over) {
+                return true;
+            }
+            let Some(view) = self.node.view(region.group()) else { return true };
+            let is_idle = self.is_idle(*region) && *durable >= view.last.index;
+            if !is_idle && !is_tight {
+                return true;
+            }
+            let reachable = view.peers().filter(|peer| {
+                !is_idle && !is_over && !self.down.contains(&ReplicaId::from(peer.node).store())
+            });
+            let index = reachable.map(|peer| peer.match_index).fold(*durable, Index::min);
+            let log_bytes_max = if is_idle { 0 } else { share };
+            self.step(NodeEvent::Checkpointed { group: region.group(), index, log_bytes_max });
+            !is_idle
+        });
+        self.upkeep.logs.durable = uncut;
+    }
+}

@@ -1,0 +1,92 @@
+//! Deletes all rows in a range. Each part removes whole keys from all tables, so no record is ever
+//! left without its value. Other commands may run between two parts.
+
+use bytes::Bytes;
+use quorate_engine::{Direction, Error, Table};
+use quorate_tikv_proto::kvrpcpb::{
+    DeleteRangeRequest, RawDeleteRangeRequest, UnsafeDestroyRangeRequest,
+};
+
+use crate::{
+    KeySpan,
+    command::{Evaluation, PART_ROWS_MAX},
+    failure::Fallible,
+    mvcc::versions::Versions,
+    raw::RawTable,
+    tables::{
+        DEFAULT, GARBAGE, LOCK, RAW_V2, RAW_V2_EXPIRY, WRITE, decode_key, row_key, scan_while,
+    },
+};
+
+/// The bytes that one part reads from a table. More than the values of a key's head and lock.
+const PART_BYTES_MAX: usize = 32 << 20;
+
+const TXN_TABLES: [Table; 4] = [WRITE, DEFAULT, LOCK, GARBAGE];
+
+pub(crate) fn raw(step: &mut Evaluation<'_>, request: &RawDeleteRangeRequest) -> Fallible<()> {
+    let table = RawTable::named(step.header.is_v2, &request.cf)?;
+    let tables: Vec<_> = table.expiry.into_iter().chain([table.rows]).collect();
+    Ok(delete_part(step, &tables, &table.span(&request.start_key, &request.end_key))?)
+}
+
+pub(crate) fn transactional(
+    step: &mut Evaluation<'_>,
+    request: &DeleteRangeRequest,
+) -> Fallible<()> {
+    if !request.notify_only {
+        delete_part(step, &TXN_TABLES, &KeySpan::encoded(&request.start_key, &request.end_key))?;
+    }
+    Ok(())
+}
+
+/// With API V2 the range may also be one of raw keys.
+pub(crate) fn destroy(
+    step: &mut Evaluation<'_>,
+    request: &UnsafeDestroyRangeRequest,
+) -> Fallible<()> {
+    let raw: &[Table] = if step.header.is_v2 { &[RAW_V2, RAW_V2_EXPIRY] } else { &[] };
+    let span = KeySpan::encoded(&request.start_key, &request.end_key);
+    Ok(delete_part(step, &[&TXN_TABLES, raw].concat(), &span)?)
+}
+
+fn delete_part(step: &mut Evaluation<'_>, tables: &[Table], span: &KeySpan) -> Result<(), Error> {
+    let mut span = span.intersection(step.range).starting_at(&step.header.resume_key);
+    let mut rows = Vec::new();
+    for &table in tables {
+        let (mut count, mut bytes, mut cut) = (0, 0, None);
+        scan_while(step.view, table, span.bounds(), Direction::Forward, |key, row| {
+            if count == PART_ROWS_MAX || bytes > PART_BYTES_MAX {
+                cut = Some(Bytes::copy_from_slice(row_key(table, key)));
+            } else {
+                (count, bytes) = (count + 1, bytes + row.len());
+                rows.push((table, Bytes::copy_from_slice(key)));
+            }
+            Ok::<_, Error>(cut.is_none())
+        })?;
+        if let Some(cut) = cut {
+            step.changes.resume_key = Some(cut.clone());
+            span.end = cut;
+        }
+    }
+    if step.changes.resume_key.as_ref() == Some(&span.start) {
+        return delete_old_versions(step, span.start);
+    }
+    for (table, key) in rows.into_iter().filter(|(_, key)| span.contains(key)) {
+        if table == LOCK {
+            step.changes.released.push(decode_key(LOCK, &key)?);
+        }
+        step.changes.delete(table, key);
+    }
+    Ok(())
+}
+
+/// Shrinks a key that has too many versions for one part.
+fn delete_old_versions(step: &mut Evaluation<'_>, key: Bytes) -> Result<(), Error> {
+    let versions = Versions::load(step.view, key)?;
+    let mut count = 0;
+    versions.older(0, u64::MAX, Direction::Reverse, |record| {
+        versions.remove_older(&record, &mut step.changes);
+        count += 1;
+        Ok(count < PART_ROWS_MAX)
+    })
+}

@@ -1,0 +1,96 @@
+//! Reading key files, and making files and directories without overwriting any.
+
+use std::{
+    fmt::Display,
+    fs::{self, File, OpenOptions},
+    io::{self, Read, Write},
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    path::Path,
+};
+
+use zeroize::Zeroizing;
+
+use crate::pki::PkiError;
+
+/// The largest file of a key or a key certificate that is read.
+pub const KEY_FILE_BYTES_MAX: usize = 64 << 10;
+
+/// Who may read a file.
+#[derive(Clone, Copy)]
+pub(crate) enum Access {
+    Owner = 0o600,
+    All = 0o644,
+}
+
+/// Reads a PEM file and gives its text to `parse`. Errors name the file and do not quote it.
+pub fn read_key_file<T, E: Display>(
+    path: &Path,
+    parse: impl FnOnce(&str) -> Result<T, E>,
+) -> Result<T, PkiError> {
+    let mut bytes = Zeroizing::new(Vec::with_capacity(KEY_FILE_BYTES_MAX + 1));
+    File::open(path)
+        .and_then(|file| file.take(KEY_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+        .map_err(failed("read", path))?;
+    let content = |what| PkiError::Content { path: path.to_owned(), what };
+    if bytes.len() > KEY_FILE_BYTES_MAX {
+        return Err(content(format!("it has more than {KEY_FILE_BYTES_MAX} bytes")));
+    }
+    parse(&Zeroizing::new(quorate_text::decode_lossy(&bytes)))
+        .map_err(|error| content(error.to_string()))
+}
+
+pub(crate) fn create_file(path: &Path, text: &str, access: Access) -> Result<(), PkiError> {
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(access as u32)
+        .open(path)
+        .map_err(failed("create", path))?;
+    file.write_all(text.as_bytes())
+        .and_then(|()| file.sync_all())
+        .map_err(failed("write", path))?;
+    sync(parent(path))
+}
+
+/// Has `fill` write into a temporary directory for its owner only, which then becomes `path`.
+pub(crate) fn create_directory<T>(
+    path: &Path,
+    fill: impl FnOnce(&Path) -> Result<T, PkiError>,
+) -> Result<T, PkiError> {
+    if path.is_file() || fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(PkiError::Exists(path.to_owned()));
+    }
+    let parent = parent(path);
+    fs::create_dir_all(parent).map_err(failed("create", parent))?;
+    let mut draft = tempfile::Builder::new()
+        .prefix(".pki-")
+        .permissions(fs::Permissions::from_mode(0o700))
+        .tempdir_in(parent)
+        .map_err(failed("create", path))?;
+    let made = fill(draft.path())?;
+    sync(draft.path())?;
+    // A rename replaces an empty directory, and nothing else.
+    fs::rename(draft.path(), path).map_err(failed("create", path))?;
+    draft.disable_cleanup(true);
+    sync(parent)?;
+    Ok(made)
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn sync(directory: &Path) -> Result<(), PkiError> {
+    File::open(directory).and_then(|it| it.sync_all()).map_err(failed("sync", directory))
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PkiError {
+    let path = path.to_owned();
+    move |source| {
+        if matches!(source.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::DirectoryNotEmpty)
+        {
+            return PkiError::Exists(path);
+        }
+        PkiError::Io { action, path, source }
+    }
+}

@@ -1,0 +1,305 @@
+//! A cluster's keys and certificates in one directory.
+//!
+//! | File | Holds |
+//! |---|---|
+//! | `root.key`, `root.pub` | the root, which certifies signing keys and endorses the authority |
+//! | `ca.key`, `ca.crt` | the X.509 authority, which issues the certificates of TLS |
+//! | `ca-endorsed.crt` | `ca.crt` and the root's endorsement of it, which names the cluster |
+//! | `members/NAME/` | `tls.key`, `tls.crt`, `signing.key`, `signing.crt`, and later keys |
+//! | `clients/NAME/`, `stores/NAME/` | `tls.key`, `tls.crt` |
+//!
+//! No file is ever overwritten. A directory appears whole or not at all.
+
+mod files;
+mod x509;
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use crate::signing::{
+    CaEndorsement, EndorsedCa, KeyCertificate, KeyClaims, RevokedKey, RootAlgorithm, RootKey,
+    SignatureSuite, SigningError, SigningKey, check_name, sha256,
+};
+
+pub use files::{KEY_FILE_BYTES_MAX, read_key_file};
+
+use crate::pki::{
+    files::{Access, create_directory, create_file},
+    x509::Authority,
+};
+
+/// Why nothing was made.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PkiError {
+    /// A file or directory cannot be read or written.
+    #[error("{action} {}", path.display())]
+    Io {
+        /// What was tried.
+        action: &'static str,
+        /// With which path.
+        path: PathBuf,
+        /// What the system says.
+        #[source]
+        source: io::Error,
+    },
+    /// Something is in the way.
+    #[error("{} exists already, and is never overwritten", .0.display())]
+    Exists(PathBuf),
+    /// A file does not hold what it should.
+    #[error("{}: {what}", path.display())]
+    Content {
+        /// Which.
+        path: PathBuf,
+        /// What is wrong with it.
+        what: String,
+    },
+    /// A name cannot be that of a directory.
+    #[error("the name {0:?} must not begin with a dot, or contain a slash, a space or \"=\"")]
+    Name(String),
+    /// A name is given twice.
+    #[error("the name {0:?} is given twice")]
+    Repeated(String),
+    /// A host cannot stand in a certificate.
+    #[error("{0:?} is no host name or IP address; give it without scheme and port")]
+    Host(String),
+    /// A key or a statement cannot be made.
+    #[error(transparent)]
+    Signing(#[from] SigningError),
+    /// An X.509 certificate cannot be made.
+    #[error("make an X.509 certificate")]
+    X509(#[from] rcgen::Error),
+}
+
+/// What a certificate's owner is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HolderRole {
+    /// A member; it gets a signing key too.
+    Member,
+    /// A store that is not a member.
+    Store,
+    /// A client, whose name is its user's.
+    Client,
+}
+
+impl HolderRole {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Member => "member",
+            Self::Store => "store",
+            Self::Client => "client",
+        }
+    }
+}
+
+/// Who is to get a certificate.
+#[derive(Clone, Debug)]
+pub struct Applicant {
+    /// What it is.
+    pub role: HolderRole,
+    /// A member's `--name`, or a client's user.
+    pub name: String,
+    /// A member's id. Without it the certificate binds the name only.
+    pub member_id: Option<u64>,
+    /// The host names and addresses of a member or store.
+    pub hosts: Vec<String>,
+    /// How long its X.509 certificate is valid.
+    pub validity: Duration,
+    /// The suite of a member's signing key; `None`: hybrid under a post-quantum root.
+    pub suite: Option<SignatureSuite>,
+}
+
+/// An open directory, with its private keys.
+#[derive(Debug)]
+pub struct PkiDirectory {
+    path: PathBuf,
+    cluster: String,
+    root: RootKey,
+    authority: Authority,
+}
+
+impl PkiDirectory {
+    /// Makes the directory, which must be missing or empty, with certificates for `applicants`.
+    pub fn init(
+        path: &Path,
+        cluster: &str,
+        is_post_quantum: bool,
+        applicants: &[Applicant],
+    ) -> Result<Self, PkiError> {
+        check_name(cluster)?;
+        for (count, applicant) in applicants.iter().enumerate() {
+            let is_same = |it: &Applicant| it.role == applicant.role && it.name == applicant.name;
+            if applicants.iter().take(count).any(is_same) {
+                return Err(PkiError::Repeated(applicant.name.clone()));
+            }
+        }
+        let made = create_directory(path, |draft| {
+            let algorithm = if is_post_quantum {
+                RootAlgorithm::SlhDsaSha2_128s
+            } else {
+                RootAlgorithm::Ed25519
+            };
+            let root = RootKey::generate(algorithm)?;
+            let (authority, certificate) = Authority::generate(cluster, is_post_quantum)?;
+            let (cluster, certificate_sha256) = (cluster.to_owned(), sha256(&[certificate.der()]));
+            let endorsed = EndorsedCa { cluster: cluster.clone(), certificate_sha256 };
+            let endorsed = certificate.pem() + &root.endorse(endorsed)?.to_pem();
+            create_file(&draft.join("root.key"), &root.to_pem(), Access::Owner)?;
+            create_file(&draft.join("root.pub"), &root.public_key().to_pem(), Access::All)?;
+            create_file(&draft.join("ca.key"), &authority.key_pem(), Access::Owner)?;
+            create_file(&draft.join("ca.crt"), &certificate.pem(), Access::All)?;
+            create_file(&draft.join("ca-endorsed.crt"), &endorsed, Access::All)?;
+            let directory = Self { path: draft.to_owned(), cluster, root, authority };
+            applicants.iter().try_for_each(|applicant| directory.issue(applicant).map(drop))?;
+            Ok(directory)
+        })?;
+        Ok(Self { path: path.to_owned(), ..made })
+    }
+
+    /// Opens what [`Self::init`] made.
+    pub fn open(path: &Path) -> Result<Self, PkiError> {
+        let root = read_key_file(&path.join("root.key"), RootKey::from_pem)?;
+        let cluster = read_key_file(&path.join("ca-endorsed.crt"), |text| {
+            let endorsement = CaEndorsement::from_pem(text)?;
+            endorsement.verify(root.public_key()).map(|endorsed| endorsed.cluster.clone())
+        })?;
+        let authority =
+            read_key_file(&path.join("ca.key"), |text| Authority::from_pem(&cluster, text))?;
+        Ok(Self { path: path.to_owned(), cluster, root, authority })
+    }
+
+    /// The cluster that its certificates name.
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    /// What its root signs with.
+    pub fn root_algorithm(&self) -> RootAlgorithm {
+        self.root.public_key().algorithm()
+    }
+
+    /// Makes the directory of a new member, store or client, and returns it.
+    pub fn issue(&self, applicant: &Applicant) -> Result<PathBuf, PkiError> {
+        let home = self.home(applicant.role, &applicant.name)?;
+        create_directory(&home, |draft| {
+            self.write_tls(&draft.join("tls"), applicant)?;
+            if applicant.role == HolderRole::Member {
+                self.write_signing(&draft.join("signing"), applicant, 1)?;
+            }
+            Ok(())
+        })?;
+        Ok(home)
+    }
+
+    /// Writes `tls-N.key` and `tls-N.crt` beside a holder's first ones, and returns the latter. The
+    /// hosts and the id are those of the last certificate unless `applicant` has others; with
+    /// hosts, that certificate may be missing.
+    pub fn renew(&self, applicant: &Applicant) -> Result<PathBuf, PkiError> {
+        let home = self.home(applicant.role, &applicant.name)?;
+        let (serial, mut applicant) = (last_serial(&home, "tls")?, applicant.clone());
+        let last = home.join(stem("tls", serial)).with_extension("crt");
+        if applicant.role != HolderRole::Client && (applicant.hosts.is_empty() || last.exists()) {
+            let (hosts, member_id) = read_key_file(&last, x509::holder_of)?;
+            applicant.member_id = applicant.member_id.or(member_id);
+            if applicant.hosts.is_empty() {
+                applicant.hosts = hosts;
+            }
+        }
+        self.write_tls(&home.join(stem("tls", serial.saturating_add(1))), &applicant)
+    }
+
+    /// Writes a member's next signing key and its certificate, and returns the latter. The id and
+    /// the suite are those of the last one unless `applicant` has others.
+    pub fn rotate(&self, applicant: &Applicant) -> Result<PathBuf, PkiError> {
+        let home = self.home(HolderRole::Member, &applicant.name)?;
+        let last = self.claims(&home, last_serial(&home, "signing")?)?;
+        let applicant = Applicant {
+            member_id: applicant.member_id.or(last.member_id),
+            suite: applicant.suite.or(Some(last.key.suite())),
+            ..applicant.clone()
+        };
+        let serial = last.serial.saturating_add(1);
+        self.write_signing(&home.join(stem("signing", serial)), &applicant, serial)
+    }
+
+    /// Writes the revocation of a member's signing key, and returns its file.
+    pub fn revoke(&self, member: &str, serial: u64) -> Result<PathBuf, PkiError> {
+        let home = self.home(HolderRole::Member, member)?;
+        // After a rotation in place, the first key's file holds a later serial.
+        let KeyClaims { cluster, member, .. } = self.claims(&home, serial)?;
+        let revocation = self.root.revoke(RevokedKey { cluster, member, serial })?;
+        let path = home.join(format!("revoked-{serial}.pem"));
+        create_file(&path, &revocation.to_pem(), Access::All)?;
+        Ok(path)
+    }
+
+    fn home(&self, role: HolderRole, name: &str) -> Result<PathBuf, PkiError> {
+        check_name(name)?;
+        if name.starts_with('.') || name.contains(['/', ' ', '=']) {
+            return Err(PkiError::Name(name.to_owned()));
+        }
+        Ok(self.path.join(format!("{}s", role.name())).join(name))
+    }
+
+    fn claims(&self, home: &Path, serial: u64) -> Result<KeyClaims, PkiError> {
+        read_key_file(&home.join(stem("signing", serial)).with_extension("crt"), |text| {
+            KeyCertificate::from_pem(text)?.verify(self.root.public_key()).cloned()
+        })
+    }
+
+    fn write_tls(&self, stem: &Path, applicant: &Applicant) -> Result<PathBuf, PkiError> {
+        let (key, certificate) = self.authority.issue(&self.cluster, applicant)?;
+        write_pair(stem, &key, &certificate)
+    }
+
+    fn write_signing(
+        &self,
+        stem: &Path,
+        applicant: &Applicant,
+        serial: u64,
+    ) -> Result<PathBuf, PkiError> {
+        let usual = match self.root_algorithm() {
+            RootAlgorithm::Ed25519 => SignatureSuite::Ed25519,
+            RootAlgorithm::SlhDsaSha2_128s => SignatureSuite::Ed25519MlDsa65,
+        };
+        let key = SigningKey::generate(applicant.suite.unwrap_or(usual))?;
+        let certificate = self.root.certify(KeyClaims {
+            cluster: self.cluster.clone(),
+            member: applicant.name.clone(),
+            member_id: applicant.member_id,
+            serial,
+            key: key.public_key().clone(),
+        })?;
+        write_pair(stem, &key.to_pem(), &certificate.to_pem())
+    }
+}
+
+fn write_pair(stem: &Path, key: &str, certificate: &str) -> Result<PathBuf, PkiError> {
+    create_file(&stem.with_extension("key"), key, Access::Owner)?;
+    let path = stem.with_extension("crt");
+    create_file(&path, certificate, Access::All)?;
+    Ok(path)
+}
+
+/// The name of a holder's key and certificate, without the extension.
+fn stem(kind: &str, serial: u64) -> String {
+    if serial == 1 { kind.to_owned() } else { format!("{kind}-{serial}") }
+}
+
+/// The highest serial among the certificates of this kind. Private keys may have been moved away.
+fn last_serial(home: &Path, kind: &str) -> Result<u64, PkiError> {
+    let failed = |source| PkiError::Io { action: "read", path: home.to_owned(), source };
+    let mut last = 1;
+    for entry in fs::read_dir(home).map_err(failed)? {
+        let name = entry.map_err(failed)?.file_name();
+        let digits = name.to_str().and_then(|name| name.strip_prefix(kind)?.strip_prefix('-'));
+        last = last.max(digits.and_then(|it| it.strip_suffix(".crt")?.parse().ok()).unwrap_or(1));
+    }
+    Ok(last)
+}
+
+#[cfg(test)]
+mod tests;

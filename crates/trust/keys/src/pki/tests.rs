@@ -1,0 +1,91 @@
+//! What a directory holds, and what it refuses.
+
+use std::os::unix::fs::PermissionsExt;
+
+use crate::signing::{KeyRevocation, MemberKeys, RootPublicKey};
+
+use super::*;
+
+fn member(name: &str) -> Applicant {
+    Applicant {
+        role: HolderRole::Member,
+        name: name.to_owned(),
+        member_id: None,
+        hosts: vec!["localhost".to_owned()],
+        validity: Duration::from_hours(24),
+        suite: None,
+    }
+}
+
+fn keys(pki: &Path, certificate: &Path) -> MemberKeys {
+    let key = read_key_file(&certificate.with_extension("key"), SigningKey::from_pem).unwrap();
+    let certificate = read_key_file(certificate, KeyCertificate::from_pem).unwrap();
+    let root = read_key_file(&pki.join("root.pub"), RootPublicKey::from_pem).unwrap();
+    MemberKeys::new(key, certificate, root, false).unwrap()
+}
+
+#[test]
+fn private_keys_are_for_their_owner_and_are_never_overwritten() {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("pki");
+    let pki = PkiDirectory::init(&path, "c", false, &[member("a")]).unwrap();
+    let private = ["root.key", "ca.key", "members/a/tls.key", "members/a/signing.key"];
+    let read = || private.map(|name| fs::read(path.join(name)).unwrap());
+    let before = read();
+    for name in private {
+        assert_eq!(fs::metadata(path.join(name)).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+    assert!(matches!(PkiDirectory::init(&path, "c", false, &[]), Err(PkiError::Exists(_))));
+    assert!(matches!(pki.issue(&member("a")), Err(PkiError::Exists(_))));
+    assert!(pki.renew(&member("a")).unwrap().ends_with("members/a/tls-2.crt"));
+    assert_eq!(read(), before);
+}
+
+#[test]
+fn a_renewed_certificate_keeps_the_hosts_and_the_id_unless_others_are_given() {
+    let home = tempfile::tempdir().unwrap();
+    let hosts = ["a.example", "10.0.0.1", "fd00::1"].map(str::to_owned).to_vec();
+    let first = Applicant { hosts: hosts.clone(), member_id: Some(0xab), ..member("a:1") };
+    let pki = PkiDirectory::init(&home.path().join("pki"), "c:d", false, &[first]).unwrap();
+    let renewed = |it| read_key_file(&pki.renew(it).unwrap(), x509::holder_of).unwrap();
+    let (same, other) = (Applicant { hosts: Vec::new(), ..member("a:1") }, member("a:1"));
+    assert_eq!(renewed(&same), (hosts, Some(0xab)));
+    assert_eq!(renewed(&other), (other.hosts.clone(), Some(0xab)));
+    assert_eq!(renewed(&same), (other.hosts.clone(), Some(0xab)));
+    fs::write(home.path().join("pki/members/a:1/tls-4.crt"), "rubbish").unwrap();
+    assert!(matches!(pki.renew(&same), Err(PkiError::Content { .. })));
+}
+
+#[test]
+fn a_refused_name_or_host_leaves_nothing_behind() {
+    let home = tempfile::tempdir().unwrap();
+    let with_port = Applicant { hosts: vec!["b:2380".to_owned()], ..member("b") };
+    for bad in [member("../b"), member(""), member("a"), member("b\n"), with_port] {
+        let made = PkiDirectory::init(&home.path().join("pki"), "c", false, &[member("a"), bad]);
+        assert!(made.is_err());
+        assert_eq!(fs::read_dir(home.path()).unwrap().count(), 0);
+    }
+}
+
+#[test]
+fn a_rotated_key_has_the_next_serial_and_the_old_one_can_be_revoked() {
+    let home = tempfile::tempdir().unwrap();
+    let path = &home.path().join("pki");
+    let first = Applicant { member_id: Some(7), ..member("a") };
+    PkiDirectory::init(path, "c", false, &[first]).unwrap();
+    let pki = PkiDirectory::open(path).unwrap();
+    let old = keys(path, &path.join("members/a/signing.crt"));
+    pki.rotate(&member("a")).unwrap();
+    let new = keys(path, &pki.rotate(&member("a")).unwrap());
+    assert_eq!((new.claims().serial, new.claims().member_id), (3, Some(7)));
+    let revocation = read_key_file(&pki.revoke("a", 1).unwrap(), KeyRevocation::from_pem).unwrap();
+    let revoked = revocation.verify(&new.root).unwrap();
+    assert!(revoked.covers(old.claims()) && !revoked.covers(new.claims()));
+    assert!(pki.revoke("a", 4).is_err() && pki.rotate(&member("b")).is_err());
+}
+
+#[test]
+fn an_endless_key_file_is_refused() {
+    let error = read_key_file(Path::new("/dev/zero"), SigningKey::from_pem).unwrap_err();
+    assert_eq!(error.to_string(), "/dev/zero: it has more than 65536 bytes");
+}

@@ -1,0 +1,201 @@
+//! Checks the dependencies between crates against the layers of `ARCHITECTURE.md`.
+//!
+//! A crate's subject is its folder under `crates/`. It may use the crates of its own subject and of
+//! lower layers. A pure crate (`package.metadata.quorate.pure`) uses only pure crates and a short
+//! list of libraries. Dev-dependencies are not checked.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, bail};
+use serde::Deserialize;
+
+use crate::{cargo, source};
+
+/// The subjects from the bottom up. Subjects that share a layer do not use each other.
+const LAYERS: &[&[&str]] = &[
+    &["base"],
+    &["quorate-raft", "quorate-check"],
+    &["disk"],
+    &["runtime"],
+    &["trust", "quorate"],
+    &["etcd", "tikv", "quorate-testkit"],
+    &["sites", "advice"],
+    &["program", "sim"],
+    &["quorate-cli"],
+];
+
+/// Dependencies against the order of the layers, each with its reason.
+const EXCEPTIONS: &[(&str, &str, &str)] = &[
+    ("quorate-storage", "quorate-node", "the write-ahead log implements the node's log port"),
+    ("quorate-etcd-kv", "quorate-sites", "ownership is enforced where commands are applied"),
+    ("quorate-etcd-api", "quorate-sites", "a request names its consistency level"),
+    ("quorate-tikv-lifecycle", "quorate-etcd-kv", "the table of stores is in etcd's key space"),
+];
+
+/// The libraries that pure crates may use: none has a clock, a thread, a socket, a file or
+/// randomness of its own. Only a feature for generated clients brings in `tonic`.
+const PURE_LIBRARIES: &[&str] = &[
+    "base64",
+    "bytes",
+    "crc32c",
+    "postcard",
+    "prost",
+    "serde",
+    "serde-saphyr",
+    "serde_json",
+    "sha2",
+    "thiserror",
+    "tonic",
+    "tonic-prost",
+];
+
+#[derive(Debug, Deserialize)]
+struct Workspace {
+    packages: Vec<Package>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Package {
+    name: String,
+    manifest_path: String,
+    metadata: serde_json::Value,
+    dependencies: Vec<Dependency>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Dependency {
+    name: String,
+    /// `None` for a normal dependency.
+    kind: Option<String>,
+}
+
+impl Package {
+    /// The manifest's path from the repository's root; `None` outside `crates/`.
+    fn path(&self) -> Option<&str> {
+        self.manifest_path.get(self.manifest_path.rfind("/crates/")? + 1..)
+    }
+
+    fn subject(&self) -> Option<&str> {
+        self.path()?.split('/').nth(1)
+    }
+
+    fn layer(&self) -> Option<usize> {
+        let subject = self.subject()?;
+        LAYERS.iter().position(|layer| layer.contains(&subject))
+    }
+
+    fn is_pure(&self) -> bool {
+        self.metadata.pointer("/quorate/pure").is_some_and(|pure| pure == true)
+    }
+
+    fn uses(&self) -> impl Iterator<Item = &str> {
+        self.dependencies.iter().filter(|to| to.kind.is_none()).map(|to| to.name.as_str())
+    }
+}
+
+/// The names of the pure crates.
+pub(crate) fn pure_crates() -> Result<BTreeSet<String>> {
+    Ok(packages()?.into_iter().filter(Package::is_pure).map(|package| package.name).collect())
+}
+
+/// Checks every dependency.
+pub(crate) fn check() -> Result<()> {
+    let packages = packages()?;
+    let mut problems = problems(&packages);
+    problems.extend(unused(&packages));
+    if problems.is_empty() { Ok(()) } else { bail!("{}", problems.join("\n")) }
+}
+
+fn packages() -> Result<Vec<Package>> {
+    let workspace: Workspace = serde_json::from_str(&cargo::metadata()?)?;
+    Ok(workspace.packages.into_iter().filter(|package| package.name != "xtask").collect())
+}
+
+fn problems(packages: &[Package]) -> Vec<String> {
+    let mut problems = Vec::new();
+    for package in packages {
+        let name = &package.name;
+        if package.layer().is_none() {
+            problems.push(format!("{name}: its folder is in no layer of {}", file!()));
+        }
+        if package.path().and_then(source::package_of).as_ref() != Some(name) {
+            problems.push(format!("{name}: its folder has another name"));
+        }
+        problems.extend(package.uses().filter_map(|to| dependency_problem(package, to, packages)));
+    }
+    problems
+}
+
+fn dependency_problem(from: &Package, to: &str, packages: &[Package]) -> Option<String> {
+    let (name, ours) = (&from.name, packages.iter().find(|package| package.name == to));
+    if from.is_pure() && !ours.map_or(PURE_LIBRARIES.contains(&to), Package::is_pure) {
+        return Some(format!("{name} is pure and may not use {to}"));
+    }
+    let ours = ours?;
+    let is_allowed = ours.subject() == from.subject()
+        || ours.layer() < from.layer()
+        || EXCEPTIONS.iter().any(|exception| (exception.0, exception.1) == (name, to));
+    (!is_allowed).then(|| format!("{name} may not use {to}, which is not in a lower layer"))
+}
+
+/// The exceptions and pure libraries that no crate needs.
+fn unused(packages: &[Package]) -> Vec<String> {
+    let users = |name: &'static str| {
+        packages.iter().filter(move |package| package.uses().any(|to| to == name))
+    };
+    let exceptions = EXCEPTIONS.iter().filter(|(from, to, _)| users(to).all(|it| it.name != *from));
+    let exceptions = exceptions.map(|(from, to, _)| format!("{from} does not use {to}"));
+    let libraries = PURE_LIBRARIES.iter().filter(|name| !users(name).any(Package::is_pure));
+    let libraries = libraries.map(|name| format!("no pure crate uses {name}"));
+    exceptions.chain(libraries).map(|problem| format!("{}: {problem}", file!())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn package(folder: &str, pure: bool, uses: &[&str]) -> Package {
+        let dependency = |name: &&str| Dependency { name: (*name).to_owned(), kind: None };
+        Package {
+            name: format!("quorate-{}", folder.rsplit('/').next().unwrap()),
+            manifest_path: format!("/checkout/crates/{folder}/Cargo.toml"),
+            metadata: json!({ "quorate": { "pure": pure } }),
+            dependencies: uses.iter().map(dependency).collect(),
+        }
+    }
+
+    fn found(user: Package) -> usize {
+        let used = [("disk/engine", true), ("runtime/node", true), ("tikv/tikv-api", false)];
+        let mut packages = Vec::from(used.map(|(folder, pure)| package(folder, pure, &[])));
+        packages.push(user);
+        problems(&packages).len()
+    }
+
+    #[test]
+    fn dependencies_go_down_or_stay_in_their_subject() {
+        assert_eq!(found(package("runtime/host", false, &["quorate-engine", "quorate-node"])), 0);
+        assert_eq!(found(package("disk/lsm", false, &["quorate-node"])), 1);
+        assert_eq!(found(package("disk/storage", false, &["quorate-node"])), 0);
+        assert_eq!(found(package("etcd/etcd-api", false, &["quorate-tikv-api"])), 1);
+        assert_eq!(found(package("elsewhere/new", false, &[])), 1);
+    }
+
+    #[test]
+    fn pure_crates_use_only_pure_crates_and_libraries() {
+        assert_eq!(found(package("tikv/tikv-txn", true, &["quorate-engine", "bytes"])), 0);
+        assert_eq!(found(package("tikv/tikv-txn", true, &["quorate-tikv-api", "tokio"])), 2);
+        assert_eq!(found(package("tikv/tikv-pd", false, &["quorate-tikv-api", "tokio"])), 0);
+    }
+
+    #[test]
+    fn unused_exceptions_are_reported() {
+        let all = EXCEPTIONS.len() + PURE_LIBRARIES.len();
+        assert_eq!(unused(&[]).len(), all);
+        let mut storage = [package("disk/storage", false, &["quorate-node"])];
+        assert_eq!(unused(&storage).len(), all - 1);
+        storage[0].dependencies[0].kind = Some("dev".to_owned());
+        assert_eq!(unused(&storage).len(), all);
+    }
+}
