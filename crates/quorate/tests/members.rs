@@ -4,6 +4,8 @@
 
 #[path = "members/cluster.rs"]
 mod cluster;
+#[path = "members/examples.rs"]
+mod examples;
 #[path = "members/groups.rs"]
 mod groups;
 #[path = "members/membership.rs"]

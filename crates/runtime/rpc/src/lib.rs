@@ -61,7 +61,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `tests/two_services.rs` also shows server streams and HTTP routes.
+//! `tests/it/two_services.rs` also shows server streams and HTTP routes.
 
 pub mod admission;
 mod body;

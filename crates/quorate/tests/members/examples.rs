@@ -1,7 +1,5 @@
 //! The examples, run as their heads say.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
-
 use std::{
     env, fs, io,
     io::{BufRead, BufReader, Write},
