@@ -95,7 +95,7 @@ class Reader:
             for name in ("Cargo.toml", "crates"):
                 (self.work / name).symlink_to(ROOT / name)
             (self.work / "target").mkdir()
-            (self.work / "target" / "release").symlink_to(built)
+            (self.work / "target" / "quick").symlink_to(built)
         self.environment = {**os.environ, "PATH": f"{installed}:{os.environ['PATH']}", "SRC": str(ROOT), "BOOK_BUILT": str(built),
                             "HOME": str(home), "TMPDIR": str(home)}
 
