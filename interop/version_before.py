@@ -33,7 +33,9 @@ def build(commit, home, shared):
     if binary.exists():
         return binary
     unpack(commit, tree)
-    settings = [f"--config=profile.ci.package.{crate.name}.opt-level=0" for crate in (tree / "crates").iterdir()]
+    # The release's own profile would win over this tree's, and its dependencies would be built again.
+    settings = [f"--config={ROOT / '.cargo' / 'config.toml'}"]
+    settings += [f"--config=profile.ci.package.{crate.name}.opt-level=0" for crate in (tree / "crates").iterdir()]
     environment = {**os.environ, "CARGO_BUILD_BUILD_DIR": str(shared), "CARGO_TARGET_DIR": str(tree / "target")}
     # With an example, dependencies have the features that they have in run.py's build.
     targets = ["--workspace", "--bin", "quorate", "--example", "judge"]
