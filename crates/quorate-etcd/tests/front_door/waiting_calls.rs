@@ -65,8 +65,12 @@ async fn every_method_checks_its_caller_when_the_message_arrives() {
     let checked = |policy| matches!(policy, MethodPolicy::Root | MethodPolicy::User);
     for (path, _) in policies().filter(|(_, policy)| checked(*policy)) {
         as_root(&home.server, AuthChange::Enable(false));
-        // The read is the check of the headers.
-        home.server.apply_after_next_read(by_root(AuthChange::Enable(true)));
+        // This call's headers are not checked: its message may ask for the public codes alone.
+        let checks_headers = path != "/quorate.Advice/Read";
+        if checks_headers {
+            // The read is the check of the headers.
+            home.server.apply_after_next_read(by_root(AuthChange::Enable(true)));
+        }
         let mut client = tonic::client::Grpc::new(home.channel().await);
         client.ready().await.unwrap();
         let (message, held) = mpsc::channel(1);
@@ -80,9 +84,10 @@ async fn every_method_checks_its_caller_when_the_message_arrives() {
                 .await
         };
         let send_late = async {
-            // This call's headers are not checked: its message may ask for the public codes alone.
-            if path != "/quorate.Advice/Read" {
+            if checks_headers {
                 home.server.applied_after_read().await;
+            } else {
+                as_root(&home.server, AuthChange::Enable(true));
             }
             message.send(Vec::new()).await.unwrap();
             drop(message);
