@@ -10,7 +10,7 @@
 //! | [`evidence`] | the keys that sign and check accountable mode's statements |
 //! | [`flags`] | flag values in Go's syntax, and which of them are secret |
 //! | [`logging`] | the log in etcd's format |
-//! | [`output`], [`terminal`], [`progress`], [`go`] | printing |
+//! | [`output`], [`terminal`], [`progress`], [`go`], [`help`] | printing |
 //! | [`error_code`] | error codes and their pages |
 
 pub mod datadir;
@@ -21,6 +21,7 @@ pub mod error_code;
 pub mod evidence;
 pub mod flags;
 pub mod go;
+pub mod help;
 pub mod logging;
 pub mod output;
 pub mod progress;
