@@ -1,4 +1,4 @@
-//! Backup files: checks before one is read, and the draft under which one is written.
+//! Checks backup files before they are read, and writes them atomically.
 
 use std::path::Path;
 
@@ -11,17 +11,17 @@ use tempfile::NamedTempFile;
 /// The file that makes a directory a whole backup.
 pub(crate) const MANIFEST: &str = "manifest.json";
 
-/// What is said when a backup is taken of a cluster that has stores.
+/// The warning for a backup of etcd's keys from a cluster that also has stores.
 pub(crate) const LACKS_REGIONS: &str = "this backup holds etcd's keys only, and no data of TiKV's API: \
                                         `quorate ctl backup save DIR` saves both, and `quorate backup save` does so from stopped members";
 
-/// Checks the hash behind a backup. Whether there is one.
+/// Verifies the hash at the end of a backup. Returns whether the backup has one.
 pub(crate) fn check_hash(disk: &dyn Vfs, file: &Path) -> anyhow::Result<bool> {
     let check = || Database::check_hash(disk, file);
     Ok(files::measure("verify checksum", files::size_bytes(file), check)?)
 }
 
-/// A directory can be opened, and would pass for a backup that is cut short.
+/// Rejects a directory, which could be opened and would look like a truncated backup.
 pub(crate) fn refuse_directory(file: &Path) -> anyhow::Result<()> {
     let shown = file.display();
     ensure!(
@@ -37,7 +37,7 @@ pub(crate) fn refuse_directory(file: &Path) -> anyhow::Result<()> {
 
 /// Refuses a path at which no file can be [published](publish).
 pub(crate) fn check_target(path: &Path) -> anyhow::Result<()> {
-    // The new name would replace a device, such as /dev/null.
+    // The rename would replace a device, such as /dev/null.
     ensure!(path.is_file() || !path.exists(), "{} is no regular file", path.display());
     let directory = directory_of(path);
     ensure!(
@@ -49,14 +49,15 @@ pub(crate) fn check_target(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A file beside `path`, for its owner alone, that goes unless it is [published](publish).
+/// Creates an owner-only temporary file next to `path`. It is deleted unless it is
+/// [published](publish).
 pub(crate) fn draft_of(path: &Path) -> anyhow::Result<NamedTempFile> {
     check_target(path)?;
     let draft = NamedTempFile::with_suffix_in(".part", directory_of(path));
     draft.with_context(|| format!("make a file beside {}", path.display()))
 }
 
-/// Gives a draft its name, durably.
+/// Syncs a draft and renames it to `path`.
 pub(crate) fn publish(draft: NamedTempFile, path: &Path) -> anyhow::Result<()> {
     let publish = || {
         draft.as_file().sync_data()?;

@@ -1,4 +1,4 @@
-//! The flags that encrypt and decrypt backups, and opening a file by them.
+//! The flags that encrypt and decrypt backups, and the readers and writers that they select.
 
 use std::{
     fs::File,
@@ -25,7 +25,7 @@ const HASH_BYTES: usize = 32;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct EncryptionArgs {
-    /// Encrypt the backup to the public keys in this file, which `quorate snapshot keygen` makes
+    /// Encrypt the backup to the public keys in this file (see `quorate snapshot keygen`)
     #[arg(long, value_name = "FILE")]
     encrypt_to: Vec<PathBuf>,
 }
@@ -42,7 +42,7 @@ impl EncryptionArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DecryptionArgs {
-    /// The backup is encrypted, and this file has its private key
+    /// Decrypt the backup with the private key in this file
     #[arg(long, value_name = "FILE")]
     decrypt_with: Option<PathBuf>,
 }
@@ -52,8 +52,8 @@ impl DecryptionArgs {
         self.decrypt_with.is_some()
     }
 
-    /// The plaintext of an encrypted file, all of which is authentic; `None` for a plain file.
-    /// A file that is known to be of another kind than `wanted` is refused as what it is.
+    /// Authenticates all of an encrypted file and returns its plaintext; `None` for an unencrypted
+    /// file. A file of a known kind other than `wanted` is rejected with an error that names it.
     pub(crate) fn open(&self, path: &Path, wanted: FileKind) -> anyhow::Result<Option<AgeFile>> {
         let (shown, kind) = (path.display(), kind_of(path));
         let refuse_other = |kind: Option<FileKind>| match kind.filter(|kind| *kind != wanted) {
@@ -74,7 +74,7 @@ impl DecryptionArgs {
         let identities = BackupIdentities::read(key_file)?;
         let mut file = File::open(path).with_context(|| format!("read {shown}"))?;
         if kind == Some(FileKind::ArmoredAge) {
-            // Decryption needs any offset. The copy is as encrypted as the original.
+            // Decryption needs random access. The temporary copy is still encrypted.
             let binary = tempfile::tempfile().context("make a temporary file")?;
             quorate_age::dearmor(&mut BufReader::new(file), &mut BufWriter::new(&binary))
                 .with_context(|| format!("read {shown}"))?;
@@ -99,7 +99,8 @@ impl DecryptionArgs {
     }
 }
 
-/// The file's reader says why it cannot be read. A pipe is left alone, since reading uses it up.
+/// Detects a file's kind. Read errors are left for the file's reader to report. A pipe is not
+/// inspected, since reading would consume it.
 pub(crate) fn kind_of(path: &Path) -> Option<FileKind> {
     kind_at_start(&mut path.is_file().then(|| File::open(path))?.ok()?)
 }
@@ -110,7 +111,7 @@ fn kind_at_start(file: &mut dyn Read) -> Option<FileKind> {
     FileKind::of(&start)
 }
 
-/// Where a backup's bytes go: into its file, encrypted or not.
+/// A writer for a backup file, encrypted or not.
 pub(crate) enum BackupSink<'f> {
     Plain(BufWriter<&'f File>),
     Encrypted(Box<AgeWriter<&'f File>>),
@@ -127,7 +128,7 @@ impl<'f> BackupSink<'f> {
         })
     }
 
-    /// Ends the file. An encrypted one can be read back with the key.
+    /// Finishes the file. For an encrypted one, returns the key that reads it back.
     pub(crate) fn finish(self) -> anyhow::Result<Option<ReadBackKey>> {
         match self {
             Self::Plain(mut out) => Ok(out.flush().map(|()| None)?),
@@ -153,7 +154,7 @@ impl Write for BackupSink<'_> {
     }
 }
 
-/// Checks the SHA-256 at the end of a backup while it streams by.
+/// Verifies the SHA-256 at the end of a streamed backup.
 #[derive(Default)]
 pub(crate) struct TrailingHash {
     hash: Sha256,

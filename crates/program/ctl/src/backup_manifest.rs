@@ -27,12 +27,12 @@ use crate::{
 
 const FORMAT: u64 = 1;
 const PARTS: [BackupPart; 2] = [BackupPart::Keys, BackupPart::Regions];
-/// The size of a manifest that is read.
+/// The size limit of a manifest.
 const MANIFEST_BYTES_MAX: u64 = 4 << 20;
-/// How many gaps, and how many warnings, a manifest lists. The others are counted.
+/// The most gaps, and the most warnings, that a manifest lists. The rest are counted.
 const LISTED_NOTES_MAX: usize = 32;
 
-/// What a whole backup holds.
+/// The contents of a whole backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BackupManifest {
@@ -40,9 +40,9 @@ pub(crate) struct BackupManifest {
     quorate_backup: u64,
     is_encrypted: bool,
     parts: Vec<PartFile>,
-    /// The data that it is known to lack.
+    /// Data that the backup is known to lack.
     pub(crate) gaps: Vec<String>,
-    /// What else an operator should know before relying on it.
+    /// Other facts that an operator should know before relying on the backup.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -74,7 +74,7 @@ fn file_name(part: BackupPart, is_encrypted: bool) -> String {
     if is_encrypted { format!("{name}.age") } else { name.to_owned() }
 }
 
-/// The first of `notes`, and how many more there are.
+/// Truncates `notes`, and appends the number left out.
 pub(crate) fn shortened(mut notes: Vec<String>) -> Vec<String> {
     if let Some(more @ 1..) = notes.len().checked_sub(LISTED_NOTES_MAX) {
         notes.truncate(LISTED_NOTES_MAX);
@@ -92,7 +92,7 @@ pub(crate) struct WholeBackupDraft {
 }
 
 impl WholeBackupDraft {
-    /// Makes `dir` if it is missing, and refuses one that has a backup or a part of one.
+    /// Creates `dir` if it is missing. Fails if it holds a backup or part of one.
     pub(crate) fn begin(dir: &Path, is_encrypted: bool) -> Result<Self> {
         let shown = dir.display();
         ensure!(
@@ -108,12 +108,12 @@ impl WholeBackupDraft {
         Ok(Self { dir: dir.to_owned(), scratch, manifest })
     }
 
-    /// Where a part is written. The backup has the parts whose files exist.
+    /// The path to write a part to. The backup consists of the parts whose files exist.
     pub(crate) fn path_of(&self, part: BackupPart) -> PathBuf {
         self.scratch.path().join(file_name(part, self.manifest.is_encrypted))
     }
 
-    /// Gives the parts, which are durable, their names, and then writes the manifest.
+    /// Moves the parts, which are already synced, into place, and then writes the manifest.
     pub(crate) fn publish(self) -> Result<WholeBackup> {
         let parts: Vec<_> = PARTS.into_iter().filter(|part| self.path_of(*part).exists()).collect();
         let Self { dir, scratch, mut manifest } = self;

@@ -35,20 +35,20 @@ pub use verbs::audit::verify::{grammar as audit_grammar, run as run_audit};
 use verbs::hints;
 pub use verbs::hints::verb as verb_meant_by;
 
-/// What `etcdctl version` prints, in the version whose verbs and formats `ctl` has.
+/// The output of `etcdctl version` for the release whose verbs and formats `ctl` implements.
 const ETCDCTL_VERSION: &str = "etcdctl version: 3.7.1\nAPI version: 3.7";
 
-/// etcdctl's exit codes, besides 1; and one of our own.
+/// etcdctl's exit codes other than 1, and one of Quorate's own.
 mod exit {
-    /// The lease to keep alive is not there, or the password is wrong.
+    /// The lease to keep alive does not exist, or the password is wrong.
     pub(crate) const CONNECTION: u8 = 2;
-    /// What was read from standard input makes no sense.
+    /// Standard input is invalid.
     pub(crate) const INPUT: u8 = 3;
-    /// A value of a flag that is not known.
+    /// A flag has an unsupported value.
     pub(crate) const FEATURE: u8 = 4;
     /// The server ended a watch.
     pub(crate) const INTERRUPTED: u8 = 5;
-    /// Nothing is wrong as far as one can see, and that is not far enough. Not one of etcdctl's.
+    /// No fault was found, but the check is incomplete. etcdctl does not have this code.
     pub(crate) const UNKNOWN: u8 = 7;
     /// Wrong number or form of arguments.
     pub(crate) const ARGUMENTS: u8 = 128;
@@ -59,11 +59,11 @@ mod exit {
 pub enum Program {
     /// `quorate ctl`
     Quorate,
-    /// A link named `etcdctl`: where scripts could tell the two apart, it does as etcdctl does.
+    /// A link named `etcdctl`, which behaves as etcdctl wherever scripts could see a difference.
     Etcdctl,
 }
 
-/// Prints the script for the program that `grammar` names.
+/// Prints the completion script for `grammar`.
 ///
 /// # Errors
 /// Standard output is closed.
@@ -73,7 +73,7 @@ pub fn print_completion(shell: Shell, mut grammar: Command) -> Result<(), CliErr
     Ok(output::line(String::from_utf8_lossy(&script))?)
 }
 
-/// Help was asked for, or the line makes no sense.
+/// Prints the requested help, or returns the usage error.
 fn not_run(program: Program, error: &clap::Error) -> Result<(), CliError> {
     let text = error.to_string();
     match (program, text.strip_prefix("error: ")) {
@@ -89,7 +89,7 @@ fn block_on(work: impl Future<Output = Result<(), CliError>>) -> Result<(), CliE
         .build()
         .context("start a runtime")?;
     let outcome = runtime.block_on(work);
-    // A thread that still reads standard input must not hold the end back.
+    // A thread that still reads standard input must not delay the exit.
     runtime.shutdown_background();
     outcome
 }

@@ -1,4 +1,4 @@
-//! Being told to stop, for commands that have something to give back first.
+//! Handles termination signals, for commands that must clean up first.
 
 use std::io;
 
@@ -7,7 +7,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::coded;
 
-/// From its making on, `SIGINT` and `SIGTERM` no longer end the process, and none of them is missed.
+/// Catches `SIGINT` and `SIGTERM`. Once it exists, they no longer end the process, and none is
+/// missed.
 #[derive(Debug)]
 pub(crate) struct StopSignals {
     terminated: Signal,
@@ -15,7 +16,7 @@ pub(crate) struct StopSignals {
 }
 
 impl StopSignals {
-    /// Takes over both signals.
+    /// Installs handlers for both signals.
     pub(crate) fn listen() -> io::Result<Self> {
         Ok(Self {
             terminated: signal(SignalKind::terminate())?,
@@ -23,7 +24,7 @@ impl StopSignals {
         })
     }
 
-    /// Waits for one of them.
+    /// Waits for either signal.
     pub(crate) async fn asked(&mut self) {
         tokio::select! {
             _ = self.terminated.recv() => {}
@@ -31,7 +32,7 @@ impl StopSignals {
         }
     }
 
-    /// Does `work`, unless one of them comes first.
+    /// Runs `work`, and cancels it if a signal arrives first.
     pub(crate) async fn cancels<T>(
         &mut self,
         work: impl Future<Output = Result<T, CliError>>,

@@ -1,4 +1,4 @@
-//! The flags of all commands, and arguments as bytes.
+//! The global flags, and helpers that parse positional arguments.
 //!
 //! [`syntax`] adapts clap to etcdctl's parser.
 
@@ -13,23 +13,23 @@ use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 
 use crate::exit;
 
-/// Checks `--consistency-level`, and spells it as it is sent.
+/// Validates `--consistency-level`, and returns it in the form that is sent.
 fn levels(text: &str) -> Result<String, String> {
     let levels = quorate_sites::Consistency::list(text).map_err(|error| error.to_string())?;
     Ok(levels.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }
 
-/// The largest request, unless a flag says otherwise: etcdctl's.
+/// The default request size limit, as in etcdctl.
 const CTL_REQUEST_BYTES_MAX: usize = 2 << 20;
 
-/// The largest answer, unless a flag says otherwise: etcdctl's.
+/// The default response size limit, as in etcdctl.
 const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Flags that every command takes.
+/// The global flags.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Options of all commands")]
 pub(crate) struct Global {
-    /// gRPC endpoints, separated by commas
+    /// Comma-separated gRPC endpoints
     #[arg(
         long,
         global = true,
@@ -41,40 +41,40 @@ pub(crate) struct Global {
     /// Output format: fields, json, protobuf, simple or table
     #[arg(short, long, global = true, env = "ETCDCTL_WRITE_OUT", default_value = "simple")]
     pub(crate) write_out: String,
-    /// Print byte strings as hex encoded strings
+    /// Print byte strings in hexadecimal
     #[arg(long, global = true, env = "ETCDCTL_HEX")]
     pub(crate) hex: bool,
-    /// Verify certificates of TLS-enabled secure servers using this CA bundle
+    /// CA bundle that verifies the servers' certificates
     #[arg(long, global = true, env = "ETCDCTL_CACERT", value_name = "FILE")]
     pub(crate) cacert: Option<String>,
-    /// Identify secure client using this TLS certificate file
+    /// Client certificate
     #[arg(long, global = true, env = "ETCDCTL_CERT", value_name = "FILE")]
     pub(crate) cert: Option<String>,
-    /// Identify secure client using this TLS key file
+    /// Private key of the client certificate
     #[arg(long, global = true, env = "ETCDCTL_KEY", value_name = "FILE")]
     pub(crate) key: Option<String>,
-    /// Skip server certificate verification: only for tests
+    /// Do not verify the servers' certificates (for tests only)
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY")]
     pub(crate) insecure_skip_tls_verify: bool,
-    /// Speak plainly to endpoints without a scheme, unless another flag says otherwise
+    /// Connect without TLS to endpoints that have no scheme, unless another TLS flag is given
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", default_value_t = true)]
     pub(crate) insecure_transport: bool,
-    /// How long to wait for a connection
+    /// Timeout for establishing a connection
     #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", default_value = "2s", value_parser = flags::duration)]
     pub(crate) dial_timeout: Duration,
-    /// How long a short command may take
+    /// Timeout for short-running commands
     #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", default_value = "5s", value_parser = flags::duration)]
     pub(crate) command_timeout: Duration,
-    /// Time between two pings of a quiet connection
+    /// Interval between keepalive pings on an idle connection
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", default_value = "2s", value_parser = flags::duration)]
     pub(crate) keepalive_time: Duration,
-    /// How long to wait for a ping's answer
+    /// Timeout for the reply to a keepalive ping
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIMEOUT", default_value = "6s", value_parser = flags::duration)]
     pub(crate) keepalive_timeout: Duration,
-    /// NAME, or NAME:PASSWORD; a password that is missing is asked for
+    /// NAME or NAME:PASSWORD; prompts for the password if none is given
     #[arg(long, global = true, env = "ETCDCTL_USER", default_value = "")]
     pub(crate) user: String,
-    /// The user's password; the name may hold colons then
+    /// Password; with this flag, --user may contain colons
     #[arg(
         long,
         global = true,
@@ -83,42 +83,42 @@ pub(crate) struct Global {
         allow_hyphen_values = true
     )]
     pub(crate) password: String,
-    /// A signed token to show in place of a user and password
+    /// JWT to authenticate with, instead of a user and password
     #[arg(long, global = true, env = "ETCDCTL_AUTH_JWT_TOKEN", default_value = "")]
     pub(crate) auth_jwt_token: String,
-    /// The largest request that is sent; 0 for 2 MiB
+    /// Maximum size of a request in bytes; 0 means 2 MiB
     #[arg(long, global = true, env = "ETCDCTL_MAX_REQUEST_BYTES", default_value_t = 0)]
     pub(crate) max_request_bytes: usize,
-    /// The largest answer that is taken; 0 for 2 GiB
+    /// Maximum size of a response in bytes; 0 means 2 GiB
     #[arg(long, global = true, env = "ETCDCTL_MAX_RECV_BYTES", default_value_t = 0)]
     pub(crate) max_recv_bytes: usize,
-    /// global, site, session, bounded(T) or local; with commas, those that may be tried in turn
+    /// global, site, session, bounded(T) or local; a comma-separated list is tried in order
     #[arg(long, global = true, value_name = "LEVELS", value_parser = levels)]
     pub(crate) consistency_level: Option<String>,
-    /// Keep a session's token in this file; the level is then session, unless another is given
+    /// File that stores the session token; makes session the default consistency level
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) session_file: Option<PathBuf>,
-    /// Tell each connection and call on standard error
+    /// Log each connection and call to standard error
     #[arg(long, global = true, env = "ETCDCTL_DEBUG")]
     pub(crate) debug: bool,
-    /// Take the endpoints from the SRV records of this domain
+    /// Look up the endpoints in this domain's SRV records
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV", short, default_value = "")]
     pub(crate) discovery_srv: String,
-    /// A suffix of the service in these records
+    /// Suffix of the service name in the SRV records
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV_NAME", default_value = "")]
     pub(crate) discovery_srv_name: String,
-    /// If false, take only endpoints under TLS whose certificates name that domain
+    /// If false, accept only TLS endpoints whose certificates name the discovery domain
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", default_value_t = true)]
     pub(crate) insecure_discovery: bool,
 }
 
 impl Global {
-    /// What endpoints are spoken to under TLS, if anything was said of it.
+    /// The TLS configuration, or `None` if no flag or endpoint asks for TLS.
     ///
     /// # Errors
-    /// A file can't be used.
+    /// A certificate or key file cannot be used.
     pub(crate) fn tls(&self) -> Result<Option<Tls>, CliError> {
-        // An empty variable says nothing, as in etcdctl.
+        // An empty variable counts as unset, as in etcdctl.
         let file = |path: &Option<String>| {
             path.as_ref().filter(|path| !path.is_empty()).map(PathBuf::from)
         };
@@ -142,7 +142,7 @@ impl Global {
         tls.map_err(|error| CliError::Failed(error.into()))
     }
 
-    /// Settles the endpoints: those in DNS if a domain was given, else the given ones.
+    /// Normalizes the endpoints, or replaces them with the SRV records of `--discovery-srv`.
     pub(crate) fn discover(&mut self) -> Result<(), CliError> {
         self.endpoints = self.endpoints.iter().map(|given| endpoint(given)).collect();
         let domain = &self.discovery_srv;
@@ -157,25 +157,25 @@ impl Global {
         Ok(())
     }
 
-    /// What certificates must name in place of their host, where DNS is not trusted to name hosts.
+    /// The name that certificates must have instead of their host's, if DNS is not trusted.
     pub(crate) fn server_name(&self) -> Option<String> {
         (!self.insecure_discovery && !self.discovery_srv.is_empty())
             .then(|| self.discovery_srv.clone())
     }
 
-    /// The largest request that is sent.
+    /// The request size limit.
     pub(crate) fn request_bytes_max(&self) -> usize {
         if self.max_request_bytes == 0 { CTL_REQUEST_BYTES_MAX } else { self.max_request_bytes }
     }
 
-    /// The largest answer that is taken.
+    /// The response size limit.
     pub(crate) fn answer_bytes_max(&self) -> usize {
         if self.max_recv_bytes == 0 { ANSWER_BYTES_MAX } else { self.max_recv_bytes }
     }
 }
 
-/// An endpoint as etcdctl reads it: an item of CSV, whose user and password are not used. Errors
-/// quote endpoints, so those are dropped here.
+/// Parses an endpoint as etcdctl does: a CSV item whose user and password are ignored. They are
+/// removed here because errors quote endpoints.
 fn endpoint(given: &str) -> String {
     let given = given.trim().trim_matches('"');
     let bare = match given.rsplit_once('@') {
@@ -195,17 +195,17 @@ fn endpoint(given: &str) -> String {
     }
 }
 
-/// The failure with this code and text.
+/// An error with this exit code and text.
 pub(crate) fn coded(code: u8, text: impl Into<String>) -> CliError {
     CliError::Coded(code, text.into())
 }
 
-/// The failure for wrong arguments.
+/// An error with the exit code for bad arguments.
 pub(crate) fn bad_arguments(text: impl Into<String>) -> CliError {
     coded(exit::ARGUMENTS, text)
 }
 
-/// So many arguments, or the failure with the text `wrong`.
+/// Returns exactly `N` arguments, or an error with the text `wrong`.
 pub(crate) fn exactly<const N: usize>(
     arguments: Vec<String>,
     wrong: &str,
@@ -213,12 +213,12 @@ pub(crate) fn exactly<const N: usize>(
     arguments.try_into().map_err(|_| bad_arguments(wrong))
 }
 
-/// An argument, whatever bytes it has.
+/// The raw bytes of an argument.
 pub(crate) fn bytes(argument: OsString) -> Bytes {
     Bytes::from(argument.into_vec())
 }
 
-/// A lease's id, in hexadecimal. `what` it is, for the error.
+/// Parses a hexadecimal lease id. `what` names the argument in the error.
 pub(crate) fn lease_id(text: &str, what: &str) -> Result<i64, CliError> {
     i64::from_str_radix(text, 16).map_err(|_| {
         let why = no_number("ParseInt", text, "a hexadecimal number of 64 bits");
@@ -226,7 +226,8 @@ pub(crate) fn lease_id(text: &str, what: &str) -> Result<i64, CliError> {
     })
 }
 
-/// Says that `text` is not the number that is `wanted`; as etcdctl, in the words of the Go function `parser`.
+/// The error text for a `text` that is not the `wanted` number. Under the name `etcdctl` it is that
+/// of the Go function `parser`.
 pub(crate) fn no_number(parser: &str, text: &str, wanted: &str) -> String {
     if terminal::stands_in_for_etcd() {
         format!("strconv.{parser}: parsing {text:?}: invalid syntax")
@@ -235,7 +236,7 @@ pub(crate) fn no_number(parser: &str, text: &str, wanted: &str) -> String {
     }
 }
 
-/// Refuses an argument behind the last one of `verb`, which etcdctl drops without a word.
+/// Rejects a surplus argument of `verb`, which etcdctl silently ignores.
 pub(crate) fn no_more(verb: &str, surplus: Option<Bytes>) -> Result<(), CliError> {
     match surplus.filter(|_| !terminal::stands_in_for_etcd()) {
         None => Ok(()),
@@ -246,13 +247,13 @@ pub(crate) fn no_more(verb: &str, surplus: Option<Bytes>) -> Result<(), CliError
     }
 }
 
-/// Key and end of the range of all keys with this prefix.
+/// The key and range end that select all keys with this prefix.
 pub(crate) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
     let first = if prefix.is_empty() { no_end() } else { Bytes::copy_from_slice(prefix) };
     (first, prefix_end(prefix))
 }
 
-/// The first key behind all keys with this prefix; for none, the mark of "no end".
+/// The first key after all keys with this prefix, or [`no_end`] if there is none.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -264,7 +265,7 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     no_end()
 }
 
-/// A range's end that means: all keys from the first on.
+/// The range end that means "no upper bound".
 pub(crate) fn no_end() -> Bytes {
     Bytes::from_static(b"\0")
 }

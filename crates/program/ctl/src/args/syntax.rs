@@ -1,4 +1,4 @@
-//! Command lines as etcdctl's parser reads them, where clap's habits are others.
+//! Adapts clap to parse command lines as etcdctl does.
 
 use std::{any::TypeId, ffi::OsString, path::PathBuf};
 
@@ -8,12 +8,13 @@ use clap::{
 };
 use quorate_cli_common::{flags, terminal};
 
-/// The grammar of `T`: verbs may be cut short, the last of two equal flags counts, and switches take `=true` and `=false`.
+/// The grammar of `T`: verbs may be abbreviated, the last of a repeated flag wins, and switches
+/// accept `=true` and `=false`.
 pub(crate) fn grammar<T: Parser>() -> Command {
     lenient(T::command())
 }
 
-/// Reads `words`, of which none is the program's name.
+/// Parses `words`, which do not include the program's name.
 pub(crate) fn parse<T: Parser>(grammar: Command, words: Vec<OsString>) -> Result<T, clap::Error> {
     T::from_arg_matches(&grammar.no_binary_name(true).try_get_matches_from(words)?)
 }
@@ -23,7 +24,7 @@ fn lenient(command: Command) -> Command {
 }
 
 fn flag(mut flag: Arg) -> Arg {
-    // An empty variable says nothing.
+    // An empty variable counts as unset.
     if flag.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty()) {
         flag = flag.env(None);
     }
@@ -51,13 +52,13 @@ fn flag(mut flag: Arg) -> Arg {
     flag.hide_env_values(true).allow_negative_numbers(true)
 }
 
-/// Refuses a private key, which would otherwise become the name of a file.
+/// Rejects a private key given in place of a path, which would otherwise become a file name.
 fn path(path: PathBuf) -> Result<PathBuf, &'static str> {
     let is_key = quorate_text::has_private_key(&path.to_string_lossy());
     if is_key { Err("give the path of a file, not its content") } else { Ok(path) }
 }
 
-/// Reads the value of a flag as Go does.
+/// Makes a flag parse its value as Go does.
 fn value(mut flag: Arg) -> Arg {
     let is_single = matches!(flag.get_action(), ArgAction::Set)
         && flag.get_num_args().is_none_or(|count| count == 1.into());

@@ -1,7 +1,8 @@
-//! What calls are sent through: a connection that shows the user's token, and sends a call again where that is safe.
+//! A gRPC channel that adds the user's token, and retries a call where that is safe.
 //!
-//! It is safe after two refusals, both of which say that nothing was carried out: the token is no longer good, or this member
-//! (a witness, a learner, one that is catching up) does not serve such calls. A call whose fate is unknown is never sent again.
+//! A retry is safe after two errors, both of which mean that the call had no effect: the token is
+//! no longer valid, or the member (a witness, a learner, one that is catching up) does not serve
+//! the call. A call with an unknown outcome is never retried.
 
 use std::{
     collections::VecDeque,
@@ -25,16 +26,17 @@ use tonic::{
 
 use super::{consistency, session::Session};
 
-/// How often one call gets a new token. Each change of a user or role spoils signed tokens, so once may not be enough.
+/// The most token renewals for one call. Every change to a user or role invalidates signed tokens,
+/// so one may not be enough.
 const TOKEN_RENEWALS_MAX: usize = 8;
 
-/// A message's flag and length.
+/// The compression flag and length before each gRPC message.
 const MESSAGE_PREFIX_BYTES: usize = 5;
 
-/// Calls whose requests are a stream. Their callers take them up again.
+/// The calls that stream requests. Their callers resume them.
 const STREAMS: [&str; 2] = ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"];
 
-/// The way to one member, and on to others.
+/// A connection to one member, with failover to the other endpoints.
 #[derive(Clone, Debug)]
 pub(crate) struct Channel {
     session: Session,
@@ -48,12 +50,13 @@ struct Route {
 }
 
 impl Channel {
-    /// Sends to `connection`, and to the `untried` endpoints if that member serves no clients.
+    /// A channel that uses `connection`, and fails over to the `untried` endpoints if that member
+    /// does not serve a call.
     pub(crate) fn new(session: Session, connection: Connection, untried: VecDeque<String>) -> Self {
         Self { session, route: Arc::new(Mutex::new(Route { connection, untried })) }
     }
 
-    /// The largest answer that is taken.
+    /// The response size limit.
     pub(crate) fn answer_bytes_max(&self) -> usize {
         self.session.global.answer_bytes_max()
     }
@@ -62,7 +65,7 @@ impl Channel {
         let credentials = &self.session.credentials;
         consistency::ask(&self.session.global, request.headers_mut())?;
         if STREAMS.contains(&request.uri().path()) {
-            // An old token is refused in the middle of a stream, where nothing can be sent again.
+            // A stale token would be rejected in mid-stream, where no retry is possible.
             credentials.forget_token();
             return self.send_once(request).await;
         }
@@ -109,7 +112,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Whether another endpoint answers.
+    /// Switches to the next endpoint that responds. Returns whether there is one.
     async fn move_on(&self) -> bool {
         let mut untried = self.route.lock().untried.clone();
         let Ok(connection) = self.session.dial_first(&mut untried).await else { return false };
@@ -132,7 +135,8 @@ impl Service<Request<Body>> for Channel {
     }
 }
 
-/// By text, since etcd's lock and election services lose the code. No name is given where authentication was turned on meanwhile.
+/// By text, since etcd's lock and election services lose the code. No name is given where
+/// authentication was turned on meanwhile.
 fn wants_new_token(refusal: &str) -> bool {
     ["invalid auth token", "revision of auth store is old", "user name is empty"]
         .iter()

@@ -35,7 +35,7 @@ pub(super) fn ask(global: &Global, headers: &mut HeaderMap) -> Result<(), Status
     Ok(())
 }
 
-/// Tells on standard error what a successful reply got, and keeps its token.
+/// Reports on standard error the consistency of a successful reply, and saves its session token.
 pub(super) fn tell(global: &Global, headers: &HeaderMap) -> Result<(), Status> {
     if global.consistency_level.is_none() && global.session_file.is_none() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Who the user is: a name and a password that are exchanged for tokens, or a token that was given.
+//! The user's credentials: a name and password that are exchanged for tokens, or a given token.
 
 use std::{
     fmt,
@@ -14,11 +14,12 @@ use tonic::{Status, codegen::http::HeaderValue, transport::Channel as Connection
 use super::channel::is_wrong_member;
 use crate::args::{Global, bad_arguments};
 
-/// What all connections of a session show.
+/// The credentials that all connections of a session share.
 pub(crate) struct Credentials {
     login: Option<AuthenticateRequest>,
     token: Mutex<Token>,
-    /// Held while a token is asked for: checking a password is slow on purpose, and one answer serves all who wait.
+    /// Held during authentication. A password check is slow by design, and one token serves all
+    /// waiting calls.
     asking: tokio::sync::Mutex<()>,
 }
 
@@ -30,7 +31,7 @@ enum Token {
 }
 
 impl Credentials {
-    /// As the flags say. A password that they lack is asked for with `prompt`.
+    /// Reads the credentials from the flags. A missing password is asked for with `prompt`.
     pub(crate) fn new(global: &Global, prompt: &str) -> Result<Self, CliError> {
         let (mut login, mut token) = (None, Token::Unknown);
         if !global.auth_jwt_token.is_empty() {
@@ -42,19 +43,20 @@ impl Credentials {
                 Some((name, password)) => (name, password.to_owned()),
                 None => (&*global.user, ask_password(prompt)?),
             };
-            // As in etcd's client, a user without a password is known by a certificate or not at all.
+            // As in etcd's client, a user without a password is identified by certificate, if at
+            // all.
             login = (!name.is_empty() && !password.is_empty())
                 .then(|| AuthenticateRequest { name: name.to_owned(), password });
         }
         Ok(Self { login, token: Mutex::new(token), asking: tokio::sync::Mutex::new(()) })
     }
 
-    /// Those of nobody.
+    /// Anonymous credentials.
     pub(crate) fn none() -> Self {
         Self { login: None, token: Mutex::new(Token::Unknown), asking: tokio::sync::Mutex::new(()) }
     }
 
-    /// The token to show, if any; asked for on `connection` if none is known.
+    /// The token to send, if any. Authenticates on `connection` if none is cached.
     pub(crate) async fn token(
         &self,
         connection: Connection,
@@ -71,7 +73,7 @@ impl Credentials {
         })
     }
 
-    /// Has the next call ask for a new token. False if there is no password to ask with.
+    /// Makes the next call authenticate again. Returns false if there is no password to do so.
     pub(crate) fn forget_token(&self) -> bool {
         if self.login.is_some() {
             *self.token.lock() = Token::Unknown;
@@ -94,7 +96,7 @@ async fn authenticate(connection: Connection, login: AuthenticateRequest) -> Res
         Err(refusal) if refusal.message() == "etcdserver: authentication is not enabled" => {
             Ok(Token::NotNeeded)
         }
-        // The call itself is refused likewise, and moves on.
+        // The call itself gets the same error, and then fails over.
         Err(refusal) if is_wrong_member(&refusal) => Ok(Token::Unknown),
         Err(refusal) => Err(refusal),
     }
@@ -106,9 +108,9 @@ fn header(token: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// One line of standard input, which a terminal does not show.
+/// Reads one line of standard input, without echo on a terminal.
 pub(crate) fn ask_password(prompt: &str) -> io::Result<String> {
-    // On standard output, where programs that drive etcdctl wait for it.
+    // The prompt goes to standard output, where programs that drive etcdctl expect it.
     let mut out = io::stdout();
     write!(out, "{prompt}")?;
     out.flush()?;
@@ -120,7 +122,7 @@ pub(crate) fn ask_password(prompt: &str) -> io::Result<String> {
     Ok(password)
 }
 
-/// One line of standard input, without its end.
+/// Reads one line of standard input, without its terminator.
 pub(crate) fn input_line() -> io::Result<String> {
     static DECODER: Mutex<LineDecoder> = Mutex::new(LineDecoder::new());
     let line = DECODER.lock().next_line(&mut io::stdin().lock())?.unwrap_or_default();

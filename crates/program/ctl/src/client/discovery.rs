@@ -1,4 +1,4 @@
-//! The client that a server is of its discovery service: another cluster, reached as `ctl` reaches any.
+//! A server's client for its discovery service, which is another cluster, dialled as by `ctl`.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::{
     args::{Global, prefix_end, syntax},
 };
 
-/// The pause before a service that could not be reached is asked again. It is waited for without an end, as by etcd.
+/// The pause between attempts to reach the service. As in etcd, they never stop.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Parser)]
@@ -31,8 +31,8 @@ struct GrpcDiscovery {
     runtime: Runtime,
 }
 
-/// A client with these flags of `ctl`. It ignores `ETCDCTL_*`: those variables are meant for the
-/// cluster that is being founded.
+/// Creates a client from these `ctl` flags. It ignores `ETCDCTL_*`, since those variables are meant
+/// for the cluster that is being bootstrapped.
 pub fn connect_discovery(flags: Vec<String>) -> Result<Box<dyn DiscoveryClient>, CliError> {
     let grammar = syntax::grammar::<Flags>().mut_args(|flag| flag.env(None));
     let Flags { global } = syntax::parse(grammar, flags.into_iter().map(Into::into).collect())

@@ -1,4 +1,4 @@
-//! Asks one server process for its report of health.
+//! Fetches the health report of one server process.
 
 use quorate_duties::{ClockOffset, HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
 use quorate_etcd_api::examination::wall_clock_ms;
@@ -9,7 +9,7 @@ use super::{
     session::{CallError, Session},
 };
 
-/// A report, and how its process's clock stands to this one.
+/// A report, and the offset of its process's clock from the local one.
 pub(crate) type TimedHealth = (ProcessHealth, ClockOffset);
 
 /// Asks the process behind `channel` for its own report, or for that of its peer `member`.
@@ -21,7 +21,7 @@ pub(crate) async fn report(
     ask(session, channel, member.unwrap_or(0), HEALTH_CALL).await
 }
 
-/// Asks for the codes of its findings, which needs no user.
+/// Fetches only the codes of a process's findings, which needs no authentication.
 pub(crate) async fn codes(session: &Session, endpoint: &str) -> Result<TimedHealth, CallError> {
     let session = session.anonymous();
     ask(&session, session.connect_to(endpoint).await?, 0, HEALTH_CODES_CALL).await

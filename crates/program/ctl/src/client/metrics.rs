@@ -1,4 +1,4 @@
-//! A server's `/metrics`: fetching the page, and reading figures from it.
+//! Fetches and parses a server's `/metrics`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,7 +14,7 @@ use super::{
     session::{Session, Target},
 };
 
-/// How much of a page of metrics is read.
+/// The size at which a metrics page is truncated.
 const METRICS_PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// A page in Prometheus' text format.
@@ -22,7 +22,7 @@ const METRICS_PAGE_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Metrics(pub(crate) String);
 
 impl Metrics {
-    /// That of `endpoint`, to which `channel` leads, within `--command-timeout`.
+    /// Fetches the page of `endpoint`, to which `channel` is connected, within `--command-timeout`.
     pub(crate) async fn fetch(
         session: &Session,
         endpoint: &str,
@@ -44,14 +44,14 @@ impl Metrics {
         Some(self.series(name).next()?.0.split('"').nth(1)?.to_owned())
     }
 
-    /// The [`sum`](Self::sum) of something that is counted.
+    /// The [`sum`](Self::sum) of an integer metric.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts are whole")]
     pub(crate) fn count(&self, name: &str, label: &str) -> Option<u64> {
         self.sum(name, label).map(|sum| sum as u64)
     }
 
-    /// The time within which this `share` of a histogram's observations since the page `before` lie, interpolated within its bucket as by
-    /// Prometheus. `None` without observations.
+    /// The `share` quantile of a histogram's observations since the page `before`, interpolated
+    /// within its bucket as in Prometheus. `None` without observations.
     pub(crate) fn quantile(&self, before: &Self, histogram: &str, share: f64) -> Option<Duration> {
         let mut buckets = self.buckets(histogram);
         for (bound, count) in before.buckets(histogram) {
@@ -94,7 +94,8 @@ impl Metrics {
     }
 }
 
-/// Under TLS our connections agree on HTTP/2; without it, etcd takes all HTTP/2 for gRPC.
+/// With TLS the connection negotiates HTTP/2. Without it, etcd treats all HTTP/2 as gRPC, so the
+/// request uses HTTP/1.1.
 async fn page(session: &Session, endpoint: &str, mut channel: Channel) -> anyhow::Result<Vec<u8>> {
     let Target { uri, mut connector, is_secure, .. } =
         session.target(endpoint).map_err(|text| anyhow!(text))?;
@@ -156,7 +157,7 @@ mod tests {
         assert_eq!((page.count("a", ""), page.count("a", "To=\"1\"")), (Some(1002), Some(2)));
     }
 
-    /// The page of a server that answers the request with the bytes of `response`.
+    /// Fetches the page from a server that replies with the bytes of `response`.
     async fn page_of(mut response: impl AsyncRead + Send + Unpin + 'static) -> Vec<u8> {
         let (client, mut server) = tokio::io::duplex(1 << 16);
         tokio::spawn(async move {

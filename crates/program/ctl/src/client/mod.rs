@@ -1,9 +1,10 @@
 //! The etcd client that all commands use.
 //!
-//! A [`session`] holds the flags of one run and dials endpoints through the [`connector`]; a
-//! failure becomes a [`dial_error`]. Calls go through a [`channel`], which adds the token of the
-//! [`credentials`] and retries where that is safe. [`metrics`] fetches a server's `/metrics`, and
-//! [`discovery`] is the client of a server's discovery service. [`pd_http`] asks PD's HTTP routes.
+//! A [`session`] holds the flags of one run and dials endpoints through the [`connector`]; a failed
+//! dial becomes a [`dial_error`]. Calls go through a [`channel`], which adds the token of the
+//! [`credentials`] and retries where that is safe. All unary calls share the code in [`rpc`], and
+//! fail with an [`error`]. [`metrics`] fetches a server's `/metrics`, [`discovery`] is the client
+//! of a server's discovery service, and [`pd_http`] calls PD's HTTP routes.
 
 pub(crate) mod channel;
 mod connector;

@@ -1,4 +1,4 @@
-//! PD's HTTP routes, asked over the HTTP/2 connection that gRPC calls use.
+//! A client for PD's HTTP routes, over the same kind of HTTP/2 connection as gRPC calls.
 
 use std::{future::poll_fn, time::Duration};
 
@@ -12,9 +12,9 @@ use tonic::{body::Body, codegen::Service, transport::Channel as Connection};
 
 use super::session::Session;
 
-/// The largest answer: the list of some hundred thousand regions.
+/// The response size limit: enough for a list of several hundred thousand regions.
 const PD_ANSWER_BYTES_MAX: usize = 256 << 20;
-/// How long [`is_served`] waits.
+/// The timeout of [`is_served`].
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection to one member.
@@ -30,7 +30,7 @@ impl PdHttp {
         Self::connect_via(session, None).await
     }
 
-    /// The same, with a store's address to try after the endpoints.
+    /// Like [`PdHttp::connect`], with a store's address to try after the endpoints.
     pub(crate) async fn connect_via(
         session: &Session,
         last: Option<&String>,
@@ -51,18 +51,18 @@ impl PdHttp {
         Ok(Self { connection, timeout: session.global.command_timeout })
     }
 
-    /// The same connection, for requests that may take at least this long.
+    /// Raises the request timeout to at least `timeout`.
     pub(crate) fn with_timeout_min(self, timeout: Duration) -> Self {
         Self { timeout: self.timeout.max(timeout), ..self }
     }
 
-    /// The JSON at `path`, which follows `/pd/api/v1/`.
+    /// Gets the JSON at `path`, relative to `/pd/api/v1/`.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         let body = self.accepted(Method::GET, path, Bytes::new()).await?;
         serde_json::from_slice(&body).with_context(|| format!("read PD's answer for {path}"))
     }
 
-    /// Sends `request` to `path`, and returns the answer.
+    /// Posts `request` to `path`, and returns the response.
     pub(crate) async fn post(&self, path: &str, request: &Value) -> anyhow::Result<Value> {
         let body = self.accepted(Method::POST, path, request.to_string().into()).await?;
         serde_json::from_slice(&body).with_context(|| format!("read PD's answer for {path}"))
@@ -113,7 +113,7 @@ async fn read_body(body: Body, bytes_max: usize) -> anyhow::Result<Bytes> {
     Ok(whole.with_context(|| format!("read an answer of up to {bytes_max} bytes"))?.to_bytes())
 }
 
-/// Whether the session's endpoint says that it runs with `--tikv`, also by refusing this client.
+/// Whether the session's endpoint runs with `--tikv`, even if it rejects this client.
 pub(crate) async fn is_served(session: &Session) -> bool {
     let Ok(pd) = PdHttp::connect(session).await else { return false };
     let pd = PdHttp { timeout: PROBE_TIMEOUT, ..pd };

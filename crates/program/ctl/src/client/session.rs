@@ -1,4 +1,4 @@
-//! Connections to endpoints, and what becomes of errors on the way.
+//! The state of one run of `ctl`, and its connections to endpoints.
 
 use std::{
     collections::VecDeque,
@@ -38,10 +38,11 @@ use crate::{
 /// What etcdctl says when there is no answer in time.
 const LATE: &str = "context deadline exceeded";
 
-/// Go's gRPC library pings no more often whatever the flag says, and etcd hangs up on who pings more than every 5 s.
+/// Go's gRPC library never pings more often, whatever the flag says, and etcd disconnects a client
+/// that pings more often than every 5 s.
 const ETCDCTL_PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// How long to wait before a broken stream is taken up again, at the next endpoint.
+/// The pause before a broken stream is resumed at the next endpoint.
 pub(crate) const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
 /// One run of `ctl`.
@@ -51,11 +52,11 @@ pub(crate) struct Session {
     pub(crate) global: Arc<Global>,
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) format: Format,
-    /// None: endpoints without a scheme are spoken to plainly.
+    /// `None`: endpoints without a scheme are dialled without TLS.
     tls: Option<Arc<Tls>>,
 }
 
-/// How an endpoint is reached.
+/// The address of an endpoint, and the connector that reaches it.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) uri: Uri,
@@ -111,10 +112,10 @@ impl From<CallError> for CliError {
 }
 
 impl Session {
-    /// A password that the flags lack is asked for with `prompt`.
+    /// Creates a session. If the flags give a user but no password, asks for it with `prompt`.
     ///
     /// # Errors
-    /// For flags that can't be followed.
+    /// The flags are invalid.
     pub(crate) fn new(
         program: Program,
         mut global: Global,
@@ -133,13 +134,13 @@ impl Session {
         Ok(Self { program, global: Arc::new(global), credentials, format, tls })
     }
 
-    /// The same without password or token, for an address that the user has not named.
+    /// A copy without password or token, for an address that the user did not give.
     pub(crate) fn anonymous(&self) -> Self {
         Self { credentials: Arc::new(Credentials::none()), ..self.clone() }
     }
 
-    /// Says so if the certificate that this client shows has expired. A server may close such a
-    /// connection before its reason arrives.
+    /// A message if the client certificate has expired. A server may close such a connection before
+    /// its alert arrives.
     pub(crate) fn expired_certificate(&self) -> Option<String> {
         let now = (quorate_etcd_api::examination::wall_clock_ms() / 1000).cast_signed();
         let mut items = self.tls.as_ref()?.file_report().items.into_iter();
@@ -147,7 +148,7 @@ impl Session {
         Some(format!("this client's certificate in {} has expired", expired.path.display()))
     }
 
-    /// Tells what goes on, under `--debug`.
+    /// Logs a line if `--debug` is set.
     pub(crate) fn debug(&self, text: fmt::Arguments<'_>) {
         if self.global.debug {
             output::complain(text);
@@ -159,7 +160,7 @@ impl Session {
         self.global.endpoints.iter().map(|endpoint| endpoint.trim().to_owned()).collect()
     }
 
-    /// Writes an answer in the format asked for.
+    /// Prints a response in the selected format.
     ///
     /// # Errors
     /// See [`print::show`].
@@ -167,10 +168,11 @@ impl Session {
         print::show(self.format, self.global.hex, answer)
     }
 
-    /// A connection to the first endpoint whose server answers. Under the name `etcdctl` any may be asked first, as by the original.
+    /// Connects to the first endpoint that responds. Under the name `etcdctl` it starts at a random
+    /// endpoint, as etcdctl does.
     ///
     /// # Errors
-    /// When none does: each with its reason.
+    /// No endpoint responds. The text has the reason for each.
     pub(crate) async fn connect(&self) -> Result<Channel, CallError> {
         let turn = match self.program {
             Program::Quorate => 0,
@@ -179,8 +181,8 @@ impl Session {
         self.connect_from(turn).await
     }
 
-    /// The same, but the endpoint at `turn`, counted round and round, is asked first: whoever has lost one endpoint begins
-    /// with the next.
+    /// Like [`Session::connect`], but starts at the endpoint with index `attempt`, modulo their
+    /// number, so that a retry starts at the next one.
     ///
     /// # Errors
     /// See [`Session::connect`].
@@ -191,15 +193,16 @@ impl Session {
         self.connect_among(endpoints.into()).await
     }
 
-    /// A connection to this endpoint.
+    /// Connects to this endpoint.
     ///
     /// # Errors
-    /// When there is none in time, or no server that speaks.
+    /// The connection fails, or the server does not respond in time.
     pub(crate) async fn connect_to(&self, endpoint: &str) -> Result<Channel, CallError> {
         self.connect_among([endpoint.to_owned()].into()).await
     }
 
-    /// Scripts start a server and call etcdctl at once, so under that name a refusal is waited out.
+    /// Scripts start a server and call etcdctl at once, so under that name a failed dial is retried
+    /// until `--dial-timeout`.
     async fn connect_among(&self, endpoints: VecDeque<String>) -> Result<Channel, CallError> {
         let began = Instant::now();
         loop {
@@ -215,7 +218,7 @@ impl Session {
         }
     }
 
-    /// Takes endpoints out of `untried` until the server of one speaks.
+    /// Removes endpoints from `untried` until one responds.
     pub(crate) async fn dial_first(
         &self,
         untried: &mut VecDeque<String>,
@@ -231,11 +234,11 @@ impl Session {
         Err(CallError::unanswered(problems.join("; ")))
     }
 
-    /// How `endpoint` is reached, or what is wrong with it.
+    /// Parses `endpoint`.
     pub(crate) fn target(&self, endpoint: &str) -> Result<Target, String> {
         let path = endpoint.strip_prefix("unix:").or_else(|| endpoint.strip_prefix("unixs:"));
         let path = path.map(|path| path.strip_prefix("//").unwrap_or(path));
-        // As by etcdctl, a socket whose file is called `HOST:PORT` is addressed so.
+        // As in etcdctl, a socket file named `HOST:PORT` gives the request's authority.
         let name = path.and_then(|path| path.rsplit('/').next());
         let name = name.filter(|name| dial_error::uri(name, None).is_ok());
         let (address, default_port, tls) = match endpoint.split_once("://") {
@@ -249,11 +252,11 @@ impl Session {
                 ));
             }
         };
-        // An endpoint from the list of members: a password must not go there in the clear.
+        // The endpoint came from the member list. A password must not be sent to it unencrypted.
         if tls.is_none() && ["https:", "unixs:"].iter().any(|scheme| endpoint.starts_with(scheme)) {
             return Err("it speaks TLS: give --cacert, or --insecure-transport=false".to_owned());
         }
-        // The connector knows better than the library what is spoken.
+        // The connector handles TLS, so the URI always has the scheme `http`.
         let uri = dial_error::uri(address, default_port)?;
         let is_secure = tls.is_some();
         let (connector, spoke) = Connector::new(tls, path, self.global.server_name());
@@ -277,7 +280,7 @@ impl Session {
                 Ok(Ok(_)) | Err(_) => DialError::of(&error),
             },
             Ok(channel) => match tokio::time::timeout(timeout, spoke).await {
-                // A frame begins with its length, and settings are short.
+                // An HTTP/2 frame starts with its 24-bit length, and `SETTINGS` is short.
                 Ok(Ok(Ok(0))) => return Ok(channel),
                 Ok(Ok(Ok(first))) => DialError::Foreign(first),
                 Ok(Ok(Err(refusal))) => DialError::Failed(refusal),
@@ -298,7 +301,7 @@ impl Session {
         Err(error.text(is_secure))
     }
 
-    /// Whether `address` answers the question of a member that joins, which changes nothing there.
+    /// Whether `address` answers a joining member's inquiry, which has no side effects.
     async fn is_peer_port(&self, address: String, is_secure: bool) -> bool {
         let (tls, timeout) = (self.tls.clone().filter(|_| is_secure), self.global.dial_timeout);
         let ask = move || quorate_net::inquire(&address, None, tls.as_deref(), timeout).is_ok();
@@ -317,10 +320,10 @@ impl Session {
     }
 }
 
-/// Waits for a call, no longer than `timeout`.
+/// Waits for a call for at most `timeout`.
 ///
 /// # Errors
-/// The server's, or a timeout.
+/// The call fails or times out.
 pub(crate) async fn within<T>(
     timeout: Duration,
     call: impl Future<Output = Result<T, Status>>,
@@ -329,27 +332,28 @@ pub(crate) async fn within<T>(
     Ok(outcome.map_err(|_| CallError::unanswered(LATE.to_owned()))??)
 }
 
-/// A call that ends with "no leader" where its member has lost the cluster, so that it goes on at another (etcd's
-/// `WithRequireLeader`; etcdctl asks so for watches and for keeping leases alive).
+/// A request that fails with "no leader" when its member loses the leader, so that the client can
+/// move to another member. This is etcd's `WithRequireLeader`, which etcdctl uses for watches and
+/// lease keep-alives.
 pub(crate) fn leader_required<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
     request
 }
 
-/// Keys.
+/// The client for `RangeStream`.
 pub(crate) fn kv(channel: Channel) -> KvClient<Channel> {
     let limit = channel.answer_bytes_max();
     KvClient::new(channel).max_decoding_message_size(limit)
 }
 
-/// Watches.
+/// The client for `Watch`.
 pub(crate) fn watch(channel: Channel) -> WatchClient<Channel> {
     let limit = channel.answer_bytes_max();
     WatchClient::new(channel).max_decoding_message_size(limit)
 }
 
-/// Leases.
+/// The client for `LeaseKeepAlive`.
 pub(crate) fn lease(channel: Channel) -> LeaseClient<Channel> {
     let limit = channel.answer_bytes_max();
     LeaseClient::new(channel).max_decoding_message_size(limit)
@@ -361,7 +365,7 @@ pub(crate) fn cluster(channel: Channel) -> ClusterClient<Channel> {
     ClusterClient::new(channel).max_decoding_message_size(limit)
 }
 
-/// One server's state.
+/// The client for `Snapshot`.
 pub(crate) fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
     let limit = channel.answer_bytes_max();
     MaintenanceClient::new(channel).max_decoding_message_size(limit)

@@ -1,4 +1,4 @@
-//! Entries as lines.
+//! Prints log entries, one per line.
 
 use std::{
     io::{self, BufWriter, Write},
@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use super::{GROUP, protojson, reader::Found};
 
-/// More of a request is not shown in a line for people, in characters.
+/// The most characters of a request that the text format shows.
 const SHOWN_MAX: usize = 160;
 
-/// What kind of entry it is.
+/// The name of an entry's kind.
 pub(super) fn kind(entry: &Entry) -> &'static str {
     match entry.meta.kind {
         EntryKind::Normal => "request",
@@ -25,8 +25,8 @@ pub(super) fn kind(entry: &Entry) -> &'static str {
     }
 }
 
-/// What an entry asks for, in the form of etcd's raft log; null for one that asks for nothing. Quorate's own commands are
-/// null too, unless `own_commands` are wanted.
+/// An entry's request in the format of etcd's Raft log, or null if it has none. Quorate's own
+/// commands are null too, unless `own_commands` is set.
 fn request(entry: &Entry, own_commands: bool) -> anyhow::Result<Value> {
     Ok(match entry.meta.kind {
         EntryKind::Noop | EntryKind::Membership => Value::Null,
@@ -38,7 +38,7 @@ fn request(entry: &Entry, own_commands: bool) -> anyhow::Result<Value> {
     })
 }
 
-/// A committed entry, with the fields in the order that is promised.
+/// The JSON line of a committed entry, with the fields in their documented order.
 pub(super) fn request_line(
     index: Index,
     entry: &Entry,
@@ -51,7 +51,7 @@ pub(super) fn request_line(
 /// Prints the entries of the key space's log that are in `range`.
 ///
 /// # Errors
-/// There are none, or nobody takes the lines.
+/// The range has no entries, or the output is closed.
 pub(super) fn print(found: &Found, range: RangeInclusive<Index>, json: bool) -> anyhow::Result<()> {
     let Some(log) = found.groups.get(&GROUP) else {
         bail!("{} holds no log of the key space", found.directory.display());

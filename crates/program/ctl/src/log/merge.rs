@@ -1,36 +1,37 @@
-//! One log out of those of several members.
+//! Merges the logs of several members into one committed log.
 //!
-//! Up to the greatest commit index that any member noted, or to where any log begins, the entry of the highest term at a position is
-//! the committed one: every leader of a later term had it (leader completeness). Behind that, an entry counts as committed when a
-//! majority of the given logs hold it.
+//! Up to the highest commit index or snapshot index of any member, the entry with the highest term
+//! at an index is the committed one: every leader of a later term had it (Leader Completeness).
+//! Beyond that, an entry counts as committed if a majority of the given logs hold it.
 //!
-//! That is true of logs of one group only. So logs that can't be are refused: two entries of one position and term are the same
-//! entry (log matching), and what two members know to be committed is the same (state machine safety).
+//! This holds only for logs of one group, so logs that violate Raft's invariants are rejected: two
+//! entries with the same index and term are equal (Log Matching), and so are two entries committed
+//! at the same index (State Machine Safety).
 
 use anyhow::{bail, ensure};
 use quorate_node::{Entry, GroupLog};
 use quorate_raft::Index;
 
-/// One member's log, and where it was read.
+/// One member's log, and the directory that it was read from.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) place: String,
     pub(super) log: GroupLog,
 }
 
-/// What the logs say together.
+/// The result of a merge.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Merged<'a> {
-    /// The committed entries that are still there, in order.
+    /// The committed entries that are not compacted, in order.
     pub(super) entries: Vec<(Index, &'a Entry)>,
-    /// Positions behind them that some logs hold and no majority holds alike: the first and the last.
+    /// The first and last of the later indexes, on whose entries no majority agrees.
     pub(super) undecided: Option<(Index, Index)>,
 }
 
-/// Merges.
+/// Returns the committed entries of `sources`.
 ///
 /// # Errors
-/// The logs are not those of one group; or a position between two entries is in none of the logs.
+/// The logs are not of one group, or an index between two entries is in none of them.
 pub(super) fn committed(sources: &[Source]) -> anyhow::Result<Merged<'_>> {
     let logs = || sources.iter().map(|source| &source.log);
     let known = logs().map(known_commit).max().unwrap_or_default();
@@ -55,7 +56,7 @@ pub(super) fn committed(sources: &[Source]) -> anyhow::Result<Merged<'_>> {
     Ok(Merged { entries: merged, undecided: None })
 }
 
-/// Whether what the logs hold at a position can stand there in logs of one group.
+/// Checks the entries at `index` against Log Matching and State Machine Safety.
 fn check_alike(index: Index, sources: &[Source]) -> anyhow::Result<()> {
     let here = |source: &'_ Source| entry_at(&source.log, index).map(|entry| entry.meta.term);
     for (nth, one) in sources.iter().enumerate() {
@@ -76,7 +77,7 @@ fn check_alike(index: Index, sources: &[Source]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The position before the first entry held.
+/// The index before the log's first entry.
 fn base(log: &GroupLog) -> Index {
     log.base.as_ref().map_or(Index(0), |base| base.last.index)
 }
@@ -127,7 +128,7 @@ mod tests {
 
     type Pair = (u64, u64);
 
-    /// Position and term of each entry, and what is undecided.
+    /// The index and term of each merged entry, and the undecided range.
     fn merged(logs: impl IntoIterator<Item = GroupLog>) -> (Vec<Pair>, Option<Pair>) {
         let sources = sources(logs);
         let Merged { entries, undecided } = committed(&sources).unwrap();

@@ -1,7 +1,8 @@
-//! `quorate log`: reads the log of members that are dead, or alive.
+//! `quorate log`: reads the Raft logs of stopped or running members.
 //!
-//! Nothing is written: the files are read into memory and recovered there, as a server would recover them. Of a member that runs
-//! one sees what it had written when its files were read. Of a damaged log one sees what stands before the damage, and where that is.
+//! It writes nothing: the files are read into memory and recovered there, as a server would recover
+//! them. For a running member it shows what was on disk at the time of reading. For a damaged log
+//! it shows the entries before the damage, and its location.
 
 mod entries;
 mod merge;
@@ -28,7 +29,7 @@ use self::{
 /// The group whose log holds etcd's key space.
 const GROUP: GroupId = GroupId(0);
 
-/// Read the log of members, dead or alive
+/// Read the Raft logs of stopped or running members
 #[derive(Debug, Parser)]
 #[command(name = "quorate log")]
 struct Arguments {
@@ -38,60 +39,61 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// What the logs of members hold: entries by term and kind, how far they are committed, damage
+    /// Summarize members' logs: entries by term and kind, commit index and damage
     Summary {
-        /// As JSON, one object for each directory
+        /// Print one JSON object per directory
         #[arg(long)]
         json: bool,
         /// The members' data directories
         #[arg(required = true)]
         directories: Vec<PathBuf>,
     },
-    /// The entries of one member's log, one line each
+    /// Print the entries of one member's log, one per line
     Print {
-        /// As JSON: {"index":N,"term":N,"kind":"...","bytes":N,"request":{...}}
+        /// Print JSON: {"index":N,"term":N,"kind":"...","bytes":N,"request":{...}}
         #[arg(long)]
         json: bool,
-        /// The first entry
+        /// Index of the first entry
         #[arg(long, default_value_t = 1)]
         from: u64,
-        /// The last entry
+        /// Index of the last entry
         #[arg(long, default_value_t = u64::MAX)]
         to: u64,
         /// The member's data directory
         #[arg(required = true)]
         directory: PathBuf,
     },
-    /// Checks every byte of the logs of members; ends with 1 if anything is damaged
+    /// Verify members' logs in full; exit with 1 if any is damaged
     Verify {
         /// The members' data directories
         #[arg(required = true)]
         directories: Vec<PathBuf>,
     },
-    /// Every committed entry that the given members still hold, merged, one line each
+    /// Merge members' logs and print each committed entry, one per line
     Requests {
-        /// As JSON: {"index":N,"term":N,"request":{...}}, the request in the form of etcd's raft log
+        /// Print JSON: {"index":N,"term":N,"request":{...}}, with the request as in etcd's Raft log
         #[arg(long, required = true)]
         json: bool,
-        /// Also show Quorate's own commands, which etcd's schema lacks; without this their request is null
+        /// Also show Quorate's own commands, which etcd's schema lacks; otherwise their request is
+        /// null
         #[arg(long)]
         own_commands: bool,
-        /// The members' data directories; with all members of the cluster, the end of the log is found as well
+        /// The members' data directories; give all members to find the end of the log too
         #[arg(required = true)]
         directories: Vec<PathBuf>,
     },
 }
 
-/// Its flags, for completion and the manual.
+/// The command's grammar, for completions and the manual.
 pub fn grammar() -> clap::Command {
     <Arguments as clap::CommandFactory>::command()
 }
 
-/// Reads logs as asked.
+/// Runs `quorate log`.
 ///
 /// # Errors
-/// A directory can't be read, a log is damaged, or the directories are not of different members of one cluster. Nothing is
-/// printed then.
+/// A directory cannot be read, a log is damaged, or the directories are not those of distinct
+/// members of one cluster. Nothing is printed then.
 pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let name = OsString::from("quorate log");
     let parsed = Arguments::try_parse_from(std::iter::once(name).chain(arguments));
@@ -107,7 +109,7 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         Task::Print { json, from, to, directory } => {
             let found = reader::read(&directory)?;
             let printed = entries::print(&found, Index(from)..=Index(to), json);
-            // What was not found may be behind the damage.
+            // The missing entries may lie beyond the damage, so report that first.
             found.check().and(printed)
         }
         Task::Verify { directories } => tell(&directories, summary::verdict),
@@ -115,7 +117,7 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     }?)
 }
 
-/// Prints something of each directory, and ends with an error if one of them is damaged.
+/// Prints a description of each directory, and fails if any log is damaged.
 fn tell(directories: &[PathBuf], what: impl Fn(&Found) -> String) -> anyhow::Result<()> {
     let mut damaged = 0;
     for directory in directories {
@@ -166,8 +168,8 @@ fn source(directory: &Path) -> anyhow::Result<Source> {
     }
 }
 
-/// Logs fit together when they are of different members of one cluster. A directory without a readable identity is judged by its
-/// log alone.
+/// Checks that the directories belong to distinct members of one cluster. A directory without a
+/// readable identity is checked only by its log.
 fn check_members(directories: &[PathBuf]) -> anyhow::Result<()> {
     let mut known: Vec<(&Path, Owner)> = Vec::new();
     for directory in directories {

@@ -1,5 +1,5 @@
-//! Commands as protobuf's JSON of etcd's `InternalRaftRequest`: names in lower camel case, 64-bit numbers as text, bytes in base64,
-//! enumerations by name, and nothing for what is not set.
+//! Renders commands as the protobuf JSON of etcd's `InternalRaftRequest`: lower camel case names,
+//! 64-bit numbers as strings, bytes in base64, enums by name, and unset fields omitted.
 //!
 //! Source: protobuf's JSON mapping; etcd `api/etcdserverpb/raft_internal.proto`.
 
@@ -31,7 +31,7 @@ pub(super) fn is_etcds(command: &Command) -> bool {
     }
 }
 
-/// The command as the one field that is set.
+/// Renders a command as an object with one field.
 pub(crate) fn request(command: &Command) -> Value {
     let (name, content) = match command {
         Command::Put(request) => ("put", of_api("PutRequest", request)),
@@ -105,7 +105,7 @@ impl Fields {
     }
 }
 
-/// A message of etcd's API, by its name there.
+/// Renders a message of etcd's API, given its type name.
 fn of_api(name: &str, request: &impl Message) -> Fields {
     let printed = || {
         let message = schema::message(&format!("etcdserverpb.{name}"))?;

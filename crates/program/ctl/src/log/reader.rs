@@ -1,4 +1,4 @@
-//! What a data directory holds of logs, also of a damaged one.
+//! Reads the logs in a data directory, even damaged ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,12 +20,12 @@ use quorate_raft::{EntryMeta, EntryRange, GroupId};
 use quorate_storage::{Wal, WalConfig};
 use quorate_vfs::MemoryVfs;
 
-/// How often a log is read that looks damaged: of a running server it may only have been in the middle of something.
+/// Attempts to read a log that looks damaged: a running server may have been in mid-write.
 const TRIES: usize = 5;
-/// The file that says which batches were acknowledged.
+/// The file that records which batches were acknowledged.
 const MARKS: &str = "marks";
 
-/// Whose a data directory is, by its file `identity`.
+/// The cluster and member that a data directory's `identity` file names.
 #[derive(Debug)]
 pub(super) struct Owner {
     pub(super) cluster: String,
@@ -41,13 +41,13 @@ impl Owner {
     }
 }
 
-/// What was found in a directory.
+/// The logs of one data directory.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) directory: PathBuf,
-    /// Whose it is. `None`: the directory does not say.
+    /// `None` if the directory has no readable identity.
     pub(super) owner: Option<Owner>,
-    /// How many segments the log has, and their size.
+    /// The number of segments, and their total size in bytes.
     pub(super) segments: (usize, u64),
     /// The logs, each up to the damage.
     pub(super) groups: BTreeMap<GroupId, GroupLog>,
@@ -56,7 +56,7 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// Refuses a damaged log.
+    /// Fails if the log is damaged.
     pub(super) fn check(&self) -> anyhow::Result<()> {
         self.damage.as_ref().map_or(Ok(()), |damage| Err(anyhow!("{damage}")))
     }
@@ -65,10 +65,11 @@ impl Found {
 /// The files of a log, by their paths.
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-/// Reads the log in a member's directory. A server may write to it meanwhile: what looks damaged is read again.
+/// Reads the log in a member's directory. A server may be writing to it, so a log that looks
+/// damaged is read again.
 ///
 /// # Errors
-/// It can't be read at all.
+/// The log cannot be read at all.
 pub(super) fn read(directory: &Path) -> anyhow::Result<Found> {
     let wal = member_dir::find(directory, "wal");
     anyhow::ensure!(
@@ -94,7 +95,7 @@ pub(super) fn read(directory: &Path) -> anyhow::Result<Found> {
             Err(LogError::Corrupt { location, offset, what }) => {
                 damage.get_or_insert_with(|| format!("{location}: offset {offset}: {what}"));
                 let place = (PathBuf::from(location), offset);
-                // Each time there is less of it.
+                // Each round must cut earlier than the last, so that the loop ends.
                 if damaged.as_ref().is_some_and(|before| *before <= place) {
                     break BTreeMap::new();
                 }
@@ -109,7 +110,8 @@ pub(super) fn read(directory: &Path) -> anyhow::Result<Found> {
     Ok(Found { directory, owner, segments, groups, damage })
 }
 
-/// The files, the oldest last: a segment is whole once there is a newer one, and what is marked as acknowledged was written before.
+/// Reads the marks, then the segments from newest to oldest. A segment is complete once a newer one
+/// exists, and a batch is written before it is marked as acknowledged.
 fn copy(wal: &Path) -> anyhow::Result<Files> {
     let read = |path: PathBuf| {
         let content = std::fs::read(&path).with_context(|| format!("read {}", path.display()))?;
@@ -133,7 +135,7 @@ fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "wal")
 }
 
-/// Leaves of a log what stands before the damage, as if nothing had ever come after it.
+/// Truncates the log at the damage.
 fn cut(files: &mut Files, damaged: &Path, offset: u64) {
     files.retain(|path, _| {
         let is_later =
@@ -146,13 +148,13 @@ fn cut(files: &mut Files, damaged: &Path, offset: u64) {
     }
 }
 
-/// What a server would find in these files, on a copy of them.
+/// Recovers a copy of the files, as a server would.
 fn recover(wal: &Path, files: &Files) -> Result<BTreeMap<GroupId, GroupLog>, LogError> {
     let vfs = MemoryVfs::new();
     for (path, content) in files {
         vfs.put(path, content);
     }
-    // Once to find the entries, and once for their content.
+    // The files are read twice: to find the entries, and for their payloads.
     let total_bytes = files.values().map(|content| 2 * content.len() as u64).sum();
     measure("verify log", Some(total_bytes), || {
         let (mut log, groups) = Wal::open(Arc::new(Metered(vfs)), wal, WalConfig::default())?;
@@ -163,7 +165,7 @@ fn recover(wal: &Path, files: &Files) -> Result<BTreeMap<GroupId, GroupLog>, Log
     })
 }
 
-/// Reads the content of all entries that were found.
+/// Reads the payloads of all recovered entries.
 fn with_content(
     log: &mut Wal,
     group: GroupId,

@@ -1,4 +1,4 @@
-//! What a log holds, in numbers.
+//! Summarizes a log.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{entries::kind, reader::Found};
 
-/// The entries of one term that stand together.
+/// A run of consecutive entries of one term.
 #[derive(Debug, PartialEq, Eq)]
 struct Part {
     term: u64,
@@ -17,7 +17,7 @@ struct Part {
     bytes: u64,
 }
 
-/// The log by terms.
+/// Splits the log by term.
 fn parts(log: &GroupLog) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
     for (index, entry) in (log.base().index.next().0..).map(Index).zip(&log.entries) {
@@ -34,14 +34,14 @@ fn count(log: &GroupLog, wanted: &str) -> usize {
     log.entries.iter().filter(|entry| kind(entry) == wanted).count()
 }
 
-/// The entry with the most content.
+/// The index and size of the largest entry.
 fn largest(log: &GroupLog) -> Option<(Index, u32)> {
     let sizes = log.entries.iter().map(|entry: &Entry| entry.meta.bytes);
     let numbered = (log.base().index.next().0..).map(Index).zip(sizes);
     numbered.max_by_key(|(_, bytes)| *bytes)
 }
 
-/// For people.
+/// The summary as text.
 pub(super) fn text(found: &Found) -> String {
     let mut text = found.directory.display().to_string();
     if let Some(owner) = &found.owner {
@@ -91,7 +91,7 @@ fn group_text(group: GroupId, log: &GroupLog) -> String {
     text
 }
 
-/// For programs.
+/// The summary as JSON.
 pub(super) fn json(found: &Found) -> Value {
     let group = |(group, log): (&GroupId, &GroupLog)| {
         let terms = parts(log).into_iter().map(|Part { term, first, last, bytes }| {
@@ -120,7 +120,7 @@ pub(super) fn json(found: &Found) -> Value {
     })
 }
 
-/// Whether the log is whole, in one line.
+/// The one-line result of `log verify`.
 pub(super) fn verdict(found: &Found) -> String {
     let directory = found.directory.display();
     let entries: usize = found.groups.values().map(|log| log.entries.len()).sum();

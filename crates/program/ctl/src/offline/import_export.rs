@@ -1,4 +1,4 @@
-//! `import` and `export`: all data of a cluster that has stopped, with no revision changed.
+//! `import` and `export`: copy all data of a stopped cluster, preserving its revisions.
 
 use std::path::{Path, PathBuf};
 
@@ -35,10 +35,11 @@ use crate::{
 /// `import`
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
-    /// A snapshot, the data directory of a stopped etcd, or the client URL of one that runs. If --data-dir holds a stopped member of etcd,
-    /// the new member takes its place. Or `tikv://PD,PD`: a running TiKV, whose keys are copied to --dest-endpoints
+    /// A snapshot, a stopped etcd's data directory, or a running etcd's client URL. If --data-dir
+    /// holds a stopped etcd member, the new member replaces it. Or `tikv://PD,PD`, a running TiKV
+    /// whose keys are copied to --dest-endpoints
     source: PathBuf,
-    /// The --wal-dir of the etcd whose data directory is read, if it had one
+    /// The source etcd's --wal-dir, if it had one
     #[arg(long)]
     etcd_wal_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -52,15 +53,15 @@ pub(super) struct ImportArgs {
 /// `export`
 #[derive(Debug, Args)]
 pub(super) struct ExportArgs {
-    /// The backup that is written
+    /// The backup file to write
     file: PathBuf,
     /// The member's data directory
     #[arg(long)]
     data_dir: PathBuf,
-    /// Its --wal-dir, if it is a member of etcd and had one
+    /// The member's --wal-dir, if it is an etcd member and had one
     #[arg(long)]
     etcd_wal_dir: Option<PathBuf>,
-    /// The etcd that is to start on the backup: none takes that of a later version
+    /// The etcd version that will restore the backup; etcd rejects backups of later versions
     #[arg(long, value_parser = ["3.5", "3.6", "3.7"])]
     etcd_version: Option<String>,
     #[command(flatten)]
@@ -90,7 +91,7 @@ pub(super) fn import(args: ImportArgs) -> Result<(), CliError> {
     let home = RealVfs.create_dir_all(&data_dir).and_then(|()| TempDir::new_in(&data_dir));
     let home = home.with_context(|| format!("write to {}", data_dir.display()))?;
     let file = home.path().join("snapshot.db");
-    // After this the member has all that was acknowledged.
+    // After this linearizable read, the member has applied every acknowledged write.
     runtime.block_on(cluster_revision(&session))?;
     runtime.block_on(snapshot::save(&session, &file, None))?;
     let imported = import_files(&file, wal_dir, &member)?;
@@ -111,7 +112,7 @@ async fn cluster_revision(session: &Session) -> Result<i64, CliError> {
     Ok(session.call(client.range(request)).await?.header.unwrap_or_default().revision)
 }
 
-/// The revision that it came to.
+/// Imports a snapshot or a data directory. Returns the imported revision.
 fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Result<i64> {
     let shown = path.display();
     let source = if path.is_dir() && !WholeBackup::is_in(path) {
@@ -160,7 +161,8 @@ impl Source {
         }
     }
 
-    /// A mistyped directory would make one member of several a cluster of its own, with the right hash, that takes writes.
+    /// Guards against a mistyped directory, which would turn one of several members into a cluster
+    /// of its own that has the right hash and accepts writes.
     fn check_new_cluster(&self, member: &MemberArgs) -> Result<()> {
         let (data_dir, members) = (member.data_dir(), self.origin().1.members.len());
         let shown = data_dir.display();
@@ -176,7 +178,8 @@ impl Source {
         Ok(())
     }
 
-    /// Raft's rule for votes: data that a majority takes in place of its own has every committed entry.
+    /// Applies Raft's election restriction: data that is at least as up to date as a majority's has
+    /// every committed entry.
     fn check_covers(&self, replaced: &EtcdDir) -> Result<()> {
         let (last, provenance) = self.origin();
         let ids = |of: Provenance| of.members.into_iter().map(|it| (it.id, it.is_learner));
@@ -186,7 +189,7 @@ impl Source {
              also name former members: then import a file of `quorate export`"
         );
         let Applied { index, term } = replaced.member.last();
-        // A snapshot of etcd 3.4 has no term, and only what was committed.
+        // A snapshot of etcd 3.4 has no term, and holds only committed entries.
         let covers = if last.term == 0 || term == 0 {
             last.index >= index
         } else {
@@ -231,12 +234,12 @@ pub(super) fn scratch_for(
     file: &Path,
     recipients: Option<&BackupRecipients>,
 ) -> Result<(TempDir, Box<dyn Engine>)> {
-    // The copy is plain, so it stays away from an encrypted backup's disk.
+    // The copy is unencrypted, so keep it off the disk of an encrypted backup.
     let beside = || backup_file::directory_of(file).to_owned();
     super::scratch(&if recipients.is_some() { std::env::temp_dir() } else { beside() })
 }
 
-/// Writes a backup of etcd's keys, which gets its name when it is whole and durable.
+/// Writes a backup of etcd's keys, and renames it into place once it is complete and synced.
 pub(super) fn write_backup(
     store: &Store,
     provenance: Provenance,

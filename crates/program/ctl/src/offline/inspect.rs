@@ -1,4 +1,5 @@
-//! `snapshot status` and `hashkv`. Unlike etcdutl both check the hash behind a backup, and neither writes to it.
+//! `snapshot status` and `hashkv`. Unlike etcdutl's, both verify the backup's trailing hash, and
+//! neither writes to the file.
 
 use std::path::Path;
 
@@ -21,7 +22,7 @@ pub(super) fn status(file: &Path, decryption: &DecryptionArgs) -> anyhow::Result
     Ok(files::measure("verify pages", Some(database.size_bytes()), || database.status())?)
 }
 
-/// Restores it into the system's temporary directory.
+/// Hashes a backup's history, by restoring it into the system's temporary directory.
 pub(super) fn hash_kv(
     file: &Path,
     revision: i64,

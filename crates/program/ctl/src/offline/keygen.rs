@@ -1,4 +1,4 @@
-//! `snapshot keygen`: a pair of keys for encrypted backups.
+//! `snapshot keygen`: generates a key pair for encrypted backups.
 
 use std::{io::Write, path::PathBuf, time::Duration};
 
@@ -10,21 +10,21 @@ use quorate_keys::entropy::{EntropyPool, EntropySource, MinEntropy};
 
 use crate::backup_file::{draft_of, publish};
 
-/// How long an entropy source may take to give a block for each of the two seeds.
+/// The time that an entropy source has to supply a block for each of the two seeds.
 const SOURCE_PATIENCE: Duration = Duration::from_secs(30);
 const SEEDS: usize = 2;
 
 #[derive(Debug, Args)]
 pub(super) struct KeygenArgs {
-    /// NAME.pub gets the public key, and NAME.key the private one; neither may exist
+    /// Write the public key to NAME.pub and the private key to NAME.key; neither may exist
     name: PathBuf,
     /// Use Classic `McEliece` in addition to ML-KEM-768 and X25519
     #[arg(long, help = "Use Classic McEliece in addition to ML-KEM-768 and X25519")]
     mceliece: bool,
-    /// Mix this into the system's randomness: a device, a file, `unix://PATH` or `tcp://HOST:PORT`
+    /// Entropy to mix into the system's: a device, a file, `unix://PATH` or `tcp://HOST:PORT`
     #[arg(long, value_name = "SOURCE")]
     entropy_source: Option<EntropySource>,
-    /// The min-entropy that the source is claimed to have
+    /// The source's claimed min-entropy per byte
     #[arg(long, default_value = "4", value_name = "BITS")]
     entropy_bits_per_byte: MinEntropy,
 }

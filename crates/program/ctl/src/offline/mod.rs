@@ -1,6 +1,8 @@
-//! The verbs that work on files: etcdutl's, with its flags and formats, and `import`, `export` and `backup`.
+//! The verbs that work on files: etcdutl's, with its flags and formats, and `import`, `export` and
+//! `backup`.
 //!
-//! They are verbs of `quorate` itself, and of the binary under the name `etcdutl`. Left out: `migrate`, which changes etcd's schema.
+//! They are verbs of `quorate` itself, and of the binary under the name `etcdutl`. Left out:
+//! `migrate`, which changes etcd's schema.
 
 mod import_export;
 mod inspect;
@@ -44,13 +46,13 @@ use crate::{
 /// The verbs that are commands of `quorate` too.
 pub const VERBS: [&str; 6] = ["backup", "snapshot", "hashkv", "defrag", "import", "export"];
 
-/// Backups and data directories, of Quorate and of etcd.
+/// Offline tools for backups and data directories of Quorate and etcd.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// Output format: fields, json, simple or table
     #[arg(short, long, global = true, default_value = "simple")]
     write_out: String,
-    /// No effect: a directory that is in use is refused at once
+    /// No effect: a directory that is in use is rejected at once
     #[arg(long = "timeout", global = true, hide = true)]
     _timeout: Option<String>,
     #[command(subcommand)]
@@ -59,40 +61,40 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Save from stopped members, check and restore everything that a cluster holds
+    /// Save (from stopped members), check and restore backups of all of a cluster's data
     #[command(subcommand)]
     Backup(whole_backup::OfflineBackupVerb),
     /// Check and restore backups of etcd's keys
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
-    /// Print the hash of a backup's history, as a member would
+    /// Print the hash of a backup's key-value history, as a member would
     Hashkv {
         file: PathBuf,
-        /// The last revision that is hashed; 0 for the newest
+        /// The last revision to hash; 0 means the latest
         #[arg(long, default_value_t = 0)]
         rev: i64,
         #[command(flatten)]
         decryption: DecryptionArgs,
     },
-    /// Give back the free space of a stopped member
+    /// Defragment a stopped member's data directory
     Defrag {
-        /// Its data directory
+        /// The member's data directory
         #[arg(long)]
         data_dir: PathBuf,
     },
-    /// Make a member of etcd's data, with its revisions, history, leases and users; or copy TiKV's keys
+    /// Import etcd's data with its revisions, history, leases and users, or copy TiKV's keys
     Import(Box<import_export::ImportArgs>),
-    /// Write a backup of a stopped member, of Quorate or of etcd
+    /// Write a backup of a stopped Quorate or etcd member
     Export(import_export::ExportArgs),
-    /// Say which version of etcdutl this stands for
+    /// Print the compatible etcdutl version
     Version,
-    /// Print a script that completes commands in a shell
+    /// Print a shell completion script
     Completion { shell: Shell },
 }
 
 #[derive(Debug, Subcommand)]
 enum SnapshotVerb {
-    /// Make the data directory of a member of a new cluster
+    /// Restore a backup into the data directory of a new cluster's member
     Restore(restore::RestoreArgs),
     /// Check a backup, and print its hash, revision, keys, size and version
     Status {
@@ -100,7 +102,7 @@ enum SnapshotVerb {
         #[command(flatten)]
         decryption: DecryptionArgs,
     },
-    /// Make a pair of keys for encrypted backups
+    /// Generate a key pair for encrypted backups
     Keygen(keygen::KeygenArgs),
 }
 
@@ -135,7 +137,7 @@ pub fn run(name: &'static str, arguments: Vec<OsString>) -> Result<(), CliError>
     }
 }
 
-/// Those of [`VERBS`], each with the flags that all have, for completion and the manual.
+/// The grammars of [`VERBS`], each with the global flags, for completions and the manual.
 pub fn grammars() -> Vec<clap::Command> {
     let all = syntax::grammar::<Arguments>();
     let own = all.get_subcommands().filter(|verb| VERBS.contains(&verb.get_name()));
@@ -161,7 +163,7 @@ fn only<'f>(files: &'f [PathBuf], verb: &str) -> Result<&'f Path, CliError> {
     }
 }
 
-/// Puts the data of a backup, which is open on a [`Metered`] disk, into an empty engine.
+/// Loads a backup, opened on a [`Metered`] disk, into an empty engine.
 fn load(database: &Database, engine: Box<dyn Engine>) -> anyhow::Result<Store> {
     Ok(files::measure("load backup", Some(database.size_bytes()), || database.load(engine))?)
 }
@@ -185,7 +187,7 @@ fn disk() -> Arc<dyn Vfs> {
     Arc::new(RealVfs)
 }
 
-/// An empty engine below `dir`, which goes with its directory.
+/// Creates an empty engine in a temporary directory below `dir`.
 fn scratch(dir: &Path) -> anyhow::Result<(TempDir, Box<dyn Engine>)> {
     let home = TempDir::with_prefix_in(".quorate-", dir).context("make a temporary directory")?;
     let engine = RedbEngine::open(disk(), home.path(), EngineConfig::default())?;

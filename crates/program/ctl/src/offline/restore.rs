@@ -1,4 +1,4 @@
-//! `snapshot restore`, and the flags that say which member a directory is made for.
+//! `snapshot restore`, and the flags that describe the restored member.
 
 use std::path::{Path, PathBuf};
 
@@ -23,43 +23,44 @@ const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
 /// `snapshot restore`
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
-    /// The backup
+    /// The backup to restore
     pub(super) file: Vec<PathBuf>,
     #[command(flatten)]
     pub(super) member: MemberArgs,
-    /// Skip this many revisions and compact there, so that clients that saw later data start over; 0 keeps revisions and history
+    /// Advance the revision by this much and compact there, so that clients that saw later data
+    /// resync; 0 keeps the revisions and history
     #[arg(long, default_value_t = BUMP_REVISIONS_DEFAULT)]
     bump_revision: u64,
-    /// Implied by every bump
+    /// Implied whenever --bump-revision is above 0
     #[arg(long)]
     mark_compacted: bool,
     /// No effect: the log is in the data directory
     #[arg(long, hide = true, default_value = "")]
     wal_dir: String,
-    /// No effect: nothing is mapped
+    /// No effect: nothing is memory-mapped
     #[arg(long = "initial-memory-map-size", hide = true)]
     _map_bytes: Option<u64>,
 }
 
-/// The server's flags of the same names, and how a backup is read.
+/// The server's flags of the same names, and the flags for reading a backup.
 #[derive(Debug, Args)]
 pub(super) struct MemberArgs {
-    /// The data directory that is made; NAME.etcd without it
+    /// The data directory to create [default: NAME.etcd]
     #[arg(long)]
     data_dir: Option<PathBuf>,
     /// The member's name
     #[arg(long, default_value = "default")]
     name: String,
-    /// All members of the new cluster, as NAME=URL with commas between; this one alone without it
+    /// The new cluster's members, as comma-separated NAME=URL [default: only this member]
     #[arg(long)]
     pub(super) initial_cluster: Option<String>,
-    /// Keeps clusters with the same addresses apart
+    /// Token that distinguishes clusters with the same addresses
     #[arg(long, default_value = "etcd-cluster")]
     initial_cluster_token: String,
-    /// Where the others find this member
+    /// This member's peer URLs
     #[arg(long, default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: String,
-    /// Take a file whose hash is missing or wrong, such as a copy of etcd's member/snap/db
+    /// Accept a file whose hash is missing or wrong, such as a copy of etcd's member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
     #[command(flatten)]
@@ -86,7 +87,8 @@ impl RestoreArgs {
         Ok(self.member.new_member(self.bump_revision)?)
     }
 
-    /// Makes the directory of `member`, with what `load` reads from the backup at `path`.
+    /// Creates the directory of `member`, with the data that `load` reads from the backup at
+    /// `path`.
     pub(super) fn make_member(
         &self,
         path: &Path,

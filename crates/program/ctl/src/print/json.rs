@@ -1,7 +1,7 @@
 //! JSON as etcdctl prints it: fields in their order, default values left out, bytes in base64.
 //!
-//! A [`message`] of etcd's API goes through the schema-driven printer of `quorate-etcd-api`. The types
-//! here are for output that differs from the message: a flattened header, or hexadecimal ids.
+//! A [`message`] of etcd's API goes through the schema-driven printer of `quorate-etcd-api`. The
+//! types here are for output that differs from the message: a flattened header, or hexadecimal ids.
 
 use prost::Message;
 use quorate_etcd_api::json::{self, JsonDialect};
@@ -16,7 +16,7 @@ pub(crate) struct MessageJson {
     encoded: Vec<u8>,
 }
 
-/// `message` for JSON. `name` is the qualified name of its type: `etcdserverpb.PutResponse`.
+/// Wraps `message` for JSON. `name` is its qualified type name, such as `etcdserverpb.PutResponse`.
 pub(crate) fn message(name: &'static str, message: &impl Message) -> MessageJson {
     MessageJson { name, encoded: message.encode_to_vec() }
 }
@@ -31,7 +31,7 @@ impl Serialize for MessageJson {
     }
 }
 
-/// Whether a value is the one that Go leaves out.
+/// Whether a value is the default, which Go omits.
 pub(crate) fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -49,7 +49,8 @@ pub(crate) struct Header {
     raft_term: u64,
 }
 
-/// The id of a cluster or member; in hexadecimal in answers about members, the only JSON that `--hex` concerns.
+/// A cluster or member id. `--hex` makes it hexadecimal in responses about members, and affects no
+/// other JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Id {
@@ -58,7 +59,7 @@ pub(crate) enum Id {
 }
 
 impl Id {
-    /// An id in this form.
+    /// An id, in hexadecimal if `hex` is set.
     pub(crate) fn new(id: u64, hex: bool) -> Self {
         if hex { Self::Hex(format!("{id:x}")) } else { Self::Number(id) }
     }
@@ -75,7 +76,7 @@ pub(crate) fn header(header: Option<&ResponseHeader>) -> Option<Header> {
     header_in(header, false)
 }
 
-/// The header of a response, its ids in hexadecimal if asked for.
+/// The header of a response, with hexadecimal ids if `hex` is set.
 pub(crate) fn header_in(header: Option<&ResponseHeader>, hex: bool) -> Option<Header> {
     header.map(|header| Header {
         cluster_id: Id::new(header.cluster_id, hex),
@@ -85,7 +86,7 @@ pub(crate) fn header_in(header: Option<&ResponseHeader>, hex: bool) -> Option<He
     })
 }
 
-/// A header, and the fields of `own` behind it.
+/// A header, followed by the fields of `own`.
 #[derive(Debug, Serialize)]
 pub(crate) struct WithHeader<T> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -94,7 +95,7 @@ pub(crate) struct WithHeader<T> {
     own: T,
 }
 
-/// A header, and the fields of `own` behind it.
+/// Puts a header before the fields of `own`.
 pub(crate) fn with_header<T>(first: Option<&ResponseHeader>, own: T) -> WithHeader<T> {
     WithHeader { header: header(first), own }
 }

@@ -1,6 +1,6 @@
 //! The five output formats, and the parts that responses have in common.
 //!
-//! [`json`] and `table` hold what those two formats need.
+//! [`json`] and `table` support the formats of those names.
 
 pub(crate) mod json;
 mod table;
@@ -24,25 +24,25 @@ use serde::Serialize;
 use crate::{args::coded, exit};
 pub(crate) use table::Table;
 
-/// How answers are written.
+/// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// For people, and for the simplest scripts.
+    /// Plain text.
     Simple,
-    /// One JSON object a line; byte strings in base64.
+    /// One JSON object per line, with byte strings in base64.
     Json,
-    /// One field a line.
+    /// One field per line.
     Fields,
-    /// A drawn table; some answers only.
+    /// A table. Only some responses support it.
     Table,
-    /// The server's message, where the answer is one.
+    /// The server's protobuf message, if the response is one.
     Protobuf,
 }
 
-/// The output format of this name.
+/// Parses the name of an output format.
 ///
 /// # Errors
-/// For one that is not known.
+/// The name is unknown.
 pub(crate) fn format_named(name: &str) -> Result<Format, CliError> {
     match name {
         "simple" => Ok(Format::Simple),
@@ -57,28 +57,28 @@ pub(crate) fn format_named(name: &str) -> Result<Format, CliError> {
     }
 }
 
-/// An answer that can be written in all formats.
+/// A response that can be printed in each output format.
 pub(crate) trait Answer {
-    /// For people.
+    /// Writes the `simple` format.
     fn simple(&self, out: &mut Lines);
-    /// One field a line.
+    /// Writes the `fields` format.
     fn fields(&self, out: &mut Lines);
-    /// For programs.
+    /// The value for the `json` format.
     fn json(&self) -> impl Serialize;
-    /// A table, when it has one.
+    /// The `table` format, if it is supported.
     fn table(&self) -> Option<Table> {
         None
     }
-    /// The server's message, when it is one.
+    /// The `protobuf` format, if it is supported.
     fn protobuf(&self) -> Option<Vec<u8>> {
         None
     }
 }
 
-/// An answer that is a header and nothing else.
+/// A response that has only a header.
 #[derive(Debug)]
 pub(crate) struct Done {
-    /// What people are told.
+    /// The line that the `simple` format prints.
     pub(crate) text: String,
     pub(crate) header: Option<ResponseHeader>,
 }
@@ -102,7 +102,7 @@ impl Answer for Done {
     }
 }
 
-/// Text on its way out.
+/// Buffered output.
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
     bytes: Vec<u8>,
@@ -110,7 +110,7 @@ pub(crate) struct Lines {
 }
 
 impl Lines {
-    /// No text yet; `hex`: byte strings are shown in hexadecimal.
+    /// An empty buffer. With `hex`, byte strings are written in hexadecimal.
     pub(crate) fn new(hex: bool) -> Self {
         Self { bytes: Vec::new(), hex }
     }
@@ -145,13 +145,13 @@ impl Lines {
         self.field(name, go::quoted(value));
     }
 
-    /// Adds a field that holds any number of texts.
+    /// Adds a field that holds a list of strings.
     pub(crate) fn names(&mut self, name: &str, values: &[String]) {
         let quoted = values.iter().map(|value| go::quoted(value.as_bytes()));
         self.line(quoted.fold(format!("\"{name}\" :"), |line, value| line + " " + &value));
     }
 
-    /// Adds a field that holds an id: of a cluster or a member.
+    /// Adds a field that holds a cluster or member id.
     pub(crate) fn id(&mut self, name: &str, id: u64) {
         if self.hex { self.field(name, format_args!("{id:x}")) } else { self.field(name, id) }
     }
@@ -172,7 +172,7 @@ impl Lines {
         self.field("RaftTerm", header.raft_term);
     }
 
-    /// Adds the fields of a key, their names behind `prefix`.
+    /// Adds the fields of a key-value pair, with `prefix` before their names.
     pub(crate) fn key_value(&mut self, prefix: &str, kv: &KeyValue) {
         self.quoted(&format!("{prefix}Key"), &kv.key);
         self.field(&format!("{prefix}CreateRevision"), kv.create_revision);
@@ -191,7 +191,7 @@ impl Lines {
     /// Writes everything to standard output.
     ///
     /// # Errors
-    /// What the system says.
+    /// The write fails.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         let mut out = io::stdout().lock();
         out.write_all(&self.bytes)?;
@@ -203,7 +203,7 @@ impl Lines {
 /// Writes `answer` to standard output.
 ///
 /// # Errors
-/// For a table of what has none, and when the output fails.
+/// The response does not support the format, or the write fails.
 pub(crate) fn show(format: Format, hex: bool, answer: &impl Answer) -> Result<(), CliError> {
     Ok(render(format, hex, answer)?.flush()?)
 }
@@ -211,7 +211,7 @@ pub(crate) fn show(format: Format, hex: bool, answer: &impl Answer) -> Result<()
 /// Writes `answer` to memory.
 ///
 /// # Errors
-/// For a table of what has none.
+/// The response does not support the format.
 fn render(format: Format, hex: bool, answer: &impl Answer) -> Result<Lines, CliError> {
     let mut out = Lines::new(hex);
     let unsupported = |name| coded(exit::FEATURE, format!("{name} not supported as output format"));
@@ -227,7 +227,7 @@ fn render(format: Format, hex: bool, answer: &impl Answer) -> Result<Lines, CliE
     Ok(out)
 }
 
-/// JSON as Go writes it: three signs that browsers could take for markup are escaped.
+/// Serializes JSON as Go does, which escapes `<`, `>` and `&`.
 fn json_text(value: &impl Serialize) -> Result<String, CliError> {
     let text = serde_json::to_string(value).map_err(anyhow::Error::from)?;
     Ok(text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))

@@ -1,13 +1,13 @@
-//! Drawn tables: etcdctl's, and on a screen that is too narrow for one, several that lose nothing.
+//! etcdctl's tables. One that is too wide for the screen is split into several, without loss.
 
 use anstyle::Style;
 use quorate_cli_common::terminal::{BAD, GOOD, Screen, paint, wrap};
 use unicode_width::UnicodeWidthStr;
 
-/// What a column takes beside its text: a rule and two spaces.
+/// The width that a column needs besides its text: a rule and two spaces.
 const FRAME_COLUMNS: usize = 3;
 
-/// A table with a head: cells of the body to the right, those of the head in the middle.
+/// A table with centred headers and right-aligned cells.
 #[derive(Debug)]
 pub(crate) struct Table {
     columns: Vec<Column>,
@@ -22,7 +22,7 @@ struct Column {
 }
 
 impl Table {
-    /// A table with this head and these rows.
+    /// A table with these headers and rows.
     pub(crate) fn new(head: &[&'static str], rows: impl IntoIterator<Item = Vec<String>>) -> Self {
         let rows: Vec<_> = rows.into_iter().collect();
         let column = |(at, &title): (usize, &&'static str)| {
@@ -32,13 +32,14 @@ impl Table {
         Self { columns: head.iter().enumerate().map(column).collect(), rows }
     }
 
-    /// Without a screen, it is as wide as it needs.
+    /// Renders the table. Without a screen, its width is unlimited.
     pub(super) fn draw(&self, screen: Option<Screen>) -> String {
         let parts = self.split(screen.map_or(usize::MAX, |screen| screen.columns));
         parts.iter().flat_map(|part| self.lines(part, screen)).collect::<Vec<_>>().join("\n")
     }
 
-    /// Tables of at most `width`. Each repeats the first column, which says whose a row is.
+    /// Splits the columns into tables of at most `width`. Each repeats the first column, which
+    /// identifies the row.
     fn split(&self, width: usize) -> Vec<Vec<Column>> {
         let needs =
             |part: &[Column]| part.iter().map(|it| it.width + FRAME_COLUMNS).sum::<usize>() + 1;
@@ -78,7 +79,7 @@ impl Table {
     }
 }
 
-/// A row of the body, or the head. It is as high as its highest cell.
+/// Renders a row, or the headers if `row` is `None`. It is as tall as its tallest cell.
 fn row_lines(part: &[Column], row: Option<&[String]>, screen: Option<Screen>) -> Vec<String> {
     let text =
         |column: &Column| row.map_or(column.title, |row| row.get(column.at).map_or("", |it| it));
@@ -99,7 +100,7 @@ fn row_lines(part: &[Column], row: Option<&[String]>, screen: Option<Screen>) ->
     (0..cells.iter().map(|(_, pieces)| pieces.len()).max().unwrap_or(0)).map(line).collect()
 }
 
-/// What an operator looks for: who leads, and what is wrong.
+/// Highlights the leader, health and errors.
 fn style(title: &str, cell: &str) -> Style {
     match (title, cell) {
         ("HEALTH" | "IS LEADER", "true") => GOOD,

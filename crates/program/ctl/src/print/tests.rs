@@ -1,4 +1,4 @@
-//! What etcdctl 3.7.1 printed for the same answers of etcd 3.7.2.
+//! Compares the output with that of etcdctl 3.7.1 for the same responses of etcd 3.7.2.
 
 use quorate_cli_common::CliError;
 use quorate_etcd_proto::{

@@ -1,4 +1,5 @@
-//! What is known of a cluster: the latest finding of each endpoint, and what has happened since `top` began.
+//! The cluster as `top` sees it: each endpoint's latest probe result, and the history since `top`
+//! started.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -9,7 +10,7 @@ use quorate_etcd_proto::etcdserverpb::Member;
 
 use super::probe::{Finding, Report};
 
-/// How many samples and how many events are kept.
+/// The most samples, and the most events, that are kept.
 pub(super) const TOP_HISTORY_MAX: usize = 512;
 
 /// The whole cluster in one interval.
@@ -17,13 +18,13 @@ pub(super) const TOP_HISTORY_MAX: usize = 512;
 pub(super) struct Sample {
     pub(super) commits_per_second: u64,
     pub(super) reads_per_second: u64,
-    /// Of the slowest member.
+    /// The slowest member's.
     pub(super) request_p99_us: u64,
     /// The term of its leader, if it had one.
     pub(super) led_term: Option<u64>,
 }
 
-/// Who leads, and since when that is seen.
+/// The leader, its term, and when `top` first saw it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leadership {
     pub(super) leader: u64,
@@ -35,9 +36,9 @@ pub(super) struct Leadership {
 pub(super) struct Cluster {
     given: Vec<String>,
     findings: BTreeMap<String, Finding>,
-    /// That of whoever answered first.
+    /// The cluster id of the first member that responded.
     pub(super) id: Option<u64>,
-    /// By name.
+    /// Sorted by name.
     pub(super) members: Vec<Member>,
     pub(super) leadership: Option<Leadership>,
     /// The newest first.
@@ -51,13 +52,14 @@ impl Cluster {
         Self { given, ..Self::default() }
     }
 
-    /// Whom to ask: the given endpoints, and every member.
+    /// The endpoints to probe: the given ones, and every member's.
     pub(super) fn endpoints(&self) -> BTreeSet<String> {
         let listed = self.members.iter().filter_map(|member| self.endpoint_of(member));
         self.given.iter().chain(listed).cloned().collect()
     }
 
-    /// Where a member is asked. A given endpoint goes first: what the member advertises may be out of reach from here.
+    /// The endpoint at which a member is probed. A given endpoint is preferred, since the
+    /// advertised one may be unreachable from here.
     pub(super) fn endpoint_of<'a>(&'a self, member: &'a Member) -> Option<&'a String> {
         let leads_there = |given: &&String| match self.findings.get(*given) {
             Some(Ok(report)) => report.header.member_id == member.id,
@@ -87,7 +89,7 @@ impl Cluster {
         self.note_leader(now);
     }
 
-    /// Adds the present to the history.
+    /// Appends the current figures to the history.
     pub(super) fn sample(&mut self) {
         let reports = self.members.iter().filter_map(|member| self.report(member.id));
         let loads = reports.filter_map(|report| report.load);
@@ -119,18 +121,18 @@ impl Cluster {
         self.reports().find(|report| report.header.member_id == member)
     }
 
-    /// Why endpoints told nothing.
+    /// The errors of the endpoints that failed.
     pub(super) fn problems(&self) -> impl Iterator<Item = &str> {
         self.findings.values().filter_map(|finding| finding.as_ref().err()).map(String::as_str)
     }
 
-    /// The id of one that has no name yet.
+    /// A member's name, or its id if it has no name yet.
     pub(super) fn name(&self, id: u64) -> String {
         let member = self.members.iter().find(|member| member.id == id && !member.name.is_empty());
         member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
     }
 
-    /// Whoever has come furthest knows them best.
+    /// Takes the member list from the report with the highest applied index.
     fn note_members(&mut self) {
         let telling = self.reports().filter(|report| !report.members.is_empty());
         if let Some(report) = telling.max_by_key(|report| report.status.raft_applied_index) {
@@ -141,7 +143,8 @@ impl Cluster {
         self.findings.retain(|endpoint, _| endpoints.contains(endpoint));
     }
 
-    /// The highest term counts: a leader that was cut off may not know yet.
+    /// Takes the leader of the highest term, since a partitioned leader may not know that it is
+    /// deposed.
     fn note_leader(&mut self, now: Instant) {
         let newest = self.reports().map(|it| (it.status.raft_term, it.status.leader)).max();
         let newest = newest.filter(|(_, leader)| *leader != 0);

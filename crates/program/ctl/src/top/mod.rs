@@ -1,7 +1,7 @@
-//! `quorate top`: a cluster, live, in a terminal.
+//! `quorate top`: a live view of a cluster in a terminal.
 //!
-//! Each endpoint has a `probe` of its own, so a member that hangs holds up nothing else. What they find makes up the
-//! `cluster`, which `view` draws. Nothing that is asked needs a leader, and nothing is written.
+//! Each endpoint has its own `probe`, so a hung member delays no other. The results make up the
+//! `cluster`, which `view` draws. No request needs a leader, and nothing is written.
 
 mod cluster;
 mod probe;
@@ -34,18 +34,18 @@ use crate::{
 use cluster::Cluster;
 use probe::{Finding, Probe};
 
-/// The time between two drawings, and so how soon a new size of the window is seen.
+/// The interval between redraws, which is also how soon a resize is noticed.
 const DRAW_INTERVAL: Duration = Duration::from_millis(250);
-/// The width of a picture that goes to no terminal: all columns fit.
+/// The output width without a terminal: enough for all columns.
 const PRINTED_COLUMNS: u16 = 240;
 
 /// Watch a cluster live: members, roles, lag, load, latency, network
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Time between two questions to a member
+    /// Polling interval
     #[arg(long, default_value = "1s", value_parser = interval)]
     interval: Duration,
-    /// Print the picture after one interval and end, as without a terminal
+    /// Print once after one interval and exit; the default without a terminal
     #[arg(long)]
     once: bool,
     #[command(flatten)]
@@ -60,7 +60,7 @@ fn interval(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "give a time from 100ms to 1h".into())
 }
 
-/// Its flags: its own, and those of `ctl` that say how a cluster is reached.
+/// The command's grammar: its own flags, and the connection flags of `ctl`.
 pub fn grammar() -> clap::Command {
     let hide = |grammar: clap::Command, flag| grammar.mut_arg(flag, |flag| flag.hide(true));
     ["write_out", "hex"]
@@ -80,7 +80,7 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
             Err(error) => return crate::not_run(Program::Quorate, &error),
         };
     crate::verbs::hints::warn_of_unknown_variables();
-    // Questions show whether a member lives, and etcd hangs up on who pings often.
+    // The probes already show whether a member is alive, and etcd disconnects frequent pingers.
     global.keepalive_time = Duration::ZERO;
     let session = Session::new(Program::Quorate, global, "Password: ")?;
     if session.format != Format::Simple {
@@ -96,11 +96,11 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     })
 }
 
-/// The probes that are under way, and what they have found.
+/// The running probes and their results.
 struct Survey {
     session: Session,
     interval: Duration,
-    /// All probes ask at the same moments, since their indices are compared.
+    /// All probes poll at the same instants, since their Raft indexes are compared.
     next_round: Instant,
     probed: BTreeSet<String>,
     probes: JoinSet<(Probe, Finding)>,
@@ -130,7 +130,7 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Takes in the next finding. Nothing is lost if it is cancelled.
+    /// Records the next probe result. It is cancellation safe.
     async fn advance(&mut self) -> anyhow::Result<()> {
         let (probe, finding) = self.probes.join_next().await.context("no endpoint is given")??;
         self.cluster.note(&probe.endpoint, finding, Instant::now());
@@ -164,7 +164,7 @@ async fn print(mut survey: Survey, screen: Option<Screen>) -> Result<(), CliErro
     Ok(output::line(view::text(&survey.cluster, columns.unwrap_or(PRINTED_COLUMNS)))?)
 }
 
-/// The terminal is as it was when this returns, however it does.
+/// Runs the interactive view. The terminal is restored on every return path.
 async fn show(mut survey: Survey, screen: Screen) -> anyhow::Result<()> {
     let (mut stop, mut keys) = (StopSignals::listen()?, keys()?);
     let out = io::stdout().into_raw_mode()?.into_alternate_screen()?;
@@ -189,7 +189,7 @@ async fn show(mut survey: Survey, screen: Screen) -> anyhow::Result<()> {
     }
 }
 
-/// From the terminal itself: a password may have come through standard input.
+/// Reads keys from the terminal itself, since standard input may have supplied a password.
 fn keys() -> io::Result<mpsc::Receiver<Key>> {
     let (terminal, (sender, keys)) = (termion::get_tty()?, mpsc::channel(1));
     let read =

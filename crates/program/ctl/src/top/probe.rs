@@ -1,7 +1,7 @@
-//! Asking one endpoint, again and again.
+//! Polls one endpoint.
 //!
-//! Only its status and list of members are needed. etcd has no `Inspect` service, and a port may serve no `/metrics`: those figures are
-//! missing then.
+//! Only the status and the member list are required. etcd has no `Inspect` service, and a port may
+//! not serve `/metrics`; those figures are then missing.
 
 use std::time::{Duration, Instant};
 
@@ -19,17 +19,17 @@ use crate::client::{
     session::{self, CallError, Session},
 };
 
-/// What an endpoint told, or why it told nothing.
+/// An endpoint's report, or the error text.
 pub(super) type Finding = Result<Report, String>;
 
 /// A member at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// When it was asked for.
+    /// The start of the polling round.
     pub(super) round: Option<Instant>,
     pub(super) header: ResponseHeader,
     pub(super) status: StatusResponse,
-    /// Empty if it does not tell, as a learner.
+    /// Empty if the member does not serve the list, as a learner does not.
     pub(super) members: Vec<Member>,
     pub(super) links: Vec<PeerLink>,
     /// Empty for etcd and older releases.
@@ -42,7 +42,7 @@ pub(super) struct Report {
     pub(super) load: Option<Load>,
 }
 
-/// What a member did between two reports.
+/// A member's activity between two reports.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     pub(super) commits_per_second: Option<u64>,
@@ -53,7 +53,7 @@ pub(super) struct Load {
     pub(super) fsync_p99: Option<Duration>,
 }
 
-/// The connection to one endpoint, and the counters that came through it last.
+/// The connection to one endpoint, and its previous metrics.
 pub(super) struct Probe {
     session: Session,
     pub(super) endpoint: String,
@@ -65,7 +65,7 @@ impl Probe {
         Self { session, endpoint, last: None }
     }
 
-    /// Asks at the time of this `round`.
+    /// Polls the endpoint at the time `round`.
     pub(super) async fn ask_in(mut self, round: Instant) -> (Self, Finding) {
         tokio::time::sleep_until(round.into()).await;
         let finding = self.ask().await.map(|report| Report { round: Some(round), ..report });
@@ -78,7 +78,7 @@ impl Probe {
             Some((channel, page, at)) => (channel, Some((page, at))),
             None => (session.connect_to(endpoint).await?, None),
         };
-        // Until then its last report stands, so it gets no longer than a new connection.
+        // The previous report is shown until this returns, so use the short dial timeout.
         let (patience, mut maintenance) =
             (session.global.dial_timeout, session::maintenance(channel.clone()));
         let status = session::within(patience, maintenance.status(StatusRequest {})).await;

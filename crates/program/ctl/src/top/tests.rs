@@ -1,4 +1,4 @@
-//! From findings to the picture.
+//! Tests from probe results to rendered output.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! `advice` and `recovery`: what the members' advisers know and do.
+//! `advice` and `recovery`: query and control the members' advisers.
 //!
 //! A family's report is printed without knowing the family, so a new one needs nothing here.
 
@@ -25,11 +25,11 @@ use crate::{
 /// `advice`
 #[derive(Debug, Subcommand)]
 pub(crate) enum AdviceVerb {
-    /// Show each family's mode, state, advice, evidence and track record
+    /// Show the mode, state, advice, evidence and track record of each family of advice
     Status {
-        /// Only this family
+        /// Show only this family
         family: Option<String>,
-        /// The member that is asked, by name or ID; without it, the leader
+        /// The member to ask, by name or ID [default: the leader]
         #[arg(long)]
         member: Option<String>,
     },
@@ -40,7 +40,7 @@ pub(crate) enum AdviceVerb {
         /// off, shadow, advise or act
         mode: AdviceMode,
     },
-    /// Give a command to a family, at the leader
+    /// Send a command to a family on the leader
     Run {
         /// The family
         family: String,
@@ -55,18 +55,18 @@ pub(crate) enum AdviceVerb {
 pub(crate) enum RecoveryVerb {
     /// List the recoveries that were proposed or run
     Log,
-    /// Show the evidence, the alternatives and the steps of one
+    /// Show a recovery's evidence, alternatives and steps
     Why {
-        /// Its number in the log
+        /// The recovery's number in `recovery log`
         id: u64,
     },
-    /// Show what would be done about each symptom now, and change nothing
+    /// Show the action for each current symptom, without taking it
     DryRun,
-    /// Let a proposed recovery run
+    /// Approve a proposed recovery
     Approve {
-        /// Its number in the log
+        /// The recovery's number in `recovery log`
         id: u64,
-        /// Another action than the proposed one: move-leader, throttle, demote, rebuild or replace
+        /// Override the proposed action: move-leader, throttle, demote, rebuild or replace
         #[arg(long)]
         action: Option<String>,
     },
@@ -131,7 +131,7 @@ async fn show_command(session: &Session, family: &str, words: Vec<String>) -> Re
     session.show(&Shown(render(&report), report))
 }
 
-/// Gives a command to a family on a member; `None`: on the leader.
+/// Sends a command to a family on `member`, or on the leader if that is `None`.
 pub(crate) async fn command_at(
     session: &Session,
     member: Option<u64>,
@@ -141,7 +141,7 @@ pub(crate) async fn command_at(
     Ok(call(session, member, &AdviceCall::Command(family.into(), words)).await?.report)
 }
 
-/// Calls the adviser of a member; `None`: of the leader.
+/// Calls the adviser of `member`, or the leader's if that is `None`.
 pub(crate) async fn call(
     session: &Session,
     member: Option<u64>,
@@ -164,7 +164,7 @@ pub(crate) async fn call(
     Ok(serde_json::from_str(&response.answer).map_err(unread)?)
 }
 
-/// The adviser's own words, which need no gRPC code before them.
+/// The adviser's own error message, which is shown without a gRPC code.
 fn refusal(status: &Status) -> Option<String> {
     if status.code() == Code::Unimplemented {
         return Some("this server has no adviser: it is etcd, a store, or an older release".into());
@@ -173,7 +173,7 @@ fn refusal(status: &Status) -> Option<String> {
     (is_refusal && !status.message().starts_with("etcdserver")).then(|| plain(status.message()))
 }
 
-/// A report as text: its state, and below it all the rest.
+/// Renders a report as text: its state, then its tables.
 pub(crate) fn render(report: &FamilyReport) -> String {
     let mut text = plain(&report.state);
     for (title, figures) in [("Evidence", &report.evidence), ("Track record", &report.record)] {
@@ -202,12 +202,12 @@ fn add_table(text: &mut String, table: &ReportTable) {
     }
 }
 
-/// Members' names are users' text, which must not steer a terminal.
+/// Replaces control characters. Member names are user input, and must not control the terminal.
 pub(super) fn plain(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 
-/// Text for people, and its content for programs.
+/// Text for the `simple` and `fields` formats, and a value for `json`.
 pub(super) struct Shown<T>(pub(super) String, pub(super) T);
 
 impl<T: Serialize> Answer for Shown<T> {

@@ -25,18 +25,18 @@ const TRACE_BYTES_MAX: u64 = 1 << 20;
 pub(crate) enum ForecastVerb {
     /// Show the leader's forecast of the next day, and its back-test
     Show,
-    /// Back-test all models, the LSTM too, on the leader's history or on a file
+    /// Back-test all models, including the LSTM, on the leader's history or on a file
     Backtest {
-        /// A file with one number a line: the load of each hour
+        /// File with the load of each hour, one number per line
         #[arg(long)]
         file: Option<PathBuf>,
-        /// Have the members use the chosen model's forecast for the next 24 hours
+        /// Make the members use the chosen model's forecast for the next 24 hours
         #[arg(long, conflicts_with = "file")]
         adopt: bool,
     },
 }
 
-/// Runs one of them.
+/// Runs a verb of `forecast`.
 pub(crate) async fn run(session: &Session, verb: ForecastVerb) -> Result<(), CliError> {
     let ForecastVerb::Backtest { file, adopt } = verb else {
         let status = AdviceVerb::Status { family: Some(FAMILY.into()), member: None };

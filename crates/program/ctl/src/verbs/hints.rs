@@ -1,4 +1,4 @@
-//! Suggestions for wrong commands and variables, beyond the nearest spelling.
+//! Hints for mistaken commands and variables, and remedies for a lost majority.
 
 use clap::{
     Command,
@@ -6,7 +6,7 @@ use clap::{
 };
 use quorate_cli_common::{flags::suggestion, output};
 
-/// Verbs of other programs, etcdctl 2 among them, and those that do the same here.
+/// Verbs of other programs, including etcdctl 2, and their equivalents here.
 const SYNONYMS: &[(&str, &str)] = &[
     ("cluster-health", "endpoint health --cluster"),
     ("delete", "del"),
@@ -26,7 +26,7 @@ pub fn verb(word: &str) -> Option<&str> {
     synonym.or_else(|| super::grammar().find_subcommand(word).map(|_| word))
 }
 
-/// Why a line makes no sense: in the parser's words, unless there are better ones.
+/// Describes a usage error: the parser's message, with a hint where one applies.
 pub(crate) fn explain(error: &clap::Error) -> String {
     let told = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let (usage, word) = (told(ContextKind::Usage), told(ContextKind::InvalidSubcommand));
@@ -36,13 +36,13 @@ pub(crate) fn explain(error: &clap::Error) -> String {
     if error.kind() != ErrorKind::InvalidSubcommand {
         return error.to_string();
     }
-    // Its verbs are in two places, as in etcdctl and etcdutl.
+    // The verbs of `snapshot` are split over two commands, as in etcdctl and etcdutl.
     if usage.contains(" snapshot ") {
         return format!(
             "{error}quorate ctl snapshot save takes a backup; quorate snapshot status and quorate snapshot restore read one."
         );
     }
-    // etcdctl 2's `set` is taken for short for `settings`.
+    // etcdctl 2's `set` parses as an abbreviation of `settings`.
     if usage.contains("ctl settings") {
         return format!("{error}To set a key, did you mean quorate ctl put?");
     }
@@ -52,7 +52,8 @@ pub(crate) fn explain(error: &clap::Error) -> String {
     }
 }
 
-/// A mistyped `ETCDCTL_ENDPOINTS` would send a command to another cluster without a word. Values are not shown: some are passwords.
+/// Warns of unknown `ETCDCTL_*` variables: a mistyped `ETCDCTL_ENDPOINTS` would silently send a
+/// command to another cluster. Values are not shown, since some are passwords.
 pub(crate) fn warn_of_unknown_variables() {
     let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
     let names = set.filter_map(|(name, _)| name.into_string().ok());

@@ -1,8 +1,9 @@
-//! `quorate ctl`: a client on the command line, with etcdctl's verbs, flags and formats.
+//! `quorate ctl`: a command-line client with etcdctl's verbs, flags and formats.
 //!
-//! It speaks to any etcd. What it prints is what etcdctl 3.7.1 prints for the same answers, so that scripts can't tell;
-//! errors say more where etcdctl's say little. Each verb has one file with its flags, requests and
-//! formats, in the folder of its topic: `keys`, `cluster`, `maintenance`, `auth` or `tikv`.
+//! It works with any etcd. For the same responses it prints what etcdctl 3.7.1 prints, so scripts
+//! see no difference; only its errors are more detailed. Each verb has one file with its flags,
+//! requests and formats, in the folder of its topic: `keys`, `cluster`, `maintenance`, `auth` or
+//! `tikv`.
 //!
 //! `docs/book/ctl.md` lists what differs.
 
@@ -52,7 +53,7 @@ impl Program {
 
     fn grammar(self) -> clap::Command {
         let grammar = grammar().name(self.name()).bin_name(self.name());
-        // Flags behind a lock's command are etcdctl's own, but not ours.
+        // etcdctl parses flags after a lock's command as its own; `quorate ctl` passes them on.
         let command = |command: clap::Arg| command.trailing_var_arg(self == Self::Quorate);
         grammar.mut_subcommand("lock", |lock| lock.mut_arg("command", command))
     }
@@ -71,119 +72,119 @@ struct Arguments {
 enum Task {
     #[command(flatten)]
     Ask(Box<Verb>),
-    /// Say which version of etcdctl this stands for
+    /// Print the compatible etcdctl version
     Version,
-    /// Print a script that completes commands in a shell
+    /// Print a shell completion script
     Completion { shell: Shell },
-    /// List the flags of all commands
+    /// List the global flags
     Options,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Put the given key into the store
+    /// Write a key
     #[command(alias = "p")]
     Put(kv::PutArgs),
-    /// Get the key or a range of keys
+    /// Read a key or a range of keys
     Get(kv::GetArgs),
-    /// Remove the specified key or range of keys
+    /// Delete a key or a range of keys
     Del(kv::DelArgs),
-    /// Process all the requests in one transaction
+    /// Run a transaction read from standard input
     // The aliases keep abbreviations that the verbs of TiKV's API would make ambiguous.
     #[command(alias = "t")]
     Txn(txn::TxnArgs),
-    /// Watch events on keys or prefixes
+    /// Watch keys or prefixes for changes
     Watch(watch::WatchArgs),
-    /// Lease related commands
+    /// Grant, renew, list and revoke leases
     #[command(subcommand)]
     Lease(lease::LeaseVerb),
-    /// Compact the event history
+    /// Compact the history up to a revision
     Compaction(kv::CompactionArgs),
-    /// Endpoint related commands
+    /// Show the health, status, hashes and links of endpoints
     Endpoint(endpoint::EndpointArgs),
-    /// Acquires a named lock
+    /// Acquire a named lock
     Lock(concurrency::LockArgs),
-    /// Observes and participates in leader election
+    /// Campaign in or observe a leader election
     Elect(concurrency::ElectArgs),
-    /// Alarm related commands
+    /// List and disarm alarms
     #[command(subcommand)]
     Alarm(alarm::AlarmVerb),
-    /// Membership related commands
+    /// List, add, remove and replace members
     #[command(subcommand)]
     Member(member::MemberVerb),
-    /// Transfers leadership to another node in the cluster
+    /// Transfer leadership to another member
     MoveLeader(move_leader::MoveLeaderArgs),
-    /// Save everything that the cluster holds: etcd's keys and the regions
+    /// Save a backup of all data: etcd's keys and the regions
     #[command(subcommand)]
     Backup(whole_backup::WholeBackupVerb),
     /// Save a backup of etcd's keys
     #[command(subcommand, alias = "s")]
     Snapshot(snapshot::SnapshotVerb),
-    /// Have members give free space back
+    /// Defragment members to release free disk space
     Defrag(maintenance::DefragArgs),
-    /// Take the cluster back to an earlier version
+    /// Downgrade the cluster to an earlier version
     #[command(subcommand, alias = "do")]
     Downgrade(maintenance::DowngradeVerb),
     /// Show the members' builds, and raise the feature level
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeVerb),
-    /// Say what is wrong with the cluster, or soon will be, and what to do
+    /// Diagnose current and impending problems, and suggest remedies
     Doctor {
-        /// With -w json, print an object that also has what was checked and each process's report
+        /// With -w json, also print the list of checks and each process's report
         #[arg(long)]
         full: bool,
     },
-    /// Show and steer predictions, recovery and tuning
+    /// Show and control predictions, recovery and tuning
     #[command(subcommand)]
     Advice(advice::AdviceVerb),
     /// Find faster batch, window, log and snapshot settings by experiment
     #[command(subcommand)]
     Tune(tune::TuneVerb),
-    /// Show and back-test the forecast of the load
+    /// Show and back-test the load forecast
     #[command(subcommand)]
     Forecast(forecast::ForecastVerb),
     /// Show, explain and approve recoveries
     #[command(subcommand)]
     Recovery(advice::RecoveryVerb),
-    /// Turn authentication on and off
+    /// Enable or disable authentication
     #[command(subcommand, alias = "au")]
     Auth(auth::AuthVerb),
-    /// Look for misdeeds among the signed statements of accountable members
+    /// Check accountable members' signed statements for misbehaviour
     Audit(audit::AuditArgs),
-    /// Users, their passwords and roles
+    /// Manage users, their passwords and their roles
     #[command(subcommand)]
     User(user::UserVerb),
-    /// Roles and their permissions
+    /// Manage roles and their permissions
     #[command(subcommand, alias = "r")]
     Role(role::RoleVerb),
-    /// Measure the cluster under load
+    /// Check the cluster's performance and memory use under load
     #[command(subcommand)]
     Check(check::CheckVerb),
-    /// Copy keys and all their changes to another cluster
+    /// Mirror keys and their changes to another cluster
     MakeMirror(mirror::MirrorArgs),
-    /// Plan where prefixes and replicas should be, by constraints and observed requests
+    /// Plan the placement of prefixes and replicas from constraints and observed requests
     #[command(subcommand)]
     Place(place::PlaceVerb),
-    /// Sites, and the prefixes that they own and cache
+    /// Manage sites and the prefixes that they own and cache
     #[command(subcommand)]
     Site(sites::SiteVerb),
-    /// A cache and an outbox in a local file, for a device that is often offline
+    /// Use a local cache and outbox on a device that is often offline
     Device(sites::device::DeviceArgs),
-    /// Keys of TiKV's raw API
+    /// Read and write keys of TiKV's raw API
     Raw(raw::RawArgs),
-    /// Show, split, merge and move the regions of TiKV's API
+    /// Show, split, merge, move and back up regions
     #[command(subcommand, alias = "re")]
     Region(backup::RegionCommand),
-    /// Show and drain the stores of regions
+    /// Show, drain and recover stores
     #[command(subcommand)]
     Store(store::StoreVerb),
-    /// Show or change the settings that all stores of regions share
+    /// Show or change the settings that all stores share
     Settings(settings::SettingsArgs),
-    /// Show a transaction of TiKV's API by its start timestamp
+    /// Show a TiKV transaction by its start timestamp
     Transaction(transaction::TransactionArgs),
 }
 
-/// Runs one command. `whole_grammar` gives that of all of `quorate`, for `ctl completion`.
+/// Runs one command. `whole_grammar` returns the grammar of all of `quorate`, for `ctl completion`.
 ///
 /// # Errors
 /// With etcdctl's exit code.
@@ -214,13 +215,13 @@ pub fn run(
     }
 }
 
-/// The same line with the verb before all flags: etcdctl takes a verb's own flags in front of it, too.
+/// Moves the verb before all flags, since etcdctl also accepts a verb's own flags before the verb.
 fn verb_first(grammar: &clap::Command, mut arguments: Vec<OsString>) -> Option<Vec<OsString>> {
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
     let flag = arguments.iter().position(is_flag)?;
     let verb = arguments.iter().position(|word| grammar.find_subcommand(word).is_some())?;
     let passed = arguments.get_mut(flag..=verb)?;
-    // Right behind a flag the word may be its value.
+    // A word right after a flag may be that flag's value.
     let [.., before, _] = &*passed else { return None };
     if is_flag(before) && !before.as_encoded_bytes().contains(&b'=') {
         return None;
@@ -229,7 +230,7 @@ fn verb_first(grammar: &clap::Command, mut arguments: Vec<OsString>) -> Option<V
     Some(arguments)
 }
 
-/// Its verbs and flags, for completion and the manual.
+/// The command's grammar, for completions and the manual.
 pub fn grammar() -> clap::Command {
     syntax::grammar::<Arguments>()
 }

@@ -17,15 +17,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// `tune`
 #[derive(Debug, Subcommand)]
 pub(crate) enum TuneVerb {
-    /// Try settings under the cluster's present load, and keep one that is significantly better
+    /// Try settings under the cluster's current load, and keep one that is significantly better
     Run {
-        /// How long to try, at most
+        /// Maximum duration of the run
         #[arg(long, default_value = "30m", value_parser = flags::duration)]
         budget: Duration,
-        /// What to improve: a quantile of the writes' latency, or their number
+        /// The metric to improve: a write latency quantile, or write throughput
         #[arg(long, default_value = "p99", value_parser = TuningObjective::NAMES)]
         objective: String,
-        /// How long each setting, and the baseline, is in force at a time
+        /// Duration of each trial of a setting or of the baseline
         #[arg(long, default_value = "10s", value_parser = flags::duration)]
         block: Duration,
     },
@@ -35,7 +35,7 @@ pub(crate) enum TuneVerb {
     Reset,
 }
 
-/// Runs one of them.
+/// Runs a verb of `tune`.
 pub(crate) async fn run(session: &Session, verb: TuneVerb) -> Result<(), CliError> {
     let report = match verb {
         TuneVerb::Status => {

@@ -28,16 +28,16 @@ use crate::{
 /// `backup`
 #[derive(Debug, Subcommand)]
 pub(crate) enum WholeBackupVerb {
-    /// Store etcd's keys and, if the cluster has them, its regions; `quorate backup` restores them
+    /// Save etcd's keys and any regions to a directory; `quorate backup restore` restores them
     Save {
-        /// The directory that is written; it must hold no backup
+        /// The directory to write; it must not hold a backup
         directory: PathBuf,
         #[command(flatten)]
         encryption: EncryptionArgs,
     },
 }
 
-/// Takes as long as it needs, whatever `--command-timeout` says.
+/// Runs `backup save`, which ignores `--command-timeout`.
 pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), CliError> {
     let WholeBackupVerb::Save { directory, encryption } = verb;
     let recipients = encryption.recipients()?;
@@ -76,7 +76,7 @@ async fn all_endpoints(session: &Session) -> Result<Vec<String>, CliError> {
     let mut client = session::cluster(session.connect().await?);
     let listed = session.call(client.member_list(MemberListRequest::default())).await?;
     let mut endpoints = session.endpoints();
-    // With the scheme that was given, so that no member can turn TLS off.
+    // Keep the given scheme, so that a member cannot turn TLS off.
     let scheme = endpoints.first().and_then(|first| first.split_once("://"));
     let scheme = scheme.filter(|it| it.0.starts_with("http")).map(|it| format!("{}://", it.0));
     for url in listed.members.iter().filter_map(|member| member.client_ur_ls.first()) {
@@ -87,7 +87,7 @@ async fn all_endpoints(session: &Session) -> Result<Vec<String>, CliError> {
     Ok(endpoints)
 }
 
-/// Regions that still wait in a member's directory would be lacking in the backup.
+/// Fails during a restore, since the backup would lack the regions that are not loaded yet.
 async fn refuse_during_restore(session: &Session, endpoints: &[String]) -> anyhow::Result<()> {
     for endpoint in endpoints {
         let session = at(session, vec![endpoint.clone()]);
@@ -104,8 +104,8 @@ async fn refuse_during_restore(session: &Session, endpoints: &[String]) -> anyho
     Ok(())
 }
 
-/// Whether a member lists regions among its parts, or serves TiKV's API, even if not to this client.
-/// Release 8b1d4e8c lists no parts, and neither does a member whose store is not open.
+/// Whether a member lists regions among its parts, or serves TiKV's API, even if not to this
+/// client. Release 8b1d4e8c lists no parts, and neither does a member whose store is not open.
 async fn has_regions(
     session: &Session,
     endpoints: &[String],
@@ -143,7 +143,7 @@ async fn has_regions(
     Ok(false)
 }
 
-/// From the first given endpoint that can give them.
+/// Saves etcd's keys from the first given endpoint that serves them.
 async fn save_keys(
     session: &Session,
     path: &Path,

@@ -17,17 +17,17 @@ use quorate_tikv_store::StoppedStore;
 
 use crate::offline::{disk, open_stopped};
 
-/// What the given directories hold.
+/// The contents of the given directories.
 #[derive(Debug, Default)]
 pub(super) struct StoppedCluster {
     /// The members that could be opened, with their ids. The newest log comes last.
     pub(super) members: Vec<(PathBuf, u64, StoppedMember)>,
-    /// The backups' regions that restored members have not loaded yet.
+    /// Region backups that restored members have not loaded yet.
     pub(super) pending_regions: Vec<PathBuf>,
     pub(super) stores: Vec<(PathBuf, StoppedStore)>,
     /// Whether a store was found, even one that cannot be opened.
     pub(super) has_stores: bool,
-    /// What cannot be read of members.
+    /// The members that cannot be opened.
     pub(super) member_problems: Vec<String>,
     /// The stores that cannot be opened.
     pub(super) store_problems: Vec<String>,
@@ -36,7 +36,8 @@ pub(super) struct StoppedCluster {
 }
 
 impl StoppedCluster {
-    /// A damaged directory is noted and left out, since others may have its data.
+    /// Opens the directories. A damaged one is recorded and skipped, since others may have its
+    /// data.
     pub(super) fn open(data_dirs: &[PathBuf]) -> Result<Self> {
         let (mut cluster, mut seen) = (Self::default(), BTreeSet::new());
         for dir in data_dirs {
@@ -97,7 +98,7 @@ impl StoppedCluster {
         if let Some(found) = &found {
             self.require_same("cluster id", found.identity.cluster_id, dir)?;
         }
-        // A state that cannot be read is met again when it is saved.
+        // An unreadable state is reported later, when it is saved.
         if let Ok(Some(table)) = member.applied_state().store_table() {
             self.require_same("store table", table.nonce, dir)?;
         }
@@ -137,7 +138,7 @@ impl StoppedCluster {
     }
 }
 
-/// Says why a directory is left out. Fails if it is not damaged, but in use or forbidden.
+/// Describes why a damaged directory is skipped. Fails if the cause is a lock or a permission.
 fn damage(dir: &Path, error: &anyhow::Error) -> Result<String> {
     let (shown, text) = (dir.display(), format!("{error:#}"));
     let has = |kind| {

@@ -18,11 +18,12 @@ use crate::{
 /// `backup`
 #[derive(Debug, Subcommand)]
 pub(super) enum OfflineBackupVerb {
-    /// Store etcd's keys and the regions of stopped members and stores; their files are not changed
+    /// Back up etcd's keys and the regions from stopped members and stores, without changing them
     Save(save::StoppedSaveArgs),
-    /// Check the files of a backup's directory against its manifest, and show what it holds
+    /// Verify a backup's files against its manifest, and show its contents
     Status { directory: PathBuf },
-    /// Make the data directory of a member of a new cluster, which loads the regions when it first runs
+    /// Restore a backup into the data directory of a new cluster's member; the regions are loaded
+    /// at its first start
     Restore(RestoreArgs),
 }
 

@@ -1,4 +1,4 @@
-//! `backup restore`: the directory of a new member, as by `snapshot restore`.
+//! `backup restore`: creates a new member's directory, like `snapshot restore`.
 //!
 //! One member's directory also gets a copy of the regions, which its server writes into the new
 //! cluster. Every host picks the same member, so the command is the same on all.
@@ -60,7 +60,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Needs no draft: no server starts on a directory whose restore is not finished.
+/// The copy need not be atomic: no server starts on a directory with an unfinished restore.
 fn copy(from: &mut dyn Read, path: &Path, data_dir: &Path) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     io::copy(from, &mut file)?;

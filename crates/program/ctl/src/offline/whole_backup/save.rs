@@ -28,12 +28,12 @@ use crate::{
 /// `backup save`
 #[derive(Debug, Args)]
 pub(in crate::offline) struct StoppedSaveArgs {
-    /// The directory that is written; it must hold no backup
+    /// The directory to write; it must not hold a backup
     directory: PathBuf,
-    /// The data directory of a member or a joined store; repeat it, or put commas between several
+    /// Data directory of a member or joined store; may be repeated or comma-separated
     #[arg(long, required = true, value_delimiter = ',')]
     data_dir: Vec<PathBuf>,
-    /// Save what there is, even if etcd's keys or ranges of regions are missing or damaged
+    /// Save the rest even if etcd's keys or some key ranges of the regions are missing or damaged
     #[arg(long)]
     allow_incomplete: bool,
     #[command(flatten)]

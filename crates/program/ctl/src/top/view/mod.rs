@@ -1,4 +1,5 @@
-//! The picture: sections one below the other, as wide as the window and as long as they need. Colour only repeats what words say.
+//! Renders the view: stacked sections as wide as the window. Colour only repeats what the text
+//! says.
 
 mod tables;
 mod units;
@@ -22,17 +23,17 @@ use ratatui::{
 use self::units::latency;
 use super::cluster::{Cluster, Leadership, Sample};
 
-/// The width of what stands before a plot.
+/// The width of a plot's label.
 const LABEL_COLUMNS: u16 = 32;
 
-/// One line of the picture.
+/// One line of the view.
 enum Part {
     Text(Line<'static>),
     /// Values over time, the newest first.
     Plot(Line<'static>, Vec<u64>),
 }
 
-/// What a terminal shows of the picture.
+/// The part of the view that the terminal shows.
 pub(super) struct Window {
     pub(super) first_line: usize,
     pub(super) has_colour: bool,
@@ -57,7 +58,7 @@ impl Window {
     }
 }
 
-/// The present alone, without colour.
+/// Renders the current state as plain text, without history.
 pub(super) fn text(cluster: &Cluster, columns: u16) -> String {
     let mut parts = present(cluster, columns);
     parts.extend(section("Network", tables::network(cluster, columns)));
@@ -92,7 +93,7 @@ fn present(cluster: &Cluster, columns: u16) -> Vec<Part> {
     lines.map(Part::Text).chain(section("Problems", problems(cluster, columns))).collect()
 }
 
-/// Nothing, without lines.
+/// A titled section, or nothing if `lines` is empty.
 fn section(title: &'static str, lines: Vec<Line<'static>>) -> impl Iterator<Item = Part> {
     let head = (!lines.is_empty()).then(|| [Line::default(), title.bold().into()]);
     head.into_iter().flatten().chain(lines).map(Part::Text)
@@ -156,7 +157,7 @@ fn history(cluster: &Cluster, columns: u16) -> [Part; 5] {
     ]
 }
 
-/// On the time axis of the plots.
+/// Marks elections on the time axis of the plots.
 fn elections(cluster: &Cluster, shown: usize) -> Line<'static> {
     let term = |age: usize| cluster.samples.get(age).map(|sample| sample.led_term);
     let mark = |age| match (term(age), term(age + 1)) {

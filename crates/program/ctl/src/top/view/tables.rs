@@ -1,4 +1,5 @@
-//! The tables of members and of the ways between them. A narrow window loses whole columns, the least important first.
+//! The tables of members and of their links. A narrow window drops whole columns, the least
+//! important first.
 
 use std::time::Duration;
 
@@ -17,10 +18,10 @@ use crate::{
 
 /// The space between two columns.
 const GAP: usize = 2;
-/// From this suspicion on, in thousandths of phi, a peer has most likely gone.
+/// The failure detector's phi, in thousandths, above which a peer is most likely down.
 const SUSPICIOUS_PHI_MILLI: u64 = 8000;
 
-/// A title, and how soon the column gives way: 0 is never, and those stand to the left.
+/// A title and a rank. Higher ranks are dropped first; rank 0 is never dropped and is left-aligned.
 type Column = (&'static str, u8);
 
 const MEMBER_COLUMNS: [Column; 18] = [
@@ -83,7 +84,7 @@ fn role(cluster: &Cluster, member: &Member) -> Span<'static> {
 
 fn figures(cluster: &Cluster, report: &Report) -> [Option<String>; 14] {
     let (status, load) = (&report.status, report.load.unwrap_or_default());
-    // An answer to a later round of questions would make this one look a whole interval behind.
+    // A report from a later round would make this member look a whole interval behind.
     let same_round = cluster.reports().filter(|other| other.round <= report.round);
     let commit = same_round.map(|other| other.status.raft_index).max();
     let quota_percent = status.db_size.saturating_mul(100).checked_div(status.db_size_quota);
@@ -124,7 +125,7 @@ pub(super) fn network(cluster: &Cluster, width: u16) -> Vec<Line<'static>> {
     table(&NETWORK_COLUMNS, rows, width)
 }
 
-/// Nothing, without rows.
+/// Renders a table, or nothing if there are no rows.
 fn table(
     columns: &[Column],
     mut rows: Vec<(Style, Vec<String>)>,

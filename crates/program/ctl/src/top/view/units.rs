@@ -11,7 +11,7 @@ pub(super) fn size(bytes: u64) -> String {
     format!("{} {unit}", figure(bytes as f64 / (1_u64 << shift) as f64))
 }
 
-/// A dash for zero, which means that nothing was measured.
+/// Formats a latency. Zero means that nothing was measured, and is shown as a dash.
 pub(super) fn latency(time: Duration) -> String {
     match time.as_secs_f64() {
         _ if time.is_zero() => "-".to_owned(),

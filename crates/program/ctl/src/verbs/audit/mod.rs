@@ -34,9 +34,9 @@ use crate::{
     exit,
 };
 
-/// The largest answer of a member, and the largest file that is checked.
+/// The size limit of a member's response, and of a file that is checked.
 const EVIDENCE_BYTES_MAX: usize = 256 << 20;
-/// The most values in the JSON of an answer.
+/// The most JSON values in a response.
 const ANSWER_VALUES_MAX: usize = 1 << 17;
 /// The largest proof or receipt. Decoding one can take 24 times its size.
 const PROOF_BYTES_MAX: usize = 32 << 20;
@@ -47,16 +47,17 @@ const PROOF_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct AuditArgs {
     #[command(subcommand)]
     verb: Option<AuditVerb>,
-    /// The root's public key
+    /// The root public key
     #[arg(long, required = true)]
     trusted_root_file: Option<PathBuf>,
-    /// Read this member's data directory; may be repeated. Running members are then read only with --cluster
+    /// Read this member's data directory; may be repeated. Running members are then skipped unless
+    /// --cluster is given
     #[arg(long)]
     data_dir: Vec<PathBuf>,
     /// Read the running members too
     #[arg(long)]
     cluster: bool,
-    /// Where the proof goes, if a misdeed is found
+    /// File to write the proof to, if misbehaviour is found
     #[arg(long, default_value = "misdeed.proof")]
     proof: PathBuf,
 }
@@ -65,32 +66,32 @@ pub(crate) struct AuditArgs {
 enum AuditVerb {
     /// Show a member's mode, committed and attested index, evidence, counters and keys
     Status,
-    /// Put a key, and write the receipt for it
+    /// Put a key and save the receipt for the write
     Put {
         #[command(flatten)]
         put: PutArgs,
-        /// Where the receipt goes
+        /// File to write the receipt to
         #[arg(long)]
         receipt: PathBuf,
     },
-    /// Write the receipt for a recent write, from the member that took it
+    /// Fetch the receipt for a recent write from the member that served it
     Receipt {
-        /// The revision that the write made
+        /// The revision of the write
         revision: i64,
-        /// Where the receipt goes
+        /// File to write the receipt to
         #[arg(long)]
         receipt: PathBuf,
     },
-    /// Confirm the proposed removal of a member whose misdeed is proved
+    /// Confirm the proposed removal of a member that is proved to have misbehaved
     Confirm {
-        /// Member ID in hexadecimal, or the name of the member
+        /// Member ID in hexadecimal, or member name
         member: String,
     },
-    /// Have the member at the endpoint sign with the new key in its key files
+    /// Make the endpoint's member sign with the new key in its key files
     RotateKey,
     /// Register a revocation that `quorate pki revoke` wrote
     RevokeKey {
-        /// The revocation
+        /// The revocation file
         file: PathBuf,
     },
 }
@@ -246,7 +247,7 @@ fn check_values(json: &[u8]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes a call that is answered with a file.
+/// Makes a call that returns a file.
 async fn fetch(session: &Session, channel: &Channel, request: Value) -> anyhow::Result<Vec<u8>> {
     let answer = call(session, channel, request).await?;
     let file = answer.get("file").and_then(Value::as_str).context("the answer has no file")?;

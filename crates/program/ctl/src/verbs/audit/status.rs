@@ -1,4 +1,4 @@
-//! Prints a member's report on its mode of consensus.
+//! Prints a member's report on its consensus mode.
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! `quorate audit verify`: checks a proof or a receipt with nothing but the root's public key.
+//! `quorate audit verify`: verifies a proof or a receipt, given only the root public key.
 
 use std::{
     ffi::OsString,
@@ -20,17 +20,17 @@ use quorate_node::Envelope;
 use super::{PROOF_BYTES_MAX, read_file, read_up_to};
 use crate::{Program, log, not_run};
 
-/// Check the evidence of accountable mode without a cluster
+/// Verify accountable mode's proofs and receipts offline
 #[derive(Debug, Parser)]
 enum Task {
-    /// Check a proof or a receipt
+    /// Verify a proof or a receipt
     Verify {
-        /// The proof or the receipt
+        /// The proof or receipt file
         file: PathBuf,
-        /// The root's public key
+        /// The root public key
         #[arg(long)]
         trusted_root_file: PathBuf,
-        /// How many members must have signed a receipt: a majority of the cluster's voters
+        /// Signatures that a receipt needs: a majority of the cluster's voters
         #[arg(long, default_value_t = 2)]
         signers: usize,
     },

@@ -17,21 +17,21 @@ use crate::{
     print::{Answer, Lines, json},
 };
 
-/// The user, and the role, that may do everything.
+/// The name of the superuser, and of its role.
 pub(crate) const ROOT: &str = "root";
 
 /// `auth`
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum AuthVerb {
-    /// Turn authentication on; there must be a user root, who gets the role root
+    /// Enable authentication; the user root must exist, and is granted the role root
     Enable,
-    /// Turn authentication off
+    /// Disable authentication
     Disable,
-    /// Say whether authentication is on
+    /// Show whether authentication is enabled
     Status,
 }
 
-/// Runs one of them.
+/// Runs a verb of `auth`.
 pub(crate) async fn run(session: &Session, verb: AuthVerb) -> Result<(), CliError> {
     let mut client = session::auth(session.connect().await?);
     match verb {

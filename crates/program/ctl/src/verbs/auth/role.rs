@@ -30,20 +30,20 @@ pub(crate) enum RoleVerb {
     Add(NameArgs),
     /// Delete a role
     Delete(NameArgs),
-    /// Show what a role permits
+    /// Show a role's permissions
     Get(NameArgs),
     /// List all roles
     List,
-    /// Let a role read or write keys
+    /// Grant a role read or write access to keys
     GrantPermission {
-        /// The role; read, write or readwrite; a key, and an end for a range
+        /// ROLE read|write|readwrite KEY, and optionally a range end
         arguments: Vec<OsString>,
         #[command(flatten)]
         extent: Extent,
     },
-    /// Take a permission from a role
+    /// Revoke a permission from a role
     RevokePermission {
-        /// The role; a key, and an end for a range
+        /// ROLE KEY, and optionally a range end
         arguments: Vec<OsString>,
         #[command(flatten)]
         extent: Extent,
@@ -64,20 +64,20 @@ impl NameArgs {
     }
 }
 
-/// How far a permission reaches from its key.
+/// The flags that extend a permission from one key to a range.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Extent {
-    /// All keys that begin with the key
+    /// Apply to all keys with this prefix
     #[arg(long)]
     prefix: bool,
-    /// The key and all behind it
+    /// Apply to all keys greater than or equal to this key
     #[arg(long)]
     from_key: bool,
 }
 
 impl Extent {
     fn range(self, key: &OsString, rest: &[OsString]) -> Result<(Bytes, Bytes), CliError> {
-        // etcdctl drops them, and takes two words of an unquoted key for a range.
+        // etcdctl ignores the surplus, and reads two words of an unquoted key as a range.
         if rest.len() > 1 && !terminal::stands_in_for_etcd() {
             return Err(bad_arguments("too many arguments: put a key that has spaces in quotes"));
         }
@@ -92,7 +92,8 @@ impl Extent {
             }
             (None, true, false) => prefix_end(&key),
             (None, false, true) => no_end(),
-            // etcdctl drops the end behind an empty key, and the same command must not permit more here.
+            // etcdctl ignores the end after an empty key, and the same command must not grant more
+            // here.
             (Some(end), false, false) if !key.is_empty() => bytes(end.clone()),
             (_, false, false) => Bytes::new(),
         };
@@ -100,7 +101,7 @@ impl Extent {
     }
 }
 
-/// Runs one of them.
+/// Runs a verb of `role`.
 pub(crate) async fn run(session: &Session, verb: RoleVerb) -> Result<(), CliError> {
     match verb {
         RoleVerb::Add(args) => add(session, args.name("add")?).await,
@@ -128,7 +129,7 @@ async fn delete(session: &Session, role: String) -> Result<(), CliError> {
     session.show(&Done { text, header })
 }
 
-/// Shows what a role permits.
+/// Shows a role's permissions.
 pub(crate) async fn get(session: &Session, name: String) -> Result<(), CliError> {
     let mut client = session::auth(session.connect().await?);
     let answer = session.call(client.role_get(AuthRoleGetRequest { role: name.clone() })).await?;
@@ -182,7 +183,7 @@ fn role_name(argument: &OsStr) -> Result<String, CliError> {
         .ok_or_else(|| bad_arguments("the role's name is not UTF-8"))
 }
 
-/// A key or a range, for people.
+/// Formats a key or a range.
 fn keys(key: &[u8], end: &[u8]) -> String {
     let key = String::from_utf8_lossy(key);
     match end {
@@ -224,7 +225,7 @@ impl Answer for Role {
     fn fields(&self, out: &mut Lines) {
         out.header(self.answer.header.as_ref());
         for permission in &self.answer.perm {
-            // With etcdctl's second space.
+            // etcdctl prints a second space here.
             out.field("PermType", format_args!(" {}", permission.perm_type().as_str_name()));
             out.quoted("Key", &permission.key);
             out.quoted("RangeEnd", &permission.range_end);

@@ -37,7 +37,7 @@ pub(crate) enum UserVerb {
     Get {
         /// Name of the user
         arguments: Vec<String>,
-        /// Show what each role permits
+        /// Also show each role's permissions
         #[arg(long)]
         detail: bool,
     },
@@ -50,14 +50,14 @@ pub(crate) enum UserVerb {
         #[command(flatten)]
         input: PasswordInput,
     },
-    /// Give a role to a user
+    /// Grant a role to a user
     GrantRole {
-        /// Names of the user and of the role
+        /// USER ROLE
         arguments: Vec<String>,
     },
-    /// Take a role from a user
+    /// Revoke a role from a user
     RevokeRole {
-        /// Names of the user and of the role
+        /// USER ROLE
         arguments: Vec<String>,
     },
 }
@@ -69,18 +69,18 @@ pub(crate) struct AddArgs {
     arguments: Vec<String>,
     #[command(flatten)]
     input: PasswordInput,
-    /// The password; the name may hold colons then
+    /// Password; with this flag, the name may contain colons
     #[arg(long, default_value = "")]
     new_user_password: String,
-    /// The user is known by a client certificate only
+    /// Create the user without a password, for client certificate authentication only
     #[arg(long)]
     no_password: bool,
 }
 
-/// Where a new password comes from.
+/// The source of a new password.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct PasswordInput {
-    /// Ask for the password twice; if false, take the first word of standard input
+    /// Prompt for the password twice; if false, read the first word of standard input
     #[arg(long, default_value_t = true)]
     interactive: bool,
 }
@@ -107,7 +107,7 @@ impl PasswordInput {
     }
 }
 
-/// Runs one of them.
+/// Runs a verb of `user`.
 pub(crate) async fn run(session: &Session, verb: UserVerb) -> Result<(), CliError> {
     match verb {
         UserVerb::Add(args) => add(session, args).await,

@@ -1,4 +1,5 @@
-//! A change of the members with `--consensus bft`, which each member of a quorum must be asked for.
+//! Membership changes with `--consensus bft`, which each member of a quorum must be asked to
+//! approve.
 
 use quorate_cli_common::output;
 use quorate_etcd_proto::grpc::cluster_client::ClusterClient;
@@ -12,7 +13,7 @@ use crate::client::{
 /// In the refusal of a member that has approved, while too few others have.
 const AWAITS: &str = "the change awaits approvals";
 
-/// Makes a call that changes the members. While it awaits approvals, repeats it at each endpoint.
+/// Makes a membership call. While the change awaits approvals, repeats the call at each endpoint.
 pub(super) async fn ask<T>(
     session: &Session,
     call: impl AsyncFn(ClusterClient<Channel>) -> Result<Response<T>, Status>,
@@ -21,7 +22,7 @@ pub(super) async fn ask<T>(
         Err(error) if error.text.contains(AWAITS) => error,
         outcome => return outcome,
     };
-    // Last first: the first endpoint has most likely approved already.
+    // In reverse, since the first endpoint has most likely approved already.
     for endpoint in session.endpoints().iter().rev() {
         let again = async {
             session.call(call(session::cluster(session.connect_to(endpoint).await?))).await

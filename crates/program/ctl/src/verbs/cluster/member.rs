@@ -1,4 +1,4 @@
-//! `member list`, and the way to its kin.
+//! The verbs of `member`, and `member list` itself.
 
 use clap::{Args, Subcommand};
 use prost::Message;
@@ -19,29 +19,29 @@ use crate::{
 pub(crate) enum MemberVerb {
     /// List all members in the cluster
     List(ListArgs),
-    /// Add a member into the cluster
+    /// Add a member to the cluster
     Add(AddArgs),
     /// Remove a member from the cluster
     Remove(RemoveArgs),
-    /// Update a member in the cluster
+    /// Update a member's peer URLs
     Update(UpdateArgs),
-    /// Promote a non-voting member in the cluster
+    /// Promote a learner to a voter
     Promote(IdArgs),
     /// Remove a member whose data is lost, and add a new one in its place (not in etcdctl)
     Replace(ReplaceArgs),
-    /// Follow a new member until it has all data and votes (not in etcdctl)
+    /// Wait until a new member has caught up and is a voter (not in etcdctl)
     Wait(IdArgs),
 }
 
 /// `member list`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Linearizable(l) or Serializable(s)
+    /// Consistency: l (linearizable) or s (serializable)
     #[arg(long, default_value = "l")]
     consistency: String,
 }
 
-/// Runs one of them.
+/// Runs a verb of `member`.
 pub(crate) async fn run(session: &Session, verb: MemberVerb) -> Result<(), CliError> {
     match verb {
         MemberVerb::List(args) => list(session, &args).await,
@@ -123,7 +123,7 @@ struct ListJson {
     members: Vec<MemberJson>,
 }
 
-/// A member, for programs.
+/// A member in the `json` format.
 #[derive(Serialize)]
 pub(crate) struct MemberJson {
     #[serde(rename = "ID", skip_serializing_if = "json::is_zero")]

@@ -32,13 +32,13 @@ use crate::{
 pub(crate) struct AddArgs {
     /// Name of the new member
     arguments: Vec<String>,
-    /// Comma separated peer URLs for the new member
+    /// Comma-separated peer URLs of the new member
     #[arg(long, default_value = "")]
     peer_urls: String,
-    /// Add it as a non-voting member, until it is promoted
+    /// Add a learner, which does not vote until it is promoted
     #[arg(long)]
     learner: bool,
-    /// Add it as a witness: it votes and has no data
+    /// Add a witness, which votes but stores no data
     #[arg(long, conflicts_with = "learner")]
     witness: bool,
 }
@@ -46,9 +46,9 @@ pub(crate) struct AddArgs {
 /// `member update`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct UpdateArgs {
-    /// Member ID in hexadecimal, or the name of the member
+    /// Member ID in hexadecimal, or member name
     arguments: Vec<String>,
-    /// Comma separated peer URLs for the updated member
+    /// The member's new comma-separated peer URLs
     #[arg(long, default_value = "")]
     peer_urls: String,
 }
@@ -56,9 +56,9 @@ pub(crate) struct UpdateArgs {
 /// `member remove`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RemoveArgs {
-    /// Member ID in hexadecimal, or the name of the member
+    /// Member ID in hexadecimal, or member name
     arguments: Vec<String>,
-    /// Remove it although regions need its store; see `store recover` (not in etcdctl)
+    /// Remove the member even if regions need its store; see `store recover` (not in etcdctl)
     #[arg(long)]
     force: bool,
 }
@@ -66,27 +66,27 @@ pub(crate) struct RemoveArgs {
 /// `member promote` and `wait`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct IdArgs {
-    /// Member ID in hexadecimal, or the name of the member
+    /// Member ID in hexadecimal, or member name
     arguments: Vec<String>,
 }
 
 /// `member replace`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ReplaceArgs {
-    /// Member ID in hexadecimal, or the name of the member
+    /// Member ID in hexadecimal, or member name
     arguments: Vec<String>,
-    /// Comma separated peer URLs for the new member, if it is not found where the old one was
+    /// Comma-separated peer URLs of the new member, if they differ from the old member's
     #[arg(long, default_value = "")]
     peer_urls: String,
-    /// Then follow the new member until it has been started, has all data and, unless it is a learner, votes
+    /// Wait until the new member has started, has caught up and, unless it is a learner, votes
     #[arg(long)]
     wait: bool,
-    /// Replace it although regions need its store; see `store recover`
+    /// Replace the member even if regions need its store; see `store recover`
     #[arg(long)]
     force: bool,
 }
 
-/// One more member. What it prints for people is what the new one has to be started with.
+/// Adds a member. The `simple` format prints the settings to start it with.
 pub(crate) async fn add(session: &Session, args: &AddArgs) -> Result<(), CliError> {
     let [name] = &args.arguments[..] else {
         return Err(bad_arguments("member name not provided"));
@@ -100,7 +100,7 @@ pub(crate) async fn add(session: &Session, args: &AddArgs) -> Result<(), CliErro
     session.show(&Added { name: name.clone(), answer, hex: session.global.hex })
 }
 
-/// One less.
+/// Removes a member.
 pub(crate) async fn remove(session: &Session, args: &RemoveArgs) -> Result<(), CliError> {
     let id = id_of(session, &args.arguments).await?;
     let remove = async |mut at: ClusterClient<_>| at.member_remove(removal(id, args.force)).await;
@@ -122,7 +122,7 @@ fn removal(id: u64, is_forced: bool) -> Request<MemberRemoveRequest> {
     request
 }
 
-/// One is found elsewhere.
+/// Changes a member's peer URLs.
 pub(crate) async fn update(session: &Session, args: &UpdateArgs) -> Result<(), CliError> {
     let id = id_of(session, &args.arguments).await?;
     let peer_ur_ls =
@@ -139,7 +139,7 @@ pub(crate) async fn update(session: &Session, args: &UpdateArgs) -> Result<(), C
     })
 }
 
-/// One gets a vote.
+/// Promotes a learner.
 pub(crate) async fn promote(session: &Session, args: &IdArgs) -> Result<(), CliError> {
     let id = id_of(session, &args.arguments).await?;
     let mut client = session::cluster(session.connect().await?);
@@ -153,7 +153,8 @@ pub(crate) async fn promote(session: &Session, args: &IdArgs) -> Result<(), CliE
     })
 }
 
-/// A new one in the place of one that is lost, with its name and role. The old one is removed first: it may be the one that a majority lacks next.
+/// Replaces a lost member with a new one of the same name and role. The old one is removed first,
+/// so that it does not count towards the quorum.
 pub(crate) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(), CliError> {
     let id = id_of(session, &args.arguments).await?;
     let channel = session.connect().await?;
@@ -203,7 +204,7 @@ async fn is_to_vote(session: &Session, channel: Channel, id: u64) -> Result<bool
     Ok(told.awaiting_vote.contains(&id) || told.voters.contains(&id))
 }
 
-/// Until one votes.
+/// Waits until a member is a voter.
 pub(crate) async fn wait(session: &Session, args: &IdArgs) -> Result<(), CliError> {
     member_wait::run(session, id_of(session, &args.arguments).await?, true).await
 }
@@ -228,7 +229,7 @@ impl Added {
         self.answer.member.clone().unwrap_or_default()
     }
 
-    /// What `--initial-cluster` of the new one is.
+    /// The new member's `--initial-cluster`.
     fn initial_cluster(&self) -> String {
         let own = self.member().id;
         let of = |member: &Member| {

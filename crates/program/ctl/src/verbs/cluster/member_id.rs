@@ -1,4 +1,4 @@
-//! A member on the command line: its id in hexadecimal, as for etcdctl, or its name.
+//! Resolves a member argument: a hexadecimal id, as in etcdctl, or a name.
 
 use quorate_cli_common::CliError;
 use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest};
@@ -11,7 +11,7 @@ use crate::{
 /// Shorter hexadecimal texts, such as `a` or `db1`, are more likely names than ids.
 const ID_DIGITS_MIN: usize = 12;
 
-/// The id that `text` stands for. A whole id needs no call, so it works as in etcdctl.
+/// Resolves `text` to an id. A full id needs no call, so it works as in etcdctl.
 pub(crate) async fn resolve(session: &Session, text: &str) -> Result<u64, CliError> {
     if let Some(id) = hexadecimal(text).filter(|_| text.len() >= ID_DIGITS_MIN) {
         return Ok(id);
@@ -22,7 +22,7 @@ pub(crate) async fn resolve(session: &Session, text: &str) -> Result<u64, CliErr
     find(&listed.members, text).map_err(bad_arguments)
 }
 
-/// The id of the member that `text` means, by a list that needs no leader.
+/// Resolves `text` with a serializable member list, which needs no leader.
 pub(crate) async fn listed(session: &Session, text: &str) -> Result<u64, CliError> {
     let mut client = session::cluster(session.connect().await?);
     let listed =

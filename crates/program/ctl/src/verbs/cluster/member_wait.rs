@@ -1,7 +1,8 @@
-//! `member wait`: follows a new member until it votes.
+//! `member wait`: waits until a new member votes.
 //!
-//! A member that has no data yet can't be asked. So its progress is an estimate: what the leader has sent it, of the size of the leader's
-//! state. Only the list of members says when it is over.
+//! A member without data cannot be queried, so its progress is an estimate: the bytes that the
+//! leader has sent it, out of the size of the leader's state. Only the member list decides when the
+//! wait ends.
 
 use std::time::Duration;
 
@@ -19,14 +20,14 @@ use crate::{
     },
 };
 
-/// The time between two looks at the cluster.
+/// The interval between polls of the cluster.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns when the member has started and, if it `must_vote`, votes. A member publishes its name
 /// once it has applied the entry that added it. Elections and restarts meanwhile are waited out.
 ///
 /// # Errors
-/// The cluster does not answer at first, or refuses; the member is not in it.
+/// The first call fails, a later one fails permanently, or the member is not in the cluster.
 pub(crate) async fn run(session: &Session, id: u64, must_vote: bool) -> Result<(), CliError> {
     let mut members = list(session).await?;
     let progress = ProgressReporter::begin("catch up", ProgressUnit::Bytes, None);
@@ -55,7 +56,7 @@ async fn list(session: &Session) -> Result<Vec<Member>, CallError> {
     Ok(session.call(client.member_list(MemberListRequest { linearizable: true })).await?.members)
 }
 
-/// What the leader has sent to the member, before compression, and the size of the state.
+/// The bytes that the leader has sent to the member, before compression, and the size of the state.
 async fn sent(session: &Session, members: &[Member], id: u64) -> Option<(u64, u64)> {
     let mut client = session::maintenance(session.connect().await.ok()?);
     let status = session.call(client.status(StatusRequest {})).await.ok()?;

@@ -1,4 +1,4 @@
-//! `move-leader`: hands leadership to another member, before the leader's machine is taken away, say.
+//! `move-leader`: transfers leadership to another member.
 
 use clap::Args;
 use prost::Message;
@@ -19,14 +19,14 @@ use crate::{
 /// `move-leader`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct MoveLeaderArgs {
-    /// ID of the member that is to lead, in hexadecimal, or its name
+    /// The new leader's ID in hexadecimal, or its name
     arguments: Vec<String>,
 }
 
-/// Asks the leader among the endpoints.
+/// Finds the leader among the endpoints, and asks it to transfer leadership.
 ///
 /// # Errors
-/// No endpoint is the leader's; or what the leader answers.
+/// No endpoint is the leader's, or the leader returns an error.
 pub(crate) async fn run(session: &Session, args: &MoveLeaderArgs) -> Result<(), CliError> {
     let [target] = args.arguments.as_slice() else {
         return Err(bad_arguments("move-leader command needs 1 argument"));
@@ -53,7 +53,7 @@ async fn leader(session: &Session) -> Result<(Channel, u64), CliError> {
     Err(bad_arguments(format!("no leader endpoint given at [{endpoints}]{problems}")))
 }
 
-/// The member at an endpoint, and whom it knows as the leader.
+/// Connects to an endpoint. Returns the channel, the member's id and its leader's id.
 async fn who_leads(session: &Session, endpoint: &str) -> Result<(Channel, u64, u64), CallError> {
     let channel = session.connect_to(endpoint).await?;
     let mut client = session::maintenance(channel.clone());
@@ -61,7 +61,7 @@ async fn who_leads(session: &Session, endpoint: &str) -> Result<(Channel, u64, u
     Ok((channel, status.header.unwrap_or_default().member_id, status.leader))
 }
 
-/// Who led, and who leads.
+/// The old and the new leader.
 struct Moved {
     from: u64,
     to: u64,
@@ -77,7 +77,7 @@ impl Answer for Moved {
         out.id("To", self.to);
     }
 
-    /// As in etcd the answer itself is empty.
+    /// The response is empty, as in etcd.
     fn json(&self) -> impl Serialize {
         Empty {}
     }

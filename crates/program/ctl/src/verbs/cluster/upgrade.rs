@@ -23,12 +23,12 @@ pub(crate) enum UpgradeVerb {
     Status,
     /// Raise the feature level; builds that do not support it can never run in this cluster again
     Finalize {
-        /// The level to reach
+        /// The new feature level
         level: u32,
     },
 }
 
-/// Runs one of them.
+/// Runs a verb of `upgrade`.
 pub(crate) async fn run(session: &Session, verb: UpgradeVerb) -> Result<(), CliError> {
     let mut client = UpgradeClient::new(session.connect().await?);
     let answer = match verb {

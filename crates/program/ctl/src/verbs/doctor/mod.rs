@@ -19,11 +19,12 @@ use self::survey::Survey;
 use super::advice::{Shown, plain};
 use crate::client::session::Session;
 
-/// How long a critical finding must last: members that have just started connect and elect sooner.
+/// The time for which a critical finding must persist. Members that have just started connect and
+/// elect a leader sooner.
 const CRITICAL_AFTER: Duration = Duration::from_secs(3);
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What `doctor` prints.
+/// The output of `doctor`.
 #[derive(Debug, Default, Serialize)]
 struct Diagnosis {
     checked: Vec<String>,
@@ -31,7 +32,7 @@ struct Diagnosis {
     findings: Vec<MergedFinding>,
     /// Each process's whole report, by its name.
     processes: BTreeMap<String, ProcessHealth>,
-    /// Why the others gave none.
+    /// The error of each process without a report.
     unanswered: BTreeMap<String, String>,
 }
 
@@ -57,7 +58,7 @@ pub(crate) async fn run(session: &Session, is_full: bool) -> Result<(), CliError
     if is_full {
         session.show(&Shown(diagnosis.text(), diagnosis))?;
     } else {
-        // The JSON of every release is this array.
+        // Every release prints this array as its JSON.
         session.show(&Shown(diagnosis.text(), diagnosis.findings))?;
     }
     if is_critical { Err(CliError::Silent(1)) } else { Ok(()) }

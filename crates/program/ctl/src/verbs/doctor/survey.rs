@@ -19,12 +19,12 @@ use crate::{
     verbs::advice,
 };
 
-/// What all processes have answered.
+/// The responses of all processes.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// The reports, each with its process's name.
     pub(super) reports: Vec<(String, ProcessHealth)>,
-    /// The clocks of those processes against this machine's.
+    /// The offsets of those processes' clocks from the local one.
     pub(super) clocks: Vec<(String, ClockOffset)>,
     /// The names of the processes without a report, each with the reason.
     pub(super) unanswered: Vec<(String, String)>,
@@ -33,7 +33,7 @@ pub(super) struct Survey {
 type Answered = Result<TimedHealth, CallError>;
 
 impl Survey {
-    /// Asks everybody. It fails if the user is refused, or no endpoint is a server with a report.
+    /// Queries every process. Fails if the user is rejected, or no endpoint returns a report.
     pub(super) async fn take(session: &Session) -> Result<Self, CliError> {
         let (mut given, mut failed) = (Vec::new(), Vec::new());
         let asked = session.endpoints().into_iter().map(|endpoint| {
@@ -93,7 +93,7 @@ impl Survey {
         Err(CallError::unanswered(texts.join("; ")).into())
     }
 
-    /// An adviser of release 8b1d4e8c speaks for all members.
+    /// Fetches the findings of an adviser of release 8b1d4e8c, which cover all members.
     async fn ask_adviser(&mut self, session: &Session, at: Option<u64>) -> Result<(), CliError> {
         let answer = advice::call(session, at, &AdviceCall::Status(None)).await?;
         let mut health = HealthReport::default();
@@ -102,14 +102,14 @@ impl Survey {
         Ok(())
     }
 
-    /// Notes every member that the `given` reports list, and returns their ids.
+    /// Queries every member that the `given` reports list, and returns their ids.
     async fn ask_members(
         &mut self,
         session: &Session,
         given: &[(String, TimedHealth)],
     ) -> BTreeSet<u64> {
         let mut members = BTreeMap::new();
-        // Members before joined stores, which cannot pass a question on.
+        // Prefer members to joined stores, which cannot relay a request.
         for (endpoint, (health, _)) in given.iter().rev() {
             for member in &health.members {
                 let via = (health.member != 0).then(|| endpoint.clone());
@@ -182,7 +182,7 @@ fn is_refusal(error: &CallError) -> bool {
 
 async fn ask_endpoint(session: &Session, endpoint: &str) -> Answered {
     match health::report(session, session.connect_to(endpoint).await?, None).await {
-        // Nobody can log in without a majority, or at a joined store.
+        // Authentication is impossible without a majority, or at a joined store.
         Err(error) if !is_refusal(&error) && !health::is_older_release(&error) => {
             health::codes(session, endpoint).await.map_err(|_| error)
         }
@@ -190,7 +190,8 @@ async fn ask_endpoint(session: &Session, endpoint: &str) -> Answered {
     }
 }
 
-/// `own` is the member's answer as a given endpoint, and `via` an endpoint that may reach it.
+/// Fetches a member's report. `own` is its response as a given endpoint, and `via` is an endpoint
+/// that may relay the request.
 async fn ask_member(
     session: &Session,
     member: &ListedMember,
@@ -215,7 +216,7 @@ async fn ask_member(
             break;
         }
         let direct = ask_discovered(&session.anonymous(), url, member.id).await;
-        // An older release refuses a caller without a user, and does not say that it is older.
+        // An older release rejects an anonymous caller without revealing that it is older.
         if direct.is_ok() || answer.as_ref().is_err_and(|it| !health::is_older_release(it)) {
             answer = direct;
         }
@@ -223,7 +224,7 @@ async fn ask_member(
     answer
 }
 
-/// Asks an address that the cluster has named, where `member` is expected.
+/// Queries an address that the cluster advertises for `member`.
 async fn ask_discovered(session: &Session, endpoint: &str, member: u64) -> Answered {
     let timed = match ask_endpoint(session, endpoint).await {
         Err(error) if is_refusal(&error) => health::codes(session, endpoint).await?,
@@ -235,7 +236,7 @@ async fn ask_discovered(session: &Session, endpoint: &str, member: u64) -> Answe
     Ok(timed)
 }
 
-/// Runs the calls side by side, and keeps their order.
+/// Runs the calls concurrently, and returns their results in order.
 async fn all_at_once<T: Send + 'static>(
     calls: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
 ) -> Vec<T> {

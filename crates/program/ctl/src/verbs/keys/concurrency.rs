@@ -1,8 +1,10 @@
-//! `lock` and `elect`: wait for a turn, keep it while a command runs or until told to stop, and give it back.
+//! `lock` and `elect`: acquire a lock or leadership, hold it while a command runs or until a signal
+//! arrives, and release it.
 //!
-//! Both are calls to the server's own services, so whoever waits is one request and not a crowd of watches. With the turn comes a fencing token: the
-//! revision at which the key was made, which grows from holder to holder. What a lock protects should refuse a smaller one than
-//! it has seen: a process may stand still for longer than its lease, and go on as if it were its turn.
+//! Both call the server's own services, so a waiter costs one request instead of many watches. The
+//! holder gets a fencing token: its key's create revision, which grows from holder to holder. A
+//! protected resource should reject a token below the highest it has seen, because a process can
+//! pause for longer than its lease and then continue as if it still held the lock.
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt, process::Command};
 
@@ -30,15 +32,16 @@ use crate::{
 /// `lock`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LockArgs {
-    /// Seconds for which the lock outlives this process, if it can't give it back
+    /// Lease TTL in seconds: how long the lock stays held if this process cannot release it
     #[arg(long, default_value_t = 10)]
     ttl: i64,
     /// Name of the lock
     name: Option<OsString>,
-    /// The same as --exec
+    /// Command to run, as with --exec
     #[arg(conflicts_with = "exec")]
     command: Vec<OsString>,
-    /// Run the rest of the line while the lock is held, with `ETCD_LOCK_KEY`, `ETCD_LOCK_REV` and `QUORATE_FENCING_TOKEN` in its environment
+    /// Run the rest of the line while the lock is held, with `ETCD_LOCK_KEY`, `ETCD_LOCK_REV` and
+    /// `QUORATE_FENCING_TOKEN` in its environment
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_name = "COMMAND")]
     exec: Vec<OsString>,
 }
@@ -46,38 +49,38 @@ pub(crate) struct LockArgs {
 /// `elect`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ElectArgs {
-    /// Only tell who leads, now and from now on
+    /// Only observe: print the current leader and each later one
     #[arg(short, long, conflicts_with = "exec")]
     listen: bool,
-    /// Seconds for which leadership outlives this process, if it can't give it back
+    /// Lease TTL in seconds: how long leadership stays held if this process cannot resign
     #[arg(long, default_value_t = 60)]
     ttl: i64,
-    /// Name of the election, and what is said of whoever leads
+    /// Name of the election, and the value to publish as its leader
     arguments: Vec<OsString>,
     /// Run the rest of the line while leading, with the same environment as under a lock
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_name = "COMMAND")]
     exec: Vec<OsString>,
 }
 
-/// What is waited for.
+/// The lock or leadership to acquire.
 enum Claim {
     Lock { name: Bytes },
     Leadership { name: Bytes, proposal: Bytes },
 }
 
-/// A turn that has come.
+/// An acquired lock or leadership.
 struct Turn {
     key: Bytes,
-    /// Greater than that of all before.
+    /// The fencing token, which is greater than that of every earlier holder.
     token: i64,
-    /// The key, as it was read when the turn had come.
+    /// The key, as read right after it was acquired.
     read: RangeResponse,
 }
 
 /// Runs `lock`.
 ///
 /// # Errors
-/// The server's; the lease's end; the command's exit code.
+/// A call fails, the lease expires, or the command exits with an error.
 pub(crate) async fn lock(session: &Session, args: LockArgs) -> Result<(), CliError> {
     let wrong = "lock takes a lock name argument and an optional command to execute";
     let name = bytes(args.name.ok_or_else(|| bad_arguments(wrong))?);
@@ -110,7 +113,7 @@ pub(crate) async fn elect(session: &Session, args: ElectArgs) -> Result<(), CliE
     }
 }
 
-/// Tells who leads, at whichever member answers.
+/// Prints each leader, and fails over between members.
 async fn listen(session: &Session, name: &Bytes) -> CliError {
     let mut at = 0;
     loop {
@@ -124,13 +127,13 @@ async fn listen(session: &Session, name: &Bytes) -> CliError {
     }
 }
 
-/// Why nobody is told any more who leads.
+/// The reason why observing stopped.
 enum Lost {
     Server(CallError),
     Reader(CliError),
 }
 
-/// Tells who leads for as long as one member answers.
+/// Prints each leader until the connection to one member fails.
 async fn observe(session: &Session, name: &Bytes, at: usize) -> Result<(), Lost> {
     let lost = |status| Lost::Server(CallError::from(status));
     let channel = session.connect_from(at).await.map_err(Lost::Server)?;
@@ -144,7 +147,7 @@ async fn observe(session: &Session, name: &Bytes, at: usize) -> Result<(), Lost>
     Ok(())
 }
 
-/// Waits for a turn with a lease, uses it, and gives the lease back. All ends when the lease does.
+/// Acquires the claim under a lease, holds it, and revokes the lease. Losing the lease ends it all.
 async fn hold(
     session: &Session,
     claim: &Claim,
@@ -170,7 +173,7 @@ async fn hold(
         outcome = Box::pin(use_turn) => outcome,
         lost = lease::keep(session, lease) => Err(lost),
     };
-    // The member that granted it may be gone. The lease ends by itself if nobody hears this.
+    // Reconnect, since the granting member may be gone. If this fails too, the lease expires.
     if let Ok(channel) = session.connect().await {
         let mut client = session::lease(channel);
         let _ = session.call(client.lease_revoke(LeaseRevokeRequest { id: lease })).await;
@@ -184,7 +187,7 @@ impl Claim {
         let read = loop {
             match self.ask(session, lease, at).await {
                 Ok(read) => break read,
-                // Another member may know of the same line.
+                // The queue of waiters is replicated, so another member can continue the wait.
                 Err(error) if error.may_pass => tokio::time::sleep(RESUME_PAUSE).await,
                 Err(error) => return Err(error.into()),
             }
@@ -194,7 +197,8 @@ impl Claim {
         Ok(Turn { key: pair.key.clone(), token: pair.create_revision, read })
     }
 
-    /// Waits at one member, and reads the key: etcd's lock does not tell when that was made.
+    /// Waits at one member, then reads the key, since etcd's lock service does not return its
+    /// create revision.
     async fn ask(
         &self,
         session: &Session,
@@ -217,7 +221,8 @@ impl Claim {
         session.call(session::kv(channel).range(RangeRequest { key, ..Default::default() })).await
     }
 
-    /// The other formats have the token as the key's create revision.
+    /// Prints the key and the fencing token. The other formats have the token as the key's create
+    /// revision.
     fn show(&self, session: &Session, turn: &Turn) -> Result<(), CliError> {
         if session.program == Program::Etcdctl || session.format != Format::Simple {
             return session.show(&turn.read);
@@ -232,7 +237,8 @@ impl Claim {
     }
 }
 
-/// Runs a command to its end. Whoever stops waiting ends it: its turn is over.
+/// Runs a command to completion. Dropping the future terminates the command, since the lock is
+/// lost.
 async fn run(
     program: &OsString,
     arguments: &[OsString],
@@ -252,7 +258,7 @@ async fn run(
     let ended = loop {
         tokio::select! {
             ended = &mut ended => break ended,
-            // The lock is held for as long as the command runs, which is asked to end.
+            // Ask the command to stop, and hold the lock until it has.
             () = stop.asked() => running.ask_to_end(),
         }
     };
@@ -265,13 +271,13 @@ async fn run(
     }
 }
 
-/// A command that ends with its turn.
+/// A child process that gets `SIGTERM` on drop.
 struct Running(Option<Pid>);
 
 impl Running {
     fn ask_to_end(&self) {
         if let Some(process) = self.0 {
-            // It may have ended by itself.
+            // It may have exited already.
             let _ = kill_process(process, Signal::TERM);
         }
     }

@@ -30,13 +30,13 @@ use crate::{
     print::{Answer, Format, Lines, json},
 };
 
-/// Time to think again before keys are deleted.
+/// The pause in which the user can cancel a range deletion.
 const DELETE_PAUSE: Duration = Duration::from_secs(2);
 
 /// `put`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct PutArgs {
-    /// Key and value; without a value it is read from standard input
+    /// Key and value; a missing value is read from standard input
     arguments: Vec<OsString>,
     /// Lease ID (in hexadecimal) to attach to the key
     #[arg(long, default_value = "0")]
@@ -44,16 +44,16 @@ pub(crate) struct PutArgs {
     /// Return the previous key-value pair before modification
     #[arg(long)]
     prev_kv: bool,
-    /// Updates the key using its current value
+    /// Keep the key's current value
     #[arg(long)]
     ignore_value: bool,
-    /// Updates the key using its current lease
+    /// Keep the key's current lease
     #[arg(long)]
     ignore_lease: bool,
 }
 
 impl PutArgs {
-    /// The request; `input` gives the value when it is not among the arguments.
+    /// Builds the request. `input` supplies the value if the arguments lack it.
     pub(crate) fn request(
         self,
         input: impl FnOnce() -> io::Result<Vec<u8>>,
@@ -84,27 +84,27 @@ impl PutArgs {
 /// `get`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GetArgs {
-    /// Key, and an end for a range
+    /// Key, and optionally a range end
     arguments: Vec<OsString>,
-    /// Linearizable(l) or Serializable(s)
+    /// Consistency: l (linearizable) or s (serializable)
     #[arg(long, default_value = "l")]
     consistency: String,
-    /// Order of results; ASCEND or DESCEND
+    /// Sort order: ASCEND or DESCEND
     #[arg(long, default_value = "")]
     order: String,
-    /// Sort target; CREATE, KEY, MODIFY, VALUE, or VERSION
+    /// Sort target: CREATE, KEY, MODIFY, VALUE or VERSION
     #[arg(long, default_value = "")]
     sort_by: String,
     /// Maximum number of results
     #[arg(long, default_value_t = 0)]
     limit: i64,
-    /// Get keys with matching prefix
+    /// Get all keys with this prefix
     #[arg(long)]
     prefix: bool,
-    /// Get keys that are greater than or equal to the given key using byte compare
+    /// Get all keys greater than or equal to this key, in byte order
     #[arg(long)]
     from_key: bool,
-    /// Specify the kv revision
+    /// Read at this revision
     #[arg(long, default_value_t = 0)]
     rev: i64,
     /// Get only the keys
@@ -113,7 +113,7 @@ pub(crate) struct GetArgs {
     /// Get only the count
     #[arg(long)]
     count_only: bool,
-    /// Only write values when using the "simple" output format
+    /// Print only the values (simple output format only)
     #[arg(long)]
     print_value_only: bool,
     /// Minimum modification revision
@@ -131,13 +131,13 @@ pub(crate) struct GetArgs {
     /// Use the `RangeStream` RPC
     #[arg(long)]
     stream: bool,
-    /// Accept only an answer that more than a third of --endpoints give alike (not in etcdctl)
+    /// Accept a result only if more than a third of --endpoints agree on it (not in etcdctl)
     #[arg(long, conflicts_with = "stream")]
     verify: bool,
 }
 
 impl GetArgs {
-    /// The request.
+    /// Builds the request.
     pub(crate) fn request(self) -> Result<RangeRequest, CliError> {
         if self.verify {
             return Err(bad_arguments("--verify is not for the operations of a transaction"));
@@ -210,12 +210,12 @@ fn sort(order: &str, target: &str) -> Result<(SortOrder, SortTarget), CliError> 
         "VERSION" => SortTarget::Version,
         _ => return Err(coded(exit::FEATURE, format!("bad sort target {target}"))),
     };
-    // Keys come in ascending order by themselves.
+    // Ascending key order is the default.
     let plain = sort_order == SortOrder::Ascend && sort_target == SortTarget::Key;
     Ok((if plain { SortOrder::None } else { sort_order }, sort_target))
 }
 
-/// The keys that `verb` is about.
+/// The key and range end that the arguments of `verb` select.
 fn range(
     verb: &str,
     arguments: Vec<OsString>,
@@ -257,24 +257,24 @@ fn range(
 /// `del`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DelArgs {
-    /// Key, and an end for a range
+    /// Key, and optionally a range end
     arguments: Vec<OsString>,
-    /// Delete keys with matching prefix
+    /// Delete all keys with this prefix
     #[arg(long)]
     prefix: bool,
     /// Return deleted key-value pairs
     #[arg(long)]
     prev_kv: bool,
-    /// Delete keys that are greater than or equal to the given key using byte compare
+    /// Delete all keys greater than or equal to this key, in byte order
     #[arg(long)]
     from_key: bool,
-    /// Delete range of keys, without a pause to think again
+    /// Delete a range without the confirmation delay
     #[arg(long)]
     range: bool,
 }
 
 impl DelArgs {
-    /// The request.
+    /// Builds the request.
     pub(crate) fn request(self) -> Result<DeleteRangeRequest, CliError> {
         let (key, range_end) = range("del", self.arguments, self.prefix, self.from_key)?;
         Ok(DeleteRangeRequest { key, range_end, prev_kv: self.prev_kv })
@@ -284,7 +284,7 @@ impl DelArgs {
 /// `compaction`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CompactionArgs {
-    /// The revision
+    /// The revision to compact to
     arguments: Vec<String>,
     /// Wait for compaction to physically remove all old revisions
     #[arg(long)]
@@ -323,7 +323,7 @@ pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliE
     session.show(&answer)
 }
 
-/// The pieces of a streamed range as one answer.
+/// Joins the chunks of a streamed range into one response.
 async fn streamed(
     mut client: KvClient<Channel>,
     request: RangeRequest,
@@ -367,7 +367,7 @@ pub(crate) async fn compaction(session: &Session, args: CompactionArgs) -> Resul
     let mut client = session::kv(session.connect().await?);
     let request = CompactionRequest { revision, physical: args.physical };
     if args.physical {
-        // Removing takes as long as it takes.
+        // A physical compaction can take arbitrarily long.
         client.compact(request).await.map_err(CallError::from)?;
     } else {
         session.call(client.compact(request)).await?;

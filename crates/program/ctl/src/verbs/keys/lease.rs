@@ -26,22 +26,22 @@ use crate::{
 /// `lease`
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum LeaseVerb {
-    /// Create leases
+    /// Create a lease
     Grant(IdArgs),
-    /// Revoke leases
+    /// Revoke a lease
     Revoke(IdArgs),
-    /// Get lease information
+    /// Show a lease's remaining TTL
     Timetolive(TimeToLiveArgs),
     /// List all active leases
     List,
-    /// Keep leases alive (renew)
+    /// Keep renewing a lease
     KeepAlive(KeepAliveArgs),
 }
 
 /// One argument: a lease, or a time to live.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct IdArgs {
-    /// Time to live in seconds for a grant, else a lease ID in hexadecimal
+    /// TTL in seconds for grant; lease ID in hexadecimal for revoke
     arguments: Vec<String>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct IdArgs {
 pub(crate) struct TimeToLiveArgs {
     /// Lease ID in hexadecimal
     arguments: Vec<String>,
-    /// Get keys attached to this lease
+    /// Also list the keys attached to the lease
     #[arg(long)]
     keys: bool,
 }
@@ -60,12 +60,12 @@ pub(crate) struct TimeToLiveArgs {
 pub(crate) struct KeepAliveArgs {
     /// Lease ID in hexadecimal
     arguments: Vec<String>,
-    /// Reset the keep-alive time to its original value and exit
+    /// Renew once and exit
     #[arg(long)]
     once: bool,
 }
 
-/// Runs one of them.
+/// Runs a verb of `lease`.
 pub(crate) async fn run(session: &Session, verb: LeaseVerb) -> Result<(), CliError> {
     match verb {
         LeaseVerb::Grant(args) => grant(session, args.arguments).await,
@@ -119,8 +119,8 @@ async fn list(session: &Session) -> Result<(), CliError> {
     session.show(&session.call(client.lease_leases(LeaseLeasesRequest {})).await?)
 }
 
-/// Renews a lease for as long as somebody answers, at whichever endpoint, and ends with an error when nobody has for the
-/// lease's whole time: it is lost then, and whoever relies on it must hear so.
+/// Keeps renewing a lease at any endpoint that responds. Fails once no renewal has succeeded for a
+/// whole TTL, so that the caller learns that the lease is lost.
 async fn keep_alive(session: &Session, args: &KeepAliveArgs) -> Result<(), CliError> {
     let [id] =
         &exactly(args.arguments.clone(), "lease keep-alive command needs lease ID as argument")?;
@@ -141,11 +141,11 @@ async fn keep_alive(session: &Session, args: &KeepAliveArgs) -> Result<(), CliEr
     }
 }
 
-/// Renews a lease until it is lost: why.
+/// Renews a lease until it is lost, and returns the reason.
 pub(crate) async fn keep(session: &Session, id: i64) -> CliError {
     let mut keeper = Keeper::new(id);
     loop {
-        // Once the lease may have ended, somebody else may rely on that, whatever an attempt under way brings.
+        // Stop waiting when the lease may have expired: other clients may already rely on that.
         let left = keeper
             .renewed
             .map_or(Duration::MAX, |(since, ttl)| ttl.saturating_sub(since.elapsed()));
@@ -163,16 +163,16 @@ pub(crate) async fn keep(session: &Session, id: i64) -> CliError {
     }
 }
 
-/// Requests, and their answers.
+/// Both directions of a keep-alive stream.
 type KeepAliveStream = (mpsc::Sender<LeaseKeepAliveRequest>, Streaming<LeaseKeepAliveResponse>);
 
 /// Renews one lease.
 struct Keeper {
     id: i64,
     stream: Option<KeepAliveStream>,
-    /// How often it failed: the endpoint that is asked first, counted round and round.
+    /// The number of failures, which selects the endpoint to try first.
     turn: usize,
-    /// When the last renewal that was acknowledged was asked for, and for how long it is.
+    /// The send time and TTL of the last acknowledged renewal.
     renewed: Option<(Instant, Duration)>,
 }
 
@@ -198,7 +198,7 @@ impl Keeper {
     async fn ask(&mut self, session: &Session) -> Result<LeaseKeepAliveResponse, CallError> {
         let patience = self.patience(session);
         let (sender, mut answers) = match self.stream.take() {
-            // When the stream has broken, the next answer says so.
+            // If the stream is broken, the next read reports it.
             Some((sender, answers)) => {
                 let _ = sender.send(LeaseKeepAliveRequest { id: self.id }).await;
                 (sender, answers)
@@ -212,7 +212,8 @@ impl Keeper {
         Ok(answer)
     }
 
-    /// A stream whose first request is on its way: etcd answers the call itself with the first renewal.
+    /// Opens a stream with its first request queued, since etcd sends the response headers only
+    /// with the first renewal.
     async fn open(
         &self,
         session: &Session,
@@ -227,7 +228,7 @@ impl Keeper {
         Ok((sender, answers.into_inner()))
     }
 
-    /// How long one attempt may take: two more must fit in before the lease is lost.
+    /// The timeout of one attempt, which leaves time for two more before the lease expires.
     fn patience(&self, session: &Session) -> Duration {
         let limit = session.global.command_timeout;
         self.renewed.map_or(limit, |_| limit.min(self.third()))
@@ -237,7 +238,8 @@ impl Keeper {
         self.renewed.map_or(Duration::ZERO, |(_, ttl)| ttl / 3)
     }
 
-    /// Before the first renewal every endpoint is asked once; later there is time until the lease ends.
+    /// Before the first renewal each endpoint is tried once. After it, retries continue until the
+    /// lease expires.
     fn may_try_again(&self, session: &Session) -> bool {
         match self.renewed {
             None => self.turn < session.endpoints().len(),
@@ -265,7 +267,7 @@ fn gone(id: i64, once: bool) -> Result<(), CliError> {
     Ok(output::line(format_args!("lease {id:016x} expired or revoked."))?)
 }
 
-/// The parts that lease answers share in JSON: the header's fields stand among their own.
+/// The JSON of a lease response, in which the header's fields are inlined.
 #[derive(Serialize)]
 struct LeaseJson<T> {
     #[serde(flatten)]

@@ -1,6 +1,7 @@
-//! `make-mirror`: copies keys to another cluster as they are at one revision, and then every change behind it.
+//! `make-mirror`: copies keys to another cluster at one revision, and then every later change.
 //!
-//! The changes of one revision arrive as one transaction, if they fit into one. Leases and revisions are not copied.
+//! The changes of one revision arrive as one transaction, if they fit into one. Leases and
+//! revisions are not copied.
 
 use std::{cell::Cell, ffi::OsString, num::NonZeroUsize, time::Duration};
 
@@ -26,10 +27,10 @@ use crate::{
     },
 };
 
-/// Keys that are read at once.
+/// The number of keys per range request.
 const MIRROR_PAGE_KEYS_MAX: i64 = 1000;
 
-/// How often the number of copied keys and changes is printed.
+/// The interval at which the number of copied keys and changes is printed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// `make-mirror`
@@ -37,19 +38,19 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) struct MirrorArgs {
     /// Endpoint of the destination
     arguments: Vec<String>,
-    /// Copy only the keys that begin with this
+    /// Copy only keys with this prefix
     #[arg(long, default_value = "")]
     prefix: OsString,
     /// Copy only the changes from this revision on
     #[arg(long, default_value_t = 0)]
     rev: i64,
-    /// The most changes in one transaction; 0 for no limit
+    /// Maximum number of changes per transaction; 0 means no limit
     #[arg(long, default_value_t = 128)]
     max_txn_ops: usize,
-    /// What stands in place of the prefix at the destination
+    /// Replace the prefix with this one at the destination
     #[arg(long, default_value = "")]
     dest_prefix: OsString,
-    /// Leave the prefix out at the destination
+    /// Strip the prefix at the destination
     #[arg(long)]
     no_dest_prefix: bool,
     /// As --cert, for the destination
@@ -83,7 +84,8 @@ impl MirrorArgs {
         }
     }
 
-    /// It has the source's timeouts and limits, and none of its secrets.
+    /// The destination's session, which has the source's timeouts and limits but not its
+    /// credentials.
     fn destination(self, source: &Session) -> Result<Session, CliError> {
         let [endpoint] = exactly(self.arguments, "make-mirror takes one destination argument")?;
         let global = Global {
@@ -136,7 +138,7 @@ impl Mirror {
             .map(drop)
     }
 
-    /// Gives the revision at which all of them were read.
+    /// Copies all keys, and returns the revision at which they were read.
     async fn copy_keys(&self, source: &Session) -> Result<i64, CallError> {
         let mut client = session::kv(source.connect().await?);
         let (key, range_end) = prefix_range(&self.prefix);

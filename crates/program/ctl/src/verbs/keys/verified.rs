@@ -1,4 +1,4 @@
-//! `get --verify`: an answer that f+1 of the endpoints give alike, each on its own connection.
+//! `get --verify`: accepts a response only if f+1 endpoints return it, each on its own connection.
 //!
 //! The endpoints come from the user, since a member could list itself under many addresses. Of n
 //! endpoints f = (n-1)/3 may lie. If writes make the first answers differ, the read is repeated at
@@ -15,7 +15,7 @@ use crate::{
     client::session::{self, CallError, Session},
 };
 
-/// The answer to `request`, if enough endpoints agree on it.
+/// The response to `request`, if enough endpoints agree on it.
 pub(super) async fn range(
     session: &Session,
     mut request: RangeRequest,
@@ -60,7 +60,7 @@ fn one_for_each_member(answers: &[&(String, RangeResponse)]) -> String {
     firsts.map(|it| &*it.0).collect::<Vec<_>>().join(", ")
 }
 
-/// What the endpoints have answered.
+/// The responses of the endpoints.
 #[derive(Debug, Default)]
 struct Poll {
     answers: Vec<(String, RangeResponse)>,
@@ -102,7 +102,7 @@ impl Poll {
         })
     }
 
-    /// Why nothing is verified. Answers of one member may well agree, and count once.
+    /// The error text when too few members agree. Several responses of one member count once.
     fn disagreement(&self, liars: usize) -> String {
         let mut members = BTreeMap::<u64, Vec<&str>>::new();
         for (endpoint, answer) in &self.answers {
@@ -139,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// Each answer as its member, its revision and its content.
+    /// A poll from each response's member id, revision and count.
     fn poll(answers: &[(u64, i64, i64)]) -> Poll {
         let answer = |&(member_id, revision, count)| {
             let header = Some(ResponseHeader { member_id, revision, ..ResponseHeader::default() });

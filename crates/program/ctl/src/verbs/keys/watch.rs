@@ -1,7 +1,7 @@
-//! `watch`: changes as they happen, for one range, or for several in interactive mode.
+//! `watch`: prints the events of one range, or of several in interactive mode.
 //!
-//! A watch whose server goes away, or has lost its cluster, goes on at the next endpoint, with the first change that it has
-//! not shown. [`Position`] knows which that is.
+//! If its server fails or loses the leader, a watch resumes at the next endpoint, from the first
+//! revision that it has not shown. [`Position`] tracks that revision.
 
 use std::{ffi::OsString, io, process::Command, sync::Arc, thread};
 
@@ -34,30 +34,30 @@ use crate::{
 /// `watch`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WatchArgs {
-    /// Key or prefix, and an end for a range
+    /// Key or prefix, and optionally a range end
     arguments: Vec<OsString>,
-    /// Interactive mode
+    /// Read watch commands from standard input
     #[arg(short, long)]
     interactive: bool,
     #[command(flatten)]
     options: WatchOptions,
-    /// A command to run for each change
+    /// Command to run for each event
     #[arg(last = true)]
     exec: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Args)]
 struct WatchOptions {
-    /// Watch on a prefix
+    /// Watch all keys with this prefix
     #[arg(long)]
     prefix: bool,
-    /// Get the previous key-value pair before the event happens
+    /// Include the previous key-value pair in each event
     #[arg(long)]
     prev_kv: bool,
-    /// Get periodic watch progress notification from server
+    /// Request periodic progress notifications
     #[arg(long)]
     progress_notify: bool,
-    /// Revision to start watching
+    /// Start watching at this revision
     #[arg(long, default_value_t = 0)]
     rev: i64,
 }
@@ -78,7 +78,7 @@ pub(crate) async fn run(session: &Session, args: WatchArgs) -> Result<(), CliErr
     Watch::new(request, Reader::User { exec: args.exec }).run(session).await
 }
 
-/// Hands all changes to `reader`, until the server ends the watch.
+/// Sends all events to `reader`, until the server ends the watch.
 pub(crate) async fn follow(
     session: &Session,
     request: WatchCreateRequest,
@@ -125,7 +125,7 @@ fn request(
     })
 }
 
-/// Reads `watch ...` and `progress` lines; each watch runs beside the others.
+/// Reads `watch ...` and `progress` lines, and runs the watches concurrently.
 async fn interactive(session: &Arc<Session>) -> Result<(), CliError> {
     let mut lines = input_lines()?;
     let (failures, mut failed) = mpsc::unbounded_channel();
@@ -146,14 +146,14 @@ async fn interactive(session: &Arc<Session>) -> Result<(), CliError> {
                 let (session, failures) = (Arc::clone(session), failures.clone());
                 tokio::spawn(async move {
                     if let Err(failure) = watch.run(&session).await {
-                        // Nobody listens when the program ends.
+                        // The receiver is gone once the program is exiting.
                         let _ = failures.send(failure);
                     }
                 });
             }
             Line::Progress => {
                 for ask in &watches {
-                    // One question is enough when one is under way already.
+                    // A full channel already holds a request.
                     let _ = ask.try_send(());
                 }
             }
@@ -168,7 +168,7 @@ async fn interactive(session: &Arc<Session>) -> Result<(), CliError> {
 enum Line {
     Watch(Watch),
     Progress,
-    /// Why it is skipped. The other watches go on.
+    /// The reason why the line is skipped. The other watches continue.
     Invalid(String),
 }
 
@@ -205,21 +205,22 @@ fn input_lines() -> io::Result<mpsc::Receiver<Vec<u8>>> {
     Ok(lines)
 }
 
-/// From where a watch goes on.
+/// The point at which a watch resumes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Position {
-    /// A server has taken the watch.
+    /// Whether a server has created the watch.
     created: bool,
     /// The first revision that is still to be shown; 0: the first one after the watch is created.
     next_revision: i64,
 }
 
 impl Position {
-    /// Everything in `answer` is about to be shown.
+    /// Advances past `answer`, which is about to be shown.
     ///
-    /// A header's revision says how far the watch is only where nothing is on the way: in the answer to its creation, if it
-    /// begins "now", and in reports of progress. The header of changes is the store's revision in etcd, and a watch that
-    /// catches up gets a thousand revisions at a time: the last change counts there (etcd's client: `nextRev`).
+    /// The header's revision is the watch's position only if no events are pending: in the creation
+    /// response of a watch that starts "now", and in progress notifications. With events, etcd's
+    /// header has the store's revision, while a watch that catches up gets a thousand revisions at
+    /// a time, so the last event counts (`nextRev` in etcd's client).
     fn pass(&mut self, answer: &WatchResponse) {
         let header = answer.header.as_ref().map_or(0, |header| header.revision);
         let last =
@@ -234,11 +235,11 @@ impl Position {
     }
 }
 
-/// Who gets a watch's changes.
+/// The consumer of a watch's events.
 enum Reader {
-    /// They are printed, and `exec` is run for each.
+    /// Prints the events, and runs `exec` for each.
     User { exec: Vec<OsString> },
-    /// Another command of ours.
+    /// Another verb, such as `make-mirror`.
     Command(mpsc::Sender<WatchResponse>),
 }
 
@@ -247,7 +248,7 @@ struct Watch {
     request: WatchCreateRequest,
     position: Position,
     reader: Reader,
-    /// Asks for its progress.
+    /// Progress requests from interactive mode.
     asks: Option<mpsc::Receiver<()>>,
 }
 
@@ -261,12 +262,12 @@ impl Watch {
         for turn in 0.. {
             let broken = match session.connect_from(turn).await {
                 Ok(channel) => self.stream(session, channel).await?,
-                // Not even a first connection: there is nothing to take up again.
+                // The watch was never created, so there is nothing to resume.
                 Err(error) if !self.position.created => return Err(error.into()),
                 Err(error) => error,
             };
             if broken.is_wrong_password() {
-                // The password was changed: no endpoint will take it.
+                // The password was changed, so every endpoint will reject it.
                 return Err(broken.into());
             }
             if !self.position.created && turn + 1 >= session.endpoints().len() {
@@ -277,7 +278,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Watches on one connection until it breaks; gives what broke it.
+    /// Watches on one connection until it breaks, and returns the cause.
     async fn stream(&mut self, session: &Session, channel: Channel) -> Result<CallError, CliError> {
         let (requests, outgoing) = mpsc::channel(2);
         let start_revision = self.position.next_revision;
@@ -304,7 +305,7 @@ impl Watch {
         Ok(CallError::unanswered("the server ended the stream".to_owned()))
     }
 
-    /// The next answer. Meanwhile the watch's progress may be asked for.
+    /// Waits for the next response, and forwards progress requests meanwhile.
     async fn next(
         &mut self,
         answers: &mut Streaming<WatchResponse>,
@@ -315,7 +316,7 @@ impl Watch {
                 answer = answers.message() => return answer,
                 () = asked(&mut self.asks) => {
                     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                    // When the stream has broken, the next answer says so.
+                    // If the stream is broken, the next read reports it.
                     let _ = requests.send(ask(progress)).await;
                 }
             }
@@ -362,7 +363,7 @@ fn ask(union: RequestUnion) -> WatchRequest {
     WatchRequest { request_union: Some(union) }
 }
 
-/// Returns when the watch's progress is asked for; never, when nobody can ask.
+/// Waits for a progress request. Never returns if none can arrive.
 async fn asked(asks: &mut Option<mpsc::Receiver<()>>) {
     if let Some(asks) = asks
         && asks.recv().await.is_some()
@@ -492,7 +493,7 @@ mod tests {
         check(3, &[created(7), answer(false, 7, &[])], 8);
         // A store far ahead of a watch that catches up.
         check(3, &[created(9000), answer(false, 9000, &[3, 3, 5])], 6);
-        // Taken up again, at a server that is behind.
+        // Resumed at a server that lags.
         check(0, &[created(7), created(5)], 8);
         check(0, &[created(7), answer(false, 6, &[])], 8);
     }

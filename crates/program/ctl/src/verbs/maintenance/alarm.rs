@@ -16,19 +16,19 @@ use crate::{
 /// `alarm`
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum AlarmVerb {
-    /// Lists all alarms
+    /// List all alarms
     List,
-    /// Disarms all alarms
+    /// Disarm all alarms
     Disarm,
 }
 
-/// Runs one of them.
+/// Runs a verb of `alarm`.
 pub(crate) async fn run(session: &Session, verb: AlarmVerb) -> Result<(), CliError> {
     let mut client = session::maintenance(session.connect().await?);
     let get = AlarmRequest { action: AlarmAction::Get.into(), ..AlarmRequest::default() };
     let listed = session.call(client.alarm(get)).await?;
     let AlarmVerb::Disarm = verb else { return session.show(&Alarms(listed)) };
-    // As etcd's client does it: one after the other, and the answer has no header.
+    // As in etcd's client, alarms are disarmed one by one, and the result has no header.
     let mut disarmed = AlarmResponse::default();
     for AlarmMember { member_id, alarm } in listed.alarms {
         let action = AlarmAction::Deactivate.into();
@@ -48,7 +48,7 @@ struct Alarms(AlarmResponse);
 impl Answer for Alarms {
     fn simple(&self, out: &mut Lines) {
         for alarm in &self.0.alarms {
-            // Go's text of the message, with the space at its end.
+            // Go's text format of the message, which ends with a space.
             out.line(format_args!("memberID:{} alarm:{} ", alarm.member_id, name(alarm)));
         }
     }

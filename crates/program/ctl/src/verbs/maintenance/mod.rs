@@ -33,7 +33,7 @@ use crate::{
     print::{Answer, Lines, json},
 };
 
-/// The time between two looks at a member that defragments.
+/// The interval between polls of a defragmenting member.
 const LOOK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// `defrag`
@@ -44,7 +44,7 @@ pub(crate) struct DefragArgs {
     cluster: bool,
 }
 
-/// Asks one endpoint after the other.
+/// Defragments the endpoints one by one.
 pub(crate) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), CliError> {
     let endpoints =
         if args.cluster { endpoint::members(session, true).await? } else { session.endpoints() };
@@ -65,7 +65,7 @@ pub(crate) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), Cl
     outcome
 }
 
-/// The usual advice on a timeout is about writes.
+/// Prints advice for an error. The usual advice for a timeout is about writes, so it is replaced.
 fn advise(session: &Session, error: &str) {
     if !error.contains("deadline exceeded") {
         output::advise(error);
@@ -76,7 +76,7 @@ fn advise(session: &Session, error: &str) {
     }
 }
 
-/// Asks one endpoint.
+/// Defragments one endpoint.
 pub(crate) async fn defragment(session: &Session, endpoint: &str) -> Result<(), CallError> {
     let channel = session.connect_to(endpoint).await?;
     let mut client = session::maintenance(channel.clone());
@@ -88,7 +88,7 @@ pub(crate) async fn defragment(session: &Session, endpoint: &str) -> Result<(), 
     progress.end(outcome)
 }
 
-/// Reads from the member's metrics how much it has copied. etcd does not tell.
+/// Polls the member's metrics for the bytes copied. etcd has no such metric.
 async fn follow(
     session: &Session,
     endpoint: &str,
@@ -109,15 +109,15 @@ async fn follow(
 /// `downgrade`
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum DowngradeVerb {
-    /// Ask whether the cluster can go back to a version
+    /// Check whether the cluster can be downgraded to a version
     Validate(TargetArgs),
-    /// Begin to go back to a version
+    /// Start a downgrade to a version
     Enable(TargetArgs),
-    /// Give up going back
+    /// Cancel the downgrade
     Cancel,
 }
 
-/// Where a downgrade leads.
+/// The target of a downgrade.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TargetArgs {
     /// The version, such as 3.6
@@ -135,7 +135,7 @@ impl TargetArgs {
     }
 }
 
-/// Runs one of them.
+/// Runs a verb of `downgrade`.
 pub(crate) async fn downgrade(session: &Session, verb: DowngradeVerb) -> Result<(), CliError> {
     let (action, version) = match verb {
         DowngradeVerb::Validate(target) => (DowngradeAction::Validate, target.version()?),

@@ -1,4 +1,5 @@
-//! `snapshot save`: a backup of one member, which gets its name when it is whole and durable.
+//! `snapshot save`: saves one member's backup, and renames it into place once it is complete and
+//! synced.
 
 use std::{
     io::Write,
@@ -30,9 +31,9 @@ use crate::{
 /// `snapshot`
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum SnapshotVerb {
-    /// Store a backup of one member in a file
+    /// Save a backup from one member to a file
     Save {
-        /// The file
+        /// The file to write
         arguments: Vec<PathBuf>,
         #[command(flatten)]
         encryption: EncryptionArgs,
@@ -59,10 +60,11 @@ pub(crate) async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), Cli
     Ok(())
 }
 
-/// Saves the snapshot of the session's endpoint, and checks its hash. The server's version.
+/// Saves the snapshot of the session's endpoint, and verifies its hash. Returns the server's
+/// version.
 ///
 /// # Errors
-/// The server's, and the disk's. `path` is as it was then.
+/// The call or the write fails. `path` is then unchanged.
 pub(crate) async fn save(
     session: &Session,
     path: &Path,

@@ -1,4 +1,4 @@
-//! `place plan`, `explain`, `apply` and `clear`: where the prefixes of a topology file should be.
+//! `place plan`, `explain`, `apply` and `clear`: placement of the prefixes in a topology file.
 //!
 //! `owners` observes etcd's prefixes and hands them over, and `regions` does the same for TiKV's.
 //! `quorate-advice` decides. `docs/book/locality.md` is the manual.
@@ -20,41 +20,41 @@ use quorate_cli_common::{CliError, flags, topology_file};
 use self::{owners::OwnerSurvey, regions::RegionSurvey};
 use crate::{client::session::Session, print::Done};
 
-/// A store counts origins only while it is asked at least each minute.
+/// A store counts request origins only while it is polled at least once a minute.
 const OBSERVATION_STEP: Duration = Duration::from_secs(20);
-/// What the model assumes for a synced write.
+/// The latency of a synced write in the cost model.
 const SYNC: Duration = Duration::from_millis(2);
 
 /// `place`
 #[derive(Debug, Subcommand)]
 pub(crate) enum PlaceVerb {
-    /// Observe the requests, and say where each prefix of the file should be
+    /// Observe requests, and propose a placement for each prefix in the file
     Plan(PlaceArgs),
-    /// The same, with the costs of the other candidates and why some are forbidden
+    /// Like plan, but also show the other candidates' costs and why some are forbidden
     Explain(PlaceArgs),
-    /// Make a plan, and carry it out
+    /// Make a plan and apply it
     Apply(PlaceArgs),
-    /// Drop all rules that tie regions to zones, with their constraints
+    /// Remove all rules that pin regions to zones, including their constraints
     Clear,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct PlaceArgs {
-    /// The file with the places, and the prefixes with their constraints
+    /// Topology file: the places, and the prefixes with their constraints
     #[arg(long, value_name = "FILE")]
     topology: PathBuf,
-    /// How long requests are counted
+    /// How long to count requests
     #[arg(long, default_value = "10s", value_parser = flags::duration)]
     observe: Duration,
 }
 
-/// One prefix, with what was observed of it.
+/// One prefix, with its observed demand and its assessment.
 struct Finding<'a> {
     data: &'a DataSpec,
-    /// The requests a second, by place.
+    /// Requests per second, by place.
     requests: Vec<(usize, f64)>,
     assessment: Assessment,
-    /// The zones that may have a replica, if any may not.
+    /// The zones that may hold a replica; empty if there is no constraint.
     permitted: Vec<usize>,
 }
 
@@ -69,7 +69,7 @@ impl Finding<'_> {
     }
 }
 
-/// Runs one of them.
+/// Runs a verb of `place`.
 pub(crate) async fn run(session: &Session, verb: PlaceVerb) -> Result<(), CliError> {
     let (PlaceVerb::Plan(args) | PlaceVerb::Explain(args) | PlaceVerb::Apply(args)) = &verb else {
         regions::store_rules(session, Vec::new()).await?;

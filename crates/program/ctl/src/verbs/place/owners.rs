@@ -1,4 +1,4 @@
-//! Prefixes of etcd's key space: who asks for them, and handing them to the parent or a site.
+//! Observes the demand for prefixes of etcd's key space, and hands them to the parent or a site.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::{
     verbs::sites,
 };
 
-/// The mean size of so many keys stands for all of a prefix.
+/// The number of keys sampled to estimate a prefix's mean key-value size.
 const SAMPLED_KEYS: i64 = 32;
 /// The term of a new grant.
 const TERM: Duration = Duration::from_hours(24);
@@ -113,7 +113,7 @@ fn owner(
     site.map(Some).with_context(|| format!("{} is not among the file's sites", grant.site))
 }
 
-/// How many keys the prefix has, and their mean size.
+/// The number of keys under the prefix, and their mean size.
 async fn size(session: &Session, data: &DataSpec) -> Result<(f64, f64), CliError> {
     let (key, range_end) = prefix_range(data.prefix.as_bytes());
     let request = RangeRequest {
@@ -129,7 +129,7 @@ async fn size(session: &Session, data: &DataSpec) -> Result<(f64, f64), CliError
     Ok((amount(range.count.unsigned_abs()), amount(mean as u64)))
 }
 
-/// A member is in the place that its name has before any dot.
+/// The leader's place. A member's place is the part of its name before the first dot.
 async fn leader_place(session: &Session, topology: &Topology) -> Result<usize, CliError> {
     if let [first, rest @ ..] = topology.parent.as_slice()
         && rest.iter().all(|place| place == first)
@@ -149,8 +149,8 @@ async fn leader_place(session: &Session, topology: &Topology) -> Result<usize, C
     })?)
 }
 
-/// A planned handover. The former owner keeps the prefix as a shared one, on the terms of its own
-/// share if it has one.
+/// Performs a planned handover. The former owner keeps the prefix as a shared one, on the terms of
+/// its existing share if it has one.
 pub(super) async fn hand_over(
     session: &Session,
     topology: &Topology,

@@ -1,4 +1,4 @@
-//! Prefixes of TiKV's key space: who asks for their regions, and the rules that place those.
+//! Observes the demand for prefixes of TiKV's key space, and writes their placement rules.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -185,7 +185,7 @@ fn ruled_layout(topology: &Topology, rule: &Rule) -> Option<GroupLayout> {
     Some(GroupLayout { voters, leader: topology.place(&rule.leader)? })
 }
 
-/// Text never ends in the byte 255, so a prefix has an end.
+/// The prefix's region boundaries. UTF-8 never ends in byte 255, so the end always exists.
 fn bounds(data: &DataSpec) -> (String, String) {
     (boundary(data.prefix.as_bytes()), boundary(&prefix_end(data.prefix.as_bytes())))
 }

@@ -1,4 +1,4 @@
-//! A plan and its candidates, as rows for people and as JSON.
+//! Formats a plan and its candidates as rows and as JSON.
 
 use quorate_advice::locality::{Candidate, DataApi, MonthlyCost, Topology};
 use quorate_cli_common::go;
@@ -9,7 +9,7 @@ use crate::verbs::tikv::listing::PdListing;
 
 const PLAN_HEAD: &[&str] = &["PREFIX", "NOW", "PLANNED", "LATENCY", "COST", "REQUESTS"];
 const CANDIDATE_HEAD: &[&str] = &["PREFIX", "CANDIDATE", "LATENCY", "COST", "VERDICT"];
-/// So many of a prefix's candidates are explained, beside the present one.
+/// The number of candidates shown per prefix, besides the current placement.
 const EXPLAINED_CANDIDATES: usize = 12;
 
 pub(super) fn plan(topology: &Topology, findings: &[Finding<'_>]) -> PdListing {

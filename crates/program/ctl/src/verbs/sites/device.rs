@@ -27,7 +27,7 @@ pub(crate) struct DeviceArgs {
 
 #[derive(Debug, Subcommand)]
 enum DeviceVerb {
-    /// Create the file
+    /// Create the device's file
     Init {
         /// The prefix of all keys that the device reads and writes
         prefix: OsString,
@@ -37,7 +37,7 @@ enum DeviceVerb {
         /// The key
         #[arg(id = "device_key", value_name = "KEY")]
         key: OsString,
-        /// Its value
+        /// The value
         value: OsString,
     },
     /// Delete a key in the cache and the outbox
@@ -54,13 +54,13 @@ enum DeviceVerb {
     },
     /// Deliver the outbox, then refresh the cache
     Sync {
-        /// If the server has lost track of the device: deliver the whole outbox under a new marker
+        /// If the server has lost track of the device, deliver the whole outbox under a new marker
         #[arg(long)]
         start_over: bool,
     },
-    /// Show how many writes are delivered, and how many wait
+    /// Show the numbers of delivered and pending writes
     Status,
-    /// Save what is whole of a damaged file; the damaged one is kept beside it
+    /// Salvage the intact writes of a damaged file, and keep the original next to it
     Repair,
 }
 
@@ -91,7 +91,7 @@ fn repair(file: &Path) -> Result<(), CliError> {
     ))?)
 }
 
-/// Runs one of them.
+/// Runs a verb of `device`.
 pub(crate) async fn run(session: &Session, args: DeviceArgs) -> Result<(), CliError> {
     let DeviceArgs { file, verb } = args;
     let prefix =

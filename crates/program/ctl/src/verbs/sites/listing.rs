@@ -1,4 +1,4 @@
-//! How sites, grants, counts and writes are printed.
+//! Formats sites, grants, access counts and writes.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_cli_common::CliError;
@@ -13,7 +13,7 @@ use crate::{
     print::{Answer, Lines, Table},
 };
 
-/// Rows for people, and the same for programs.
+/// Rows for the text formats, and the same data as JSON.
 pub(super) struct Listing {
     head: &'static [&'static str],
     rows: Vec<Vec<String>>,

@@ -1,5 +1,5 @@
-//! `site`: an operator's orders to a parent, and questions to a parent or a site. `device` is the
-//! command on top of `quorate-sites-device`.
+//! `site`: administers a parent's sites, and queries a parent or a site. `device` is the command on
+//! top of `quorate-sites-device`.
 
 pub(crate) mod device;
 mod listing;
@@ -21,7 +21,7 @@ use crate::{
     client::session::Session,
 };
 
-/// How often a handover that is waited for is looked at.
+/// The interval between polls of a pending handover.
 const HANDOVER_POLL: Duration = Duration::from_millis(50);
 
 /// `site`
@@ -31,12 +31,12 @@ pub(crate) enum SiteVerb {
     Add {
         /// The site's name, and the common name of its certificate
         name: String,
-        /// Take any caller for this site, while authentication is off: only for tests. It holds
+        /// Accept any caller as this site while authentication is off (for tests only). Stays set
         /// until --insecure=false
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
         #[arg(default_missing_value = "true")]
         insecure: Option<bool>,
-        /// What the site may hold undelivered; at first 64 MiB
+        /// Limit of the site's undelivered writes; initially 64 MiB
         #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..))]
         backlog_bytes: Option<u64>,
     },
@@ -50,39 +50,39 @@ pub(crate) enum SiteVerb {
     },
     /// Make a site the owner of a prefix, after a handover if another site owns it
     Grant {
-        /// The keys' prefix
+        /// The key prefix
         prefix: OsString,
         /// The site
         name: String,
-        /// How long the site may work without its parent; 0 for ever
+        /// How long the site may serve the prefix without its parent; 0 means no limit
         #[arg(long, default_value = "24h", value_parser = flags::duration)]
         term: Duration,
         /// Do not wait until the site serves the prefix
         #[arg(long)]
         no_wait: bool,
     },
-    /// Have a prefix handed back to the parent
+    /// Return a prefix to the parent
     Revoke {
         /// The granted prefix
         prefix: OsString,
-        /// End the grant now; what the site has not delivered, or still writes, is stranded
+        /// End the grant at once; the site's undelivered and later writes are stranded
         #[arg(long)]
         force: bool,
         /// Do not wait until the parent owns the prefix
         #[arg(long)]
         no_wait: bool,
     },
-    /// Have a site cache a prefix, and forward writes to it
+    /// Let a site cache a prefix and forward writes to it
     Share {
-        /// The keys' prefix
+        /// The key prefix
         prefix: OsString,
         /// The site
         name: String,
-        /// Refuse the site's writes
+        /// Reject the site's writes
         #[arg(long)]
         read_only: bool,
     },
-    /// Take a cached prefix from a site
+    /// Stop sharing a prefix with a site
     Unshare {
         /// The shared prefix
         prefix: OsString,
@@ -106,10 +106,10 @@ pub(crate) enum SiteVerb {
         name: String,
         /// Only keys with this prefix
         prefix: Option<OsString>,
-        /// Apply them over newer data too
+        /// Also overwrite newer data
         #[arg(long)]
         overwrite: bool,
-        /// If the site owns their prefix: have it handed back first, and grant it again afterwards
+        /// If the site owns the prefix, revoke it first and grant it again afterwards
         #[arg(long)]
         regrant: bool,
     },
@@ -120,7 +120,7 @@ pub(crate) enum SiteVerb {
         /// Only keys with this prefix
         prefix: Option<OsString>,
     },
-    /// At a site: show what it holds, when it last heard from its parent, and why not since
+    /// At a site: show its prefixes, its last contact with the parent, and any link error
     Status,
     /// At a site: show the writes that its parent has not confirmed
     Backlog {
@@ -129,7 +129,7 @@ pub(crate) enum SiteVerb {
     },
 }
 
-/// Runs one of them.
+/// Runs a verb of `site`.
 pub(crate) async fn run(session: &Session, verb: SiteVerb) -> Result<(), CliError> {
     let about = |site, prefix: Option<OsString>| PrefixOrder {
         site,
@@ -191,7 +191,7 @@ pub(crate) async fn run(session: &Session, verb: SiteVerb) -> Result<(), CliErro
     Ok(output::line("OK")?)
 }
 
-/// Makes one call of an operator.
+/// Makes one administrative call.
 pub(crate) async fn admin(
     session: &Session,
     request: AdminRequest,
@@ -223,7 +223,7 @@ pub(crate) async fn grant(
     if waits { wait(session, &prefix, |grant| grant.is_some_and(serves)).await } else { Ok(()) }
 }
 
-/// Takes a prefix back. With `waits`, returns when the parent owns it.
+/// Revokes a prefix. With `waits`, returns when the parent owns it.
 pub(crate) async fn revoke(
     session: &Session,
     prefix: Bytes,
@@ -276,7 +276,7 @@ async fn list_writes(session: &Session, about: PrefixOrder) -> Result<(), CliErr
     session.show(&listing::writes(&writes))
 }
 
-/// Takes the site's prefixes that have stranded writes, recovers, and grants them again.
+/// Revokes the site's prefixes that have stranded writes, recovers those, and grants them again.
 async fn recover_between_grants(
     session: &Session,
     order: PrefixOrder,
@@ -310,7 +310,7 @@ async fn recover_between_grants(
     counts
 }
 
-/// Recovers or discards part by part, and gives how many keys were done and kept.
+/// Recovers or discards stranded writes in batches. Returns the numbers of keys processed and kept.
 async fn resolve(
     session: &Session,
     order: PrefixOrder,

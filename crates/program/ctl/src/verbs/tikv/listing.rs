@@ -1,4 +1,4 @@
-//! An answer of PD as rows for people, and unchanged for programs.
+//! Prints a PD response as rows, or unchanged as JSON.
 
 use quorate_cli_common::go;
 use quorate_tikv_txn::memcomparable;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::print::{Answer, Lines, Table};
 
-/// PD's JSON, with a row for each thing in it.
+/// PD's JSON, with a row for each item.
 pub(crate) struct PdListing {
     pub(crate) head: &'static [&'static str],
     pub(crate) rows: Vec<Vec<String>>,

@@ -64,7 +64,7 @@ async fn fetch(pd: &PdHttp, limit: u32) -> anyhow::Result<(Loads, Value)> {
     Ok((Loads::deserialize(&json).context("read PD's load")?, json))
 }
 
-/// Shows each store's load and room.
+/// Shows each store's load and disk space.
 pub(super) async fn stores(session: &Session, pd: &PdHttp) -> Result<(), CliError> {
     let (loads, json) = fetch(pd, 1).await?;
     let row = |store: StoreRow| {

@@ -17,7 +17,7 @@ const OPEN_STATES: [&str; 3] = ["proposed", "running", "rolling-back"];
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct PlanArgs {
-    /// List the last 64 plans that have ended too
+    /// Also list the last 64 finished plans
     #[arg(long)]
     all: bool,
     #[command(subcommand)]
@@ -31,7 +31,7 @@ enum PlanVerb {
         #[arg(required = true)]
         ids: Vec<u64>,
     },
-    /// Drop proposed plans, and have running ones roll back
+    /// Drop proposed plans, and roll back running ones
     Cancel {
         #[arg(required = true)]
         ids: Vec<u64>,
@@ -41,23 +41,23 @@ enum PlanVerb {
 /// `region scheduler`
 #[derive(Debug, Args)]
 pub(crate) struct SchedulerArgs {
-    /// What becomes of new plans
+    /// How new plans are handled
     mode: Option<ModeArg>,
-    /// Make at most so many plans in a minute; 0: no limit
+    /// Maximum number of new plans per minute; 0 means no limit
     #[arg(long, value_name = "COUNT")]
     plans_per_minute: Option<u32>,
-    /// Run at most so many moves, merges and transfers at a time, from 1 to 32
+    /// Maximum number of concurrent moves, merges and transfers, from 1 to 32
     #[arg(long, value_name = "COUNT")]
     moves: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum ModeArg {
-    /// They run at once
+    /// Run new plans at once
     Auto,
-    /// They wait for `region plan approve`
+    /// Hold new plans for `region plan approve`
     Ask,
-    /// None is made, not even for a repair
+    /// Make no plans, not even for repairs
     #[value(alias = "paused")]
     Pause,
 }

@@ -19,7 +19,7 @@ use crate::{
 /// `raw`
 #[derive(Debug, Args)]
 pub(crate) struct RawArgs {
-    /// The version of TiKV's API; 2 means its keyspace DEFAULT. Each has its own keys
+    /// TiKV API version; 2 uses the keyspace DEFAULT. Each version has its own keys
     #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
     api_version: u8,
     #[command(subcommand)]
@@ -49,19 +49,19 @@ enum RawVerb {
     Scan {
         /// The first key
         start: Option<OsString>,
-        /// The first key behind the range
+        /// The end of the range (exclusive)
         #[arg(conflicts_with = "prefix")]
         end: Option<OsString>,
-        /// Take the keys that begin with START
+        /// Scan the keys that have the prefix START
         #[arg(long)]
         prefix: bool,
-        /// The most keys; 0 is no limit
+        /// Maximum number of keys; 0 means no limit
         #[arg(long, default_value_t = 0)]
         limit: usize,
     },
 }
 
-/// Runs one of them.
+/// Runs a verb of `raw`.
 pub(crate) async fn run(session: &Session, args: RawArgs) -> Result<(), CliError> {
     let pairs = request::run(session, args.api_version == 2, async |client| match args.verb {
         RawVerb::Get { key } => {
@@ -81,7 +81,7 @@ pub(crate) async fn run(session: &Session, args: RawArgs) -> Result<(), CliError
     session.show(&RawPairs(pairs.await?))
 }
 
-/// What was read; `None` after a write.
+/// The pairs that were read; `None` after a write.
 struct RawPairs(Option<Vec<(Bytes, Bytes)>>);
 
 impl Answer for RawPairs {

@@ -1,4 +1,4 @@
-//! `store recover`: shows a recovery's plan, and with `--yes` has a store carry it out.
+//! `store recover`: shows the recovery plan, and with `--yes` makes a store execute it.
 
 use std::time::{Duration, Instant};
 
@@ -14,20 +14,20 @@ use crate::{
     print::{Answer, Lines},
 };
 
-/// The time between two calls.
+/// The interval between polls.
 const RECOVERY_POLL: Duration = Duration::from_millis(250);
-/// A recovery is given up after so long without progress. One call may take as long.
+/// The time without progress after which the command gives up. It is also the timeout of one call.
 const RECOVERY_PATIENCE: Duration = Duration::from_mins(1);
 
 /// `store recover`
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// The lost stores, by id, name or client address [default: all that do not answer]
+    /// The lost stores, by ID, name or client address [default: all that do not respond]
     pub(super) stores: Vec<String>,
-    /// Also give up the keys that no replica of a damaged region can read
+    /// Also abandon keys that no replica of a damaged region can read
     #[arg(long)]
     damaged: bool,
-    /// Carry the plan out. It retires the lost stores for good
+    /// Execute the plan, which retires the lost stores permanently
     #[arg(long)]
     yes: bool,
 }
@@ -54,7 +54,7 @@ struct Range {
     may_lose: String,
 }
 
-/// Runs it for the `lost` stores.
+/// Runs `store recover` for the `lost` stores.
 pub(super) async fn run(
     session: &Session,
     pd: PdHttp,
@@ -74,7 +74,7 @@ pub(super) async fn run(
         complain("Nothing was changed. If the lost stores cannot come back, add --yes.");
         return Ok(());
     }
-    // A store that fails from now on is not given up unasked. No store has the id 0.
+    // Pin the list, so that a store that fails later is not retired unconfirmed. No store has id 0.
     let path = path(&[&[0], plan.retires.as_slice()].concat());
     let (mut last, mut changed_at) = (plan, Instant::now());
     loop {
@@ -105,7 +105,7 @@ pub(super) async fn run(
     }
 }
 
-/// The next answer that is not `waiting`.
+/// Polls until the state is not `waiting`.
 async fn next(pd: &PdHttp, path: &str, acts: bool) -> anyhow::Result<Recovery> {
     let began = Instant::now();
     loop {

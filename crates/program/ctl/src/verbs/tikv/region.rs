@@ -1,4 +1,5 @@
-//! `region list`, `show`, `split`, `merge`, `move` and `transfer-leader`, and the way to the others.
+//! The verbs of `region`, and `list`, `show`, `split`, `merge`, `move` and `transfer-leader`
+//! themselves.
 
 use std::{ffi::OsString, fmt::Write};
 
@@ -23,43 +24,43 @@ use crate::{
 
 const HEAD: &[&str] = &["ID", "START", "END", "STORES", "LEADER", "SIZE"];
 
-/// `region`. A change returns when it is done. A move or a merge outlives `--command-timeout`.
+/// `region`. A change returns when it is done. A move or merge continues after `--command-timeout`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegionVerb {
-    /// List the regions in the order of their keys
+    /// List the regions in key order
     List,
-    /// Show one region; 1 is placement's own
+    /// Show one region; region 1 holds the placement data
     Show { id: u64 },
-    /// Have a region start at each of these keys
+    /// Split regions at these keys
     Split {
         #[arg(required = true)]
         keys: Vec<OsString>,
     },
     /// Merge a region into its neighbour, moving it to the neighbour's stores first
     Merge { source: u64, target: u64 },
-    /// Move a region, so that it has a replica on each of these stores and on no other
+    /// Move a region's replicas to exactly these stores
     Move {
         id: u64,
         #[arg(required = true)]
         stores: Vec<u32>,
     },
-    /// Have the replica on this store lead a region
+    /// Transfer a region's leadership to this store
     TransferLeader { id: u64, store: u32 },
-    /// List the busiest regions with their load in a second
+    /// List the busiest regions with their load per second
     Load {
-        /// How many; 0: all that are not idle
+        /// Number of regions; 0 lists all that are not idle
         #[arg(long, default_value_t = 20)]
         limit: u32,
     },
     /// List the open plans with their reasons and expected effects; approve or cancel them
     Plan(PlanArgs),
-    /// Show or set whether the scheduler runs by itself, asks first or pauses, and how fast
+    /// Show or set the scheduler's mode and rate limits
     Scheduler(SchedulerArgs),
-    /// Show the safe point of garbage collection and the services that hold it; release one
+    /// Show the garbage collection safe point and the services that hold it, or release one
     SafePoint(SafePointArgs),
 }
 
-/// Runs one of them.
+/// Runs a verb of `region`.
 pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliError> {
     let pd = PdHttp::connect(session).await?;
     let operator = match verb {
@@ -114,7 +115,7 @@ pub(crate) struct Region {
     pub(crate) approximate_bytes: u64,
 }
 
-/// A region without a leader has an empty one.
+/// A region's replica. The `leader` of a region that has none is an empty peer.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Peer {

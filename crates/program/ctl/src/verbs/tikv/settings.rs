@@ -24,7 +24,7 @@ pub(crate) struct SettingsArgs {
 
 #[derive(Debug, Subcommand)]
 enum SettingsVerb {
-    /// Change a setting on all stores. It has the name and the values of its flag
+    /// Change a setting on all stores; names and values are those of the server's flags
     Set { name: String, value: String },
 }
 
@@ -39,7 +39,7 @@ struct SettingRow {
     text: String,
 }
 
-/// Shows the cluster's settings, after changing one.
+/// Shows the cluster's settings, optionally after changing one.
 pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), CliError> {
     let change = args.verb.map(|SettingsVerb::Set { name, value }| change(&name, &value));
     let change = change.transpose()?;
@@ -53,7 +53,7 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), Cli
     session.show(&PdListing { head: SETTINGS_HEAD, rows, json })
 }
 
-/// The route takes a time in milliseconds.
+/// Builds the request for a change. The route takes durations in milliseconds.
 fn change(name: &str, text: &str) -> Result<Value, CliError> {
     let name = format!("tikv-{}", name.strip_prefix("tikv-").unwrap_or(name));
     let value = if name.ends_with("-time") {
@@ -74,7 +74,7 @@ pub(crate) struct SafePointArgs {
 
 #[derive(Debug, Subcommand)]
 enum SafePointVerb {
-    /// End a service's claim, so that the old versions which it kept are collected
+    /// Release a service's safe point, so that the old versions that it kept are collected
     Release { service: String },
 }
 
@@ -91,7 +91,7 @@ struct ServiceRow {
     expired_at: i64,
 }
 
-/// Shows the safe point and the services' claims, after ending one.
+/// Shows the cluster's and the services' safe points, optionally after releasing one.
 pub(super) async fn safe_point(
     session: &Session,
     pd: &PdHttp,

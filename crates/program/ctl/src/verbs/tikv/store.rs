@@ -16,19 +16,19 @@ use crate::client::{pd_http::PdHttp, session::Session};
 
 const HEAD: &[&str] = &["ID", "ADDRESS", "STATE", "REGIONS", "LEADERS"];
 const DRAIN_HEAD: &[&str] = &["ID", "STATE", "REPLICAS", "LEADERS"];
-/// The time between two looks at a drain.
+/// The interval between polls of a drain.
 const DRAIN_POLL: Duration = Duration::from_millis(250);
-/// A drain is waited for so long without an answer, or against an obstacle.
+/// The time for which a drain may be blocked or unreachable before the command gives up.
 const DRAIN_PATIENCE: Duration = Duration::from_mins(1);
 
 /// `store`
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreVerb {
-    /// List the stores, as the member that is asked sees them
+    /// List the stores, as the endpoint's member sees them
     List,
-    /// Show each store's load in a second, and its disk
+    /// Show each store's load per second and its disk usage
     Load,
-    /// Move a store's replicas to other stores, and wait until it is empty and retired for good
+    /// Move a store's replicas to other stores, and wait until it is empty and permanently retired
     Drain {
         /// The store's id, name or client address
         store: String,
@@ -36,12 +36,12 @@ pub(crate) enum StoreVerb {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Take a drain back, unless the store is retired
+    /// Cancel a drain, unless the store is already retired
     Undrain {
         /// The store's id, name or client address
         store: String,
     },
-    /// Bring back regions that have lost their majority for good. Without --yes it only shows the plan
+    /// Recover regions that have permanently lost their majority; without --yes, only show the plan
     Recover(recover::RecoverArgs),
 }
 
@@ -79,7 +79,7 @@ struct Drain {
     obstacle: Option<String>,
 }
 
-/// Runs one of them.
+/// Runs a verb of `store`.
 pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliError> {
     let pd = PdHttp::connect(session).await?;
     let (store, verb, waits) = match verb {
@@ -129,7 +129,7 @@ fn drain_of(json: &Value) -> anyhow::Result<Drain> {
     Drain::deserialize(json).context("read the state of the drain")
 }
 
-/// The one store that `text` means. A retired store yields its name and address to a successor.
+/// Resolves `text` to one store. A retired store's name and address refer to its successor, if any.
 fn resolve(stores: &[Meta], text: &str) -> anyhow::Result<u64> {
     let address = text.split_once("://").map_or(text, |(_, rest)| rest).trim_end_matches('/');
     let number = text.parse::<u64>().ok();
@@ -152,8 +152,8 @@ fn resolve(stores: &[Meta], text: &str) -> anyhow::Result<u64> {
     }
 }
 
-/// Follows a drain to its end. The store that is asked may be the one that ends, so after a failure
-/// the `others` are asked in turn too.
+/// Waits for a drain to finish. The polled store may be the one that retires, so after a failure
+/// the `others` are tried in turn too.
 async fn await_retirement(
     session: &Session,
     mut pd: PdHttp,

@@ -1,4 +1,4 @@
-//! `transaction`: what a transaction of TiKV's API has left in the regions.
+//! `transaction`: shows the locks and write records of a TiKV transaction.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use crate::{
 /// `transaction`
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct TransactionArgs {
-    /// The timestamp at which it began. All regions are searched, which can take long
+    /// The transaction's start timestamp. All regions are scanned, which can be slow
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     start_ts: u64,
 }
@@ -30,7 +30,7 @@ pub(crate) async fn run(session: &Session, args: TransactionArgs) -> Result<(), 
     session.show(&Report::new(start_ts, records.await?))
 }
 
-/// What the transaction has left at one key. Later variants say more about its fate.
+/// The transaction's record at one key. Later variants are stronger evidence of its outcome.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum KeyState {
     Locked { primary: Bytes, ttl_ms: u64 },

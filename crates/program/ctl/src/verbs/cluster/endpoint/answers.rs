@@ -1,4 +1,4 @@
-//! How the endpoints' answers are written.
+//! The output of `endpoint health`, `status` and `hashkv`.
 
 use std::time::Duration;
 
@@ -13,22 +13,22 @@ use crate::print::{Answer, Lines, Table, json};
 pub(super) struct Health {
     pub(super) endpoint: String,
     pub(super) took: Duration,
-    /// Why not.
+    /// `None` if it is healthy.
     pub(super) error: Option<String>,
 }
 
-/// All of them.
+/// The health of all endpoints.
 #[derive(Debug)]
 pub(super) struct Healths(pub(super) Vec<Health>);
 
-/// What an endpoint answered.
+/// An endpoint's response.
 #[derive(Debug)]
 pub(super) struct Asked<T> {
     pub(super) endpoint: String,
     pub(super) answer: T,
 }
 
-/// The state of all endpoints.
+/// The status of all endpoints.
 #[derive(Debug)]
 pub(super) struct Statuses(pub(super) Vec<Asked<StatusResponse>>);
 
@@ -119,7 +119,7 @@ impl Asked<StatusResponse> {
         ]
     }
 
-    /// How much of the size on disk is not in use.
+    /// The share of the database size that is not in use.
     fn percent_free(&self) -> String {
         let (size, used) = (self.answer.db_size, self.answer.db_size_in_use);
         let percent = used.saturating_mul(100).checked_div(size).map_or(0, |used| 100 - used);
@@ -127,7 +127,7 @@ impl Asked<StatusResponse> {
     }
 }
 
-/// As Go shows a list that nothing was added to.
+/// Go serializes a slice that was never appended to as null.
 fn none_is_null<T>(list: Vec<T>) -> Option<Vec<T>> {
     (!list.is_empty()).then_some(list)
 }

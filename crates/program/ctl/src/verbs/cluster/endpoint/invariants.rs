@@ -1,6 +1,6 @@
-//! `endpoint invariants`: asks members twice what their Raft side knows, and judges whether it fits together.
+//! `endpoint invariants`: fetches each member's Raft state twice, and checks Raft's invariants.
 //!
-//! Nothing is changed on the way, and no leader is needed. [`judge`] has the invariants.
+//! It changes nothing, and needs no leader. [`judge`] has the invariants.
 
 use quorate_cli_common::{CliError, output};
 use quorate_etcd_proto::{
@@ -25,7 +25,7 @@ use crate::{
     print::{Answer, Lines, Table},
 };
 
-/// How often hashes are asked for, when members are about to compact or lag behind a compaction.
+/// Attempts to fetch comparable hashes, since members compact at different times.
 const HASH_TRIES: usize = 5;
 
 /// An endpoint that answered.
@@ -34,17 +34,18 @@ struct Member {
     endpoint: String,
     channel: Channel,
     id: u64,
-    /// The same id if it is a witness that is asked through another member; otherwise 0.
+    /// Equal to `id` for a witness that is queried through another member; otherwise 0.
     witness: u64,
     cluster: u64,
     revision: i64,
 }
 
-/// Asks, judges and tells. Exit code 1 if an invariant is broken, [`exit::UNKNOWN`] if none is and not all could be judged, or not
-/// all members, or nobody answered.
+/// Queries the members, checks the invariants and prints the result. The exit code is 1 if an
+/// invariant is broken, and otherwise [`exit::UNKNOWN`] if an invariant or a member could not be
+/// checked.
 ///
 /// # Errors
-/// When nobody answered, and when the endpoints are of different clusters.
+/// No member responds, or the endpoints belong to different clusters.
 pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(), CliError> {
     let mut cluster = Survey::default();
     let mut members = begin(session, endpoints, &mut cluster).await;
@@ -74,7 +75,7 @@ pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(),
     }
 }
 
-/// What members of different clusters say does not fit together, and need not.
+/// Rejects members of different clusters, whose states cannot be compared.
 fn one_cluster(members: &[Member]) -> Result<(), CliError> {
     let cluster = members.first().map(|first| first.cluster);
     let of_another = |member: &&Member| Some(member.cluster) != cluster;
@@ -87,7 +88,7 @@ fn one_cluster(members: &[Member]) -> Result<(), CliError> {
     }
 }
 
-/// Asks everybody for the first time. Who answers twice, under two names, counts once.
+/// Queries every endpoint for the first time. A member with two endpoints counts once.
 async fn begin(session: &Session, endpoints: Vec<String>, cluster: &mut Survey) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
     for endpoint in endpoints {
@@ -107,7 +108,7 @@ async fn begin(session: &Session, endpoints: Vec<String>, cluster: &mut Survey) 
     members
 }
 
-/// Witnesses name no client URLs: each is asked through the first member that reaches it.
+/// Witnesses have no client URLs, so each is queried through the first member that reaches it.
 async fn meet_witnesses(session: &Session, members: &mut Vec<Member>, cluster: &mut Survey) {
     let direct = members.clone();
     'witnesses: for id in cluster.silent().into_iter().filter(|id| NodeId(*id).is_witness()) {
@@ -138,7 +139,7 @@ async fn meet(session: &Session, endpoint: &str) -> Result<(Member, RaftResponse
     Ok((member, answer))
 }
 
-/// What one member's Raft side knows.
+/// Fetches one member's Raft state.
 async fn ask(
     session: &Session,
     endpoint: &str,
@@ -150,7 +151,7 @@ async fn ask(
     session.call(call).await.map_err(|error| at(endpoint, &error))
 }
 
-/// An error with the name of its endpoint.
+/// Prefixes an error with its endpoint.
 fn at(endpoint: &str, error: &CallError) -> CallError {
     CallError::unanswered(format!("endpoint {endpoint}: {}", error.text))
 }
@@ -164,7 +165,7 @@ fn not_ours(status: Status) -> Status {
     status
 }
 
-/// Asks those who answered again.
+/// Queries the members that responded a second time.
 async fn go_on(session: &Session, members: &mut [Member], cluster: &mut Survey) {
     for (member, seen) in members.iter_mut().zip(&mut cluster.members) {
         match ask(session, &member.endpoint, &member.channel, member.witness).await {
@@ -177,7 +178,7 @@ async fn go_on(session: &Session, members: &mut [Member], cluster: &mut Survey) 
     }
 }
 
-/// Gets the hashes of all states at a revision that all have reached, compacted up to the same one.
+/// Fetches each member's hash at a revision that all have reached, with equal compaction revisions.
 async fn hash(session: &Session, members: &mut [Member], cluster: &mut Survey) {
     for _ in 0..HASH_TRIES {
         let revision = members.iter().map(|member| member.revision).min().unwrap_or_default();
@@ -221,11 +222,11 @@ async fn hash_of(
     })
 }
 
-/// What is printed.
+/// The command's output.
 struct Report {
     verdicts: Vec<(&'static str, Ruling)>,
     members: usize,
-    /// Voters that told nothing.
+    /// The number of voters that did not respond.
     silent: usize,
 }
 

@@ -1,4 +1,5 @@
-//! `endpoint health status hashkv`: each endpoint is asked by itself. `endpoint invariants` and `network`, which etcdctl does not have: all together.
+//! `endpoint health`, `status` and `hashkv`, as in etcdctl, and Quorate's own `invariants`,
+//! `network` and `security`.
 
 mod answers;
 mod invariants;
@@ -33,17 +34,19 @@ pub(crate) struct EndpointArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum EndpointVerb {
-    /// Check the healthiness of endpoints
+    /// Check the health of each endpoint
     Health,
-    /// Print out the status of endpoints
+    /// Print the status of each endpoint
     Status,
-    /// Print the KV history hash for each endpoint
+    /// Print the hash of each endpoint's key-value history
     Hashkv(HashKvArgs),
-    /// Judge whether what the endpoints know of terms, votes, logs and states fits together (Quorate only)
+    /// Check Raft's invariants across the endpoints' terms, votes, logs and states (Quorate only)
     Invariants,
-    /// How well each member reaches the others: round trips, jitter, losses, and how suspicious a silence is (Quorate only)
+    /// Show each peer link's round-trip time, jitter, late pings and failure suspicion (Quorate
+    /// only)
     Network,
-    /// Which of key exchange, certificate and evidence are post-quantum on each link (Quorate only)
+    /// Show whether each link's key exchange, certificate and evidence are post-quantum (Quorate
+    /// only)
     Security,
 }
 
@@ -54,9 +57,9 @@ struct HashKvArgs {
     rev: i64,
 }
 
-/// Runs one of them.
+/// Runs a verb of `endpoint`.
 pub(crate) async fn run(session: &Session, args: EndpointArgs) -> Result<(), CliError> {
-    // Without a leader there is no linearizable list, and then the judge is wanted most.
+    // Diagnostics matter most when there is no leader, and a linearizable list needs one.
     let judges = matches!(
         args.verb,
         EndpointVerb::Invariants | EndpointVerb::Network | EndpointVerb::Security
@@ -77,7 +80,7 @@ pub(crate) async fn run(session: &Session, args: EndpointArgs) -> Result<(), Cli
     }
 }
 
-/// Nobody answered: exit code 1 would say that an invariant is broken.
+/// Changes the exit code to "unknown", since 1 would mean that an invariant is broken.
 fn unjudged(failure: CliError) -> CliError {
     match failure {
         CliError::Failed(error) => coded(exit::UNKNOWN, format!("{error:#}")),
@@ -86,7 +89,7 @@ fn unjudged(failure: CliError) -> CliError {
     }
 }
 
-/// Where the members say that they serve.
+/// The client URLs that the members advertise.
 pub(crate) async fn members(
     session: &Session,
     linearizable: bool,
@@ -119,7 +122,7 @@ async fn check(session: &Session, endpoint: &str) -> Result<(), String> {
     let ask = async {
         let channel = session.connect_to(endpoint).await?;
         let request = RangeRequest { key: "health".into(), ..RangeRequest::default() };
-        // A refusal for want of rights is an answer of a healthy member.
+        // As in etcdctl, "permission denied" counts as healthy.
         match session.call(session::kv(channel.clone()).range(request)).await {
             Err(error) if error.text != "etcdserver: permission denied" => return Err(error),
             _ => {}
@@ -192,7 +195,7 @@ async fn hash_of(
 }
 
 impl Health {
-    /// How long the answer took, as Go writes it.
+    /// The response time, formatted as in Go.
     fn took(&self) -> String {
         let took: Duration = self.took;
         go::duration(took)

@@ -1,4 +1,4 @@
-//! `endpoint network`: how well each member reaches the others, as the members see it.
+//! `endpoint network`: the quality of each peer link, as the members measure it.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::{
 
 const HEAD: [&str; 7] = ["MEMBER", "PEER", "CONNECTED", "ROUND TRIP", "JITTER", "LATE", "PHI"];
 
-/// Asks and tells. Ends with 1 if somebody does not answer.
+/// Prints the links of each endpoint. The exit code is 1 if any does not respond.
 ///
 /// # Errors
-/// Nobody takes the answer.
+/// The output is closed.
 pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(), CliError> {
     let mut links = Links(Vec::new());
     let mut is_whole = true;
@@ -44,7 +44,7 @@ async fn ask(session: &Session, endpoint: &str) -> Result<NetworkResponse, CallE
     session.call(client.network(NetworkRequest {})).await
 }
 
-/// Every way that was told of, in one direction each.
+/// All reported links. Each direction is its own link.
 struct Links(Vec<Link>);
 
 struct Link {
@@ -60,11 +60,11 @@ impl Link {
     }
 }
 
-/// Round trip, jitter, late answers and phi, for people.
+/// Formats a link's round-trip time, jitter, share of late pings and phi.
 pub(crate) fn figures(link: &PeerLink) -> [String; 4] {
     let PeerLink { connected, round_trip_ns, jitter_ns, late_ppm, phi_milli, .. } = *link;
     let time = |ns: u64| go::duration(Duration::from_micros(ns / 1000));
-    // Nothing was ever heard of it.
+    // The peer has never been heard from.
     let is_unknown = !connected && phi_milli == 0;
     let phi = format!("{}.{}", phi_milli / 1000, phi_milli / 100 % 10);
     let trip = if round_trip_ns == 0 { "-".to_owned() } else { time(round_trip_ns) };

@@ -1,5 +1,6 @@
-//! `endpoint security`: which of key exchange, certificate and evidence are post-quantum on each
-//! link. Members' links come from their metrics; this program's own is looked at directly.
+//! `endpoint security`: whether each link's key exchange, certificate and evidence are
+//! post-quantum. Peer links come from the members' metrics; the client's own link is inspected
+//! directly.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::{
 const HEAD: [&str; 5] = ["FROM", "TO", "KEY EXCHANGE", "CERTIFICATE", "EVIDENCE"];
 const FAMILY: &str = "quorate_peer_post_quantum";
 
-/// Asks and tells. Ends with 1 if somebody does not answer.
+/// Prints the links of each endpoint. The exit code is 1 if any does not respond.
 pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(), CliError> {
     let (mut links, mut is_whole) = (SecuredLinks(Vec::new()), true);
     for endpoint in endpoints {

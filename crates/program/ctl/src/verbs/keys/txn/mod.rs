@@ -1,6 +1,7 @@
 //! `txn`: one transaction, read from standard input as etcdctl reads it.
 //!
-//! Three lists, each ended by an empty line: what to compare, what to do if all of it holds, what to do otherwise.
+//! The input has three lists, each ended by an empty line: the comparisons, the requests on
+//! success, and the requests on failure.
 //!
 //! ```text
 //! mod("key1") > "0"
@@ -36,7 +37,7 @@ pub(crate) use parse::words;
 /// `txn`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TxnArgs {
-    /// Input transaction in interactive mode
+    /// Prompt for each part of the transaction
     #[arg(short, long)]
     interactive: bool,
 }
@@ -64,8 +65,8 @@ fn read(input: &mut BufReader<impl Read>, interactive: bool) -> Result<TxnReques
         success: section(input, decoder, interactive, "success requests (get, put, del):", step)?,
         failure: section(input, decoder, interactive, "failure requests (get, put, del):", step)?,
     };
-    // One empty line too many moves requests into the wrong list. Only input that has arrived is
-    // looked at: the writer may keep the pipe open until it has the answer.
+    // A surplus empty line moves requests into the wrong list. Only buffered input is checked,
+    // since the writer may keep the pipe open until it has the response.
     let mut arrived = input.buffer();
     let rest = std::iter::from_fn(|| decoder.next_line(&mut arrived).ok()?);
     let mut rest = rest.map(|line| parse::trim(&line).to_vec());

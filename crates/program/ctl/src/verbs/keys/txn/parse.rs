@@ -1,4 +1,4 @@
-//! The lines of a transaction and of `watch -i`: comparisons and words. A line is bytes, as keys are.
+//! Parses the lines of a transaction and of `watch -i`. Lines are bytes, like keys.
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt};
 
@@ -12,7 +12,7 @@ use quorate_etcd_proto::etcdserverpb::{
 /// Reads a comparison such as `mod("key") > "0"`.
 ///
 /// # Errors
-/// A text that shows the line.
+/// The line is malformed. The text quotes it.
 pub(super) fn compare(line: &[u8]) -> Result<Compare, String> {
     let shown = String::from_utf8_lossy(line);
     let malformed = || format!("malformed comparison: {shown}");
@@ -70,11 +70,11 @@ pub(super) fn trim(line: &[u8]) -> &[u8] {
     line.split_at(line.len() - (last.len() - last.trim_end().len())).0
 }
 
-/// Cuts a line into words at ASCII blanks; any other space belongs to its word. A word that begins
-/// with a quote ends with it, and double quotes take Go's escapes.
+/// Splits a line into words at ASCII white space; other spaces belong to their word. A word that
+/// starts with a quote ends at the closing quote, and double quotes allow Go's escapes.
 ///
 /// # Errors
-/// What is wrong with the quotes.
+/// A quote or an escape is malformed.
 pub(crate) fn words(line: &[u8]) -> Result<Vec<OsString>, &'static str> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
@@ -91,7 +91,7 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<OsString>, &'static str> {
                 (word.to_vec(), behind)
             }
         };
-        // A shell joins `"a"b` into one word. etcdctl makes two, and so a range of a key.
+        // A shell joins `"a"b` into one word. etcdctl makes two, which turns a key into a range.
         let is_joined = behind.first().is_some_and(|next| !next.is_ascii_whitespace());
         if is_joined && !terminal::stands_in_for_etcd() {
             return Err("a blank must follow a closing quote");
@@ -122,7 +122,7 @@ fn string(input: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// Reads what follows a backslash; gives the rest.
+/// Parses the escape after a backslash into `bytes`, and returns the rest of the input.
 fn escape<'a>(input: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (letter, rest) = input.split_first()?;
     let (byte, rest) = match letter {

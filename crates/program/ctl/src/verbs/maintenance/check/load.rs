@@ -1,4 +1,4 @@
-//! Many clients that write new keys, and how long their writes took.
+//! A write load from many clients, and its latency statistics.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,30 +18,31 @@ use crate::{
     signals::StopSignals,
 };
 
-/// What is written.
+/// A write load.
 #[derive(Debug)]
 pub(super) struct Load {
     pub(super) prefix: String,
-    /// Each has a connection, and one write at a time.
+    /// Each client has its own connection and one write in flight.
     pub(super) clients: usize,
-    /// Behind the prefix.
+    /// The key length after the prefix.
     pub(super) key_bytes: usize,
     pub(super) value_bytes: usize,
     pub(super) pace: Pace,
 }
 
-/// When it is written.
+/// The rate and extent of a load.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Pace {
     Steady { writes_per_second: u32, duration: Duration },
     Fastest { writes: u32 },
 }
 
-/// Writes under way; each gives its client back, and how long it took.
+/// The writes in flight. Each returns its client and its latency.
 type Writes = JoinSet<(KvClient<Channel>, Result<Duration, CallError>)>;
 
 impl Load {
-    /// Writes all, or until told to stop. Either way every write has ended, so that none comes behind the clean-up.
+    /// Runs the load until it is done or a signal arrives. Either way it waits for all writes, so
+    /// that none lands after the clean-up.
     pub(super) async fn run(
         &self,
         session: &Session,
@@ -100,14 +101,15 @@ impl Load {
         Ok(())
     }
 
-    /// Scattered, since a tree takes keys in their order more cheaply.
+    /// The key of write `number`. Keys are scattered, since sequential inserts are cheaper for a
+    /// tree.
     fn key(&self, number: u32) -> Bytes {
         format!("{}{:0width$x}", self.prefix, number.reverse_bits(), width = self.key_bytes).into()
     }
 }
 
 impl Pace {
-    /// How many there are, if the cluster keeps up.
+    /// The number of writes, if the cluster keeps up.
     fn writes(self) -> u64 {
         match self {
             Self::Fastest { writes } => writes.into(),
@@ -132,10 +134,10 @@ impl Pace {
     }
 }
 
-/// What became of the writes.
+/// The results of the writes.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// How often each text came.
+    /// The count of each error text.
     pub(super) errors: BTreeMap<String, u32>,
     pub(super) slowest_seconds: f64,
     written: u32,
@@ -145,12 +147,12 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Acknowledged writes a second.
+    /// Acknowledged writes per second.
     pub(super) fn rate(&self) -> f64 {
         f64::from(self.written) / self.elapsed.as_secs_f64()
     }
 
-    /// The standard deviation of their times, in seconds.
+    /// The standard deviation of the latency, in seconds.
     pub(super) fn deviation(&self) -> f64 {
         let count = f64::from(self.written.max(1));
         (self.squares / count - (self.seconds / count).powi(2)).max(0.0).sqrt()

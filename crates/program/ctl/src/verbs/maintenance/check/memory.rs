@@ -1,4 +1,4 @@
-//! How much memory a server has, by its `/metrics`.
+//! Reads a server's memory use from its `/metrics`.
 
 use anyhow::{Context, anyhow};
 

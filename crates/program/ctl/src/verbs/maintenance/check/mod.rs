@@ -1,4 +1,5 @@
-//! `check perf` and `check datascale`: etcdctl's workloads and its marks for passing. Both delete what they wrote.
+//! `check perf` and `check datascale`, with etcdctl's workloads and pass thresholds. Both delete
+//! what they wrote.
 
 mod load;
 mod memory;
@@ -18,37 +19,38 @@ use crate::{
 };
 use load::{Load, Pace, Tally};
 
-/// The share of the wanted writes a second that must be exceeded.
+/// The share of the target write rate that must be exceeded.
 const PASSING_SHARE: f64 = 0.9;
 /// The slowest write that passes.
 const PASSING_SLOWEST_SECONDS: f64 = 0.5;
 /// The largest standard deviation that passes.
 const PASSING_DEVIATION_SECONDS: f64 = 0.1;
-/// How long a call of a check may take at least: some delete millions of keys.
+/// The minimum timeout of a check's calls: some delete millions of keys.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// `check`
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CheckVerb {
-    /// Write at a fixed rate, and judge throughput and latency
+    /// Write at a fixed rate, and check throughput and latency
     Perf {
         #[command(flatten)]
         args: CheckArgs,
-        /// For how long (not in etcdctl)
+        /// Duration of the load (not in etcdctl)
         #[arg(long, default_value = "60s", value_parser = flags::duration)]
         duration: Duration,
     },
-    /// Write many keys, and say how much memory the first endpoint took for them
+    /// Write many keys, and report the first endpoint's memory growth
     Datascale(CheckArgs),
 }
 
-/// Flags of both.
+/// The flags of both checks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CheckArgs {
     /// Size of the workload: s, m, l or xl
     #[arg(long, default_value = "s")]
     load: String,
-    /// Where to write, in place of /etcdctl-check-perf/ or /etcdctl-check-datascale/; no key may be there
+    /// Prefix to write under, which must be empty [default: /etcdctl-check-perf/ or
+    /// /etcdctl-check-datascale/]
     #[arg(long)]
     prefix: Option<String>,
     /// Compact the whole history afterwards
@@ -59,7 +61,7 @@ pub(crate) struct CheckArgs {
     auto_defrag: bool,
 }
 
-/// What `--load` stands for.
+/// The parameters that `--load` selects.
 struct Size {
     clients: usize,
     writes_per_second: u32,
@@ -79,7 +81,7 @@ impl CheckArgs {
     }
 }
 
-/// Runs one of them.
+/// Runs a verb of `check`.
 pub(crate) async fn run(session: &Session, verb: CheckVerb) -> Result<(), CliError> {
     let mut session = session.clone();
     let global = Arc::make_mut(&mut session.global);
@@ -158,7 +160,7 @@ async fn datascale(session: &Session, args: &CheckArgs) -> Result<(), CliError> 
     Ok(output::line(format_args!("PASS: Approximate system memory used : {used:.2} MB."))?)
 }
 
-/// Everything under the prefix is deleted afterwards, so nothing of anybody's may be there.
+/// Fails if the prefix has keys, since everything under it is deleted afterwards.
 async fn ensure_unused(session: &Session, prefix: &str) -> Result<(), CliError> {
     let (key, range_end) = prefix_range(prefix.as_bytes());
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
@@ -191,7 +193,7 @@ async fn clean_up(session: &Session, args: &CheckArgs, prefix: &str) -> Result<(
     Ok(())
 }
 
-/// Gives whether there were none.
+/// Prints the errors. Returns true if there were none.
 fn report_errors(tally: &Tally) -> Result<bool, CliError> {
     if !tally.errors.is_empty() {
         output::line("FAIL: too many errors")?;

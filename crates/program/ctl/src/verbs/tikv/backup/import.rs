@@ -19,7 +19,7 @@ use crate::{
     signals::StopSignals,
 };
 
-/// What the source of such an import begins with.
+/// The scheme of a TiKV source.
 const SCHEME: &str = "tikv://";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -42,13 +42,13 @@ enum ApiVersion {
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Options for a source tikv://PD,PD")]
 pub(crate) struct TikvImportArgs {
-    /// The keys that the source holds; raw,txn for both
+    /// The kind of keys in the source; raw,txn for both
     #[arg(long, value_delimiter = ',')]
     mode: Vec<Mode>,
     /// The source's storage.api-version; 1ttl is 1 with storage.enable-ttl
     #[arg(long)]
     api_version: Option<ApiVersion>,
-    /// The cluster that is written to, which runs with --tikv and has no keys of TiKV's API
+    /// The destination cluster, which must run with --tikv and hold no TiKV keys
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["data_dir", "initial_cluster", "etcd_wal_dir"])]
     dest_endpoints: Vec<String>,
     /// As --cacert, for the destination
@@ -68,7 +68,7 @@ impl TikvImportArgs {
     /// PD's endpoints, if `source` is a TiKV.
     ///
     /// # Errors
-    /// It is none, and one of these flags is given.
+    /// It is not, but one of these flags is given.
     pub(crate) fn endpoints(&self, source: Option<&str>) -> Result<Option<Vec<String>>, CliError> {
         match source.and_then(|source| source.strip_prefix(SCHEME)) {
             Some(list) => Ok(Some(list.split(',').map(str::to_owned).collect())),

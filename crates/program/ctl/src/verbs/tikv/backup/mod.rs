@@ -43,22 +43,23 @@ pub(crate) enum RegionCommand {
     Backup(BackupVerb),
 }
 
-/// `region backup`. They take as long as they need, whatever `--command-timeout` says.
+/// `region backup`. These verbs ignore `--command-timeout`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupVerb {
-    /// Store all raw and transactional keys, and the keyspaces, in a file
+    /// Save all raw and transactional keys, and the keyspaces, to a file
     Save {
         file: PathBuf,
         #[command(flatten)]
         encryption: EncryptionArgs,
     },
-    /// Check a file and show what it holds; without one, fail if the cluster's restore is unfinished
+    /// Verify a file and show its contents; without a file, fail if the cluster has an unfinished
+    /// restore
     Status {
         file: Option<PathBuf>,
         #[command(flatten)]
         decryption: DecryptionArgs,
     },
-    /// Write a backup into a running cluster that has no keys of TiKV's API
+    /// Restore a backup into a running cluster that holds no TiKV keys
     Restore {
         file: PathBuf,
         #[command(flatten)]
@@ -96,7 +97,7 @@ pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(),
     }
 }
 
-/// Which clusters a backup accepts.
+/// The cluster states that a backup accepts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SavedCluster {
     /// Only one without an unfinished restore.
@@ -105,7 +106,8 @@ pub(crate) enum SavedCluster {
     Unfinished,
 }
 
-/// Saves the regions, and reads the file back. A signal removes the draft and releases the safe point.
+/// Saves the regions, and reads the file back. A signal removes the draft and releases the safe
+/// point.
 pub(crate) async fn save(
     cluster: &ClusterClient,
     scope: SavedCluster,
@@ -170,7 +172,7 @@ async fn restore(
     session.show(&Report::of_outcome(format!("Restored and verified {}", path.display()), outcome))
 }
 
-/// Opens a backup of regions, and checks all of it.
+/// Opens a region backup, and verifies all of it.
 pub(crate) fn check(path: &Path, decryption: &DecryptionArgs) -> anyhow::Result<CheckedBackup> {
     if WholeBackup::is_in(path) {
         refuse_directory(path)?;

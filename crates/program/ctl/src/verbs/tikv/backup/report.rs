@@ -1,4 +1,4 @@
-//! What a backup, a restore or an import has handled, in each output format.
+//! The summary of a backup, a restore or an import, in each output format.
 
 use quorate_cli_common::go;
 use quorate_tikv_backup::{BackupContents, BackupFileInfo, DataSpace, RestoreOutcome, SpaceTotals};
@@ -14,7 +14,7 @@ const LOGICAL_BITS: u32 = 18;
 pub(super) struct Report {
     title: String,
     contents: BackupContents,
-    /// Of the file, or of the restore.
+    /// Facts about the file or the restore.
     details: Vec<(&'static str, Value)>,
 }
 

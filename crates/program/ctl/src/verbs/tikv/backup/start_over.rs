@@ -12,10 +12,12 @@ use crate::{args::bad_arguments, backup_keys::EncryptionArgs, signals::StopSigna
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct StartOverArgs {
-    /// If the cluster has an unfinished restore or import, save all its keys to a file, and delete them first
+    /// If the cluster has an unfinished restore or import, first save its keys to a file and delete
+    /// them
     #[arg(long)]
     start_over: bool,
-    /// That file; without this, set-aside-TIMESTAMP.regions beside the backup, or here for an import
+    /// File for --start-over [default: set-aside-TIMESTAMP.regions next to the backup, or in the
+    /// current directory for an import]
     #[arg(long, value_name = "FILE")]
     set_aside: Option<PathBuf>,
     #[command(flatten)]
@@ -23,7 +25,7 @@ pub(crate) struct StartOverArgs {
 }
 
 impl StartOverArgs {
-    /// Saves the keys that starting over would delete, by default in `dir`. Whether it has.
+    /// Saves the keys that starting over would delete, by default in `dir`. Returns whether it did.
     pub(super) async fn set_aside(
         &self,
         cluster: &ClusterClient,
