@@ -72,7 +72,10 @@ impl StoppedMember {
         let (entries, applied) = (logs.remove(&SYSTEM_GROUP).unwrap_or_default(), store.applied());
         let index = Index(applied.index);
         if entries.term_at(index) == Some(Term(applied.term)) {
-            let membership = last_membership(&mut log, &entries)?;
+            // Until the first change or snapshot, the log does not name the members.
+            let initial = || quorate_host::RecoveredIdentity::find(vfs, data_dir);
+            let membership = last_membership(&mut log, &entries)?
+                .or_else(|| Some(initial()?.identity.membership()));
             return Ok(Self { log, store, last: entries.last(), membership });
         }
         // A crash came before the log heard of a snapshot.
