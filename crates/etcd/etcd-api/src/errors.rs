@@ -15,6 +15,13 @@ use tonic::{Code, Status};
 
 use crate::backend::{MembersError, ServerError};
 
+/// The start of the error of a member that has approved a membership change which too few others
+/// have. `ctl` recognizes it.
+pub const AWAITS_APPROVALS: &str = "the change awaits approvals";
+
+/// The error for a peer that returns no health report. `ctl doctor` recognizes it.
+pub const NO_PEER_REPORT: &str = "it hangs, or is an older release";
+
 macro_rules! table {
     ($($(#[$doc:meta])* $name:ident, $code:ident, $text:literal;)*) => {
         /// An error that etcd has a name for.

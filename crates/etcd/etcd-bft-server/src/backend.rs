@@ -191,8 +191,9 @@ impl Backend for BftHandle {
                 outcome?;
                 let members = listed.len();
                 return Err(ServerError::Refused(format!(
-                    "the change awaits approvals: this member has given its own, and {} of the \
+                    "{}: this member has given its own, and {} of the \
                      {members} members must each be asked",
+                    quorate_etcd_api::errors::AWAITS_APPROVALS,
                     members - faulty(members)
                 )));
             }

@@ -38,7 +38,7 @@ pub(crate) fn refuse_directory(file: &Path) -> anyhow::Result<()> {
 /// Refuses a path at which no file can be [published](publish).
 pub(crate) fn check_target(path: &Path) -> anyhow::Result<()> {
     // The rename would replace a device, such as /dev/null.
-    ensure!(path.is_file() || !path.exists(), "{} is no regular file", path.display());
+    ensure!(path.is_file() || !path.exists(), "{} is not a regular file", path.display());
     let directory = directory_of(path);
     ensure!(
         directory.is_dir(),

@@ -173,7 +173,7 @@ impl WholeBackup {
         ensure!(dir.is_dir(), "there is no directory {shown}");
         ensure!(
             Self::is_in(dir),
-            "{shown} has no {MANIFEST}: it is no whole backup, or saving it was interrupted"
+            "{shown} has no {MANIFEST}: it is not a whole backup, or saving it was interrupted"
         );
         let manifest = read_manifest(&path).with_context(|| {
             format!(
@@ -206,7 +206,7 @@ fn read_manifest(path: &Path) -> Result<BackupManifest> {
     ensure!(bytes.len() as u64 <= MANIFEST_BYTES_MAX, "it has over {MANIFEST_BYTES_MAX} bytes");
     let json: serde_json::Value = serde_json::from_str(&quorate_text::decode(&bytes)?)?;
     let format = json.get("quorate_backup").and_then(serde_json::Value::as_u64);
-    let format = format.context("it is not Quorate's")?;
+    let format = format.context("it is not a Quorate manifest")?;
     ensure!(format == FORMAT, "a later version wrote it: its format is {format}");
     let manifest: BackupManifest = serde_json::from_value(json)?;
     ensure!(!manifest.parts.is_empty(), "it lists no part");

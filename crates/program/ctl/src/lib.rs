@@ -25,6 +25,8 @@ mod signals;
 pub mod top;
 pub mod verbs;
 
+use std::pin::Pin;
+
 use anyhow::Context;
 use clap::Command;
 use clap_complete::Shell;
@@ -83,7 +85,10 @@ fn not_run(program: Program, error: &clap::Error) -> Result<(), CliError> {
     }
 }
 
-fn block_on(work: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+/// The future of a whole command.
+type Work<'a> = Pin<Box<dyn Future<Output = Result<(), CliError>> + 'a>>;
+
+fn block_on(work: Work<'_>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

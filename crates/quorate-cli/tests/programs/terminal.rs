@@ -23,7 +23,7 @@ fn a_mistake_is_answered_with_what_was_meant() {
         ("status", "did you mean quorate ctl endpoint status?"),
         ("ctl set a b", "did you mean quorate ctl put?"),
         ("--name n1", "quorate server --name"),
-        ("top 127.0.0.1:2379", "behind --endpoints"),
+        ("top 127.0.0.1:2379", "with --endpoints"),
         ("ctl put a two words", r#""words" is a third"#),
         ("ctl del a b c", r#""c" is a third"#),
         ("ctl lease grant 10s", r#""10s" is not a whole number of seconds"#),

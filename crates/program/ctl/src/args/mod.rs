@@ -27,7 +27,6 @@ const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The global flags.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Options of all commands")]
 pub(crate) struct Global {
     /// Comma-separated gRPC endpoints
     #[arg(
@@ -37,42 +36,55 @@ pub(crate) struct Global {
         default_value = "127.0.0.1:2379",
         value_delimiter = ','
     )]
+    #[arg(help_heading = "Connection")]
     pub(crate) endpoints: Vec<String>,
     /// Output format: fields, json, protobuf, simple or table
     #[arg(short, long, global = true, env = "ETCDCTL_WRITE_OUT", default_value = "simple")]
+    #[arg(help_heading = "Output")]
     pub(crate) write_out: String,
     /// Print byte strings in hexadecimal
     #[arg(long, global = true, env = "ETCDCTL_HEX")]
+    #[arg(help_heading = "Output")]
     pub(crate) hex: bool,
     /// CA bundle that verifies the servers' certificates
     #[arg(long, global = true, env = "ETCDCTL_CACERT", value_name = "FILE")]
+    #[arg(help_heading = "TLS")]
     pub(crate) cacert: Option<String>,
     /// Client certificate
     #[arg(long, global = true, env = "ETCDCTL_CERT", value_name = "FILE")]
+    #[arg(help_heading = "TLS")]
     pub(crate) cert: Option<String>,
     /// Private key of the client certificate
     #[arg(long, global = true, env = "ETCDCTL_KEY", value_name = "FILE")]
+    #[arg(help_heading = "TLS")]
     pub(crate) key: Option<String>,
     /// Do not verify the servers' certificates (for tests only)
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY")]
+    #[arg(help_heading = "TLS")]
     pub(crate) insecure_skip_tls_verify: bool,
     /// Connect without TLS to endpoints that have no scheme, unless another TLS flag is given
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", default_value_t = true)]
+    #[arg(help_heading = "TLS")]
     pub(crate) insecure_transport: bool,
     /// Timeout for establishing a connection
     #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", default_value = "2s", value_parser = flags::duration)]
+    #[arg(help_heading = "Connection")]
     pub(crate) dial_timeout: Duration,
     /// Timeout for short-running commands
     #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", default_value = "5s", value_parser = flags::duration)]
+    #[arg(help_heading = "Connection")]
     pub(crate) command_timeout: Duration,
     /// Interval between keepalive pings on an idle connection
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", default_value = "2s", value_parser = flags::duration)]
+    #[arg(help_heading = "Connection")]
     pub(crate) keepalive_time: Duration,
     /// Timeout for the reply to a keepalive ping
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIMEOUT", default_value = "6s", value_parser = flags::duration)]
+    #[arg(help_heading = "Connection")]
     pub(crate) keepalive_timeout: Duration,
     /// NAME or NAME:PASSWORD; prompts for the password if none is given
     #[arg(long, global = true, env = "ETCDCTL_USER", default_value = "")]
+    #[arg(help_heading = "Authentication")]
     pub(crate) user: String,
     /// Password; with this flag, --user may contain colons
     #[arg(
@@ -82,33 +94,43 @@ pub(crate) struct Global {
         default_value = "",
         allow_hyphen_values = true
     )]
+    #[arg(help_heading = "Authentication")]
     pub(crate) password: String,
     /// JWT to authenticate with, instead of a user and password
     #[arg(long, global = true, env = "ETCDCTL_AUTH_JWT_TOKEN", default_value = "")]
+    #[arg(help_heading = "Authentication")]
     pub(crate) auth_jwt_token: String,
     /// Maximum size of a request in bytes; 0 means 2 MiB
     #[arg(long, global = true, env = "ETCDCTL_MAX_REQUEST_BYTES", default_value_t = 0)]
+    #[arg(help_heading = "Connection")]
     pub(crate) max_request_bytes: usize,
     /// Maximum size of a response in bytes; 0 means 2 GiB
     #[arg(long, global = true, env = "ETCDCTL_MAX_RECV_BYTES", default_value_t = 0)]
+    #[arg(help_heading = "Connection")]
     pub(crate) max_recv_bytes: usize,
     /// global, site, session, bounded(T) or local; a comma-separated list is tried in order
     #[arg(long, global = true, value_name = "LEVELS", value_parser = levels)]
+    #[arg(help_heading = "Consistency")]
     pub(crate) consistency_level: Option<String>,
     /// File that stores the session token; makes session the default consistency level
     #[arg(long, global = true, value_name = "FILE")]
+    #[arg(help_heading = "Consistency")]
     pub(crate) session_file: Option<PathBuf>,
     /// Log each connection and call to standard error
     #[arg(long, global = true, env = "ETCDCTL_DEBUG")]
+    #[arg(help_heading = "Output")]
     pub(crate) debug: bool,
     /// Look up the endpoints in this domain's SRV records
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV", short, default_value = "")]
+    #[arg(help_heading = "DNS discovery")]
     pub(crate) discovery_srv: String,
     /// Suffix of the service name in the SRV records
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV_NAME", default_value = "")]
+    #[arg(help_heading = "DNS discovery")]
     pub(crate) discovery_srv_name: String,
     /// If false, accept only TLS endpoints whose certificates name the discovery domain
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", default_value_t = true)]
+    #[arg(help_heading = "DNS discovery")]
     pub(crate) insecure_discovery: bool,
 }
 
@@ -130,7 +152,7 @@ impl Global {
         let identity = match (cert, key) {
             (None, None) => None,
             (Some(cert_file), Some(key_file)) => Some(CertificateFiles { cert_file, key_file }),
-            (_, _) => return Err(bad_arguments("--cert and --key go together")),
+            (_, _) => return Err(bad_arguments("--cert and --key must be given together")),
         };
         let config = TlsConfig {
             client_identity: identity,
@@ -152,7 +174,7 @@ impl Global {
         self.endpoints = dns::urls_in_dns("etcd-client", &self.discovery_srv_name, domain)?;
         self.endpoints.retain(|url| self.insecure_discovery || url.starts_with("https://"));
         if self.endpoints.is_empty() {
-            return Err(coded(1, format!("--discovery-srv {domain}: no endpoint is under TLS")));
+            return Err(coded(1, format!("--discovery-srv {domain}: no endpoint uses TLS")));
         }
         Ok(())
     }
@@ -241,7 +263,7 @@ pub(crate) fn no_more(verb: &str, surplus: Option<Bytes>) -> Result<(), CliError
     match surplus.filter(|_| !terminal::stands_in_for_etcd()) {
         None => Ok(()),
         Some(surplus) => Err(bad_arguments(format!(
-            "{verb} takes two arguments at most, and {} is a third: put what has spaces in quotes",
+            "{verb} takes two arguments at most, and {} is a third: quote arguments that contain spaces",
             go::quoted(&surplus)
         ))),
     }

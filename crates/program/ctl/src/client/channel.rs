@@ -24,7 +24,7 @@ use tonic::{
     transport::Channel as Connection,
 };
 
-use super::{consistency, session::Session};
+use super::{cause::Cause, consistency, session::Session};
 
 /// The most token renewals for one call. Every change to a user or role invalidates signed tokens,
 /// so one may not be enough.
@@ -39,7 +39,7 @@ const STREAMS: [&str; 2] = ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/Le
 /// A connection to one member, with failover to the other endpoints.
 #[derive(Clone, Debug)]
 pub(crate) struct Channel {
-    session: Session,
+    pub(super) session: Session,
     route: Arc<Mutex<Route>>,
 }
 
@@ -63,7 +63,7 @@ impl Channel {
 
     async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let credentials = &self.session.credentials;
-        consistency::ask(&self.session.global, request.headers_mut())?;
+        consistency::add_headers(&self.session.global, request.headers_mut())?;
         if STREAMS.contains(&request.uri().path()) {
             // A stale token would be rejected in mid-stream, where no retry is possible.
             credentials.forget_token();
@@ -77,15 +77,16 @@ impl Channel {
             let body = Body::new(Full::new(message.clone()));
             let response = self.send_once(Request::from_parts(head.clone(), body)).await?;
             let Some(refusal) = Status::from_header_map(response.headers()) else {
-                consistency::tell(&self.session.global, response.headers())?;
+                consistency::handle_reply(&self.session.global, response.headers())?;
                 return Ok(response);
             };
-            if wants_new_token(refusal.message())
+            let cause = Cause::of(&refusal);
+            if cause.needs_new_token()
                 && renewals < TOKEN_RENEWALS_MAX
                 && credentials.forget_token()
             {
                 renewals += 1;
-            } else if !(is_wrong_member(&refusal) && self.move_on().await) {
+            } else if !(cause == Cause::WrongMember && self.fail_over().await) {
                 return Ok(response);
             }
         }
@@ -113,7 +114,7 @@ impl Channel {
     }
 
     /// Switches to the next endpoint that responds. Returns whether there is one.
-    async fn move_on(&self) -> bool {
+    async fn fail_over(&self) -> bool {
         let mut untried = self.route.lock().untried.clone();
         let Ok(connection) = self.session.dial_first(&mut untried).await else { return false };
         *self.route.lock() = Route { connection, untried };
@@ -133,20 +134,4 @@ impl Service<Request<Body>> for Channel {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         Box::pin(self.clone().send(request))
     }
-}
-
-/// By text, since etcd's lock and election services lose the code. No name is given where
-/// authentication was turned on meanwhile.
-fn wants_new_token(refusal: &str) -> bool {
-    ["invalid auth token", "revision of auth store is old", "user name is empty"]
-        .iter()
-        .any(|text| refusal.ends_with(text))
-}
-
-/// Whether another member would take what this one has refused.
-pub(crate) fn is_wrong_member(refusal: &Status) -> bool {
-    ["member is a witness and has no data", "rpc not supported for learner"]
-        .iter()
-        .any(|text| refusal.message().ends_with(text))
-        || refusal.message().starts_with("etcdserver: member is catching up")
 }

@@ -12,7 +12,7 @@ use tonic::{
 use crate::args::Global;
 
 /// Adds the levels and the session's token to a request.
-pub(super) fn ask(global: &Global, headers: &mut HeaderMap) -> Result<(), Status> {
+pub(super) fn add_headers(global: &Global, headers: &mut HeaderMap) -> Result<(), Status> {
     let wrong = |what: String| Status::invalid_argument(format!("--session-file: {what}"));
     let levels = global.consistency_level.as_deref();
     let Some(levels) = levels.or(global.session_file.as_ref().map(|_| "session")) else {
@@ -24,7 +24,7 @@ pub(super) fn ask(global: &Global, headers: &mut HeaderMap) -> Result<(), Status
             return Err(wrong(error.to_string()));
         }
         None if levels.contains("session") => {
-            return Err(wrong("the level session needs it".to_owned()));
+            return Err(wrong("required for the consistency level session".to_owned()));
         }
         Some(Err(_)) | None => String::new(),
     };
@@ -36,14 +36,14 @@ pub(super) fn ask(global: &Global, headers: &mut HeaderMap) -> Result<(), Status
 }
 
 /// Reports on standard error the consistency of a successful reply, and saves its session token.
-pub(super) fn tell(global: &Global, headers: &HeaderMap) -> Result<(), Status> {
+pub(super) fn handle_reply(global: &Global, headers: &HeaderMap) -> Result<(), Status> {
     if global.consistency_level.is_none() && global.session_file.is_none() {
         return Ok(());
     }
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let Some(level) = text(LEVEL_HEADER) else {
         return Err(Status::unimplemented(
-            "the server knows no consistency levels, and has served the request as etcd does",
+            "the server does not support consistency levels, and has served the request as etcd does",
         ));
     };
     match text(STALENESS_HEADER).and_then(|ms| ms.parse::<u64>().ok()) {

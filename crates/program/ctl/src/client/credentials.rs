@@ -7,11 +7,12 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_cli_common::CliError;
+use quorate_etcd_api::errors::EtcdError;
 use quorate_etcd_proto::{etcdserverpb::AuthenticateRequest, grpc::auth_client::AuthClient};
 use quorate_text::LineDecoder;
 use tonic::{Status, codegen::http::HeaderValue, transport::Channel as Connection};
 
-use super::channel::is_wrong_member;
+use super::cause::Cause;
 use crate::args::{Global, bad_arguments};
 
 /// The credentials that all connections of a session share.
@@ -20,7 +21,7 @@ pub(crate) struct Credentials {
     token: Mutex<Token>,
     /// Held during authentication. A password check is slow by design, and one token serves all
     /// waiting calls.
-    asking: tokio::sync::Mutex<()>,
+    authenticating: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone)]
@@ -35,7 +36,7 @@ impl Credentials {
     pub(crate) fn new(global: &Global, prompt: &str) -> Result<Self, CliError> {
         let (mut login, mut token) = (None, Token::Unknown);
         if !global.auth_jwt_token.is_empty() {
-            let wrong = || bad_arguments("--auth-jwt-token has characters that no token has");
+            let wrong = || bad_arguments("--auth-jwt-token contains invalid characters");
             token = Token::Given(header(&global.auth_jwt_token).ok_or_else(wrong)?);
         } else if !global.user.is_empty() {
             let (name, password) = match global.user.split_once(':') {
@@ -48,12 +49,16 @@ impl Credentials {
             login = (!name.is_empty() && !password.is_empty())
                 .then(|| AuthenticateRequest { name: name.to_owned(), password });
         }
-        Ok(Self { login, token: Mutex::new(token), asking: tokio::sync::Mutex::new(()) })
+        Ok(Self { login, token: Mutex::new(token), authenticating: tokio::sync::Mutex::new(()) })
     }
 
     /// Anonymous credentials.
     pub(crate) fn none() -> Self {
-        Self { login: None, token: Mutex::new(Token::Unknown), asking: tokio::sync::Mutex::new(()) }
+        Self {
+            login: None,
+            token: Mutex::new(Token::Unknown),
+            authenticating: tokio::sync::Mutex::new(()),
+        }
     }
 
     /// The token to send, if any. Authenticates on `connection` if none is cached.
@@ -61,7 +66,7 @@ impl Credentials {
         &self,
         connection: Connection,
     ) -> Result<Option<HeaderValue>, Status> {
-        let _asking = self.asking.lock().await;
+        let _guard = self.authenticating.lock().await;
         let mut token = self.token.lock().clone();
         if let (Token::Unknown, Some(login)) = (&token, &self.login) {
             token = authenticate(connection, login.clone()).await?;
@@ -92,12 +97,12 @@ async fn authenticate(connection: Connection, login: AuthenticateRequest) -> Res
     match AuthClient::new(connection).authenticate(login).await {
         Ok(answer) => header(&answer.get_ref().token)
             .map(Token::Given)
-            .ok_or_else(|| Status::internal("the server's token has characters that no token has")),
-        Err(refusal) if refusal.message() == "etcdserver: authentication is not enabled" => {
+            .ok_or_else(|| Status::internal("the server's token contains invalid characters")),
+        Err(refusal) if Cause::of(&refusal) == Cause::Etcd(EtcdError::AuthNotEnabled) => {
             Ok(Token::NotNeeded)
         }
         // The call itself gets the same error, and then fails over.
-        Err(refusal) if is_wrong_member(&refusal) => Ok(Token::Unknown),
+        Err(refusal) if Cause::of(&refusal) == Cause::WrongMember => Ok(Token::Unknown),
         Err(refusal) => Err(refusal),
     }
 }

@@ -10,7 +10,7 @@ use quorate_etcd_proto::{
 };
 use tokio::runtime::{Builder, Runtime};
 
-use super::session::{CallError, Session};
+use super::{rpc::Unary, session::Session};
 use crate::{
     Program,
     args::{Global, prefix_end, syntax},
@@ -46,33 +46,20 @@ impl DiscoveryClient for GrpcDiscovery {
     fn list(&self, prefix: &str) -> Result<Vec<KeyValue>, CliError> {
         let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()));
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
-        self.retry(async |session| {
-            Ok(session
-                .call(super::session::kv(session.connect().await?).range(request.clone()))
-                .await?
-                .kvs)
-        })
+        Ok(self.retry(&request)?.kvs)
     }
 
     fn put(&self, key: String, value: String) -> Result<(), CliError> {
         let request = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
-        self.retry(async |session| {
-            session
-                .call(super::session::kv(session.connect().await?).put(request.clone()))
-                .await
-                .map(drop)
-        })
+        self.retry(&request).map(drop)
     }
 }
 
 impl GrpcDiscovery {
-    fn retry<T>(
-        &self,
-        mut call: impl AsyncFnMut(&Session) -> Result<T, CallError>,
-    ) -> Result<T, CliError> {
+    fn retry<R: Unary>(&self, request: &R) -> Result<R::Response, CliError> {
         loop {
-            match self.runtime.block_on(call(&self.session)) {
-                Err(error) if error.may_pass => {
+            match self.runtime.block_on(self.session.unary(request)) {
+                Err(error) if error.is_transient => {
                     tracing::warn!(error = error.text, "the discovery service does not answer");
                     std::thread::sleep(RETRY_PAUSE);
                 }

@@ -2,7 +2,7 @@
 
 use quorate_duties::{ClockOffset, HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
 use quorate_etcd_api::examination::wall_clock_ms;
-use quorate_etcd_proto::{grpc_inspect::advice_client::AdviceClient, inspect::AdviceRequest};
+use quorate_etcd_proto::inspect::AdviceRequest;
 
 use super::{
     channel::Channel,
@@ -14,34 +14,21 @@ pub(crate) type TimedHealth = (ProcessHealth, ClockOffset);
 
 /// Asks the process behind `channel` for its own report, or for that of its peer `member`.
 pub(crate) async fn report(
-    session: &Session,
-    channel: Channel,
+    channel: &Channel,
     member: Option<u64>,
 ) -> Result<TimedHealth, CallError> {
-    ask(session, channel, member.unwrap_or(0), HEALTH_CALL).await
+    ask(channel, member.unwrap_or(0), HEALTH_CALL).await
 }
 
 /// Fetches only the codes of a process's findings, which needs no authentication.
 pub(crate) async fn codes(session: &Session, endpoint: &str) -> Result<TimedHealth, CallError> {
     let session = session.anonymous();
-    ask(&session, session.connect_to(endpoint).await?, 0, HEALTH_CODES_CALL).await
+    ask(&session.connect_to(endpoint).await?, 0, HEALTH_CODES_CALL).await
 }
 
-/// Whether the error may come from release 8b1d4e8c, whose adviser does not know the call.
-pub(crate) fn is_older_release(error: &CallError) -> bool {
-    ["not a call to the adviser", "--advice off", "has no adviser", "an older release"]
-        .iter()
-        .any(|words| error.text.contains(words))
-}
-
-async fn ask(
-    session: &Session,
-    channel: Channel,
-    member: u64,
-    call: &str,
-) -> Result<TimedHealth, CallError> {
+async fn ask(channel: &Channel, member: u64, call: &str) -> Result<TimedHealth, CallError> {
     let (request, sent_ms) = (AdviceRequest { member, call: call.to_owned() }, wall_clock_ms());
-    let response = session.call(AdviceClient::new(channel).read(request)).await?;
+    let response = channel.unary(&request).await?;
     let health: ProcessHealth = serde_json::from_str(&response.answer)
         .map_err(|error| CallError::unanswered(format!("its report can't be read: {error}")))?;
     let offset = ClockOffset::measured(sent_ms, health.clock_ms, wall_clock_ms());

@@ -11,7 +11,7 @@ use tonic::{body::Body, codegen::Service};
 
 use super::{
     channel::Channel,
-    session::{Session, Target},
+    session::{Pending, Session, Target},
 };
 
 /// The size at which a metrics page is truncated.
@@ -28,7 +28,7 @@ impl Metrics {
         endpoint: &str,
         channel: Channel,
     ) -> anyhow::Result<Self> {
-        let page = page(session, endpoint, channel);
+        let page: Pending<'_, _> = Box::pin(page(session, endpoint, channel));
         let page = tokio::time::timeout(session.global.command_timeout, page).await??;
         Ok(Self(String::from_utf8_lossy(&page).into_owned()))
     }
@@ -69,7 +69,7 @@ impl Metrics {
         Some(lower)
     }
 
-    /// How many observations lie at or below each bound, over all other labels.
+    /// The cumulative count at each bucket bound, summed over all other labels.
     fn buckets(&self, histogram: &str) -> BTreeMap<Duration, f64> {
         let bound = |labels: &str| {
             let seconds = labels.rsplit_once("le=\"")?.1.split('"').next()?.parse().ok()?;
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quantile_is_of_what_came_since_the_page_before() {
+    fn quantile_covers_observations_since_the_previous_page() {
         let median = |now| histogram(now).quantile(&histogram([90; 3]), "t", 0.5);
         assert_eq!(median([90, 100, 100]), Some(Duration::from_millis(1500)));
         assert_eq!(median([90, 90, 100]), Some(Duration::from_secs(2)), "beyond the last bound");

@@ -3,9 +3,10 @@
 //! A [`session`] holds the flags of one run and dials endpoints through the [`connector`]; a failed
 //! dial becomes a [`dial_error`]. Calls go through a [`channel`], which adds the token of the
 //! [`credentials`] and retries where that is safe. All unary calls share the code in [`rpc`], and
-//! fail with an [`error`]. [`metrics`] fetches a server's `/metrics`, [`discovery`] is the client
-//! of a server's discovery service, and [`pd_http`] calls PD's HTTP routes.
+//! [`cause`] classifies their errors. [`metrics`] fetches a server's `/metrics`, [`discovery`] is
+//! the client of a server's discovery service, and [`pd_http`] calls PD's HTTP routes.
 
+pub(crate) mod cause;
 pub(crate) mod channel;
 mod connector;
 mod consistency;
@@ -15,4 +16,5 @@ pub(crate) mod discovery;
 pub(crate) mod health;
 pub(crate) mod metrics;
 pub(crate) mod pd_http;
+pub(crate) mod rpc;
 pub(crate) mod session;

@@ -2,7 +2,7 @@
 
 use std::{future::poll_fn, time::Duration};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, StatusCode, header::CONTENT_TYPE};
@@ -10,12 +10,23 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tonic::{body::Body, codegen::Service, transport::Channel as Connection};
 
-use super::session::Session;
+use super::session::{Pending, Session};
 
 /// The response size limit: enough for a list of several hundred thousand regions.
 const PD_ANSWER_BYTES_MAX: usize = 256 << 20;
 /// The timeout of [`is_served`].
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An HTTP error response from a member.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PdError {
+    /// The member does not have PD's routes.
+    #[error("this member does not serve TiKV's API: start it with --tikv")]
+    NotServed,
+    /// PD rejected the request.
+    #[error("{text} (HTTP status {status})")]
+    Rejected { status: u16, text: String },
+}
 
 /// A connection to one member.
 #[derive(Debug)]
@@ -75,10 +86,11 @@ impl PdHttp {
         }
         let text = serde_json::from_slice::<String>(&body);
         let text = text.unwrap_or_else(|_| String::from_utf8_lossy(&body).trim().to_owned());
+        // PD's own 404, such as for an unknown region, has another body than an unknown route's.
         if status == StatusCode::NOT_FOUND && text.starts_with("404") {
-            bail!("this member does not serve TiKV's API: start it with --tikv");
+            return Err(PdError::NotServed.into());
         }
-        bail!("{text} (HTTP status {})", status.as_u16())
+        Err(PdError::Rejected { status: status.as_u16(), text }.into())
     }
 
     async fn exchange(
@@ -91,11 +103,11 @@ impl PdHttp {
         let request = request.header(CONTENT_TYPE, "application/json");
         let request = request.body(Body::new(Full::new(body)))?;
         let mut connection = self.connection.clone();
-        let exchange = async move {
+        let exchange: Pending<'_, anyhow::Result<_>> = Box::pin(async move {
             poll_fn(|cx| connection.poll_ready(cx)).await?;
             let (head, body) = connection.call(request).await?.into_parts();
             Ok((head.status, read_body(body, PD_ANSWER_BYTES_MAX).await?))
-        };
+        });
         let late = || format!("no answer within {:?} (--command-timeout)", self.timeout);
         tokio::time::timeout(self.timeout, exchange).await.with_context(late)?
     }
@@ -120,8 +132,9 @@ pub(crate) async fn is_served(session: &Session) -> bool {
     let Ok((status, body)) = pd.exchange(Method::GET, "stores", Bytes::new()).await else {
         return false;
     };
-    let text = String::from_utf8_lossy(&body);
-    (status.is_success() && text.contains("\"stores\"")) || text.contains("TiKV's API")
+    // Only the gate in front of a store responds with these on PD's routes.
+    matches!(status, StatusCode::FORBIDDEN | StatusCode::SERVICE_UNAVAILABLE)
+        || (status.is_success() && String::from_utf8_lossy(&body).contains("\"stores\""))
 }
 
 #[cfg(test)]

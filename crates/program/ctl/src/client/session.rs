@@ -5,24 +5,27 @@ use std::{
     fmt,
     future::Future,
     hash::{BuildHasher, RandomState},
+    pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_api::errors::EtcdError;
 use quorate_etcd_proto::grpc::{
-    auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient,
-    lease_client::LeaseClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
+    kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
+    watch_client::WatchClient,
 };
 use quorate_tls::{DatedKind, Tls};
 use tokio::sync::oneshot;
 use tonic::{
-    Code, Request, Response, Status,
+    Code, Request, Status,
     metadata::MetadataValue,
     transport::{Channel as Connection, Endpoint, Uri},
 };
 
 use super::{
+    cause::Cause,
     channel::Channel,
     connector::{Connector, FirstWord},
     credentials::Credentials,
@@ -35,8 +38,8 @@ use crate::{
     print::{self, Answer, Format},
 };
 
-/// What etcdctl says when there is no answer in time.
-const LATE: &str = "context deadline exceeded";
+/// etcdctl's error text for a timeout.
+const TIMED_OUT: &str = "context deadline exceeded";
 
 /// Go's gRPC library never pings more often, whatever the flag says, and etcd disconnects a client
 /// that pings more often than every 5 s.
@@ -65,35 +68,42 @@ pub(crate) struct Target {
     spoke: oneshot::Receiver<FirstWord>,
 }
 
-/// A call failed: what to say of it.
+/// A network operation in progress. Boxing keeps its large state, and the code that drops it, out
+/// of every caller's future.
+pub(crate) type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A failed call.
 #[derive(Clone, Debug)]
 pub(crate) struct CallError {
-    /// The server's text, or ours when no server answered.
+    /// The message for the user: the server's, or the client's if no server responded.
     pub(crate) text: String,
-    /// Another server, or the same one later, may answer.
-    pub(crate) may_pass: bool,
+    /// Whether another server, or the same one later, may succeed.
+    pub(crate) is_transient: bool,
+    pub(crate) cause: Cause,
+    /// The gRPC status, if the call ended with one.
+    pub(crate) status: Option<Status>,
 }
 
 impl CallError {
-    /// What went wrong before any server answered.
+    /// A failure without a response from a server.
     pub(crate) fn unanswered(text: String) -> Self {
-        Self { text, may_pass: true }
+        Self { text, is_transient: true, cause: Cause::Other, status: None }
     }
 
-    /// Whether the user's name and password were refused.
+    /// Whether the user's name and password were rejected.
     pub(crate) fn is_wrong_password(&self) -> bool {
-        self.text.starts_with("etcdserver: authentication failed")
+        self.cause == Cause::Etcd(EtcdError::AuthFailed)
     }
 }
 
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
-        // What broke on the way has a cause; a server's refusal has none.
+        // A transport failure has a source; a server's error has none.
         let is_broken = std::error::Error::source(&status).is_some();
-        let may_pass = status.code() == Code::Unavailable || is_broken;
+        let is_transient = status.code() == Code::Unavailable || is_broken;
         let late = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled);
         let text = if late && !status.message().starts_with("etcdserver") {
-            LATE.to_owned()
+            TIMED_OUT.to_owned()
         } else if is_broken {
             format!("the connection broke: {}", dial_error::root_cause(&status))
         } else if status.message().starts_with("etcdserver") {
@@ -101,7 +111,7 @@ impl From<Status> for CallError {
         } else {
             format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
         };
-        Self { text, may_pass }
+        Self { text, is_transient, cause: Cause::of(&status), status: Some(status) }
     }
 }
 
@@ -173,12 +183,12 @@ impl Session {
     ///
     /// # Errors
     /// No endpoint responds. The text has the reason for each.
-    pub(crate) async fn connect(&self) -> Result<Channel, CallError> {
-        let turn = match self.program {
+    pub(crate) fn connect(&self) -> Pending<'_, Result<Channel, CallError>> {
+        let attempt = match self.program {
             Program::Quorate => 0,
             Program::Etcdctl => usize::try_from(RandomState::new().hash_one(()) >> 32).unwrap_or(0),
         };
-        self.connect_from(turn).await
+        self.connect_from(attempt)
     }
 
     /// Like [`Session::connect`], but starts at the endpoint with index `attempt`, modulo their
@@ -186,19 +196,19 @@ impl Session {
     ///
     /// # Errors
     /// See [`Session::connect`].
-    pub(crate) async fn connect_from(&self, turn: usize) -> Result<Channel, CallError> {
+    pub(crate) fn connect_from(&self, attempt: usize) -> Pending<'_, Result<Channel, CallError>> {
         let mut endpoints = self.endpoints();
-        let first = turn.checked_rem(endpoints.len()).unwrap_or_default();
+        let first = attempt.checked_rem(endpoints.len()).unwrap_or_default();
         endpoints.rotate_left(first);
-        self.connect_among(endpoints.into()).await
+        Box::pin(self.connect_among(endpoints.into()))
     }
 
     /// Connects to this endpoint.
     ///
     /// # Errors
     /// The connection fails, or the server does not respond in time.
-    pub(crate) async fn connect_to(&self, endpoint: &str) -> Result<Channel, CallError> {
-        self.connect_among([endpoint.to_owned()].into()).await
+    pub(crate) fn connect_to(&self, endpoint: &str) -> Pending<'_, Result<Channel, CallError>> {
+        Box::pin(self.connect_among([endpoint.to_owned()].into()))
     }
 
     /// Scripts start a server and call etcdctl at once, so under that name a failed dial is retried
@@ -211,7 +221,7 @@ impl Session {
                 Ok(connection) => return Ok(Channel::new(self.clone(), connection, untried)),
                 Err(error) if self.program == Program::Quorate => return Err(error),
                 Err(error) if began.elapsed() >= self.global.dial_timeout => {
-                    return Err(CallError::unanswered(format!("{LATE}: {}", error.text)));
+                    return Err(CallError::unanswered(format!("{TIMED_OUT}: {}", error.text)));
                 }
                 Err(_) => tokio::time::sleep(RESUME_PAUSE).await,
             }
@@ -307,17 +317,6 @@ impl Session {
         let ask = move || quorate_net::inquire(&address, None, tls.as_deref(), timeout).is_ok();
         tokio::task::spawn_blocking(ask).await.unwrap_or(false)
     }
-
-    /// Makes one call; it may take as long as `--command-timeout` says.
-    ///
-    /// # Errors
-    /// The server's, or a timeout.
-    pub(crate) async fn call<T>(
-        &self,
-        call: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<T, CallError> {
-        within(self.global.command_timeout, call).await.map(Response::into_inner)
-    }
 }
 
 /// Waits for a call for at most `timeout`.
@@ -329,7 +328,9 @@ pub(crate) async fn within<T>(
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, CallError> {
     let outcome = tokio::time::timeout(timeout, call).await;
-    Ok(outcome.map_err(|_| CallError::unanswered(LATE.to_owned()))??)
+    let timed_out =
+        |_| CallError { cause: Cause::Deadline, ..CallError::unanswered(TIMED_OUT.into()) };
+    Ok(outcome.map_err(timed_out)??)
 }
 
 /// A request that fails with "no leader" when its member loses the leader, so that the client can
@@ -359,20 +360,8 @@ pub(crate) fn lease(channel: Channel) -> LeaseClient<Channel> {
     LeaseClient::new(channel).max_decoding_message_size(limit)
 }
 
-/// Members.
-pub(crate) fn cluster(channel: Channel) -> ClusterClient<Channel> {
-    let limit = channel.answer_bytes_max();
-    ClusterClient::new(channel).max_decoding_message_size(limit)
-}
-
 /// The client for `Snapshot`.
 pub(crate) fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
     let limit = channel.answer_bytes_max();
     MaintenanceClient::new(channel).max_decoding_message_size(limit)
-}
-
-/// Users and roles.
-pub(crate) fn auth(channel: Channel) -> AuthClient<Channel> {
-    let limit = channel.answer_bytes_max();
-    AuthClient::new(channel).max_decoding_message_size(limit)
 }

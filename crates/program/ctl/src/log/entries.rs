@@ -11,7 +11,7 @@ use quorate_node::{Entry, Envelope};
 use quorate_raft::{EntryKind, Index};
 use serde_json::{Value, json};
 
-use super::{GROUP, protojson, reader::Found};
+use super::{GROUP, protojson, reader::DirectoryLogs};
 
 /// The most characters of a request that the text format shows.
 const SHOWN_MAX: usize = 160;
@@ -52,7 +52,11 @@ pub(super) fn request_line(
 ///
 /// # Errors
 /// The range has no entries, or the output is closed.
-pub(super) fn print(found: &Found, range: RangeInclusive<Index>, json: bool) -> anyhow::Result<()> {
+pub(super) fn print(
+    found: &DirectoryLogs,
+    range: RangeInclusive<Index>,
+    json: bool,
+) -> anyhow::Result<()> {
     let Some(log) = found.groups.get(&GROUP) else {
         bail!("{} holds no log of the key space", found.directory.display());
     };
@@ -60,7 +64,7 @@ pub(super) fn print(found: &Found, range: RangeInclusive<Index>, json: bool) -> 
     let numbered = (first.0..).map(Index).zip(&log.entries);
     let mut wanted = numbered.filter(|(index, _)| range.contains(index)).peekable();
     if wanted.peek().is_none() {
-        bail!("the log holds none of these entries, but those from {first} to {last}");
+        bail!("the log has no entries in this range; it has {first} to {last}");
     }
     let mut out = BufWriter::new(io::stdout().lock());
     for (index, entry) in wanted {

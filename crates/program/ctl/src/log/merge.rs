@@ -141,13 +141,13 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_decides_behind_the_known_commit() {
+    fn majority_decides_beyond_the_commit_index() {
         let logs = [log(0, &[1, 1, 2], 0), log(0, &[1, 1, 1], 0), log(0, &[1, 1], 0)];
         assert_eq!(merged(logs), (vec![(1, 1), (2, 1)], Some((3, 3))));
     }
 
     #[test]
-    fn below_the_known_commit_the_highest_term_is_right() {
+    fn highest_term_wins_below_the_commit_index() {
         let logs = [log(0, &[1, 1, 1], 0), log(0, &[1, 3], 2), log(0, &[1, 3], 0)];
         assert_eq!(merged(logs), (vec![(1, 1), (2, 3)], Some((3, 3))));
     }

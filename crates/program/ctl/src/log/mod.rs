@@ -23,7 +23,7 @@ use quorate_raft::{GroupId, Index, NodeId};
 
 use self::{
     merge::Source,
-    reader::{Found, Owner},
+    reader::{DirectoryLogs, Owner},
 };
 
 /// The group whose log holds etcd's key space.
@@ -103,7 +103,7 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         Err(error) => return Ok(output::line(error)?),
     };
     Ok(match task {
-        Task::Summary { json, directories } => tell(&directories, |found| {
+        Task::Summary { json, directories } => print_each(&directories, |found| {
             if json { summary::json(found).to_string() } else { summary::text(found) }
         }),
         Task::Print { json, from, to, directory } => {
@@ -112,13 +112,16 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
             // The missing entries may lie beyond the damage, so report that first.
             found.check().and(printed)
         }
-        Task::Verify { directories } => tell(&directories, summary::verdict),
+        Task::Verify { directories } => print_each(&directories, summary::verdict),
         Task::Requests { directories, own_commands, .. } => requests(&directories, own_commands),
     }?)
 }
 
 /// Prints a description of each directory, and fails if any log is damaged.
-fn tell(directories: &[PathBuf], what: impl Fn(&Found) -> String) -> anyhow::Result<()> {
+fn print_each(
+    directories: &[PathBuf],
+    what: impl Fn(&DirectoryLogs) -> String,
+) -> anyhow::Result<()> {
     let mut damaged = 0;
     for directory in directories {
         let found = reader::read(directory)?;
@@ -145,13 +148,13 @@ fn requests(directories: &[PathBuf], own_commands: bool) -> anyhow::Result<()> {
     out.flush()?;
     if let Some((first, _)) = merged.entries.first().filter(|(first, _)| first.0 > 1) {
         output::complain(format_args!(
-            "entries 1 to {} are not here: the logs were cut behind them, and only the members' state has what they did",
+            "entries 1 to {} are not here: the logs were compacted, and only the members' state reflects them",
             first.0 - 1
         ));
     }
     if let Some((first, last)) = merged.undecided {
         output::complain(format_args!(
-            "entries {first} to {last} are left out: no majority of the {} given members holds them alike, so they were not committed, or others hold them",
+            "entries {first} to {last} are left out: no majority of the {} given members agrees on them, so they are uncommitted, or held by other members",
             directories.len()
         ));
     }
@@ -175,7 +178,10 @@ fn check_members(directories: &[PathBuf]) -> anyhow::Result<()> {
     for directory in directories {
         let Some(owner) = Owner::of(directory) else { continue };
         if u64::from_str_radix(&owner.member, 16).is_ok_and(|id| NodeId(id).is_witness()) {
-            bail!("{} is a witness's, which has no requests: leave it out", directory.display());
+            bail!(
+                "{} belongs to a witness, which stores no requests: leave it out",
+                directory.display()
+            );
         }
         if let Some((first, other)) =
             known.first().filter(|(_, other)| other.cluster != owner.cluster)

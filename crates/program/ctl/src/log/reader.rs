@@ -43,7 +43,7 @@ impl Owner {
 
 /// The logs of one data directory.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct DirectoryLogs {
     pub(super) directory: PathBuf,
     /// `None` if the directory has no readable identity.
     pub(super) owner: Option<Owner>,
@@ -55,7 +55,7 @@ pub(super) struct Found {
     pub(super) damage: Option<String>,
 }
 
-impl Found {
+impl DirectoryLogs {
     /// Fails if the log is damaged.
     pub(super) fn check(&self) -> anyhow::Result<()> {
         self.damage.as_ref().map_or(Ok(()), |damage| Err(anyhow!("{damage}")))
@@ -70,7 +70,7 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 ///
 /// # Errors
 /// The log cannot be read at all.
-pub(super) fn read(directory: &Path) -> anyhow::Result<Found> {
+pub(super) fn read(directory: &Path) -> anyhow::Result<DirectoryLogs> {
     let wal = member_dir::find(directory, "wal");
     anyhow::ensure!(
         wal.is_dir(),
@@ -107,7 +107,7 @@ pub(super) fn read(directory: &Path) -> anyhow::Result<Found> {
         }
     };
     let (directory, owner) = (directory.to_owned(), Owner::of(directory));
-    Ok(Found { directory, owner, segments, groups, damage })
+    Ok(DirectoryLogs { directory, owner, segments, groups, damage })
 }
 
 /// Reads the marks, then the segments from newest to oldest. A segment is complete once a newer one

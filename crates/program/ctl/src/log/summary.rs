@@ -6,7 +6,7 @@ use quorate_node::{Entry, GroupLog};
 use quorate_raft::{GroupId, Index};
 use serde_json::{Value, json};
 
-use super::{entries::kind, reader::Found};
+use super::{entries::kind, reader::DirectoryLogs};
 
 /// A run of consecutive entries of one term.
 #[derive(Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ fn largest(log: &GroupLog) -> Option<(Index, u32)> {
 }
 
 /// The summary as text.
-pub(super) fn text(found: &Found) -> String {
+pub(super) fn text(found: &DirectoryLogs) -> String {
     let mut text = found.directory.display().to_string();
     if let Some(owner) = &found.owner {
         let _ = write!(text, ": member {} of cluster {}", owner.member, owner.cluster);
@@ -53,7 +53,7 @@ pub(super) fn text(found: &Found) -> String {
         text.push_str(&group_text(*group, log));
     }
     if let Some(damage) = &found.damage {
-        let _ = write!(text, "\n  damaged, and read up to there: {damage}");
+        let _ = write!(text, "\n  damaged, and read up to the damage: {damage}");
     }
     text
 }
@@ -62,15 +62,14 @@ fn group_text(group: GroupId, log: &GroupLog) -> String {
     let (base, last) = (log.base().index, log.last_index());
     let mut text = format!("\n  group {group}: ");
     if log.entries.is_empty() {
-        let _ = write!(text, "no entries behind {base}");
+        let _ = write!(text, "no entries after {base}");
     } else {
         let _ = write!(text, "entries {} to {last}", base.next());
     }
     let committed = log.hard_state.commit.max(base);
     let _ = write!(text, ", committed up to {committed} at least, term {}", log.hard_state.term);
     if base > Index(0) {
-        let _ =
-            write!(text, "\n    1 to {base} were cut away: the member's state holds what they did");
+        let _ = write!(text, "\n    1 to {base} are compacted into the member's state");
     }
     for part in parts(log) {
         let Part { term, first, last, bytes } = part;
@@ -92,7 +91,7 @@ fn group_text(group: GroupId, log: &GroupLog) -> String {
 }
 
 /// The summary as JSON.
-pub(super) fn json(found: &Found) -> Value {
+pub(super) fn json(found: &DirectoryLogs) -> Value {
     let group = |(group, log): (&GroupId, &GroupLog)| {
         let terms = parts(log).into_iter().map(|Part { term, first, last, bytes }| {
             json!({"term": term, "first": first.0, "last": last.0, "bytes": bytes})
@@ -121,7 +120,7 @@ pub(super) fn json(found: &Found) -> Value {
 }
 
 /// The one-line result of `log verify`.
-pub(super) fn verdict(found: &Found) -> String {
+pub(super) fn verdict(found: &DirectoryLogs) -> String {
     let directory = found.directory.display();
     let entries: usize = found.groups.values().map(|log| log.entries.len()).sum();
     let (segments, bytes) = found.segments;
@@ -143,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_told_by_terms_and_the_largest_is_named() {
+    fn entries_are_grouped_by_term_and_the_largest_is_found() {
         let entry = |(term, bytes): (u64, u32)| {
             let meta = EntryMeta { term: Term(term), kind: EntryKind::Normal, bytes };
             Entry { meta, payload: Bytes::new() }

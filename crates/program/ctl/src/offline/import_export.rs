@@ -21,14 +21,14 @@ use quorate_etcd_proto::etcdserverpb::RangeRequest;
 use quorate_vfs::{RealVfs, Vfs};
 use tempfile::TempDir;
 
-use super::restore::{MemberArgs, tell_members};
+use super::restore::{MemberArgs, log_members};
 use crate::{
     Program,
     args::Global,
     backup_file,
     backup_keys::EncryptionArgs,
     backup_manifest::WholeBackup,
-    client::session::{self, Session},
+    client::session::Session,
     verbs::{maintenance::snapshot, tikv::backup::import::TikvImportArgs},
 };
 
@@ -100,16 +100,15 @@ pub(super) fn import(args: ImportArgs) -> Result<(), CliError> {
         tracing::warn!(
             imported,
             revision,
-            "the source is still written to: what came after the snapshot is not imported"
+            "the source is still written to: writes after the snapshot are not imported"
         );
     }
     Ok(())
 }
 
 async fn cluster_revision(session: &Session) -> Result<i64, CliError> {
-    let mut client = session::kv(session.connect().await?);
     let request = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
-    Ok(session.call(client.range(request)).await?.header.unwrap_or_default().revision)
+    Ok(session.unary(&request).await?.header.unwrap_or_default().revision)
 }
 
 /// Imports a snapshot or a data directory. Returns the imported revision.
@@ -118,7 +117,7 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
     let source = if path.is_dir() && !WholeBackup::is_in(path) {
         let etcd = open_etcd(path, wal_dir)?;
         Source::Directory(etcd.with_context(|| {
-            format!("{shown} holds no member of etcd; one of Quorate is copied by quorate export, and import of that file")
+            format!("{shown} holds no member of etcd; to copy a Quorate member, run quorate export and import that file")
         })?)
     } else {
         ensure!(
@@ -131,7 +130,7 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
     let restored @ Restored { hash, .. } = if let Some(etcd) = EtcdDir::open(&data_dir, wal_dir)? {
         ensure!(
             member.initial_cluster.is_none(),
-            "{} says who the members are: leave out --initial-cluster",
+            "{} already lists the members: leave out --initial-cluster",
             data_dir.display()
         );
         source.check_covers(&etcd)?;
@@ -141,8 +140,8 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
         let member = member.new_member(0)?;
         stages::follow(|meter| restore(&data_dir, member, load, meter))?
     };
-    tell_members(&restored);
-    tell("Imported into", &data_dir, hash)?;
+    log_members(&restored);
+    print_summary("Imported into", &data_dir, hash)?;
     Ok(hash.hash_revision)
 }
 
@@ -226,7 +225,7 @@ pub(super) fn export(
     write_backup(&store, provenance, &file, recipients.as_ref())?;
     let Applied { index, term } = store.applied();
     let hash = stages::follow(|meter| hash_kv(&store, 0, meter))?;
-    tell(&format!("Exported term {term}, index {index} to"), &file, hash)
+    print_summary(&format!("Exported term {term}, index {index} to"), &file, hash)
 }
 
 /// An empty engine for a copy of the state that `file` is to hold.
@@ -268,13 +267,13 @@ fn open_etcd(dir: &Path, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>> {
     etcd.member.check_log()?;
     if !etcd.member.is_complete() {
         tracing::warn!(
-            "one of several members: only that with the highest term, and then index, is sure to have every write"
+            "this is one of several members: only the one with the highest term, and then index, is sure to have every write"
         );
     }
     Ok(Some(etcd))
 }
 
-fn tell(
+fn print_summary(
     what: &str,
     path: &Path,
     HashKv { hash, compact_revision, hash_revision }: HashKv,

@@ -11,7 +11,7 @@ use quorate_keys::entropy::{EntropyPool, EntropySource, MinEntropy};
 use crate::backup_file::{draft_of, publish};
 
 /// The time that an entropy source has to supply a block for each of the two seeds.
-const SOURCE_PATIENCE: Duration = Duration::from_secs(30);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(30);
 const SEEDS: usize = 2;
 
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ pub(super) fn run(args: KeygenArgs) -> anyhow::Result<()> {
     let (mut private_draft, mut public_draft) = (draft_of(&private)?, draft_of(&public)?);
     if let Some(source) = args.entropy_source {
         let pool = EntropyPool::start(source.clone(), args.entropy_bits_per_byte)?;
-        let status = quorate_keys::entropy::install(pool).wait_for(SEEDS, SOURCE_PATIENCE);
+        let status = quorate_keys::entropy::install(pool).wait_for(SEEDS, SOURCE_TIMEOUT);
         if status.blocks < SEEDS {
             let why = status.dropped.unwrap_or_else(|| "it gives too few bytes".to_owned());
             bail!("the entropy source {source} cannot be used: {why}");

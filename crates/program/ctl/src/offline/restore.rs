@@ -106,13 +106,13 @@ impl RestoreArgs {
             );
             tracing::info!(revision, "marking revision compacted");
         }
-        tell_members(&restored);
+        log_members(&restored);
         tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
         Ok(())
     }
 }
 
-pub(super) fn tell_members(Restored { identity, .. }: &Restored) {
+pub(super) fn log_members(Restored { identity, .. }: &Restored) {
     logging::names::learn_first(identity);
     for member in identity.members.values() {
         tracing::info!(

@@ -24,7 +24,10 @@ struct Column {
 impl Table {
     /// A table with these headers and rows.
     pub(crate) fn new(head: &[&'static str], rows: impl IntoIterator<Item = Vec<String>>) -> Self {
-        let rows: Vec<_> = rows.into_iter().collect();
+        Self::of_rows(head, rows.into_iter().collect())
+    }
+
+    fn of_rows(head: &[&'static str], rows: Vec<Vec<String>>) -> Self {
         let column = |(at, &title): (usize, &&'static str)| {
             let widths = rows.iter().filter_map(|row| row.get(at)).map(|cell| cell.width());
             Column { at, title, width: widths.fold(title.width(), usize::max) }

@@ -52,7 +52,7 @@ fn head(revision: i64) -> String {
 const HEAD: &str = r#""cluster_id":14841639068965178418,"member_id":10276657743932975437"#;
 
 #[test]
-fn a_put_with_the_pair_of_before() {
+fn put_shows_the_previous_pair() {
     let answer = PutResponse { header: Some(header(12)), prev_kv: Some(pair(b"a", b"1")) };
     check(
         &answer,
@@ -195,7 +195,7 @@ fn leases_put_the_header_among_their_own_fields() {
 }
 
 #[test]
-fn changes_show_what_was_before() {
+fn events_show_the_previous_pair() {
     let kv = KeyValue { key: "w".into(), mod_revision: 42, ..KeyValue::default() };
     let event = Event { r#type: 1, kv: Some(kv), prev_kv: Some(pair(b"w", b"2")) };
     let answer =

@@ -8,7 +8,7 @@ use std::{
 
 use quorate_etcd_proto::etcdserverpb::Member;
 
-use super::probe::{Finding, Report};
+use super::probe::{ProbeResult, Report};
 
 /// The most samples, and the most events, that are kept.
 pub(super) const TOP_HISTORY_MAX: usize = 512;
@@ -35,7 +35,7 @@ pub(super) struct Leadership {
 #[derive(Debug, Default)]
 pub(super) struct Cluster {
     given: Vec<String>,
-    findings: BTreeMap<String, Finding>,
+    results: BTreeMap<String, ProbeResult>,
     /// The cluster id of the first member that responded.
     pub(super) id: Option<u64>,
     /// Sorted by name.
@@ -61,26 +61,26 @@ impl Cluster {
     /// The endpoint at which a member is probed. A given endpoint is preferred, since the
     /// advertised one may be unreachable from here.
     pub(super) fn endpoint_of<'a>(&'a self, member: &'a Member) -> Option<&'a String> {
-        let leads_there = |given: &&String| match self.findings.get(*given) {
+        let reaches_member = |given: &&String| match self.results.get(*given) {
             Some(Ok(report)) => report.header.member_id == member.id,
             Some(Err(_)) | None => {
                 member.client_ur_ls.iter().any(|url| url.ends_with(&format!("//{given}")))
             }
         };
-        self.given.iter().find(leads_there).or(member.client_ur_ls.first())
+        self.given.iter().find(reaches_member).or(member.client_ur_ls.first())
     }
 
-    pub(super) fn note(&mut self, endpoint: &str, finding: Finding, now: Instant) {
-        let finding = finding.and_then(|report| match report.header.cluster_id {
+    pub(super) fn note(&mut self, endpoint: &str, result: ProbeResult, now: Instant) {
+        let result = result.and_then(|report| match report.header.cluster_id {
             id if id == *self.id.get_or_insert(id) => Ok(report),
             id => Err(format!("{endpoint}: a member of another cluster, {id:x}")),
         });
-        let change = match (self.findings.get(endpoint), &finding) {
+        let change = match (self.results.get(endpoint), &result) {
             (Some(Ok(report)), Err(_)) => Some((report.header.member_id, "stopped answering")),
             (Some(Err(_)), Ok(report)) => Some((report.header.member_id, "answers again")),
             _ => None,
         };
-        self.findings.insert(endpoint.to_owned(), finding);
+        self.results.insert(endpoint.to_owned(), result);
         self.note_members();
         if let Some((member, what)) = change {
             let event = format!("{} {what}", self.name(member));
@@ -110,11 +110,11 @@ impl Cluster {
 
     /// Whether each endpoint has failed, or has answered often enough for rates.
     pub(super) fn is_complete(&self) -> bool {
-        self.findings.len() == self.endpoints().len() && self.reports().all(|it| it.load.is_some())
+        self.results.len() == self.endpoints().len() && self.reports().all(|it| it.load.is_some())
     }
 
     pub(super) fn reports(&self) -> impl Iterator<Item = &Report> {
-        self.findings.values().flatten()
+        self.results.values().flatten()
     }
 
     pub(super) fn report(&self, member: u64) -> Option<&Report> {
@@ -123,7 +123,7 @@ impl Cluster {
 
     /// The errors of the endpoints that failed.
     pub(super) fn problems(&self) -> impl Iterator<Item = &str> {
-        self.findings.values().filter_map(|finding| finding.as_ref().err()).map(String::as_str)
+        self.results.values().filter_map(|result| result.as_ref().err()).map(String::as_str)
     }
 
     /// A member's name, or its id if it has no name yet.
@@ -134,13 +134,13 @@ impl Cluster {
 
     /// Takes the member list from the report with the highest applied index.
     fn note_members(&mut self) {
-        let telling = self.reports().filter(|report| !report.members.is_empty());
-        if let Some(report) = telling.max_by_key(|report| report.status.raft_applied_index) {
+        let with_members = self.reports().filter(|report| !report.members.is_empty());
+        if let Some(report) = with_members.max_by_key(|report| report.status.raft_applied_index) {
             self.members = report.members.clone();
             self.members.sort_by_key(|member| (member.name.clone(), member.id));
         }
         let endpoints = self.endpoints();
-        self.findings.retain(|endpoint, _| endpoints.contains(endpoint));
+        self.results.retain(|endpoint, _| endpoints.contains(endpoint));
     }
 
     /// Takes the leader of the highest term, since a partitioned leader may not know that it is

@@ -32,7 +32,7 @@ use crate::{
     signals::StopSignals,
 };
 use cluster::Cluster;
-use probe::{Finding, Probe};
+use probe::{Probe, ProbeResult};
 
 /// The interval between redraws, which is also how soon a resize is noticed.
 const DRAW_INTERVAL: Duration = Duration::from_millis(250);
@@ -87,13 +87,13 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         let name = &session.global.write_out;
         return Err(coded(exit::FEATURE, format!("{name} not supported as output format of top")));
     }
-    crate::block_on(async {
+    crate::block_on(Box::pin(async {
         let survey = Survey::begin(session, interval).await?;
         match Screen::of(&io::stdout()) {
             Some(screen) if !once => Ok(show(survey, screen).await.context("use the terminal")?),
             screen => print(survey, screen).await,
         }
-    })
+    }))
 }
 
 /// The running probes and their results.
@@ -103,7 +103,7 @@ struct Survey {
     /// All probes poll at the same instants, since their Raft indexes are compared.
     next_round: Instant,
     probed: BTreeSet<String>,
-    probes: JoinSet<(Probe, Finding)>,
+    probes: JoinSet<(Probe, ProbeResult)>,
     cluster: Cluster,
 }
 
@@ -132,13 +132,13 @@ impl Survey {
 
     /// Records the next probe result. It is cancellation safe.
     async fn advance(&mut self) -> anyhow::Result<()> {
-        let (probe, finding) = self.probes.join_next().await.context("no endpoint is given")??;
-        self.cluster.note(&probe.endpoint, finding, Instant::now());
+        let (probe, result) = self.probes.join_next().await.context("no endpoint is given")??;
+        self.cluster.note(&probe.endpoint, result, Instant::now());
         if self.cluster.endpoints().contains(&probe.endpoint) {
             while self.next_round < Instant::now() {
                 self.next_round += self.interval;
             }
-            self.probes.spawn(probe.ask_in(self.next_round));
+            self.probes.spawn(probe.poll_at(self.next_round));
         } else {
             self.probed.remove(&probe.endpoint);
         }
@@ -150,7 +150,7 @@ impl Survey {
         for endpoint in self.cluster.endpoints() {
             if self.probed.insert(endpoint.clone()) {
                 let probe = Probe::new(self.session.clone(), endpoint);
-                self.probes.spawn(probe.ask_in(Instant::now()));
+                self.probes.spawn(probe.poll_at(Instant::now()));
             }
         }
     }

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use quorate_duties::HealthFinding;
 use quorate_etcd_proto::{
     etcdserverpb::{Member, MemberListRequest, ResponseHeader, StatusRequest, StatusResponse},
-    grpc_inspect::inspect_client::InspectClient,
     inspect::{NetworkRequest, PeerLink},
 };
 
@@ -16,11 +15,11 @@ use crate::client::{
     channel::Channel,
     health,
     metrics::Metrics,
-    session::{self, CallError, Session},
+    session::{CallError, Session},
 };
 
 /// An endpoint's report, or the error text.
-pub(super) type Finding = Result<Report, String>;
+pub(super) type ProbeResult = Result<Report, String>;
 
 /// A member at one moment.
 #[derive(Debug, Default)]
@@ -66,10 +65,10 @@ impl Probe {
     }
 
     /// Polls the endpoint at the time `round`.
-    pub(super) async fn ask_in(mut self, round: Instant) -> (Self, Finding) {
+    pub(super) async fn poll_at(mut self, round: Instant) -> (Self, ProbeResult) {
         tokio::time::sleep_until(round.into()).await;
-        let finding = self.ask().await.map(|report| Report { round: Some(round), ..report });
-        (self, finding.map_err(|error| error.text))
+        let result = self.ask().await.map(|report| Report { round: Some(round), ..report });
+        (self, result.map_err(|error| error.text))
     }
 
     async fn ask(&mut self) -> Result<Report, CallError> {
@@ -79,18 +78,13 @@ impl Probe {
             None => (session.connect_to(endpoint).await?, None),
         };
         // The previous report is shown until this returns, so use the short dial timeout.
-        let (patience, mut maintenance) =
-            (session.global.dial_timeout, session::maintenance(channel.clone()));
-        let status = session::within(patience, maintenance.status(StatusRequest {})).await;
+        let status = channel.unary_within(session.global.dial_timeout, &StatusRequest {}).await;
         let status = status
-            .map_err(|error| CallError { text: format!("{endpoint}: {}", error.text), ..error })?
-            .into_inner();
-        let mut cluster = session::cluster(channel.clone());
-        let mut inspect = InspectClient::new(channel.clone());
+            .map_err(|error| CallError { text: format!("{endpoint}: {}", error.text), ..error })?;
         let (list, network, health, page) = tokio::join!(
-            session.call(cluster.member_list(MemberListRequest { linearizable: false })),
-            session.call(inspect.network(NetworkRequest {})),
-            health::report(session, channel.clone(), None),
+            channel.unary(&MemberListRequest { linearizable: false }),
+            channel.unary(&NetworkRequest {}),
+            health::report(&channel, None),
             Metrics::fetch(session, endpoint, channel.clone()),
         );
         let page = page.unwrap_or_default();

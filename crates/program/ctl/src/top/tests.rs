@@ -16,7 +16,7 @@ fn url(id: u64) -> String {
     format!("http://n{id}:2379")
 }
 
-fn report(member_id: u64, (raft_term, leader): (u64, u64), raft_index: u64) -> Report {
+fn report(member_id: u64, raft_term: u64, leader: u64, raft_index: u64) -> Report {
     let member = |id| Member {
         id,
         name: format!("n{id}"),
@@ -41,8 +41,8 @@ fn report(member_id: u64, (raft_term, leader): (u64, u64), raft_index: u64) -> R
 /// n1 does not know yet that n2 has taken over, and n3 is down.
 fn troubled() -> Cluster {
     let (mut cluster, now) = (Cluster::new(vec![url(1)]), Instant::now());
-    cluster.note(&url(1), Ok(report(1, (1, 1), 70)), now);
-    cluster.note(&url(2), Ok(report(2, (2, 2), 100)), now);
+    cluster.note(&url(1), Ok(report(1, 1, 1, 70)), now);
+    cluster.note(&url(2), Ok(report(2, 2, 2, 100)), now);
     cluster.note(&url(3), Err("n3: \x1b[2Jrefused".into()), now);
     cluster.sample();
     cluster
@@ -64,7 +64,7 @@ fn equal_findings_are_one_problem() {
     let mut cluster = troubled();
     for id in [1, 2] {
         let findings = vec![MEMBER_DOWN.finding(Severity::Warning, "n3 is down.")];
-        cluster.note(&url(id), Ok(Report { findings, ..report(id, (2, 2), 100) }), Instant::now());
+        cluster.note(&url(id), Ok(Report { findings, ..report(id, 2, 2, 100) }), Instant::now());
     }
     assert!(view::text(&cluster, 80).contains("\nn1, n2: n3 is down. [member-down]"));
 }
@@ -79,9 +79,9 @@ fn a_window_of_any_size_is_drawn() {
 
 #[test]
 fn a_member_of_another_cluster_is_a_problem_and_leads_nothing() {
-    let (mut cluster, mut stranger) = (troubled(), report(3, (7, 3), 500));
-    stranger.header.cluster_id = 8;
-    cluster.note(&url(3), Ok(stranger), Instant::now());
+    let (mut cluster, mut foreign) = (troubled(), report(3, 7, 3, 500));
+    foreign.header.cluster_id = 8;
+    cluster.note(&url(3), Ok(foreign), Instant::now());
     let text = view::text(&cluster, 80);
     assert!(text.starts_with("n2 leads") && text.contains("another cluster, 8"), "{text}");
 }
@@ -90,7 +90,7 @@ fn a_member_of_another_cluster_is_a_problem_and_leads_nothing() {
 fn top_forgets_its_oldest_samples_and_events() {
     let mut cluster = troubled();
     for term in (3..).take(TOP_HISTORY_MAX) {
-        cluster.note(&url(2), Ok(report(2, (term, 2), 100)), Instant::now());
+        cluster.note(&url(2), Ok(report(2, term, 2, 100)), Instant::now());
         cluster.sample();
     }
     assert_eq!([cluster.samples.len(), cluster.events.len()], [TOP_HISTORY_MAX; 2]);

@@ -8,17 +8,20 @@ use clap::Subcommand;
 use quorate_advice::{AdviceAnswer, AdviceCall, AdviceMode, FamilyReport, ReportTable};
 use quorate_cli_common::{CliError, output};
 use quorate_etcd_proto::{
-    etcdserverpb::MemberListRequest, grpc_inspect::advice_client::AdviceClient,
-    inspect::AdviceRequest,
+    etcdserverpb::MemberListRequest,
+    inspect::{AdviceRequest, AdviceResponse},
 };
 use serde::Serialize;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 use unicode_width::UnicodeWidthStr;
 
 use super::cluster::member_id;
 use crate::{
     args::coded,
-    client::session::{self, Session},
+    client::{
+        rpc::{ADVICE_CHANGE, Call},
+        session::{CallError, Session},
+    },
     print::{Answer, Lines},
 };
 
@@ -108,9 +111,7 @@ pub(crate) async fn recovery(session: &Session, verb: RecoveryVerb) -> Result<()
 
 /// Tries every member, and fails if one was not reached.
 async fn set_mode(session: &Session, family: &str, mode: AdviceMode) -> Result<(), CliError> {
-    let mut client = session::cluster(session.connect().await?);
-    let listed =
-        session.call(client.member_list(MemberListRequest { linearizable: false })).await?;
+    let listed = session.unary(&MemberListRequest { linearizable: false }).await?;
     let (order, mut done, mut outcome) = (AdviceCall::Mode(family.into(), mode), vec![], Ok(()));
     for member in &listed.members {
         match call(session, Some(member.id), &order).await {
@@ -149,17 +150,13 @@ pub(crate) async fn call(
 ) -> Result<AdviceAnswer, CliError> {
     let json = serde_json::to_string(call).map_err(anyhow::Error::from)?;
     let request = AdviceRequest { member: member.unwrap_or(0), call: json };
-    let mut client = AdviceClient::new(session.connect().await?);
-    let asked = async {
-        let is_read = matches!(call, AdviceCall::Status(_));
-        let answer =
-            if is_read { client.read(request).await } else { client.change(request).await };
-        match answer {
-            Ok(response) => Ok(response.map(Ok)),
-            Err(status) => refusal(&status).map(|why| Response::new(Err(why))).ok_or(status),
-        }
+    let is_read = matches!(call, AdviceCall::Status(_));
+    let call = if is_read { Call::of(&request) } else { Call::new(ADVICE_CHANGE, &request) };
+    let failed = |error: CallError| match error.status.as_ref().and_then(refusal) {
+        Some(why) => coded(1, why),
+        None => error.into(),
     };
-    let response = session.call(asked).await?.map_err(|why| coded(1, why))?;
+    let response: AdviceResponse = session.connect().await?.start(call).await.map_err(failed)?;
     let unread = |error| anyhow::anyhow!("the adviser's answer can't be read: {error}");
     Ok(serde_json::from_str(&response.answer).map_err(unread)?)
 }

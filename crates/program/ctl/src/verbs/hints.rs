@@ -1,4 +1,4 @@
-//! Hints for mistaken commands and variables, and remedies for a lost majority.
+//! Hints for mistaken commands and variables.
 
 use clap::{
     Command,
@@ -28,10 +28,11 @@ pub fn verb(word: &str) -> Option<&str> {
 
 /// Describes a usage error: the parser's message, with a hint where one applies.
 pub(crate) fn explain(error: &clap::Error) -> String {
-    let told = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let (usage, word) = (told(ContextKind::Usage), told(ContextKind::InvalidSubcommand));
-    if error.kind() == ErrorKind::UnknownArgument && told(ContextKind::InvalidArg).contains(':') {
-        return format!("{error}An address goes behind --endpoints.");
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let (usage, word) = (context(ContextKind::Usage), context(ContextKind::InvalidSubcommand));
+    if error.kind() == ErrorKind::UnknownArgument && context(ContextKind::InvalidArg).contains(':')
+    {
+        return format!("{error}Give an address with --endpoints.");
     }
     if error.kind() != ErrorKind::InvalidSubcommand {
         return error.to_string();

@@ -17,6 +17,7 @@ pub(crate) mod hints;
 mod keys;
 pub(crate) mod maintenance;
 mod place;
+mod remedies;
 pub(crate) mod sites;
 pub(crate) mod tikv;
 mod tune;
@@ -26,22 +27,40 @@ use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
-use quorate_cli_common::{CliError, output};
+use quorate_cli_common::{
+    CliError,
+    help::{self, Group},
+    output,
+};
 
 use self::{
     auth::{role, user},
     cluster::{endpoint, member, move_leader, upgrade},
     keys::{concurrency, kv, lease, mirror, txn, watch},
     maintenance::{alarm, check, snapshot},
+    remedies::Needs,
     tikv::{backup, raw, settings, store, transaction},
 };
 use crate::{
-    ETCDCTL_VERSION, Program,
+    ETCDCTL_VERSION, Program, Work,
     args::{Global, syntax},
     block_on,
     client::session::Session,
     not_run, print_completion,
 };
+
+/// The headings of `--help`.
+const GROUPS: &[Group<'static>] = &[
+    ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
+    ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
+    ("Maintenance", &["doctor", "alarm", "compaction", "defrag", "check"]),
+    ("Backups", &["backup", "snapshot", "make-mirror"]),
+    ("Security", &["auth", "user", "role", "audit"]),
+    ("TiKV API", &["raw", "transaction", "region", "store", "settings"]),
+    ("Sites and placement", &["site", "device", "place"]),
+    ("Advice", &["advice", "recovery", "tune", "forecast"]),
+    ("Other", &["version", "completion", "options"]),
+];
 
 impl Program {
     fn name(self) -> &'static str {
@@ -55,7 +74,9 @@ impl Program {
         let grammar = grammar().name(self.name()).bin_name(self.name());
         // etcdctl parses flags after a lock's command as its own; `quorate ctl` passes them on.
         let command = |command: clap::Arg| command.trailing_var_arg(self == Self::Quorate);
-        grammar.mut_subcommand("lock", |lock| lock.mut_arg("command", command))
+        let grammar = grammar.mut_subcommand("lock", |lock| lock.mut_arg("command", command));
+        let more = format!("Run `{} help <COMMAND>` for a command's own flags.", self.name());
+        help::with_groups(grammar.after_help(more), GROUPS)
     }
 }
 
@@ -71,7 +92,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Task {
     #[command(flatten)]
-    Ask(Box<Verb>),
+    Verb(Box<Verb>),
     /// Print the compatible etcdctl version
     Version,
     /// Print a shell completion script
@@ -205,7 +226,9 @@ pub fn run(
         hints::warn_of_unknown_variables();
     }
     match task {
-        Task::Ask(verb) => block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb)),
+        Task::Verb(verb) => {
+            block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb))
+        }
         Task::Version => Ok(output::line(ETCDCTL_VERSION)?),
         Task::Completion { shell } => match program {
             Program::Quorate => print_completion(shell, whole_grammar()),
@@ -235,44 +258,69 @@ pub fn grammar() -> clap::Command {
     syntax::grammar::<Arguments>()
 }
 
-async fn dispatch(session: &Session, verb: Verb) -> Result<(), CliError> {
+/// Each verb is boxed on its own, so that no future holds the states of all of them.
+fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
     match verb {
-        Verb::Put(args) => kv::put(session, args).await,
-        Verb::Get(args) => kv::get(session, args).await,
-        Verb::Del(args) => kv::del(session, args).await,
-        Verb::Txn(args) => txn::run(session, &args).await,
-        Verb::Watch(args) => watch::run(session, args).await,
-        Verb::Lease(verb) => lease::run(session, verb).await,
-        Verb::Compaction(args) => kv::compaction(session, args).await,
-        Verb::Endpoint(args) => endpoint::run(session, args).await,
-        Verb::Lock(args) => concurrency::lock(session, args).await,
-        Verb::Elect(args) => concurrency::elect(session, args).await,
-        Verb::Alarm(verb) => alarm::run(session, verb).await,
-        Verb::Member(verb) => member::run(session, verb).await,
-        Verb::MoveLeader(args) => move_leader::run(session, &args).await,
-        Verb::Backup(verb) => Box::pin(whole_backup::run(session, verb)).await,
-        Verb::Snapshot(verb) => snapshot::run(session, verb).await,
-        Verb::Defrag(args) => maintenance::defrag(session, args).await,
-        Verb::Upgrade(verb) => upgrade::run(session, verb).await,
-        Verb::Downgrade(verb) => maintenance::downgrade(session, verb).await,
-        Verb::Doctor { full } => doctor::run(session, full).await,
-        Verb::Advice(verb) => advice::run(session, verb).await,
-        Verb::Tune(verb) => tune::run(session, verb).await,
-        Verb::Forecast(verb) => forecast::run(session, verb).await,
-        Verb::Recovery(verb) => advice::recovery(session, verb).await,
-        Verb::Auth(verb) => auth::run(session, verb).await,
-        Verb::Audit(args) => audit::run(session, args).await,
-        Verb::User(verb) => user::run(session, verb).await,
-        Verb::Role(verb) => role::run(session, verb).await,
-        Verb::Check(verb) => check::run(session, verb).await,
-        Verb::MakeMirror(args) => mirror::run(session, args).await,
-        Verb::Place(verb) => place::run(session, verb).await,
-        Verb::Site(verb) => sites::run(session, verb).await,
-        Verb::Device(args) => sites::device::run(session, args).await,
-        Verb::Raw(args) => raw::run(session, args).await,
-        Verb::Region(verb) => backup::run(session, verb).await,
-        Verb::Settings(args) => settings::run(session, args).await,
-        Verb::Store(verb) => store::run(session, verb).await,
-        Verb::Transaction(args) => transaction::run(session, args).await,
+        Verb::Put(args) => Box::pin(kv::put(session, args)),
+        Verb::Get(args) => Box::pin(kv::get(session, args)),
+        Verb::Del(args) => Box::pin(kv::del(session, args)),
+        Verb::Txn(args) => Box::pin(async move { txn::run(session, &args).await }),
+        Verb::Watch(args) => Box::pin(watch::run(session, args)),
+        Verb::Lease(verb) => Box::pin(lease::run(session, verb)),
+        Verb::Compaction(args) => Box::pin(kv::compaction(session, args)),
+        Verb::Endpoint(args) => Box::pin(endpoint::run(session, args)),
+        Verb::Lock(args) => Box::pin(concurrency::lock(session, args)),
+        Verb::Elect(args) => Box::pin(concurrency::elect(session, args)),
+        Verb::Alarm(verb) => Box::pin(alarm::run(session, verb)),
+        Verb::Member(verb) => Box::pin(member::run(session, verb)),
+        Verb::MoveLeader(args) => Box::pin(async move { move_leader::run(session, &args).await }),
+        Verb::Backup(verb) => {
+            remedies::on_failure(session, Needs::Backup, Box::pin(whole_backup::run(session, verb)))
+        }
+        Verb::Snapshot(verb) => Box::pin(snapshot::run(session, verb)),
+        Verb::Defrag(args) => Box::pin(maintenance::defrag(session, args)),
+        Verb::Upgrade(verb) => Box::pin(upgrade::run(session, verb)),
+        Verb::Downgrade(verb) => Box::pin(maintenance::downgrade(session, verb)),
+        Verb::Doctor { full } => Box::pin(doctor::run(session, full)),
+        Verb::Advice(verb) => Box::pin(advice::run(session, verb)),
+        Verb::Tune(verb) => Box::pin(tune::run(session, verb)),
+        Verb::Forecast(verb) => Box::pin(forecast::run(session, verb)),
+        Verb::Recovery(verb) => Box::pin(advice::recovery(session, verb)),
+        Verb::Auth(verb) => Box::pin(auth::run(session, verb)),
+        Verb::Audit(args) => Box::pin(audit::run(session, args)),
+        Verb::User(verb) => Box::pin(user::run(session, verb)),
+        Verb::Role(verb) => Box::pin(role::run(session, verb)),
+        Verb::Check(verb) => Box::pin(check::run(session, verb)),
+        Verb::MakeMirror(args) => Box::pin(mirror::run(session, args)),
+        Verb::Place(verb) => Box::pin(place::run(session, verb)),
+        Verb::Site(verb) => Box::pin(sites::run(session, verb)),
+        Verb::Device(args) => Box::pin(sites::device::run(session, args)),
+        Verb::Raw(args) => {
+            remedies::on_failure(session, Needs::Regions, Box::pin(raw::run(session, args)))
+        }
+        Verb::Region(verb) => Box::pin(backup::run(session, verb)),
+        Verb::Settings(args) => Box::pin(settings::run(session, args)),
+        Verb::Store(verb) => Box::pin(store::run(session, verb)),
+        Verb::Transaction(args) => Box::pin(transaction::run(session, args)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_verb_is_in_one_help_group() {
+        assert_eq!(help::misplaced(&grammar(), GROUPS), [""; 0]);
+    }
+
+    #[test]
+    fn help_has_headings_for_verbs_and_flags() {
+        let help = Program::Quorate.grammar().render_help().to_string();
+        for part in
+            ["Usage: quorate ctl [OPTIONS] <COMMAND>\n\nKeys:\n  put ", "\nTLS:\n      --cacert "]
+        {
+            assert!(help.contains(part), "{help}");
+        }
     }
 }

@@ -19,8 +19,8 @@ use crate::{
     backup_manifest::WholeBackupDraft,
     client::{
         health,
-        pd_http::PdHttp,
-        session::{self, Session},
+        pd_http::{PdError, PdHttp},
+        session::Session,
     },
     signals::StopSignals,
 };
@@ -73,8 +73,7 @@ fn at(session: &Session, endpoints: Vec<String>) -> Session {
 
 /// The given endpoints, then those of all members: the given ones may have no store.
 async fn all_endpoints(session: &Session) -> Result<Vec<String>, CliError> {
-    let mut client = session::cluster(session.connect().await?);
-    let listed = session.call(client.member_list(MemberListRequest::default())).await?;
+    let listed = session.unary(&MemberListRequest::default()).await?;
     let mut endpoints = session.endpoints();
     // Keep the given scheme, so that a member cannot turn TLS off.
     let scheme = endpoints.first().and_then(|first| first.split_once("://"));
@@ -92,7 +91,7 @@ async fn refuse_during_restore(session: &Session, endpoints: &[String]) -> anyho
     for endpoint in endpoints {
         let session = at(session, vec![endpoint.clone()]);
         if let Ok(channel) = session.connect().await
-            && let Ok((report, _)) = health::report(&session, channel, None).await
+            && let Ok((report, _)) = health::report(&channel, None).await
             && report.health.findings.iter().any(|it| it.code == RESTORE_UNFINISHED.name)
         {
             bail!(
@@ -112,7 +111,7 @@ async fn has_regions(
     warnings: &mut Vec<String>,
 ) -> anyhow::Result<bool> {
     if let Ok(channel) = session.connect().await
-        && let Ok((report, _)) = health::report(session, channel, None).await
+        && let Ok((report, _)) = health::report(&channel, None).await
         && (report.backup_parts.contains(&BackupPart::Regions) || !report.joined_stores.is_empty())
     {
         return Ok(true);
@@ -123,21 +122,22 @@ async fn has_regions(
             let pd = PdHttp::connect(&at(session, vec![endpoint.clone()])).await?;
             pd.get::<serde_json::Value>("stores").await
         };
-        match Box::pin(ask).await.map_err(|error| format!("{error:#}")) {
-            Err(text) if text.contains("start it with --tikv") => {}
-            Err(text) if !text.contains("HTTP status") => silent.push((endpoint, text)),
-            Ok(_) | Err(_) => return Ok(true),
+        let Err(error) = ask.await else { return Ok(true) };
+        match error.downcast_ref() {
+            Some(PdError::NotServed) => {}
+            Some(PdError::Rejected { .. }) => return Ok(true),
+            None => silent.push((endpoint, format!("{error:#}"))),
         }
     }
     if let Some((_, why)) = silent.first().filter(|_| silent.len() == endpoints.len()) {
         bail!(
-            "no member says whether the cluster has regions ({why}): `quorate ctl snapshot save` \
+            "no member reports whether the cluster has regions ({why}): `quorate ctl snapshot save` \
              saves etcd's keys alone"
         );
     }
     warnings.extend(silent.iter().map(|(endpoint, _)| {
         format!(
-            "{endpoint} did not answer: if only that member runs with --tikv, regions are lacking"
+            "{endpoint} did not answer: if only that member runs with --tikv, the backup lacks the regions"
         )
     }));
     Ok(false)

@@ -105,7 +105,9 @@ fn killed_members_are_saved_with_every_acknowledged_write() {
     let before = files_below(&source.path(""));
     let saved = save("all", &all).unwrap();
     assert!(saved.contains("a whole backup") && !saved.contains("may lack"), "{saved}");
-    assert!(save("one", text(&dirs[0])).unwrap().contains("may lack its latest writes"));
+    let one = save("one", text(&dirs[0])).unwrap();
+    assert!(one.contains("may lack its latest writes: also give store"), "{one}");
+    assert!(one.contains("etcd's keys may lack their latest writes: also give member"), "{one}");
     assert_eq!(files_below(&source.path("")), before);
     fs::remove_dir_all(dirs[0].join("member/quorate/store")).unwrap();
     let refused = save("part", text(&dirs[0])).unwrap_err();
@@ -122,4 +124,24 @@ fn killed_members_are_saved_with_every_acknowledged_write() {
     );
     let again = run(home, &format!("backup restore all --data-dir {}", text(&dirs[1])));
     assert!(again.unwrap_err().contains("not empty"));
+}
+
+#[test]
+fn commands_that_need_a_lost_majority_name_the_remedy() {
+    let (home, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::start(2, ""));
+    cluster.ctl_at_last("put etcd value");
+    cluster.members.truncate(1);
+    let (first, lost) = (&cluster.endpoints[0], cluster.data_dirs().remove(1));
+    let replace = format!("member replace {}", text(lost.file_name().unwrap().as_ref()));
+    for (line, remedies) in [
+        (replace.as_str(), &["--force-new-cluster"][..]),
+        ("raw get any", &["--force-new-cluster", "quorate ctl store recover"]),
+        ("backup save all", &["--force-new-cluster", "quorate backup save DIR --data-dir"]),
+    ] {
+        let line = format!("ctl --endpoints {first} --command-timeout 2s {line}");
+        wait_until(&line, || {
+            let outcome = run(home.path(), &line);
+            outcome.is_err_and(|error| remedies.iter().all(|remedy| error.contains(remedy)))
+        });
+    }
 }

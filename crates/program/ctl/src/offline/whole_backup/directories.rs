@@ -11,8 +11,8 @@ use anyhow::{Result, bail, ensure};
 use quorate_cli_common::datadir::{
     JOINED_STORE_DIR, PENDING_REGIONS, STORE_DIR, etcd_dir::EtcdDir, member_dir,
 };
-use quorate_etcd_disk::backup::StoppedMember;
-use quorate_host::RecoveredIdentity;
+use quorate_etcd_disk::backup::{self, StoppedMember};
+use quorate_host::{DataDirError, RecoveredIdentity};
 use quorate_tikv_store::StoppedStore;
 
 use crate::offline::{disk, open_stopped};
@@ -81,12 +81,7 @@ impl StoppedCluster {
     fn add_member(&mut self, dir: &Path) -> Result<()> {
         let member = match open_stopped(dir) {
             Ok(member) => member,
-            Err(error)
-                if matches!(
-                    error.downcast_ref(),
-                    Some(quorate_etcd_disk::backup::Error::Witness(_))
-                ) =>
-            {
+            Err(error) if matches!(error.downcast_ref(), Some(backup::Error::Witness(_))) => {
                 return Ok(());
             }
             Err(error) => {
@@ -144,8 +139,10 @@ fn damage(dir: &Path, error: &anyhow::Error) -> Result<String> {
     let has = |kind| {
         error.chain().any(|it| it.downcast_ref().is_some_and(|it: &io::Error| it.kind() == kind))
     };
+    let is_locked =
+        matches!(error.downcast_ref(), Some(backup::Error::DataDir(DataDirError::InUse(_))));
     ensure!(
-        !has(ErrorKind::WouldBlock) && !text.contains("in use by another process"),
+        !is_locked && !has(ErrorKind::WouldBlock),
         "{shown} is in use by another process: stop it, or run `quorate ctl backup save`"
     );
     ensure!(!has(ErrorKind::PermissionDenied), "{shown}: {text}");

@@ -106,7 +106,7 @@ fn leader(cluster: &Cluster) -> Line<'static> {
             format!(", seen for {}", age(seen_since)).into(),
         ]),
         None if cluster.reports().next().is_none() => "NO MEMBER ANSWERS".red().bold().into(),
-        None => "NO LEADER is known to those that answer".red().bold().into(),
+        None => "NO LEADER is known to the members that answer".red().bold().into(),
     }
 }
 

@@ -27,10 +27,7 @@ use super::keys::kv::PutArgs;
 use crate::{
     args::{bad_arguments, coded},
     backup_file,
-    client::{
-        channel::Channel,
-        session::{self, Session},
-    },
+    client::{channel::Channel, session::Session},
     exit,
 };
 
@@ -132,7 +129,7 @@ async fn put_with(
     // Nothing is written if no receipt can follow.
     backup_file::draft_of(receipt)?;
     call(session, &channel, json!("ready")).await?;
-    let answer = session.call(session::kv(channel.clone()).put(request)).await?;
+    let answer = channel.unary(&request).await?;
     let revision = answer.header.map_or(0, |header| header.revision);
     let file = fetch(session, &channel, json!({ "receipt": revision })).await;
     let file =
@@ -146,7 +143,7 @@ async fn confirm(session: &Session, channel: Channel, member: &str) -> Result<()
     let Some((id, name)) = status.accused(member) else {
         return Err(coded(1, format!("this member holds no proof against {member:?}")));
     };
-    session.call(session::cluster(channel).member_remove(MemberRemoveRequest { id })).await?;
+    channel.unary(&MemberRemoveRequest { id }).await?;
     Ok(output::line(format_args!("Member {id:x} ({}) removed", name.escape_debug()))?)
 }
 
@@ -211,8 +208,7 @@ async fn audit_members(session: &Session, args: &AuditArgs) -> Result<(), CliErr
 
 /// One client URL of each member that has started.
 async fn endpoints(session: &Session) -> Result<Vec<String>, CliError> {
-    let mut client = session::cluster(session.connect().await?);
-    let list = session.call(client.member_list(MemberListRequest { linearizable: false })).await?;
+    let list = session.unary(&MemberListRequest { linearizable: false }).await?;
     Ok(list.members.into_iter().filter_map(|it| it.client_ur_ls.into_iter().next()).collect())
 }
 

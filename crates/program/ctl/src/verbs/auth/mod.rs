@@ -6,6 +6,7 @@ pub(super) mod user;
 use clap::Subcommand;
 use prost::Message;
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_api::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
     AuthStatusResponse, AuthUserGrantRoleRequest,
@@ -13,7 +14,10 @@ use quorate_etcd_proto::etcdserverpb::{
 use serde::Serialize;
 
 use crate::{
-    client::session::{self, CallError, Session},
+    client::{
+        cause::Cause,
+        session::{CallError, Session},
+    },
     print::{Answer, Lines, json},
 };
 
@@ -33,33 +37,31 @@ pub(crate) enum AuthVerb {
 
 /// Runs a verb of `auth`.
 pub(crate) async fn run(session: &Session, verb: AuthVerb) -> Result<(), CliError> {
-    let mut client = session::auth(session.connect().await?);
+    let client = session.connect().await?;
     match verb {
         AuthVerb::Enable => {
-            match session.call(client.auth_enable(AuthEnableRequest {})).await {
-                Err(error) if error.text == "etcdserver: root user does not have root role" => {
+            match client.unary(&AuthEnableRequest {}).await {
+                Err(error) if error.cause == Cause::Etcd(EtcdError::RootRoleNotExist) => {
                     grant_root(session).await?;
-                    session.call(client.auth_enable(AuthEnableRequest {})).await?
+                    client.unary(&AuthEnableRequest {}).await?
                 }
                 outcome => outcome?,
             };
             Ok(output::line("Authentication Enabled")?)
         }
         AuthVerb::Disable => {
-            session.call(client.auth_disable(AuthDisableRequest {})).await?;
+            client.unary(&AuthDisableRequest {}).await?;
             Ok(output::line("Authentication Disabled")?)
         }
-        AuthVerb::Status => {
-            session.show(&session.call(client.auth_status(AuthStatusRequest {})).await?)
-        }
+        AuthVerb::Status => session.show(&client.unary(&AuthStatusRequest {}).await?),
     }
 }
 
 async fn grant_root(session: &Session) -> Result<(), CallError> {
-    let mut client = session::auth(session.connect().await?);
-    session.call(client.role_add(AuthRoleAddRequest { name: ROOT.into() })).await?;
+    let client = session.connect().await?;
+    client.unary(&AuthRoleAddRequest { name: ROOT.into() }).await?;
     let grant = AuthUserGrantRoleRequest { user: ROOT.into(), role: ROOT.into() };
-    session.call(client.user_grant_role(grant)).await.map(drop)
+    client.unary(&grant).await.map(drop)
 }
 
 impl Answer for AuthStatusResponse {

@@ -19,7 +19,7 @@ use serde::Serialize;
 use super::ROOT;
 use crate::{
     args::{bad_arguments, bytes, exactly, no_end, prefix_end},
-    client::session::{self, Session},
+    client::session::Session,
     print::{Answer, Done, Lines, json},
 };
 
@@ -117,28 +117,24 @@ pub(crate) async fn run(session: &Session, verb: RoleVerb) -> Result<(), CliErro
 
 async fn add(session: &Session, name: String) -> Result<(), CliError> {
     let text = format!("Role {name} created");
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.role_add(AuthRoleAddRequest { name })).await?.header;
+    let header = session.unary(&AuthRoleAddRequest { name }).await?.header;
     session.show(&Done { text, header })
 }
 
 async fn delete(session: &Session, role: String) -> Result<(), CliError> {
     let text = format!("Role {role} deleted");
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.role_delete(AuthRoleDeleteRequest { role })).await?.header;
+    let header = session.unary(&AuthRoleDeleteRequest { role }).await?.header;
     session.show(&Done { text, header })
 }
 
 /// Shows a role's permissions.
 pub(crate) async fn get(session: &Session, name: String) -> Result<(), CliError> {
-    let mut client = session::auth(session.connect().await?);
-    let answer = session.call(client.role_get(AuthRoleGetRequest { role: name.clone() })).await?;
+    let answer = session.unary(&AuthRoleGetRequest { role: name.clone() }).await?;
     session.show(&Role { name, answer })
 }
 
 async fn list(session: &Session) -> Result<(), CliError> {
-    let mut client = session::auth(session.connect().await?);
-    session.show(&session.call(client.role_list(AuthRoleListRequest {})).await?)
+    session.show(&session.unary(&AuthRoleListRequest {}).await?)
 }
 
 async fn grant(session: &Session, arguments: &[OsString], extent: Extent) -> Result<(), CliError> {
@@ -154,8 +150,7 @@ async fn grant(session: &Session, arguments: &[OsString], extent: Extent) -> Res
     let text = format!("Role {name} updated");
     let perm = Some(Permission { perm_type: kind.into(), key, range_end });
     let request = AuthRoleGrantPermissionRequest { name, perm };
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.role_grant_permission(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text, header })
 }
 
@@ -171,8 +166,7 @@ async fn revoke(session: &Session, arguments: &[OsString], extent: Extent) -> Re
     let keys = keys(given.as_encoded_bytes(), &range_end);
     let text = format!("Permission of {what} {keys} is revoked from role {role}");
     let request = AuthRoleRevokePermissionRequest { role, key, range_end };
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.role_revoke_permission(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text, header })
 }
 

@@ -18,7 +18,7 @@ use crate::{
     args::{bad_arguments, exactly},
     client::{
         credentials::{ask_password, input_line},
-        session::{self, Session},
+        session::Session,
     },
     print::{Answer, Done, Lines, json},
 };
@@ -92,7 +92,7 @@ impl PasswordInput {
             let mut words = line.split_whitespace();
             let password = words.next().unwrap_or_default().to_owned();
             if words.next().is_some() && !terminal::stands_in_for_etcd() {
-                output::complain("Warning: the password ends at its first blank, as in etcdctl");
+                output::complain("Warning: the password ends at its first space, as in etcdctl");
             }
             return Ok(password);
         }
@@ -138,21 +138,18 @@ async fn add(session: &Session, args: AddArgs) -> Result<(), CliError> {
     };
     let options = Some(UserAddOptions { no_password: args.no_password });
     let request = AuthUserAddRequest { name: name.into(), password, options, ..Default::default() };
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.user_add(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text: format!("User {name} created"), header })
 }
 
 async fn delete(session: &Session, name: String) -> Result<(), CliError> {
     let text = format!("User {name} deleted");
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.user_delete(AuthUserDeleteRequest { name })).await?.header;
+    let header = session.unary(&AuthUserDeleteRequest { name }).await?.header;
     session.show(&Done { text, header })
 }
 
 async fn get(session: &Session, name: String, detail: bool) -> Result<(), CliError> {
-    let mut client = session::auth(session.connect().await?);
-    let answer = session.call(client.user_get(AuthUserGetRequest { name: name.clone() })).await?;
+    let answer = session.unary(&AuthUserGetRequest { name: name.clone() }).await?;
     if !detail {
         return session.show(&User { name, answer });
     }
@@ -165,8 +162,7 @@ async fn get(session: &Session, name: String, detail: bool) -> Result<(), CliErr
 }
 
 async fn list(session: &Session) -> Result<(), CliError> {
-    let mut client = session::auth(session.connect().await?);
-    session.show(&session.call(client.user_list(AuthUserListRequest {})).await?)
+    session.show(&session.unary(&AuthUserListRequest {}).await?)
 }
 
 async fn change_password(
@@ -176,8 +172,7 @@ async fn change_password(
 ) -> Result<(), CliError> {
     let password = input.read(&name)?;
     let request = AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.user_change_password(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text: "Password updated".into(), header })
 }
 
@@ -185,9 +180,8 @@ async fn grant_role(session: &Session, arguments: Vec<String>) -> Result<(), Cli
     let wrong = "user grant command requires user name and role name as its argument";
     let [user, role] = exactly(arguments, wrong)?;
     let text = format!("Role {role} is granted to user {user}");
-    let mut client = session::auth(session.connect().await?);
     let request = AuthUserGrantRoleRequest { user, role };
-    let header = session.call(client.user_grant_role(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text, header })
 }
 
@@ -195,9 +189,8 @@ async fn revoke_role(session: &Session, arguments: Vec<String>) -> Result<(), Cl
     let wrong = "user revoke-role requires user name and role name as its argument";
     let [name, role] = exactly(arguments, wrong)?;
     let text = format!("Role {role} is revoked from user {name}");
-    let mut client = session::auth(session.connect().await?);
     let request = AuthUserRevokeRoleRequest { name, role };
-    let header = session.call(client.user_revoke_role(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text, header })
 }
 

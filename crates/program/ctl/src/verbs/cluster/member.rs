@@ -9,9 +9,12 @@ use serde::Serialize;
 
 use super::member_change::{self, AddArgs, IdArgs, RemoveArgs, ReplaceArgs, UpdateArgs};
 use crate::{
-    client::session::{self, Session},
+    client::session::Session,
     print::{Answer, Lines, Table, json},
-    verbs::keys::kv::is_serializable,
+    verbs::{
+        keys::kv::is_serializable,
+        remedies::{self, Needs},
+    },
 };
 
 /// `member`
@@ -50,14 +53,16 @@ pub(crate) async fn run(session: &Session, verb: MemberVerb) -> Result<(), CliEr
         MemberVerb::Update(args) => member_change::update(session, &args).await,
         MemberVerb::Promote(args) => member_change::promote(session, &args).await,
         MemberVerb::Wait(args) => member_change::wait(session, &args).await,
-        MemberVerb::Replace(args) => member_change::replace(session, &args).await,
+        MemberVerb::Replace(args) => {
+            let replace = Box::pin(member_change::replace(session, &args));
+            remedies::on_failure(session, Needs::Members, replace).await
+        }
     }
 }
 
 async fn list(session: &Session, args: &ListArgs) -> Result<(), CliError> {
     let linearizable = !is_serializable(&args.consistency)?;
-    let mut client = session::cluster(session.connect().await?);
-    let answer = session.call(client.member_list(MemberListRequest { linearizable })).await?;
+    let answer = session.unary(&MemberListRequest { linearizable }).await?;
     session.show(&List { answer, hex: session.global.hex })
 }
 

@@ -7,22 +7,23 @@ use quorate_cli_common::CliError;
 use quorate_etcd_proto::{
     etcdserverpb::{
         Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
-        MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
+        MemberPromoteRequest, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
+        MemberUpdateResponse, ResponseHeader,
     },
-    grpc::cluster_client::ClusterClient,
-    grpc_inspect::inspect_client::InspectClient,
-    inspect::{RaftRequest, RaftResponse},
+    inspect::RaftRequest,
 };
 use quorate_raft::NodeId;
 use serde::Serialize;
-use tonic::{Code, Request, Response, metadata::MetadataValue};
+use tonic::metadata::MetadataValue;
 
 use super::{approvals, member::MemberJson, member_id, member_wait};
 use crate::{
     args::{bad_arguments, coded},
     client::{
+        cause::Cause,
         channel::Channel,
-        session::{self, CallError, Session},
+        rpc::Call,
+        session::{CallError, Session},
     },
     print::{Answer, Lines, json},
 };
@@ -95,16 +96,14 @@ pub(crate) async fn add(session: &Session, args: &AddArgs) -> Result<(), CliErro
         urls(&args.peer_urls).ok_or_else(|| bad_arguments("member peer urls not provided"))?;
     let (is_learner, is_witness) = (args.learner, args.witness);
     let request = MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness };
-    let answer =
-        approvals::ask(session, async |mut at| at.member_add(request.clone()).await).await?;
+    let answer = approvals::ask(session, Call::of(&request)).await?;
     session.show(&Added { name: name.clone(), answer, hex: session.global.hex })
 }
 
 /// Removes a member.
 pub(crate) async fn remove(session: &Session, args: &RemoveArgs) -> Result<(), CliError> {
     let id = id_of(session, &args.arguments).await?;
-    let remove = async |mut at: ClusterClient<_>| at.member_remove(removal(id, args.force)).await;
-    let answer = approvals::ask(session, remove).await?;
+    let answer: MemberRemoveResponse = approvals::ask(session, removal(id, args.force)).await?;
     session.show(&Changed {
         id,
         what: "removed from",
@@ -114,12 +113,12 @@ pub(crate) async fn remove(session: &Session, args: &RemoveArgs) -> Result<(), C
     })
 }
 
-fn removal(id: u64, is_forced: bool) -> Request<MemberRemoveRequest> {
-    let mut request = Request::new(MemberRemoveRequest { id });
+fn removal(id: u64, is_forced: bool) -> Call {
+    let mut call = Call::of(&MemberRemoveRequest { id });
     if is_forced {
-        request.metadata_mut().insert("quorate-force", MetadataValue::from_static("true"));
+        call.metadata.insert("quorate-force", MetadataValue::from_static("true"));
     }
-    request
+    call
 }
 
 /// Changes a member's peer URLs.
@@ -128,8 +127,7 @@ pub(crate) async fn update(session: &Session, args: &UpdateArgs) -> Result<(), C
     let peer_ur_ls =
         urls(&args.peer_urls).ok_or_else(|| bad_arguments("member peer urls not provided"))?;
     let request = MemberUpdateRequest { id, peer_ur_ls };
-    let update = async |mut at: ClusterClient<_>| at.member_update(request.clone()).await;
-    let answer = approvals::ask(session, update).await?;
+    let answer: MemberUpdateResponse = approvals::ask(session, Call::of(&request)).await?;
     session.show(&Changed {
         id,
         what: "updated in",
@@ -142,8 +140,7 @@ pub(crate) async fn update(session: &Session, args: &UpdateArgs) -> Result<(), C
 /// Promotes a learner.
 pub(crate) async fn promote(session: &Session, args: &IdArgs) -> Result<(), CliError> {
     let id = id_of(session, &args.arguments).await?;
-    let mut client = session::cluster(session.connect().await?);
-    let answer = session.call(client.member_promote(MemberPromoteRequest { id })).await?;
+    let answer = session.unary(&MemberPromoteRequest { id }).await?;
     session.show(&Changed {
         id,
         what: "promoted in",
@@ -158,8 +155,7 @@ pub(crate) async fn promote(session: &Session, args: &IdArgs) -> Result<(), CliE
 pub(crate) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(), CliError> {
     let id = id_of(session, &args.arguments).await?;
     let channel = session.connect().await?;
-    let mut client = session::cluster(channel.clone());
-    let listed = session.call(client.member_list(MemberListRequest { linearizable: true })).await?;
+    let listed = channel.unary(&MemberListRequest { linearizable: true }).await?;
     let (old, others): (Vec<_>, Vec<_>) =
         listed.members.into_iter().partition(|member| member.id == id);
     let Member { name, peer_ur_ls, is_learner, .. } =
@@ -168,18 +164,18 @@ pub(crate) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(),
     if let Some(url) = peer_ur_ls.iter().find(|url| {
         !matches!(url.split_once("://"), Some(("http" | "https" | "unix" | "unixs", _)))
     }) {
-        return Err(bad_arguments(format!("{url} is no peer URL such as http://host:2380")));
+        return Err(bad_arguments(format!("{url} is not a peer URL such as http://host:2380")));
     }
     let taken = |other: &&Member| other.peer_ur_ls.iter().any(|url| peer_ur_ls.contains(url));
     if let Some(other) = others.iter().find(taken) {
         let (other, urls) = (other.id, peer_ur_ls.join(","));
-        return Err(coded(1, format!("member {other:x} is found at {urls}: nothing is changed")));
+        return Err(coded(1, format!("member {other:x} already uses {urls}: nothing is changed")));
     }
-    let is_learner = is_learner && !is_to_vote(session, channel, id).await?;
-    session.call(client.member_remove(removal(id, args.force))).await?;
+    let is_learner = is_learner && !is_to_vote(&channel, id).await?;
+    channel.start::<MemberRemoveResponse>(removal(id, args.force)).await?;
     let is_witness = NodeId(id).is_witness();
     let request = MemberAddRequest { peer_ur_ls, is_learner, is_witness };
-    let added = session.call(client.member_add(request)).await;
+    let added = channel.unary(&request).await;
     let answer = added.map_err(|CallError { text, .. }| {
         coded(1, format!("member {id:x} is removed, and none is added in its place yet: {text}"))
     })?;
@@ -189,19 +185,13 @@ pub(crate) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(),
 }
 
 /// Whether a member that is listed as a learner was added as a voter. etcd has no such learners.
-async fn is_to_vote(session: &Session, channel: Channel, id: u64) -> Result<bool, CallError> {
-    let mut client = InspectClient::new(channel);
-    let call = async {
-        match client.raft(RaftRequest::default()).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                Ok(Response::new(RaftResponse::default()))
-            }
-            answer => answer,
-        }
+async fn is_to_vote(channel: &Channel, id: u64) -> Result<bool, CallError> {
+    let raft = match channel.unary(&RaftRequest::default()).await {
+        Err(error) if error.cause == Cause::Unimplemented => return Ok(false),
+        raft => raft?,
     };
-    let told = session.call(call).await?;
     // It may have been promoted since it was listed.
-    Ok(told.awaiting_vote.contains(&id) || told.voters.contains(&id))
+    Ok(raft.awaiting_vote.contains(&id) || raft.voters.contains(&id))
 }
 
 /// Waits until a member is a voter.

@@ -5,7 +5,7 @@ use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest};
 
 use crate::{
     args::{bad_arguments, no_number},
-    client::session::{self, Session},
+    client::session::Session,
 };
 
 /// Shorter hexadecimal texts, such as `a` or `db1`, are more likely names than ids.
@@ -16,17 +16,14 @@ pub(crate) async fn resolve(session: &Session, text: &str) -> Result<u64, CliErr
     if let Some(id) = hexadecimal(text).filter(|_| text.len() >= ID_DIGITS_MIN) {
         return Ok(id);
     }
-    let mut client = session::cluster(session.connect().await?);
     // A stale list could name a member that was replaced since.
-    let listed = session.call(client.member_list(MemberListRequest { linearizable: true })).await?;
+    let listed = session.unary(&MemberListRequest { linearizable: true }).await?;
     find(&listed.members, text).map_err(bad_arguments)
 }
 
 /// Resolves `text` with a serializable member list, which needs no leader.
 pub(crate) async fn listed(session: &Session, text: &str) -> Result<u64, CliError> {
-    let mut client = session::cluster(session.connect().await?);
-    let listed =
-        session.call(client.member_list(MemberListRequest { linearizable: false })).await?;
+    let listed = session.unary(&MemberListRequest { linearizable: false }).await?;
     find_listed(&listed.members, text).map_err(bad_arguments)
 }
 

@@ -16,12 +16,12 @@ use crate::{
     args::coded,
     client::{
         metrics::Metrics,
-        session::{self, CallError, Session},
+        session::{CallError, Session},
     },
 };
 
 /// The interval between polls of the cluster.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns when the member has started and, if it `must_vote`, votes. A member publishes its name
 /// once it has applied the entry that added it. Elections and restarts meanwhile are waited out.
@@ -43,23 +43,22 @@ pub(crate) async fn run(session: &Session, id: u64, must_vote: bool) -> Result<(
         if let Some((sent_bytes, state_bytes)) = sent(session, &members, id).await {
             progress.set(sent_bytes, state_bytes);
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         match list(session).await {
-            Err(error) if error.may_pass => {}
+            Err(error) if error.is_transient => {}
             listed => members = listed?,
         }
     }
 }
 
 async fn list(session: &Session) -> Result<Vec<Member>, CallError> {
-    let mut client = session::cluster(session.connect().await?);
-    Ok(session.call(client.member_list(MemberListRequest { linearizable: true })).await?.members)
+    Ok(session.unary(&MemberListRequest { linearizable: true }).await?.members)
 }
 
 /// The bytes that the leader has sent to the member, before compression, and the size of the state.
 async fn sent(session: &Session, members: &[Member], id: u64) -> Option<(u64, u64)> {
-    let mut client = session::maintenance(session.connect().await.ok()?);
-    let status = session.call(client.status(StatusRequest {})).await.ok()?;
+    let client = session.connect().await.ok()?;
+    let status = client.unary(&StatusRequest {}).await.ok()?;
     let leader = members.iter().find(|member| member.id == status.leader)?.client_ur_ls.first()?;
     let page =
         Metrics::fetch(session, leader, session.connect_to(leader).await.ok()?).await.ok()?;

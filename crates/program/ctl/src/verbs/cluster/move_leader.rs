@@ -11,7 +11,7 @@ use crate::{
     args::bad_arguments,
     client::{
         channel::Channel,
-        session::{self, CallError, Session},
+        session::{CallError, Session},
     },
     print::{Answer, Lines},
 };
@@ -33,8 +33,7 @@ pub(crate) async fn run(session: &Session, args: &MoveLeaderArgs) -> Result<(), 
     };
     let to = member_id::resolve(session, target).await?;
     let (channel, from) = leader(session).await?;
-    let mut client = session::maintenance(channel);
-    session.call(client.move_leader(MoveLeaderRequest { target_id: to })).await?;
+    channel.unary(&MoveLeaderRequest { target_id: to }).await?;
     session.show(&Moved { from, to })
 }
 
@@ -42,7 +41,7 @@ pub(crate) async fn run(session: &Session, args: &MoveLeaderArgs) -> Result<(), 
 async fn leader(session: &Session) -> Result<(Channel, u64), CliError> {
     let mut problems = Vec::new();
     for endpoint in session.endpoints() {
-        match who_leads(session, &endpoint).await {
+        match member_and_leader(session, &endpoint).await {
             Ok((channel, member, leader)) if member == leader => return Ok((channel, leader)),
             Ok(_) => {}
             Err(error) => problems.push(format!("; no answer: {}", error.text)),
@@ -54,10 +53,12 @@ async fn leader(session: &Session) -> Result<(Channel, u64), CliError> {
 }
 
 /// Connects to an endpoint. Returns the channel, the member's id and its leader's id.
-async fn who_leads(session: &Session, endpoint: &str) -> Result<(Channel, u64, u64), CallError> {
+async fn member_and_leader(
+    session: &Session,
+    endpoint: &str,
+) -> Result<(Channel, u64, u64), CallError> {
     let channel = session.connect_to(endpoint).await?;
-    let mut client = session::maintenance(channel.clone());
-    let status = session.call(client.status(StatusRequest {})).await?;
+    let status = channel.unary(&StatusRequest {}).await?;
     Ok((channel, status.header.unwrap_or_default().member_id, status.leader))
 }
 

@@ -2,9 +2,8 @@
 
 use clap::Subcommand;
 use quorate_cli_common::CliError;
-use quorate_etcd_proto::{
-    grpc_inspect::upgrade_client::UpgradeClient,
-    inspect::{MemberBuild, UpgradeFinalizeRequest, UpgradeResponse, UpgradeStatusRequest},
+use quorate_etcd_proto::inspect::{
+    MemberBuild, UpgradeFinalizeRequest, UpgradeResponse, UpgradeStatusRequest,
 };
 use serde::Serialize;
 use serde_json::json;
@@ -30,11 +29,11 @@ pub(crate) enum UpgradeVerb {
 
 /// Runs a verb of `upgrade`.
 pub(crate) async fn run(session: &Session, verb: UpgradeVerb) -> Result<(), CliError> {
-    let mut client = UpgradeClient::new(session.connect().await?);
+    let client = session.connect().await?;
     let answer = match verb {
-        UpgradeVerb::Status => session.call(client.status(UpgradeStatusRequest {})).await?,
+        UpgradeVerb::Status => client.unary(&UpgradeStatusRequest {}).await?,
         UpgradeVerb::Finalize { level } => {
-            session.call(client.finalize(UpgradeFinalizeRequest { feature_level: level })).await?
+            client.unary(&UpgradeFinalizeRequest { feature_level: level }).await?
         }
     };
     session.show(&Builds(answer))

@@ -22,7 +22,7 @@ use crate::client::session::Session;
 /// The time for which a critical finding must persist. Members that have just started connect and
 /// elect a leader sooner.
 const CRITICAL_AFTER: Duration = Duration::from_secs(3);
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The output of `doctor`.
 #[derive(Debug, Default, Serialize)]
@@ -52,7 +52,7 @@ pub(crate) async fn run(session: &Session, is_full: bool) -> Result<(), CliError
         if !diagnosis.is_critical() || began.elapsed() >= CRITICAL_AFTER {
             break diagnosis;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     let is_critical = diagnosis.is_critical();
     if is_full {
@@ -79,7 +79,8 @@ impl Diagnosis {
             }
             process.health.findings.iter().for_each(|it| this.add(it.clone(), Some(&name)));
             if process.is_codes_only {
-                let what = "Only codes were told, since the caller's permission cannot be checked.";
+                let what =
+                    "Only codes were reported, since the caller's permission cannot be checked.";
                 let remedy = "The process's log has its findings in full.";
                 this.add(
                     NOT_EXAMINED.finding(Severity::Note, what).with_remedy(remedy),

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::{
     client::{
+        cause::Cause,
         health::{self, TimedHealth},
         pd_http::{PdHttp, endpoint_of},
         session::{CallError, Session},
@@ -43,7 +44,7 @@ impl Survey {
         for (answer, endpoint) in all_at_once(asked).await {
             match answer {
                 Ok(timed) => given.push((endpoint, timed)),
-                Err(error) if is_refusal(&error) => return Err(error.into()),
+                Err(error) if error.cause.is_access_denied() => return Err(error.into()),
                 Err(error) => failed.push((endpoint, error)),
             }
         }
@@ -86,7 +87,7 @@ impl Survey {
             self.unanswered.extend(failed.into_iter().map(|(at, error)| (at, error.text)));
             return Ok(());
         }
-        if failed.iter().any(|(_, it)| health::is_older_release(it) || !it.may_pass) {
+        if failed.iter().any(|(_, it)| it.cause == Cause::NoHealthReport || !it.is_transient) {
             return self.ask_adviser(session, None).await;
         }
         let texts: Vec<_> = failed.into_iter().map(|(_, error)| error.text).collect();
@@ -124,7 +125,7 @@ impl Survey {
             async move { (ask_member(&session, &member, via, own).await, member) }
         });
         for (answer, member) in all_at_once(asked).await {
-            let may_be_older = answer.as_ref().is_err_and(health::is_older_release);
+            let may_be_older = answer.as_ref().is_err_and(|it| it.cause == Cause::NoHealthReport);
             if !may_be_older || self.ask_adviser(session, Some(member.id)).await.is_err() {
                 self.note(member.name, answer);
             }
@@ -174,16 +175,10 @@ pub(super) fn is_certificate_expired(error: &str) -> bool {
     error.contains("certificate") && error.contains("expired")
 }
 
-/// Whether the server has judged the user, so that other servers would say the same.
-fn is_refusal(error: &CallError) -> bool {
-    let texts = ["user name is empty", "invalid auth token", "permission denied"];
-    error.is_wrong_password() || texts.iter().any(|text| error.text.ends_with(text))
-}
-
 async fn ask_endpoint(session: &Session, endpoint: &str) -> Answered {
-    match health::report(session, session.connect_to(endpoint).await?, None).await {
+    match health::report(&session.connect_to(endpoint).await?, None).await {
         // Authentication is impossible without a majority, or at a joined store.
-        Err(error) if !is_refusal(&error) && !health::is_older_release(&error) => {
+        Err(error) if !error.cause.is_access_denied() && error.cause != Cause::NoHealthReport => {
             health::codes(session, endpoint).await.map_err(|_| error)
         }
         answer => answer,
@@ -203,9 +198,8 @@ async fn ask_member(
     }
     let mut answer = Err(CallError::unanswered("it has not started".into()));
     if let Some(via) = via {
-        let relayed = async {
-            health::report(session, session.connect_to(&via).await?, Some(member.id)).await
-        };
+        let relayed =
+            async { health::report(&session.connect_to(&via).await?, Some(member.id)).await };
         answer = relayed.await;
     }
     if let (Err(_), Some(own)) = (&answer, own) {
@@ -217,7 +211,7 @@ async fn ask_member(
         }
         let direct = ask_discovered(&session.anonymous(), url, member.id).await;
         // An older release rejects an anonymous caller without revealing that it is older.
-        if direct.is_ok() || answer.as_ref().is_err_and(|it| !health::is_older_release(it)) {
+        if direct.is_ok() || answer.as_ref().is_err_and(|it| it.cause != Cause::NoHealthReport) {
             answer = direct;
         }
     }
@@ -227,7 +221,7 @@ async fn ask_member(
 /// Queries an address that the cluster advertises for `member`.
 async fn ask_discovered(session: &Session, endpoint: &str, member: u64) -> Answered {
     let timed = match ask_endpoint(session, endpoint).await {
-        Err(error) if is_refusal(&error) => health::codes(session, endpoint).await?,
+        Err(error) if error.cause.is_access_denied() => health::codes(session, endpoint).await?,
         answer => answer?,
     };
     if timed.0.member != member {

@@ -14,7 +14,6 @@ use quorate_cli_common::CliError;
 use quorate_etcd_proto::{
     etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RangeResponse},
     grpc_election::election_client::ElectionClient,
-    grpc_lock::lock_client::LockClient,
     v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse},
     v3lockpb::LockRequest,
 };
@@ -24,7 +23,10 @@ use super::lease;
 use crate::{
     Program,
     args::{bad_arguments, bytes, coded},
-    client::session::{self, CallError, RESUME_PAUSE, Session, leader_required},
+    client::{
+        rpc::NO_TIMEOUT,
+        session::{CallError, RESUME_PAUSE, Session, leader_required},
+    },
     print::{Format, Lines},
     signals::StopSignals,
 };
@@ -69,7 +71,7 @@ enum Claim {
 }
 
 /// An acquired lock or leadership.
-struct Turn {
+struct Ownership {
     key: Bytes,
     /// The fencing token, which is greater than that of every earlier holder.
     token: i64,
@@ -115,12 +117,12 @@ pub(crate) async fn elect(session: &Session, args: ElectArgs) -> Result<(), CliE
 
 /// Prints each leader, and fails over between members.
 async fn listen(session: &Session, name: &Bytes) -> CliError {
-    let mut at = 0;
+    let mut attempt = 0;
     loop {
-        match observe(session, name, at).await {
-            Err(Lost::Server(error)) if error.may_pass => at += 1,
-            Err(Lost::Server(error)) => return error.into(),
-            Err(Lost::Reader(failure)) => return failure,
+        match observe(session, name, attempt).await {
+            Err(ObserveError::Server(error)) if error.is_transient => attempt += 1,
+            Err(ObserveError::Server(error)) => return error.into(),
+            Err(ObserveError::Output(failure)) => return failure,
             Ok(()) => {}
         }
         tokio::time::sleep(RESUME_PAUSE).await;
@@ -128,21 +130,21 @@ async fn listen(session: &Session, name: &Bytes) -> CliError {
 }
 
 /// The reason why observing stopped.
-enum Lost {
+enum ObserveError {
     Server(CallError),
-    Reader(CliError),
+    Output(CliError),
 }
 
 /// Prints each leader until the connection to one member fails.
-async fn observe(session: &Session, name: &Bytes, at: usize) -> Result<(), Lost> {
-    let lost = |status| Lost::Server(CallError::from(status));
-    let channel = session.connect_from(at).await.map_err(Lost::Server)?;
+async fn observe(session: &Session, name: &Bytes, attempt: usize) -> Result<(), ObserveError> {
+    let lost = |status| ObserveError::Server(CallError::from(status));
+    let channel = session.connect_from(attempt).await.map_err(ObserveError::Server)?;
     let request = leader_required(LeaderRequest { name: name.clone() });
     let answer = ElectionClient::new(channel).observe(request).await;
     let mut leaders = answer.map_err(lost)?.into_inner();
     while let Some(LeaderResponse { header, kv }) = leaders.message().await.map_err(lost)? {
         let leader = RangeResponse { header, kvs: kv.into_iter().collect(), ..Default::default() };
-        session.show(&leader).map_err(Lost::Reader)?;
+        session.show(&leader).map_err(ObserveError::Output)?;
     }
     Ok(())
 }
@@ -155,46 +157,42 @@ async fn hold(
     command: &[OsString],
 ) -> Result<(), CliError> {
     let mut stop = StopSignals::listen()?;
-    let grant = async {
-        let mut client = session::lease(session.connect().await?);
-        Ok(session.call(client.lease_grant(LeaseGrantRequest { ttl, id: 0 })).await?.id)
-    };
+    let grant = async { Ok(session.unary(&LeaseGrantRequest { ttl, id: 0 }).await?.id) };
     let lease = stop.cancels(grant).await?;
-    let use_turn = async {
-        let turn = stop.cancels(claim.wait(session, lease)).await?;
+    let acquire_and_hold = async {
+        let ownership = stop.cancels(claim.wait(session, lease)).await?;
         if let [program, arguments @ ..] = command {
-            return run(program, arguments, &turn, &mut stop).await;
+            return run(program, arguments, &ownership, &mut stop).await;
         }
-        claim.show(session, &turn)?;
+        claim.show(session, &ownership)?;
         stop.asked().await;
         Ok(())
     };
     let outcome = tokio::select! {
-        outcome = Box::pin(use_turn) => outcome,
+        outcome = Box::pin(acquire_and_hold) => outcome,
         lost = lease::keep(session, lease) => Err(lost),
     };
     // Reconnect, since the granting member may be gone. If this fails too, the lease expires.
     if let Ok(channel) = session.connect().await {
-        let mut client = session::lease(channel);
-        let _ = session.call(client.lease_revoke(LeaseRevokeRequest { id: lease })).await;
+        let _ = channel.unary(&LeaseRevokeRequest { id: lease }).await;
     }
     outcome
 }
 
 impl Claim {
-    async fn wait(&self, session: &Session, lease: i64) -> Result<Turn, CliError> {
-        let mut at = 0;
+    async fn wait(&self, session: &Session, lease: i64) -> Result<Ownership, CliError> {
+        let mut attempt = 0;
         let read = loop {
-            match self.ask(session, lease, at).await {
+            match self.ask(session, lease, attempt).await {
                 Ok(read) => break read,
                 // The queue of waiters is replicated, so another member can continue the wait.
-                Err(error) if error.may_pass => tokio::time::sleep(RESUME_PAUSE).await,
+                Err(error) if error.is_transient => tokio::time::sleep(RESUME_PAUSE).await,
                 Err(error) => return Err(error.into()),
             }
-            at += 1;
+            attempt += 1;
         };
         let pair = read.kvs.first().ok_or_else(|| coded(1, "lock lost on init"))?;
-        Ok(Turn { key: pair.key.clone(), token: pair.create_revision, read })
+        Ok(Ownership { key: pair.key.clone(), token: pair.create_revision, read })
     }
 
     /// Waits at one member, then reads the key, since etcd's lock service does not return its
@@ -203,36 +201,36 @@ impl Claim {
         &self,
         session: &Session,
         lease: i64,
-        at: usize,
+        attempt: usize,
     ) -> Result<RangeResponse, CallError> {
-        let channel = session.connect_from(at).await?;
+        let channel = session.connect_from(attempt).await?;
         let key = match self {
             Self::Lock { name } => {
                 let request = LockRequest { name: name.clone(), lease };
-                LockClient::new(channel.clone()).lock(request).await?.into_inner().key
+                channel.unary_within(NO_TIMEOUT, &request).await?.key
             }
             Self::Leadership { name, proposal } => {
                 let request =
                     CampaignRequest { name: name.clone(), lease, value: proposal.clone() };
-                let answer = ElectionClient::new(channel.clone()).campaign(request).await?;
-                answer.into_inner().leader.unwrap_or_default().key
+                let answer = channel.unary_within(NO_TIMEOUT, &request).await?;
+                answer.leader.unwrap_or_default().key
             }
         };
-        session.call(session::kv(channel).range(RangeRequest { key, ..Default::default() })).await
+        channel.unary(&RangeRequest { key, ..Default::default() }).await
     }
 
     /// Prints the key and the fencing token. The other formats have the token as the key's create
     /// revision.
-    fn show(&self, session: &Session, turn: &Turn) -> Result<(), CliError> {
+    fn show(&self, session: &Session, ownership: &Ownership) -> Result<(), CliError> {
         if session.program == Program::Etcdctl || session.format != Format::Simple {
-            return session.show(&turn.read);
+            return session.show(&ownership.read);
         }
         let mut out = Lines::new(session.global.hex);
-        out.bytes(&turn.key);
+        out.bytes(&ownership.key);
         if let Self::Leadership { proposal, .. } = self {
             out.bytes(proposal);
         }
-        out.line(turn.token);
+        out.line(ownership.token);
         Ok(out.flush()?)
     }
 }
@@ -242,14 +240,14 @@ impl Claim {
 async fn run(
     program: &OsString,
     arguments: &[OsString],
-    turn: &Turn,
+    ownership: &Ownership,
     stop: &mut StopSignals,
 ) -> Result<(), CliError> {
     let mut child = Command::new(program)
         .args(arguments)
-        .env("ETCD_LOCK_KEY", OsString::from_vec(turn.key.to_vec()))
-        .env("ETCD_LOCK_REV", turn.read.header.unwrap_or_default().revision.to_string())
-        .env("QUORATE_FENCING_TOKEN", turn.token.to_string())
+        .env("ETCD_LOCK_KEY", OsString::from_vec(ownership.key.to_vec()))
+        .env("ETCD_LOCK_REV", ownership.read.header.unwrap_or_default().revision.to_string())
+        .env("QUORATE_FENCING_TOKEN", ownership.token.to_string())
         .spawn()
         .map_err(|error| coded(1, format!("run {}: {error}", program.display())))?;
     let mut running = Running(Some(Pid::from_child(&child)));

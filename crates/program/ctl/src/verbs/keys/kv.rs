@@ -24,7 +24,8 @@ use crate::{
     args::{bad_arguments, bytes, coded, lease_id, no_end, no_more, no_number, prefix_end},
     client::{
         channel::Channel,
-        session::{self, CallError, Session, within},
+        rpc::NO_TIMEOUT,
+        session::{self, Session, within},
     },
     exit,
     print::{Answer, Format, Lines, json},
@@ -297,8 +298,7 @@ pub(crate) async fn put(session: &Session, args: PutArgs) -> Result<(), CliError
         let mut input = Vec::new();
         io::stdin().lock().read_to_end(&mut input).map(|_| input)
     })?;
-    let mut client = session::kv(session.connect().await?);
-    session.show(&session.call(client.put(request)).await?)
+    session.show(&session.unary(&request).await?)
 }
 
 /// Gets keys.
@@ -313,7 +313,7 @@ pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliE
         let client = session::kv(session.connect().await?);
         within(session.global.command_timeout, streamed(client, request)).await?
     } else {
-        session.call(session::kv(session.connect().await?).range(request)).await?
+        session.unary(&request).await?
     };
     if print_value_only {
         let mut out = Lines::new(session.global.hex);
@@ -353,8 +353,7 @@ pub(crate) async fn del(session: &Session, args: DelArgs) -> Result<(), CliError
         ));
         tokio::time::sleep(DELETE_PAUSE).await;
     }
-    let mut client = session::kv(session.connect().await?);
-    session.show(&session.call(client.delete_range(request)).await?)
+    session.show(&session.unary(&request).await?)
 }
 
 /// Compacts the history.
@@ -364,13 +363,12 @@ pub(crate) async fn compaction(session: &Session, args: CompactionArgs) -> Resul
     };
     let revision =
         revision.parse().map_err(|_| coded(1, no_number("ParseInt", revision, "a revision")))?;
-    let mut client = session::kv(session.connect().await?);
     let request = CompactionRequest { revision, physical: args.physical };
     if args.physical {
         // A physical compaction can take arbitrarily long.
-        client.compact(request).await.map_err(CallError::from)?;
+        session.connect().await?.unary_within(NO_TIMEOUT, &request).await?;
     } else {
-        session.call(client.compact(request)).await?;
+        session.unary(&request).await?;
     }
     Ok(output::line(format_args!("compacted revision {revision}"))?)
 }

@@ -84,10 +84,10 @@ async fn grant(session: &Session, arguments: Vec<String>) -> Result<(), CliError
             no_number("ParseInt", ttl, "a whole number of seconds")
         ))
     })?;
-    let mut client = session::lease(session.connect().await?);
+    let client = session.connect().await?;
     let request = LeaseGrantRequest { ttl, id: 0 };
-    let answer = session
-        .call(client.lease_grant(request))
+    let answer = client
+        .unary(&request)
         .await
         .map_err(|error| coded(1, format!("failed to grant lease ({})", error.text)))?;
     session.show(&answer)
@@ -96,9 +96,9 @@ async fn grant(session: &Session, arguments: Vec<String>) -> Result<(), CliError
 async fn revoke(session: &Session, arguments: Vec<String>) -> Result<(), CliError> {
     let [id] = &exactly(arguments, "lease revoke command needs 1 argument")?;
     let id = lease_id(id, "lease ID arg")?;
-    let mut client = session::lease(session.connect().await?);
-    let answer = session
-        .call(client.lease_revoke(LeaseRevokeRequest { id }))
+    let client = session.connect().await?;
+    let answer = client
+        .unary(&LeaseRevokeRequest { id })
         .await
         .map_err(|error| coded(1, format!("failed to revoke lease ({})", error.text)))?;
     session.show(&Done { text: format!("lease {id:016x} revoked"), header: answer.header })
@@ -108,15 +108,13 @@ async fn time_to_live(session: &Session, args: &TimeToLiveArgs) -> Result<(), Cl
     let [id] =
         &exactly(args.arguments.clone(), "lease timetolive command needs lease ID as argument")?;
     let id = lease_id(id, "lease ID arg")?;
-    let mut client = session::lease(session.connect().await?);
     let request = LeaseTimeToLiveRequest { id, keys: args.keys };
-    let answer = session.call(client.lease_time_to_live(request)).await?;
+    let answer = session.unary(&request).await?;
     session.show(&TimeToLive { answer, keys: args.keys })
 }
 
 async fn list(session: &Session) -> Result<(), CliError> {
-    let mut client = session::lease(session.connect().await?);
-    session.show(&session.call(client.lease_leases(LeaseLeasesRequest {})).await?)
+    session.show(&session.unary(&LeaseLeasesRequest {}).await?)
 }
 
 /// Keeps renewing a lease at any endpoint that responds. Fails once no renewal has succeeded for a
@@ -133,7 +131,7 @@ async fn keep_alive(session: &Session, args: &KeepAliveArgs) -> Result<(), CliEr
                 if args.once {
                     return Ok(());
                 }
-                tokio::time::sleep(keeper.third()).await;
+                tokio::time::sleep(keeper.renewal_interval()).await;
             }
             Err(_) if keeper.may_try_again(session) => tokio::time::sleep(RESUME_PAUSE).await,
             Err(error) => return Err(keeper.lost(error)),
@@ -151,12 +149,12 @@ pub(crate) async fn keep(session: &Session, id: i64) -> CliError {
             .map_or(Duration::MAX, |(since, ttl)| ttl.saturating_sub(since.elapsed()));
         let renewed = tokio::time::timeout(left, keeper.renew(session)).await;
         let renewed = renewed
-            .unwrap_or_else(|_| Err(CallError::unanswered("nobody answered in time".into())));
+            .unwrap_or_else(|_| Err(CallError::unanswered("no endpoint responded in time".into())));
         match renewed {
             Ok(answer) if answer.ttl <= 0 => {
                 return coded(1, format!("lease {id:016x} expired or was revoked"));
             }
-            Ok(_) => tokio::time::sleep(keeper.third()).await,
+            Ok(_) => tokio::time::sleep(keeper.renewal_interval()).await,
             Err(_) if keeper.may_try_again(session) => tokio::time::sleep(RESUME_PAUSE).await,
             Err(error) => return keeper.lost(error),
         }
@@ -171,41 +169,44 @@ struct Keeper {
     id: i64,
     stream: Option<KeepAliveStream>,
     /// The number of failures, which selects the endpoint to try first.
-    turn: usize,
+    failures: usize,
     /// The send time and TTL of the last acknowledged renewal.
     renewed: Option<(Instant, Duration)>,
 }
 
 impl Keeper {
     fn new(id: i64) -> Self {
-        Self { id, stream: None, turn: 0, renewed: None }
+        Self { id, stream: None, failures: 0, renewed: None }
     }
 
     /// Renews once, on the open stream or on one to the next endpoint.
     async fn renew(&mut self, session: &Session) -> Result<LeaseKeepAliveResponse, CallError> {
         let began = Instant::now();
-        let answer = self.ask(session).await;
+        let answer = self.send_renewal(session).await;
         match &answer {
             Ok(answer) => {
                 let ttl = Duration::from_secs(answer.ttl.max(0).unsigned_abs());
                 self.renewed = Some((began, ttl));
             }
-            Err(_) => self.turn = self.turn.wrapping_add(1),
+            Err(_) => self.failures = self.failures.wrapping_add(1),
         }
         answer
     }
 
-    async fn ask(&mut self, session: &Session) -> Result<LeaseKeepAliveResponse, CallError> {
-        let patience = self.patience(session);
+    async fn send_renewal(
+        &mut self,
+        session: &Session,
+    ) -> Result<LeaseKeepAliveResponse, CallError> {
+        let timeout = self.timeout(session);
         let (sender, mut answers) = match self.stream.take() {
             // If the stream is broken, the next read reports it.
             Some((sender, answers)) => {
                 let _ = sender.send(LeaseKeepAliveRequest { id: self.id }).await;
                 (sender, answers)
             }
-            None => self.open(session, patience).await?,
+            None => self.open(session, timeout).await?,
         };
-        let answer = within(patience, answers.message()).await?;
+        let answer = within(timeout, answers.message()).await?;
         let answer =
             answer.ok_or_else(|| CallError::unanswered("the server ended the stream".into()))?;
         self.stream = Some((sender, answers));
@@ -217,24 +218,24 @@ impl Keeper {
     async fn open(
         &self,
         session: &Session,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<KeepAliveStream, CallError> {
-        let mut client = session::lease(session.connect_from(self.turn).await?);
+        let mut client = session::lease(session.connect_from(self.failures).await?);
         let (sender, requests) = mpsc::channel(1);
         // The channel has room for it.
         let _ = sender.send(LeaseKeepAliveRequest { id: self.id }).await;
         let requests = leader_required(ReceiverStream::new(requests));
-        let answers = within(patience, client.lease_keep_alive(requests)).await?;
+        let answers = within(timeout, client.lease_keep_alive(requests)).await?;
         Ok((sender, answers.into_inner()))
     }
 
     /// The timeout of one attempt, which leaves time for two more before the lease expires.
-    fn patience(&self, session: &Session) -> Duration {
+    fn timeout(&self, session: &Session) -> Duration {
         let limit = session.global.command_timeout;
-        self.renewed.map_or(limit, |_| limit.min(self.third()))
+        self.renewed.map_or(limit, |_| limit.min(self.renewal_interval()))
     }
 
-    fn third(&self) -> Duration {
+    fn renewal_interval(&self) -> Duration {
         self.renewed.map_or(Duration::ZERO, |(_, ttl)| ttl / 3)
     }
 
@@ -242,7 +243,7 @@ impl Keeper {
     /// lease expires.
     fn may_try_again(&self, session: &Session) -> bool {
         match self.renewed {
-            None => self.turn < session.endpoints().len(),
+            None => self.failures < session.endpoints().len(),
             Some((since, ttl)) => since.elapsed() < ttl,
         }
     }
@@ -253,7 +254,7 @@ impl Keeper {
         coded(
             1,
             format!(
-                "lease {id:016x} was not renewed for its {ttl} s and has ended, unless somebody else renews it: {}",
+                "lease {id:016x} was not renewed for its {ttl} s and has ended, unless another client renews it: {}",
                 error.text
             ),
         )

@@ -13,7 +13,6 @@ use quorate_etcd_proto::{
         DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
         WatchResponse, request_op::Request,
     },
-    grpc::kv_client::KvClient,
     mvccpb::{Event, KeyValue, event::EventType},
 };
 use tokio::sync::mpsc;
@@ -23,7 +22,8 @@ use crate::{
     args::{Global, bad_arguments, bytes, exactly, prefix_range},
     client::{
         channel::Channel,
-        session::{self, CallError, Session},
+        rpc::NO_TIMEOUT,
+        session::{CallError, Session},
     },
 };
 
@@ -112,7 +112,7 @@ pub(crate) async fn run(source: &Session, args: MirrorArgs) -> Result<(), CliErr
         prefix: bytes(args.prefix.clone()),
         new_prefix: args.new_prefix()?,
         txn_ops_max: NonZeroUsize::new(args.max_txn_ops).unwrap_or(NonZeroUsize::MAX),
-        destination: session::kv(args.destination(source)?.connect().await?),
+        destination: args.destination(source)?.connect().await?,
         copied: Cell::new(0),
     };
     tokio::try_join!(mirror.copy(source, start_revision), mirror.report()).map(drop)
@@ -122,7 +122,7 @@ struct Mirror {
     prefix: Bytes,
     new_prefix: Bytes,
     txn_ops_max: NonZeroUsize,
-    destination: KvClient<Channel>,
+    destination: Channel,
     copied: Cell<usize>,
 }
 
@@ -140,12 +140,12 @@ impl Mirror {
 
     /// Copies all keys, and returns the revision at which they were read.
     async fn copy_keys(&self, source: &Session) -> Result<i64, CallError> {
-        let mut client = session::kv(source.connect().await?);
+        let client = source.connect().await?;
         let (key, range_end) = prefix_range(&self.prefix);
         let mut request =
             RangeRequest { key, range_end, limit: MIRROR_PAGE_KEYS_MAX, ..Default::default() };
         loop {
-            let page = client.range(request.clone()).await?.into_inner();
+            let page = client.unary_within(NO_TIMEOUT, &request).await?;
             if request.revision == 0 {
                 request.revision = page.header.unwrap_or_default().revision;
             }
@@ -188,7 +188,9 @@ impl Mirror {
 
     async fn write(&self, success: Vec<RequestOp>) -> Result<(), CallError> {
         let count = success.len();
-        self.destination.clone().txn(TxnRequest { success, ..Default::default() }).await?;
+        self.destination
+            .unary_within(NO_TIMEOUT, &TxnRequest { success, ..Default::default() })
+            .await?;
         self.copied.update(|copied| copied + count);
         Ok(())
     }

@@ -12,7 +12,7 @@ use quorate_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use crate::{
     args::{bad_arguments, coded},
-    client::session::{self, CallError, Session},
+    client::session::{CallError, Session},
 };
 
 /// The response to `request`, if enough endpoints agree on it.
@@ -30,17 +30,17 @@ pub(super) async fn range(
     if endpoints.len() < 4 {
         return Err(bad_arguments("--verify needs one of --endpoints for each member, at least 4"));
     }
-    let liars = (endpoints.len() - 1) / 3;
-    let mut poll = Poll::take(session, &endpoints, &request, liars).await;
-    if let Some(revision) = poll.safe_revision(liars)
+    let faulty_max = (endpoints.len() - 1) / 3;
+    let mut poll = Poll::take(session, &endpoints, &request, faulty_max).await;
+    if let Some(revision) = poll.safe_revision(faulty_max)
         && request.revision <= 0
-        && poll.agreed(liars).is_none()
+        && poll.agreed(faulty_max).is_none()
     {
         request.revision = revision;
-        poll = Poll::take(session, &endpoints, &request, liars).await;
+        poll = Poll::take(session, &endpoints, &request, faulty_max).await;
     }
-    let Some(agreed) = poll.agreed(liars) else {
-        return Err(coded(1, poll.disagreement(liars)));
+    let Some(agreed) = poll.agreed(faulty_max) else {
+        return Err(coded(1, poll.disagreement(faulty_max)));
     };
     let (alike, others): (Vec<_>, Vec<_>) =
         poll.answers.iter().partition(|(_, answer)| is_alike(answer, agreed));
@@ -73,42 +73,42 @@ impl Poll {
         session: &Session,
         endpoints: &[String],
         request: &RangeRequest,
-        liars: usize,
+        faulty_max: usize,
     ) -> Self {
         let mut poll = Self::default();
         for endpoint in endpoints {
             let ask = async {
-                let mut client = session::kv(session.connect_to(endpoint).await?);
-                session.call(client.range(request.clone())).await
+                let client = session.connect_to(endpoint).await?;
+                client.unary(request).await
             };
             match ask.await {
                 Ok(answer) => poll.answers.push((endpoint.clone(), answer)),
                 Err(CallError { text, .. }) => poll.failures.push(format!("{endpoint}: {text}")),
             }
-            if poll.agreed(liars).is_some() {
+            if poll.agreed(faulty_max).is_some() {
                 break;
             }
         }
         poll
     }
 
-    /// An answer that more than `liars` different members have given.
-    fn agreed(&self, liars: usize) -> Option<&RangeResponse> {
+    /// An answer that more than `faulty_max` different members have given.
+    fn agreed(&self, faulty_max: usize) -> Option<&RangeResponse> {
         let answers = || self.answers.iter().map(|(_, answer)| answer);
         answers().find(|answer| {
             let alike = answers().filter(|other| is_alike(answer, other));
             let members = alike.filter_map(|other| Some(other.header?.member_id));
-            members.collect::<BTreeSet<_>>().len() > liars
+            members.collect::<BTreeSet<_>>().len() > faulty_max
         })
     }
 
     /// The error text when too few members agree. Several responses of one member count once.
-    fn disagreement(&self, liars: usize) -> String {
+    fn disagreement(&self, faulty_max: usize) -> String {
         let mut members = BTreeMap::<u64, Vec<&str>>::new();
         for (endpoint, answer) in &self.answers {
             members.entry(answer.header.map_or(0, |it| it.member_id)).or_default().push(endpoint);
         }
-        let (needed, answered) = (liars + 1, members.len());
+        let (needed, answered) = (faulty_max + 1, members.len());
         let head = format!(
             "not verified: {needed} members must agree; of {answered} that answered, too few do"
         );
@@ -120,11 +120,11 @@ impl Poll {
         parts.join("; ")
     }
 
-    fn safe_revision(&self, liars: usize) -> Option<i64> {
+    fn safe_revision(&self, faulty_max: usize) -> Option<i64> {
         let revision = |(_, answer): &(_, RangeResponse)| answer.header.map_or(0, |it| it.revision);
         let mut revisions: Vec<_> = self.answers.iter().map(revision).collect();
         revisions.sort_unstable();
-        revisions.into_iter().nth_back(liars).filter(|_| self.answers.len() > 2 * liars)
+        revisions.into_iter().nth_back(faulty_max).filter(|_| self.answers.len() > 2 * faulty_max)
     }
 }
 
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_one_member_are_told_as_one() {
+    fn addresses_of_one_member_count_once() {
         let mut poll = poll(&[(10, 9, 7), (10, 9, 7), (11, 9, 8)]);
         poll.answers.iter_mut().zip(["a", "alias", "b"]).for_each(|(it, name)| it.0 = name.into());
         assert_eq!(one_for_each_member(&poll.answers.iter().collect::<Vec<_>>()), "a, b");

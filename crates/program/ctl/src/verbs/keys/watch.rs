@@ -75,16 +75,16 @@ pub(crate) async fn run(session: &Session, args: WatchArgs) -> Result<(), CliErr
         return interactive(&Arc::new(session.clone())).await;
     }
     let request = request(args.arguments, &args.options)?;
-    Watch::new(request, Reader::User { exec: args.exec }).run(session).await
+    Watch::new(request, Consumer::User { exec: args.exec }).run(session).await
 }
 
-/// Sends all events to `reader`, until the server ends the watch.
+/// Sends all events to `consumer`, until the server ends the watch.
 pub(crate) async fn follow(
     session: &Session,
     request: WatchCreateRequest,
-    reader: mpsc::Sender<WatchResponse>,
+    consumer: mpsc::Sender<WatchResponse>,
 ) -> Result<(), CliError> {
-    Watch::new(request, Reader::Command(reader)).run(session).await
+    Watch::new(request, Consumer::Command(consumer)).run(session).await
 }
 
 /// Key and end, which come from the arguments or from the environment.
@@ -140,9 +140,9 @@ async fn interactive(session: &Arc<Session>) -> Result<(), CliError> {
         };
         match line_watch(&line)? {
             Line::Watch(mut watch) => {
-                let (ask, asks) = mpsc::channel(1);
-                watches.push(ask);
-                watch.asks = Some(asks);
+                let (sender, requests) = mpsc::channel(1);
+                watches.push(sender);
+                watch.progress_requests = Some(requests);
                 let (session, failures) = (Arc::clone(session), failures.clone());
                 tokio::spawn(async move {
                     if let Err(failure) = watch.run(&session).await {
@@ -152,9 +152,9 @@ async fn interactive(session: &Arc<Session>) -> Result<(), CliError> {
                 });
             }
             Line::Progress => {
-                for ask in &watches {
+                for watch in &watches {
                     // A full channel already holds a request.
-                    let _ = ask.try_send(());
+                    let _ = watch.try_send(());
                 }
             }
             Line::Invalid(why) => {
@@ -185,7 +185,7 @@ fn line_watch(line: &[u8]) -> Result<Line, CliError> {
     let LineArgs { watch } = syntax::parse(syntax::grammar::<LineArgs>(), words.collect())
         .map_err(|error| bad_arguments(error.to_string()))?;
     match request(watch.arguments, &watch.options) {
-        Ok(request) => Ok(Line::Watch(Watch::new(request, Reader::User { exec: watch.exec }))),
+        Ok(request) => Ok(Line::Watch(Watch::new(request, Consumer::User { exec: watch.exec }))),
         Err(CliError::Coded(_, why)) => Ok(Line::Invalid(why)),
         Err(failure) => Err(failure),
     }
@@ -236,7 +236,7 @@ impl Position {
 }
 
 /// The consumer of a watch's events.
-enum Reader {
+enum Consumer {
     /// Prints the events, and runs `exec` for each.
     User { exec: Vec<OsString> },
     /// Another verb, such as `make-mirror`.
@@ -247,20 +247,20 @@ enum Reader {
 struct Watch {
     request: WatchCreateRequest,
     position: Position,
-    reader: Reader,
+    consumer: Consumer,
     /// Progress requests from interactive mode.
-    asks: Option<mpsc::Receiver<()>>,
+    progress_requests: Option<mpsc::Receiver<()>>,
 }
 
 impl Watch {
-    fn new(request: WatchCreateRequest, reader: Reader) -> Self {
+    fn new(request: WatchCreateRequest, consumer: Consumer) -> Self {
         let position = Position { created: false, next_revision: request.start_revision };
-        Self { request, position, reader, asks: None }
+        Self { request, position, consumer, progress_requests: None }
     }
 
     async fn run(mut self, session: &Session) -> Result<(), CliError> {
-        for turn in 0.. {
-            let broken = match session.connect_from(turn).await {
+        for attempt in 0.. {
+            let broken = match session.connect_from(attempt).await {
                 Ok(channel) => self.stream(session, channel).await?,
                 // The watch was never created, so there is nothing to resume.
                 Err(error) if !self.position.created => return Err(error.into()),
@@ -270,7 +270,7 @@ impl Watch {
                 // The password was changed, so every endpoint will reject it.
                 return Err(broken.into());
             }
-            if !self.position.created && turn + 1 >= session.endpoints().len() {
+            if !self.position.created && attempt + 1 >= session.endpoints().len() {
                 return Err(broken.into());
             }
             tokio::time::sleep(RESUME_PAUSE).await;
@@ -284,7 +284,7 @@ impl Watch {
         let start_revision = self.position.next_revision;
         let create = WatchCreateRequest { start_revision, ..self.request.clone() };
         // The channel has room for it.
-        let _ = requests.send(ask(RequestUnion::CreateRequest(create))).await;
+        let _ = requests.send(watch_request(RequestUnion::CreateRequest(create))).await;
         let outgoing = leader_required(ReceiverStream::new(outgoing));
         let opening = async {
             let mut answers = session::watch(channel).watch(outgoing).await?.into_inner();
@@ -314,10 +314,10 @@ impl Watch {
         loop {
             tokio::select! {
                 answer = answers.message() => return answer,
-                () = asked(&mut self.asks) => {
+                () = progress_requested(&mut self.progress_requests) => {
                     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
                     // If the stream is broken, the next read reports it.
-                    let _ = requests.send(ask(progress)).await;
+                    let _ = requests.send(watch_request(progress)).await;
                 }
             }
         }
@@ -330,7 +330,7 @@ impl Watch {
             } else {
                 &answer.cancel_reason
             };
-            if let Reader::Command(_) = self.reader {
+            if let Consumer::Command(_) = self.consumer {
                 return Err(coded(1, reason));
             }
             output::complain(format_args!("watch was canceled ({reason})"));
@@ -341,10 +341,10 @@ impl Watch {
         if answer.created {
             return Ok(());
         }
-        let exec = match &self.reader {
-            Reader::User { exec } => exec,
-            Reader::Command(reader) => {
-                return reader.send(answer).await.map_err(|_| CliError::Silent(1));
+        let exec = match &self.consumer {
+            Consumer::User { exec } => exec,
+            Consumer::Command(consumer) => {
+                return consumer.send(answer).await.map_err(|_| CliError::Silent(1));
             }
         };
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
@@ -359,14 +359,14 @@ impl Watch {
     }
 }
 
-fn ask(union: RequestUnion) -> WatchRequest {
+fn watch_request(union: RequestUnion) -> WatchRequest {
     WatchRequest { request_union: Some(union) }
 }
 
 /// Waits for a progress request. Never returns if none can arrive.
-async fn asked(asks: &mut Option<mpsc::Receiver<()>>) {
-    if let Some(asks) = asks
-        && asks.recv().await.is_some()
+async fn progress_requested(progress_requests: &mut Option<mpsc::Receiver<()>>) {
+    if let Some(progress_requests) = progress_requests
+        && progress_requests.recv().await.is_some()
     {
         return;
     }
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_goes_on_with_the_first_change_that_it_has_not_shown() {
+    fn watch_resumes_at_the_first_unshown_revision() {
         let created = |revision| answer(true, revision, &[]);
         check(0, &[created(7)], 8);
         check(3, &[created(7)], 3);

@@ -9,7 +9,7 @@ use quorate_etcd_proto::etcdserverpb::{
 use serde::Serialize;
 
 use crate::{
-    client::session::{self, Session},
+    client::session::Session,
     print::{Answer, Lines, json},
 };
 
@@ -24,15 +24,15 @@ pub(crate) enum AlarmVerb {
 
 /// Runs a verb of `alarm`.
 pub(crate) async fn run(session: &Session, verb: AlarmVerb) -> Result<(), CliError> {
-    let mut client = session::maintenance(session.connect().await?);
+    let client = session.connect().await?;
     let get = AlarmRequest { action: AlarmAction::Get.into(), ..AlarmRequest::default() };
-    let listed = session.call(client.alarm(get)).await?;
+    let listed = client.unary(&get).await?;
     let AlarmVerb::Disarm = verb else { return session.show(&Alarms(listed)) };
     // As in etcd's client, alarms are disarmed one by one, and the result has no header.
     let mut disarmed = AlarmResponse::default();
     for AlarmMember { member_id, alarm } in listed.alarms {
         let action = AlarmAction::Deactivate.into();
-        let answer = session.call(client.alarm(AlarmRequest { action, member_id, alarm })).await?;
+        let answer = client.unary(&AlarmRequest { action, member_id, alarm }).await?;
         disarmed.alarms.extend(answer.alarms);
     }
     session.show(&Alarms(disarmed))

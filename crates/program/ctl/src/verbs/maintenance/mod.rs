@@ -26,15 +26,16 @@ use crate::{
     Program,
     args::bad_arguments,
     client::{
+        cause::Cause,
         channel::Channel,
         metrics::Metrics,
-        session::{self, CallError, Session},
+        session::{CallError, Session},
     },
     print::{Answer, Lines, json},
 };
 
 /// The interval between polls of a defragmenting member.
-const LOOK_INTERVAL: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// `defrag`
 #[derive(Clone, Copy, Debug, Args)]
@@ -57,7 +58,7 @@ pub(crate) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), Cl
             Ok(()) => output::line(format_args!("Finished defragmenting {member}"))?,
             Err(error) => {
                 output::complain(format_args!("Failed to defragment {member}. ({})", error.text));
-                advise(session, &error.text);
+                advise(session, &error);
                 outcome = Err(CliError::Silent(1));
             }
         }
@@ -66,12 +67,12 @@ pub(crate) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), Cl
 }
 
 /// Prints advice for an error. The usual advice for a timeout is about writes, so it is replaced.
-fn advise(session: &Session, error: &str) {
-    if !error.contains("deadline exceeded") {
-        output::advise(error);
+fn advise(session: &Session, error: &CallError) {
+    if error.cause != Cause::Deadline {
+        output::advise(&error.text);
     } else if session.program == Program::Quorate {
         output::complain(
-            "A member that has begun goes on. To see the end, give a longer --command-timeout, such as 10m.",
+            "A member that has started keeps defragmenting. To wait for it, give a longer --command-timeout, such as 10m.",
         );
     }
 }
@@ -79,10 +80,10 @@ fn advise(session: &Session, error: &str) {
 /// Defragments one endpoint.
 pub(crate) async fn defragment(session: &Session, endpoint: &str) -> Result<(), CallError> {
     let channel = session.connect_to(endpoint).await?;
-    let mut client = session::maintenance(channel.clone());
+
     let progress = ProgressReporter::begin("defragment", ProgressUnit::Bytes, None);
     let outcome = tokio::select! {
-        answer = session.call(client.defragment(DefragmentRequest {})) => answer.map(drop),
+        answer = channel.unary(&DefragmentRequest {}) => answer.map(drop),
         never = follow(session, endpoint, &channel, &progress), if progress.is_shown() => match never {},
     };
     progress.end(outcome)
@@ -96,7 +97,7 @@ async fn follow(
     progress: &ProgressReporter,
 ) -> Infallible {
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let page = Metrics::fetch(session, endpoint, channel.clone()).await.unwrap_or_default();
         let copied_bytes = page.count("quorate_defrag_copied_bytes", "");
         let in_use_bytes = page.count("etcd_mvcc_db_total_size_in_use_in_bytes", "");
@@ -142,9 +143,8 @@ pub(crate) async fn downgrade(session: &Session, verb: DowngradeVerb) -> Result<
         DowngradeVerb::Enable(target) => (DowngradeAction::Enable, target.version()?),
         DowngradeVerb::Cancel => (DowngradeAction::Cancel, String::new()),
     };
-    let mut client = session::maintenance(session.connect().await?);
     let request = DowngradeRequest { action: action.into(), version };
-    session.show(&Downgrade { action, answer: session.call(client.downgrade(request)).await? })
+    session.show(&Downgrade { action, answer: session.unary(&request).await? })
 }
 
 struct Downgrade {

@@ -10,11 +10,7 @@ use quorate_etcd_proto::etcdserverpb::{MemberListRequest, RangeRequest, StatusRe
 use quorate_sites::{AccessCount, AdminReply, AdminRequest, PrefixOrder, PrefixShare, SiteChange};
 
 use super::{Finding, SYNC, amount};
-use crate::{
-    args::prefix_range,
-    client::session::{self, Session},
-    verbs::sites,
-};
+use crate::{args::prefix_range, client::session::Session, verbs::sites};
 
 /// The number of keys sampled to estimate a prefix's mean key-value size.
 const SAMPLED_KEYS: i64 = 32;
@@ -123,7 +119,7 @@ async fn size(session: &Session, data: &DataSpec) -> Result<(f64, f64), CliError
         serializable: true,
         ..Default::default()
     };
-    let range = session.call(session::kv(session.connect().await?).range(request)).await?;
+    let range = session.unary(&request).await?;
     let bytes: usize = range.kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
     let mean = bytes.checked_div(range.kvs.len()).unwrap_or(data.prefix.len());
     Ok((amount(range.count.unsigned_abs()), amount(mean as u64)))
@@ -137,10 +133,9 @@ async fn leader_place(session: &Session, topology: &Topology) -> Result<usize, C
         return Ok(*first);
     }
     let channel = session.connect().await?;
-    let status =
-        session.call(session::maintenance(channel.clone()).status(StatusRequest {})).await?;
+    let status = channel.unary(&StatusRequest {}).await?;
     let request = MemberListRequest { linearizable: true };
-    let members = session.call(session::cluster(channel).member_list(request)).await?.members;
+    let members = channel.unary(&request).await?.members;
     let leader = members.iter().find(|member| member.id == status.leader);
     let name = &leader.context("the parent has no leader")?.name;
     let place = name.split('.').next().and_then(|name| topology.place(name));

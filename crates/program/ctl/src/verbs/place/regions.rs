@@ -104,11 +104,11 @@ impl RegionSurvey {
         seconds: f64,
     ) -> anyhow::Result<Vec<Finding<'a>>> {
         let (after, pd) = (self.counts().await?, PdHttp::connect(session).await?);
-        let strangers =
+        let unplaced =
             after.iter().map(|it| it.client).filter(|it| topology.place_of(*it).is_none());
-        let strangers: BTreeSet<IpAddr> = strangers.collect();
-        if let Some(first) = strangers.first() {
-            let count = strangers.len();
+        let unplaced: BTreeSet<IpAddr> = unplaced.collect();
+        if let Some(first) = unplaced.first() {
+            let count = unplaced.len();
             output::complain(format_args!(
                 "{count} clients, such as {first}, are in no place's `networks`, and are left out"
             ));

@@ -11,7 +11,7 @@ use quorate_sites_device::{Device, DeviceRepair, Error};
 
 use crate::{
     args::{bytes, coded},
-    client::session::{self, Session},
+    client::session::Session,
     print::Lines,
 };
 
@@ -73,7 +73,7 @@ fn with_remedy(error: &Error) -> String {
     if matches!(error, Error::Diverged(_)) {
         format!("{error}; --start-over delivers the outbox regardless")
     } else if matches!(error, Error::Damaged(_)) {
-        format!("{error}; `quorate ctl device repair` saves the writes that are whole")
+        format!("{error}; `quorate ctl device repair` saves the intact writes")
     } else {
         error.to_string()
     }
@@ -141,9 +141,9 @@ async fn sync(
     device: &Device,
     mut may_start_over: bool,
 ) -> Result<(), CliError> {
-    let mut kv = session::kv(session.connect().await?);
+    let channel = session.connect().await?;
     while let Some(delivery) = device.next_delivery().map_err(failed)? {
-        let response = session.call(kv.txn(delivery.request.clone())).await?;
+        let response = channel.unary(&delivery.request).await?;
         match device.confirm(&delivery, &response) {
             Err(Error::Diverged(_)) if std::mem::take(&mut may_start_over) => device.start_over(),
             confirmed => confirmed,
@@ -152,7 +152,7 @@ async fn sync(
     }
     let mut next = Some(device.begin_refresh().map_err(failed)?);
     while let Some(page) = next {
-        let response = session.call(kv.range(page.request.clone())).await?;
+        let response = channel.unary(&page.request).await?;
         next = device.refresh(page, &response).map_err(failed)?;
     }
     Ok(())

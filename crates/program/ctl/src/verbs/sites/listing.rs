@@ -67,7 +67,7 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
         let name = text(link.name.as_bytes());
         return Err(coded(
             1,
-            format!("this cluster is the site {name}, and no parent: see `site status`"),
+            format!("this cluster is the site {name}, not a parent: see `site status`"),
         ));
     }
     let row = |site: &SiteRecord| {
@@ -151,7 +151,7 @@ pub(super) fn accesses(reply: &AdminReply) -> Listing {
 pub(super) fn own_status(reply: &AdminReply) -> Result<Listing, CliError> {
     let error = &reply.link_error;
     let link = reply.link.as_ref().ok_or_else(|| match error.as_str() {
-        "" => coded(1, "this cluster is no site: see `site list`"),
+        "" => coded(1, "this cluster is not a site: see `site list`"),
         _ => coded(1, format!("this cluster has not become a site: {}", error.escape_debug())),
     })?;
     let state = |held: &PrefixHolding| {

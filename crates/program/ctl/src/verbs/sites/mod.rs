@@ -10,11 +10,9 @@ use bytes::Bytes;
 use clap::Subcommand;
 use quorate_cli_common::{CliError, flags, output};
 use quorate_sites::{
-    ADMIN_PATH, AdminReply, AdminRequest, GrantOrder, PrefixGrant, PrefixOrder, SiteChange,
-    SiteEnrolment, WriteListing, shown,
+    AdminReply, AdminRequest, GrantOrder, PrefixGrant, PrefixOrder, SiteChange, SiteEnrolment,
+    WriteListing, shown,
 };
-use tonic::{Request, client::Grpc, codegen::http::uri::PathAndQuery};
-use tonic_prost::ProstCodec;
 
 use crate::{
     args::{bytes, coded},
@@ -196,15 +194,7 @@ pub(crate) async fn admin(
     session: &Session,
     request: AdminRequest,
 ) -> Result<AdminReply, CliError> {
-    let channel = session.connect().await?;
-    let limit = channel.answer_bytes_max();
-    let mut grpc = Grpc::new(channel).max_decoding_message_size(limit);
-    let call = async {
-        grpc.ready().await?;
-        let path = PathAndQuery::from_static(ADMIN_PATH);
-        grpc.unary(Request::new(request), path, ProstCodec::default()).await
-    };
-    Ok(session.call(call).await?)
+    Ok(session.unary(&request).await?)
 }
 
 /// Grants a prefix. With `waits`, returns when the site serves it.
@@ -252,7 +242,7 @@ async fn wait(
             return Err(coded(
                 1,
                 format!(
-                    "the order stands, and {prefix} still waits for site {site}: it may be cut off, \
+                    "the change is recorded, but {prefix} still waits for site {site}: it may be cut off, \
                      loading, or have keys with leases there. See `quorate ctl site list`"
                 ),
             ));

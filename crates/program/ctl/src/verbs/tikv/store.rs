@@ -172,10 +172,10 @@ async fn await_retirement(
             ("draining", None) => unhindered_at = Instant::now(),
             ("draining", Some(_)) if unhindered_at.elapsed() < DRAIN_PATIENCE => {}
             ("draining", Some(why)) => bail!(
-                "store {id} still has {replicas} replicas: {why}. The drain goes on when it can; \
+                "store {id} still has {replicas} replicas: {why}. The drain continues when it can; \
                  run this command again to wait for it"
             ),
-            _ => bail!("the drain of store {id} was taken back"),
+            _ => bail!("the drain of store {id} was cancelled"),
         }
         tokio::time::sleep(DRAIN_POLL).await;
         match pd.get(&format!("quorate/stores/{id}/drain")).await {

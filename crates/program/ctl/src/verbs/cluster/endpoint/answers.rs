@@ -23,18 +23,18 @@ pub(super) struct Healths(pub(super) Vec<Health>);
 
 /// An endpoint's response.
 #[derive(Debug)]
-pub(super) struct Asked<T> {
+pub(super) struct EndpointResponse<T> {
     pub(super) endpoint: String,
     pub(super) answer: T,
 }
 
 /// The status of all endpoints.
 #[derive(Debug)]
-pub(super) struct Statuses(pub(super) Vec<Asked<StatusResponse>>);
+pub(super) struct Statuses(pub(super) Vec<EndpointResponse<StatusResponse>>);
 
 /// The hashes of all endpoints.
 #[derive(Debug)]
-pub(super) struct Hashes(pub(super) Vec<Asked<HashKvResponse>>);
+pub(super) struct Hashes(pub(super) Vec<EndpointResponse<HashKvResponse>>);
 
 impl Answer for Healths {
     fn simple(&self, out: &mut Lines) {
@@ -94,7 +94,7 @@ struct HealthJson {
     error: Option<String>,
 }
 
-impl Asked<StatusResponse> {
+impl EndpointResponse<StatusResponse> {
     fn row(&self) -> Vec<String> {
         let status = &self.answer;
         let member = status.header.as_ref().map_or(0, |header| header.member_id);
@@ -142,7 +142,7 @@ impl Answer for Statuses {
     }
 
     fn fields(&self, out: &mut Lines) {
-        for Asked { endpoint, answer } in &self.0 {
+        for EndpointResponse { endpoint, answer } in &self.0 {
             let downgrade = answer.downgrade_info.clone().unwrap_or_default();
             out.header(answer.header.as_ref());
             out.quoted("Version", answer.version.as_bytes());
@@ -164,7 +164,7 @@ impl Answer for Statuses {
     }
 
     fn json(&self) -> impl Serialize {
-        let status = |asked: &Asked<StatusResponse>| StatusJson {
+        let status = |asked: &EndpointResponse<StatusResponse>| StatusJson {
             endpoint: asked.endpoint.clone(),
             status: json::message("etcdserverpb.StatusResponse", &asked.answer),
         };
@@ -190,7 +190,7 @@ impl Answer for Statuses {
             "DOWNGRADE TARGET VERSION",
             "DOWNGRADE ENABLED",
         ];
-        Some(Table::new(&head, self.0.iter().map(Asked::<StatusResponse>::row)))
+        Some(Table::new(&head, self.0.iter().map(EndpointResponse::<StatusResponse>::row)))
     }
 }
 
@@ -207,7 +207,7 @@ impl Answer for Hashes {
     }
 
     fn fields(&self, out: &mut Lines) {
-        for Asked { endpoint, answer } in &self.0 {
+        for EndpointResponse { endpoint, answer } in &self.0 {
             out.header(answer.header.as_ref());
             out.quoted("Endpoint", endpoint.as_bytes());
             out.field("Hash", answer.hash);
@@ -217,7 +217,7 @@ impl Answer for Hashes {
     }
 
     fn json(&self) -> impl Serialize {
-        let hash = |asked: &Asked<HashKvResponse>| HashJson {
+        let hash = |asked: &EndpointResponse<HashKvResponse>| HashJson {
             endpoint: asked.endpoint.clone(),
             hash_kv: json::message("etcdserverpb.HashKVResponse", &asked.answer),
         };
@@ -225,12 +225,12 @@ impl Answer for Hashes {
     }
 
     fn table(&self) -> Option<Table> {
-        let rows = self.0.iter().map(Asked::<HashKvResponse>::row);
+        let rows = self.0.iter().map(EndpointResponse::<HashKvResponse>::row);
         Some(Table::new(&["ENDPOINT", "HASH", "HASH REVISION"], rows))
     }
 }
 
-impl Asked<HashKvResponse> {
+impl EndpointResponse<HashKvResponse> {
     fn row(&self) -> Vec<String> {
         let HashKvResponse { hash, hash_revision, .. } = &self.answer;
         vec![self.endpoint.clone(), hash.to_string(), hash_revision.to_string()]
@@ -251,8 +251,8 @@ mod tests {
 
     use super::*;
 
-    fn from_a<T>(answer: T) -> Vec<Asked<T>> {
-        vec![Asked { endpoint: "a:1".to_owned(), answer }]
+    fn from_a<T>(answer: T) -> Vec<EndpointResponse<T>> {
+        vec![EndpointResponse { endpoint: "a:1".to_owned(), answer }]
     }
 
     #[test]

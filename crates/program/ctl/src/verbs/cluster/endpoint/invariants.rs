@@ -5,7 +5,6 @@
 use quorate_cli_common::{CliError, output};
 use quorate_etcd_proto::{
     etcdserverpb::HashKvRequest,
-    grpc_inspect::inspect_client::InspectClient,
     inspect::{RaftRequest, RaftResponse},
 };
 use quorate_etcd_server::invariants::{
@@ -13,13 +12,13 @@ use quorate_etcd_server::invariants::{
 };
 use quorate_raft::NodeId;
 use serde::Serialize;
-use tonic::{Code, Status};
 
 use crate::{
     args::coded,
     client::{
+        cause::Cause,
         channel::Channel,
-        session::{self, CallError, Session},
+        session::{CallError, Session},
     },
     exit,
     print::{Answer, Lines, Table},
@@ -48,17 +47,17 @@ struct Member {
 /// No member responds, or the endpoints belong to different clusters.
 pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(), CliError> {
     let mut cluster = Survey::default();
-    let mut members = begin(session, endpoints, &mut cluster).await;
+    let mut members = first_round(session, endpoints, &mut cluster).await;
     if members.is_empty() {
         return Err(coded(exit::UNKNOWN, cluster.missing.join("; ")));
     }
-    one_cluster(&members)?;
-    meet_witnesses(session, &mut members, &mut cluster).await;
+    check_same_cluster(&members)?;
+    query_witnesses(&mut members, &mut cluster).await;
     tokio::time::sleep(ASK_AGAIN_AFTER).await;
-    go_on(session, &mut members, &mut cluster).await;
+    second_round(&mut members, &mut cluster).await;
     // Witnesses have no state.
     members.retain(|member| !NodeId(member.id).is_witness());
-    hash(session, &mut members, &mut cluster).await;
+    hash(&mut members, &mut cluster).await;
     let report = Report {
         verdicts: judge(&cluster),
         members: cluster.members.len(),
@@ -76,7 +75,7 @@ pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(),
 }
 
 /// Rejects members of different clusters, whose states cannot be compared.
-fn one_cluster(members: &[Member]) -> Result<(), CliError> {
+fn check_same_cluster(members: &[Member]) -> Result<(), CliError> {
     let cluster = members.first().map(|first| first.cluster);
     let of_another = |member: &&Member| Some(member.cluster) != cluster;
     match members.iter().find(of_another) {
@@ -89,11 +88,15 @@ fn one_cluster(members: &[Member]) -> Result<(), CliError> {
 }
 
 /// Queries every endpoint for the first time. A member with two endpoints counts once.
-async fn begin(session: &Session, endpoints: Vec<String>, cluster: &mut Survey) -> Vec<Member> {
+async fn first_round(
+    session: &Session,
+    endpoints: Vec<String>,
+    cluster: &mut Survey,
+) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
     for endpoint in endpoints {
-        let (member, answer) = match meet(session, &endpoint).await {
-            Ok(met) => met,
+        let (member, answer) = match query_endpoint(session, &endpoint).await {
+            Ok(queried) => queried,
             Err(error) => {
                 cluster.missing.push(error.text);
                 continue;
@@ -109,12 +112,12 @@ async fn begin(session: &Session, endpoints: Vec<String>, cluster: &mut Survey) 
 }
 
 /// Witnesses have no client URLs, so each is queried through the first member that reaches it.
-async fn meet_witnesses(session: &Session, members: &mut Vec<Member>, cluster: &mut Survey) {
+async fn query_witnesses(members: &mut Vec<Member>, cluster: &mut Survey) {
     let direct = members.clone();
     'witnesses: for id in cluster.silent().into_iter().filter(|id| NodeId(*id).is_witness()) {
         let endpoint = format!("witness {id:x}");
         for through in &direct {
-            let Ok(answer) = ask(session, &endpoint, &through.channel, id).await else { continue };
+            let Ok(answer) = raft_state(&endpoint, &through.channel, id).await else { continue };
             let first = RaftReport::from(&answer);
             members.push(Member { endpoint: endpoint.clone(), id, witness: id, ..through.clone() });
             cluster.members.push(Surveyed { id, endpoint, first, second: None });
@@ -124,9 +127,12 @@ async fn meet_witnesses(session: &Session, members: &mut Vec<Member>, cluster: &
     }
 }
 
-async fn meet(session: &Session, endpoint: &str) -> Result<(Member, RaftResponse), CallError> {
+async fn query_endpoint(
+    session: &Session,
+    endpoint: &str,
+) -> Result<(Member, RaftResponse), CallError> {
     let channel = session.connect_to(endpoint).await?;
-    let answer = ask(session, endpoint, &channel, 0).await?;
+    let answer = raft_state(endpoint, &channel, 0).await?;
     let header = answer.header.unwrap_or_default();
     let member = Member {
         endpoint: endpoint.to_owned(),
@@ -140,15 +146,17 @@ async fn meet(session: &Session, endpoint: &str) -> Result<(Member, RaftResponse
 }
 
 /// Fetches one member's Raft state.
-async fn ask(
-    session: &Session,
+async fn raft_state(
     endpoint: &str,
     channel: &Channel,
     witness: u64,
 ) -> Result<RaftResponse, CallError> {
-    let mut client = InspectClient::new(channel.clone());
-    let call = async { client.raft(RaftRequest { witness }).await.map_err(not_ours) };
-    session.call(call).await.map_err(|error| at(endpoint, &error))
+    channel.unary(&RaftRequest { witness }).await.map_err(|mut error| {
+        if error.cause == Cause::Unimplemented {
+            error.text = format!("it is not Quorate, or is an older release ({})", error.text);
+        }
+        at(endpoint, &error)
+    })
 }
 
 /// Prefixes an error with its endpoint.
@@ -156,19 +164,10 @@ fn at(endpoint: &str, error: &CallError) -> CallError {
     CallError::unanswered(format!("endpoint {endpoint}: {}", error.text))
 }
 
-/// etcd does not know the service, and says only that.
-fn not_ours(status: Status) -> Status {
-    if status.code() == Code::Unimplemented {
-        let text = format!("it is not Quorate, or an older one ({})", status.message());
-        return Status::new(Code::Unimplemented, text);
-    }
-    status
-}
-
 /// Queries the members that responded a second time.
-async fn go_on(session: &Session, members: &mut [Member], cluster: &mut Survey) {
+async fn second_round(members: &mut [Member], cluster: &mut Survey) {
     for (member, seen) in members.iter_mut().zip(&mut cluster.members) {
-        match ask(session, &member.endpoint, &member.channel, member.witness).await {
+        match raft_state(&member.endpoint, &member.channel, member.witness).await {
             Ok(answer) => {
                 member.revision = answer.header.unwrap_or_default().revision;
                 seen.second = Some(RaftReport::from(&answer));
@@ -179,13 +178,13 @@ async fn go_on(session: &Session, members: &mut [Member], cluster: &mut Survey) 
 }
 
 /// Fetches each member's hash at a revision that all have reached, with equal compaction revisions.
-async fn hash(session: &Session, members: &mut [Member], cluster: &mut Survey) {
+async fn hash(members: &mut [Member], cluster: &mut Survey) {
     for _ in 0..HASH_TRIES {
         let revision = members.iter().map(|member| member.revision).min().unwrap_or_default();
         cluster.hashes.clear();
         cluster.hashes_missing.clear();
         for member in &mut *members {
-            match hash_of(session, member, revision).await {
+            match hash_of(member, revision).await {
                 Ok(hash) => cluster.hashes.push(hash),
                 Err(error) => cluster.hashes_missing.push(at(&member.endpoint, &error).text),
             }
@@ -198,8 +197,7 @@ async fn hash(session: &Session, members: &mut [Member], cluster: &mut Survey) {
         }
         tokio::time::sleep(ASK_AGAIN_AFTER).await;
         for member in &mut *members {
-            if let Ok(answer) =
-                ask(session, &member.endpoint, &member.channel, member.witness).await
+            if let Ok(answer) = raft_state(&member.endpoint, &member.channel, member.witness).await
             {
                 member.revision = answer.header.unwrap_or_default().revision;
             }
@@ -207,13 +205,8 @@ async fn hash(session: &Session, members: &mut [Member], cluster: &mut Survey) {
     }
 }
 
-async fn hash_of(
-    session: &Session,
-    member: &Member,
-    revision: i64,
-) -> Result<StateHash, CallError> {
-    let mut client = session::maintenance(member.channel.clone());
-    let answer = session.call(client.hash_kv(HashKvRequest { revision })).await?;
+async fn hash_of(member: &Member, revision: i64) -> Result<StateHash, CallError> {
+    let answer = member.channel.unary(&HashKvRequest { revision }).await?;
     Ok(StateHash {
         endpoint: member.endpoint.clone(),
         value: answer.hash,

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate_cli_common::{CliError, go, output};
+use quorate_etcd_api::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, HashKvResponse, MemberListRequest, RangeRequest,
     StatusRequest, StatusResponse, alarm_request::AlarmAction,
@@ -17,10 +18,13 @@ use quorate_etcd_proto::etcdserverpb::{
 
 use crate::{
     args::coded,
-    client::session::{self, CallError, Session},
+    client::{
+        cause::Cause,
+        session::{CallError, Session},
+    },
     exit,
 };
-use answers::{Asked, Hashes, Health, Healths, Statuses};
+use answers::{EndpointResponse, Hashes, Health, Healths, Statuses};
 
 /// `endpoint`
 #[derive(Clone, Debug, Args)]
@@ -60,13 +64,13 @@ struct HashKvArgs {
 /// Runs a verb of `endpoint`.
 pub(crate) async fn run(session: &Session, args: EndpointArgs) -> Result<(), CliError> {
     // Diagnostics matter most when there is no leader, and a linearizable list needs one.
-    let judges = matches!(
+    let is_diagnostic = matches!(
         args.verb,
         EndpointVerb::Invariants | EndpointVerb::Network | EndpointVerb::Security
     );
     let endpoints = if args.cluster {
-        let members = members(session, !judges).await;
-        members.map_err(|failure| if judges { unjudged(failure) } else { failure })?
+        let members = members(session, !is_diagnostic).await;
+        members.map_err(|failure| if is_diagnostic { as_unknown(failure) } else { failure })?
     } else {
         session.endpoints()
     };
@@ -81,7 +85,7 @@ pub(crate) async fn run(session: &Session, args: EndpointArgs) -> Result<(), Cli
 }
 
 /// Changes the exit code to "unknown", since 1 would mean that an invariant is broken.
-fn unjudged(failure: CliError) -> CliError {
+fn as_unknown(failure: CliError) -> CliError {
     match failure {
         CliError::Failed(error) => coded(exit::UNKNOWN, format!("{error:#}")),
         CliError::Coded(_, text) => coded(exit::UNKNOWN, text),
@@ -94,9 +98,8 @@ pub(crate) async fn members(
     session: &Session,
     linearizable: bool,
 ) -> Result<Vec<String>, CliError> {
-    let mut client = session::cluster(session.connect().await?);
     let request = MemberListRequest { linearizable };
-    let list = session.call(client.member_list(request)).await?;
+    let list = session.unary(&request).await?;
     Ok(list.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }
 
@@ -123,12 +126,14 @@ async fn check(session: &Session, endpoint: &str) -> Result<(), String> {
         let channel = session.connect_to(endpoint).await?;
         let request = RangeRequest { key: "health".into(), ..RangeRequest::default() };
         // As in etcdctl, "permission denied" counts as healthy.
-        match session.call(session::kv(channel.clone()).range(request)).await {
-            Err(error) if error.text != "etcdserver: permission denied" => return Err(error),
+        match channel.unary(&request).await {
+            Err(error) if error.cause != Cause::Etcd(EtcdError::PermissionDenied) => {
+                return Err(error);
+            }
             _ => {}
         }
         let request = AlarmRequest { action: AlarmAction::Get.into(), ..AlarmRequest::default() };
-        session.call(session::maintenance(channel).alarm(request)).await
+        channel.unary(&request).await
     };
     let alarms = ask.await.map_err(|error: CallError| error.text)?.alarms;
     if alarms.is_empty() {
@@ -143,11 +148,11 @@ async fn check(session: &Session, endpoint: &str) -> Result<(), String> {
 }
 
 async fn status(session: &Session, endpoints: Vec<String>) -> Result<(), CliError> {
-    let mut asked: Vec<Asked<StatusResponse>> = Vec::new();
+    let mut asked: Vec<EndpointResponse<StatusResponse>> = Vec::new();
     let count = endpoints.len();
     for endpoint in endpoints {
         match status_of(session, &endpoint).await {
-            Ok(answer) => asked.push(Asked { endpoint, answer }),
+            Ok(answer) => asked.push(EndpointResponse { endpoint, answer }),
             Err(CallError { text, .. }) => {
                 output::complain(format_args!(
                     "Failed to get the status of endpoint {endpoint} ({text})"
@@ -162,16 +167,16 @@ async fn status(session: &Session, endpoints: Vec<String>) -> Result<(), CliErro
 }
 
 async fn status_of(session: &Session, endpoint: &str) -> Result<StatusResponse, CallError> {
-    let mut client = session::maintenance(session.connect_to(endpoint).await?);
-    session.call(client.status(StatusRequest {})).await
+    let client = session.connect_to(endpoint).await?;
+    client.unary(&StatusRequest {}).await
 }
 
 async fn hash_kv(session: &Session, endpoints: Vec<String>, revision: i64) -> Result<(), CliError> {
-    let mut asked: Vec<Asked<HashKvResponse>> = Vec::new();
+    let mut asked: Vec<EndpointResponse<HashKvResponse>> = Vec::new();
     let mut last_error = None;
     for endpoint in endpoints {
         match hash_of(session, &endpoint, revision).await {
-            Ok(answer) => asked.push(Asked { endpoint, answer }),
+            Ok(answer) => asked.push(EndpointResponse { endpoint, answer }),
             Err(error) => {
                 output::complain(format_args!(
                     "Failed to get the hash of endpoint {endpoint} ({})",
@@ -190,8 +195,8 @@ async fn hash_of(
     endpoint: &str,
     revision: i64,
 ) -> Result<HashKvResponse, CallError> {
-    let mut client = session::maintenance(session.connect_to(endpoint).await?);
-    session.call(client.hash_kv(HashKvRequest { revision })).await
+    let client = session.connect_to(endpoint).await?;
+    client.unary(&HashKvRequest { revision }).await
 }
 
 impl Health {

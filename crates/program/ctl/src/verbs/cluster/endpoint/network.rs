@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use quorate_cli_common::{CliError, go, output};
-use quorate_etcd_proto::{
-    grpc_inspect::inspect_client::InspectClient,
-    inspect::{NetworkRequest, NetworkResponse, PeerLink},
-};
+use quorate_etcd_proto::inspect::{NetworkRequest, NetworkResponse, PeerLink};
 use serde::Serialize;
 
 use crate::{
@@ -40,8 +37,8 @@ pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(),
 }
 
 async fn ask(session: &Session, endpoint: &str) -> Result<NetworkResponse, CallError> {
-    let mut client = InspectClient::new(session.connect_to(endpoint).await?);
-    session.call(client.network(NetworkRequest {})).await
+    let client = session.connect_to(endpoint).await?;
+    client.unary(&NetworkRequest {}).await
 }
 
 /// All reported links. Each direction is its own link.

@@ -41,7 +41,8 @@ async fn ask(session: &Session, endpoint: &str) -> anyhow::Result<Vec<SecuredLin
     let channel = session.connect_to(endpoint).await.map_err(|error| anyhow!(error.text))?;
     let page = Metrics::fetch(session, endpoint, channel).await?;
     let member = page.label("etcd_server_id").filter(|_| page.0.contains(FAMILY));
-    let member = member.context("its metrics do not tell: it is no Quorate, or an older one")?;
+    let member = member
+        .context("its metrics lack this information: it is not Quorate, or is an older release")?;
     let Target { uri, mut connector, .. } = session.target(endpoint).map_err(|it| anyhow!(it))?;
     let stream = tokio::time::timeout(session.global.dial_timeout, connector.call(uri)).await??;
     let [key_exchange, certificate] = stream.inner().algorithms.map(Protection::new);

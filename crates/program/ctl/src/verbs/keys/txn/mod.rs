@@ -28,7 +28,7 @@ use serde::Serialize;
 use super::kv::{DelArgs, GetArgs, PutArgs};
 use crate::{
     args::{coded, syntax},
-    client::session::{self, Session},
+    client::session::Session,
     exit,
     print::{Answer, Lines, json},
 };
@@ -54,8 +54,7 @@ enum Step {
 /// Runs a transaction.
 pub(crate) async fn run(session: &Session, args: &TxnArgs) -> Result<(), CliError> {
     let request = read(&mut BufReader::new(io::stdin().lock()), args.interactive)?;
-    let mut client = session::kv(session.connect().await?);
-    session.show(&session.call(client.txn(request)).await?)
+    session.show(&session.unary(&request).await?)
 }
 
 fn read(input: &mut BufReader<impl Read>, interactive: bool) -> Result<TxnRequest, CliError> {
@@ -184,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_behind_the_third_empty_line_are_refused() {
+    fn requests_after_the_third_empty_line_are_rejected() {
         assert_eq!(read_text("mod(\"a\") > \"0\"\n\n\nput a b\n\ndel a\n\n"), None);
     }
 

@@ -94,7 +94,7 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<OsString>, &'static str> {
         // A shell joins `"a"b` into one word. etcdctl makes two, which turns a key into a range.
         let is_joined = behind.first().is_some_and(|next| !next.is_ascii_whitespace());
         if is_joined && !terminal::stands_in_for_etcd() {
-            return Err("a blank must follow a closing quote");
+            return Err("a space must follow a closing quote");
         }
         words.push(OsString::from_vec(word));
         rest = behind.trim_ascii_start();
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_are_no_comparisons() {
+    fn malformed_comparisons_are_rejected() {
         for line in [
             "",
             "put a b",

@@ -7,13 +7,13 @@ use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
 };
-use quorate_etcd_proto::{etcdserverpb::PutRequest, grpc::kv_client::KvClient};
+use quorate_etcd_proto::etcdserverpb::PutRequest;
 use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
     client::{
         channel::Channel,
-        session::{self, CallError, Session},
+        session::{CallError, Session},
     },
     signals::StopSignals,
 };
@@ -38,7 +38,7 @@ pub(super) enum Pace {
 }
 
 /// The writes in flight. Each returns its client and its latency.
-type Writes = JoinSet<(KvClient<Channel>, Result<Duration, CallError>)>;
+type Writes = JoinSet<(Channel, Result<Duration, CallError>)>;
 
 impl Load {
     /// Runs the load until it is done or a signal arrives. Either way it waits for all writes, so
@@ -50,24 +50,23 @@ impl Load {
     ) -> Result<Tally, CliError> {
         let clients = stop.cancels(self.connect(session)).await?;
         let (mut writes, mut tally, began) = (Writes::new(), Tally::default(), Instant::now());
-        let outcome = stop.cancels(self.write(session, clients, &mut writes, &mut tally)).await;
+        let outcome = stop.cancels(self.write(clients, &mut writes, &mut tally)).await;
         writes.join_all().await.into_iter().for_each(|(_, took)| tally.add(took));
         tally.elapsed = began.elapsed();
         outcome.map(|()| tally)
     }
 
-    async fn connect(&self, session: &Session) -> Result<Vec<KvClient<Channel>>, CliError> {
+    async fn connect(&self, session: &Session) -> Result<Vec<Channel>, CliError> {
         let mut clients = Vec::new();
-        for turn in 0..self.clients {
-            clients.push(session::kv(session.connect_from(turn).await?));
+        for index in 0..self.clients {
+            clients.push(session.connect_from(index).await?);
         }
         Ok(clients)
     }
 
     async fn write(
         &self,
-        session: &Session,
-        mut unused: Vec<KvClient<Channel>>,
+        mut unused: Vec<Channel>,
         writes: &mut Writes,
         tally: &mut Tally,
     ) -> Result<(), CliError> {
@@ -86,13 +85,13 @@ impl Load {
                 unused.push(client);
             }
             let is_due = self.pace.wait_for(number, began).await;
-            let Some(mut client) = unused.pop().filter(|_| is_due) else { break };
+            let Some(client) = unused.pop().filter(|_| is_due) else { break };
             let put =
                 PutRequest { key: self.key(number), value: value.clone(), ..Default::default() };
-            let session = session.clone();
+
             writes.spawn(async move {
                 let sent = Instant::now();
-                let answer = session.call(client.put(put)).await;
+                let answer = client.unary(&put).await;
                 (client, answer.map(|_| sent.elapsed()))
             });
             progress.add(1);
@@ -176,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_acknowledged_writes_are_judged() {
+    fn only_acknowledged_writes_count() {
         let mut tally = Tally { elapsed: Duration::from_secs(1), ..Tally::default() };
         tally.add(Ok(Duration::from_millis(100)));
         tally.add(Ok(Duration::from_millis(400)));

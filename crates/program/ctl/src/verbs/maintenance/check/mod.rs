@@ -12,7 +12,7 @@ use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, Ra
 
 use crate::{
     args::{coded, prefix_range},
-    client::session::{self, Session},
+    client::session::Session,
     exit,
     signals::StopSignals,
     verbs::maintenance,
@@ -26,7 +26,7 @@ const PASSING_SLOWEST_SECONDS: f64 = 0.5;
 /// The largest standard deviation that passes.
 const PASSING_DEVIATION_SECONDS: f64 = 0.1;
 /// The minimum timeout of a check's calls: some delete millions of keys.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 /// `check`
 #[derive(Clone, Debug, Subcommand)]
@@ -85,7 +85,7 @@ impl CheckArgs {
 pub(crate) async fn run(session: &Session, verb: CheckVerb) -> Result<(), CliError> {
     let mut session = session.clone();
     let global = Arc::make_mut(&mut session.global);
-    global.command_timeout = global.command_timeout.max(PATIENCE);
+    global.command_timeout = global.command_timeout.max(CALL_TIMEOUT_MIN);
     match verb {
         CheckVerb::Perf { args, duration } => perf(&session, &args, duration).await,
         CheckVerb::Datascale(args) => datascale(&session, &args).await,
@@ -164,8 +164,7 @@ async fn datascale(session: &Session, args: &CheckArgs) -> Result<(), CliError> 
 async fn ensure_unused(session: &Session, prefix: &str) -> Result<(), CliError> {
     let (key, range_end) = prefix_range(prefix.as_bytes());
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
-    let mut client = session::kv(session.connect().await?);
-    if session.call(client.range(request)).await?.kvs.is_empty() {
+    if session.unary(&request).await?.kvs.is_empty() {
         return Ok(());
     }
     let command = format!("{} del --prefix {prefix}", session.program.name());
@@ -175,12 +174,12 @@ async fn ensure_unused(session: &Session, prefix: &str) -> Result<(), CliError> 
 async fn clean_up(session: &Session, args: &CheckArgs, prefix: &str) -> Result<(), CliError> {
     let (key, range_end) = prefix_range(prefix.as_bytes());
     let request = DeleteRangeRequest { key, range_end, prev_kv: false };
-    let mut client = session::kv(session.connect().await?);
-    let deleted = session.call(client.delete_range(request)).await?;
+    let client = session.connect().await?;
+    let deleted = client.unary(&request).await?;
     if args.auto_compact {
         let revision = deleted.header.unwrap_or_default().revision;
         output::line(format_args!("Compacting with revision {revision}"))?;
-        session.call(client.compact(CompactionRequest { revision, physical: true })).await?;
+        client.unary(&CompactionRequest { revision, physical: true }).await?;
         output::line(format_args!("Compacted with revision {revision}"))?;
     }
     if args.auto_defrag {

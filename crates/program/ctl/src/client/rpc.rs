@@ -1,0 +1,253 @@
+//! Unary gRPC calls.
+//!
+//! tonic's generated clients instantiate its whole call path, and a timeout, once per method. Here
+//! a request is encoded first and all methods share one path on bytes, so only encoding and
+//! decoding are generic. Streaming calls use the generated clients.
+
+use std::{
+    marker::PhantomData,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::Message;
+use quorate_etcd_proto::{etcdserverpb as pb, inspect, v3electionpb, v3lockpb};
+use quorate_sites::{ADMIN_PATH, AdminReply, AdminRequest};
+use tonic::{
+    Extensions, Request, Status,
+    client::Grpc,
+    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    codegen::http::uri::PathAndQuery,
+    metadata::MetadataMap,
+};
+
+use super::{
+    channel::Channel,
+    session::{CallError, Pending, Session, within},
+};
+
+/// The timeout of a call that may take arbitrarily long.
+pub(crate) const NO_TIMEOUT: Duration = Duration::MAX;
+
+/// The second method that takes an [`inspect::AdviceRequest`].
+pub(crate) const ADVICE_CHANGE: &str = "/quorate.Advice/Change";
+
+/// The request of a unary method.
+pub(crate) trait Unary: Message {
+    /// The method's path.
+    const PATH: &'static str;
+    /// The method's response.
+    type Response: Message + Default;
+}
+
+macro_rules! methods {
+    ($($path:literal: $request:ty => $response:ty;)*) => {
+        $(impl Unary for $request {
+            const PATH: &'static str = $path;
+            type Response = $response;
+        })*
+
+        #[cfg(test)]
+        const METHODS: &[[&str; 3]] = &[$([$path, stringify!($request), stringify!($response)]),*];
+    };
+}
+
+methods! {
+    "/etcdserverpb.KV/Range": pb::RangeRequest => pb::RangeResponse;
+    "/etcdserverpb.KV/Put": pb::PutRequest => pb::PutResponse;
+    "/etcdserverpb.KV/DeleteRange": pb::DeleteRangeRequest => pb::DeleteRangeResponse;
+    "/etcdserverpb.KV/Txn": pb::TxnRequest => pb::TxnResponse;
+    "/etcdserverpb.KV/Compact": pb::CompactionRequest => pb::CompactionResponse;
+    "/etcdserverpb.Lease/LeaseGrant": pb::LeaseGrantRequest => pb::LeaseGrantResponse;
+    "/etcdserverpb.Lease/LeaseRevoke": pb::LeaseRevokeRequest => pb::LeaseRevokeResponse;
+    "/etcdserverpb.Lease/LeaseTimeToLive":
+        pb::LeaseTimeToLiveRequest => pb::LeaseTimeToLiveResponse;
+    "/etcdserverpb.Lease/LeaseLeases": pb::LeaseLeasesRequest => pb::LeaseLeasesResponse;
+    "/etcdserverpb.Cluster/MemberAdd": pb::MemberAddRequest => pb::MemberAddResponse;
+    "/etcdserverpb.Cluster/MemberRemove": pb::MemberRemoveRequest => pb::MemberRemoveResponse;
+    "/etcdserverpb.Cluster/MemberUpdate": pb::MemberUpdateRequest => pb::MemberUpdateResponse;
+    "/etcdserverpb.Cluster/MemberList": pb::MemberListRequest => pb::MemberListResponse;
+    "/etcdserverpb.Cluster/MemberPromote": pb::MemberPromoteRequest => pb::MemberPromoteResponse;
+    "/etcdserverpb.Maintenance/Alarm": pb::AlarmRequest => pb::AlarmResponse;
+    "/etcdserverpb.Maintenance/Status": pb::StatusRequest => pb::StatusResponse;
+    "/etcdserverpb.Maintenance/Defragment": pb::DefragmentRequest => pb::DefragmentResponse;
+    "/etcdserverpb.Maintenance/HashKV": pb::HashKvRequest => pb::HashKvResponse;
+    "/etcdserverpb.Maintenance/MoveLeader": pb::MoveLeaderRequest => pb::MoveLeaderResponse;
+    "/etcdserverpb.Maintenance/Downgrade": pb::DowngradeRequest => pb::DowngradeResponse;
+    "/etcdserverpb.Auth/AuthEnable": pb::AuthEnableRequest => pb::AuthEnableResponse;
+    "/etcdserverpb.Auth/AuthDisable": pb::AuthDisableRequest => pb::AuthDisableResponse;
+    "/etcdserverpb.Auth/AuthStatus": pb::AuthStatusRequest => pb::AuthStatusResponse;
+    "/etcdserverpb.Auth/UserAdd": pb::AuthUserAddRequest => pb::AuthUserAddResponse;
+    "/etcdserverpb.Auth/UserGet": pb::AuthUserGetRequest => pb::AuthUserGetResponse;
+    "/etcdserverpb.Auth/UserList": pb::AuthUserListRequest => pb::AuthUserListResponse;
+    "/etcdserverpb.Auth/UserDelete": pb::AuthUserDeleteRequest => pb::AuthUserDeleteResponse;
+    "/etcdserverpb.Auth/UserChangePassword":
+        pb::AuthUserChangePasswordRequest => pb::AuthUserChangePasswordResponse;
+    "/etcdserverpb.Auth/UserGrantRole":
+        pb::AuthUserGrantRoleRequest => pb::AuthUserGrantRoleResponse;
+    "/etcdserverpb.Auth/UserRevokeRole":
+        pb::AuthUserRevokeRoleRequest => pb::AuthUserRevokeRoleResponse;
+    "/etcdserverpb.Auth/RoleAdd": pb::AuthRoleAddRequest => pb::AuthRoleAddResponse;
+    "/etcdserverpb.Auth/RoleGet": pb::AuthRoleGetRequest => pb::AuthRoleGetResponse;
+    "/etcdserverpb.Auth/RoleList": pb::AuthRoleListRequest => pb::AuthRoleListResponse;
+    "/etcdserverpb.Auth/RoleDelete": pb::AuthRoleDeleteRequest => pb::AuthRoleDeleteResponse;
+    "/etcdserverpb.Auth/RoleGrantPermission":
+        pb::AuthRoleGrantPermissionRequest => pb::AuthRoleGrantPermissionResponse;
+    "/etcdserverpb.Auth/RoleRevokePermission":
+        pb::AuthRoleRevokePermissionRequest => pb::AuthRoleRevokePermissionResponse;
+    "/quorate.Advice/Read": inspect::AdviceRequest => inspect::AdviceResponse;
+    "/quorate.Inspect/Raft": inspect::RaftRequest => inspect::RaftResponse;
+    "/quorate.Inspect/Network": inspect::NetworkRequest => inspect::NetworkResponse;
+    "/quorate.Upgrade/Status": inspect::UpgradeStatusRequest => inspect::UpgradeResponse;
+    "/quorate.Upgrade/Finalize": inspect::UpgradeFinalizeRequest => inspect::UpgradeResponse;
+    "/v3electionpb.Election/Campaign":
+        v3electionpb::CampaignRequest => v3electionpb::CampaignResponse;
+    "/v3lockpb.Lock/Lock": v3lockpb::LockRequest => v3lockpb::LockResponse;
+}
+
+impl Unary for AdminRequest {
+    const PATH: &'static str = ADMIN_PATH;
+    type Response = AdminReply;
+}
+
+/// An encoded request and its options.
+#[derive(Clone, Debug)]
+pub(crate) struct Call {
+    path: &'static str,
+    message: Bytes,
+    pub(crate) metadata: MetadataMap,
+    /// `None`: `--command-timeout`.
+    timeout: Option<Duration>,
+}
+
+impl Call {
+    /// A call of the method that takes `request`.
+    pub(crate) fn of<R: Unary>(request: &R) -> Self {
+        Self::new(R::PATH, request)
+    }
+
+    /// A call of the method at `path`.
+    pub(crate) fn new(path: &'static str, request: &impl Message) -> Self {
+        let message = request.encode_to_vec().into();
+        Self { path, message, metadata: MetadataMap::new(), timeout: None }
+    }
+
+    fn on(self, channel: Channel) -> Pending<'static, Result<Bytes, CallError>> {
+        let timeout = self.timeout.unwrap_or(channel.session.global.command_timeout);
+        Box::pin(within(timeout, self.send(channel)))
+    }
+
+    fn on_new_channel(self, session: Session) -> Pending<'static, Result<Bytes, CallError>> {
+        Box::pin(async move { self.on(session.connect().await?).await })
+    }
+
+    async fn send(self, channel: Channel) -> Result<Bytes, Status> {
+        let limit = channel.answer_bytes_max();
+        let mut grpc = Grpc::new(channel);
+        // Only these can return bulk data. The others keep tonic's limit of 4 MiB.
+        if self.path.starts_with("/etcdserverpb.") || self.path == ADMIN_PATH {
+            grpc = grpc.max_decoding_message_size(limit);
+        }
+        grpc.ready().await?;
+        let request = Request::from_parts(self.metadata, Extensions::new(), self.message);
+        Ok(grpc.unary(request, PathAndQuery::from_static(self.path), Encoded).await?.into_inner())
+    }
+}
+
+impl Channel {
+    /// Makes a call within `--command-timeout`.
+    pub(crate) fn unary<R: Unary>(&self, request: &R) -> Reply<R::Response> {
+        self.start(Call::of(request))
+    }
+
+    /// Makes a call within `timeout`.
+    pub(crate) fn unary_within<R: Unary>(
+        &self,
+        timeout: Duration,
+        request: &R,
+    ) -> Reply<R::Response> {
+        self.start(Call { timeout: Some(timeout), ..Call::of(request) })
+    }
+
+    /// Makes a prepared call, whose method responds with a `T`.
+    pub(crate) fn start<T>(&self, call: Call) -> Reply<T> {
+        Reply(call.on(self.clone()), PhantomData)
+    }
+}
+
+impl Session {
+    /// Connects, and makes one call within `--command-timeout`.
+    pub(crate) fn unary<R: Unary>(&self, request: &R) -> Reply<R::Response> {
+        Reply(Call::of(request).on_new_channel(self.clone()), PhantomData)
+    }
+}
+
+/// The future of a call, which decodes the response as a `T`.
+#[must_use = "nothing is sent until it is awaited"]
+pub(crate) struct Reply<T>(Pending<'static, Result<Bytes, CallError>>, PhantomData<fn() -> T>);
+
+impl<T: Message + Default> Future for Reply<T> {
+    type Output = Result<T, CallError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let bytes = ready!(self.0.as_mut().poll(cx))?;
+        Poll::Ready(T::decode(bytes).map_err(|error| Status::internal(error.to_string()).into()))
+    }
+}
+
+/// A codec that passes encoded messages through.
+struct Encoded;
+
+impl Codec for Encoded {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(message.copy_to_bytes(message.remaining())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_proto::schema;
+
+    use super::*;
+
+    #[test]
+    fn methods_match_the_schema() {
+        let bare = |name: &str| name.rsplit([':', '.', ' ']).next().unwrap().to_lowercase();
+        let change = [ADVICE_CHANGE, "AdviceRequest", "AdviceResponse"];
+        for [path, request, response] in METHODS.iter().chain([&change]) {
+            let rpc = schema::rpc(path).unwrap_or_else(|| panic!("{path} is unknown"));
+            let types = [rpc.request.name, rpc.response.name];
+            assert_eq!(types.map(bare), [*request, *response].map(bare), "{path}");
+        }
+    }
+}
