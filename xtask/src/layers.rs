@@ -30,6 +30,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("quorate-etcd-kv", "quorate-sites", "ownership is enforced where commands are applied"),
     ("quorate-etcd-api", "quorate-sites", "a request names its consistency level"),
     ("quorate-tikv-lifecycle", "quorate-etcd-kv", "the table of stores is in etcd's key space"),
+    ("quorate-testkit", "quorate-sim-kit", "it is a simulator, and the kit uses no other crate"),
 ];
 
 /// The libraries that pure crates may use: none has a clock, a thread, a socket, a file or

@@ -9,6 +9,7 @@ use std::{
 use quorate::simulation;
 use quorate_node::{PeerInfo, PeerMessage};
 use quorate_raft::NodeId;
+use quorate_sim_kit::EventQueue;
 use quorate_vfs::CrashStyle;
 
 use crate::{
@@ -66,8 +67,7 @@ pub(crate) struct World<'a, T: Test> {
     pub(crate) test: &'a T,
     pub(crate) draft: &'a Draft,
     pub(crate) now: u64,
-    queue: BTreeMap<(u64, u64), Event>,
-    queued: u64,
+    queue: EventQueue<u64, Event>,
     pub(crate) random: Random,
     pub(crate) network: Network,
     /// Until when nothing passes from one member to another.
@@ -114,8 +114,7 @@ impl<'a, T: Test> World<'a, T> {
             test,
             draft,
             now: 0,
-            queue: BTreeMap::new(),
-            queued: 0,
+            queue: EventQueue::default(),
             random: Random::fork(draft.seed, 1),
             network: draft.network,
             cuts: BTreeMap::new(),
@@ -147,8 +146,7 @@ impl<'a, T: Test> World<'a, T> {
 
     /// Plans something.
     pub(crate) fn put(&mut self, at: u64, event: Event) {
-        self.queued += 1;
-        self.queue.insert((at.max(self.now), self.queued), event);
+        self.queue.push(at.max(self.now), event);
     }
 
     fn run(&mut self) -> Result<(), Breach> {
@@ -157,8 +155,8 @@ impl<'a, T: Test> World<'a, T> {
                 self.heal();
             }
             let is_late = self.healed_at.is_some_and(|at| self.now > at + PROGRESS_NS);
-            let next = self.queue.pop_first().filter(|_| !is_late);
-            let Some(((at, _), event)) = next else { return Err(self.no_progress()) };
+            let next = self.queue.pop().filter(|_| !is_late);
+            let Some((at, event)) = next else { return Err(self.no_progress()) };
             self.now = at;
             match event {
                 Event::Member(member, boot, what) => self.happen(member, boot, what)?,

@@ -21,29 +21,25 @@ use quorate_raft::{
     AppendOutcome, Config, EntryId, HardState, Index, Membership, Message, Mono, NodeId, Role,
     SnapshotMeta, Term, Verdict,
 };
+use quorate_random::Xorshift64;
 
 pub(crate) const MILLISECOND: u64 = 1_000_000;
 
 /// The seed's numbers (xorshift64*; the core's own generator is another).
-pub(crate) struct Dice {
-    state: u64,
-}
+pub(crate) struct Dice(Xorshift64);
 
 impl Dice {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { state: seed.wrapping_mul(0x2545_f491_4f6c_dd1d) | 1 }
+        Self(Xorshift64::from_state(seed.wrapping_mul(0x2545_f491_4f6c_dd1d)))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.state ^= self.state >> 12;
-        self.state ^= self.state << 25;
-        self.state ^= self.state >> 27;
-        self.state.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 11
+        self.0.draw()
     }
 
     /// A number below `end`.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.next() % end
+        self.0.below(end)
     }
 
     pub(crate) fn chance(&mut self, percent: u64) -> bool {

@@ -109,7 +109,7 @@ fn an_image_is_all_of_a_core() {
 fn a_step_that_gave_out_something_else_is_named() {
     for seed in 40..60 {
         let mut world = World::new(seed, 8 << 20);
-        let (liar, after) = (world.dice.place(3), world.dice.below(1_000));
+        let (liar, after) = (world.dice.index(3), world.dice.below(1_000));
         world.lie_at = Some((liar, after));
         let mut told = None;
         while told.is_none() {

@@ -6,28 +6,9 @@ use quorate_raft::{
     Io, IoToken, Membership, Message, Mono, NodeId, Origin, ReadContext, Recovered, Role,
     SnapshotMeta, Term, Verdict,
 };
+use quorate_random::Xorshift64;
 
 pub(crate) const MS: u64 = 1_000_000;
-
-/// Xorshift*, seeded.
-pub(crate) struct Dice(u64);
-
-impl Dice {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
-    }
-
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 11) % bound
-    }
-
-    pub(crate) fn place(&mut self, length: usize) -> usize {
-        usize::try_from(self.below(length as u64)).unwrap()
-    }
-}
 
 /// What an event brings along, kept for the world's own copy of the entries.
 enum Flying {
@@ -46,7 +27,7 @@ pub(crate) struct Member {
 pub(crate) struct World {
     pub(crate) members: Vec<Member>,
     pub(crate) now: Mono,
-    pub(crate) dice: Dice,
+    pub(crate) dice: Xorshift64,
     flying: Vec<Flying>,
     pub(crate) elections: u64,
     pub(crate) commits: u64,
@@ -85,7 +66,7 @@ impl World {
         Self {
             members: (1..=3).map(member).collect(),
             now: Mono(5),
-            dice: Dice::new(seed),
+            dice: Xorshift64::new(seed),
             flying: Vec::new(),
             elections: 0,
             commits: 0,
@@ -134,7 +115,7 @@ impl World {
     pub(crate) fn run(&mut self, count: u64) {
         for _ in 0..count {
             self.now = self.now.after(self.dice.below(MS));
-            let at = self.dice.place(3);
+            let at = self.dice.index(3);
             if self.members[at].core.next_deadline().is_some_and(|due| due <= self.now) {
                 self.step(at, Event::Wake);
             }
@@ -181,7 +162,7 @@ impl World {
         if self.flying.is_empty() {
             return;
         }
-        let pick = self.dice.place(self.flying.len().min(6));
+        let pick = self.dice.index(self.flying.len().min(6));
         let flying = self.flying.remove(pick);
         if self.dice.below(30) == 0 {
             return;

@@ -1,4 +1,5 @@
-//! Every state of the engine's [`VotingRules`] within a bound, for four members of which one lies.
+//! Explores every state of the engine's [`VotingRules`] within a bound, for four members of which
+//! one, the liar, is Byzantine.
 //!
 //! The adversary is stronger than any one member. It leads every round, owns the network, and has
 //! the liar's signature on everything. So it may show any honest member either of two blocks on any
@@ -30,7 +31,7 @@ const MEMBERS: usize = 4;
 /// The most rounds in all: a block's name has two bits for each.
 const SLOTS: u32 = 16;
 
-/// How far the explorer goes.
+/// The bound of an exploration.
 #[derive(Debug, Clone, Copy)]
 pub struct ExplorerBound {
     /// The number of views.
@@ -39,24 +40,25 @@ pub struct ExplorerBound {
     pub rounds: u32,
 }
 
-/// What the explorer found.
+/// The result of an exploration.
 #[derive(Debug, Clone)]
 pub struct Exploration {
     /// The distinct states visited.
     pub states: usize,
-    /// Those in which some block is committed.
+    /// The states in which some block is committed.
     pub committing: usize,
     /// The votes and timeouts that lead to two conflicting commits, or to a vote in a past round.
     pub violation: Option<Vec<String>>,
 }
 
-/// A block, named by its whole chain: for each round, 0 or which of two payloads. 0 is the genesis.
+/// A block, identified by its whole chain: for each round, 0 or one of two payloads. The chain 0 is
+/// the genesis.
 type Chain = u32;
 
 #[derive(Debug, Clone, Default)]
 struct Honest {
     rules: VotingRules,
-    /// In the current round.
+    /// The blocks that the member has voted for in the current round.
     votes: Vec<Chain>,
     /// The round that its timeout of the current view reports.
     timeout: Option<u64>,
@@ -64,11 +66,11 @@ struct Honest {
 
 #[derive(Debug, Clone)]
 struct State {
-    /// The current round's place among all.
+    /// The index of the current round, counted over all views.
     slot: u32,
-    /// In past rounds.
+    /// The certified blocks of past rounds.
     certified: Vec<Chain>,
-    /// The lowest TC of the view before, as the rules take it.
+    /// The lowest TC of the previous view, in the form that the rules take.
     tc: Option<(u64, u64)>,
     members: [Honest; MEMBERS - 1],
 }
@@ -103,7 +105,7 @@ pub fn explore(bound: ExplorerBound, mutant: Option<BftMutant>) -> Result<Explor
     Ok(Exploration { states: explorer.seen.len(), committing: explorer.committing, violation })
 }
 
-/// How many rounds a chain spans.
+/// The number of rounds that a chain spans.
 fn span(chain: Chain) -> u32 {
     (Chain::BITS - chain.leading_zeros()).div_ceil(2)
 }
@@ -131,7 +133,7 @@ impl State {
 }
 
 impl Explorer {
-    /// Returns whether all that follows is safe. If not, `path` leads to the violation.
+    /// Returns whether every reachable state is safe. If not, `path` leads to the violation.
     fn visit(&mut self, state: &State) -> bool {
         if !self.seen.insert(state.fingerprint()) {
             return true;
@@ -159,7 +161,7 @@ impl Explorer {
                 if let Some(member) = next.members.get_mut(place) {
                     *member = moved;
                 }
-                // An injected bug must show itself by a fork.
+                // An injected bug counts as detected only by a fork.
                 if (goes_back && self.rules.mutant.is_none()) || !self.visit(&next) {
                     return false;
                 }
@@ -169,7 +171,7 @@ impl Explorer {
         true
     }
 
-    /// What one honest member can be made to do in the current round.
+    /// The steps that the adversary can make one honest member take in the current round.
     fn moves(&self, state: &State, place: usize, member: &Honest) -> Vec<(Step, Honest)> {
         let (mut moves, slot) = (Vec::new(), state.slot);
         for base in &state.certified {
@@ -195,7 +197,8 @@ impl Explorer {
         moves
     }
 
-    /// Makes the round's certificates. The liar votes for all, and its timeout reports round 0.
+    /// Forms the round's certificates. The liar votes for every block, and its timeout reports
+    /// round 0.
     fn next_round(&self, state: &State) -> State {
         let (mut next, needed) = (state.clone(), self.rules.quorum(MEMBERS) - 1);
         next.slot += 1;

@@ -8,7 +8,7 @@ use quorate_bft::{
 
 use crate::stand_in::{CLUSTER, StandInKey, genesis};
 
-/// Takes every signature, so that inputs reach the code behind the checks.
+/// A key that accepts every signature, so that inputs reach the code behind the checks.
 #[derive(Debug)]
 pub struct CredulousKey;
 
@@ -26,8 +26,9 @@ impl BftCrypto for CredulousKey {
     }
 }
 
-/// Splits `data` into parts, each behind a two-byte length, and gives every part to the parsers of
-/// messages, anchors and records, and to a running engine. Returns how many were messages.
+/// Splits `data` into parts, each with a two-byte length prefix, and feeds every part to the
+/// parsers of messages, anchors and records, and to a running engine. Returns the number of valid
+/// messages.
 ///
 /// # Panics
 /// If a message does not encode to the same bytes again, or the engine exceeds a limit.
@@ -58,7 +59,7 @@ pub fn feed(mut data: &[u8]) -> usize {
         now.mono_ms += 100;
         let mut events = vec![BftEvent::Tick, BftEvent::Message { from: 1, bytes }];
         while let Some(event) = events.pop() {
-            // With forged certificates, a divergence is the right answer.
+            // With forged certificates, a divergence error is the correct result.
             let _ = engine.step(now, event, &mut out);
             for effect in out.drain(..) {
                 if let BftEffect::Checkpoint { height } = effect {

@@ -1,9 +1,9 @@
 //! Verification of `quorate-bft`.
 //!
 //! - [`explorer`] visits every state that the voting rules allow within a bound, when every leader
-//!   and one voter of four may say anything.
-//! - [`world`] runs whole engines from a seed, with `f` liars, crashes and partitions. It checks
-//!   safety throughout, and liveness once the network has healed.
+//!   and one voter of four are Byzantine.
+//! - [`world`] runs whole engines from a seed, with `f` Byzantine members (liars), crashes and
+//!   partitions. It checks safety throughout, and liveness once the network has healed.
 //! - [`fuzz`] feeds arbitrary bytes to the parsers and to a running engine.
 //! - [`twins`] plays one equivocating leader, for `quorate equivocate`.
 //!

@@ -1,22 +1,27 @@
-//! `quorate-bft-sim`: explores the voting rules, runs seeds with liars, and detects injected bugs.
+//! `quorate-bft-sim`: explores the voting rules, runs and shrinks seeds, and detects injected bugs.
 
 #![expect(clippy::print_stdout, reason = "a command-line tool prints its results")]
 
-use std::process::ExitCode;
+use std::{fs, process::ExitCode, thread};
 
 use quorate_bft::{BftMutant, protocol::BftMessage};
 use quorate_bft_sim::{
     explorer::{ExplorerBound, explore},
     stand_in::CLUSTER,
-    world::{self, RunCounts},
+    world::{self, RunCounts, RunPlan},
 };
+use quorate_sim_kit::{Arguments, Case, Part, Seeds};
 
 const USAGE: &str = "Usage: quorate-bft-sim <command> [options]
 
-  run      Run seeds with liars, crashes and partitions: --seeds N --first-seed N
-  trace    Print every message of one run: --seed N
+  run      Run seeds with Byzantine members, crashes and partitions:
+           --seeds N --first-seed N --threads N --also FILE
+  trace    Print every message of one run: --seed N --mutant NAME
+           Sizes: --fault-ms N --crashes N --network-faults N --lies N --changes 0|1 --submissions N
+  shrink   Lower the sizes of a failing run, and print its trace command. Options as for trace
   explore  Visit every state of the voting rules: --views N --rounds N (in each view)
-  mutants  Detect every injected bug (needs --features mutants): --seeds N --first-seed N";
+  mutants  Detect every injected bug (needs --features mutants):
+           --seeds N --first-seed N --parts N --part K";
 
 /// The bounds within which the explorer looks for an injected bug.
 const MUTANT_BOUNDS: [ExplorerBound; 2] =
@@ -24,12 +29,12 @@ const MUTANT_BOUNDS: [ExplorerBound; 2] =
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let seeds = |count| [("--seeds", count), ("--first-seed", 0)];
     let outcome = match arguments.split_first().map(|(name, rest)| (name.as_str(), rest)) {
-        Some(("run", rest)) => options(rest, seeds(1000)).map(run),
-        Some(("trace", rest)) => options(rest, [("--seed", 0)]).map(trace),
-        Some(("explore", rest)) => options(rest, [("--views", 3), ("--rounds", 2)]).and_then(visit),
-        Some(("mutants", rest)) => options(rest, seeds(5000)).and_then(mutants),
+        Some(("run", rest)) => run(rest),
+        Some(("trace", rest)) => plan(rest).map(trace),
+        Some(("shrink", rest)) => plan(rest).map(shrink),
+        Some(("explore", rest)) => visit(rest),
+        Some(("mutants", rest)) => mutants(rest),
         Some(_) | None => Err(USAGE.into()),
     };
     match outcome {
@@ -41,55 +46,68 @@ fn main() -> ExitCode {
     }
 }
 
-/// The values of the options that are given with their defaults.
-fn options<const N: usize>(
-    arguments: &[String],
-    mut known: [(&str, u32); N],
-) -> Result<[u32; N], String> {
-    let mut arguments = arguments.iter();
-    while let Some(name) = arguments.next() {
-        let option = known.iter_mut().find(|(known, _)| known == name);
-        let (_, value) = option.ok_or_else(|| format!("unknown option {name}\n\n{USAGE}"))?;
-        let given = arguments.next().and_then(|value| value.parse().ok());
-        *value = given.ok_or_else(|| format!("{name} needs a number below 2^32"))?;
+fn plan(words: &[String]) -> Result<RunPlan, String> {
+    let plan = RunPlan::parse(words)?;
+    if plan.mutant.is_some() && !cfg!(feature = "mutants") {
+        return Err("--mutant needs a build with --features mutants".into());
     }
-    Ok(known.map(|(_, value)| value))
+    Ok(plan)
 }
 
-fn seeds([count, first]: [u32; 2]) -> std::ops::Range<u64> {
-    u64::from(first)..u64::from(first) + u64::from(count)
+fn seeds(arguments: &Arguments, count: u64) -> Result<Seeds, String> {
+    Seeds::parse(arguments, count, |path| fs::read_to_string(path))
 }
 
-fn run(options: [u32; 2]) -> bool {
-    let (mut totals, mut failed) = (RunCounts::new(), 0);
-    for seed in seeds(options) {
-        let verdict = world::run(seed, None, &mut |_, _, _| {});
-        if let Some(violation) = verdict.violation {
-            println!("seed {seed}: {violation}");
-            failed += 1;
-        }
-        for (name, count) in verdict.counts {
-            let is_peak = name.starts_with("longest");
-            let total = totals.entry(name).or_default();
-            *total = if is_peak { count.max(*total) } else { count + *total };
-        }
-    }
+/// Runs seeds, and shrinks the lowest one that fails.
+fn run(words: &[String]) -> Result<bool, String> {
+    let seeds = seeds(&Arguments::parse(words, &Seeds::OPTIONS)?, 1000)?;
+    let (mut totals, mut failed) = (RunCounts::new(), Vec::new());
+    seeds.run(
+        |seed| world::run(RunPlan::new(seed, None), &mut |_, _, _| {}),
+        |seed, verdict| {
+            if let Some(violation) = verdict.violation {
+                println!("seed {seed}: {violation}");
+                failed.push(seed);
+            }
+            for (name, count) in verdict.counts {
+                let is_peak = name.starts_with("longest");
+                let total = totals.entry(name).or_default();
+                *total = if is_peak { count.max(*total) } else { count + *total };
+            }
+        },
+        |workers| thread::scope(|scope| workers.iter().for_each(|it| drop(scope.spawn(it)))),
+    );
     for (name, total) in totals {
         println!("{total:>10}  {name}");
     }
-    println!("{} seeds, {failed} failed", options[0]);
-    failed == 0
+    if let Some(seed) = failed.iter().min() {
+        shrink(RunPlan::new(*seed, None));
+    }
+    println!("{} seeds, {} failed", seeds.all().count(), failed.len());
+    Ok(failed.is_empty())
 }
 
-fn trace([seed]: [u32; 1]) -> bool {
-    let verdict = world::run(seed.into(), None, &mut |now_ms, to, bytes| {
+/// Returns whether the plan passes.
+fn shrink(plan: RunPlan) -> bool {
+    let shrunk = quorate_sim_kit::shrink(plan);
+    match &shrunk {
+        Some(shrunk) => println!("seed {} {shrunk}", plan.seed),
+        None => println!("seed {} does not fail", plan.seed),
+    }
+    shrunk.is_none()
+}
+
+fn trace(plan: RunPlan) -> bool {
+    let verdict = world::run(plan, &mut |now_ms, to, bytes| {
         println!("{now_ms} ms, to {to}: {:02x?}", BftMessage::decode(CLUSTER, bytes));
     });
     println!("{verdict:#?}");
     verdict.violation.is_none()
 }
 
-fn visit([views, rounds]: [u32; 2]) -> Result<bool, String> {
+fn visit(words: &[String]) -> Result<bool, String> {
+    let arguments = Arguments::parse(words, &["views", "rounds"])?;
+    let (views, rounds) = (arguments.number_or("views", 3)?, arguments.number_or("rounds", 2)?);
     let found = explore(ExplorerBound { views, rounds }, None)?;
     let (states, committing) = (found.states, found.committing);
     println!("{views} views of {rounds} rounds: {states} states, {committing} with a commit");
@@ -100,12 +118,13 @@ fn visit([views, rounds]: [u32; 2]) -> Result<bool, String> {
     Ok(found.violation.is_none())
 }
 
-fn mutants(options: [u32; 2]) -> Result<bool, String> {
+fn mutants(words: &[String]) -> Result<bool, String> {
+    let arguments = Arguments::parse(words, &[["seeds", "first-seed"], Part::OPTIONS].concat())?;
     if !cfg!(feature = "mutants") {
         return Err("this build has no injected bugs; build with --features mutants".into());
     }
-    let mut all = true;
-    for mutant in BftMutant::ALL {
+    let (seeds, mut all) = (seeds(&arguments, 5000)?, true);
+    for mutant in Part::parse(&arguments)?.of(BftMutant::ALL) {
         let mut explored = None;
         for bound in MUTANT_BOUNDS {
             if explored.is_none() {
@@ -113,10 +132,10 @@ fn mutants(options: [u32; 2]) -> Result<bool, String> {
             }
         }
         // A bug that the explorer has found gets only a short search among the seeds.
-        let seeds = seeds(options).take(if explored.is_some() { 200 } else { usize::MAX });
-        let simulated = seeds.into_iter().find_map(|seed| {
-            let violation = world::run(seed, Some(mutant), &mut |_, _, _| {}).violation?;
-            Some(format!("seed {seed}, by the check `{}`", violation.split(':').next()?))
+        let count = if explored.is_some() { 200 } else { usize::MAX };
+        let simulated = seeds.all().take(count).find_map(|seed| {
+            let failure = RunPlan::new(seed, Some(mutant)).failure()?;
+            Some(format!("seed {seed}, by the check `{}`", failure.check))
         });
         let explored =
             explored.map(|steps| format!("explorer, a violation in {} steps", steps.len()));

@@ -1,5 +1,5 @@
-//! A fast stand-in for hashes and signatures. It is not secure: a simulated liar simply never signs
-//! with a key that is not its own.
+//! A fast stand-in for hashes and signatures. It is not secure: the simulated adversary just never
+//! signs with an honest member's key.
 
 use bytes::Bytes;
 use quorate_bft::{BftCrypto, BftGenesis, BftHash, BftId, BftMember};

@@ -1,5 +1,5 @@
 //! One scripted attack: the first leader of four runs twice with one key, and each copy proposes
-//! its own value to its own part of the others. Then the copies fall silent.
+//! its own value to its own subset of the other members. Then both copies stop.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,26 +9,26 @@ use quorate_bft::{BftConfig, BftEffect, BftEngine, BftError, BftEvent, BftId, Bf
 use crate::stand_in::{StandInKey, genesis};
 
 const LIAR: BftId = 1;
-/// How long the honest members run without the liar.
+/// The time for which the honest members run without the Byzantine leader.
 const AFTERMATH_MS: u64 = 5000;
 
 /// The values that each honest member has committed, in order.
 pub type CommittedValues = BTreeMap<BftId, Vec<String>>;
 
-/// What came of the attack.
+/// The outcome of the attack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TwinsOutcome {
-    /// When both copies have done all that they can.
+    /// The values once no message of either copy is left to deliver.
     pub split: CommittedValues,
-    /// After the honest members have run on by themselves.
+    /// The values after the honest members have continued alone.
     pub healed: CommittedValues,
-    /// The leader then.
+    /// The leader at the end.
     pub leader: BftId,
 }
 
 impl TwinsOutcome {
-    /// Whether the honest members have ended with the same values. A commit is never taken back, so
-    /// they have then never disagreed.
+    /// Whether the honest members have ended with the same values. Commits are final, so they then
+    /// never disagreed.
     pub fn agree(&self) -> bool {
         self.healed.values().all(|values| Some(values) == self.healed.values().next())
     }
@@ -36,7 +36,7 @@ impl TwinsOutcome {
 
 struct Process {
     id: BftId,
-    /// Which copy of the liar it is with.
+    /// The copy of the leader that this process is connected to.
     side: bool,
     engine: BftEngine<StandInKey>,
 }
@@ -47,7 +47,8 @@ struct Stage {
     now_ms: u64,
 }
 
-/// Plays the attack. Members 2, 3 and 4 hear the second copy if `sides` says so, else the first.
+/// Runs the attack. Each of members 2, 3 and 4 is connected to the second copy if its entry in
+/// `sides` is true, and otherwise to the first.
 pub fn equivocating_leader(
     values: [&str; 2],
     sides: [bool; 3],

@@ -3,12 +3,11 @@
 //! Messages between two members arrive in order, as on one connection; what is lost is sent again by the system, and holds up what is behind
 //! it. Members pause now and then, as processes do.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::time::Duration;
 
 use quorate_advice::tune::ElectionTiming;
 use quorate_raft::{Config, Index, Mono, Role, Tuning};
+use quorate_sim_kit::EventQueue;
 
 use crate::Rng;
 use crate::core::world::{Input, Parcel, Violation, World, id_of, seat_of};
@@ -73,11 +72,11 @@ pub struct Seen {
     pub false_elections: u64,
 }
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug)]
 enum Event {
     Wake(usize),
     Synced(usize),
-    Arrives(u64),
+    Arrives,
     Death,
     Gone(usize, usize),
     Returns(usize),
@@ -91,8 +90,7 @@ struct Run<'a> {
     world: World,
     rng: Rng,
     now: u64,
-    queue: BinaryHeap<Reverse<(u64, u64, Event)>>,
-    events: u64,
+    queue: EventQueue<u64, Event>,
     /// What is on its way, by the number of its event.
     parcels: std::collections::HashMap<u64, Parcel>,
     /// When the newest message on each way arrives.
@@ -115,8 +113,7 @@ pub fn watch(scene: &ElectionScene, seed: u64) -> Result<Seen, Violation> {
         world: World::new(&scene.config, scene.members, 0),
         rng: Rng::new(seed),
         now: 0,
-        queue: BinaryHeap::new(),
-        events: 0,
+        queue: EventQueue::default(),
         parcels: std::collections::HashMap::new(),
         busy_until: vec![0; scene.members * scene.members],
         wakes: vec![None; scene.members],
@@ -136,7 +133,7 @@ pub fn watch(scene: &ElectionScene, seed: u64) -> Result<Seen, Violation> {
     if scene.is_advised {
         run.put(ADVICE_EVERY_NS, Event::Advice);
     }
-    while let Some(Reverse((at, number, event))) = run.queue.pop() {
+    while let Some((at, number, event)) = run.queue.pop_numbered() {
         if at > scene.lasts_ns {
             break;
         }
@@ -148,15 +145,14 @@ pub fn watch(scene: &ElectionScene, seed: u64) -> Result<Seen, Violation> {
 
 impl Run<'_> {
     fn put(&mut self, at: u64, event: Event) {
-        self.events += 1;
-        self.queue.push(Reverse((at, self.events, event)));
+        self.queue.push(at, event);
     }
 
     fn take(&mut self, number: u64, event: Event) -> Result<(), Violation> {
         let now = Mono(self.now);
         let seat = match &event {
             Event::Wake(seat) | Event::Synced(seat) | Event::Gone(seat, _) => *seat,
-            Event::Arrives(_) => match self.parcels.get(&number) {
+            Event::Arrives => match self.parcels.get(&number) {
                 Some(parcel) => seat_of(parcel.to),
                 None => return Ok(()),
             },
@@ -186,11 +182,10 @@ impl Run<'_> {
         let until = self.paused_until.get(seat).copied().unwrap_or(0);
         if until > self.now {
             // What comes meanwhile waits, in its order.
-            self.events += 1;
+            self.put(until, event);
             if let Some(parcel) = self.parcels.remove(&number) {
-                self.parcels.insert(self.events, parcel);
+                self.parcels.insert(self.queue.pushed(), parcel);
             }
-            self.queue.push(Reverse((until, self.events, event)));
             return Ok(());
         }
         match event {
@@ -208,7 +203,7 @@ impl Run<'_> {
             Event::Gone(_, peer) => {
                 self.world.step(seat, now, Input::Gone(id_of(peer)))?;
             }
-            Event::Arrives(_) => {
+            Event::Arrives => {
                 if let Some(Parcel { from, body, .. }) = self.parcels.remove(&number) {
                     self.world.step(seat, now, Input::Arrival { from, body })?;
                 }
@@ -282,8 +277,8 @@ impl Run<'_> {
             let Some(busy_until) = self.busy_until.get_mut(way) else { continue };
             *busy_until = (self.now + takes_ns).max(*busy_until);
             let at = *busy_until;
-            self.put(at, Event::Arrives(0));
-            self.parcels.insert(self.events, parcel);
+            self.put(at, Event::Arrives);
+            self.parcels.insert(self.queue.pushed(), parcel);
         }
         if self.world.members.get_mut(seat).is_some_and(|member| member.disk.begin_sync()) {
             let takes_ns = self.scene.sync_ns / 2 + self.about(self.scene.sync_ns / 2);

@@ -23,11 +23,11 @@ pub(crate) struct Cluster {
     /// Every value that was put, in order.
     pub(crate) puts: Vec<Bytes>,
     pub(crate) bug: Option<SiteBug>,
-    /// It has not reached feature level 5.
+    /// Whether the cluster is below feature level 5.
     pub(crate) has_old_rules: bool,
-    /// Its alarm NOSPACE is raised.
+    /// Whether the NOSPACE alarm is raised.
     pub(crate) is_full: bool,
-    /// How many rows were read or written.
+    /// The number of rows read or written.
     pub(crate) touched: Cell<u64>,
 }
 
@@ -38,7 +38,7 @@ impl Hash for Cluster {
 }
 
 impl Cluster {
-    /// A site that `parent` knows and follows.
+    /// A site that has joined `parent` and is in sync with it.
     pub(crate) fn site_of(parent: &mut Self, name: &str, now_ms: u64) -> Self {
         let enrolment = SiteEnrolment { name: name.to_owned(), nonce: 7, ..Default::default() };
         let mut site = Self { bug: parent.bug, ..Self::default() };
@@ -94,7 +94,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The cluster that a backup of this one is restored to: its keys, and no row.
+    /// The cluster restored from a backup of this one: its keys, without the rows of sites.
     pub(crate) fn restored(&self) -> Self {
         Self { rows: BTreeMap::new(), ..self.clone() }
     }

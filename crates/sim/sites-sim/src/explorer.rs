@@ -1,12 +1,13 @@
-//! Every state of a parent, two sites and one prefix, within bounds.
+//! Explores every state of a parent, two sites and one prefix, within bounds.
 //!
-//! Any message may stay on its way for ever, overtake others, or arrive twice. The sites' clocks are
-//! as slow, and the parent's as fast, as the protocol allows. In every state:
+//! Any message may be lost, reordered or duplicated. The sites' clocks are as slow, and the
+//! parent's as fast, as the protocol allows. In every state:
 //!
-//! - at most one cluster takes writes, but for sites whose grant was ended by force;
+//! - at most one cluster accepts writes, except for sites whose grant was revoked by force;
 //! - each acknowledged write is in exactly one place: a backlog, the parent's keys, or stranded;
 //! - the parent has applied writes in the order in which they were acknowledged;
-//! - unless a grant has ended by force or term, nothing is stranded and the owner has the last write.
+//! - unless a grant was revoked by force or has expired, nothing is stranded and the owner has the
+//!   last write.
 
 use std::{
     collections::HashSet,
@@ -32,10 +33,10 @@ const REPLY_BYTES: usize = 40;
 /// The parent, then the sites.
 const NAMES: [&str; 3] = ["", "a", "b"];
 
-/// How much may happen.
+/// The bounds of an exploration.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Scope {
-    /// Site `a` serves the prefix at first. Otherwise the parent has it, with two pages of keys.
+    /// Whether site `a` owns the prefix at first. If not, the parent does, with two pages of keys.
     pub(crate) is_granted: bool,
     /// Grants to either site, and revocations with and without force.
     pub(crate) orders: u32,
@@ -43,7 +44,7 @@ pub(crate) struct Scope {
     /// Requests that arrive a second time.
     pub(crate) repeats: u32,
     pub(crate) writes: u32,
-    /// Half a term passes.
+    /// Clock steps of half a term each.
     pub(crate) ticks: u32,
 }
 
@@ -103,7 +104,7 @@ struct State {
     has_expired: bool,
 }
 
-/// Explores the scope, and gives the number of its states, or the steps to a violation.
+/// Explores the scope, and returns the number of its states, or the steps to a violation.
 pub(crate) fn explore(scope: Scope, bug: Option<Injected>) -> Result<usize, String> {
     let mut seen = HashSet::new();
     State::first(scope, bug).visit(bug, &mut seen, &mut Vec::new())?;

@@ -1,6 +1,7 @@
-//! Clients that roam between a parent and two sites, while links are cut and a prefix is handed over.
+//! Clients that roam between a parent and two sites, while links are cut and a prefix changes its
+//! owner.
 //!
-//! Reads go to a member that lags, through the [`ReadGate`] that servers use. What is checked:
+//! Reads go to a lagging member, through the [`ReadGate`] that servers use. The checks:
 //!
 //! | Level | Check |
 //! |---|---|
@@ -17,6 +18,7 @@ use quorate_check::{
     register::{Operation, Reply, Request},
 };
 use quorate_random::SplitMix64;
+use quorate_sim_kit::{Arguments, Case, Dimension, Failure, Quota};
 use quorate_sites::{
     Absorption, Consistency, Forwarded, KeyHome, KeyWrite, PrefixHolding, ReadGate, ReadStep,
     Receipt, SessionToken, SiteChange, SiteSpan, SyncRequest, locate, parent, site,
@@ -37,11 +39,80 @@ pub(crate) const LEVELS: [Consistency; 5] = [
 ];
 const STEP_MS: u64 = 10;
 const RUN_MS: u64 = 20_000;
+const CLIENTS: u64 = 6;
 const PATIENCE_MS: u64 = 300;
 const TERM_MS: u64 = 600_000;
 
-/// How many requests were answered, by kind and level.
+/// The number of answered requests, by kind and level.
 pub(crate) type Tally = BTreeMap<String, u64>;
+
+/// The seed and the sizes of one history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Plan {
+    seed: u64,
+    /// An injected bug: reads of this level are served as `local`, and still claim their level.
+    downgraded: Option<Consistency>,
+    steps: u64,
+    cuts: Quota,
+    /// Grants and revocations.
+    orders: Quota,
+    clients: u64,
+}
+
+impl Plan {
+    pub(crate) fn new(seed: u64, downgraded: Option<Consistency>) -> Self {
+        let (cuts, orders) = (Quota::UNLIMITED, Quota::UNLIMITED);
+        Self { seed, downgraded, steps: RUN_MS / STEP_MS, cuts, orders, clients: CLIENTS }
+    }
+
+    pub(crate) fn parse(words: &[impl AsRef<str>]) -> Result<Self, String> {
+        let arguments = Arguments::parse(words, &Self::options(&["seed", "downgrade"]))?;
+        let downgraded = arguments.choice("downgrade", &LEVELS)?;
+        Self::new(arguments.number_or("seed", 0)?, downgraded).resized(&arguments)
+    }
+}
+
+impl Case for Plan {
+    const DIMENSIONS: &'static [Dimension<Self>] = &[
+        Dimension {
+            option: "steps",
+            min: 1,
+            get: |plan| plan.steps,
+            set: |plan, size| plan.steps = size,
+        },
+        Dimension {
+            option: "cuts",
+            min: 0,
+            get: |plan| plan.cuts.0,
+            set: |plan, size| plan.cuts = Quota(size),
+        },
+        Dimension {
+            option: "orders",
+            min: 0,
+            get: |plan| plan.orders.0,
+            set: |plan, size| plan.orders = Quota(size),
+        },
+        Dimension {
+            option: "clients",
+            min: 1,
+            get: |plan| plan.clients,
+            set: |plan, size| plan.clients = size,
+        },
+    ];
+
+    fn failure(&self) -> Option<Failure> {
+        run(*self).err()
+    }
+
+    fn command(&self) -> String {
+        let bug = match self.downgraded {
+            Some(level @ Consistency::Bounded(_)) => format!(" --downgrade '{level:?}'"),
+            Some(level) => format!(" --downgrade {level:?}"),
+            None => String::new(),
+        };
+        format!("quorate-sites-sim replay histories --seed {}{bug}", self.seed)
+    }
+}
 
 enum Packet {
     Request(SyncRequest),
@@ -52,7 +123,7 @@ enum Packet {
 struct Client {
     at: usize,
     session: SessionToken,
-    /// The newest version of each key that it has read or written.
+    /// The newest version of each key that the client has read or written.
     seen: [usize; 3],
     call: Option<Call>,
 }
@@ -62,13 +133,14 @@ struct Call {
     /// `None`: a write.
     level: Option<Consistency>,
     invoked_ms: u64,
-    /// It waits for a message until then.
+    /// The call waits for a message until this time.
     ready_ms: u64,
     has_barrier: bool,
     position: Option<(u64, u64)>,
-    /// The version that it has written or read, and what the reply is to say.
+    /// The version that the call has written or read, and the receipt of its reply.
     result: Option<(usize, Receipt)>,
-    /// Of a `global` read of a site's own key: how far the stream must be delivered.
+    /// For a `global` read of a site's own key: the sequence number that the parent must
+    /// acknowledge.
     awaited_seq: u64,
 }
 
@@ -76,27 +148,29 @@ struct World {
     random: SplitMix64,
     now_ms: u64,
     clusters: [Cluster; 3],
-    /// In each cluster, what a lagging member has applied.
+    /// The state of a lagging member of each cluster.
     members: [Cluster; 3],
     cut_until_ms: [u64; 3],
+    /// Each with its arrival time and its site. Those of one step arrive in the order of sending.
     packets: Vec<(u64, usize, Packet)>,
-    /// When each version of each key was made. A version's number, from 1, is its value.
+    /// The time at which each version of each key was written. A version's value is its number,
+    /// from 1.
     versions: [Vec<u64>; 3],
     history: Vec<Operation>,
     tally: Tally,
-    /// Reads of this level are served as `local` and claim their level all the same.
-    downgraded: Option<Consistency>,
+    /// Its quotas are used up as the run goes.
+    plan: Plan,
 }
 
 /// Runs and checks one history.
-pub(crate) fn run(seed: u64, downgraded: Option<Consistency>) -> Result<Tally, String> {
+pub(crate) fn run(plan: Plan) -> Result<Tally, Failure> {
     let mut parent = Cluster::default();
     let [a, b] = ["a", "b"].map(|name| Cluster::site_of(&mut parent, name, 1));
     for (prefix, name) in [("m/", "a"), ("m/", "b"), ("c/", "a"), ("c/", "b")] {
         parent.apply(1, SiteChange::Share(about(prefix, name)));
     }
     let mut world = World {
-        random: SplitMix64::new(seed),
+        random: SplitMix64::new(plan.seed),
         now_ms: 0,
         members: [parent.clone(), a.clone(), b.clone()],
         clusters: [parent, a, b],
@@ -105,10 +179,10 @@ pub(crate) fn run(seed: u64, downgraded: Option<Consistency>) -> Result<Tally, S
         versions: Default::default(),
         history: Vec::new(),
         tally: Tally::new(),
-        downgraded,
+        plan,
     };
-    let mut clients: [Client; 6] = Default::default();
-    while world.now_ms < RUN_MS {
+    let mut clients: Vec<_> = (0..plan.clients).map(|_| Client::default()).collect();
+    for _ in 0..plan.steps {
         world.step();
         for (number, client) in (0..).zip(&mut clients) {
             world.step_client(number, client)?;
@@ -117,8 +191,15 @@ pub(crate) fn run(seed: u64, downgraded: Option<Consistency>) -> Result<Tally, S
     for (number, client) in (0..).zip(clients) {
         client.call.inspect(|call| world.record(number, call, false));
     }
-    let verdict = linear::check(&world.history).map_err(|error| error.to_string())?;
-    if verdict.holds() { Ok(world.tally) } else { Err(format!("not linearizable: {verdict:?}")) }
+    match linear::check(&world.history) {
+        Ok(verdict) if verdict.holds() => Ok(world.tally),
+        Ok(verdict) => Err(failure("not linearizable", format!("{verdict:?}"))),
+        Err(error) => Err(failure("malformed history", error.to_string())),
+    }
+}
+
+fn failure(check: &str, detail: String) -> Failure {
+    Failure { check: check.to_owned(), detail }
 }
 
 fn version_of(value: Option<Bytes>) -> usize {
@@ -127,37 +208,33 @@ fn version_of(value: Option<Bytes>) -> usize {
 
 #[expect(clippy::indexing_slicing, reason = "places and keys are drawn below their counts")]
 impl World {
-    fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.random.draw() % bound as u64).unwrap_or(0)
-    }
-
     /// No two clusters agree on the time.
     fn clock_ms(&self, at: usize) -> u64 {
         self.now_ms + [500_000, 9_000_000, 70_000][at]
     }
 
-    /// When a message that is sent now arrives, if it does.
+    /// The arrival time of a message that is sent now, unless it is lost.
     fn arrival_ms(&mut self, at: usize) -> Option<u64> {
-        let is_lost = self.now_ms < self.cut_until_ms[at] || self.below(20) == 0;
-        (!is_lost).then(|| self.now_ms + self.below(40) as u64)
+        let is_lost = self.now_ms < self.cut_until_ms[at] || self.random.one_in(20);
+        (!is_lost).then(|| self.now_ms + self.random.below(40))
     }
 
     fn step(&mut self) {
         self.now_ms += STEP_MS;
-        if self.below(200) == 0 {
-            let to = self.below(3);
+        if self.random.one_in(200) && self.plan.orders.take() {
+            let to = self.random.index(3);
             let order = if to == 0 { revoke("m/", false) } else { grant("m/", NAMES[to], TERM_MS) };
             self.clusters[0].apply(self.clock_ms(0), order);
         }
         for at in 0..3 {
-            if self.below(15) == 0 {
+            if self.random.one_in(15) {
                 self.members[at] = self.clusters[at].clone();
             }
-            if at > 0 && self.below(500) == 0 {
-                self.cut_until_ms[at] = self.now_ms + self.below(2_000) as u64;
+            if at > 0 && self.random.one_in(500) && self.plan.cuts.take() {
+                self.cut_until_ms[at] = self.now_ms + self.random.below(2_000);
             }
-            if at > 0 && self.below(4) == 0 {
-                let (renews, bytes_max) = (self.below(2) == 0, self.below(400));
+            if at > 0 && self.random.one_in(4) {
+                let (renews, bytes_max) = (self.random.one_in(2), self.random.index(400));
                 let request =
                     site::request(&self.clusters[at], self.clock_ms(at), renews, bytes_max);
                 self.send(at, Packet::Request(request.unwrap_or_default()));
@@ -168,7 +245,7 @@ impl World {
         for (_, at, packet) in arrived {
             match packet {
                 Packet::Request(request) => {
-                    let (clock_ms, bytes_max) = (self.clock_ms(0), self.below(400));
+                    let (clock_ms, bytes_max) = (self.clock_ms(0), self.random.index(400));
                     let reply = self.clusters[0].serve(&request, clock_ms, bytes_max);
                     self.send(at, Packet::Reply(Absorption::of(&request, reply)));
                 }
@@ -185,20 +262,20 @@ impl World {
         }
     }
 
-    fn step_client(&mut self, number: u64, client: &mut Client) -> Result<(), String> {
+    fn step_client(&mut self, number: u64, client: &mut Client) -> Result<(), Failure> {
         let Some(mut call) = client.call.take() else {
             // Half of the clients stay where they are.
-            let roams = number >= 3 && self.below(10) == 0;
+            let roams = number >= 3 && self.random.one_in(10);
             client.at = if roams {
-                self.below(3)
+                self.random.index(3)
             } else if number < 3 {
                 usize::try_from(number).unwrap_or(0)
             } else {
                 client.at
             };
             client.call = Some(Call {
-                key: self.below(KEYS.len()),
-                level: LEVELS.get(self.below(LEVELS.len() + 2)).copied(),
+                key: self.random.index(KEYS.len()),
+                level: LEVELS.get(self.random.index(LEVELS.len() + 2)).copied(),
                 invoked_ms: self.now_ms,
                 ready_ms: 0,
                 has_barrier: false,
@@ -226,7 +303,8 @@ impl World {
         Ok(())
     }
 
-    /// Calls the parent about a cached prefix. `None`: it refuses. A lost call is never answered.
+    /// Calls the parent about a cached prefix. `None`: the request is lost or refused. After a lost
+    /// reply, the call waits until it times out.
     fn forward(
         &mut self,
         at: usize,
@@ -285,7 +363,7 @@ impl World {
             has_barrier: call.has_barrier,
             position: call.position,
         };
-        let step = if self.downgraded == Some(level) {
+        let step = if self.plan.downgraded == Some(level) {
             let staleness_ms = if let Consistency::Bounded(ms) = level { Some(ms) } else { None };
             ReadStep::Serve(Receipt { level, staleness_ms }, None)
         } else {
@@ -325,8 +403,9 @@ impl World {
         self.history.push(Operation { client, invoke, returned, request, outcome });
     }
 
-    fn check(&mut self, client: &mut Client, call: &Call) -> Result<(), String> {
-        let (version, receipt) = call.result.ok_or("an answer without a result")?;
+    fn check(&mut self, client: &mut Client, call: &Call) -> Result<(), Failure> {
+        let (version, receipt) =
+            call.result.ok_or_else(|| failure("no result", "an answered call has none".into()))?;
         let (key, versions) = (KEYS[call.key], &self.versions[call.key]);
         let what = call.level.map_or("writes".to_owned(), |level| format!("{level} reads"));
         *self.tally.entry(what).or_default() += 1;
@@ -361,8 +440,8 @@ impl World {
             | Consistency::Local => return Ok(()),
         };
         let (at, now_ms) = (NAMES[client.at], self.now_ms);
-        Err(format!(
-            "at {now_ms} ms, a {level} read of {key} at {at:?} got version {version}, which {problem}"
-        ))
+        let detail =
+            format!("at {now_ms} ms, a {level} read of {key} at {at:?} got version {version}");
+        Err(failure(&format!("a value {problem}"), detail))
     }
 }

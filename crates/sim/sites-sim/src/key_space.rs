@@ -1,5 +1,5 @@
-//! The protocol on the real key space: what a command meets at its place in the log, whatever the
-//! member that proposed it believed.
+//! The protocol on the real key space: a command is checked at its position in the log, whatever
+//! state its proposer saw.
 
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_kv::{

@@ -4,9 +4,11 @@
 //!   requests, and the injected bugs;
 //! - `histories [SEEDS]`: clients at every consistency level, with cuts and handovers;
 //! - `restores [SEEDS]`: a parent that is restored or rolled back, and any orders afterwards;
+//! - `replay`, `shrink`: run or shrink one seed of `histories` or `restores`;
 //! - `scale [SITES]`: one parent with many sites.
 //!
-//! A cluster is one state here, since Raft is simulated elsewhere. A lagging member is an older copy.
+//! A cluster is a single state here, since Raft is simulated elsewhere. A lagging member is an
+//! older copy of it.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program that reports")]
 
@@ -22,23 +24,92 @@ mod scale;
 #[cfg(test)]
 mod tests;
 
-use std::{process::ExitCode, time::Instant};
+use std::{fs, process::ExitCode, thread, time::Instant};
+
+use quorate_sim_kit::{Arguments, Case, Failure, Seeds};
+
+const USAGE: &str = "Usage: quorate-sites-sim <command>
+
+  explore [MORE]     Visit every state of the grant protocol, with MORE requests in each scope
+  histories [SEEDS]  Check clients at every consistency level
+  restores [SEEDS]   Check that a restored parent loses no value
+                     Both take --seeds N --first-seed N --threads N --also FILE
+  replay histories   Run one seed: --seed N --downgrade LEVEL
+                     Sizes: --steps N --cuts N --orders N --clients N
+  replay restores    Run one seed: --seed N --mutant NAME
+                     Sizes: --steps-before N --steps-after N --writes N
+  shrink histories|restores
+                     Lower the sizes of a failing run, and print its replay command.
+                     Options as for replay
+  scale [SITES]      Measure one parent with many sites";
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let count = arguments.get(1).map(|count| count.parse::<u32>()).transpose();
-    let outcome =
-        match (arguments.first().map(String::as_str), count) {
-            (Some("explore"), Ok(more)) => explore(more.unwrap_or(0)),
-            (Some("histories"), Ok(seeds)) => check_histories(seeds.unwrap_or(100)),
-            (Some("restores"), Ok(seeds)) => check_restores(seeds.unwrap_or(10_000)),
-            (Some("scale"), Ok(sites)) => follow(sites.unwrap_or(1_000)),
-            _ => Err("usage: quorate-sites-sim explore [MORE] | histories [SEEDS] | restores [SEEDS] | scale [SITES]"
-                .into()),
-        };
-    outcome
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    dispatch(&words.iter().map(String::as_str).collect::<Vec<_>>())
         .inspect_err(|problem| eprintln!("{problem}"))
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn dispatch(words: &[&str]) -> Result<(), String> {
+    match words {
+        ["explore", rest @ ..] => explore(count(rest.first(), 0)?),
+        ["histories", rest @ ..] => check_histories(&seeds(rest, 100)?),
+        ["restores", rest @ ..] => check_restores(&seeds(rest, 10_000)?),
+        ["replay", "histories", rest @ ..] => replay(&histories::Plan::parse(rest)?),
+        ["replay", "restores", rest @ ..] => replay(&restores::Plan::parse(rest)?),
+        ["shrink", "histories", rest @ ..] => shrink(histories::Plan::parse(rest)?),
+        ["shrink", "restores", rest @ ..] => shrink(restores::Plan::parse(rest)?),
+        ["scale", rest @ ..] => follow(count(rest.first(), 1_000)?),
+        _ => Err(USAGE.to_owned()),
+    }
+}
+
+fn count(word: Option<&&str>, default: u32) -> Result<u32, String> {
+    word.map_or(Ok(default), |word| word.parse().map_err(|_| USAGE.to_owned()))
+}
+
+/// Parses an optional count, followed by options.
+fn seeds(words: &[&str], default: u32) -> Result<Seeds, String> {
+    let (counts, options) =
+        words.split_at(words.iter().take_while(|it| !it.starts_with('-')).count());
+    let arguments = Arguments::parse(options, &Seeds::OPTIONS)?;
+    Seeds::parse(&arguments, count(counts.first(), default)?.into(), |path| {
+        fs::read_to_string(path)
+    })
+}
+
+fn replay(case: &impl Case) -> Result<(), String> {
+    case.failure().map_or(Ok(()), |failure| Err(failure.to_string()))?;
+    println!("the run passes");
+    Ok(())
+}
+
+fn shrink(case: impl Case) -> Result<(), String> {
+    quorate_sim_kit::shrink(case).map_or(Ok(()), |shrunk| Err(shrunk.to_string()))?;
+    println!("the run passes");
+    Ok(())
+}
+
+/// Runs the plan of each seed and adds up the results. The error has the lowest failing seed, and
+/// its shrunk case.
+fn check<C: Case, T>(
+    seeds: &Seeds,
+    plan: fn(u64) -> C,
+    run: fn(C) -> Result<T, Failure>,
+    mut add: impl FnMut(T) + Send,
+) -> Result<(), String> {
+    let mut failures = Vec::new();
+    seeds.run(
+        |seed| run(plan(seed)),
+        |seed, result| match result {
+            Ok(counts) => add(counts),
+            Err(failure) => failures.push((seed, failure)),
+        },
+        |workers| thread::scope(|scope| workers.iter().for_each(|it| drop(scope.spawn(it)))),
+    );
+    let Some((seed, failure)) = failures.iter().min_by_key(|(seed, _)| seed) else { return Ok(()) };
+    let shrunk = quorate_sim_kit::shrink(plan(*seed)).map(|shrunk| format!("\n{shrunk}"));
+    Err(format!("seed {seed}: {failure}{}", shrunk.unwrap_or_default()))
 }
 
 fn explore(more: u32) -> Result<(), String> {
@@ -53,25 +124,21 @@ fn explore(more: u32) -> Result<(), String> {
     Ok(())
 }
 
-fn check_histories(seeds: u32) -> Result<(), String> {
-    let mut total = histories::Tally::new();
-    for seed in 0..seeds {
-        let tally =
-            histories::run(seed.into(), None).map_err(|why| format!("seed {seed}: {why}"))?;
+fn check_histories(seeds: &Seeds) -> Result<(), String> {
+    let (plan, mut total) = (|seed| histories::Plan::new(seed, None), histories::Tally::new());
+    check(seeds, plan, histories::run, |tally| {
         for (what, count) in tally {
             *total.entry(what).or_default() += count;
         }
-    }
-    println!("{seeds} histories hold: {total:?}");
+    })?;
+    println!("{} histories hold: {total:?}", seeds.all().count());
     Ok(())
 }
 
-fn check_restores(seeds: u32) -> Result<(), String> {
-    let mut only_copies = 0;
-    for seed in 0..seeds {
-        only_copies +=
-            restores::run(seed.into(), None).map_err(|why| format!("seed {seed}: {why}"))?;
-    }
+fn check_restores(seeds: &Seeds) -> Result<(), String> {
+    let (plan, mut only_copies) = (|seed| restores::Plan::new(seed, None), 0);
+    check(seeds, plan, restores::run, |count| only_copies += count)?;
+    let seeds = seeds.all().count();
     println!("{seeds} restores hold: {only_copies} values that only the site had are kept");
     Ok(())
 }

@@ -1,9 +1,9 @@
-//! Restores, wrong clocks and full parents, and what a site and a parent report of them.
+//! Restores, wrong clocks and full parents, and the findings that a site and a parent report.
 
 use bytes::Bytes;
 use quorate_sites::{
-    Absorption, Forwarded, KeyWrite, LINK_BATCH_BYTES, PrefixOrder, SiteBug, SiteChange,
-    SiteRefusal, SiteSpan, SiteView,
+    Absorption, Forwarded, KeyWrite, LINK_BATCH_BYTES, PrefixOrder, SiteChange, SiteRefusal,
+    SiteSpan, SiteView,
     health::{self, LinkFailure, LinkFault, ParentObservations},
     parent::{self, SilenceWatch},
     room::{self, QuotaUse},
@@ -28,10 +28,14 @@ fn keys(cluster: &Cluster) -> Vec<KeyWrite> {
 
 #[test]
 fn no_order_after_a_restore_loses_a_value() {
-    let only_copies: usize = (0..500).map(|seed| restores::run(seed, None).unwrap()).sum();
+    let only_copies: usize =
+        (0..500).map(|seed| restores::run(restores::Plan::new(seed, None)).unwrap()).sum();
     assert!(only_copies > 200, "{only_copies}");
-    for bug in [SiteBug::OverwritesKeptKeys, SiteBug::MissesRollback] {
-        assert!((0..500).any(|seed| restores::run(seed, Some(bug)).is_err()), "{bug:?}");
+    for bug in restores::BUGS {
+        assert!(
+            (0..500).any(|seed| restores::run(restores::Plan::new(seed, Some(bug))).is_err()),
+            "{bug:?}"
+        );
     }
 }
 
@@ -159,7 +163,8 @@ fn renewal_corrects_times_from_a_clock_that_was_ahead() {
     assert_eq!((record.renewed_ms, record.complete_ms), (5, 5));
 }
 
-/// An exchange with a parent whose quota of 1,000 bytes counts its keys. True if it held back.
+/// An exchange with a parent that has a quota of 1,000 bytes for its keys. True if the parent held
+/// back the site's batches.
 fn sync_within_quota(site: &mut Cluster, parent: &mut Cluster) -> bool {
     let mut request = site::request(site, 1, true, 0).unwrap();
     request.effect = room::backlog_effect(site);

@@ -1,11 +1,12 @@
-//! A parent goes back in time, and its operator gives any orders afterwards.
+//! A parent is rolled back, and its operator gives random orders afterwards.
 //!
 //! Clients write, and orders move nested prefixes between the parent and a site. The parent is then
-//! restored from a backup, started on an old copy, or wiped. After every later step, each value that
-//! the site had is still at the site, at the parent, in the backlog or stranded.
+//! restored from a backup, started on an old copy, or wiped. After every later step, each value
+//! that the site had must be at the site, at the parent, in the backlog or stranded.
 
 use bytes::Bytes;
 use quorate_random::SplitMix64;
+use quorate_sim_kit::{Arguments, Case, Dimension, Failure, Quota};
 use quorate_sites::{
     Absorption, KeyWrite, PrefixOrder, SiteBug, SiteChange, SiteEnrolment, SiteSpan, SiteView,
     WriteListing, parent, site,
@@ -15,7 +16,64 @@ use crate::cluster::{Cluster, about, grant, revoke};
 
 const PREFIXES: [&str; 3] = ["p/", "p/a/", "q/"];
 const KEYS: [&str; 5] = ["p/1", "p/a/1", "p/a/2", "p/z", "q/1"];
-const STEPS: usize = 40;
+const STEPS: u64 = 40;
+/// The injected bugs that this simulation detects.
+pub(crate) const BUGS: [SiteBug; 2] = [SiteBug::OverwritesKeptKeys, SiteBug::MissesRollback];
+
+/// The seed and the sizes of one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Plan {
+    seed: u64,
+    bug: Option<SiteBug>,
+    /// The steps before the parent is rolled back.
+    steps_before: u64,
+    steps_after: u64,
+    writes: Quota,
+}
+
+impl Plan {
+    pub(crate) fn new(seed: u64, bug: Option<SiteBug>) -> Self {
+        Self { seed, bug, steps_before: STEPS, steps_after: 2 * STEPS, writes: Quota::UNLIMITED }
+    }
+
+    pub(crate) fn parse(words: &[impl AsRef<str>]) -> Result<Self, String> {
+        let arguments = Arguments::parse(words, &Self::options(&["seed", "mutant"]))?;
+        let bug = arguments.choice("mutant", &BUGS)?;
+        Self::new(arguments.number_or("seed", 0)?, bug).resized(&arguments)
+    }
+}
+
+impl Case for Plan {
+    const DIMENSIONS: &'static [Dimension<Self>] = &[
+        Dimension {
+            option: "steps-before",
+            min: 1,
+            get: |plan| plan.steps_before,
+            set: |plan, size| plan.steps_before = size,
+        },
+        Dimension {
+            option: "steps-after",
+            min: 1,
+            get: |plan| plan.steps_after,
+            set: |plan, size| plan.steps_after = size,
+        },
+        Dimension {
+            option: "writes",
+            min: 0,
+            get: |plan| plan.writes.0,
+            set: |plan, size| plan.writes = Quota(size),
+        },
+    ];
+
+    fn failure(&self) -> Option<Failure> {
+        run(*self).err()
+    }
+
+    fn command(&self) -> String {
+        let mutant = self.bug.map(|bug| format!(" --mutant {bug:?}")).unwrap_or_default();
+        format!("quorate-sites-sim replay restores --seed {}{mutant}", self.seed)
+    }
+}
 
 struct World {
     random: SplitMix64,
@@ -23,32 +81,36 @@ struct World {
     site: Cluster,
 }
 
-/// Gives the number of values of which the site had the only copy, or the one that was lost.
-pub(crate) fn run(seed: u64, bug: Option<SiteBug>) -> Result<usize, String> {
+/// Returns the number of values of which the site had the only copy.
+pub(crate) fn run(mut plan: Plan) -> Result<usize, Failure> {
     let mut parent = Cluster::default();
-    parent.bug = bug;
+    parent.bug = plan.bug;
     let site = Cluster::site_of(&mut parent, "a", 1);
-    let mut world = World { random: SplitMix64::new(seed), parent, site };
-    let (copied_at, mut copy) = (world.below(STEPS), Cluster::default());
-    for step in 0..STEPS {
+    let mut world = World { random: SplitMix64::new(plan.seed), parent, site };
+    let (copied_at, mut copy) = (world.random.below(plan.steps_before), Cluster::default());
+    for step in 0..plan.steps_before {
         if step == copied_at {
             copy = world.parent.clone();
         }
-        world.write(step);
+        let key = world.random.one_of(KEYS);
+        if plan.writes.take() {
+            world.write(key, step);
+        }
         world.step();
     }
-    world.parent = match world.below(5) {
+    world.parent = match world.random.below(5) {
         0 => Cluster::default(),
         1 | 2 => copy.restored(),
         _ => copy,
     };
     let held = values(&world.site);
     let only_copies = held.iter().filter(|value| !world.parent.puts.contains(value)).count();
-    for step in 0..2 * STEPS {
+    for step in 0..plan.steps_after {
         world.step();
         let kept = world.kept();
         if let Some(lost) = held.iter().find(|value| !kept.contains(value)) {
-            return Err(format!("{} is lost in step {step}", lost.escape_ascii()));
+            let detail = format!("{} in step {step}", lost.escape_ascii());
+            return Err(Failure { check: "a value is lost".to_owned(), detail });
         }
     }
     Ok(only_copies)
@@ -60,28 +122,20 @@ fn values(cluster: &Cluster) -> Vec<Bytes> {
 }
 
 impl World {
-    fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.random.draw() % bound as u64).unwrap_or(0)
-    }
-
-    fn one_of(&mut self, texts: &[&'static str]) -> &'static str {
-        texts.get(self.below(texts.len())).copied().unwrap_or_default()
-    }
-
-    /// A write at the key's owner, with a value of its own.
-    fn write(&mut self, step: usize) {
-        let write = KeyWrite::put(self.one_of(&KEYS), format!("value {step}"));
+    /// Writes a unique value at the key's owner.
+    fn write(&mut self, key: &'static str, step: u64) {
+        let write = KeyWrite::put(key, format!("value {step}"));
         let _ = self.parent.change(write.clone(), 1).or_else(|_| self.site.change(write, 1));
     }
 
     fn step(&mut self) {
-        let prefix = self.one_of(&PREFIXES);
-        let order = match self.below(24) {
+        let prefix = self.random.one_of(PREFIXES);
+        let order = match self.random.index(24) {
             0..=2 => grant(prefix, "a", 0),
             3 | 4 => SiteChange::Share(about(prefix, "a")),
             5 => SiteChange::Unshare(about(prefix, "a")),
             6 => revoke(prefix, false),
-            7 if self.below(2) == 0 => revoke(prefix, true),
+            7 if self.random.one_in(2) => revoke(prefix, true),
             7 => SiteChange::Remove(PrefixOrder { is_forced: true, ..about("", "a") }),
             8..=10 => {
                 let (name, nonce) = ("a".to_owned(), self.random.draw());
@@ -94,10 +148,10 @@ impl World {
 
     /// An exchange with small messages, whose reply may be lost.
     fn exchange(&mut self) {
-        let bytes_max = self.below(2) * 1_000;
+        let bytes_max = self.random.index(2) * 1_000;
         let request = site::request(&self.site, 1, true, bytes_max).unwrap_or_default();
         let reply = self.parent.serve(&request, 1, bytes_max);
-        if self.below(8) > 0 {
+        if self.random.index(8) > 0 {
             self.site.apply(1, SiteChange::Absorb(Absorption::of(&request, reply)));
         }
     }

@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, about, grant};
 
 const ROUNDS: u64 = 20;
 
-/// How many rows the parent reads and writes from the first enrolment to the last round.
+/// The number of rows that the parent reads and writes, from the first enrolment to the last round.
 pub(crate) fn rows_touched(sites: u32) -> Result<u64, String> {
     let mut parent = Cluster::default();
     let mut all = Vec::new();

@@ -8,7 +8,7 @@ use quorate_sites::{
 
 use crate::{
     cluster::{Cluster, about, grant, revoke},
-    explorer, histories, scale,
+    dispatch, explorer, histories, restores, scale,
 };
 
 #[test]
@@ -28,7 +28,7 @@ fn explorer_detects_every_injected_bug() {
 #[test]
 fn histories_keep_every_level() {
     for seed in 0..4 {
-        let tally = histories::run(seed, None).unwrap();
+        let tally = histories::run(histories::Plan::new(seed, None)).unwrap();
         assert!(tally.len() == 6 && tally.values().all(|count| *count > 20), "{tally:?}");
     }
 }
@@ -36,8 +36,36 @@ fn histories_keep_every_level() {
 #[test]
 fn silent_downgrade_of_any_level_is_detected() {
     for level in histories::LEVELS.into_iter().filter(|level| *level != Consistency::Local) {
-        assert!(histories::run(0, Some(level)).is_err(), "{level}");
+        assert!(histories::run(histories::Plan::new(0, Some(level))).is_err(), "{level}");
     }
+}
+
+/// Shrinks a failing run, and returns the printed command after checking that it fails alike.
+fn shrink_and_replay(words: &[&str]) -> String {
+    let report = dispatch(words).unwrap_err();
+    let (summary, command) = report.split_once("\nreplay it with: quorate-sites-sim ").unwrap();
+    let failure = dispatch(&command.split(' ').collect::<Vec<_>>()).unwrap_err();
+    assert!(summary.ends_with(&failure), "{report}\n{failure}");
+    command.to_owned()
+}
+
+fn size(command: &str, option: &str) -> u64 {
+    command.split(' ').skip_while(|word| *word != option).nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn failing_history_shrinks_to_a_command_that_replays_it() {
+    let command = shrink_and_replay(&["shrink", "histories", "--downgrade", "Global"]);
+    assert!(size(&command, "--steps") < 100 && size(&command, "--cuts") == 0, "{command}");
+}
+
+#[test]
+fn failing_restore_shrinks_to_a_command_that_replays_it() {
+    let fails = |seed: &u64| restores::run(restores::Plan::new(*seed, Some(restores::BUGS[0])));
+    let seed = (0..500).find(|seed| fails(seed).is_err()).unwrap().to_string();
+    let words = ["shrink", "restores", "--seed", &seed, "--mutant", "OverwritesKeptKeys"];
+    let command = shrink_and_replay(&words);
+    assert!(size(&command, "--writes") < 40 && size(&command, "--steps-after") < 80, "{command}");
 }
 
 #[test]

@@ -1,17 +1,19 @@
-//! A deterministic simulator of stores. It runs the real [`RegionStore`](quorate_tikv_store::RegionStore)
-//! on disks in memory, and one seed decides every order, delay and fault.
+//! A deterministic simulator of stores. It runs the real
+//! [`RegionStore`](quorate_tikv_store::RegionStore) on in-memory disks, and one seed determines
+//! every ordering, delay and fault.
 //!
 //! A run has three phases: faults and random placement under load; healing, after which the cluster
-//! must settle by itself; and last requests, after which it must fall quiet.
+//! must settle by itself; and final requests, after which it must hibernate.
 //!
 //! | Module | Holds |
 //! |---|---|
-//! | `plan` | what a seed chooses before the run: sizes, limits and rates |
+//! | `plan` | the settings that a seed chooses: sizes, limits and rates |
 //! | `world` | the event loop, stores, network, faults and placement |
 //! | `checks` | invariants of the stores, and the conditions of a settled cluster |
 //! | `workload` | the port for a state machine and its clients |
 //! | `kv` | a key-value workload whose history must be linearizable |
 //! | `mutants` | the scenarios that detect the store's injected bugs |
+//! | `shrink` | the sizes of a plan that shrinking lowers, and their options |
 //! | `threaded` | three stores on real threads, for the benchmark and a test |
 
 mod checks;
@@ -19,7 +21,7 @@ mod kv;
 mod mutants;
 mod plan;
 mod report;
-mod rng;
+mod shrink;
 mod threaded;
 mod workload;
 mod world;
@@ -29,7 +31,6 @@ pub use self::{
     mutants::{STORE_BUGS, detect},
     plan::{Scenario, StorePlan},
     report::{Breach, Coverage, StoreCheck, StoreRun},
-    rng::StoreRng,
     threaded::ThreadedStores,
     workload::StoreWorkload,
     world::{RegionLocation, StoreCluster, simulate},

@@ -1,32 +1,31 @@
-//! What a seed chooses before a run. Each run leaves out some kinds of faults and orders, so that
-//! the others reach deeper states (Groce et al., "Swarm Testing", 2012).
+//! The settings that a seed chooses before a run. Each run omits some kinds of faults and orders,
+//! so that the others reach deeper states (Groce et al., "Swarm Testing", 2012).
 
 use std::time::Duration;
 
 use quorate_lsm::LsmConfig;
+use quorate_random::SplitMix64;
+use quorate_sim_kit::Quota;
 use quorate_storage::wal::WalConfig;
 use quorate_tikv_store::StoreConfig;
 
-use crate::{
-    StoreRng,
-    world::{Fault, Order},
-};
+use crate::world::{Fault, Order};
 
 /// A millisecond of simulated time, which counts nanoseconds.
 pub(crate) const MS: u64 = 1_000_000;
 
-/// What a run concentrates on.
+/// The focus of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     /// Everything, at random rates.
     Mixed,
-    /// Splits that meet changes of leader.
+    /// Splits that race with leader changes.
     Splits,
     /// Merges of a few hot regions, with a fault at each of their steps.
     Merges,
-    /// Moves while stores are paused or cut off.
+    /// Moves while stores are paused or partitioned.
     Moves,
-    /// Leaders that sleep while their regions move away.
+    /// Leaders that are paused while their regions move away.
     Evictions,
     /// Short logs, so that replicas catch up by snapshots, and power cuts during installs.
     Snapshots,
@@ -36,20 +35,32 @@ pub enum Scenario {
     Crowd,
 }
 
+/// Every scenario, with its weight among the seeds.
+pub(crate) const SCENARIOS: [(Scenario, u64); 8] = [
+    (Scenario::Mixed, 24),
+    (Scenario::Splits, 6),
+    (Scenario::Merges, 10),
+    (Scenario::Moves, 8),
+    (Scenario::Snapshots, 6),
+    (Scenario::Damage, 8),
+    (Scenario::Evictions, 2),
+    (Scenario::Crowd, 1),
+];
+
 /// The settings of one run.
 #[derive(Clone, Debug)]
 pub struct StorePlan {
     /// The seed of all choices.
     pub seed: u64,
-    /// What it concentrates on.
+    /// The run's focus.
     pub scenario: Scenario,
     /// The settings of all stores.
     pub config: StoreConfig,
     /// Whether to keep a trace.
     pub is_traced: bool,
-    /// How many keys the workload should use.
+    /// The number of keys that the workload should use.
     pub keys: usize,
-    /// How many clients it should have.
+    /// The number of clients that the workload should have.
     pub clients: usize,
     pub(crate) stores: u32,
     pub(crate) first_regions: usize,
@@ -58,41 +69,33 @@ pub struct StorePlan {
     pub(crate) faults_end: u64,
     pub(crate) orders: Vec<(Order, u64)>,
     pub(crate) order_gap: u64,
+    pub(crate) order_quota: Quota,
     pub(crate) faults: Vec<(Fault, u64)>,
     pub(crate) fault_gap: u64,
-    /// One in so many changes of a region is followed by a fault at once. 0: none.
+    pub(crate) fault_quota: Quota,
+    /// One in this many changes of a region is followed by an immediate fault. 0: none.
     pub(crate) ambush_odds: u64,
-    /// One in so many merges cuts off the source's leader before it hears of the commit.
+    /// One in this many merges isolates the source's leader before it learns of the commit.
     pub(crate) strand_odds: u64,
-    /// One in so many snapshot jobs is followed by a power cut.
+    /// One in this many snapshot jobs is followed by a power cut.
     pub(crate) install_cut_odds: u64,
     pub(crate) loss_odds: u64,
     pub(crate) repeat_odds: u64,
-    /// One in so many packets, jobs and rounds is late.
+    /// One in this many packets, jobs and rounds is delayed.
     pub(crate) delay_odds: u64,
-    /// One in so many rounds for input is a brief one.
+    /// One in this many rounds that input triggers is a brief round.
     pub(crate) brief_odds: u64,
 }
 
 impl StorePlan {
     /// The plan of `seed`.
     pub fn new(seed: u64) -> Self {
-        let scenarios = [
-            (Scenario::Mixed, 24),
-            (Scenario::Splits, 6),
-            (Scenario::Merges, 10),
-            (Scenario::Moves, 8),
-            (Scenario::Snapshots, 6),
-            (Scenario::Damage, 8),
-            (Scenario::Evictions, 2),
-            (Scenario::Crowd, 1),
-        ];
-        Self::of(StoreRng::new(!seed).weighted(&scenarios).unwrap_or(Scenario::Mixed), seed)
+        Self::of(SplitMix64::mixed(!seed).weighted(&SCENARIOS).unwrap_or(Scenario::Mixed), seed)
     }
 
     /// The plan of `seed` within one scenario.
     pub fn of(scenario: Scenario, seed: u64) -> Self {
-        let rng = &mut StoreRng::new(seed.rotate_left(32) ^ 0x706c_616e);
+        let rng = &mut SplitMix64::mixed(seed.rotate_left(32) ^ 0x706c_616e);
         let mut plan = Self {
             seed,
             scenario,
@@ -107,8 +110,10 @@ impl StorePlan {
             faults_end: rng.between(1_000, 2_600) * MS,
             orders: Order::ALL.map(|order| (order, rng.one_of([0, 1, 2, 4]))).into(),
             order_gap: rng.one_of([10, 30, 80]) * MS,
+            order_quota: Quota::UNLIMITED,
             faults: Fault::COMMON.map(|fault| (fault, rng.one_of([0, 1, 1, 3]))).into(),
             fault_gap: rng.one_of([120, 300, 800]) * MS,
+            fault_quota: Quota::UNLIMITED,
             ambush_odds: rng.one_of([0, 15, 60]),
             strand_odds: rng.one_of([0, 0, 4]),
             install_cut_odds: rng.one_of([0, 0, 30]),
@@ -125,7 +130,7 @@ impl StorePlan {
         self.orders.iter().any(|(given, weight)| *given == order && *weight > 0)
     }
 
-    fn aim(&mut self, rng: &mut StoreRng) {
+    fn aim(&mut self, rng: &mut SplitMix64) {
         use Order::{Checksum, Merge, Place, Split, Transfer};
         match self.scenario {
             Scenario::Mixed => {}
@@ -177,7 +182,7 @@ impl StorePlan {
 }
 
 /// Limits so small that a few hundred writes reach them.
-fn config(rng: &mut StoreRng) -> StoreConfig {
+fn config(rng: &mut SplitMix64) -> StoreConfig {
     let ms = Duration::from_millis;
     StoreConfig {
         engine: LsmConfig::tiny(),

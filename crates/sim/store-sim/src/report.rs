@@ -19,11 +19,11 @@ pub enum StoreCheck {
     History,
     /// A request had an effect although it was refused, or has no answer.
     Answer,
-    /// The observers' reports leave a hole, or differ from the store.
+    /// The reports to the observers leave a key without a region, or differ from the store.
     Reports,
     /// A store failed, panicked or reported damage without an injected fault.
     Failure,
-    /// The healed cluster does not settle, serve or fall quiet.
+    /// The healed cluster does not settle, serve or hibernate.
     Liveness,
 }
 
@@ -32,7 +32,7 @@ pub enum StoreCheck {
 pub struct Breach {
     /// The check.
     pub check: StoreCheck,
-    /// What was seen.
+    /// The values that the check saw.
     pub detail: String,
 }
 
@@ -54,12 +54,12 @@ impl fmt::Display for Breach {
     }
 }
 
-/// How often things happened, by name.
+/// Event counts, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
-    /// Raises a count.
+    /// Adds to a count.
     pub fn add(&mut self, name: &'static str, count: u64) {
         *self.0.entry(name).or_default() += count;
     }
@@ -71,7 +71,7 @@ impl Coverage {
         }
     }
 
-    /// A count.
+    /// The count of `name`, or 0.
     pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or_default()
     }
@@ -84,14 +84,14 @@ impl fmt::Display for Coverage {
     }
 }
 
-/// What one run did.
+/// The result of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreRun {
     /// The first check that failed.
     pub breach: Option<Breach>,
     /// A digest of all rounds' times and all packets. The same plan gives the same one.
     pub hash: u64,
-    /// What happened. Splits, merges and aborts count once for each replica.
+    /// The event counts. Splits, merges and aborts count once for each replica.
     pub coverage: Coverage,
     /// One line for each packet, report and fault, if the plan asks for them.
     pub trace: Vec<String>,

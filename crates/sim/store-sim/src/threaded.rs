@@ -1,5 +1,4 @@
-//! Three stores on real threads, joined by a network inside the process. Nothing here is
-//! deterministic.
+//! Three stores on real threads, connected by an in-process network. They are not deterministic.
 
 use std::{
     collections::BTreeMap,
@@ -73,10 +72,10 @@ impl StoreObserver for Port {
 }
 
 impl ThreadedStores {
-    /// The stores.
+    /// The stores' ids.
     pub const IDS: [StoreId; 3] = [StoreId(1), StoreId(2), StoreId(3)];
 
-    /// Stores in `dir` whose key space is cut at `boundaries`. None runs yet.
+    /// Stores in `dir` whose key space is split at `boundaries`. None runs yet.
     pub fn new(vfs: Arc<dyn Vfs>, dir: &Path, config: StoreConfig, boundaries: &[Bytes]) -> Self {
         let founding = RegionDescriptor::founding(&Self::IDS.into(), boundaries);
         let (dir, running, shared) = (dir.to_owned(), BTreeMap::new(), Arc::default());
@@ -128,7 +127,8 @@ impl ThreadedStores {
         self.running.values().map(StoreThreads::handle).collect()
     }
 
-    /// The last leader that `region` has reported. If there is none, hurries the election and waits.
+    /// The last leader that `region` has reported. If there is none, triggers an election and
+    /// waits.
     pub fn leader(
         &self,
         region: RegionId,
@@ -145,7 +145,7 @@ impl ThreadedStores {
         Some((self.running.get(store)?.handle(), RegionRoute { term: None, ..*route }))
     }
 
-    /// How many regions have reported a leader on a running store.
+    /// The number of regions that have reported a leader on a running store.
     pub fn led_regions(&self) -> usize {
         self.shared.leaders.lock().len()
     }

@@ -8,7 +8,7 @@ use quorate_tikv_store::{RegionMachine, StoreEvent, StoreHandle};
 
 use crate::{Breach, StoreCluster};
 
-/// A state machine, its clients, and the checks of what they saw.
+/// A state machine, its clients, and the checks of their history.
 pub trait StoreWorkload {
     /// The state machine of all stores.
     fn machine(&self) -> Arc<dyn RegionMachine>;
@@ -16,23 +16,23 @@ pub trait StoreWorkload {
     /// The keys at which placement may split, ascending.
     fn boundaries(&self) -> Vec<Bytes>;
 
-    /// Whether a table file with this content holds the machine's data. Only those get flipped
-    /// bits, since damage in a store's own records stops it for good.
+    /// Whether a table file with this content holds the machine's data. Only such files get flipped
+    /// bits, since damage in a store's own records stops it permanently.
     fn is_data(&self, file: &[u8]) -> bool;
 
-    /// A store has started, for the first time or after a crash.
+    /// Called when a store has started, for the first time or after a crash.
     fn started(&mut self, _handle: &StoreHandle) {}
 
-    /// What a store told its observer in a round.
+    /// Called with the events that a store reported to its observer in a round.
     fn observe(&mut self, _store: StoreId, _events: &[StoreEvent]) {}
 
-    /// Makes the requests that are due. Called every millisecond until the faults end.
+    /// Sends the requests that are due. Called every millisecond until the faults end.
     fn act(&mut self, cluster: &mut StoreCluster);
 
-    /// Takes in answers. Called after each round, while the views of that round can be read.
+    /// Collects replies. Called after each round, while the views of that round can be read.
     fn collect(&mut self, cluster: &mut StoreCluster) -> Result<(), Breach>;
 
-    /// Makes the last requests of a settled cluster. Called until it says that all are served.
+    /// Sends the final requests to a settled cluster. Called until it returns true: all are served.
     fn finish(&mut self, cluster: &mut StoreCluster) -> bool;
 
     /// Checks the history.

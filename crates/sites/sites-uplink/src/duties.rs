@@ -38,32 +38,26 @@ pub(crate) struct Observed {
     report: HealthReport,
 }
 
-impl SiteDriver {
-    /// The driver as a subsystem. It does not keep the driver alive.
-    pub fn subsystem(self: &Arc<Self>) -> Arc<dyn Subsystem> {
-        Arc::new(SiteDuties(Arc::downgrade(self)))
-    }
-
+impl Observed {
     /// Notes how a call to the parent ended.
-    pub(crate) fn note_exchange(&self, failure: Option<LinkFailure>) {
-        let mut observed = self.observed.lock();
+    pub(crate) fn note_exchange(&mut self, failure: Option<LinkFailure>) {
         let is_recent = |at: Instant| at.elapsed() < REFUSAL_MEMORY;
         match failure.as_ref().map(|failure| failure.fault) {
             // A parent that refuses a certificate may close the connection before its alert is read.
-            Some(LinkFault::Unreachable) if observed.certificate_refused.is_some_and(is_recent) => {
+            Some(LinkFault::Unreachable) if self.certificate_refused.is_some_and(is_recent) => {
                 return;
             }
             fault => {
-                observed.certificate_refused =
+                self.certificate_refused =
                     (fault == Some(LinkFault::Certificate)).then(Instant::now);
             }
         }
-        observed.failure = failure;
+        self.failure = failure;
     }
 
     /// Notes how a call of a site ended.
-    pub(crate) fn note_call(&self, site: &str, refusal: Option<(LinkFault, String)>) {
-        let refusals = &mut self.observed.lock().refusals;
+    pub(crate) fn note_call(&mut self, site: &str, refusal: Option<(LinkFault, String)>) {
+        let refusals = &mut self.refusals;
         match refusal {
             Some(_) if refusals.len() >= REFUSED_SITES_MAX && !refusals.contains_key(site) => None,
             Some((fault, text)) => {
@@ -71,6 +65,13 @@ impl SiteDriver {
             }
             None => refusals.remove(site),
         };
+    }
+}
+
+impl SiteDriver {
+    /// The driver as a subsystem. It does not keep the driver alive.
+    pub fn subsystem(self: &Arc<Self>) -> Arc<dyn Subsystem> {
+        Arc::new(SiteDuties(Arc::downgrade(self)))
     }
 
     /// Keeps the findings current, so that an examination reads no disk.
@@ -147,5 +148,40 @@ impl Subsystem for SiteDuties {
 
     fn settings(&self) -> Vec<ClusterSetting> {
         Vec::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn closed_connection_does_not_hide_a_refused_certificate() {
+        let mut observed = Observed::default();
+        let mut report_after = |fault: Option<LinkFault>| {
+            observed.note_exchange(fault.map(|fault| LinkFailure { fault, text: String::new() }));
+            observed.failure.as_ref().map(|failure| failure.fault)
+        };
+        let (certificate, unreachable) =
+            (Some(LinkFault::Certificate), Some(LinkFault::Unreachable));
+        assert_eq!(report_after(certificate), certificate);
+        assert_eq!(report_after(unreachable), certificate);
+        assert_eq!(report_after(None), None);
+        assert_eq!(report_after(unreachable), unreachable);
+    }
+
+    #[test]
+    fn refused_sites_are_bounded_and_forgotten_after_a_success() {
+        let mut observed = Observed::default();
+        let refusal = |text: &str| Some((LinkFault::Refused, text.to_owned()));
+        for site in 0..=REFUSED_SITES_MAX {
+            observed.note_call(&site.to_string(), refusal("first"));
+        }
+        assert_eq!(observed.refusals.len(), REFUSED_SITES_MAX);
+        observed.note_call("0", refusal("second"));
+        assert_eq!(observed.refusals["0"].0.text, "second");
+        observed.note_call("0", None);
+        observed.note_call("new", refusal("third"));
+        assert!(observed.refusals.contains_key("new") && !observed.refusals.contains_key("0"));
     }
 }

@@ -215,3 +215,121 @@ fn reply(command: &Command, evaluation: Evaluation, revision: i64) -> Reply {
     }
     Reply::Txn(pb::TxnResponse { header, succeeded: evaluation.succeeded, responses })
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_engine::{Durability, MemoryEngine};
+    use quorate_etcd_kv::{Committed, Store};
+
+    use super::*;
+
+    /// A cache with `a=1` at revision 2 and `b=2` at revision 3.
+    fn cache() -> Store {
+        let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+        for (index, (key, value)) in (1..).zip([("a", "1"), ("b", "2")]) {
+            let command = Command::Put(put(key, value)).encode();
+            let entry =
+                Committed { index, term: 1, command: Some(&command), reply_bytes_max: 1 << 20 };
+            store.apply(&[entry], Durability::Relaxed).unwrap();
+        }
+        store
+    }
+
+    fn put(key: &'static str, value: &'static str) -> pb::PutRequest {
+        pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() }
+    }
+
+    fn delete_all() -> pb::DeleteRangeRequest {
+        pb::DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: false }
+    }
+
+    fn get(key: &'static str) -> Request {
+        Request::RequestRange(pb::RangeRequest { key: key.into(), ..Default::default() })
+    }
+
+    fn ops(requests: Vec<Request>) -> Vec<pb::RequestOp> {
+        requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect()
+    }
+
+    fn txn(success: Vec<Request>) -> Command {
+        Command::Txn(pb::TxnRequest { success: ops(success), ..Default::default() })
+    }
+
+    fn evaluated(command: &Command) -> Result<Evaluation, ServerError> {
+        evaluate(&cache().reader(), command)
+    }
+
+    #[test]
+    fn comparison_on_the_cache_selects_the_forwarded_writes() {
+        for (value, succeeded, written) in [("1", true, "then"), ("9", false, "else")] {
+            let compare = pb::Compare {
+                key: "a".into(),
+                target: pb::compare::CompareTarget::Value.into(),
+                target_union: Some(pb::compare::TargetUnion::Value(value.into())),
+                ..Default::default()
+            };
+            let [success, failure] =
+                ["then", "else"].map(|value| ops(vec![Request::RequestPut(put("c", value))]));
+            let command = Command::Txn(pb::TxnRequest { compare: vec![compare], success, failure });
+            let evaluation = evaluated(&command).unwrap();
+            assert_eq!(evaluation.succeeded, succeeded);
+            assert_eq!(evaluation.writes, [KeyWrite::put("c", written)]);
+        }
+    }
+
+    #[test]
+    fn range_deletion_forwards_each_key_once() {
+        let delete = Request::RequestDeleteRange(delete_all());
+        let writes = evaluated(&txn(vec![get("a"), delete.clone(), delete])).unwrap().writes;
+        assert_eq!(writes, ["a", "b"].map(KeyWrite::delete));
+    }
+
+    #[test]
+    fn put_that_ignores_its_value_forwards_the_cached_one() {
+        let command = |key| Command::Put(pb::PutRequest { ignore_value: true, ..put(key, "") });
+        assert_eq!(evaluated(&command("b")).unwrap().writes, [KeyWrite::put("b", "2")]);
+        let missing = evaluated(&command("c"));
+        assert!(matches!(missing, Err(ServerError::Request(RequestError::KeyNotFound))));
+    }
+
+    #[test]
+    fn leases_nested_transactions_and_reads_after_writes_are_refused() {
+        for command in [
+            Command::Put(pb::PutRequest { lease: 1, ..put("a", "1") }),
+            Command::Put(pb::PutRequest { ignore_lease: true, ..put("a", "1") }),
+            txn(vec![Request::RequestTxn(pb::TxnRequest::default())]),
+            txn(vec![Request::RequestPut(put("a", "1")), get("a")]),
+        ] {
+            let is_refused =
+                matches!(evaluated(&command), Err(ServerError::Sites(Code::FailedPrecondition, _)));
+            assert!(is_refused, "{command:?}");
+        }
+    }
+
+    #[test]
+    fn revision_of_a_put_is_known_only_if_the_cache_took_its_value_meanwhile() {
+        let store = cache();
+        let revision = |value, within| {
+            let evaluation = evaluated(&Command::Put(put("a", value))).unwrap();
+            evaluation.revision(&store.reader(), within).unwrap()
+        };
+        assert_eq!(revision("1", 2..=3), Some(2));
+        assert_eq!((revision("1", 3..=3), revision("9", 2..=3)), (None, None));
+    }
+
+    #[test]
+    fn reply_has_the_kind_of_its_request_and_the_sites_revision() {
+        let answer = |command: Command| reply(&command, evaluated(&command).unwrap(), 7);
+        let Reply::Put(put) =
+            answer(Command::Put(pb::PutRequest { prev_kv: true, ..put("a", "9") }))
+        else {
+            panic!("not a put's reply");
+        };
+        assert_eq!((put.header.unwrap().revision, put.prev_kv.unwrap().value), (7, "1".into()));
+        let Reply::DeleteRange(deletion) = answer(Command::DeleteRange(delete_all())) else {
+            panic!("not a deletion's reply");
+        };
+        assert_eq!((deletion.header.unwrap().revision, deletion.deleted), (7, 2));
+        assert!(matches!(answer(txn(vec![get("a")])), Reply::Txn(txn) if txn.responses.len() == 1));
+    }
+}

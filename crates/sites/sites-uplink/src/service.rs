@@ -63,7 +63,7 @@ impl SiteDriver {
             // A site that was removed must hear of it, so that it gives up what it holds.
             let refusal = format!("the parent has no site {site}: add it with `ctl site add`");
             if client.common_name.as_deref() == Some(&site) || !self.handle.has_auth() {
-                self.note_call(&site, Some((LinkFault::Refused, refusal.clone())));
+                self.observed.lock().note_call(&site, Some((LinkFault::Refused, refusal.clone())));
             }
             let outcome = Some(SiteOutcome { refusal: refusal.clone(), ..Default::default() });
             return Ok(LinkReply {
@@ -108,7 +108,7 @@ impl SiteDriver {
         };
         let text =
             format!("site {name} needs a client certificate with the common name {name}{why}");
-        self.note_call(name, Some((LinkFault::Certificate, text.clone())));
+        self.observed.lock().note_call(name, Some((LinkFault::Certificate, text.clone())));
         Err(Status::permission_denied(text))
     }
 
@@ -141,7 +141,7 @@ impl SiteDriver {
                 } else {
                     Some((LinkFault::Refused, reply.refusal.clone()))
                 };
-                self.note_call(&request.site, refusal);
+                self.observed.lock().note_call(&request.site, refusal);
                 return Ok(reply);
             }
         }

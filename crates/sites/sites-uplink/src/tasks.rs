@@ -86,7 +86,7 @@ impl SiteDriver {
             }
             let failure = self.exchange_once(parent, &mut exchange).await.err();
             let problem = failure.as_ref().map(|failure| failure.text.clone());
-            self.note_exchange(failure);
+            self.observed.lock().note_exchange(failure);
             let has_turned = problem.is_some() != logged.0.is_some();
             let is_news = has_turned || (problem != logged.0 && logged.1.elapsed() >= LOG_INTERVAL);
             match &problem {
@@ -117,7 +117,7 @@ impl SiteDriver {
             let is_silent = link.is_some_and(|it| now_ms().abs_diff(it.heard_ms) >= CUT_OFF_MS / 4);
             let failure = if is_silent { parent.probe().await } else { None };
             if !self.leads() {
-                self.note_exchange(failure);
+                self.observed.lock().note_exchange(failure);
             }
         }
     }
@@ -264,5 +264,38 @@ impl SiteDriver {
                 *count = (count.0 + reads, count.1 + writes);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_sites::PrefixHolding;
+
+    use super::*;
+
+    #[test]
+    fn only_binding_loads_and_releases_of_grants_force_a_renewal() {
+        let loaded = PrefixHolding { id: 1, is_owned: true, ..Default::default() };
+        let of = |nonce, holdings: &[PrefixHolding]| {
+            progress(&SyncRequest { nonce, holdings: holdings.to_vec(), ..Default::default() })
+        };
+        let before = of(7, std::slice::from_ref(&loaded));
+        let cache = PrefixHolding { id: 2, ..Default::default() };
+        assert_eq!(of(7, &[PrefixHolding { position: 9, ..loaded.clone() }, cache]), before);
+        assert_ne!(of(8, std::slice::from_ref(&loaded)), before);
+        assert_ne!(
+            of(7, &[PrefixHolding { load_from: Some("k".into()), ..loaded.clone() }]),
+            before
+        );
+        assert_ne!(of(7, &[PrefixHolding { released_at: Some(3), ..loaded }]), before);
+    }
+
+    #[test]
+    fn refusal_has_the_given_fault_and_a_local_error_counts_as_unreachable() {
+        let fault = |result| outcome_of(result, LinkFault::Refused).err().map(|it| it.fault);
+        let refusal = SiteOutcome { refusal: "no".into(), ..Default::default() };
+        assert_eq!(fault(Ok(SiteOutcome::default())), None);
+        assert_eq!(fault(Ok(refusal)), Some(LinkFault::Refused));
+        assert_eq!(fault(Err(ServerError::Timeout)), Some(LinkFault::Unreachable));
     }
 }

@@ -11,7 +11,6 @@
 )]
 
 mod away;
-mod choices;
 mod groups;
 mod promises;
 mod quiet;

@@ -12,9 +12,10 @@ use quorate_node::{
 use quorate_raft::{
     Config, EntryId, EntryKind, GroupId, Index, Membership, Mono, NodeId, Role, SnapshotMeta, Term,
 };
+use quorate_random::Xorshift64;
+use quorate_sim_kit::EventQueue;
 
 use crate::away::Away;
-use crate::choices::Choices;
 use crate::recordings;
 
 pub(crate) const GROUP: GroupId = GroupId(0);
@@ -75,14 +76,14 @@ impl Running {
 
 pub(crate) struct World {
     pub(crate) now: Mono,
-    pub(crate) choices: Choices,
+    pub(crate) choices: Xorshift64,
     pub(crate) running: BTreeMap<NodeId, Running>,
     pub(crate) disks: BTreeMap<NodeId, MemoryLogStore>,
     durable: BTreeMap<(NodeId, GroupId), Machine>,
     /// Which groups each node is to have.
     placed: BTreeSet<(NodeId, GroupId)>,
     members: Vec<NodeId>,
-    flying: BTreeMap<(Mono, u64), (NodeId, NodeEvent, NodeId)>,
+    flying: EventQueue<Mono, (NodeId, NodeEvent, NodeId)>,
     snapshots: BTreeMap<(NodeId, GroupId, Index), Machine>,
     pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
     /// One message in this many is lost; 0: none.
@@ -120,13 +121,13 @@ impl World {
     ) -> Self {
         let mut world = Self {
             now: Mono(1_000 * MS),
-            choices: Choices::new(seed),
+            choices: Xorshift64::new(seed),
             running: BTreeMap::new(),
             disks: BTreeMap::new(),
             durable: BTreeMap::new(),
             placed: BTreeSet::new(),
             members: (1..=count).map(NodeId).collect(),
-            flying: BTreeMap::new(),
+            flying: EventQueue::default(),
             snapshots: BTreeMap::new(),
             cut: BTreeSet::new(),
             loss: 0,
@@ -270,7 +271,7 @@ impl World {
                 asked.outcome = Outcome::Lost;
             }
         }
-        self.flying.retain(|_, (to, _, _)| *to != id);
+        self.flying.retain(|(to, _, _)| *to != id);
     }
 
     /// Partitions `id` from all other nodes, or reconnects it.
@@ -353,7 +354,7 @@ impl World {
         let end = self.now.after(for_ns);
         loop {
             self.settle();
-            let flying = self.flying.keys().next().map(|(at, _)| *at);
+            let flying = self.flying.next_at();
             let nodes = self
                 .running
                 .values()
@@ -363,8 +364,7 @@ impl World {
                 return;
             };
             self.now = next.max(self.now);
-            while let Some(entry) = self.flying.first_entry().filter(|one| one.key().0 <= next) {
-                let (to, event, from) = entry.remove();
+            while let Some((to, event, from)) = self.flying.pop_due(next) {
                 if !self.cut.contains(&(from, to)) {
                     self.give(to, event);
                 }
@@ -495,10 +495,7 @@ impl World {
     }
 
     fn schedule(&mut self, after_ns: u64, to: NodeId, event: NodeEvent, from: NodeId) {
-        let at = self.now.after(after_ns);
-        let next = self.flying.range((at, 0)..=(at, u64::MAX)).next_back();
-        let nth = next.map_or(0, |((_, nth), _)| nth + 1);
-        self.flying.insert((at, nth), (to, event, from));
+        self.flying.push(self.now.after(after_ns), (to, event, from));
     }
 
     fn apply(&mut self, id: NodeId, apply: &Apply) {

@@ -1,4 +1,4 @@
-//! What must hold of the honest members' commits, votes and timeouts.
+//! The invariants of the honest members' commits, votes and timeouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +10,11 @@ use quorate_bft::{
 
 use crate::stand_in::CLUSTER;
 
-/// What a member has sent in an epoch, over all its restarts.
+/// The votes and timeouts that a member has sent in an epoch, across restarts.
 #[derive(Debug, Default)]
 struct Promised {
     votes: BTreeMap<u64, BftHash>,
-    /// The highest parent's round of a vote.
+    /// The highest parent round among its votes.
     lock: u64,
     /// The round that it reported for each view.
     timeouts: BTreeMap<u64, u64>,
@@ -32,7 +32,7 @@ pub(super) struct Checker {
     /// For each epoch, the honest votes that make a quorum together with the liars'.
     needed: Vec<usize>,
     votes: BTreeMap<BlockSubject, usize>,
-    /// The blocks that have so many, by epoch and round.
+    /// The blocks that have the `needed` votes, by epoch and round.
     certifiable: BTreeMap<(u64, u64), BlockSubject>,
     serial: u64,
     pub(super) requests: u64,
@@ -43,20 +43,20 @@ impl Checker {
         self.log.len() as u64
     }
 
-    /// Notes the members of the next epoch.
+    /// Records the members of the next epoch.
     pub(super) fn add_epoch(&mut self, members: &[BftMember]) {
         let lying = members.iter().filter(|member| self.liars.contains(&member.id)).count();
         self.needed.push(members.len() - liars_tolerated(members.len()) - lying);
     }
 
-    /// A request that no other equals.
+    /// Creates a unique request.
     pub(super) fn request(&mut self, origin: BftId) -> Bytes {
         self.serial += 1;
         self.submitted.insert((origin, self.serial));
         Bytes::copy_from_slice(&self.serial.to_be_bytes())
     }
 
-    /// `latest_ms` is the most that an honest clock has shown.
+    /// Checks a commit. `latest_ms` is the highest time that an honest clock has shown.
     pub(super) fn commit(&mut self, mut commit: BftCommit, latest_ms: u64) -> Result<(), String> {
         for batch in &mut commit.batches {
             batch.own = false;
@@ -114,8 +114,9 @@ impl Checker {
         }
     }
 
-    /// The lemma of the safety proof, which fails long before a fork shows: a round has one block
-    /// that could be certified, and none builds below a block that could be committed.
+    /// Checks the lemma of the safety proof, which fails long before a fork shows: a round has at
+    /// most one block that could be certified, and none builds below a block that could be
+    /// committed.
     fn count_vote(&mut self, subject: BlockSubject) -> Result<(), String> {
         let votes = self.votes.entry(subject).or_default();
         *votes += 1;

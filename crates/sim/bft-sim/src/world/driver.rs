@@ -1,4 +1,5 @@
-//! Drives each engine as a real host would: events in, and effects out in the order of durability.
+//! Drives each engine as a real host would: passes events in, and executes effects in the order
+//! that durability requires.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use quorate_bft::{
 };
 
 use super::{
-    HEAL_MS, Happening, Lie, SKEW_MS, TICK_MS, WALL_MS, World,
+    Event, Lie, SKEW_MS, TICK_MS, WALL_MS, World,
     checker::ensure,
     host::{Host, Process},
 };
@@ -38,8 +39,8 @@ impl World {
             has_probed: false,
             has_approved: false,
         });
-        let (life, first_ms) = (host.life, self.dice.below(TICK_MS));
-        self.after(first_ms, Happening::Tick { host: index, life });
+        let (life, first_ms) = (host.life, self.rng.below(TICK_MS));
+        self.after(first_ms, Event::Tick { host: index, life });
         self.carry_out(index, out)?;
         self.sync(index)
     }
@@ -52,11 +53,11 @@ impl World {
         };
         let (id, life, is_liar, status) = (config.id, *life, *is_liar, process.engine.status());
         let mut events = vec![BftEvent::Tick];
-        let is_healed = self.now_ms >= HEAL_MS;
-        let submits = if is_healed { !process.has_probed } else { self.dice.one_in(self.idleness) };
-        if status.is_member && submits {
+        let is_healed = self.now_ms >= self.plan.heal_ms;
+        let submits = if is_healed { !process.has_probed } else { self.rng.one_in(self.idleness) };
+        if status.is_member && submits && (is_healed || self.plan.submissions.take()) {
             let requests: Vec<_> =
-                (0..=self.dice.below(3)).map(|_| self.checker.request(id)).collect();
+                (0..=self.rng.below(3)).map(|_| self.checker.request(id)).collect();
             process.waiting += requests.len();
             process.has_probed = is_healed;
             events.insert(0, BftEvent::Submit(requests));
@@ -65,7 +66,7 @@ impl World {
             && (self.now_ms >= *at_ms && status.epoch == 0 && status.is_member)
             && !std::mem::replace(&mut process.has_approved, true)
         {
-            // A liar would like a cluster of its own choice.
+            // A liar approves a membership of its own choice.
             let list = if is_liar { members([id, 21, 22, 23]) } else { list.clone() };
             events.insert(0, BftEvent::Approve(list));
         }
@@ -73,7 +74,7 @@ impl World {
         ensure(status.batches_held <= batches_most && status.blocks_held <= BLOCKS_HELD, || {
             format!("memory: {id} is at {status:?}")
         })?;
-        self.after(TICK_MS, Happening::Tick { host: index, life });
+        self.after(TICK_MS, Event::Tick { host: index, life });
         if is_liar {
             let mut sends = Vec::new();
             self.adversary.tick(id, &mut sends);
@@ -116,7 +117,7 @@ impl World {
             else {
                 break;
             };
-            let (host, life, delay_ms) = (index, *life, 1 + self.dice.below(self.delay_ms));
+            let (host, life, delay_ms) = (index, *life, 1 + self.rng.below(self.delay_ms));
             match effect {
                 BftEffect::Persist { height, record } => records.push((height, record)),
                 BftEffect::Send { to, bytes, after_sync: true } => process.held.push((to, bytes)),
@@ -133,7 +134,7 @@ impl World {
                 }
                 BftEffect::Checkpoint { height } => {
                     process.checkpoints.insert(height, process.application);
-                    self.after(delay_ms, Happening::Hash { host, life, height });
+                    self.after(delay_ms, Event::Hash { host, life, height });
                 }
                 BftEffect::Stable { height, anchor } => {
                     let kept =
@@ -143,14 +144,14 @@ impl World {
                 }
                 BftEffect::Members { .. } => {}
                 BftEffect::NeedSnapshot { from } => {
-                    self.after(delay_ms, Happening::Download { host, life, from: from.id });
+                    self.after(delay_ms, Event::Download { host, life, from: from.id });
                 }
             }
             if let Some(process) = self.process(index)
                 && (!process.held.is_empty() || process.stable.is_some())
                 && !std::mem::replace(&mut process.is_syncing, true)
             {
-                self.after(delay_ms / 2, Happening::Sync { host, life });
+                self.after(delay_ms / 2, Event::Sync { host, life });
             }
         }
         Ok(())
@@ -160,8 +161,8 @@ impl World {
         let held = self.hosts.get_mut(index).map(Host::sync).unwrap_or_default();
         let has_promised = !held.is_empty();
         held.into_iter().try_for_each(|(to, bytes)| self.send(index, to, bytes))?;
-        // The moment after a promise is the worst one to forget it.
-        if has_promised && self.now_ms + 5 < HEAL_MS && self.dice.one_in(150) {
+        // A crash right after a vote or timeout is the hardest test of its durability.
+        if has_promised && self.now_ms + 5 < self.plan.heal_ms && self.rng.one_in(150) {
             self.crash(index, 5);
         }
         Ok(())
@@ -181,7 +182,7 @@ impl World {
             application.hash.reverse();
             // Half of the time, the anchor is altered to match.
             let at = anchor.windows(genuine.len()).position(|window| window == genuine);
-            if let Some(at) = at.filter(|_| self.dice.one_in(2)) {
+            if let Some(at) = at.filter(|_| self.rng.one_in(2)) {
                 let (before, after) = (anchor.slice(..at), anchor.slice(at + genuine.len()..));
                 anchor = [&before, &application.state().hash[..], &after].concat().into();
             }

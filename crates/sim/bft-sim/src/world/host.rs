@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_bft::{BftCommit, BftConfig, BftEngine, BftHash, BftState};
+use quorate_random::SplitMix64;
 
-use super::dice::Dice;
 use crate::stand_in::{StandInKey, keyed};
 
 /// The replicated state, which is also its own snapshot.
@@ -29,7 +29,7 @@ impl Application {
     }
 }
 
-/// What a crash destroys.
+/// The volatile state, which a crash loses.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) engine: BftEngine<StandInKey>,
@@ -37,12 +37,12 @@ pub(super) struct Process {
     pub(super) checkpoints: BTreeMap<u64, Application>,
     /// Messages that wait for the next sync, with their receivers.
     pub(super) held: Vec<(u64, Bytes)>,
-    /// A snapshot that waits for it.
+    /// A snapshot that waits for the next sync.
     pub(super) stable: Option<(Bytes, Application)>,
     pub(super) is_syncing: bool,
     /// Requests submitted and not committed.
     pub(super) waiting: usize,
-    /// It has submitted a request since the network healed.
+    /// Whether the process has submitted a request since the network healed.
     pub(super) has_probed: bool,
     pub(super) has_approved: bool,
 }
@@ -51,11 +51,11 @@ pub(super) struct Process {
 pub(super) struct Host {
     pub(super) config: BftConfig,
     pub(super) is_liar: bool,
-    /// What its wall clock shows at the run's start.
+    /// Its wall clock at the start of the run.
     pub(super) wall_ms: u64,
     /// Its side of the partition.
     pub(super) side: u64,
-    /// Counts starts, so that a process gets none of an earlier one's timers.
+    /// The number of starts, so that a process ignores the timers of an earlier one.
     pub(super) life: u64,
     pub(super) process: Option<Process>,
     pub(super) records: Vec<(u64, Bytes)>,
@@ -69,13 +69,14 @@ impl Host {
         Self { config, is_liar, wall_ms, side: 0, life: 0, process, records, synced: 0, snapshot }
     }
 
-    pub(super) fn crash(&mut self, dice: &mut Dice) {
+    pub(super) fn crash(&mut self, rng: &mut SplitMix64) {
         self.process = None;
-        self.synced += dice.index(self.records.len() - self.synced + 1);
+        self.synced += rng.index(self.records.len() - self.synced + 1);
         self.records.truncate(self.synced);
     }
 
-    /// Syncs, stores a waiting snapshot and cuts the log, and returns the messages that may leave.
+    /// Syncs, stores a pending snapshot and truncates the log. Returns the messages that may be
+    /// sent.
     pub(super) fn sync(&mut self) -> Vec<(u64, Bytes)> {
         let Some(process) = &mut self.process else { return Vec::new() };
         process.is_syncing = false;

@@ -1,6 +1,7 @@
-//! The liars. Each runs a real engine, and the adversary rewrites and adds to what it sends.
+//! The Byzantine members, or liars. Each runs a real engine, and the adversary rewrites and adds to
+//! its messages.
 //!
-//! All liars of a run collude: they share what they have heard, and sign for each other.
+//! All liars of a run collude: they share the messages that they receive, and sign for each other.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +13,11 @@ use quorate_bft::{
         QuorumCert, SignedBatch, SignedVote, TimeoutCert,
     },
 };
+use quorate_random::SplitMix64;
 
-use super::dice::Dice;
 use crate::stand_in::{CLUSTER, StandInKey};
 
-/// A way to lie. A run's liars have a random set of them.
+/// A Byzantine behaviour. A run's liars have a random set of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lie {
     /// Sends nothing to some or all members.
@@ -44,7 +45,7 @@ pub enum Lie {
 }
 
 impl Lie {
-    /// Every way.
+    /// Every behaviour.
     pub const ALL: [Self; 11] = [
         Self::Silent,
         Self::Equivocate,
@@ -65,7 +66,7 @@ impl Lie {
 struct Shadow {
     votes: BTreeMap<BftId, SignedVote>,
     audience: Vec<BftId>,
-    /// How many more blocks to build on it.
+    /// The number of further blocks to build on it.
     depth: u64,
 }
 
@@ -79,12 +80,12 @@ pub(super) struct Adversary {
     everyone: Vec<BftId>,
     /// A bit for each member that is sent nothing.
     shunned: u64,
-    dice: Dice,
+    rng: SplitMix64,
     heard: Vec<Bytes>,
     qcs: Vec<QuorumCert>,
     batches: Vec<SignedBatch>,
     shadows: BTreeMap<BlockSubject, Shadow>,
-    /// The epoch and round of the last proposal, and who gets only its shadow.
+    /// The epoch and round of the last proposal, and the members that get only its shadow.
     split: ((u64, u64), Vec<BftId>),
 }
 
@@ -93,15 +94,15 @@ impl Adversary {
         lies: Vec<Lie>,
         signers: BTreeMap<BftId, BftSigner<StandInKey>>,
         everyone: Vec<BftId>,
-        mut dice: Dice,
+        mut rng: SplitMix64,
     ) -> Self {
-        let shunned = if dice.one_in(3) { u64::MAX } else { dice.below(u64::MAX) };
+        let shunned = if rng.one_in(3) { u64::MAX } else { rng.below(u64::MAX) };
         Self {
             shunned: if lies.contains(&Lie::Silent) { shunned } else { 0 },
             lies,
             signers,
             everyone,
-            dice,
+            rng,
             heard: Vec::new(),
             qcs: Vec::new(),
             batches: Vec::new(),
@@ -114,7 +115,7 @@ impl Adversary {
         self.lies.contains(&lie)
     }
 
-    /// Hears a message for liar `id`, and returns whether its engine gets it.
+    /// Records a message for liar `id`, and returns whether its engine gets it.
     pub(super) fn hear(
         &mut self,
         id: BftId,
@@ -151,10 +152,10 @@ impl Adversary {
         }
         self.falsify(id, &mut message);
         let mut bytes = message.encode(CLUSTER);
-        if self.does(Lie::Garble) && self.dice.one_in(6) {
-            let (mut altered, at) = (bytes.to_vec(), self.dice.index(bytes.len()));
-            match altered.get_mut(at).filter(|_| !self.dice.one_in(3)) {
-                Some(byte) => *byte ^= 1 << self.dice.below(8),
+        if self.does(Lie::Garble) && self.rng.one_in(6) {
+            let (mut altered, at) = (bytes.to_vec(), self.rng.index(bytes.len()));
+            match altered.get_mut(at).filter(|_| !self.rng.one_in(3)) {
+                Some(byte) => *byte ^= 1 << self.rng.below(8),
                 None => altered.truncate(at),
             }
             bytes = altered.into();
@@ -164,18 +165,18 @@ impl Adversary {
         }
     }
 
-    /// What liar `id` sends unasked.
+    /// Adds the unsolicited messages of liar `id` to `out`.
     pub(super) fn tick(&mut self, id: BftId, out: &mut Sends) {
-        let Some(to) = self.dice.pick(&self.everyone).copied() else { return };
+        let Some(to) = self.rng.choose(&self.everyone).copied() else { return };
         if self.does(Lie::Replay) {
-            out.extend(self.dice.pick(&self.heard).map(|bytes| (to, bytes.clone())));
-            let recent = self.heard.iter().rev().nth(self.dice.index(8));
+            out.extend(self.rng.choose(&self.heard).map(|bytes| (to, bytes.clone())));
+            let recent = self.heard.iter().rev().nth(self.rng.index(8));
             out.extend(recent.map(|bytes| (to, bytes.clone())));
         }
         let Some(signer) = self.signers.get(&id) else { return };
         if self.does(Lie::Flood) {
             for _ in 0..4 {
-                let (incarnation, sequence) = (self.dice.below(9), 2 + self.dice.below(1000));
+                let (incarnation, sequence) = (self.rng.below(9), 2 + self.rng.below(1000));
                 let number = BatchNumber { incarnation, sequence };
                 let batch = SignedBatch::of_requests(signer, id, number, Vec::new());
                 tell(&[to], &BftMessage::Batch { batch }, out);
@@ -185,7 +186,7 @@ impl Adversary {
         if let Some(mut qc) = self.qcs.last().filter(|_| self.does(Lie::FalseLog)).cloned() {
             let mut blocks = Vec::new();
             for _ in 0..2 {
-                let batches = vec![novel_batch(signer, id, &mut self.dice)];
+                let batches = vec![novel_batch(signer, id, &mut self.rng)];
                 let block = BftBlock { round: qc.subject.round + 1, qc: qc.clone(), batches };
                 qc.subject = block.subject(signer);
                 blocks.push((block, qc.clone()));
@@ -200,7 +201,7 @@ impl Adversary {
         match message {
             BftMessage::Timeout { view, timeout, qc } if self.does(Lie::Fork) => {
                 let (epoch, view) = (qc.subject.epoch, *view);
-                timeout.high_round = if self.dice.one_in(4) { qc.subject.round + 1 } else { 0 };
+                timeout.high_round = if self.rng.one_in(4) { qc.subject.round + 1 } else { 0 };
                 let high_round = timeout.high_round;
                 timeout.signature = signer.sign(BftStatement::Timeout { epoch, view, high_round });
             }
@@ -211,13 +212,13 @@ impl Adversary {
                 }
             }
             BftMessage::Status { high, stable_height, .. } if false_log => {
-                high.subject.round += self.dice.below(3);
-                *stable_height = self.dice.below(100);
+                high.subject.round += self.rng.below(3);
+                *stable_height = self.rng.below(100);
             }
             BftMessage::Blocks { blocks } if false_log => {
-                let at = self.dice.index(blocks.len());
-                match blocks.get_mut(at).filter(|_| self.dice.one_in(2)) {
-                    Some((block, _)) => block.batches.push(novel_batch(signer, id, &mut self.dice)),
+                let at = self.rng.index(blocks.len());
+                match blocks.get_mut(at).filter(|_| self.rng.one_in(2)) {
+                    Some((block, _)) => block.batches.push(novel_batch(signer, id, &mut self.rng)),
                     None => blocks.truncate(at),
                 }
             }
@@ -228,8 +229,8 @@ impl Adversary {
             }
             BftMessage::Anchor { chain } if false_snapshot => {
                 if let Some(cert) = chain.last_mut() {
-                    cert.ledger.height += self.dice.below(2);
-                    cert.state.bytes += self.dice.below(2);
+                    cert.ledger.height += self.rng.below(2);
+                    cert.state.bytes += self.rng.below(2);
                 }
             }
             BftMessage::Proposal { .. }
@@ -246,7 +247,7 @@ impl Adversary {
         }
     }
 
-    /// Once for each of the engine's proposals, perhaps proposes another block to some members.
+    /// May propose a conflicting block to some members, once for each of the engine's proposals.
     fn split_proposal(&mut self, id: BftId, proposal: &BftProposal, out: &mut Sends) {
         let mut block = proposal.block.clone();
         let (epoch, round) = (block.qc.subject.epoch, block.round);
@@ -257,8 +258,8 @@ impl Adversary {
         self.qcs.push(block.qc.clone());
         self.batches.extend(block.batches.iter().cloned());
         let forks = self.does(Lie::Fork) && proposal.tc.is_some();
-        let equivocates = self.does(Lie::Equivocate) && self.dice.one_in(4);
-        let repeats = self.does(Lie::Replay) && self.dice.one_in(8);
+        let equivocates = self.does(Lie::Equivocate) && self.rng.one_in(4);
+        let repeats = self.does(Lie::Replay) && self.rng.one_in(8);
         if !(forks || equivocates || repeats) {
             return;
         }
@@ -268,18 +269,18 @@ impl Adversary {
             let mut older: Vec<_> = self.qcs.iter().filter(older).collect();
             older.sort_by_key(|qc| qc.subject.round);
             older.dedup_by_key(|qc| qc.subject.round);
-            if let Some(qc) = older.iter().rev().nth(self.dice.index(3)) {
+            if let Some(qc) = older.iter().rev().nth(self.rng.index(3)) {
                 block.qc = (*qc).clone();
             }
         }
         if repeats {
-            block.batches.extend(self.dice.pick(&self.batches).cloned());
+            block.batches.extend(self.rng.choose(&self.batches).cloned());
         }
         let mut audience = self.everyone.clone();
-        audience.retain(|_| forks || repeats || self.dice.one_in(2));
+        audience.retain(|_| forks || repeats || self.rng.one_in(2));
         // A member of the audience may get the engine's block as well.
-        self.split.1 = audience.iter().copied().filter(|_| !self.dice.one_in(4)).collect();
-        let shadow = Shadow { votes: BTreeMap::new(), audience, depth: 1 + self.dice.below(3) };
+        self.split.1 = audience.iter().copied().filter(|_| !self.rng.one_in(4)).collect();
+        let shadow = Shadow { votes: BTreeMap::new(), audience, depth: 1 + self.rng.below(3) };
         self.propose_shadow(id, block, proposal.tc.clone(), shadow, out);
     }
 
@@ -292,7 +293,7 @@ impl Adversary {
         out: &mut Sends,
     ) {
         let Some(signer) = self.signers.get(&id) else { return };
-        block.batches.push(novel_batch(signer, id, &mut self.dice));
+        block.batches.push(novel_batch(signer, id, &mut self.rng));
         let subject = block.subject(signer);
         let signature = signer.sign(BftStatement::Proposal { subject });
         let proposal = BftProposal { block, tc, signature };
@@ -324,7 +325,7 @@ impl Adversary {
             self.propose_shadow(id, block, None, next, out);
         } else {
             // Only one member learns the last QC, and commits more than the others.
-            let favourite = self.dice.pick(&audience).copied();
+            let favourite = self.rng.choose(&audience).copied();
             tell(favourite.as_slice(), &BftMessage::Certified { qc }, out);
         }
     }
@@ -340,9 +341,9 @@ fn vote(signer: &BftSigner<StandInKey>, id: BftId, subject: BlockSubject) -> Sig
     SignedVote { signer: id, time_ms: 0, signature }
 }
 
-/// A batch that makes a block differ from any other. Now and then it executes, too.
-fn novel_batch(signer: &BftSigner<StandInKey>, id: BftId, dice: &mut Dice) -> SignedBatch {
-    let number = BatchNumber { incarnation: dice.below(3), sequence: 1 };
-    let request = Bytes::copy_from_slice(&dice.below(u64::MAX).to_be_bytes());
+/// A batch that makes a block unique. Its number sometimes lets it execute too.
+fn novel_batch(signer: &BftSigner<StandInKey>, id: BftId, rng: &mut SplitMix64) -> SignedBatch {
+    let number = BatchNumber { incarnation: rng.below(3), sequence: 1 };
+    let request = Bytes::copy_from_slice(&rng.below(u64::MAX).to_be_bytes());
     SignedBatch::of_requests(signer, id, number, vec![request])
 }

@@ -1,90 +1,115 @@
-//! One run from one seed: 4, 5 or 7 engines, of which `f` lie in a random set of ways.
+//! One run from one seed: 4, 5 or 7 engines, of which `f` have a random set of Byzantine
+//! behaviours.
 //!
-//! For four seconds the network loses, delays and partitions, and members crash with a torn log.
-//! In a third of the runs the members change. Then the network heals, while the liars go on. Every
-//! honest member must then commit all that it has submitted since its start, and the agreed time
-//! must pass the time of the healing.
+//! For four seconds the network loses, delays and partitions messages, and members crash with a
+//! torn log. In a third of the runs the membership changes. Then the network heals, while the liars
+//! continue. Every honest member must then commit all that it has submitted since its start, and
+//! the agreed time must pass the time of the healing.
 
 mod checker;
-mod dice;
 mod driver;
 mod host;
 mod liar;
+mod plan;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_bft::{
-    BftConfig, BftEvent, BftId, BftMember, BftMutant, BftNow,
+    BftConfig, BftEvent, BftId, BftMember, BftNow,
     protocol::{BftSigner, liars_tolerated},
 };
+use quorate_random::SplitMix64;
+use quorate_sim_kit::EventQueue;
 
-pub use self::liar::Lie;
 use self::{
     checker::{Checker, ensure},
-    dice::Dice,
     host::{Host, Process},
     liar::Adversary,
 };
+pub use self::{liar::Lie, plan::RunPlan};
 use crate::stand_in::{StandInKey, genesis, members};
 
 const TICK_MS: u64 = 50;
 const HEARTBEAT_MS: u64 = 100;
 const TIMEOUT_MS: u64 = 300;
+/// The time at which the network heals, unless the run is shrunk.
 const HEAL_MS: u64 = 4000;
-/// Liveness is judged here, after 200 timeouts.
-const DEADLINE_MS: u64 = HEAL_MS + 200 * TIMEOUT_MS;
+/// The time after healing within which the run must be live.
+const RECOVERY_MS_MAX: u64 = 200 * TIMEOUT_MS;
 /// Honest wall clocks start within `SKEW_MS` after this.
 const WALL_MS: u64 = 1_000_000;
 const SKEW_MS: u64 = 200;
 
-/// What happened in one run or in several, by name.
+/// Event counts of one or several runs, by name.
 pub type RunCounts = BTreeMap<String, u64>;
 
-/// The end of a run.
+/// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunVerdict {
-    /// What happened.
+    /// The event counts.
     pub counts: RunCounts,
-    /// The first thing that did not hold.
+    /// The first check that failed, as `check: detail`.
     pub violation: Option<String>,
 }
 
-/// Sees the time, the receiver and the bytes of each message that is delivered.
+/// A callback with the time, the receiver and the bytes of each delivered message.
 pub type Wiretap<'a> = &'a mut dyn FnMut(u64, BftId, &Bytes);
 
 #[derive(Debug)]
-enum Happening {
-    Deliver { host: usize, from: BftId, bytes: Bytes },
-    Tick { host: usize, life: u64 },
-    Sync { host: usize, life: u64 },
-    Hash { host: usize, life: u64, height: u64 },
-    Download { host: usize, life: u64, from: BftId },
-    Start { host: usize },
-    Weather,
+enum Event {
+    Deliver {
+        host: usize,
+        from: BftId,
+        bytes: Bytes,
+    },
+    Tick {
+        host: usize,
+        life: u64,
+    },
+    Sync {
+        host: usize,
+        life: u64,
+    },
+    Hash {
+        host: usize,
+        life: u64,
+        height: u64,
+    },
+    Download {
+        host: usize,
+        life: u64,
+        from: BftId,
+    },
+    Start {
+        host: usize,
+    },
+    /// Begins the next phase of faults, or heals the network and checks liveness.
+    Faults,
 }
 
 struct World {
     now_ms: u64,
-    dice: Dice,
-    agenda: BTreeMap<(u64, u64), Happening>,
-    serial: u64,
+    rng: SplitMix64,
+    events: EventQueue<u64, Event>,
+    /// Its quotas are used up as the run goes.
+    plan: RunPlan,
     hosts: Vec<Host>,
     adversary: Adversary,
     checker: Checker,
-    /// One message in so many is lost; none if 0.
+    /// One in this many messages is lost; none if 0.
     loss: u64,
     delay_ms: u64,
-    /// One tick in so many submits requests.
+    /// One in this many ticks submits requests.
     idleness: u64,
-    /// When the members approve which list.
+    /// The time at which the members approve a new membership, and that membership.
     change: Option<(u64, Vec<BftMember>)>,
     counts: RunCounts,
 }
 
-/// Runs one seed.
-pub fn run(seed: u64, mutant: Option<BftMutant>, wiretap: Wiretap<'_>) -> RunVerdict {
-    let mut world = World::new(seed, mutant);
+/// Runs one plan.
+pub fn run(plan: RunPlan, wiretap: Wiretap<'_>) -> RunVerdict {
+    let mut world = World::new(plan);
     let violation = world.run(wiretap).err();
     for host in 0..world.hosts.len() {
         world.count_refusals(host);
@@ -95,29 +120,31 @@ pub fn run(seed: u64, mutant: Option<BftMutant>, wiretap: Wiretap<'_>) -> RunVer
 }
 
 impl World {
-    fn new(seed: u64, mutant: Option<BftMutant>) -> Self {
-        let mut dice = Dice::new(seed);
-        let count = dice.pick(&[4, 4, 4, 4, 4, 4, 5, 7]).copied().unwrap_or(4);
+    fn new(mut plan: RunPlan) -> Self {
+        let RunPlan { seed, mutant, .. } = plan;
+        let mut rng = SplitMix64::new(seed);
+        let count = rng.one_of([4, 4, 4, 4, 4, 4, 5, 7]);
         let mut genesis = genesis(count);
-        genesis.checkpoint_blocks = 4 + dice.below(28);
+        genesis.checkpoint_blocks = 4 + rng.below(28);
         let mut checker = Checker::default();
         while checker.liars.len() < liars_tolerated(genesis.members.len()) {
-            let among = if dice.one_in(2) { 2 } else { count };
-            checker.liars.insert(1 + dice.below(among));
+            let among = if rng.one_in(2) { 2 } else { count };
+            checker.liars.insert(1 + rng.below(among));
         }
-        let change = dice.one_in(3).then(|| {
+        let change = rng.one_in(3).then(|| {
             // Member 0 does not exist, so that choice only adds one.
-            let leaving = dice.below(count + 1);
-            (dice.below(HEAL_MS), members((1..=count + 1).filter(|id| *id != leaving)))
+            let leaving = rng.below(count + 1);
+            (rng.below(HEAL_MS), members((1..=count + 1).filter(|id| *id != leaving)))
         });
+        let change = change.filter(|_| plan.changes.take());
         checker.add_epoch(&genesis.members);
         if let Some((_, next)) = &change {
             checker.add_epoch(next);
         }
         let everyone: Vec<BftId> = (1..=count + u64::from(change.is_some())).collect();
-        let chosen = dice.pick(&Lie::ALL).copied();
-        let lies = Lie::ALL.into_iter().filter(|lie| Some(*lie) == chosen || dice.one_in(6));
-        let lies: Vec<Lie> = lies.collect();
+        let chosen = rng.choose(&Lie::ALL).copied();
+        let lies = Lie::ALL.into_iter().filter(|lie| Some(*lie) == chosen || rng.one_in(6));
+        let lies: Vec<Lie> = lies.filter(|_| plan.lies.take()).collect();
         let mut hosts = Vec::new();
         for id in everyone.iter().copied() {
             let is_liar = checker.liars.contains(&id);
@@ -126,7 +153,7 @@ impl World {
             config.mutant = mutant;
             let ahead_ms = u64::from(is_liar && lies.contains(&Lie::Clock)) * 86_400_000;
             for _ in 0..=u8::from(is_liar && lies.contains(&Lie::Twins)) {
-                let wall_ms = WALL_MS + dice.below(SKEW_MS) + ahead_ms;
+                let wall_ms = WALL_MS + rng.below(SKEW_MS) + ahead_ms;
                 hosts.push(Host::new(config.clone(), is_liar, wall_ms));
             }
         }
@@ -135,17 +162,17 @@ impl World {
         let counts = lies.iter().map(|lie| (format!("runs with {lie:?}"), 1)).collect();
         Self {
             now_ms: 0,
-            agenda: BTreeMap::new(),
-            serial: 0,
+            events: EventQueue::default(),
+            plan,
             hosts,
-            adversary: Adversary::new(lies, signers, everyone, Dice::new(!seed)),
+            adversary: Adversary::new(lies, signers, everyone, SplitMix64::new(!seed)),
             checker,
             loss: 0,
             delay_ms: 1,
-            idleness: dice.pick(&[2, 4, 8, 60]).copied().unwrap_or(4),
+            idleness: rng.one_of([2, 4, 8, 60]),
             change,
             counts,
-            dice,
+            rng,
         }
     }
 
@@ -153,66 +180,71 @@ impl World {
         for host in 0..self.hosts.len() {
             self.start(host)?;
         }
-        self.after(0, Happening::Weather);
-        while let Some(((now_ms, _), happening)) = self.agenda.pop_first() {
+        self.after(0, Event::Faults);
+        while let Some((now_ms, event)) = self.events.pop() {
             self.now_ms = now_ms;
-            match happening {
-                Happening::Deliver { host, from, bytes } => {
+            match event {
+                Event::Deliver { host, from, bytes } => {
                     wiretap(now_ms, self.id(host), &bytes);
                     self.deliver(host, from, bytes)?;
                 }
-                Happening::Tick { host, life } if self.lives(host, life) => self.tick(host)?,
-                Happening::Sync { host, life } if self.lives(host, life) => self.sync(host)?,
-                Happening::Hash { host, life, height } if self.lives(host, life) => {
+                Event::Tick { host, life } if self.lives(host, life) => self.tick(host)?,
+                Event::Sync { host, life } if self.lives(host, life) => self.sync(host)?,
+                Event::Hash { host, life, height } if self.lives(host, life) => {
                     let kept = self.process(host).and_then(|at| at.checkpoints.get(&height));
                     if let Some(state) = kept.map(host::Application::state) {
                         self.step(host, BftEvent::Checkpointed { height, state })?;
                     }
                 }
-                Happening::Download { host, life, from } if self.lives(host, life) => {
+                Event::Download { host, life, from } if self.lives(host, life) => {
                     self.download(host, from)?;
                 }
-                Happening::Start { host } => self.start(host)?,
-                Happening::Weather if now_ms < HEAL_MS => self.worsen(),
-                Happening::Weather => {
+                Event::Start { host } => self.start(host)?,
+                Event::Faults if now_ms < self.plan.heal_ms => self.next_fault_phase(),
+                Event::Faults => {
                     (self.loss, self.delay_ms) = (0, 10);
                     self.hosts.iter_mut().for_each(|host| host.side = 0);
                     let Some(problem) = self.unfinished() else { break };
-                    ensure(now_ms < DEADLINE_MS, || format!("liveness: {problem}"))?;
-                    self.after(TICK_MS, Happening::Weather);
+                    let deadline_ms = self.plan.heal_ms + RECOVERY_MS_MAX;
+                    ensure(now_ms < deadline_ms, || format!("liveness: {problem}"))?;
+                    self.after(TICK_MS, Event::Faults);
                 }
-                Happening::Tick { .. }
-                | Happening::Sync { .. }
-                | Happening::Hash { .. }
-                | Happening::Download { .. } => {}
+                Event::Tick { .. }
+                | Event::Sync { .. }
+                | Event::Hash { .. }
+                | Event::Download { .. } => {}
             }
         }
-        self.count("longest recovery, ms", self.now_ms - HEAL_MS);
+        self.count("longest recovery, ms", self.now_ms - self.plan.heal_ms);
         self.count("changes of members", self.change.is_some().into());
         Ok(())
     }
 
-    /// Chooses the next spell of faults.
-    fn worsen(&mut self) {
-        self.loss = self.dice.pick(&[0, 0, 0, 50, 8, 3]).copied().unwrap_or(0);
-        self.delay_ms = self.dice.pick(&[5, 20, 20, 40, 300]).copied().unwrap_or(5);
-        let (is_split, is_blackout) = (self.dice.one_in(2), self.dice.one_in(30));
-        let left_ms = HEAL_MS - self.now_ms;
+    /// Chooses the faults of the next phase.
+    fn next_fault_phase(&mut self) {
+        self.loss = self.rng.one_of([0, 0, 0, 50, 8, 3]);
+        self.delay_ms = self.rng.one_of([5, 20, 20, 40, 300]);
+        let (is_split, is_blackout) = (self.rng.one_in(2), self.rng.one_in(30));
+        let is_faulty = self.plan.network_faults.take();
+        if !is_faulty {
+            (self.loss, self.delay_ms) = (0, 5);
+        }
+        let left_ms = self.plan.heal_ms - self.now_ms;
         for host in 0..self.hosts.len() {
-            let side = u64::from(is_split && self.dice.one_in(3));
+            let side = u64::from(is_split && self.rng.one_in(3) && is_faulty);
             if let Some(host) = self.hosts.get_mut(host) {
                 host.side = side;
             }
-            if is_blackout || self.dice.one_in(12) {
-                let longest_ms = if self.dice.one_in(2) { 10 } else { 2000 };
+            if is_blackout || self.rng.one_in(12) {
+                let longest_ms = if self.rng.one_in(2) { 10 } else { 2000 };
                 self.crash(host, left_ms.min(longest_ms));
             }
         }
-        let spell_ms = 50 + self.dice.below(900);
-        self.after(spell_ms.min(left_ms), Happening::Weather);
+        let phase_ms = 50 + self.rng.below(900);
+        self.after(phase_ms.min(left_ms), Event::Faults);
     }
 
-    /// What has yet to happen for the run to be live.
+    /// The first liveness condition that is not met yet.
     fn unfinished(&self) -> Option<String> {
         let stays = |id: BftId| {
             self.change.as_ref().is_none_or(|(_, list)| list.iter().any(|member| member.id == id))
@@ -223,23 +255,23 @@ impl World {
             let status = process.engine.status();
             let is_done = process.has_probed
                 && process.waiting == 0
-                && status.time_ms >= WALL_MS + SKEW_MS + HEAL_MS
+                && status.time_ms >= WALL_MS + SKEW_MS + self.plan.heal_ms
                 && status.epoch == u64::from(self.change.is_some());
             (!is_done).then(|| format!("{id} has {} requests left at {status:?}", process.waiting))
         })
     }
 
     fn crash(&mut self, host: usize, longest_ms: u64) {
-        if self.process(host).is_none() {
+        if self.process(host).is_none() || !self.plan.crashes.take() {
             return;
         }
         self.count_refusals(host);
         self.count("crashes", 1);
         if let Some(host) = self.hosts.get_mut(host) {
-            host.crash(&mut self.dice);
+            host.crash(&mut self.rng);
         }
-        let down_ms = self.dice.below(longest_ms);
-        self.after(down_ms, Happening::Start { host });
+        let down_ms = self.rng.below(longest_ms);
+        self.after(down_ms, Event::Start { host });
     }
 
     fn send(&mut self, index: usize, to: BftId, bytes: Bytes) -> Result<(), String> {
@@ -249,7 +281,7 @@ impl World {
             self.checker.sent(from, &bytes)?;
         }
         if to == from {
-            self.after(0, Happening::Deliver { host: index, from, bytes });
+            self.after(0, Event::Deliver { host: index, from, bytes });
         } else if is_liar {
             self.adversary.say(from, to, &bytes, &mut sends);
         } else {
@@ -265,17 +297,16 @@ impl World {
             for host in 0..self.hosts.len() {
                 let receiver = self.hosts.get(host).filter(|host| host.config.id == to);
                 let is_reached = receiver.is_some_and(|host| Some(host.side) == side);
-                if is_reached && (self.loss == 0 || !self.dice.one_in(self.loss)) {
-                    let delay_ms = 1 + self.dice.below(self.delay_ms);
-                    self.after(delay_ms, Happening::Deliver { host, from, bytes: bytes.clone() });
+                if is_reached && (self.loss == 0 || !self.rng.one_in(self.loss)) {
+                    let delay_ms = 1 + self.rng.below(self.delay_ms);
+                    self.after(delay_ms, Event::Deliver { host, from, bytes: bytes.clone() });
                 }
             }
         }
     }
 
-    fn after(&mut self, delay_ms: u64, happening: Happening) {
-        self.serial += 1;
-        self.agenda.insert((self.now_ms + delay_ms, self.serial), happening);
+    fn after(&mut self, delay_ms: u64, event: Event) {
+        self.events.push(self.now_ms + delay_ms, event);
     }
 
     fn id(&self, index: usize) -> BftId {

@@ -1,5 +1,7 @@
 //! Cutting a failing run of whole servers down: its settings become simpler and its faults fewer, as long as it fails alike.
 
+use quorate_sim_kit::minimise;
+
 use super::{
     chronicle::Chronicle,
     cuts::{Cuts, SIMPLER},
@@ -7,7 +9,7 @@ use super::{
 };
 use crate::{
     chart::{Kind, Trace},
-    core::{Alike, Options, Outcome, Shrunk, Told, minimise},
+    core::{Alike, Options, Outcome, Shrunk, Told},
 };
 
 /// How many events are simulated in all.

@@ -13,6 +13,7 @@ use quorate_etcd_server::SYSTEM_GROUP;
 use quorate_host::Host;
 use quorate_node::{PeerInfo, PeerMessage, SnapshotProgress};
 use quorate_raft::NodeId;
+use quorate_sim_kit::EventQueue;
 
 use super::{
     access::Access,
@@ -111,8 +112,7 @@ pub(super) enum Event {
 pub(super) struct World {
     pub(super) plan: Plan,
     pub(super) now: u64,
-    queue: BTreeMap<(u64, u64), Event>,
-    queued: u64,
+    queue: EventQueue<u64, Event>,
     pub(super) rng: Rng,
     pub(super) network: Network,
     pub(super) members: Vec<Member>,
@@ -152,8 +152,7 @@ impl World {
         let numbers = members.iter().map(|member| (member.id, member.number)).collect();
         let mut world = Self {
             now: 0,
-            queue: BTreeMap::new(),
-            queued: 0,
+            queue: EventQueue::default(),
             rng: Rng::fork(plan.seed, 0x3071d),
             network: Network::new(plan.network, Rng::fork(plan.seed, 0x4e7)),
             witness: Witness::new(members.len()),
@@ -217,8 +216,7 @@ impl World {
 
     /// Plans something.
     pub(super) fn put(&mut self, at: u64, event: Event) {
-        self.queued += 1;
-        self.queue.insert((at.max(self.now), self.queued), event);
+        self.queue.push(at.max(self.now), event);
     }
 
     /// Lets the next thing happen.
@@ -226,7 +224,7 @@ impl World {
     /// # Errors
     /// A judge convicts.
     pub(super) fn step(&mut self) -> Result<(), Violation> {
-        let Some(((at, _), event)) = self.queue.pop_first() else { return Ok(()) };
+        let Some((at, event)) = self.queue.pop() else { return Ok(()) };
         self.now = at;
         self.events += 1;
         self.hash.add(at);
@@ -537,12 +535,12 @@ impl World {
     /// What is under way from and to a member is lost.
     pub(super) fn forget_arrivals(&mut self, member: usize) {
         let touches = |event: &Event| matches!(event, Event::Arrival { from, to, .. } if *from == member || *to == member);
-        self.queue.retain(|_, event| !touches(event));
+        self.queue.retain(|event| !touches(event));
     }
 
     /// What is under way from one member to another is lost.
     pub(super) fn forget_arrivals_between(&mut self, sender: usize, receiver: usize) {
         let is_one = |event: &Event| matches!(event, Event::Arrival { from, to, .. } if (*from, *to) == (sender, receiver));
-        self.queue.retain(|_, event| !is_one(event));
+        self.queue.retain(|event| !is_one(event));
     }
 }

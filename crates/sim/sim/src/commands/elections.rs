@@ -4,8 +4,7 @@ use std::process::ExitCode;
 
 use quorate_raft::Config;
 use quorate_sim::elections::{ElectionScene, Seen, Way, watch};
-
-use super::arguments::Arguments;
+use quorate_sim_kit::Arguments;
 
 const MS: u64 = 1_000_000;
 const MINUTE: u64 = 60_000 * MS;

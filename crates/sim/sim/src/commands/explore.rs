@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use quorate_sim::explore::{
     BOUNDS, Bound, Bug, Limits, Report, SPEND_MAX, SPENDS, Search, Story, replay, walk,
 };
+use quorate_sim_kit::Arguments;
 
 /// How to call it.
 const USAGE: &str = "Usage: quorate-sim explore --bound A|B|C|D|E|F|small [--seconds N] [--states N] [--threads N] [--walk SEED] \
@@ -51,38 +52,35 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
     Ok(if report.counterexample.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn parse(arguments: &[String]) -> Result<Order, String> {
-    let mut order = Order {
-        bound: BOUNDS[0],
-        bug: Bug::None,
-        limits: Limits { unique_max: u64::MAX, threads: cores() },
-        time_max: None,
-        walk_seed: None,
-        save: None,
-        replay: None,
-    };
-    let mut rest = arguments.iter();
-    while let Some(option) = rest.next() {
-        let value = rest.next().ok_or_else(|| format!("{option} needs a value\n{USAGE}"))?;
-        let number = || value.parse::<u64>().map_err(|why| format!("{option} {value}: {why}"));
-        match option.as_str() {
-            "--bound" => {
-                order.bound = bound_named(value)?;
-            }
-            "--bug" => order.bug = Bug::named(value).ok_or_else(|| format!("no bug {value}"))?,
-            "--term" => order.bound.term_max = number()?.min(15),
-            "--log" => order.bound.log_max = usize::try_from(number()?.min(14)).unwrap_or(14),
-            "--budgets" => order.bound = order.bound.with_budgets(budgets(value)?),
-            "--seconds" => order.time_max = Some(Duration::from_secs(number()?)),
-            "--states" => order.limits.unique_max = number()?,
-            "--threads" => order.limits.threads = usize::try_from(number()?.max(1)).unwrap_or(1),
-            "--walk" => order.walk_seed = Some(number()?),
-            "--save" => order.save = Some(value.clone()),
-            "--replay" => order.replay = Some(value.clone()),
-            _ => return Err(format!("no option {option}\n{USAGE}")),
-        }
+fn parse(words: &[String]) -> Result<Order, String> {
+    let known = [
+        "bound", "bug", "term", "log", "budgets", "seconds", "states", "threads", "walk", "save",
+        "replay",
+    ];
+    let arguments = Arguments::parse(words, &known).map_err(|why| format!("{why}\n{USAGE}"))?;
+    let mut bound = arguments.text("bound").map_or(Ok(BOUNDS[0]), bound_named)?;
+    if let Some(term) = arguments.number("term")? {
+        bound.term_max = term.min(15);
     }
-    Ok(order)
+    if let Some(log) = arguments.number("log")? {
+        bound.log_max = usize::try_from(log.min(14)).unwrap_or(14);
+    }
+    if let Some(text) = arguments.text("budgets") {
+        bound = bound.with_budgets(budgets(text)?);
+    }
+    let bug_named = |name| Bug::named(name).ok_or_else(|| format!("no bug {name}"));
+    Ok(Order {
+        bound,
+        bug: arguments.text("bug").map_or(Ok(Bug::None), bug_named)?,
+        limits: Limits {
+            unique_max: arguments.number_or("states", u64::MAX)?,
+            threads: arguments.number_or("threads", cores())?.max(1),
+        },
+        time_max: arguments.number("seconds")?.map(Duration::from_secs),
+        walk_seed: arguments.number("walk")?,
+        save: arguments.text("save").map(str::to_owned),
+        replay: arguments.text("replay").map(str::to_owned),
+    })
 }
 
 /// How many threads the machine can run at once; 1 where the system does not tell.

@@ -1,6 +1,5 @@
 //! What `quorate-sim` can be told, a file for each command.
 
-pub(crate) mod arguments;
 pub(crate) mod elections;
 pub(crate) mod explore;
 pub(crate) mod lesson;

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use quorate_sim::core::{Options, shrink_best, tell};
 use quorate_sim::mutants::{Caught, KnownBug, catalogue, hunt};
+use quorate_sim_kit::{Arguments, Part};
 
-use super::arguments::Arguments;
 use super::output::write_out;
 use super::shrink::{ENOUGH, TRIES};
 use super::worlds::{WORLD_OPTIONS, only_core, options};
@@ -17,7 +17,8 @@ const SEEDS_MAX: u64 = 2_000;
 
 /// The subcommand.
 pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
-    let mut known = vec!["first-seed", "seeds", "only", "part", "parts", "shrink"];
+    let mut known = vec!["first-seed", "seeds", "only", "shrink"];
+    known.extend(Part::OPTIONS);
     known.extend(WORLD_OPTIONS);
     let arguments = Arguments::parse(arguments, &known)?;
     if !cfg!(feature = "mutants") {
@@ -28,8 +29,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
     let first = arguments.number("first-seed")?.unwrap_or(0);
     let seeds = arguments.number("seeds")?.unwrap_or(SEEDS_MAX);
     let only = arguments.number("only")?;
-    let parts = arguments.number("parts")?.unwrap_or(1).max(1);
-    let part = arguments.number("part")?.unwrap_or(0) % parts;
+    let part = Part::parse(&arguments)?;
     let folder = arguments.text("shrink");
     if folder.is_some() {
         println!(
@@ -41,10 +41,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
         println!("|---|---|---|---|---|");
     }
     let wanted = |mutant: &KnownBug| only.is_none_or(|only| u64::from(mutant.number) == only);
-    let found: Vec<Option<Caught>> = (0..)
-        .zip(catalogue())
-        .filter(|(nth, mutant)| nth % parts == part && wanted(mutant))
-        .map(|(_, mutant)| {
+    let found: Vec<Option<Caught>> = part
+        .of(catalogue())
+        .filter(wanted)
+        .map(|mutant| {
             let caught = hunt(mutant, first, seeds, &options);
             match (folder, caught) {
                 (Some(folder), Some(caught)) if !mutant.is_of_servers() => {

@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_sim::chart::{Trace, Window, html, svg};
 use quorate_sim::core::Options;
-
-use super::arguments::Arguments;
+use quorate_sim_kit::Arguments;
 
 /// Where charts and scripts of failing seeds go, unless `--out` says otherwise.
 const OUT: &str = "target/sim";

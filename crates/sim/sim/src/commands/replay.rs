@@ -5,8 +5,7 @@ use std::process::ExitCode;
 
 use quorate_flight::Recording;
 use quorate_sim::replay::{Shown, Telling, tell};
-
-use super::arguments::Arguments;
+use quorate_sim_kit::Arguments;
 
 /// The subcommand. Ends with 1 when something is violated, with 2 when the file is not whole.
 pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {

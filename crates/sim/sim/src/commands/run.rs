@@ -1,45 +1,31 @@
-//! `quorate-sim run`: many seeds, on as many threads as asked for. Those that fail are drawn and cut down.
+//! `quorate-sim run`: runs seeds on several threads, and charts and shrinks those that fail.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::thread;
 
 use quorate_sim::Rng;
 use quorate_sim::chart::Window;
 use quorate_sim::core::world::{Judge, Violation};
 use quorate_sim::core::{Options, Outcome, tell};
+use quorate_sim_kit::{Arguments, Hashes, Seeds};
 
-use super::arguments::Arguments;
 use super::output::{out_file, write_chart, write_out};
 use super::shrink::write_story;
 use super::worlds::{WORLD_OPTIONS, World, options, world};
 
-/// What this command knows beside the options of a world.
-const RUN_OPTIONS: [&str; 11] = [
-    "seeds",
-    "first-seed",
-    "seed",
-    "also",
-    "threads",
-    "hashes",
-    "script",
-    "chart",
-    "from-ms",
-    "to-ms",
-    "out",
-];
-/// Of a million seeds, how many are run twice.
+/// The command's options, besides those of the seeds and of the world.
+const RUN_OPTIONS: [&str; 7] = ["seed", "hashes", "script", "chart", "from-ms", "to-ms", "out"];
+/// The share of seeds that run twice to check determinism, in parts per million.
 const TWICE_PPM: u32 = 50_000;
-/// How many failing seeds are drawn.
+/// The most failing seeds that get a chart.
 const CHARTS_MAX: usize = 8;
-/// How many failing seeds are cut down.
+/// The most failing seeds that are shrunk.
 const SCRIPTS_MAX: usize = 2;
 /// A year, in seconds.
 const YEAR_S: f64 = 365.25 * 24.0 * 3600.0;
 
-/// What all seeds came to.
+/// The totals of all seeds.
 #[derive(Default)]
 struct Sum {
     seeds: u64,
@@ -52,24 +38,16 @@ struct Sum {
     installs: u64,
     crashes: u64,
     failures: Vec<(u64, Violation)>,
-    /// Each seed with its fingerprint.
-    runs: BTreeMap<u64, u128>,
+    hashes: Hashes<u128>,
 }
 
 impl Sum {
-    /// A line for each seed, in their order: builds of other kinds must write the same.
-    fn hashes(&self) -> String {
-        let lines: Vec<String> =
-            self.runs.iter().map(|(seed, hash)| format!("{seed} {hash:032x}")).collect();
-        lines.join("\n") + "\n"
-    }
-
     fn add(&mut self, outcome: Outcome) {
         self.seeds += 1;
-        self.runs.insert(outcome.seed, outcome.hash);
+        self.hashes.0.insert(outcome.seed, outcome.hash);
         self.events += outcome.events;
         self.simulated_ns += u128::from(outcome.simulated_ns);
-        // Seeds end in any order, so their hashes are added up; the seed is part of each.
+        // Seeds finish in any order, so their hashes are summed. Each hash includes its seed.
         self.hash = self.hash.wrapping_add(outcome.hash);
         self.commits += outcome.counts.commits;
         self.elections += outcome.counts.elections;
@@ -80,47 +58,25 @@ impl Sum {
     }
 }
 
-/// What the command line asks for.
+/// The parsed command line.
 struct Order {
     world: World,
     options: Options,
-    seeds: Vec<u64>,
-    threads: usize,
+    seeds: Seeds,
 }
 
 fn order(arguments: &Arguments) -> Result<Order, String> {
-    let one = arguments.number("seed")?;
-    let first = one.or(arguments.number("first-seed")?).unwrap_or(0);
-    let count = if one.is_some() { 1 } else { arguments.number("seeds")?.unwrap_or(100) };
-    let mut seeds: Vec<u64> = (0..count).map(|number| first.wrapping_add(number)).collect();
-    if let Some(file) = arguments.text("also") {
-        let text = std::fs::read_to_string(file).map_err(|why| format!("{file}: {why}"))?;
-        seeds.extend(read_seeds(&text).map_err(|why| format!("{file}: {why}"))?);
+    let mut seeds = Seeds::parse(arguments, 100, |file| std::fs::read_to_string(file))?;
+    if let Some(seed) = arguments.number("seed")? {
+        (seeds.first, seeds.count) = (seed, 1);
     }
-    let threads = arguments.number("threads")?.unwrap_or(1).clamp(1, 64);
-    Ok(Order {
-        world: world(arguments)?,
-        options: options(arguments)?,
-        seeds,
-        threads: usize::try_from(threads).unwrap_or(1),
-    })
+    Ok(Order { world: world(arguments)?, options: options(arguments)?, seeds })
 }
 
-/// A seed a line; what stands behind `#` is for people.
-fn read_seeds(text: &str) -> Result<Vec<u64>, String> {
-    let mut seeds = Vec::new();
-    for line in text.lines() {
-        let told = line.split('#').next().unwrap_or_default().trim();
-        if !told.is_empty() {
-            seeds.push(told.parse().map_err(|_| format!("{told} is not a seed"))?);
-        }
-    }
-    Ok(seeds)
-}
-
-/// The subcommand.
+/// Runs the subcommand.
 pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
-    let arguments = Arguments::parse(arguments, &[&RUN_OPTIONS[..], &WORLD_OPTIONS].concat())?;
+    let known = [&Seeds::OPTIONS[..], &RUN_OPTIONS, &WORLD_OPTIONS].concat();
+    let arguments = Arguments::parse(arguments, &known)?;
     if let Some(file) = arguments.text("script") {
         return run_script(file, &arguments);
     }
@@ -129,22 +85,22 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
     let sum = run_all(&order);
     let cpu_s = cpu_seconds() - before;
     if let Some(file) = arguments.text("hashes") {
-        write_out(Path::new(file), sum.hashes())?;
+        write_out(Path::new(file), sum.hashes.to_string())?;
     }
     draw(&arguments, &order, &sum)?;
     shrink(&arguments, &order, &sum)?;
     Ok(report(&sum, cpu_s))
 }
 
-/// Draws the seeds that failed, and the one that is asked for.
+/// Charts the failing seeds, and the first seed if `--chart` is given.
 fn draw(arguments: &Arguments, order: &Order, sum: &Sum) -> Result<(), String> {
     let Order { world, options, .. } = order;
     let failing = sum.failures.iter().take(CHARTS_MAX);
     let mut wanted: Vec<(u64, PathBuf)> = failing
         .map(|(seed, _)| (*seed, out_file(arguments, world.name, options, *seed, "html")))
         .collect();
-    if let (Some(file), Some(first)) = (arguments.text("chart"), order.seeds.first()) {
-        wanted.push((*first, PathBuf::from(file)));
+    if let (Some(file), Some(first)) = (arguments.text("chart"), order.seeds.all().next()) {
+        wanted.push((first, PathBuf::from(file)));
     }
     let window = window(arguments)?;
     for (seed, file) in wanted {
@@ -159,7 +115,7 @@ fn draw(arguments: &Arguments, order: &Order, sum: &Sum) -> Result<(), String> {
     Ok(())
 }
 
-/// Cuts the first seeds that failed down.
+/// Shrinks the first failing seeds.
 fn shrink(arguments: &Arguments, order: &Order, sum: &Sum) -> Result<(), String> {
     for (seed, _) in sum.failures.iter().take(SCRIPTS_MAX) {
         if let Ok((shrunk, file)) = write_story(arguments, order.world, *seed, &order.options, 0)? {
@@ -169,7 +125,7 @@ fn shrink(arguments: &Arguments, order: &Order, sum: &Sum) -> Result<(), String>
     Ok(())
 }
 
-/// Tells again what `shrink` wrote.
+/// Replays a script that `shrink` wrote.
 fn run_script(file: &str, arguments: &Arguments) -> Result<ExitCode, String> {
     let text = std::fs::read_to_string(file).map_err(|why| format!("{file}: {why}"))?;
     let told = tell(&text).map_err(|why| format!("{file}: {why}"))?;
@@ -185,7 +141,7 @@ fn run_script(file: &str, arguments: &Arguments) -> Result<ExitCode, String> {
     Ok(ExitCode::from(failures))
 }
 
-/// The part of the time that is asked for.
+/// The time window of `--from-ms` and `--to-ms`.
 fn window(arguments: &Arguments) -> Result<Option<Window>, String> {
     let (from, to) = (arguments.number("from-ms")?, arguments.number("to-ms")?);
     let ns = |ms: u64| ms.saturating_mul(1_000_000);
@@ -194,25 +150,17 @@ fn window(arguments: &Arguments) -> Result<Option<Window>, String> {
 }
 
 fn run_all(order: &Order) -> Sum {
-    let next = AtomicUsize::new(0);
-    let sum = Mutex::new(Sum::default());
-    let work = || {
-        while let Some(seed) = order.seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let outcome = run_checked(*seed, order);
-            sum.lock().unwrap_or_else(PoisonError::into_inner).add(outcome);
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..order.threads {
-            scope.spawn(work);
-        }
-    });
-    let mut sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut sum = Sum::default();
+    order.seeds.run(
+        |seed| run_checked(seed, order),
+        |_, outcome| sum.add(outcome),
+        |workers| thread::scope(|scope| workers.iter().for_each(|it| drop(scope.spawn(it)))),
+    );
     sum.failures.sort_by_key(|(seed, _)| *seed);
     sum
 }
 
-/// Runs a seed, some of them twice: both must be the same.
+/// Runs a seed. Some seeds run twice, and both runs must have the same hash.
 fn run_checked(seed: u64, order: &Order) -> Outcome {
     let mut outcome = (order.world.run_seed)(seed, &order.options);
     if outcome.failure.is_none() && Rng::fork(seed, 3).chance(TWICE_PPM) {
@@ -246,10 +194,10 @@ fn report(sum: &Sum, cpu_s: f64) -> ExitCode {
     ExitCode::from(u8::from(!sum.failures.is_empty()))
 }
 
-/// What this process has used of all processors, in seconds; 0 where the system does not say.
+/// The CPU time of this process in seconds; 0 if `/proc` is not available.
 pub(crate) fn cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // Behind the name in brackets: fields 14 and 15 of all are user and system time, in hundredths.
+    // Fields 14 and 15, after the name in parentheses, are user and system time in units of 10 ms.
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
     let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
     ticks / 100.0

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use quorate_sim::core::{Options, Outcome, Shrunk, tell};
+use quorate_sim_kit::Arguments;
 
-use super::arguments::Arguments;
 use super::output::{out_file, write_chart, write_out};
 use super::worlds::{WORLD_OPTIONS, World, options, world};
 

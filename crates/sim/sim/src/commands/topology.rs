@@ -4,8 +4,7 @@ use std::{fs::File, io::Read, process::ExitCode, time::Duration};
 
 use quorate_advice::locality::{TOPOLOGY_BYTES_MAX, Topology};
 use quorate_sim::locality::{self, SHIFT_TIME, mean};
-
-use super::arguments::Arguments;
+use quorate_sim_kit::Arguments;
 
 /// The subcommand. It fails if a leader lands elsewhere than predicted, or moves twice in a shift.
 pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {

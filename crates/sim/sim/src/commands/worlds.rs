@@ -3,8 +3,7 @@
 use quorate_sim::chart::{Trace, Window};
 use quorate_sim::cluster;
 use quorate_sim::core::{self, Options, Outcome, Shrunk};
-
-use super::arguments::Arguments;
+use quorate_sim_kit::Arguments;
 
 /// The options that say what world it is.
 pub(crate) const WORLD_OPTIONS: [&str; 8] =

@@ -3,8 +3,6 @@
 //! Progress is: a leader, a proposal made after the healing that is committed, a read made after it that is granted, and every healthy
 //! member with the same log, all of it applied, no change of the members half done, or at least nearer to that than it was before. Source: `TigerBeetle`'s simulator.
 
-use std::cmp::Reverse;
-
 use quorate_raft::{Fault, PeerView, Role};
 
 use super::network::Matrix;
@@ -191,10 +189,7 @@ impl Run<'_> {
 
     /// What is under way arrives by then: a snapshot on a bad link may take longer than there is patience.
     fn hasten(&mut self, latest: u64) {
-        let under_way = std::mem::take(&mut self.heap).into_iter();
-        let sooner =
-            under_way.map(|Reverse((at, number, slot))| Reverse((at.min(latest), number, slot)));
-        self.heap = sooner.collect();
+        self.heap.bring_forward(latest);
     }
 
     fn heal_member(&mut self, seat: usize) -> Result<(), Violation> {

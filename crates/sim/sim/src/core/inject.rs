@@ -1,7 +1,5 @@
 //! What each fault does to a run, and how it ends.
 
-use std::cmp::Reverse;
-
 use super::clock::Clock;
 use super::fault::{InjectedFault, Pattern, Target};
 use super::network::{Matrix, matrix};
@@ -53,10 +51,8 @@ impl Run<'_> {
             self.record_fault(&planned.fault);
             self.inject(planned.fault)?;
         }
-        while self.endings.peek().is_some_and(|Reverse((at, _, _))| *at <= self.now) {
-            if let Some(Reverse((_, _, ending))) = self.endings.pop() {
-                self.end(ending)?;
-            }
+        while let Some(ending) = self.endings.pop_due(self.now) {
+            self.end(ending)?;
         }
         self.arm_fault();
         Ok(())
@@ -73,7 +69,7 @@ impl Run<'_> {
 
     fn end_in(&mut self, wait_ns: u64, ending: Ending) {
         self.numbers += 1;
-        self.endings.push(Reverse((self.now + wait_ns, self.numbers, ending)));
+        self.endings.push_numbered(self.now + wait_ns, self.numbers, ending);
     }
 
     fn inject(&mut self, fault: InjectedFault) -> Result<(), Violation> {

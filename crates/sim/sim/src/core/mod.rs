@@ -40,6 +40,5 @@ pub(crate) use hash::Rolling;
 pub use lesson::play_lesson;
 pub use plan::Options;
 pub use run::{Outcome, chart_seed, run_seed};
-pub(crate) use shrink::minimise;
 pub use shrink::{Shrunk, shrink_best, shrink_seed, tell};
 pub use story::Told;

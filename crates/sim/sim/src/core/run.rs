@@ -6,10 +6,8 @@
 //! First comes the safety phase, in which things go wrong. Then, in [`heal`](super::mend), one quorum is healed, everything else
 //! stays as it is or gets worse, and there must be progress.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-
 use quorate_raft::{EntryId, Role, Verdict};
+use quorate_sim_kit::EventQueue;
 
 use super::calls::{code_of, garbled, perform};
 use super::clock::Clock;
@@ -86,7 +84,7 @@ pub(crate) struct Run<'a> {
     pub(crate) paused_until: [u64; MEMBERS_MAX],
     /// At least and at most.
     pub(crate) sync_ns: [(u64, u64); MEMBERS_MAX],
-    pub(crate) endings: BinaryHeap<Reverse<(u64, u64, Ending)>>,
+    pub(crate) endings: EventQueue<u64, Ending>,
     pub(crate) faults_done: usize,
     pub(crate) numbers: u64,
     pub(crate) rng: Rng,
@@ -95,7 +93,7 @@ pub(crate) struct Run<'a> {
     /// How many messages members have sent.
     pub(crate) sent: u64,
     alarms: [u64; ALARMS],
-    pub(crate) heap: BinaryHeap<Reverse<(u64, u64, u32)>>,
+    pub(crate) heap: EventQueue<u64, u32>,
     slab: Vec<Option<Delivery>>,
     free: Vec<u32>,
     lives: [u32; MEMBERS_MAX],
@@ -149,7 +147,7 @@ impl<'a> Run<'a> {
             clocks: std::array::from_fn(|seat| Clock::new(mix(plan.seed ^ seat as u64) >> 24)),
             paused_until: [0; MEMBERS_MAX],
             sync_ns: [plan.sync_ns; MEMBERS_MAX],
-            endings: BinaryHeap::new(),
+            endings: EventQueue::default(),
             faults_done: 0,
             numbers: 0,
             rng: Rng::fork(plan.seed, 2),
@@ -157,7 +155,7 @@ impl<'a> Run<'a> {
             presence: Presence::default(),
             sent: 0,
             alarms: [u64::MAX; ALARMS],
-            heap: BinaryHeap::new(),
+            heap: EventQueue::default(),
             slab: Vec::new(),
             free: Vec::new(),
             lives: [0; MEMBERS_MAX],
@@ -184,7 +182,7 @@ impl<'a> Run<'a> {
     pub(crate) fn run_to(&mut self, end: u64) -> Result<(), Violation> {
         loop {
             let (alarm, due) = self.earliest();
-            let message = self.heap.peek().map_or(u64::MAX, |Reverse((at, _, _))| *at);
+            let message = self.heap.next_at().unwrap_or(u64::MAX);
             if due.min(message) >= end {
                 self.now = end;
                 return Ok(());
@@ -252,7 +250,7 @@ impl<'a> Run<'a> {
     }
 
     fn deliver_next(&mut self) -> Result<(), Violation> {
-        let Some(Reverse((_, number, slot))) = self.heap.pop() else { return Ok(()) };
+        let Some((_, number, slot)) = self.heap.pop_numbered() else { return Ok(()) };
         let place = usize::try_from(slot).unwrap_or(usize::MAX);
         let Some(delivery) = self.slab.get_mut(place).and_then(Option::take) else { return Ok(()) };
         let seat = match &delivery {
@@ -265,7 +263,7 @@ impl<'a> Run<'a> {
             if let Some(slot) = self.slab.get_mut(place) {
                 *slot = Some(delivery);
             }
-            self.heap.push(Reverse((resumes, number, slot)));
+            self.heap.push_numbered(resumes, number, slot);
             return Ok(());
         }
         self.free.push(slot);
@@ -392,7 +390,7 @@ impl<'a> Run<'a> {
             *place = Some(delivery);
         }
         self.numbers += 1;
-        self.heap.push(Reverse((at, self.numbers, slot)));
+        self.heap.push_numbered(at, self.numbers, slot);
     }
 
     /// Sets a member's alarms anew.
@@ -515,7 +513,7 @@ impl<'a> Run<'a> {
     /// Sets the alarm of what goes wrong, or well again, next.
     pub(crate) fn arm_fault(&mut self) {
         let planned = self.plan.faults.get(self.faults_done).map_or(u64::MAX, |planned| planned.at);
-        let ending = self.endings.peek().map_or(u64::MAX, |Reverse((at, _, _))| *at);
+        let ending = self.endings.next_at().unwrap_or(u64::MAX);
         self.set(FAULT, planned.min(ending));
     }
 }

@@ -5,6 +5,8 @@
 //! everything else what is left of the plan is run with a tape of every call to the world, and the tape is cut down further, by `story`.
 //! Several seeds that fail may be tried, and the shortest story is told.
 
+use quorate_sim_kit::minimise;
+
 use super::alike::{Alike, Aside};
 use super::draft::{self, Draft, Simpler};
 use super::plan::Options;
@@ -180,35 +182,6 @@ fn shrink_draft(mut draft: Draft, alike: &mut Alike, events: u64) -> Draft {
     draft
 }
 
-/// A part of `items` of which no single item, and no run of them that was tried, can be taken out. `fails` says what to go on with:
-/// the same items or fewer.
-pub(crate) fn minimise<T: Clone>(
-    items: Vec<T>,
-    mut fails: impl FnMut(&[T]) -> Option<Vec<T>>,
-) -> Vec<T> {
-    let mut items = items;
-    let mut size = items.len().div_ceil(2).max(1);
-    while !items.is_empty() {
-        let before = items.len();
-        let mut end = items.len();
-        // From the end: what comes after the failure goes first.
-        while end > 0 {
-            let start = end.saturating_sub(size);
-            let rest: Vec<T> =
-                items.iter().take(start).chain(items.iter().skip(end)).cloned().collect();
-            if let Some(fewer) = fails(&rest) {
-                items = fewer;
-            }
-            end = start.min(items.len());
-        }
-        if size == 1 && items.len() == before {
-            break;
-        }
-        size = (size / 2).max(1);
-    }
-    items
-}
-
 /// Runs again what [`Shrunk::script`] tells.
 ///
 /// # Errors
@@ -226,18 +199,4 @@ pub fn tell(text: &str) -> Result<Told, String> {
     }
     let known = [script::HEAD, draft::HEAD, crate::cluster::HEAD];
     Err(format!("the first line is none of {known:?}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_what_matters_is_left() {
-        let left = minimise((0..1000).collect(), |some: &[u32]| {
-            (some.contains(&7) && some.contains(&901)).then(|| some.to_vec())
-        });
-        assert_eq!(left, [7, 901]);
-        assert!(minimise(vec![1, 2, 3], |some| Some(some.to_vec())).is_empty());
-    }
 }

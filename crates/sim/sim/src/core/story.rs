@@ -5,13 +5,14 @@
 //! term behind it is another one then. Members are taken out with all they do; disks that need no calls of their own are made
 //! prompt; and at the end two, three and four calls are taken out at a time, such as a proposal with its append and its answer.
 
+use quorate_sim_kit::minimise;
+
 use super::alike::Alike;
 use super::draft::Draft;
 use super::plan::MEMBERS_MAX;
 use super::record::Recorder;
 use super::run::{Watch, run_plan};
 use super::script::{self, Script};
-use super::shrink::minimise;
 use super::stage::{Played, Reading, Stage, play};
 use super::tape::{Act, Taped};
 use super::words;

@@ -10,6 +10,7 @@ use quorate_advice::locality::{
     LeaderPreference, Seat,
 };
 use quorate_raft::{Config, Core, Index, Mono, Role, Term, Verdict};
+use quorate_sim_kit::EventQueue;
 
 use super::{REQUEST_BYTES, SYNC};
 use crate::{
@@ -83,7 +84,7 @@ struct Run<'a> {
     world: World,
     rng: Rng,
     now: Duration,
-    queue: BTreeMap<(Duration, u64), Event>,
+    queue: EventQueue<Duration, Event>,
     events: u64,
     /// When the newest message between two voters arrives.
     busy_until: BTreeMap<(usize, usize), Duration>,
@@ -114,7 +115,7 @@ impl GroupScene<'_> {
             world: World::new(&Config::default(), self.voters.len(), 0),
             rng: Rng::new(seed),
             now: Duration::ZERO,
-            queue: BTreeMap::new(),
+            queue: EventQueue::default(),
             events: 0,
             busy_until: BTreeMap::new(),
             wakes: BTreeMap::new(),
@@ -131,7 +132,7 @@ impl GroupScene<'_> {
             run.settle(seat);
         }
         run.put(LOOK_INTERVAL, Event::Look);
-        while let Some(((at, _), event)) = run.queue.pop_first()
+        while let Some((at, event)) = run.queue.pop()
             && at <= WARM_UP + self.lasts
         {
             run.now = at;
@@ -148,7 +149,7 @@ impl Run<'_> {
 
     fn put(&mut self, at: Duration, event: Event) {
         self.events += 1;
-        self.queue.insert((at, self.events), event);
+        self.queue.push(at, event);
     }
 
     fn place(&self, seat: usize) -> usize {

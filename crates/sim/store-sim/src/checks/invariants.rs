@@ -20,14 +20,15 @@ struct Content {
 pub(crate) struct Invariants {
     /// Each region at the highest index that any store has applied.
     newest: BTreeMap<RegionId, ReplicaSummary>,
-    /// Those that are not frozen. A region that was merged away stays frozen.
+    /// The ranges of the regions that are not frozen. A region that was merged away stays frozen.
     serving: RangeIndex,
     /// By region and applied index, with the store that was audited first.
     contents: BTreeMap<(RegionId, u64), (StoreId, Content)>,
 }
 
 impl Invariants {
-    /// Checks a round's events. Says whether a replica came, went, or changed its record.
+    /// Checks a round's events. Returns whether a replica was added, removed, or changed its
+    /// record.
     pub(crate) fn observe(
         &mut self,
         cluster: &mut StoreCluster,

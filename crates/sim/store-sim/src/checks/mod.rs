@@ -1,4 +1,4 @@
-//! What must hold of the stores at any time, and what must come to hold after healing.
+//! The stores' safety invariants, and the liveness conditions after healing.
 
 mod invariants;
 mod settled;

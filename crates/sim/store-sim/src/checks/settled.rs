@@ -8,8 +8,8 @@ use quorate_tikv_store::{RegionMachine, ReplicaSummary};
 
 use crate::StoreCluster;
 
-/// Why the cluster is not settled: a store is down or has damaged data, a replica is stale, missing
-/// or behind, or a region lacks a leader or has a merge or a joint change on record.
+/// The reason that the cluster is not settled: a store is down or has damaged data, a replica is
+/// stale, missing or behind, or a region has no leader, a pending merge or a joint configuration.
 pub(crate) fn unsettled(cluster: &StoreCluster, machine: &dyn RegionMachine) -> Option<String> {
     let mut regions: BTreeMap<RegionId, Vec<ReplicaSummary>> = BTreeMap::new();
     for (store, host) in &cluster.hosts {
@@ -52,7 +52,8 @@ fn damage(cluster: &StoreCluster, machine: &dyn RegionMachine) -> Option<String>
     Some(format!("store {store} keeps damaged data: {error}"))
 }
 
-/// Why the cluster is not quiet: a region is awake, a log is not cut, or a job is running.
+/// The reason that the cluster is not quiet: a region is awake, a log is not truncated, or a job is
+/// running.
 pub(crate) fn unquiet(cluster: &StoreCluster) -> Option<String> {
     cluster.hosts.iter().find_map(|(store, host)| {
         let process = host.process.as_ref()?;

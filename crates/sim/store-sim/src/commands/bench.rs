@@ -1,5 +1,5 @@
-//! What regions cost: three stores with the default settings, on real threads and files, in this
-//! process. CPU time and memory come from Linux's `/proc` and are those of all stores together.
+//! Measures the cost of regions: three stores with the default settings, on real threads and files,
+//! in this process. CPU time and memory come from Linux's `/proc` and cover all stores together.
 
 use std::{
     fs,
@@ -10,12 +10,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_store_sim::{PairCommand, StoreRng, ThreadedStores};
+use quorate_random::SplitMix64;
+use quorate_sim_kit::Arguments;
+use quorate_store_sim::{PairCommand, ThreadedStores};
 use quorate_tikv_region::{RegionEpoch, RegionId};
 use quorate_tikv_store::{RegionOrder, StoreConfig, StoreHandle};
 use quorate_vfs::RealVfs;
 
-use super::{Outcome, options::Options};
+use super::Outcome;
 
 const IN_FLIGHT: u64 = 1_000;
 const BUSY_REGIONS: u64 = 1_000;
@@ -28,23 +30,23 @@ const TIMEOUT: Duration = Duration::from_mins(3);
 struct Bench {
     stores: ThreadedStores,
     regions: u64,
-    rng: StoreRng,
+    rng: SplitMix64,
     value: Vec<u8>,
 }
 
 pub(crate) fn bench(arguments: &[String]) -> Outcome {
-    let options = Options::parse(arguments, &["dir", "regions", "writes", "only"])?;
+    let options = Arguments::parse(arguments, &["dir", "regions", "writes", "only"])?;
     let only = options.text("only");
     if only.is_some_and(|only| !PARTS.contains(&only)) {
         return Err(format!("--only takes one of {PARTS:?}").into());
     }
     let dir = Path::new(options.text("dir").ok_or("--dir must name a new directory")?);
-    let regions = options.number("regions", 10_000)?.max(1);
-    let writes = options.number("writes", 200_000)?.max(1);
+    let regions = options.number_or("regions", 10_000_u64)?.max(1);
+    let writes = options.number_or("writes", 200_000_u64)?.max(1);
     fs::create_dir(dir).map_err(|error| format!("create {}: {error}", dir.display()))?;
     let boundaries: Vec<_> = (1..regions).map(|nth| Bytes::from(format!("{nth:012}"))).collect();
     let stores = ThreadedStores::new(Arc::new(RealVfs), dir, StoreConfig::default(), &boundaries);
-    let outcome = Bench { stores, regions, rng: StoreRng::new(1), value: vec![7; 64] }
+    let outcome = Bench { stores, regions, rng: SplitMix64::mixed(1), value: vec![7; 64] }
         .run(writes, |part| only.is_none_or(|only| only == part));
     fs::remove_dir_all(dir)?;
     outcome.map(|()| true)
@@ -93,8 +95,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Fills the first region, takes it from one store, and gives it back. The time includes the
-    /// membership change.
+    /// Fills the first region, removes its replica from one store, and adds it back. The time
+    /// includes the membership change.
     fn clear(&mut self) -> Outcome<()> {
         let (region, (count, value_bytes)) = (RegionId(2), LARGE_VALUES);
         let small = std::mem::replace(&mut self.value, vec![7; value_bytes]);
@@ -161,7 +163,7 @@ impl Bench {
             thread::sleep(IDLE_WINDOW);
             Ok(100.0 * cpu_time()?.saturating_sub(cpu).div_duration_f64(began.elapsed()))
         };
-        // A leader takes 50 heartbeats to give up on a store, and logs are cut after a delay.
+        // A leader takes 50 heartbeats to give up on a store, and logs are truncated after a delay.
         thread::sleep(2 * IDLE_WINDOW);
         let (mut earlier, mut load) = (window()?, window()?);
         while load < earlier / 2.0 {
@@ -171,7 +173,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Makes `count` writes in turn to the first `busy` regions. A refused write is made again.
+    /// Sends `count` writes round-robin to the first `busy` regions. A refused write is retried.
     fn write(&mut self, count: u64, busy: u64) -> Outcome<()> {
         let (done, answers) = mpsc::channel();
         let (mut sent, mut served) = (0, 0);

@@ -21,11 +21,11 @@ use quorate_tikv_store::{RegionError, RegionMachine, RegionRoute, RegionView};
 use super::{PairCommand, PairMachine};
 use crate::{Breach, RegionLocation, StoreCheck, StoreCluster, StorePlan, StoreWorkload, plan::MS};
 
-/// Begins every value, and so marks the files of the machine's tables.
+/// The prefix of every value. It identifies the files of the machine's tables.
 const VALUE_PREFIX: &str = "value-";
-/// A client that has no answer after this long makes its next request.
+/// A client that has no reply after this long sends its next request.
 const PATIENCE_NS: u64 = 60 * MS;
-/// Half of all requests go to so many keys.
+/// Half of all requests go to this many keys.
 const HOT_KEYS: usize = 3;
 
 /// Random reads, scans, puts, deletes and compare-and-swaps.
@@ -41,7 +41,7 @@ pub struct PairWorkload {
     history: Vec<(u64, Operation)>,
     /// The last value that a client saw in each register, for compare-and-swaps.
     seen: BTreeMap<String, Option<String>>,
-    /// The last requests that have succeeded: region, version, and step.
+    /// The final requests that have succeeded: region, version, and step.
     finished: BTreeSet<(RegionId, u64, usize)>,
 }
 
@@ -54,7 +54,7 @@ struct Client {
 
 #[derive(Debug)]
 struct Call {
-    /// `None` for one of the last requests.
+    /// `None` for a final request.
     client: Option<usize>,
     invoke: u64,
     store: StoreId,
@@ -80,7 +80,7 @@ impl Call {
         format!("{kind}{}/{key}", self.table)
     }
 
-    /// Its place among a region's last requests: a scan of each table, and a write.
+    /// The call's index among a region's final requests: a scan of each table, and a write.
     fn step(&self) -> usize {
         if self.write.is_some() { 2 } else { self.table }
     }
@@ -321,7 +321,7 @@ impl StoreWorkload for PairWorkload {
                 .require(operation.outcome != Outcome::Failed || !is_applied, || {
                     format!("call {id} was refused and applied: {operation:?}")
                 })?;
-            // Writes that stay open for ever make the search exponential.
+            // Writes with an unknown outcome make the search exponential.
             if operation.outcome == Outcome::Unknown && !is_applied {
                 operation.outcome = Outcome::Failed;
             }

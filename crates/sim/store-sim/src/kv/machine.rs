@@ -9,10 +9,10 @@ use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, codec};
 use quorate_tikv_store::{MachineReply, RegionMachine};
 use serde::{Deserialize, Serialize};
 
-/// A write to one key. Its reply is a `bool`: whether it was made.
+/// A write to one key. Its reply is a `bool`: whether it took effect.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PairCommand<'a> {
-    /// Names the request.
+    /// The request's id.
     pub id: u64,
     /// The position in the region's list of tables.
     pub table: usize,
@@ -39,7 +39,7 @@ pub struct PairMachine {
     pub(super) ledger: Option<Mutex<Ledger>>,
 }
 
-/// What any replica has been asked to apply. It is for checks, and changes no outcome.
+/// The commands that any replica has been asked to apply. Only the checks read it.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     pub(super) applied: BTreeSet<u64>,

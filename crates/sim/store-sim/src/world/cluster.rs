@@ -1,8 +1,9 @@
-//! The part of a simulation that a workload sees: time, choices, stores and routes.
+//! The part of a simulation that a workload sees: time, random numbers, stores and routes.
 
 use std::{collections::BTreeMap, fmt};
 
 use quorate_engine::Table;
+use quorate_random::SplitMix64;
 use quorate_tikv_region::{RegionState, ReplicaId, StoreId, codec};
 use quorate_tikv_store::{RegionView, StoreHandle};
 
@@ -11,15 +12,15 @@ use super::{
     host::Process,
     table::{RegionTable, is_same_range},
 };
-use crate::{Breach, Coverage, StoreCheck, StorePlan, StoreRng};
+use crate::{Breach, Coverage, StoreCheck, StorePlan};
 
 /// The stores of a simulation.
 pub struct StoreCluster {
     /// The time in nanoseconds.
     pub now: u64,
-    /// The run's choices.
-    pub rng: StoreRng,
-    /// The run's counts.
+    /// The run's random generator.
+    pub rng: SplitMix64,
+    /// The run's event counts.
     pub coverage: Coverage,
     pub(crate) hosts: BTreeMap<StoreId, Host>,
     pub(crate) table: RegionTable,
@@ -30,7 +31,7 @@ impl StoreCluster {
     pub(super) fn new(plan: &StorePlan) -> Self {
         Self {
             now: 0,
-            rng: StoreRng::new(plan.seed),
+            rng: SplitMix64::mixed(plan.seed),
             coverage: Coverage::default(),
             hosts: (1..=plan.stores).map(|id| (StoreId(id), Host::default())).collect(),
             table: RegionTable::default(),
@@ -60,7 +61,7 @@ impl StoreCluster {
         }
     }
 
-    /// The result of reading a store's view. `None`: an injected fault made it fail.
+    /// Checks the result of a read from a store's view. `None`: an injected fault made it fail.
     pub fn excuse<T>(
         &self,
         store: StoreId,
@@ -72,7 +73,7 @@ impl StoreCluster {
         }
     }
 
-    /// Checks by the store's record in a view that the view holds the range that it names.
+    /// Checks that a view holds the range that it claims, against the store's record in that view.
     pub fn check_view(&self, store: StoreId, view: &RegionView) -> Result<(), Breach> {
         let row = view.view.get(Table("store.replicas"), &view.region.id.0.to_be_bytes());
         let Some(row) = self.excuse(store, row)? else { return Ok(()) };

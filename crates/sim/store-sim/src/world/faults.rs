@@ -1,4 +1,4 @@
-//! Faults of processes, disks and links, and their end.
+//! Injection and healing of process, disk and link faults.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +9,18 @@ use quorate_vfs::Faults;
 use super::{StoreCluster, World};
 use crate::plan::MS;
 
-/// The only store that gets flipped bits, so that every region keeps a sound replica.
+/// The only store that gets flipped bits, so that every region keeps an intact replica.
 const FLIPPED_STORE: StoreId = StoreId(2);
 /// The only store that stays down, so that regions keep their quorums and move on without it.
 const OUTAGE_STORE: StoreId = StoreId(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The process ends, and the disk keeps what is not synced.
+    /// The process is killed, and the disk keeps its unsynced writes.
     Kill,
-    /// The power goes now.
+    /// The power fails now.
     Crash,
-    /// The power goes at one of the next disk operations.
+    /// The power fails at one of the next disk operations.
     PowerCut,
     FailWrite,
     FailSync,
@@ -30,7 +30,7 @@ pub(crate) enum Fault {
     PauseLeader,
     /// One kind of job does not run for a while.
     Stall,
-    /// One store hears nothing, and perhaps is not heard either.
+    /// One store receives no packets, and its own may be lost too.
     Isolate,
     Partition,
     /// One connection breaks.
@@ -42,7 +42,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Those that any plan may have.
+    /// The faults that any plan may have.
     pub(crate) const COMMON: [Self; 10] = [
         Self::Kill,
         Self::Crash,
@@ -58,7 +58,7 @@ impl Fault {
 }
 
 impl World<'_> {
-    /// Injects one of the plan's faults, at `store` or at any.
+    /// Injects one of the plan's faults, at `store` or at a random one.
     pub(super) fn inject(&mut self, store: Option<StoreId>) {
         let stores = self.cluster.stores();
         let store = store.or_else(|| self.cluster.rng.pick(stores));
@@ -70,6 +70,9 @@ impl World<'_> {
     }
 
     pub(super) fn apply_fault(&mut self, fault: Fault, store: StoreId) {
+        if !self.faults_left.take() {
+            return;
+        }
         let stores = self.cluster.stores();
         let longest = self.cluster.rng.one_of([60, 400, 1_200]) * MS;
         let duration = self.cluster.rng.between(5 * MS, longest);
@@ -154,7 +157,7 @@ impl World<'_> {
         }
     }
 
-    /// Ends all faults. Stores that are down start by themselves, and links come back.
+    /// Ends all faults. Stores that are down restart as scheduled, and links reconnect.
     pub(super) fn heal(&mut self) {
         self.is_healed = true;
         self.cluster.note(|| "the faults end".into());

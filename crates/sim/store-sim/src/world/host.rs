@@ -1,4 +1,4 @@
-//! One store's machine: its disk, and its process with the ports that the simulator fills.
+//! One store's host: its disk, and its process with simulated ports.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -27,23 +27,23 @@ pub(crate) struct Host {
 
 pub(crate) struct Process {
     pub(crate) store: RegionStore,
-    /// The replicas as its observer knows them. `None` before the first round.
+    /// The replicas as reported to the store's observer. `None` before the first round.
     pub(crate) reported: Option<BTreeMap<RegionId, RegionStatus>>,
     pub(crate) jobs: BTreeMap<u64, (JobKind, StoreJob)>,
     pub(super) started: u64,
     pub(super) round_at: u64,
-    /// `round_at` takes the waiting input into account.
+    /// Whether `round_at` already accounts for the pending input.
     pub(super) is_called: bool,
     ports: Arc<Ports>,
 }
 
-/// What a round has given to the ports.
+/// The output that a round has passed to the ports.
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) packets: Vec<(StoreId, Bytes)>,
     pub(super) jobs: Vec<(JobKind, StoreJob)>,
     pub(super) events: Vec<StoreEvent>,
-    /// The stores for which the transport takes no packet.
+    /// The stores for which the transport refuses packets.
     refused: Vec<StoreId>,
 }
 
@@ -126,7 +126,8 @@ impl Host {
         coverage.add("checksums", stats.checksums_compared);
     }
 
-    /// Continues on a new disk with what a crash leaves. The old one keeps every deleted file.
+    /// Copies the files that survive a crash to a new disk, because the old one retains every
+    /// deleted file.
     fn power_cycle(&mut self, style: CrashStyle, seed: u64) {
         self.vfs.crash(style, seed);
         let next = MemoryVfs::with_seed(seed);
@@ -180,7 +181,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A store has returned an error, which only an injected disk fault may cause.
+    /// Handles a store's error, which only an injected disk fault may cause.
     pub(super) fn failed(&mut self, id: StoreId, error: &StoreError) -> Result<(), Breach> {
         let is_injected = self.cluster.hosts.get(&id).is_some_and(Host::has_disk_failed);
         StoreCheck::Failure.require(is_injected, || format!("store {id} failed: {error}"))?;
@@ -189,7 +190,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Ends a store's process, and plans its next start.
+    /// Ends a store's process, and schedules its restart.
     pub(super) fn crash(&mut self, id: StoreId, loses_power: bool) {
         let longest = self.cluster.rng.one_of([10, 100, 600]) * MS;
         let downtime = self.cluster.rng.between(MS, longest);

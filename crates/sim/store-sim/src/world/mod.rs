@@ -1,4 +1,4 @@
-//! The event loop. One event runs at a time: a round, a job, a packet's arrival, an order or a fault.
+//! The event loop. One event runs at a time: a round, a job, a packet, an order or a fault.
 
 mod cluster;
 mod faults;
@@ -8,13 +8,13 @@ mod placement;
 mod table;
 
 use std::{
-    collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
+use quorate_sim_kit::{EventQueue, Quota};
 use quorate_tikv_region::{RegionDescriptor, StoreId};
 use quorate_tikv_store::{JobKind, RegionMachine, StoreEvent};
 
@@ -27,9 +27,9 @@ use crate::{
     plan::MS,
 };
 
-/// How long each phase after the faults may take.
+/// The time limit of each phase after the faults.
 const PHASE_NS: u64 = 60_000 * MS;
-/// How often all engines are read.
+/// The interval between audits, which read all engines.
 const AUDIT_GAP_NS: u64 = 200 * MS;
 /// More rounds than this in one run mean that a store spins.
 const ROUNDS_MAX: u64 = 1_000_000;
@@ -54,9 +54,9 @@ struct World<'a> {
     network: Network,
     placement: Placement,
     invariants: Invariants,
-    /// By time and number.
-    events: BTreeMap<(u64, u64), Event>,
-    numbered: u64,
+    events: EventQueue<u64, Event>,
+    faults_left: Quota,
+    orders_left: Quota,
     rounds: u64,
     hash: u64,
     is_healed: bool,
@@ -91,8 +91,9 @@ impl<'a> World<'a> {
             network: Network::default(),
             placement,
             invariants: Invariants::default(),
-            events: BTreeMap::new(),
-            numbered: 0,
+            events: EventQueue::default(),
+            faults_left: plan.fault_quota,
+            orders_left: plan.order_quota,
             rounds: 0,
             hash: 0,
             is_healed: false,
@@ -125,7 +126,7 @@ impl<'a> World<'a> {
         self.workload.check()
     }
 
-    /// Runs until `obstacle` names none.
+    /// Runs until `obstacle` returns `None`.
     fn wait_until(&mut self, obstacle: impl Fn(&mut Self) -> Option<String>) -> Result<(), Breach> {
         let deadline = self.cluster.now + PHASE_NS;
         while let Some(obstacle) = obstacle(self) {
@@ -138,7 +139,7 @@ impl<'a> World<'a> {
     fn advance_to(&mut self, end: u64) -> Result<(), Breach> {
         loop {
             let round = self.next_round();
-            let event_at = self.events.first_key_value().map_or(u64::MAX, |((at, _), _)| *at);
+            let event_at = self.events.next_at().unwrap_or(u64::MAX);
             let at = round.map_or(event_at, |(at, _)| at.min(event_at));
             // No two events share an instant, so the history's order is the real one.
             self.cluster.now = at.min(end).max(self.cluster.now + 1);
@@ -146,7 +147,7 @@ impl<'a> World<'a> {
                 return Ok(());
             } else if let Some((_, store)) = round.filter(|(at, _)| *at < event_at) {
                 self.round(store)?;
-            } else if let Some((_, event)) = self.events.pop_first() {
+            } else if let Some((_, event)) = self.events.pop() {
                 self.handle(event)?;
             }
         }
@@ -167,14 +168,13 @@ impl<'a> World<'a> {
         due.min()
     }
 
-    /// The odds of a fault, which are none after healing.
+    /// The odds of a fault: `odds` before healing, and 0 after it.
     fn odds(&self, odds: u64) -> u64 {
         if self.is_healed { 0 } else { odds }
     }
 
     fn schedule(&mut self, delay: u64, event: Event) {
-        self.numbered += 1;
-        self.events.insert((self.cluster.now + delay, self.numbered), event);
+        self.events.push(self.cluster.now + delay, event);
     }
 
     fn handle(&mut self, event: Event) -> Result<(), Breach> {
@@ -193,7 +193,9 @@ impl<'a> World<'a> {
                 self.schedule(MS, event);
             }
             Event::Order => {
-                self.placement.order(self.plan, &mut self.cluster);
+                if self.orders_left.take() {
+                    self.placement.order(self.plan, &mut self.cluster);
+                }
                 let gap = self.cluster.rng.between(0, 2 * self.plan.order_gap);
                 self.schedule(gap, event);
             }
@@ -214,7 +216,7 @@ impl<'a> World<'a> {
         let may_be_brief = self.cluster.rng.one_in(self.plan.brief_odds);
         let Some(process) = self.cluster.process(store) else { return Ok(()) };
         let elapsed = Duration::from_nanos(now - process.started);
-        // As on threads: input brings a brief round, and a deadline a full one.
+        // As on threads: input triggers a brief round, and a deadline a full one.
         let outcome = if may_be_brief && elapsed < process.store.next_deadline() {
             process.store.brief_round(elapsed)
         } else {
@@ -262,7 +264,7 @@ impl<'a> World<'a> {
 
     fn audit(&mut self) -> Result<(), Breach> {
         for (store, host) in &self.cluster.hosts {
-            // The store's own reads and compactions should be the first to meet damage.
+            // The store's own reads and compactions should be the first to find the damage.
             if self.is_healed || !host.is_flipped {
                 self.invariants.audit(*store, host, &*self.machine)?;
             }
@@ -271,7 +273,7 @@ impl<'a> World<'a> {
     }
 
     fn queue_job(&mut self, store: StoreId, kind: JobKind, job: quorate_tikv_store::StoreJob) {
-        let (odds, number) = (self.odds(self.plan.delay_odds), self.numbered);
+        let (odds, number) = (self.odds(self.plan.delay_odds), self.events.pushed());
         let StoreCluster { hosts, rng, now, .. } = &mut self.cluster;
         let Some(host) = hosts.get_mut(&store) else { return };
         let usual = if kind == JobKind::Log { MS } else { 6 * MS };

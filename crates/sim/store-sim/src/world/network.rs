@@ -1,4 +1,4 @@
-//! Packets between stores, cut links, and what the transport tells a store of them.
+//! Packets between stores, cut links, and the transport's link events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,9 @@ use crate::plan::MS;
 
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// Until when packets from the first store to the second are lost.
+    /// The time until which packets from the first store to the second are lost.
     pub(super) cut_until: BTreeMap<(StoreId, StoreId), u64>,
-    /// The first store has been told that the second is down.
+    /// The first store has been notified that the second is down.
     told_down: BTreeSet<(StoreId, StoreId)>,
 }
 
@@ -45,7 +45,8 @@ impl World<'_> {
         }
     }
 
-    /// Loses the packets from `from` to `to` for a while. The transport may notice.
+    /// Drops the packets from `from` to `to` for `duration`. If `is_noticed`, `from` gets link
+    /// events.
     pub(super) fn cut(&mut self, from: StoreId, to: StoreId, duration: u64, is_noticed: bool) {
         self.network.cut_until.insert((from, to), self.cluster.now + duration);
         if is_noticed {
@@ -70,7 +71,7 @@ impl World<'_> {
         }
     }
 
-    /// A new process has new connections, so a store that had noticed nothing does now.
+    /// A restart opens new connections, so a store that missed the crash notices it now.
     pub(super) fn announce_start(&mut self, started: StoreId) {
         for store in self.cluster.stores().into_iter().filter(|store| *store != started) {
             if !self.network.told_down.contains(&(store, started)) {

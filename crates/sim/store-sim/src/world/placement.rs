@@ -1,14 +1,15 @@
-//! A placement that gives random orders, and checks that a refused split makes no region.
+//! A placement driver that sends random orders, and checks that a refused split creates no region.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_random::SplitMix64;
 use quorate_tikv_region::{RegionDescriptor, RegionId, StoreId};
 use quorate_tikv_store::{RegionError, RegionOrder};
 
 use super::{RegionLocation, StoreCluster};
-use crate::{Breach, StoreCheck, StorePlan, StoreRng};
+use crate::{Breach, StoreCheck, StorePlan};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -17,7 +18,7 @@ pub(crate) enum Order {
     Place,
     Transfer,
     Checksum,
-    /// Shows a store a descriptor.
+    /// Sends a region's descriptor to the stores.
     Learn,
 }
 
@@ -32,7 +33,7 @@ type Answer = (RegionId, RegionOrder, Result<Vec<RegionDescriptor>, RegionError>
 pub(super) struct Placement {
     boundaries: Vec<Bytes>,
     next_region: u64,
-    /// Whether all stores are shown the result of a move.
+    /// Whether the descriptor that results from a move is sent to all stores.
     announces_moves: bool,
     /// The region of the last order. The next one often goes there too.
     last: RegionId,
@@ -45,11 +46,11 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    /// A placement, and the regions that its cluster is founded with.
+    /// Returns a placement driver and the cluster's initial regions.
     pub(super) fn new(
         plan: &StorePlan,
         boundaries: Vec<Bytes>,
-        rng: &mut StoreRng,
+        rng: &mut SplitMix64,
     ) -> (Self, Vec<RegionDescriptor>) {
         let cuts =
             (1..plan.first_regions).filter_map(|_| boundaries.get(rng.index(boundaries.len())));
@@ -130,7 +131,7 @@ impl Placement {
         &mut self,
         region: &RegionDescriptor,
         plan: &StorePlan,
-        rng: &mut StoreRng,
+        rng: &mut SplitMix64,
     ) -> Option<RegionOrder> {
         let inside: Vec<_> = self
             .boundaries
@@ -203,7 +204,7 @@ fn announce(cluster: &StoreCluster, region: &RegionDescriptor) {
 fn some_stores(
     mut stores: Vec<StoreId>,
     plan: &StorePlan,
-    rng: &mut StoreRng,
+    rng: &mut SplitMix64,
 ) -> BTreeSet<StoreId> {
     let count = if rng.one_in(2) { 3 } else { rng.between(plan.replicas_min, 5) };
     while stores.len() as u64 > count {

@@ -7,12 +7,12 @@ use quorate_tikv_store::{RegionRoute, RegionStatus, StoreEvent};
 
 use crate::{Breach, StoreCheck};
 
-/// Where a region is, as far as its stores have reported.
+/// A region's location, according to its stores' reports.
 #[derive(Clone, Debug)]
 pub struct RegionLocation {
     /// Its newest descriptor.
     pub region: Arc<RegionDescriptor>,
-    /// The last store that reported to lead it.
+    /// The last store that reported itself as the leader.
     pub leader: Option<StoreId>,
     /// Its id and version, and that leader's term.
     pub route: RegionRoute,
@@ -22,7 +22,7 @@ pub struct RegionLocation {
 pub(crate) struct RegionTable {
     by_id: BTreeMap<RegionId, RegionLocation>,
     ranges: RangeIndex,
-    /// The leader of the last region that another has replaced, until the world takes it.
+    /// The leader of the last region that was replaced by another. The event loop takes it.
     pub(super) replaced_leader: Option<StoreId>,
 }
 
@@ -53,7 +53,7 @@ impl RegionTable {
         self.get(self.ranges.before(key)?)
     }
 
-    /// Takes in one call of an observer.
+    /// Merges the events of one call to an observer.
     pub(super) fn merge(&mut self, events: &[StoreEvent]) -> Result<(), Breach> {
         let mut has_new_range = false;
         for event in events {
@@ -69,7 +69,7 @@ impl RegionTable {
         StoreCheck::Reports.require(hole.is_none(), || format!("no region has the key {hole:?}"))
     }
 
-    /// Says whether the table's ranges have changed.
+    /// Returns whether the table's ranges have changed.
     fn update(&mut self, status: &RegionStatus) -> bool {
         let region = &status.descriptor;
         let known = self.get(region.id).map(|known| known.region.epoch);

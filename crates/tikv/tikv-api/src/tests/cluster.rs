@@ -24,6 +24,7 @@ use futures_util::{
 use parking_lot::Mutex;
 use quorate_engine::{Error, Staged, Table};
 use quorate_lsm::LsmConfig;
+use quorate_sim_kit::EventQueue;
 use quorate_storage::wal::WalConfig;
 use quorate_tikv_pd::{PdAgent, PdClock, PdConfig, StoreInfo};
 use quorate_tikv_region::{RegionDescriptor, RegionId, StoreId};
@@ -82,7 +83,7 @@ pub(super) struct Cluster {
     /// Orders the events of one millisecond.
     serial: Cell<u64>,
     hosts: RefCell<BTreeMap<StoreId, Host>>,
-    events: RefCell<BTreeMap<(u64, u64), Event>>,
+    events: RefCell<EventQueue<u64, Event>>,
 }
 
 enum Event {
@@ -391,12 +392,11 @@ impl Cluster {
     }
 
     fn schedule(&self, delay_ms: u64, event: Event) {
-        self.events.borrow_mut().insert((self.now_ms() + delay_ms, self.serial()), event);
+        self.events.borrow_mut().push_numbered(self.now_ms() + delay_ms, self.serial(), event);
     }
 
     fn next_event(&self) -> Option<Event> {
-        let mut events = self.events.borrow_mut();
-        Some(events.first_entry().filter(|first| first.key().0 <= self.now_ms())?.remove())
+        self.events.borrow_mut().pop_due(self.now_ms())
     }
 
     fn step(&self) {

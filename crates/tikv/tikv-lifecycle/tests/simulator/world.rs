@@ -112,7 +112,7 @@ impl World {
     }
 
     pub(crate) fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.random.draw() % bound as u64).unwrap()
+        self.random.index(bound)
     }
 
     /// Lets every running member take all the steps that it can.

@@ -61,7 +61,7 @@ impl World {
     }
 
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.random.draw() % bound
+        self.random.below(bound)
     }
 
     pub(crate) fn with<T>(

@@ -1,4 +1,4 @@
-//! Stores that are lost for good, and the recovery of their regions from the survivors.
+//! Permanently lost stores, and the recovery of their regions from the survivors.
 
 use std::sync::mpsc;
 

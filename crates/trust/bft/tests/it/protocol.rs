@@ -1,4 +1,4 @@
-//! What the engine does among honest members.
+//! The engine's behaviour among honest members.
 
 use bytes::Bytes;
 use quorate_bft::{

@@ -1,7 +1,7 @@
 //! Malformed packets are counted and change nothing.
 
 use bytes::Bytes;
-use quorate_store_sim::StoreRng;
+use quorate_random::SplitMix64;
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId, codec};
 use quorate_tikv_store::{RegionOrder, is_packet};
 
@@ -19,7 +19,7 @@ fn malformed_packets_are_refused() {
     bad.push([&removal[..], &[0]].concat());
     bad.push([&[2], &removal[1..]].concat());
     bad.push([&[1][..], &[0xff; 9], &[1]].concat());
-    let mut rng = StoreRng::new(1);
+    let mut rng = SplitMix64::mixed(1);
     bad.extend((0..200).map(|_| [[1, 1, 1].as_slice(), &rng.draw().to_le_bytes()[..3]].concat()));
     // Variant 5, `Damaged`, in the name of another store's replica.
     bad.push(codec::encode(&[(5_u8, RegionId(2), ReplicaId::new(StoreId(3), 1))].as_slice()));

@@ -1,4 +1,4 @@
-//! Requests and transfers that cross a change of their region.
+//! Requests and transfers that race with a change of their region.
 
 use std::sync::mpsc;
 

@@ -3,9 +3,10 @@
 use quorate_bft_sim::{
     explorer::{ExplorerBound, explore},
     fuzz, twins,
-    world::{self, Lie, RunCounts},
+    world::{self, Lie, RunCounts, RunPlan},
 };
 use quorate_random::SplitMix64;
+use quorate_sim_kit::Case;
 
 #[test]
 fn no_commits_conflict_in_three_views_of_two_rounds() {
@@ -27,7 +28,7 @@ fn explorer_finds_the_fork_that_a_missing_lock_rule_allows() {
 fn seeds_with_every_kind_of_liar_are_safe_and_live() {
     let mut counts = RunCounts::new();
     for seed in 0..40 {
-        let verdict = world::run(seed, None, &mut |_, _, _| {});
+        let verdict = world::run(RunPlan::new(seed, None), &mut |_, _, _| {});
         assert_eq!(verdict.violation, None, "seed {seed}");
         counts.extend(verdict.counts);
     }
@@ -53,11 +54,36 @@ fn equivocating_leader_succeeds_against_a_smaller_quorum() {
     assert!(!twins::equivocating_leader(["a", "b"], [false, true, true], mutant).unwrap().agree());
 }
 
+/// Otherwise shrinking could end at a failure that it has caused itself.
+#[test]
+fn lowest_size_of_each_dimension_passes() {
+    let mut plan = RunPlan::new(1, None);
+    for dimension in RunPlan::DIMENSIONS.iter().rev() {
+        (dimension.set)(&mut plan, dimension.min);
+        assert_eq!(plan.failure(), None, "{plan:?}");
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn failing_seed_shrinks_to_a_command_that_replays_it() {
+    let mutant = Some(quorate_bft::BftMutant::LatestClock);
+    let shrunk = (0..40).find_map(|seed| quorate_sim_kit::shrink(RunPlan::new(seed, mutant)));
+    let shrunk = shrunk.unwrap();
+    assert_eq!(shrunk.failure.check, "time");
+    let command = shrunk.command();
+    assert!(command.contains(" --crashes 0 --network-faults 0 "), "{shrunk}");
+    let replayed = RunPlan::parse(&command.split(' ').skip(2).collect::<Vec<_>>()).unwrap();
+    assert_eq!((replayed, replayed.failure()), (shrunk.case, Some(shrunk.failure)));
+}
+
 #[test]
 fn one_seed_is_one_run() {
     let trace = || {
         let mut trace = Vec::new();
-        world::run(5, None, &mut |now_ms, to, bytes| trace.push((now_ms, to, bytes.clone())));
+        world::run(RunPlan::new(5, None), &mut |now_ms, to, bytes| {
+            trace.push((now_ms, to, bytes.clone()));
+        });
         trace
     };
     assert!(trace() == trace());
@@ -77,7 +103,7 @@ fn mutated_conversations_cause_no_panic() {
     }
     assert!(fuzz::feed(&corpus) > 10);
     let mut random = SplitMix64::new(1);
-    let mut below = |bound: usize| usize::try_from(random.draw() % bound as u64).unwrap();
+    let mut below = |bound: usize| random.index(bound);
     for _ in 0..2000 {
         let mut input = corpus.clone();
         for _ in 0..=below(4) {

@@ -1,4 +1,4 @@
-//! What stores do by themselves: cutting logs, falling quiet, and removing stale replicas.
+//! Background work of stores: truncating logs, hibernating, and removing stale replicas.
 
 use std::{ops::ControlFlow, time::Duration};
 

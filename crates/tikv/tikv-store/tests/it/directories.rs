@@ -106,9 +106,7 @@ fn founding_survives_a_power_cut_at_every_call() {
 fn directory_of_format_1_opens() {
     let (mut rig, disk) = (Rig::new(1, &[]), MemoryVfs::new());
     for part in ["engine", "wal"] {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("../../tikv/tikv-store/testdata/v1")
-            .join(part);
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v1").join(part);
         for file in fs::read_dir(dir).unwrap().map(Result::unwrap) {
             disk.put(
                 &Path::new("/s").join(part).join(file.file_name()),

@@ -3,10 +3,9 @@
 use std::sync::mpsc;
 
 use bytes::Bytes;
+use quorate_store_sim::PairCommand;
 use quorate_tikv_region::{BOUNDARY_BYTES_MAX, RegionId, SPLIT_KEYS_MAX, StoreId};
 use quorate_tikv_store::{COMMAND_BYTES_MAX, RegionError, RegionOrder, StoreEvent};
-
-use quorate_store_sim::PairCommand;
 
 use crate::rig::{Rig, place, put_command, route};
 

@@ -1,4 +1,5 @@
-//! Flipped bits in several replicas: no last good copy goes, and the replicas repair each other.
+//! Flipped bits in several replicas: the last intact copy is kept, and the replicas repair each
+//! other.
 
 use std::sync::mpsc;
 
@@ -19,8 +20,8 @@ fn value(number: usize) -> String {
     (0..40).map(word).collect::<Vec<_>>().concat()
 }
 
-/// Three stores with one region. Store 1 has a flipped bit in the first of `keys`, and so on.
-/// No store has met its damage yet.
+/// Three stores with one region. Store 1 has a flipped bit in the first of `keys`, and so on. No
+/// store has detected its damage yet.
 pub(crate) fn damaged_at(keys: &[usize]) -> Rig {
     let mut rig = Rig::new(3, &[]);
     rig.config.engine.block_bytes = 256;
@@ -42,7 +43,7 @@ pub(crate) fn damaged_at(keys: &[usize]) -> Rig {
     rig.started(3)
 }
 
-/// The keys that a store does not read rightly. It meets its damage by this.
+/// The keys that a store cannot read correctly. The reads make the store detect its damage.
 pub(crate) fn unreadable(rig: &Rig, store: u32) -> Vec<usize> {
     let view = rig.running[&store].store.view();
     let read = |number| view.get(Table("left"), key(number).as_bytes()).ok().flatten();

@@ -1,5 +1,6 @@
 //! A few runs of the simulator.
 
+use quorate_sim_kit::Case;
 use quorate_store_sim::{Coverage, StorePlan, run};
 
 #[test]
@@ -33,4 +34,27 @@ fn hole_in_the_reports_is_detected() {
     let found =
         detect(quorate_tikv_store::StoreBug::SplitReportsParentOnly, Scenario::Splits, 0..5);
     assert_eq!(found.map(|(_, breach)| breach.check), Some(StoreCheck::Reports));
+}
+
+/// Otherwise shrinking could end at a failure that it has caused itself.
+#[test]
+fn smallest_plan_passes() {
+    let mut plan = StorePlan::new(1);
+    for dimension in StorePlan::DIMENSIONS {
+        (dimension.set)(&mut plan, dimension.min);
+    }
+    assert_eq!(plan.failure(), None);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn failing_seed_shrinks_to_a_command_that_replays_it() {
+    let words = ["--seed", "0", "--scenario", "Splits", "--mutant", "SplitReportsParentOnly"];
+    let whole = StorePlan::parse(&words).unwrap();
+    let shrunk = quorate_sim_kit::shrink(whole.clone()).unwrap();
+    assert_eq!(shrunk.failure.check, "Reports");
+    let command = shrunk.command();
+    assert!(shrunk.case.clients < whole.clients && command.contains(" --faults 0 "), "{shrunk}");
+    let options: Vec<_> = command.split(' ').skip(2).collect();
+    assert_eq!(StorePlan::parse(&options).unwrap().failure(), Some(shrunk.failure));
 }

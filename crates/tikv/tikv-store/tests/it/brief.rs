@@ -1,4 +1,4 @@
-//! What keeps everyday requests cheap: brief rounds, shared reads, and few heartbeats.
+//! The fast paths of common requests: brief rounds, shared reads, and few heartbeats.
 
 use std::{sync::mpsc, time::Duration};
 
@@ -7,7 +7,7 @@ use quorate_tikv_store::{RegionOrder, describe_packet};
 
 use crate::rig::{Rig, STEP, put_command, route};
 
-/// Runs brief rounds and jobs on a lone store. Says whether a full round is due then.
+/// Runs brief rounds and jobs on a single store. Returns whether a full round is due afterwards.
 fn run_briefly(rig: &mut Rig) -> bool {
     let running = rig.running.get_mut(&1).unwrap();
     for _ in 0..5 {
