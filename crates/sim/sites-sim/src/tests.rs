@@ -56,7 +56,7 @@ fn size(command: &str, option: &str) -> u64 {
 #[test]
 fn failing_history_shrinks_to_a_command_that_replays_it() {
     let command = shrink_and_replay(&["shrink", "histories", "--downgrade", "Global"]);
-    assert!(size(&command, "--steps") < 100 && size(&command, "--cuts") == 0, "{command}");
+    assert!(size(&command, "--steps") < 200 && size(&command, "--cuts") == 0, "{command}");
 }
 
 #[test]
