@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_accountable::sim::equivocating_leader;
 use quorate_bft_sim::twins::{self, CommittedValues};
 
-/// Plays the attack, and tells what came of it.
+/// Runs the attack against each mode, and returns the report.
 pub(crate) fn report() -> Result<String> {
     // Accountability does not change Raft's decisions, so one run shows both modes.
     let raft = equivocating_leader(0);

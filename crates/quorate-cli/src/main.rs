@@ -1,10 +1,11 @@
-//! The `quorate` binary: one member of a cluster, a cluster to try, and a client.
+//! The `quorate` binary: a cluster member, a local demo cluster, and a client.
 //!
-//! `quorate server` takes etcd's flags, `quorate demo` starts several servers on this machine, `quorate ctl` speaks to any
-//! etcd. Under the name `etcd` (a link) the binary is `quorate server`, so that whatever starts etcd can start it.
+//! `quorate server` takes etcd's flags, `quorate demo` starts several servers on this machine, and
+//! `quorate ctl` is a client for Quorate and etcd. Through a link named `etcd`, the binary acts as
+//! `quorate server`, so scripts that start etcd can start it.
 //!
-//! This file only picks the command; `quorate-daemon` and `quorate-ctl` implement them.
-//! Exit codes: 0 done, 1 failed, 2 used wrongly.
+//! This file only selects the command; `quorate-daemon` and `quorate-ctl` implement them.
+//! Exit codes: 0 success, 1 failure, 2 usage error.
 
 mod equivocate;
 mod manual;
@@ -15,8 +16,8 @@ use quorate_cli_common::{CliError, output};
 use quorate_ctl::{Program, bench, connect_discovery, log, offline, top, verbs};
 use quorate_daemon::{demo, pki, qkd, run_server, version};
 
-// Built without transparent huge pages: with them a server keeps twice the memory, and a request that touches a fresh one
-// waits for 2 MiB of zeros (decision 25).
+// Built without transparent huge pages: they double a server's memory, and a request that touches a
+// fresh one waits while 2 MiB are zeroed (decision 25).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

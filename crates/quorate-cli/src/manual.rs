@@ -1,6 +1,7 @@
-//! The grammar of the whole program, and what is made of it: the list of commands, completion scripts and manual pages.
+//! The grammar of the whole program, and its outputs: the command list, completion scripts and
+//! manual pages.
 //!
-//! Each command reads its own line; this module only collects their grammars.
+//! Each command parses its own arguments; this module only collects their grammars.
 
 use quorate_duties::codes;
 use std::{
@@ -14,27 +15,40 @@ use anyhow::Context;
 use clap::{Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 use clap_mangen::Man;
-use quorate_cli_common::{CliError, error_code::ErrorCode, flags::suggestion, output};
+use quorate_cli_common::{CliError, error_code::ErrorCode, flags::suggestion, help, output};
 use quorate_ctl::{bench, log, offline, print_completion, top, verb_meant_by, verbs};
 use quorate_daemon::{demo, pki, qkd, server_grammar, version};
 
+/// The commands under their headings, in the order of the help.
+const GROUPS: &[help::Group<'_>] = &[
+    ("Run a cluster", &["demo", "server"]),
+    ("Use and observe a cluster", &["ctl", "top", "bench", "log"]),
+    (
+        "Back up, restore and migrate",
+        &["backup", "snapshot", "import", "export", "hashkv", "defrag"],
+    ),
+    ("Keys and trust", &["pki", "audit", "qkd", "equivocate"]),
+    ("Help", &["explain", "completion", "manual", "version"]),
+];
+
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Print a script that completes commands and flags in a shell
+    /// Print a shell completion script
     Completion {
-        /// The shell that is to read it
+        /// The shell to generate the script for
         shell: Shell,
     },
-    /// Show what a leader that lies does to plain Raft, accountable Raft and the BFT mode
+    /// Show how a lying leader affects plain Raft, accountable Raft and BFT
     Equivocate,
-    /// Say what the code of an error or a finding means and what to do; without a code, list them
+    /// Explain an error or finding code and its remedy, or list all codes
     Explain {
-        /// As it stands in `help[CODE]` below an error, or in brackets after a finding of `ctl doctor`
+        /// The code, as shown in `help[CODE]` below an error or in brackets after a finding of `ctl
+        /// doctor`
         code: Option<String>,
     },
     /// Write manual pages for all commands
     Manual {
-        /// Where they go; it is made if it is missing
+        /// The output directory; created if missing
         directory: PathBuf,
     },
 }
@@ -53,26 +67,25 @@ pub(crate) fn grammar() -> Command {
         .subcommand(qkd::grammar().name("qkd"))
         .subcommands(offline::grammars());
     Task::augment_subcommands(program)
-        .subcommand(Command::new("version").about("Say which version this is"))
+        .subcommand(Command::new("version").about("Print the version"))
         .about("A replicated key-value store that etcd's clients use unchanged")
         .disable_help_subcommand(true)
 }
 
 /// The list of commands.
 pub(crate) fn usage() -> String {
-    let template =
-        "Usage: quorate <command>\n\n{subcommands}\n\nquorate <command> --help says more.";
-    grammar().help_template(template).render_help().to_string().trim_end().to_owned()
+    let commands = help::subcommand_list(&grammar(), GROUPS);
+    format!("Usage: quorate <command>\n\n{commands}\n\nquorate <command> --help shows its flags.")
 }
 
-/// What to say of a first word that is no command.
+/// The error message for an unknown command.
 pub(crate) fn unknown_command(word: &str) -> String {
     let hint = if let Some(verb) = verb_meant_by(word) {
         format!("; did you mean quorate ctl {verb}?")
     } else if word == "restore" {
         "; did you mean quorate snapshot restore?".to_owned()
     } else if word.starts_with('-') {
-        "; flags go behind the command, as in quorate server --name n1".to_owned()
+        "; flags go after the command, as in quorate server --name n1".to_owned()
     } else {
         suggestion(word, grammar().get_subcommands().map(|it| it.get_name().to_owned()))
     };
@@ -82,7 +95,7 @@ pub(crate) fn unknown_command(word: &str) -> String {
 /// Runs `completion`, `equivocate`, `explain` or `manual`, which is the first of the `arguments`.
 ///
 /// # Errors
-/// Wrong arguments; a page can't be written.
+/// The arguments are invalid, or a page cannot be written.
 pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let matches = grammar().try_get_matches_from([vec!["quorate".into()], arguments].concat());
     match matches.and_then(|matches| Task::from_arg_matches(&matches)) {
@@ -96,7 +109,7 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     }
 }
 
-/// An error and a finding about the same trouble share their code, and both are told.
+/// Prints the explanation of `code`. If an error and a finding share the code, prints both.
 fn explain(code: Option<&str>) -> Result<(), CliError> {
     let errors = ErrorCode::all().map(|known| known.name);
     let names: BTreeSet<_> = errors.chain(codes::all().map(|known| known.name)).collect();
@@ -121,7 +134,7 @@ fn write_manual(directory: &Path) -> std::io::Result<()> {
     program.build();
     let mut unwritten = vec![&program];
     while let Some(command) = unwritten.pop() {
-        // The place of the date can't be empty, and a date would make two builds differ.
+        // The date field cannot be empty, and a real date would make builds irreproducible.
         let page = Man::new(command.clone()).date(version::VERSION).source("Quorate");
         page.manual("Quorate Manual").generate_to(directory)?;
         unwritten.extend(command.get_subcommands());
@@ -133,7 +146,8 @@ fn write_manual(directory: &Path) -> std::io::Result<()> {
 mod tests {
     use super::*;
 
-    /// A line for each spelling of each command and flag below `command`, hidden ones too.
+    /// Adds a line for each spelling of each command and flag below `command`, including hidden
+    /// ones.
     fn spellings(path: &str, command: &Command, lines: &mut BTreeSet<String>) {
         for flag in command.get_arguments() {
             let longs =
@@ -148,6 +162,11 @@ mod tests {
             spellings(&path, below, lines);
             lines.insert(path);
         }
+    }
+
+    #[test]
+    fn every_command_is_under_one_heading() {
+        assert_eq!(help::misplaced(&grammar(), GROUPS), [""; 0]);
     }
 
     /// The server's flags are also its variables and the keys of its configuration file.

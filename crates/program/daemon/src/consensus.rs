@@ -1,18 +1,18 @@
-//! The mode of consensus, and the keys that it signs with.
+//! The consensus mode and its signing keys.
 
 use std::path::PathBuf;
 
 use quorate_keys::signing::MemberKeys;
 
-/// What `--consensus` names.
+/// The value of `--consensus`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum ConsensusMode {
-    /// Members may crash, and do not lie
+    /// Raft: tolerates crashed members, but not lying ones
     #[default]
     Raft,
-    /// Raft with signatures, which prove who lied
+    /// Raft with signatures, which identify a lying member
     Accountable,
-    /// Safe while fewer than a third of the members lie
+    /// Byzantine fault tolerance: safe while fewer than a third of the members lie
     Bft,
 }
 
@@ -34,7 +34,7 @@ pub(crate) enum Consensus {
     Bft(MemberKeys),
 }
 
-/// A member's keys, and the files that a rotation reads.
+/// A member's keys, and the files that are reread at a key rotation.
 #[derive(Clone, Debug)]
 pub(crate) struct AccountKeys {
     pub(crate) keys: MemberKeys,

@@ -1,6 +1,7 @@
-//! Finding the first members of a cluster where `--initial-cluster` does not name them: in DNS, or in another cluster.
+//! Discovery of a cluster's initial members without `--initial-cluster`: through DNS, or through
+//! another cluster.
 //!
-//! Only a first start does it; a data directory knows its members.
+//! It runs only at the first start; afterwards the data directory lists the members.
 //!
 //! Source: etcd `server/etcdserver/api/v3discovery/discovery.go` for the keys.
 
@@ -16,8 +17,8 @@ use quorate_etcd_proto::mvccpb::KeyValue;
 use quorate_etcd_server::{ServerConfig, identity};
 use quorate_host::address;
 
-/// How often the discovery service is asked whether all have registered.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// The polling interval while waiting for the other members to register.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Names and peer URLs.
 type Members = BTreeMap<String, Vec<String>>;
@@ -29,7 +30,7 @@ pub(crate) struct Discovery {
     pub(crate) service_suffix: String,
     pub(crate) endpoints: String,
     pub(crate) token: String,
-    /// How the endpoints are reached, as flags of `ctl`. A password may be among them.
+    /// The client's connection options, as flags of `ctl`. They may include a password.
     pub(crate) client_flags: Vec<String>,
 }
 
@@ -41,7 +42,7 @@ impl fmt::Debug for Discovery {
 
 impl Discovery {
     /// # Errors
-    /// Which flags don't go together.
+    /// The flags conflict.
     pub(crate) fn check(&self, has_initial_cluster: bool) -> Result<(), String> {
         let ways = [has_initial_cluster, !self.domain.is_empty(), !self.endpoints.is_empty()];
         if ways.into_iter().filter(|is_given| *is_given).count() > 1 {
@@ -56,10 +57,10 @@ impl Discovery {
         Ok(())
     }
 
-    /// Puts the others into a configuration that names this member alone. May wait for them.
+    /// Adds the other members to a configuration that lists only this one. May wait for them.
     ///
     /// # Errors
-    /// They can't be found, or this member is none of them.
+    /// The members cannot be found, or this member is not among them.
     pub(crate) fn complete(
         &self,
         config: &mut ServerConfig,
@@ -97,7 +98,7 @@ impl Discovery {
         let prefix = format!("/_etcd/registry/{}/", self.token);
         let member = format!("{:x}", identity(config).map_err(anyhow::Error::new)?.me.0);
         let key = format!("{prefix}members/{member}");
-        // Nothing is written under a token that is not known, or whose cluster is full.
+        // Check first, so that nothing is written under an unknown token or for a full cluster.
         registered(&prefix, registry.list(&prefix)?, &key)?;
         let named: Vec<_> = own.iter().map(|url| format!("{}={url}", config.name)).collect();
         registry.put(key.clone(), named.join(","))?;
@@ -106,12 +107,12 @@ impl Discovery {
             if let Some(members) = registered(&prefix, registry.list(&prefix)?, &key)? {
                 return Ok(members);
             }
-            thread::sleep(LOOK_INTERVAL);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
-/// Those that registered first, once they are as many as the cluster is to have.
+/// The first members to register, once there are as many as the configured cluster size.
 ///
 /// Errors do not quote keys: `prefix` holds the token.
 fn registered(
@@ -135,11 +136,12 @@ fn registered(
     let all = first.iter().map(text).collect::<Vec<_>>().join(",");
     let found =
         values::cluster(&all).map_err(|problem| anyhow!("discovery: a registration: {problem}"))?;
-    ensure!(found.len() == size.get(), "discovery: {all:?} has not {size} different names");
+    ensure!(found.len() == size.get(), "discovery: {all:?} does not have {size} distinct names");
     Ok(Some(found))
 }
 
-/// One member for each URL: this one where it leads to an address of its own. The others go by their URLs until they tell their names.
+/// Names one member for each URL. The URL that resolves to this member's address gets `name`; the
+/// others are named by their addresses until they publish their names.
 fn name_urls(urls: Vec<String>, name: &str, own: &[String]) -> anyhow::Result<Members> {
     let resolve = |url: &String| address(url).to_socket_addrs().into_iter().flatten();
     let addresses: Vec<_> = own.iter().flat_map(resolve).collect();
@@ -149,7 +151,10 @@ fn name_urls(urls: Vec<String>, name: &str, own: &[String]) -> anyhow::Result<Me
         own.contains(url) || (has_scheme(url) && resolve(url).any(|it| addresses.contains(&it)))
     };
     let (mine, others): (Vec<_>, Vec<_>) = urls.into_iter().partition(is_own);
-    ensure!(mine.len() == 1, "one record must lead to {own:?}: {mine:?} do, and {others:?} don't");
+    ensure!(
+        mine.len() == 1,
+        "exactly one record must resolve to {own:?}: {mine:?} do, and {others:?} don't"
+    );
     let others = others.into_iter().map(|url| (address(&url).to_owned(), vec![url]));
     Ok(others.chain([(name.to_owned(), mine)]).collect())
 }

@@ -1,8 +1,8 @@
 //! The server process: `quorate server`, and `quorate demo`, which starts several of them.
 //!
-//! [`run_server`] reads the settings (`flags`, `tls`), finds the first members (`discovery`) and
-//! starts the threads and sockets of one member (`server`). `consensus` says which kind,
-//! `traces` exports its spans, and [`pki`] makes its keys.
+//! [`run_server`] reads the settings (`flags`, `tls`), discovers the initial members (`discovery`)
+//! and starts the threads and sockets of one member (`server`). `consensus` selects the mode,
+//! `traces` exports spans, and [`pki`] generates keys.
 
 mod consensus;
 pub mod demo;
@@ -33,9 +33,9 @@ pub fn run_server(
     let environment = std::env::vars_os().collect();
     let asked = flags::read(program, arguments, environment).map_err(CliError::Usage)?;
     let mut settings = match asked {
-        flags::Asked::Serve(settings) => settings,
-        flags::Asked::Help => return Ok(output::line(flags::help(program))?),
-        flags::Asked::Version(reported) => return Ok(output::line(version::as_etcd(&reported))?),
+        flags::Action::Serve(settings) => settings,
+        flags::Action::Help(text) => return Ok(output::line(text)?),
+        flags::Action::Version(reported) => return Ok(output::line(version::as_etcd(&reported))?),
     };
     if settings.join_urls.is_empty() {
         server::bootstrap::has_served::check(&settings.server).map_err(CliError::Usage)?;

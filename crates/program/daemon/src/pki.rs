@@ -1,4 +1,4 @@
-//! `quorate pki`: makes a cluster's keys and certificates.
+//! `quorate pki`: generates a cluster's keys and certificates.
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
@@ -7,7 +7,7 @@ use quorate_cli_common::{CliError, output};
 use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
 use quorate_keys::signing::SignatureSuite;
 
-/// Make a cluster's root, certificates and signing keys
+/// Generate a cluster's root key, certificates and signing keys
 #[derive(Debug, Parser)]
 #[command(name = "quorate pki")]
 struct Arguments {
@@ -17,22 +17,22 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Make a new directory with a root, an X.509 authority, and the keys of members and clients
+    /// Create a directory with a root key, an X.509 CA, and keys for members and clients
     Init(Init),
-    /// Add a member, store or client to a directory, or a member's next signing key
+    /// Issue keys for a member, store or client, or a member's next signing key
     Issue(Issue),
-    /// Have the root revoke a member's signing key
+    /// Revoke a member's signing key, with the root's signature
     Revoke(Revoke),
 }
 
 #[derive(Debug, Args)]
 struct Init {
-    /// Where the files go; it must be missing or empty
+    /// The output directory; it must be missing or empty
     directory: PathBuf,
-    /// The members' names, separated by commas; NAME=ID binds the hexadecimal member id too
+    /// Comma-separated member names; NAME=ID also binds the hexadecimal member id
     #[arg(long, required = true, value_delimiter = ',', value_parser = member)]
     members: Vec<(String, Option<u64>)>,
-    /// The clients' user names, separated by commas
+    /// Comma-separated user names of the clients
     #[arg(long, value_delimiter = ',', default_value = "root")]
     clients: Vec<String>,
     /// The cluster's --initial-cluster-token
@@ -49,24 +49,25 @@ struct Init {
 #[command(group(ArgGroup::new("holder").required(true)))]
 #[command(mut_arg("hosts", |hosts| hosts.default_value_if("renew", "true", None)))]
 struct Issue {
-    /// What `quorate pki init` made
+    /// The directory created by `quorate pki init`
     directory: PathBuf,
-    /// A member: it gets a certificate and a signing key
+    /// Issue a certificate and a signing key for this member
     #[arg(long, group = "holder", value_name = "NAME")]
     member: Option<String>,
-    /// A store that is not a member
+    /// Issue a certificate for this store, which is not a member
     #[arg(long, group = "holder", value_name = "NAME")]
     store: Option<String>,
-    /// A client, by its user name
+    /// Issue a client certificate for this user
     #[arg(long, group = "holder", value_name = "NAME")]
     client: Option<String>,
-    /// The member that gets its next signing key
+    /// Issue the next signing key for this member
     #[arg(long, group = "holder", value_name = "NAME")]
     signing_key: Option<String>,
-    /// Bind this hexadecimal member id too, as `ctl member add` and `member list` print it
+    /// Also bind this hexadecimal member id, as printed by `ctl member add` and `member list`
     #[arg(long, conflicts_with_all = ["store", "client"], value_parser = member_id)]
     member_id: Option<u64>,
-    /// The holder exists: write its next TLS key and certificate beside the old ones, with the last one's hosts and member id unless others are given
+    /// Renew an existing TLS key and certificate; writes new files beside the old ones, and keeps
+    /// the hosts and member id unless others are given
     #[arg(long, conflicts_with = "signing_key")]
     renew: bool,
     #[command(flatten)]
@@ -75,25 +76,27 @@ struct Issue {
 
 #[derive(Debug, Args)]
 struct Terms {
-    /// Host names and addresses of the members, separated by commas; NAME=HOST is for one member only
+    /// Comma-separated host names and IP addresses of the members; NAME=HOST applies to one member
+    /// only
     #[arg(long, value_delimiter = ',', default_value = "localhost,127.0.0.1,::1")]
     hosts: Vec<String>,
-    /// How many days the TLS certificates are valid
+    /// Validity of the TLS certificates, in days
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
-    /// The signing keys' suite, if not the directory's usual one: ed25519 or ed25519+ml-dsa-65
+    /// Signature suite of the signing keys: ed25519 or ed25519+ml-dsa-65; by default the
+    /// directory's
     #[arg(long)]
     suite: Option<SignatureSuite>,
 }
 
 #[derive(Debug, Args)]
 struct Revoke {
-    /// What `quorate pki init` made
+    /// The directory created by `quorate pki init`
     directory: PathBuf,
     /// The member's name
     #[arg(long)]
     member: String,
-    /// Which of its signing keys; the first is 1
+    /// Serial number of the signing key; the first is 1
     #[arg(long)]
     serial: u64,
 }
@@ -181,7 +184,7 @@ impl Terms {
         let servers = || applicants.iter().filter(|it| it.role != HolderRole::Client);
         for (owner, _) in self.hosts.iter().filter_map(|host| host.split_once('=')) {
             let is_known = servers().any(|server| server.name == owner);
-            anyhow::ensure!(is_known, "--hosts names {owner:?}, which is no member here");
+            anyhow::ensure!(is_known, "--hosts names {owner:?}, which is not among the members");
         }
         match servers().find(|server| server.hosts.is_empty() && !self.hosts.is_empty()) {
             Some(server) => anyhow::bail!("--hosts has no host for {:?}", server.name),
@@ -199,7 +202,7 @@ fn member(text: &str) -> Result<(String, Option<u64>), String> {
 
 fn member_id(text: &str) -> Result<u64, String> {
     let id = u64::from_str_radix(text, 16).ok().filter(|id| *id != 0);
-    id.ok_or_else(|| format!("{text:?} is no member id in hexadecimal"))
+    id.ok_or_else(|| format!("{text:?} is not a hexadecimal member id"))
 }
 
 #[cfg(test)]

@@ -17,15 +17,15 @@ use quorate_qkd::{KmeClient, KmeUrl, QkdFigures, QkdLinks, QkdSettings, SIMULATE
 use quorate_rpc::metrics::MetricsPage;
 use quorate_tls::{Tls, TlsConfig, TlsError};
 
-/// The TLS towards the key manager, of which a process has one.
+/// The TLS client for the key manager; a process has at most one.
 static KME_TLS: OnceLock<Arc<Tls>> = OnceLock::new();
 
-/// The TLS towards the key manager, once the links have started.
+/// The TLS client for the key manager, once the links have started.
 pub(crate) fn kme_tls() -> Option<Arc<Tls>> {
     KME_TLS.get().cloned()
 }
 
-/// How a member reaches its key manager, and uses its keys.
+/// The connection to a member's key manager, and the settings for its keys.
 #[derive(Clone, Debug)]
 pub(crate) struct QkdPlan {
     pub(crate) url: KmeUrl,
@@ -43,7 +43,7 @@ impl QkdPlan {
     }
 }
 
-/// An entropy source, and what is claimed of it.
+/// An entropy source and its claimed min-entropy.
 #[derive(Clone, Debug)]
 pub(crate) struct EntropyPlan {
     pub(crate) source: EntropySource,
@@ -61,7 +61,7 @@ pub(crate) fn start_entropy(plan: Option<EntropyPlan>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds the families and the findings of what is switched on.
+/// Registers the metrics and health checks of the enabled features.
 pub(crate) fn watch(metrics: &Metrics, config: &ServerConfig) {
     if let Some(pool) = quorate_keys::entropy::installed() {
         metrics.add_section(move |page| write_entropy(page, &pool.status()));

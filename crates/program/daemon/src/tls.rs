@@ -1,4 +1,4 @@
-//! The TLS of one port, as it was configured: no file is read before the server starts.
+//! The TLS configuration of one port. No file is read before the server starts.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -6,19 +6,19 @@ use quorate_tls::{Tls, TlsConfig, TlsError, self_signed};
 
 use crate::quantum::QkdPlan;
 
-/// What one port is told.
+/// The TLS settings of one port.
 #[derive(Clone, Debug)]
 pub(crate) struct TlsPlan {
     pub(crate) config: TlsConfig,
     /// The quantum keys that are mixed into peer links.
     pub(crate) qkd: Option<QkdPlan>,
-    /// The certificate is made here, if it is not there yet.
-    pub(crate) makes: Option<SelfSigned>,
+    /// A self-signed certificate to generate, unless it exists.
+    pub(crate) self_signed: Option<SelfSigned>,
     /// No configured URL needs it: it is for peers that move to `https` while this member runs.
     pub(crate) is_optional: bool,
 }
 
-/// A certificate that nobody vouches for.
+/// The parameters of a self-signed certificate.
 #[derive(Clone, Debug)]
 pub(crate) struct SelfSigned {
     pub(crate) directory: PathBuf,
@@ -27,10 +27,10 @@ pub(crate) struct SelfSigned {
 }
 
 impl TlsPlan {
-    /// Reads the files, and makes those that are to be made.
+    /// Reads the files, generating the self-signed ones first.
     ///
     /// # Errors
-    /// One of them can't be used: which, and why.
+    /// A file is unusable; the error names it and the cause.
     pub(crate) fn open(&self) -> Result<Option<Arc<Tls>>, TlsError> {
         match self.read() {
             Err(error) if self.is_optional => {
@@ -44,7 +44,7 @@ impl TlsPlan {
 
     fn read(&self) -> Result<Arc<Tls>, TlsError> {
         let mut config = self.config.clone();
-        if let Some(SelfSigned { directory, hosts, validity }) = &self.makes {
+        if let Some(SelfSigned { directory, hosts, validity }) = &self.self_signed {
             config.identity = Some(self_signed(directory, hosts, *validity)?);
         }
         let tls = Tls::open(config)?;

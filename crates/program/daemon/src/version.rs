@@ -1,23 +1,23 @@
-//! Which version this is, to people and to programs that expect etcd.
+//! The program's version, for users and for programs that expect etcd.
 
 use std::{fs::File, io::Read};
 
 /// The version of this program.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What kind of build it is, when it is not one for data that anybody needs.
+/// The suffix that marks a test build, which must not hold real data.
 #[cfg(feature = "mutants")]
 pub(crate) const BUILD: &str = ", breakable: a build for tests, which can break its promises";
-/// What kind of build it is: the usual one.
+/// No suffix for a normal build.
 #[cfg(not(feature = "mutants"))]
 pub(crate) const BUILD: &str = "";
 
-/// One line for people.
+/// The line that `quorate version` prints.
 pub fn own() -> String {
     format!("quorate {VERSION}{BUILD}")
 }
 
-/// The four lines that `etcd --version` prints. Programs read the first; none of them is false.
+/// The four lines of `etcd --version`. Programs parse the first; the others describe this build.
 pub(crate) fn as_etcd(reported: &str) -> String {
     let system = std::env::consts::OS;
     let architecture = match std::env::consts::ARCH {
@@ -33,7 +33,8 @@ pub(crate) fn as_etcd(reported: &str) -> String {
 /// Linkers put notes into the first page of a program, so that core dumps have them.
 const FIRST_PAGE_BYTES: u64 = 4096;
 
-/// The version, and the first eight digits of the linker's build id if there is one: `0.1.0+3fa9c2d1`.
+/// The version, and the first eight digits of the linker's build id if there is one:
+/// `0.1.0+3fa9c2d1`.
 pub(crate) fn build() -> String {
     let mut page = Vec::new();
     let read = File::open("/proc/self/exe")
@@ -42,7 +43,7 @@ pub(crate) fn build() -> String {
     id.map_or_else(|| VERSION.to_owned(), |id| format!("{VERSION}+{id:08x}"))
 }
 
-/// The head of the ELF note whose type is `NT_GNU_BUILD_ID` and whose owner is `GNU`. Source: elf(5).
+/// The first bytes of the ELF note with type `NT_GNU_BUILD_ID` and owner `GNU`. Source: elf(5).
 fn build_id(page: &[u8]) -> Option<u32> {
     let mark = [3_u32.to_ne_bytes(), *b"GNU\0"];
     let (words, _) = page.as_chunks();

@@ -15,7 +15,7 @@ use crate::{
     process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, quorate, text},
 };
 
-/// Runs `quorate` in `home`. Returns its exit code and all that it printed.
+/// Runs `quorate` in `home`. Returns its exit code and all its output.
 fn run(home: &Path, line: &str) -> (i32, String) {
     let output = quorate().current_dir(home).args(line.split(' ')).output().unwrap();
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -40,7 +40,7 @@ fn start(home: &Path, port: u16) -> Demo {
     Demo::start(port, &["--consensus", "accountable", "--data-dir", text(home)])
 }
 
-/// Has node3 sign two votes in one term. Returns the records of its certificate and of each vote.
+/// Makes node3 sign two votes in one term. Returns the records of its certificate and of each vote.
 fn double_vote(home: &Path) -> [JournalRecord; 3] {
     let read = |name: &str| fs::read_to_string(home.join("pki").join(name)).unwrap();
     let key = SigningKey::from_pem(&read("members/node3/signing.key")).unwrap();
@@ -85,7 +85,7 @@ fn accountable_cluster_gives_receipts_and_removes_a_proved_liar() {
     check(home, &format!("audit verify r {root} --signers 4"), 1, "--signers is 4");
     check(home, "pki init other --members a", 0, "");
     check(home, "audit verify r --trusted-root-file other/root.pub", 1, "not certified");
-    check(home, &format!("{first} audit receipt 2 --receipt r2"), 1, "did not take that write");
+    check(home, &format!("{first} audit receipt 2 --receipt r2"), 1, "did not receive that write");
     check(home, &format!("{first} audit {root}"), 0, "no misdeed found");
     check(home, &format!("{first} audit confirm node3"), 1, "no proof against");
     check(home, &format!("ctl audit {root} --data-dir none"), 7, "1 of 1 journals were not read");
@@ -124,7 +124,7 @@ fn accountable_cluster_gives_receipts_and_removes_a_proved_liar() {
     fs::write(home.join("altered"), MisdeedProof::encode_file(&altered)).unwrap();
     check(home, &format!("audit verify altered {root}"), 1, "signature does not match");
 
-    // The running members find the same by passing their statements on.
+    // The running members detect the same by gossiping their statements.
     let demo = start(home, port);
     wait_for(&demo.endpoint(0), &["audit", "status"], "Alarm: node3 voted for two candidates");
     wait_for(&demo.endpoint(1), &["endpoint", "status"], "misdeed proved: member node3");

@@ -1,4 +1,4 @@
-//! `quorate bench` on somebody's cluster: under TLS, as a user, and without a trace among the keys.
+//! `quorate bench` on an existing cluster: with TLS, as a user, and leaving no keys behind.
 
 use std::path::Path;
 

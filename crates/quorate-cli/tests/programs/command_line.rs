@@ -1,4 +1,4 @@
-//! What is wrong is said at once, with exit code 2; what is asked is answered.
+//! Usage errors (exit code 2), help, completions, manual pages and versions.
 
 use std::{os::unix::fs::symlink, process::Command};
 

@@ -1,4 +1,5 @@
-//! `quorate ctl` before servers that go away, and before servers that are there and do nothing.
+//! `quorate ctl` against servers that disappear, and servers that accept connections but never
+//! reply.
 
 use std::net::TcpListener;
 
@@ -18,7 +19,7 @@ use crate::{
     process::{Program, ctl, lines_until},
 };
 
-/// The answer to a creation at this revision.
+/// The response to a watch's creation at this revision.
 fn created(revision: i64) -> WatchResponse {
     let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
     WatchResponse { header, created: true, ..WatchResponse::default() }
@@ -39,7 +40,7 @@ fn changes(store: i64, revisions: &[i64]) -> WatchResponse {
     WatchResponse { created: false, events, ..created(store) }
 }
 
-/// From which revision the next watch was asked for.
+/// The start revision of the next watch request.
 fn start_revision(server: &FakeEtcd) -> i64 {
     match server.called::<WatchRequest>() {
         (_, WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }) => {
@@ -55,7 +56,7 @@ fn watch(server: &FakeEtcd, arguments: &[&str]) -> Program {
 }
 
 #[test]
-fn a_watch_that_is_taken_up_again_misses_nothing_since_it_was_created() {
+fn resumed_watch_misses_nothing_since_its_creation() {
     let server = FakeEtcd::start([
         Script::broken(&[created(7)]),
         Script::broken(&[created(9), changes(9, &[8, 9])]),
@@ -72,7 +73,8 @@ fn a_watch_that_is_taken_up_again_misses_nothing_since_it_was_created() {
     lines_until(&mut program.stdout, "value 25");
 }
 
-/// etcd's header has the store's revision, while a watch that catches up gets a thousand revisions at a time.
+/// etcd's header has the store's revision, while a lagging watch gets a thousand revisions at a
+/// time.
 #[test]
 fn a_watch_that_breaks_while_it_catches_up_goes_on_where_it_was() {
     let server = FakeEtcd::start([
@@ -112,7 +114,7 @@ fn a_lease_is_kept_alive_beyond_the_server_that_renewed_it() {
 }
 
 #[test]
-fn a_lease_that_nobody_renews_any_more_is_an_error() {
+fn keep_alive_without_a_server_is_an_error() {
     let server = FakeEtcd::start([Script::broken(&[renewed(1)])]);
     let (status, stderr) = keep_alive(&server).ended();
     assert_eq!(status.code(), Some(1), "{stderr}");
@@ -120,8 +122,8 @@ fn a_lease_that_nobody_renews_any_more_is_an_error() {
 }
 
 #[test]
-fn every_command_goes_on_behind_an_endpoint_that_takes_connections_and_is_silent() {
-    // The system takes connections for it, as for a process that is stopped.
+fn commands_skip_a_silent_endpoint() {
+    // The kernel accepts connections on its behalf, as for a stopped process.
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let silent = listener.local_addr().unwrap().to_string();
     let range = RangeResponse {
@@ -219,7 +221,7 @@ fn a_write_whose_fate_is_unknown_is_not_sent_again() {
 }
 
 #[test]
-fn who_is_interrupted_while_it_waits_for_a_lock_gives_its_lease_back() {
+fn interrupted_lock_waiter_revokes_its_lease() {
     let (done, silent) = (|| Script::done(&[()]), || Script::hanging(&[(); 0]));
     let server = FakeEtcd::start([done(), silent(), silent(), done()]);
     let program = Program::start(&[

@@ -1,4 +1,4 @@
-//! How much `quorate ctl` sends and takes at once.
+//! The size limits of `quorate ctl`'s requests and responses.
 
 use quorate_etcd_proto::{
     etcdserverpb::{
@@ -12,7 +12,7 @@ use crate::{
     process::{Program, ctl},
 };
 
-/// A kilobyte at the key `k`, and more behind it.
+/// A response with a kilobyte at the key `k`, and more keys to follow.
 fn page() -> Script {
     let header = Some(ResponseHeader { revision: 7, ..ResponseHeader::default() });
     let pair = KeyValue { key: "k".into(), value: vec![b'v'; 1_000].into(), ..KeyValue::default() };

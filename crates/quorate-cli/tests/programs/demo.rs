@@ -8,7 +8,7 @@ use crate::process::{
     Program, ctl, ctl_at_last, free_ports, kill, lines_until, text, wait_closed, wait_logged,
 };
 
-/// A demo that says it is ready.
+/// A demo that has reported readiness.
 pub(crate) struct Demo {
     pub(crate) program: Program,
     pub(crate) port: u16,
@@ -33,7 +33,7 @@ impl Demo {
         format!("127.0.0.1:{}", self.port + 100 * node)
     }
 
-    /// Nothing listens any more.
+    /// Asserts that none of the demo's ports is still open.
     fn assert_ports_free(port: u16) {
         for port in [0, 1, 100, 101, 200, 201].map(|more| port + more) {
             TcpListener::bind(("127.0.0.1", port)).unwrap();
@@ -67,7 +67,6 @@ fn a_given_directory_is_kept_and_used_again() {
     assert!(demo.program.end(Signal::INT).success());
 }
 
-/// It once waited for a minute, and then did not know why.
 #[test]
 fn a_directory_of_a_demo_with_other_ports_or_nodes_is_refused_with_the_reason() {
     let home = tempfile::tempdir().unwrap();
@@ -119,7 +118,7 @@ fn nodes_do_not_outlive_a_demo_that_is_killed() {
     for more in [0, 1, 100, 101, 200, 201] {
         wait_closed(port + more);
     }
-    // Nobody was left to remove it.
+    // The killed demo could not remove it.
     std::fs::remove_dir_all(home).unwrap();
 }
 
@@ -129,7 +128,7 @@ fn a_port_in_use_is_an_error_with_the_reason() {
     let _taken = TcpListener::bind(("127.0.0.1", port + 100)).unwrap();
     let (status, stderr) = Program::start(&["demo", "--port", &port.to_string()]).ended();
     assert_eq!(status.code(), Some(1), "{stderr}");
-    let expected = format!("port {}, which node2 is to have, is in use", port + 100);
+    let expected = format!("port {} for node2 is in use", port + 100);
     assert!(stderr.contains(&expected), "{stderr}");
 }
 
@@ -175,7 +174,8 @@ fn a_signal_for_the_recorders_goes_on_to_all_nodes_and_ends_none() {
 
 #[test]
 fn a_terminal_that_goes_away_ends_a_demo_as_ctrl_c_does() {
-    // Under nohup the demo would inherit that the signal is ignored, and go on. A handler is not inherited.
+    // Under nohup the demo would inherit the ignored signal, and keep running. A handler is not
+    // inherited.
     let acts_as_default = std::sync::Arc::new(true.into());
     signal_hook::flag::register_conditional_default(Signal::HUP.as_raw(), acts_as_default).unwrap();
     let demo = Demo::start(free_ports(), &[]);

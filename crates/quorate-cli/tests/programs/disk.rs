@@ -1,4 +1,4 @@
-//! The reserve of the disk. A reserve larger than any disk stands for a disk that is full.
+//! The disk reserve. A reserve larger than any disk simulates a full disk.
 
 use std::path::Path;
 
@@ -31,7 +31,10 @@ fn member_at_its_reserve_refuses_puts_serves_the_rest_and_resumes_by_itself() {
     assert!(member.end(Signal::TERM).success());
 
     let member = start(home.path(), port, 1 << 60);
-    wait_logged(&home.path().join("log"), "the alarm NOSPACE follows the disk");
+    wait_logged(
+        &home.path().join("log"),
+        "changing the NOSPACE alarm to match the free disk space",
+    );
     assert!(ctl_at_last(&endpoint, &["get", "kept"]).contains("value"));
     assert!(ctl(&endpoint, &["put", "new", "value"]).unwrap_err().contains("space exceeded"));
     assert_eq!(ctl(&endpoint, &["del", "deleted"]).unwrap().trim(), "1");

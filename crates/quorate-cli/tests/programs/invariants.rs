@@ -1,4 +1,4 @@
-//! `quorate ctl endpoint invariants` before three real members.
+//! `quorate ctl endpoint invariants` against three real members.
 
 use std::time::Instant;
 
@@ -66,8 +66,8 @@ fn wait_ready(program: &mut Program) {
 
 const INVARIANTS: [&str; 2] = ["endpoint", "invariants"];
 
-/// Asserts that every line but the last says so, and what the last one says.
-fn assert_judged(printed: &str, verdict: &str, last: &str) {
+/// Asserts that every line but the last has `verdict`, and that the last matches `last`.
+fn assert_verdicts(printed: &str, verdict: &str, last: &str) {
     let lines: Vec<&str> = printed.lines().collect();
     let (end, lines) = lines.split_last().unwrap();
     assert_eq!(*end, last, "{printed}");
@@ -79,7 +79,7 @@ fn assert_judged(printed: &str, verdict: &str, last: &str) {
 }
 
 /// Exit code, standard output and standard error of a call.
-fn partly_judged(endpoints: &str) -> (Option<i32>, String, String) {
+fn check_invariants(endpoints: &str) -> (Option<i32>, String, String) {
     let output =
         quorate().args(["ctl", "--endpoints", endpoints]).args(INVARIANTS).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -95,12 +95,12 @@ fn all_hold_through_a_kill_and_a_restart() {
     for key in ["a", "b", "c"] {
         put(&members.endpoint(0), key);
     }
-    assert_judged(&ctl(&members.endpoints(), &INVARIANTS).unwrap(), "ok", all_ok);
+    assert_verdicts(&ctl(&members.endpoints(), &INVARIANTS).unwrap(), "ok", all_ok);
 
     programs.remove(2).end(Signal::KILL);
     put(&members.endpoint(0), "while it was away");
-    // A follower or the leader: what it was, the others go on.
-    let (code, away, complaint) = partly_judged(&members.endpoints());
+    // The others continue, whether it was a follower or the leader.
+    let (code, away, complaint) = check_invariants(&members.endpoints());
     assert_eq!(code, Some(7), "{away}");
     let expected = format!(": unknown: 2 of 3 members answered: {}: ", members.endpoint(2));
     assert_eq!(away.matches(&expected).count(), 6, "{away}");
@@ -111,9 +111,9 @@ fn all_hold_through_a_kill_and_a_restart() {
     wait_ready(&mut programs[2]);
     put(&members.endpoint(2), "when it was back");
     ctl(&members.endpoint(1), &["compaction", "4"]).unwrap();
-    assert_judged(&ctl(&members.endpoints(), &INVARIANTS).unwrap(), "ok", all_ok);
+    assert_verdicts(&ctl(&members.endpoints(), &INVARIANTS).unwrap(), "ok", all_ok);
     let whole = ctl(&members.endpoint(0), &["endpoint", "invariants", "--cluster"]).unwrap();
-    assert_judged(&whole, "ok", all_ok);
+    assert_verdicts(&whole, "ok", all_ok);
     let json = ctl(&members.endpoints(), &["endpoint", "invariants", "-w", "json"]).unwrap();
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((json["ok"].as_u64(), json["members"].as_u64()), (Some(12), Some(3)), "{json}");
@@ -121,13 +121,13 @@ fn all_hold_through_a_kill_and_a_restart() {
 }
 
 #[test]
-fn members_without_a_leader_are_judged() {
+fn leaderless_members_are_checked() {
     let members = Members::new();
     let mut programs = members.start_all();
     ctl_at_last(&members.endpoint(0), &["put", "a", "b"]);
     programs.remove(2).end(Signal::KILL);
     programs.remove(1).end(Signal::KILL);
-    let (code, one, _) = partly_judged(&members.endpoint(0));
+    let (code, one, _) = check_invariants(&members.endpoint(0));
     assert_eq!(code, Some(7), "{one}");
     let (ok, unknown): (Vec<&str>, Vec<&str>) =
         one.lines().filter(|line| line.contains(": ")).partition(|line| line.ends_with(": ok"));
@@ -143,9 +143,10 @@ fn members_without_a_leader_are_judged() {
     }
 }
 
-/// Two halves of a cluster that never met, since one member lost its directory between: what each committed is another history.
+/// Two halves of a cluster that never met, because one member lost its directory in between, have
+/// committed different histories.
 #[test]
-fn members_with_different_histories_are_convicted() {
+fn divergent_histories_are_detected() {
     let members = Members::new();
     // The peer URLs are relative, so the halves have the same members and can't reach each other.
     let peer = |node: u16| format!("unix://node{node}:0");
@@ -178,7 +179,7 @@ fn members_with_different_histories_are_convicted() {
 }
 
 #[test]
-fn a_member_without_a_quorum_says_whom_it_does_not_reach() {
+fn member_without_a_quorum_names_unreachable_peers() {
     let members = Members::new();
     let mut lonely = members.start(0);
     let lines = lines_until(&mut lonely.stderr, "no leader: ");
@@ -192,7 +193,7 @@ fn a_member_without_a_quorum_says_whom_it_does_not_reach() {
     assert!(line["seconds"].as_u64().is_some(), "{line}");
 }
 
-/// All of them, elections, entries, forwarded writes and reads included.
+/// This covers all peer messages: elections, entries, forwarded writes and reads.
 #[test]
 fn a_cluster_runs_on_http_and_json() {
     let members = Members::new();

@@ -1,4 +1,4 @@
-//! Every line that the members of a cluster log in an eventful life is one for people.
+//! Every line that members log through elections and membership changes is readable by people.
 
 use std::{fs, path::Path};
 
@@ -7,8 +7,8 @@ use serde_json::{Map, Value};
 
 use crate::process::{Program, ctl_at_last, free_ports, text, wait_logged};
 
-/// Judges the lines of one log. `members` are ids in hexadecimal, each with all that it may be called.
-pub(crate) fn judge(log: &str, members: &[(String, Vec<String>)]) {
+/// Checks the lines of one log. `members` are hexadecimal ids, each with all its valid names.
+pub(crate) fn check_lines(log: &str, members: &[(String, Vec<String>)]) {
     for line in log.lines() {
         let fields: Map<String, Value> = serde_json::from_str(line).unwrap();
         let texts = || fields.iter().filter_map(|(key, value)| Some((key, value.as_str()?)));
@@ -30,7 +30,7 @@ pub(crate) fn judge(log: &str, members: &[(String, Vec<String>)]) {
     }
 }
 
-/// Whether it has what `{:?}` makes of an option, a tuple, a structure or a list of texts.
+/// Whether `text` contains the `{:?}` output of an option, a tuple, a struct or a list of strings.
 fn is_rust(text: &str) -> bool {
     let is_called = |(before, _): (&str, &str)| before.ends_with(char::is_alphanumeric);
     let mut parts = text.match_indices('(').map(|(at, _)| text.split_at(at));
@@ -76,7 +76,7 @@ impl Member {
     }
 
     fn ctl(&self, line: &str) -> String {
-        // A change of the members that was given up could not be asked for again.
+        // A membership change that has timed out could not be repeated.
         let line = format!("--dial-timeout=1m --command-timeout=1m {line}");
         ctl_at_last(&self.endpoint(), &line.split(' ').collect::<Vec<_>>())
     }
@@ -109,13 +109,14 @@ fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
 
     let added = stays.ctl(&format!("member add n3 --learner --peer-urls={}", joiner.peer_url()));
     ids.push(added.split_whitespace().nth(1).unwrap().to_owned());
-    // Each tries to reach it, and takes a moment to know what to call it.
+    // Each member tries to reach it, and needs a moment to learn its name.
     for one in first {
         wait_logged(&one.log, &format!(r#""peer-name":"{}""#, joiner.peer_url()));
     }
     running.push(joiner.start(&all, "existing"));
     stays.ctl(&format!("member promote {}", ids[3]));
-    // A line gets its names before it waits for the file, so one without may follow one with. None waits through a promotion.
+    // A line gets its names before it waits for the file, so a line without names may follow one
+    // with them. No line waits through a promotion.
     let mut early_bytes = vec![0; all.len()];
     for (bytes, one) in early_bytes.iter_mut().zip(first) {
         *bytes = fs::read(&one.log).unwrap().iter().rposition(|it| *it == b'\n').unwrap() + 1;
@@ -135,8 +136,8 @@ fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
     let logs: Vec<_> = all.iter().map(|one| fs::read_to_string(&one.log).unwrap()).collect();
     for (log, early_bytes) in logs.iter().zip(early_bytes) {
         let (early, late) = log.split_at(early_bytes);
-        judge(early, &members[..3]);
-        judge(late, &members);
+        check_lines(early, &members[..3]);
+        check_lines(late, &members);
     }
     let removed = format!("{}=n{leader}", ids[leader]);
     for wanted in ["lost connection to peer", "member promote", "was removed from its", &removed] {

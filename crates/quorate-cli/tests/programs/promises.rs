@@ -1,4 +1,5 @@
-//! Every route, RPC and metric of a release is still served. The lists in `testdata/released` only grow.
+//! Every route, RPC and metric of a release is still served. The lists in `testdata/released` only
+//! grow.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -20,7 +21,7 @@ use crate::{
     process::{PATIENCE, cluster, ctl_at_last, free_ports},
 };
 
-/// Sends `METHOD PATH` with a body that is no JSON, so that nothing is carried out.
+/// Sends `METHOD PATH` with an invalid JSON body, so that nothing is executed.
 fn send(endpoint: &str, route: &str) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(endpoint).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();

@@ -110,7 +110,7 @@ impl ModeFixture {
         self.ctl(server, "upgrade finalize 5", "feature level 5\n");
     }
 
-    /// No server has given up a file or its identity to get there.
+    /// Asserts that no server has discarded a file or its identity in order to start.
     fn assert_nothing_was_repaired(&self) {
         for (name, ..) in &self.servers {
             let log = self.read(&format!("{name}.log"));

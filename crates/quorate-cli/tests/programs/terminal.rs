@@ -1,4 +1,4 @@
-//! What a new operator reads: hints, logs, progress, and `top`.
+//! The output that a new operator reads: hints, logs, progress, and `top`.
 
 use std::{os::unix::fs::symlink, process::Command};
 
@@ -101,7 +101,7 @@ fn top_and_the_log_name_the_members_that_are_lost() {
     wait_logged(&demo.nodes[0].1, "no leader: nothing is written");
     let log = std::fs::read_to_string(&demo.nodes[0].1).unwrap();
     assert!(log.contains(r#""peer-name":"node3""#), "{log}");
-    crate::log_lines::judge(&log, &[]);
+    crate::log_lines::check_lines(&log, &[]);
     let line = format!("top --interval=100ms --dial-timeout=1m --endpoints={}", demo.endpoint(0));
     let (_, picture, stderr) = called(quorate().args(line.split(' ')));
     for wanted in ["NO LEADER", "node1  no leader", "node1  node3  down"] {

@@ -23,7 +23,7 @@ use tempfile::TempDir;
 
 use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, text, wait_logged};
 
-/// A writer that has no answer for this long turns to a new connection.
+/// A writer without a response for this long opens a new connection.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 
 /// The directories and ports of a cluster's members.
@@ -138,7 +138,7 @@ impl Dial for Plain {
     }
 }
 
-/// Clients that write new keys all over the letters, and read earlier ones back.
+/// Clients that write new keys under every letter, and read earlier ones back.
 #[derive(Default)]
 struct Load {
     acknowledged: Mutex<usize>,

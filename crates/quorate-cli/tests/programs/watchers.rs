@@ -1,4 +1,4 @@
-//! What a million watchers cost a real process. `docs/limits.md` states the bound.
+//! The memory of a real process with a million watchers. `docs/limits.md` states the bound.
 
 use quorate_etcd_proto::{
     etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request::RequestUnion},

@@ -8,7 +8,7 @@ use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
 use super::node::{CLUSTER_TOKEN, Plan};
 use crate::consensus::ConsensusMode;
 
-/// Makes the keys at the first start, and gives each member the flags of its mode.
+/// Generates the keys at the first start, and adds the mode's flags to each member.
 pub(super) fn provide(
     home: &Path,
     plans: &mut [Plan],
@@ -24,7 +24,7 @@ pub(super) fn provide(
         let was_post_quantum = PkiDirectory::open(&path)?.root_algorithm().is_post_quantum();
         ensure!(
             was_post_quantum == is_post_quantum,
-            "{} holds the keys of a demo {} --pq: start it so, or take another directory",
+            "{} holds the keys of a demo {} --pq: start it the same way, or use another directory",
             path.display(),
             if was_post_quantum { "with" } else { "without" }
         );

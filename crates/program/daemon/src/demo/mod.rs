@@ -1,16 +1,18 @@
 //! `quorate demo`: a whole cluster of real server processes on this machine.
 //!
-//! Node *i*, from 0, serves clients on PORT + 100 *i* and peers on the port after it. When all of them serve, each node's
-//! process id and log file are printed, the address of the console, and then one line `ready endpoints=...` that programs wait for. Before that, each
-//! node's own process has told through a pipe that the ports are its own: an answer there may be another cluster's.
+//! Node *i*, from 0, serves clients on PORT + 100 *i* and peers on the next port. Once all nodes
+//! serve, the demo prints each node's process id and log file, the console's address, and a line
+//! `ready endpoints=...` that scripts wait for. Each node first confirms through a pipe that it has
+//! bound its ports, because a reply on those ports could come from another cluster.
 //!
-//! SIGINT, SIGTERM or SIGHUP stops them all; SIGUSR1 goes on to each of them (docs/flight-recorder.md). A directory that is
-//! given is kept and used again; a temporary one is removed, unless the demo fails: then its logs say why.
+//! SIGINT, SIGTERM or SIGHUP stops all nodes; SIGUSR1 is forwarded to them
+//! (docs/flight-recorder.md). A given directory is kept and reused. A temporary one is removed,
+//! unless the demo fails: its logs then show why.
 //!
-//! Stores that are not members take the ports behind the nodes'. They are not among the endpoints.
+//! Stores that are not members use the ports after the nodes'. They are not among the endpoints.
 //!
-//! A node that dies is reported, and started again only at SIGUSR2: the user may want to see what the others do. Nodes stop by
-//! themselves when the demo is gone, however it went: they hold the other end of a pipe from it.
+//! A dead node is reported, and restarted only on SIGUSR2, so that the user can watch how the
+//! others react. Each node holds a pipe from the demo, and exits when the demo ends for any reason.
 
 mod keys;
 mod node;
@@ -38,11 +40,11 @@ use signals::{Signals, Task};
 
 /// Nodes serve clients on ports this far apart.
 const PORT_STEP: u16 = 100;
-/// How often signals and children are looked at.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// A cluster that does not serve after this long will not.
+/// The polling interval for signals and child processes.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The demo fails if the cluster does not serve within this time.
 const READY_WAIT_MAX: Duration = Duration::from_mins(1);
-/// What a node's process says to its demo when it has its ports.
+/// The line that a node prints to the demo once it has bound its ports.
 const LISTENING: &str = "listening";
 /// The variable that ties a node to the demo that started it.
 const TIED: &str = "QUORATE_STOP_WITH_PARENT";
@@ -58,32 +60,34 @@ txn.commit()
 print(client.snapshot(client.current_timestamp(), pessimistic=False).get(b"hello"))
 "#;
 
-/// Start a whole cluster on this machine, to try it.
+/// Start a local cluster to try Quorate
 #[derive(Debug, Parser)]
 #[command(name = "quorate demo")]
 struct Arguments {
-    /// How many nodes; 4 with --consensus bft
+    /// Number of members; the default is 4 with --consensus bft
     #[arg(long, default_value_t = 3, default_value_if("consensus", "bft", "4"), value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// The mode of consensus; those that sign get keys in the demo's directory
+    /// Consensus mode; signing keys are generated in the demo's directory if needed
     #[arg(long, value_enum, default_value_t)]
     consensus: ConsensusMode,
     /// Sign with Ed25519 and ML-DSA-65 together, under an SLH-DSA root
     #[arg(long)]
     pq: bool,
-    /// Where the first node serves clients; node i serves on PORT + 100 i, and peers on the port after it
+    /// Client port of the first node; node i (from 0) uses PORT + 100*i for clients and the next
+    /// port for peers
     #[arg(long, default_value_t = 2379, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
-    /// Where to keep data and logs; without it they go when the demo stops
+    /// Directory for data and logs; by default a temporary one, removed when the demo stops
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// Start the parent and the sites of this file, behind links that delay and can be cut
+    /// Start the parent and the sites of this topology file, connected by links with simulated
+    /// latency that can be cut
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "consensus", "pq", "tikv"])]
     topology: Option<PathBuf>,
     /// Give each node a store, and serve TiKV's API too
     #[arg(long)]
     tikv: bool,
-    /// How many more stores, which are not members; they take the ports behind the nodes'
+    /// Number of additional stores that are not members; they use the ports after the nodes'
     #[arg(long, default_value_t = 0, requires = "tikv", value_parser = clap::value_parser!(u16).range(0..=9))]
     stores: u16,
 }
@@ -93,10 +97,10 @@ pub fn grammar() -> clap::Command {
     <Arguments as clap::CommandFactory>::command()
 }
 
-/// Runs a demo until it is told to stop.
+/// Runs a demo until a signal stops it.
 ///
 /// # Errors
-/// When the cluster can't be started, or every node has died.
+/// The cluster cannot be started, or every node has died.
 pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let program = OsString::from("quorate demo");
     let arguments = match Arguments::try_parse_from([program].into_iter().chain(arguments)) {
@@ -133,20 +137,21 @@ fn run_in(home: &Path, arguments: &Arguments, signals: Signals) -> anyhow::Resul
     Demo::start(&plans, home, signals)?.serve(&plans)
 }
 
-/// A directory remembers the members of its cluster and their ports: those of another demo would wait for each other in vain.
+/// Rejects the directory of a demo with other nodes or ports. It stores the members' addresses, so
+/// they would never reach each other.
 fn check_directory(home: &Path, plans: &[Plan]) -> anyhow::Result<()> {
     let Some(ports) = other_ports(plans) else { return Ok(()) };
     let (home, nodes) = (home.display(), ports.len());
     match ports.first() {
         Some(first) => bail!(
-            "--data-dir {home} holds the cluster of a demo with --nodes {nodes} --port {}: start it with these, or take another directory",
+            "--data-dir {home} holds the cluster of a demo with --nodes {nodes} --port {}: start it with these, or use another directory",
             first.saturating_sub(1)
         ),
-        None => bail!("--data-dir {home} holds a cluster that is no demo's"),
+        None => bail!("--data-dir {home} holds a cluster that no demo created"),
     }
 }
 
-/// The peer ports that a directory of this cluster remembers, if they are not the planned ones.
+/// The peer ports stored in this cluster's directories, if they differ from the planned ones.
 fn other_ports(plans: &[Plan]) -> Option<Vec<u16>> {
     let mut asked: Vec<u16> =
         plans.iter().filter(|plan| plan.is_member).map(Plan::peer_port).collect();
@@ -154,33 +159,33 @@ fn other_ports(plans: &[Plan]) -> Option<Vec<u16>> {
     plans.iter().filter_map(Plan::remembered_ports).find(|ports| *ports != asked)
 }
 
-/// A port that is taken is told before anything is started.
+/// Reports a port that is in use before any node starts.
 fn check_free(port: u16, name: &str) -> anyhow::Result<()> {
     TcpListener::bind(("127.0.0.1", port)).map(drop).with_context(|| {
         format!(
-            "port {port}, which {name} is to have, is in use, by another demo or etcd perhaps; --port takes others"
+            "port {port} for {name} is in use, perhaps by another demo or etcd; choose another with --port"
         )
     })
 }
 
-/// In a node that a demo started: tells it that this process has all of its ports.
-pub(crate) fn tell_parent() {
+/// In a demo's node: notifies the demo that this process has bound all its ports.
+pub(crate) fn notify_parent() {
     if std::env::var_os(TIED).is_some() {
-        // A demo that is gone is noticed elsewhere.
+        // `stop_with_parent` handles a demo that has exited.
         let _ = output::line(LISTENING);
     }
 }
 
-/// In a node that a demo started: ends the process when the demo is gone.
+/// In a demo's node: exits the process when the demo exits.
 ///
 /// # Errors
-/// When no thread can be started.
+/// The thread cannot be started.
 pub(crate) fn stop_with_parent() -> io::Result<()> {
     if std::env::var_os(TIED).is_none() {
         return Ok(());
     }
     let wait = || {
-        // Nothing is ever written: any end of the reading is the end of the demo.
+        // The demo never writes to the pipe, so the read returns only when the demo has exited.
         let _ = io::stdin().lock().read_to_end(&mut Vec::new());
         tracing::error!("the demo that started this node is gone");
         std::process::exit(1);
@@ -202,7 +207,7 @@ fn ports(first: u16, count: u16) -> anyhow::Result<Vec<(u16, u16)>> {
 struct Demo {
     nodes: Vec<Node>,
     signals: Signals,
-    /// The user has asked for the dead nodes.
+    /// The user has requested a restart of the dead nodes.
     restarts: bool,
 }
 
@@ -217,18 +222,18 @@ impl Demo {
         Ok(demo)
     }
 
-    /// Waits for the cluster, says so, and looks after it until the end.
+    /// Waits until the cluster serves, then supervises it.
     fn serve(mut self, plans: &[Plan]) -> anyhow::Result<()> {
         if !self.wait_ready(plans.iter().filter(|plan| plan.has_store).count())? {
             return Ok(());
         }
-        self.tend(plans)
+        self.supervise(plans)
     }
 
-    /// Says that the cluster is ready, and looks after it until the end.
-    fn tend(mut self, plans: &[Plan]) -> anyhow::Result<()> {
+    /// Announces that the cluster is ready, and supervises it until the demo stops.
+    fn supervise(mut self, plans: &[Plan]) -> anyhow::Result<()> {
         self.announce(plans)?;
-        while !self.is_told_to_stop() {
+        while !self.is_stop_requested() {
             self.report_dead()?;
             if std::mem::take(&mut self.restarts) {
                 self.restart_dead(plans)?;
@@ -236,17 +241,17 @@ impl Demo {
             if self.nodes.is_empty() {
                 bail!("no node is left");
             }
-            thread::sleep(LOOK_INTERVAL);
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
-    /// Whether the cluster serves, with so many stores; `false`: it is to stop.
+    /// Waits until the cluster serves with `stores` stores. Returns `false` if stopped by a signal.
     fn wait_ready(&mut self, stores: usize) -> anyhow::Result<bool> {
         let began = Instant::now();
         let probes = probe::Probes::new(stores)?;
         loop {
-            if self.is_told_to_stop() {
+            if self.is_stop_requested() {
                 return Ok(false);
             }
             if let Some(dead) = self.nodes.iter_mut().find_map(Node::ended) {
@@ -262,12 +267,12 @@ impl Demo {
             if began.elapsed() > READY_WAIT_MAX {
                 bail!("{} did not serve within {READY_WAIT_MAX:?}", waiting.join(", "));
             }
-            thread::sleep(LOOK_INTERVAL);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Passes on what is for the nodes.
-    fn is_told_to_stop(&mut self) -> bool {
+    /// Handles pending signals, and returns whether the demo must stop.
+    fn is_stop_requested(&mut self) -> bool {
         for task in self.signals.take() {
             match task {
                 Task::Stop => return true,
@@ -326,7 +331,7 @@ impl Demo {
 }
 
 impl Drop for Demo {
-    /// Tells all nodes to stop, then waits for each.
+    /// Signals all nodes to stop, then waits for each.
     fn drop(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.signal(Signal::TERM));
         self.nodes.iter_mut().for_each(Node::wait_stopped);

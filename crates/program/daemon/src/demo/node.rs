@@ -17,7 +17,7 @@ use std::{
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{LISTENING, LOOK_INTERVAL, TIED};
+use super::{LISTENING, POLL_INTERVAL, TIED};
 
 /// A node that has not stopped after this long is killed.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The token of every demo's cluster.
 pub(super) const CLUSTER_TOKEN: &str = "quorate-demo";
 
-/// What a node is to be.
+/// The configuration of a node.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) name: String,
@@ -39,28 +39,28 @@ pub(super) struct Plan {
     pub(super) is_member: bool,
     /// The site that it belongs to, which is a cluster of its own.
     pub(super) site: Option<String>,
-    /// Flags beyond those of every node.
+    /// Flags in addition to the common ones.
     pub(super) more_arguments: Vec<String>,
 }
 
 impl Plan {
-    /// Nodes with these ports for clients and peers, all under `home`. The first are members.
+    /// Plans a node under `home` for each pair of client and peer port. The first are members.
     pub(super) fn all(
         home: &Path,
         ports: &[(u16, u16)],
         members: usize,
         has_store: bool,
     ) -> Vec<Self> {
-        let plan = |(number, ports): (usize, &(u16, u16))| {
+        let plan = |(number, &(client_port, peer_port)): (usize, &(u16, u16))| {
             let is_member = number <= members;
             let name = format!("{}{number}", if is_member { "node" } else { "store" });
-            Self { has_store, is_member, ..Self::member(home, name, *ports) }
+            Self { has_store, is_member, ..Self::member(home, name, client_port, peer_port) }
         };
         (1..).zip(ports).map(plan).collect()
     }
 
     /// A member without a store.
-    pub(super) fn member(home: &Path, name: String, (client_port, peer_port): (u16, u16)) -> Self {
+    pub(super) fn member(home: &Path, name: String, client_port: u16, peer_port: u16) -> Self {
         Self {
             data_dir: home.join(&name),
             log: home.join(format!("{name}.log")),
@@ -78,23 +78,24 @@ impl Plan {
         self.client_port
     }
 
-    /// Its ports, each with its name.
+    /// Its ports, each with the node's name.
     pub(super) fn ports(&self) -> [(u16, &str); 2] {
         [(self.client_port, &self.name), (self.peer_port, &self.name)]
     }
 
-    /// Where it serves clients.
+    /// Its client address.
     pub(super) fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.client_port)
     }
 
-    /// Where its peers find it.
+    /// The port that it advertises to peers.
     pub(super) fn peer_port(&self) -> u16 {
         self.peer_port
     }
 
-    /// The ports for peers of all members of its cluster, in order, as its directory remembers them (`docs/formats/identity.md`); `None`
-    /// if nobody used it before. One that is damaged says so when it is started.
+    /// The sorted peer ports of its cluster's members, as stored in its directory
+    /// (`docs/formats/identity.md`); `None` for an unused directory. A damaged directory is
+    /// reported when the node starts.
     pub(super) fn remembered_ports(&self) -> Option<Vec<u16>> {
         let text = std::fs::read_to_string(self.data_dir.join("identity")).ok()?;
         let members = text.lines().filter_map(|line| line.strip_prefix("peer "));
@@ -139,7 +140,7 @@ impl Plan {
     }
 }
 
-/// A running one.
+/// A running node.
 #[derive(Debug)]
 pub(super) struct Node {
     name: String,
@@ -147,9 +148,9 @@ pub(super) struct Node {
     log: PathBuf,
     child: Child,
     is_member: bool,
-    /// It is neither a mere store nor a site's member.
+    /// It is a member of the main cluster, not a joined store or a site's member.
     pub(super) serves_any_key: bool,
-    /// Its process has told that its ports are its own.
+    /// Its process has confirmed that it has bound its ports.
     listens: Arc<AtomicBool>,
 }
 
@@ -157,7 +158,7 @@ impl Node {
     /// Starts the server of `plan` in a cluster of `all`.
     ///
     /// # Errors
-    /// When the log can't be opened, or the process or the thread that listens to it not be made.
+    /// The log cannot be opened, or the process or its output thread cannot be started.
     pub(super) fn start(plan: &Plan, all: &[Plan]) -> anyhow::Result<Self> {
         let place = || format!("open the log {}", plan.log.display());
         let log =
@@ -165,7 +166,7 @@ impl Node {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("server").args(plan.arguments(all)).args(&plan.more_arguments);
         for (name, _) in std::env::vars_os() {
-            // What the user set for a server of his own is not meant for these.
+            // The user's `ETCD_*` variables are not meant for the demo's nodes.
             if name.to_string_lossy().starts_with("ETCD_") {
                 command.env_remove(name);
             }
@@ -174,11 +175,11 @@ impl Node {
         command.stdout(Stdio::piped()).stderr(log);
         let mut child = own_group(&mut command).spawn().context("start a node")?;
         let listens = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&listens);
+        let confirmed = Arc::clone(&listens);
         if let Some(stdout) = child.stdout.take() {
             thread::Builder::new()
                 .name("node-output".to_owned())
-                .spawn(move || hear(stdout, &told))
+                .spawn(move || read_output(stdout, &confirmed))
                 .context("start a thread")?;
         }
         let (name, endpoint, log) = (plan.name.clone(), plan.endpoint(), plan.log.clone());
@@ -186,17 +187,17 @@ impl Node {
         Ok(Self { name, endpoint, log, child, is_member, serves_any_key, listens })
     }
 
-    /// Where it serves clients.
+    /// Its client address.
     pub(super) fn endpoint(&self) -> &str {
         &self.endpoint
     }
 
-    /// Whether whoever answers at its ports is this node.
+    /// Whether this node has bound its ports, so that replies on them come from it.
     pub(super) fn listens(&self) -> bool {
         self.listens.load(SeqCst)
     }
 
-    /// What to say when it has ended.
+    /// A report of its exit, if it has exited.
     pub(super) fn ended(&mut self) -> Option<String> {
         let how = match self.child.try_wait() {
             Ok(None) => return None,
@@ -208,7 +209,7 @@ impl Node {
         Some(format!("{name} (process {process}) ended: {how}; its log is {log} and ends: {last}"))
     }
 
-    /// The end of its log: the log itself may be gone when somebody looks for it.
+    /// The last line of its log, which may be deleted before the user can read it.
     fn last_line(&self) -> String {
         let log = std::fs::read(&self.log).unwrap_or_default();
         String::from_utf8_lossy(&log).lines().last().unwrap_or_default().to_owned()
@@ -232,7 +233,7 @@ impl Node {
                 let _ = self.child.wait();
                 return;
             }
-            thread::sleep(LOOK_INTERVAL);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -245,8 +246,8 @@ impl fmt::Display for Node {
     }
 }
 
-/// Reads what a node's process says, until it ends.
-fn hear(stdout: ChildStdout, listens: &AtomicBool) {
+/// Reads a node's standard output until it closes.
+fn read_output(stdout: ChildStdout, listens: &AtomicBool) {
     for line in BufReader::new(stdout).lines().map_while(Result::ok) {
         if line == LISTENING {
             listens.store(true, SeqCst);
@@ -254,7 +255,8 @@ fn hear(stdout: ChildStdout, listens: &AtomicBool) {
     }
 }
 
-/// Ctrl-C at a terminal goes to a whole process group; the nodes are stopped by the demo and not by the terminal.
+/// Starts the node in its own process group, so that Ctrl-C reaches only the demo, which then stops
+/// the nodes.
 fn own_group(command: &mut Command) -> &mut Command {
     use std::os::unix::process::CommandExt;
     command.process_group(0)

@@ -1,4 +1,4 @@
-//! Whether a node serves: it answers a linearizable read, and placement knows all stores.
+//! The readiness probe: a node answers a linearizable read, and placement knows all stores.
 
 use std::time::Duration;
 
@@ -14,20 +14,20 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-/// An answer that takes longer is none.
+/// The timeout of a probe.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Asks nodes.
+/// A client that probes nodes.
 #[derive(Debug)]
 pub(super) struct Probes {
     runtime: Runtime,
-    /// How many stores the cluster has.
+    /// The number of stores in the cluster.
     stores: usize,
 }
 
 impl Probes {
     /// # Errors
-    /// When there is no runtime to be had.
+    /// The runtime cannot be created.
     pub(super) fn new(stores: usize) -> anyhow::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build().context("a runtime")?;
         Ok(Self { runtime, stores })

@@ -1,4 +1,4 @@
-//! What the demo is told by signals.
+//! The demo's signal handling.
 
 use std::io;
 
@@ -7,33 +7,33 @@ use signal_hook::{
     iterator,
 };
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
-    /// End, and with it all nodes.
+    /// Stop the demo and all nodes.
     Stop,
-    /// Every node keeps a flight recording.
+    /// Make every node save a flight recording.
     KeepRecordings,
     /// Start the nodes that have ended.
     Restart,
 }
 
-/// The signals that have come.
+/// The pending signals.
 #[derive(Debug)]
 pub(super) struct Signals(iterator::Signals);
 
 impl Signals {
-    /// Takes them in from now on. A hangup that is ignored already stays so: that is what `nohup` is for.
+    /// Installs the handlers. SIGHUP stays ignored if it already is, as under `nohup`.
     ///
     /// # Errors
-    /// The system's.
+    /// A handler cannot be installed.
     pub(super) fn listen() -> io::Result<Self> {
         let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
         let all = [SIGINT, SIGTERM, SIGUSR1, SIGUSR2].into_iter().chain(hangup);
         iterator::Signals::new(all).map(Self)
     }
 
-    /// What was asked for since the last call.
+    /// The actions requested since the last call.
     pub(super) fn take(&mut self) -> Vec<Task> {
         let task = |signal| match signal {
             SIGUSR1 => Task::KeepRecordings,
@@ -44,7 +44,7 @@ impl Signals {
     }
 }
 
-/// Whether this process was started with a signal ignored. Where the system does not tell as Linux does, it was not.
+/// Whether this process was started with `signal` ignored; `false` without Linux's `/proc`.
 fn is_ignored(signal: i32) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,19 +1,21 @@
-//! A command line as Go's `flag` package reads it, which is what etcd's users write.
+//! Parses a command line as Go's `flag` package does, which is what etcd's users expect.
 //!
-//! `-flag` and `--flag` are the same; a value follows behind `=` or as the next argument, but for flags that are true or
-//! false: those take a value only behind `=`. The first argument that is no flag is an error, as in etcd.
+//! `-flag` and `--flag` are equivalent. A value follows `=` or is the next argument; boolean flags
+//! take a value only after `=`. A positional argument is an error, as in etcd.
 
 use quorate_cli_common::flags::secrets;
 
 use super::table::{self, Kind};
 
-/// What was given, in order; the last one of a flag counts.
+/// The parsed arguments, in order. If a flag is repeated, the last value wins.
 #[derive(Debug, Default)]
 pub(super) struct Given {
     /// Flags of the table with their values.
     pub(super) values: Vec<(String, String)>,
-    /// `--help`, `-h`.
+    /// `--help`.
     pub(super) help: bool,
+    /// `-h`.
+    pub(super) short_help: bool,
     /// `--version`.
     pub(super) version: bool,
 }
@@ -25,10 +27,10 @@ impl Given {
     }
 }
 
-/// Reads `arguments`.
+/// Parses `arguments`.
 ///
 /// # Errors
-/// A text that names the argument.
+/// A message that names the invalid argument.
 pub(super) fn parse(arguments: &[String]) -> Result<Given, String> {
     let mut given = Given::default();
     let mut rest = arguments.iter();
@@ -36,7 +38,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<Given, String> {
         let parts = split(argument);
         let is_known =
             |name| table::find(name).is_some() || ["help", "h", "version"].contains(&name);
-        // A secret with a blank, and without quotes, goes on in the next argument.
+        // An unquoted secret that contains a space continues in the next argument.
         if let Some((flag, _)) =
             given.values.last().filter(|(flag, _)| secrets::is_secret(flag, ""))
             && !parts.is_some_and(|(name, _)| is_known(name) || argument.starts_with("--"))
@@ -48,7 +50,8 @@ pub(super) fn parse(arguments: &[String]) -> Result<Given, String> {
             format!("\"{}\" is not a valid flag", secrets::name_only(word))
         })?;
         match name {
-            "help" | "h" => given.help = true,
+            "help" => given.help = true,
+            "h" => given.short_help = true,
             "version" => given.version = value != Some("false"),
             _ => {
                 let flag = table::find(name).ok_or_else(|| unknown(name))?;
@@ -71,7 +74,7 @@ fn unknown(name: &str) -> String {
     format!("unknown flag --{}{}", secrets::name_only(name), table::suggestion(&spelt(name), spelt))
 }
 
-/// A flag's name, and its value when that stands in the same argument.
+/// Splits an argument into the flag's name and its `=value`, if any.
 fn split(argument: &str) -> Option<(&str, Option<&str>)> {
     let flag = argument
         .strip_prefix("--")

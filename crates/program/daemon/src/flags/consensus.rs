@@ -8,7 +8,7 @@ use quorate_keys::signing::{KeyCertificate, MemberKeys, RootPublicKey, SigningEr
 use super::settings::Draft;
 use crate::consensus::{AccountKeys, Consensus, ConsensusMode};
 
-/// What is given; empty: nothing.
+/// The raw flag values; an empty string means unset.
 #[derive(Debug, Default)]
 pub(super) struct ConsensusDraft {
     pub(super) mode: ConsensusMode,
@@ -22,7 +22,7 @@ impl Draft {
     /// The mode with its keys.
     ///
     /// # Errors
-    /// A text that names the flag and the file.
+    /// A message that names the flag and the file.
     pub(super) fn consensus(&mut self) -> Result<Consensus, String> {
         let draft = &self.consensus;
         match draft.mode {
@@ -69,7 +69,7 @@ impl Draft {
 }
 
 impl Consensus {
-    /// The suite's name for metrics; `mixed`: a hybrid key that a classical root has certified.
+    /// The suite's name for metrics; `mixed` is a hybrid key certified by a classical root.
     pub(super) fn evidence(&self) -> Option<&'static str> {
         let (Self::Accountable(AccountKeys { keys, .. }) | Self::Bft(keys)) = self else {
             return None;
@@ -101,7 +101,7 @@ mod tests {
 
     use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
 
-    use crate::flags::{Asked, read};
+    use crate::flags::{Action, read};
 
     #[test]
     fn keys_must_be_this_members_and_the_roots() {
@@ -126,7 +126,7 @@ mod tests {
             let home = home.path().to_str().unwrap();
             let words = line.split_whitespace().map(|word| word.replace('@', home).into());
             read("quorate server", words.collect(), Vec::new()).map(|asked| {
-                let Asked::Serve(settings) = asked else { panic!("{asked:?}") };
+                let Action::Serve(settings) = asked else { panic!("{asked:?}") };
                 settings.server.reporting.evidence
             })
         };

@@ -1,4 +1,5 @@
-//! The settings in force and where each came from, for the console. Secrets end here: the console never holds one.
+//! The effective settings and their origins, for the console. Secrets are removed here, so the
+//! console never holds one.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +9,19 @@ use quorate_etcd_server::ServerConfig;
 
 use super::table::{self, Effect, Flag};
 
-/// The last value that was given for each flag, and where.
+/// The last value given for each flag, and its origin.
 #[derive(Debug, Default)]
 pub(super) struct Origins(BTreeMap<&'static str, (String, String)>);
 
 impl Origins {
     pub(super) fn note(&mut self, flag: &'static str, value: &str, place: &str) {
-        self.0.insert(present_name(flag), (value.to_owned(), place.to_owned()));
+        let name = table::find(flag).map_or(flag, Flag::current_name);
+        self.0.insert(name, (value.to_owned(), place.to_owned()));
     }
 
     /// Every flag that has an effect or was given.
     pub(super) fn in_force(&self, server: &ServerConfig) -> Vec<SettingInForce> {
-        let flags = table::flags().filter(|flag| present_name(flag.name) == flag.name);
+        let flags = table::flags().filter(|flag| flag.current_name() == flag.name);
         flags.filter_map(|flag| self.row(flag, server)).collect()
     }
 
@@ -42,11 +44,6 @@ impl Origins {
             help,
         })
     }
-}
-
-/// A flag that was experimental once sets the same under both names.
-fn present_name(flag: &'static str) -> &'static str {
-    flag.strip_prefix("experimental-").filter(|name| table::find(name).is_some()).unwrap_or(flag)
 }
 
 /// Some defaults follow from other settings.

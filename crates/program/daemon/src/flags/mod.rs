@@ -1,15 +1,18 @@
-//! A server's settings: etcd's flags, its `ETCD_*` variables, its config file.
+//! A server's settings: etcd's flags, `ETCD_*` variables and configuration file.
 //!
-//! [`table`] has one row for each flag that etcd 3.7 knows and a few it knew earlier: what it sets, or why it has no effect
-//! here. Order of strength: flag, then variable, then default; a config file makes both be ignored, as in etcd. Every error
-//! names the flag (or variable, or file and key) and the value, unless that is secret. Sources: `etcd --help` of 3.7.2 and its behaviour.
+//! [`table`] has one row for each flag: what it sets, or why it has no effect here. [`help`]
+//! renders that table. A flag overrides its variable, which overrides the default; with a
+//! configuration file, both are ignored, as in etcd. Every error names the flag (or variable, or
+//! file and key) and the value, unless that is secret. Sources: `etcd --help` of 3.7.2 and its
+//! behaviour.
 //!
-//! This module turns text into a [`Settings`]; it starts nothing.
+//! This module turns text into [`Settings`]; it starts nothing.
 
 mod command_line;
 mod config_file;
 mod consensus;
 mod effective;
+mod help;
 mod post_quantum;
 mod quantum;
 mod settings;
@@ -39,61 +42,64 @@ use crate::{
 };
 use command_line::Given;
 use config_file::Setting;
+pub use help::grammar;
 use settings::Draft;
-use table::{Effect, Flag, Kind};
+use table::{Effect, Flag};
 pub(crate) use tls::TlsPlans;
 use unused::Loss;
 
-/// What the command line asks for.
+/// The action that the command line requests.
 #[derive(Debug)]
-pub(crate) enum Asked {
-    /// To run a server.
+pub(crate) enum Action {
+    /// Run a server.
     Serve(Box<Settings>),
-    /// To say how to use it.
-    Help,
-    /// To say which etcd it stands in for.
+    /// Print this help text.
+    Help(String),
+    /// Print the version, with this emulated etcd version.
     Version(String),
 }
 
-/// All that a server process is told.
+/// The complete configuration of a server process.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// The server's own.
+    /// The settings of the etcd server.
     pub(crate) server: ServerConfig,
     /// The URLs of `--tikv-join`; empty for a member.
     pub(crate) join_urls: Vec<String>,
-    /// What is spoken at its ports.
+    /// TLS for the client and peer ports.
     pub(crate) tls: TlsPlans,
-    /// Its mode of consensus, with the keys.
+    /// The consensus mode, with its keys.
     pub(crate) consensus: Consensus,
-    /// What its console shows of all this; `None`: it has no console.
+    /// The settings that the console shows; `None` if the console is disabled.
     pub(crate) console: Option<Vec<SettingInForce>>,
-    /// How it finds the first members, if they are not given.
+    /// Discovery of the initial members, if they are not listed.
     pub(crate) discovery: Discovery,
-    /// What is mixed into the system's randomness.
+    /// The entropy source that is mixed into the system's randomness.
     pub(crate) entropy: Option<crate::quantum::EntropyPlan>,
-    /// Where its log goes.
+    /// Log outputs, level and format.
     pub(crate) log: LogConfig,
-    /// How its spans are exported, beyond what the flags say.
+    /// Trace export options that have no flag.
     pub(crate) traces: ExportOptions,
-    /// What was given and has no effect.
+    /// Warnings about settings that have no effect.
     pub(crate) warnings: Vec<String>,
 }
 
-/// Reads everything. `program` is how it was called, for messages.
+/// Parses the arguments and the environment. `program` is the invoked name, for messages.
 ///
 /// # Errors
-/// A text for the user that names what is wrong.
+/// A message for the user that names the problem.
 pub(crate) fn read(
     program: &str,
     arguments: Vec<OsString>,
     environment: Vec<(OsString, OsString)>,
-) -> Result<Asked, String> {
+) -> Result<Action, String> {
     let arguments = arguments.into_iter().map(text).collect::<Result<Vec<String>, _>>()?;
     let given = command_line::parse(&arguments)
         .map_err(|error| format!("{error}\n{program} --help lists the flags"))?;
-    if given.help {
-        return Ok(Asked::Help);
+    if given.help || given.short_help {
+        // etcd has no short help.
+        let is_short = !given.help && program != "etcd";
+        return Ok(Action::Help(if is_short { help::short() } else { help::long(program) }));
     }
     let otel = OtelVariables::of(&environment);
     let environment = etcd_variables(environment)?;
@@ -114,42 +120,9 @@ pub(crate) fn read(
         None => apply_given(&mut draft, &given, &environment)?,
     }
     if given.version {
-        return Ok(Asked::Version(draft.reported_version));
+        return Ok(Action::Version(draft.reported_version));
     }
-    draft.finish(otel).map(|settings| Asked::Serve(Box::new(settings)))
-}
-
-/// All flags, for people.
-pub(crate) fn help(program: &str) -> String {
-    let mut lines = vec![
-        format!("Usage: {program} [flags]"),
-        String::new(),
-        "Each flag may be given as --flag value, --flag=value, or as a variable ETCD_FLAG."
-            .to_owned(),
-        String::new(),
-    ];
-    for flag in table::flags() {
-        lines.push(format!("  --{} {}", flag.name, flag.default));
-        lines.push(format!("      {}", flag.help()));
-    }
-    lines.join("\n")
-}
-
-/// The same, for completion and the manual. Lines are read by `command_line`, as Go reads them.
-pub fn grammar() -> clap::Command {
-    let argument = |flag: &Flag| {
-        let argument = clap::Arg::new(flag.name).long(flag.name).help(flag.help());
-        let default = Some(flag.default.trim_matches('\'')).filter(|it| !it.is_empty());
-        let argument = argument.default_value(default);
-        match flag.kind {
-            Kind::Bool => argument.value_name("BOOL").num_args(0..=1).require_equals(true),
-            Kind::Duration => argument.value_name("DURATION"),
-            Kind::Text => argument.value_name("VALUE"),
-        }
-    };
-    clap::Command::new("server")
-        .about("Run one member of a cluster; takes etcd's flags and ETCD_* variables")
-        .args(table::flags().map(argument))
+    draft.finish(otel).map(|settings| Action::Serve(Box::new(settings)))
 }
 
 fn text(argument: OsString) -> Result<String, String> {
@@ -159,7 +132,7 @@ fn text(argument: OsString) -> Result<String, String> {
     })
 }
 
-/// The variable that stands for a flag.
+/// The environment variable of a flag.
 fn variable(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
@@ -178,7 +151,7 @@ fn etcd_variables(
     .collect()
 }
 
-/// The file alone counts, as in etcd. Flags and variables are reported as unused.
+/// Applies only the file, as etcd does. Flags and variables are reported as unused.
 fn apply_file(
     draft: &mut Draft,
     path: &Path,
@@ -195,7 +168,7 @@ fn apply_file(
             outcome => outcome?,
         }
         if let (Some(names), Some(items)) = (allowed_names(draft, flag.name), items) {
-            // The flag would cut "Example, Inc." in two, and let in a certificate of "Example".
+            // The flag's parser would split "Example, Inc." and accept a certificate for "Example".
             names.clone_from(items);
         }
     }
@@ -221,7 +194,7 @@ fn apply_file(
     Ok(())
 }
 
-/// Warns of a variable that names no setting, or refuses it if it resembles one that must not be lost.
+/// Warns about an unknown variable, or rejects it if it resembles a critical setting.
 fn unknown_variable(draft: &mut Draft, name: &str) -> Result<(), String> {
     let loss = Loss::of_name(name.trim_start_matches("ETCD_"));
     let hint = table::suggestion(name, variable);
@@ -301,7 +274,7 @@ fn apply(draft: &mut Draft, flag: &Flag, value: &str, place: &str) -> Result<(),
     Ok(())
 }
 
-/// Refuses what a flag's own parser would take for something else.
+/// Rejects values that the flag's own parser would misinterpret.
 fn check(draft: &mut Draft, flag: &str, value: &str) -> Result<(), values::ValueError> {
     // Later errors would quote it as a path.
     if secrets::is_key_material(value) {

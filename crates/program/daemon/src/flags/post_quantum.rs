@@ -1,4 +1,4 @@
-//! `--require-post-quantum`, the refused algorithms, and the root's say over X.509 authorities.
+//! `--require-post-quantum`, refused algorithms, and the root's endorsement of X.509 CAs.
 
 use std::path::Path;
 
@@ -7,14 +7,14 @@ use quorate_keys::pki::read_key_file;
 use quorate_keys::signing::{CaEndorsement, RootPublicKey, refused_algorithm, sha256};
 use quorate_tls::EndorsementCheck;
 
-/// What must be post-quantum at one kind of port.
+/// The parts of TLS that must be post-quantum on one kind of port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PostQuantumParts {
     pub(super) key_exchange: bool,
     pub(super) certificates: bool,
 }
 
-/// Reads `PORTS[:PART]`, separated by commas. Gives what holds for clients, and for peers.
+/// Parses a comma-separated list of `PORTS[:PART]`. Returns the requirements for clients and peers.
 pub(super) fn parts(value: &str) -> Result<[PostQuantumParts; 2], ValueError> {
     let mut ports = [PostQuantumParts::default(); 2];
     for item in value.split(',').map(str::trim).filter(|item| !["", "off"].contains(item)) {
@@ -46,7 +46,7 @@ pub(super) fn check_not_refused(value: &str) -> Result<(), ValueError> {
     refusal.map_or(Ok(()), |refusal| Err(refusal.to_string()))
 }
 
-/// The check of trusted ML-DSA authorities, if `root_file` holds an SLH-DSA root.
+/// The endorsement check for trusted ML-DSA CAs, if `root_file` holds an SLH-DSA root.
 pub(super) fn endorsement_check(root_file: &str) -> Result<Option<EndorsementCheck>, String> {
     if root_file.is_empty() {
         return Ok(None);
@@ -72,7 +72,7 @@ mod tests {
     use quorate_tls::{BindingError, PeerClaim};
 
     use super::*;
-    use crate::flags::{Asked, read};
+    use crate::flags::{Action, read};
 
     #[test]
     fn peers_in_the_clear_or_without_a_certificate_are_refused_as_the_flags_say() {
@@ -84,7 +84,7 @@ mod tests {
             );
             let words = line.split_whitespace().map(Into::into).collect();
             read("quorate server", words, Vec::new()).map(|asked| {
-                let Asked::Serve(settings) = asked else { panic!("{asked:?}") };
+                let Action::Serve(settings) = asked else { panic!("{asked:?}") };
                 let tls = settings.tls.peer.as_ref().unwrap().open().unwrap().unwrap();
                 tls.check_peer(None, PeerClaim::Any, |_| false)
             })

@@ -1,4 +1,4 @@
-//! Settings of quantum keys and of entropy while they are collected, and their checks.
+//! Draft settings for quantum keys and entropy, and their validation.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -15,7 +15,7 @@ use crate::{
 
 const REKEY_INTERVAL_DEFAULT: Duration = Duration::from_mins(1);
 
-/// What was given so far.
+/// The values parsed so far.
 #[derive(Debug, Default)]
 pub(super) struct QuantumDraft {
     pub(super) kme_url: Option<KmeUrl>,
@@ -31,7 +31,7 @@ pub(super) struct QuantumDraft {
 }
 
 impl Draft {
-    /// Adds quantum keys to the peers' TLS, if they are asked for.
+    /// Adds quantum keys to the peer TLS, if they are configured.
     pub(super) fn with_qkd(&self, peer: Option<TlsPlan>) -> Result<Option<TlsPlan>, String> {
         let draft = &self.quantum;
         let Some(url) = draft.kme_url.clone() else {
@@ -67,7 +67,7 @@ impl Draft {
         Ok(Some(TlsPlan { qkd: Some(QkdPlan { url, tls, settings }), ..peer }))
     }
 
-    /// A path that is not there is taken for a mistake. What goes wrong later drops the source.
+    /// A missing path is a configuration error. A failure at run time only drops the source.
     pub(super) fn entropy(&self) -> Result<Option<EntropyPlan>, String> {
         let Some(source) = self.quantum.entropy_source.clone() else { return Ok(None) };
         if matches!(&source, EntropySource::Path(path) if !path.exists() || path.is_dir()) {

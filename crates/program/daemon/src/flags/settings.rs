@@ -1,4 +1,4 @@
-//! Settings while they are collected, and the checks that look at several of them.
+//! The draft of the settings during parsing, and the checks that span several flags.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,15 +23,16 @@ use crate::{discovery::Discovery, traces::OtelVariables};
 
 /// The longest election timeout, in milliseconds (etcd's limit).
 const ELECTION_MS_MAX: u64 = 50_000;
-/// An election waits for at least this many signs of life (etcd's limit).
+/// The election timeout spans at least this many heartbeats (etcd's limit).
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
-/// Watches are told of their progress no more often than this (etcd's limit).
+/// The shortest interval between watch progress notifications (etcd's limit).
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// What a frame holds beside one request: the envelope of the command, the entry's head, the message's fields. Far below this.
+/// A generous bound on a frame's bytes besides one request: the command envelope, the entry header
+/// and the message's fields.
 const FRAME_OVERHEAD_BYTES: usize = 64 << 10;
 
-/// What was given so far; everything else stands at its default.
+/// The values parsed so far; all others have their defaults.
 #[derive(Debug)]
 pub(super) struct Draft {
     pub(super) given: BTreeSet<&'static str>,
@@ -54,7 +55,7 @@ pub(super) struct Draft {
     pub(super) join_urls: Vec<String>,
     pub(super) site: super::table::sites::SiteFlags,
     pub(super) initial_cluster_token: String,
-    /// Whether the cluster is said to exist already.
+    /// Whether `--initial-cluster-state` is `existing`.
     pub(super) existing: bool,
     pub(super) forces_new_cluster: bool,
     pub(super) replaces_damaged: bool,
@@ -99,7 +100,7 @@ pub(super) struct Draft {
     pub(super) log: LogConfig,
 }
 
-/// What `--auto-compaction-retention` counts.
+/// The unit of `--auto-compaction-retention`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CompactionMode {
     Periodic,
@@ -177,10 +178,10 @@ impl Default for Draft {
 }
 
 impl Draft {
-    /// Checks what concerns several settings at once, and gives the whole.
+    /// Runs the checks that span several flags, and builds the settings.
     ///
     /// # Errors
-    /// A text that names the flags and their values.
+    /// A message that names the flags and their values.
     pub(super) fn finish(mut self, otel: OtelVariables) -> Result<Settings, String> {
         self.check_times()?;
         self.check_sizes()?;
@@ -348,8 +349,9 @@ impl Draft {
         Ok(())
     }
 
-    /// What a client may send must fit into one frame between members: a larger entry would reach nobody, and nothing behind it
-    /// either. All members have the same limit for frames, whatever their flags say.
+    /// A client request must fit into one peer frame: a larger entry could not be replicated, and
+    /// would block all later ones. The frame limit is the same on all members, whatever their
+    /// flags.
     fn check_sizes(&self) -> Result<(), String> {
         let (request, largest) = (self.max_request_bytes as usize, request_bytes_max());
         if request > largest {
@@ -383,7 +385,7 @@ impl Draft {
             CompactionMode::Revision => match values::number(text).map_err(problem)? {
                 0 => AutoCompaction::Off,
                 count if count > 0 => AutoCompaction::Revision(count),
-                _ => return Err(problem("less than nothing".to_owned())),
+                _ => return Err(problem("must not be negative".to_owned())),
             },
             CompactionMode::Periodic => match periodic(text).map_err(problem)? {
                 Duration::ZERO => AutoCompaction::Off,
@@ -393,7 +395,7 @@ impl Draft {
     }
 }
 
-/// The largest request that fits into a frame between members, with what is around it there.
+/// The largest request that fits into a peer frame, together with its overhead.
 pub(super) fn request_bytes_max() -> usize {
     PeerLimits::default().frame_bytes_max - FRAME_OVERHEAD_BYTES
 }

@@ -1,4 +1,4 @@
-//! From command lines, variables and files to settings.
+//! Tests from command lines, variables and files to settings.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -9,9 +9,9 @@ use quorate_cli_common::{
 use quorate_etcd_api::serve::ListenAddress;
 use quorate_etcd_server::AutoCompaction;
 
-use super::{Asked, Settings, help, read, table, variable};
+use super::{Action, Settings, read, table};
 
-fn asked(line: &str, variables: &[(&str, &str)]) -> Result<Asked, String> {
+fn asked(line: &str, variables: &[(&str, &str)]) -> Result<Action, String> {
     let arguments = line.split_whitespace().map(Into::into).collect();
     let variables = variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
     read("etcd", arguments, variables)
@@ -19,7 +19,7 @@ fn asked(line: &str, variables: &[(&str, &str)]) -> Result<Asked, String> {
 
 fn settings(line: &str) -> Settings {
     match asked(line, &[]) {
-        Ok(Asked::Serve(settings)) => *settings,
+        Ok(Action::Serve(settings)) => *settings,
         other => panic!("{line}: {other:?}"),
     }
 }
@@ -117,7 +117,8 @@ fn tls_is_for_https_urls_and_as_etcd_has_it() {
     let tls = settings(&format!("{client} --cert-file c --key-file k --trusted-ca-file ca")).tls;
     let config = tls.client.unwrap().config;
     assert!(config.requires_client_cert && config.identity.is_some() && tls.peer.is_none());
-    let made = settings(&format!("{client} --auto-tls --data-dir d")).tls.client.unwrap().makes;
+    let made =
+        settings(&format!("{client} --auto-tls --data-dir d")).tls.client.unwrap().self_signed;
     let made = made.unwrap();
     assert_eq!(
         (made.directory, made.hosts),
@@ -141,12 +142,12 @@ fn tls_is_for_https_urls_and_as_etcd_has_it() {
 #[test]
 fn a_flag_beats_its_variable() {
     let variables = [("ETCD_NAME", "v"), ("ETCD_SNAPSHOT_COUNT", "7"), ("ETCD_NO_SUCH", "1")];
-    let Ok(Asked::Serve(settings)) = asked("--name f", &variables) else { panic!("not taken") };
+    let Ok(Action::Serve(settings)) = asked("--name f", &variables) else { panic!("not taken") };
     assert_eq!(settings.server.name, "f");
     assert_eq!(settings.server.snapshot_count, 7);
     let lost = "ETCD_NAME=v: not used, --name=f is given too";
     assert_eq!(settings.warnings, [lost, "ETCD_NO_SUCH: no such setting"]);
-    let Ok(Asked::Serve(settings)) = asked("--name f --name g", &[]) else { panic!("not taken") };
+    let Ok(Action::Serve(settings)) = asked("--name f --name g", &[]) else { panic!("not taken") };
     assert_eq!(settings.server.name, "g");
     assert_eq!(settings.warnings, ["--name=f: not used, --name=g is given later"]);
     let problem = asked("", &[("ETCD_SNAPSHOT_COUNT", "many")]).expect_err("a bad variable");
@@ -165,7 +166,7 @@ fn a_config_file_makes_flags_and_variables_ignored() {
     )
     .unwrap();
     let line = format!("--config-file {} --name flag", path.display());
-    let Ok(Asked::Serve(settings)) = asked(&line, &[("ETCD_SNAPSHOT_COUNT", "8")]) else {
+    let Ok(Action::Serve(settings)) = asked(&line, &[("ETCD_SNAPSHOT_COUNT", "8")]) else {
         panic!("not taken");
     };
     assert_eq!(settings.server.name, "file");
@@ -186,7 +187,7 @@ fn a_config_file_makes_flags_and_variables_ignored() {
         assert!(problem.contains(named), "{text}: {problem}");
     }
     std::fs::write(&path, r#"{"name": "json", "heartbeat-interval": 10}"#).unwrap();
-    let Ok(Asked::Serve(settings)) = asked(&line, &[]) else { panic!("not taken") };
+    let Ok(Action::Serve(settings)) = asked(&line, &[]) else { panic!("not taken") };
     assert_eq!(settings.server.name, "json");
     assert_eq!(settings.server.heartbeat_interval, Duration::from_millis(10));
 }
@@ -220,21 +221,16 @@ fn feature_gates_are_switched_explained_or_refused() {
 #[test]
 fn the_version_is_answered_before_anything_is_checked() {
     for line in ["--version", "-version", "--version --election-timeout 1"] {
-        assert!(matches!(asked(line, &[]), Ok(Asked::Version(version)) if version == "3.7.1"));
+        assert!(matches!(asked(line, &[]), Ok(Action::Version(version)) if version == "3.7.1"));
     }
     let variables = [("ETCD_REPORTED_VERSION", "3.7.2")];
     let asked = asked("--version", &variables);
-    assert!(matches!(asked, Ok(Asked::Version(version)) if version == "3.7.2"));
+    assert!(matches!(asked, Ok(Action::Version(version)) if version == "3.7.2"));
 }
 
 #[test]
-fn every_flag_has_one_row_and_a_line_of_help() {
-    let help = help("etcd");
+fn flag_names_are_unique() {
     let mut names: Vec<&str> = table::flags().map(|flag| flag.name).collect();
-    for name in &names {
-        assert!(help.contains(&format!("  --{name} ")), "{name}");
-        assert!(variable(name).starts_with("ETCD_"));
-    }
     let count = names.len();
     names.sort_unstable();
     names.dedup();
@@ -257,7 +253,7 @@ fn durations_are_read_as_go_writes_them() {
     }
 }
 
-/// The largest request that may be set travels from a follower to its leader, and from the leader to everybody.
+/// A request of the largest allowed size can be forwarded to the leader and replicated.
 #[test]
 fn the_largest_request_fits_into_a_frame_between_members() {
     use quorate_node::{ENVELOPE_BYTES, Entry, PeerMessage};

@@ -1,4 +1,4 @@
-//! TLS settings: those that etcd has for clients and for peers, and the checks that look at several of them.
+//! etcd's TLS settings for clients and peers, and the checks that span several of them.
 
 use std::{
     path::{Path, PathBuf},
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::tls::{SelfSigned, TlsPlan};
 
-/// What is given for one kind of port; empty: nothing.
+/// The raw flag values for one kind of port; an empty string means unset.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TlsDraft {
     pub(super) cert_file: String,
@@ -24,7 +24,7 @@ pub(super) struct TlsDraft {
     pub(super) trusted_ca_file: String,
     pub(super) crl_file: String,
     pub(super) requires_client_cert: bool,
-    pub(super) makes_own: bool,
+    pub(super) is_self_signed: bool,
     pub(super) allowed_cns: Vec<String>,
     pub(super) allowed_hostnames: Vec<String>,
     pub(super) skips_address: bool,
@@ -32,7 +32,7 @@ pub(super) struct TlsDraft {
     pub(super) post_quantum: PostQuantumParts,
 }
 
-/// Whom a port is for.
+/// The kind of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Port {
     Client,
@@ -40,7 +40,7 @@ enum Port {
 }
 
 impl Port {
-    /// What its flags begin with.
+    /// The prefix of its flags.
     fn prefix(self) -> &'static str {
         if self == Self::Peer { "peer-" } else { "" }
     }
@@ -50,7 +50,7 @@ impl Port {
     }
 }
 
-/// What is to be spoken at the client ports, and between members.
+/// The TLS of the client ports and the peer ports.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsPlans {
     pub(crate) client: Option<TlsPlan>,
@@ -58,10 +58,10 @@ pub(crate) struct TlsPlans {
 }
 
 impl Draft {
-    /// The TLS of both kinds of ports, if any URL asks for it.
+    /// Plans the TLS of each kind of port that has a secure URL.
     ///
     /// # Errors
-    /// A text that names the flags.
+    /// A message that names the flags.
     pub(super) fn tls(&mut self, data_dir: &Path) -> Result<TlsPlans, String> {
         let lists =
             [&self.listen_client_urls, &self.listen_client_http_urls, &self.listen_metrics_urls];
@@ -120,7 +120,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Only a proxy in between makes such a URL work.
+    /// Warns about an advertised scheme that no listener has: it works only through a proxy.
     fn warn_of_peer_schemes(&mut self) {
         if !self.given.contains("initial-advertise-peer-urls") {
             return;
@@ -144,14 +144,14 @@ impl Draft {
         let draft = if port == Port::Peer { &self.peer_tls } else { &self.client_tls };
         let identity = draft.identity(prefix)?;
         let Some(url) = urls.iter().find(|url| is_secure(url)) else {
-            if identity.is_some() || draft.makes_own {
-                let unless = if port == Port::Peer { ", but to dial https peers" } else { "" };
+            if identity.is_some() || draft.is_self_signed {
+                let unless = if port == Port::Peer { ", except to dial https peers" } else { "" };
                 self.warnings.push(format!(
-                    "no --listen-{name}-urls is https: certificates are there and not used{unless}"
+                    "no --listen-{name}-urls is https: the certificates are not used{unless}"
                 ));
             }
             let has_files = identity.is_some()
-                || draft.makes_own
+                || draft.is_self_signed
                 || !draft.client_cert_file.is_empty()
                 || !draft.trusted_ca_file.is_empty();
             let mut peers = self.initial_cluster.values().flatten().chain(&self.join_urls);
@@ -167,8 +167,8 @@ impl Draft {
         if let Some(plain) = urls.iter().find(|url| !is_secure(url)) {
             self.warnings.push(format!("{plain} is served without TLS, and without certificates"));
         }
-        let makes_own = draft.makes_own && identity.is_none();
-        if identity.is_none() && !makes_own {
+        let is_self_signed = draft.is_self_signed && identity.is_none();
+        if identity.is_none() && !is_self_signed {
             if self.listen_metrics_urls.contains(url) {
                 return Err(format!(
                     "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url {url}"
@@ -180,12 +180,13 @@ impl Draft {
         }
         if draft.requires_client_cert && draft.trusted_ca_file.is_empty() {
             return Err(format!(
-                "--{prefix}client-cert-auth needs --{prefix}trusted-ca-file: whose certificates are good?"
+                "--{prefix}client-cert-auth needs --{prefix}trusted-ca-file to verify certificates"
             ));
         }
         let client_identity = draft.client_identity();
-        let checks_address = port == Port::Peer && !makes_own && !draft.skips_address;
-        // Members show one certificate in both directions unless they are told otherwise (CVE-2021-37219).
+        let checks_address = port == Port::Peer && !is_self_signed && !draft.skips_address;
+        // By default a member presents the same certificate as client and as server
+        // (CVE-2021-37219).
         let names_callers = !draft.allowed_cns.is_empty() || !draft.allowed_hostnames.is_empty();
         let requires_server_cert = checks_address && client_identity.is_none() && !names_callers;
         let config = TlsConfig {
@@ -193,36 +194,36 @@ impl Draft {
             client_identity,
             trusted_ca_file: file(&draft.trusted_ca_file),
             crl_file: file(&draft.crl_file),
-            // As in etcd: who names an authority wants its certificates.
+            // As in etcd, a trusted CA implies that clients need a certificate.
             requires_client_cert: draft.requires_client_cert || !draft.trusted_ca_file.is_empty(),
             allowed_cns: draft.allowed_cns.clone(),
             allowed_hostnames: draft.allowed_hostnames.clone(),
             checks_address,
             requires_server_cert,
-            trusts_any_server: makes_own,
+            trusts_any_server: is_self_signed,
             policy: self.tls_policy.clone(),
             ..TlsConfig::default()
         };
-        let makes = makes_own.then(|| SelfSigned {
+        let self_signed = is_self_signed.then(|| SelfSigned {
             directory: data_dir.join("fixtures").join(name),
             hosts: urls.iter().map(|url| host_of(url).to_owned()).collect(),
             validity: Duration::from_hours(24 * 365 * u64::from(self.self_signed_years)),
         });
-        Ok(Some(TlsPlan { config, qkd: None, makes, is_optional: false }))
+        Ok(Some(TlsPlan { config, qkd: None, self_signed, is_optional: false }))
     }
 
-    /// For a member that listens for peers in the clear, and dials those that have `https` URLs.
+    /// The plan of a member that listens for peers without TLS, and dials peers with `https` URLs.
     fn dialling_plan(&self, identity: Option<CertificateFiles>, is_optional: bool) -> TlsPlan {
         let draft = &self.peer_tls;
         let config = TlsConfig {
-            trusts_any_server: draft.makes_own && identity.is_none(),
+            trusts_any_server: draft.is_self_signed && identity.is_none(),
             client_identity: draft.client_identity().or(identity),
             trusted_ca_file: file(&draft.trusted_ca_file),
             crl_file: file(&draft.crl_file),
             policy: self.tls_policy.clone(),
             ..TlsConfig::default()
         };
-        TlsPlan { config, qkd: None, makes: None, is_optional }
+        TlsPlan { config, qkd: None, self_signed: None, is_optional }
     }
 }
 

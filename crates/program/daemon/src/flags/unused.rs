@@ -1,7 +1,7 @@
-//! Settings that are given and do not count: misspelt, misplaced, or overridden from another source.
+//! Settings that are given but ignored: misspelt, misplaced, or overridden by another source.
 //!
 //! Most get a warning. The start is refused if the operator would otherwise rely on a restriction
-//! that is not in force, or found another cluster than the intended one.
+//! that is not in force, or bootstrap the wrong cluster.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ const ACCESS: &[&str] = &[
     "trusted-ca-file",
     "trusted-root-file",
 ];
-/// Keys of the configuration file that restrict access and are no flags.
+/// Configuration file keys that restrict access and are not flags.
 const ACCESS_KEYS: &[&str] = &[
     "allowed-cn",
     "allowed-hostname",
@@ -61,7 +61,7 @@ const CLUSTER: &[&str] = &[
 /// A shorter name is too often one letter away from an unrelated word.
 const MISSPELT_CHARS_MIN: usize = 8;
 
-/// What is lost with a setting.
+/// The consequence of ignoring a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Loss {
     /// Worth a warning.
@@ -73,7 +73,7 @@ pub(super) enum Loss {
 }
 
 impl Loss {
-    /// When `flag` is given as `value`, and `in_force` (or its default) counts instead.
+    /// The loss when `flag` is given as `value`, but `in_force` (or the default) applies.
     pub(super) fn of_value(flag: &str, value: &str, in_force: Option<&str>) -> Self {
         let default = table::find(flag).map_or("", |flag| flag.default.trim_matches('\''));
         let says_nothing_new =
@@ -81,7 +81,8 @@ impl Loss {
         if says_nothing_new { Self::Harmless } else { Self::by(|name| name == flag) }
     }
 
-    /// When `wrong` is no setting: by the setting that it spells in another style, or with one typo.
+    /// The loss for the unknown name `wrong`: that of the setting that it spells in another style,
+    /// or with one typo.
     pub(super) fn of_name(wrong: &str) -> Self {
         let letters = |name: &str| -> String {
             name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
@@ -108,7 +109,7 @@ impl Loss {
     }
 }
 
-/// Whether two values differ at most in the spelling of a truth value or the order of a list.
+/// Whether two values differ at most in the spelling of a boolean or the order of a list.
 fn means_the_same(one: &str, other: &str) -> bool {
     fn items(list: &str) -> BTreeSet<&str> {
         list.split(',').map(str::trim).collect()
@@ -120,10 +121,10 @@ fn means_the_same(one: &str, other: &str) -> bool {
 }
 
 impl Draft {
-    /// Reports a setting that does not count; `text` says which and why.
+    /// Reports an ignored setting; `text` names it and gives the reason.
     ///
     /// # Errors
-    /// It restricts access.
+    /// The setting restricts access.
     pub(super) fn unused(&mut self, loss: Loss, text: String) -> Result<(), String> {
         match loss {
             Loss::Harmless => self.warnings.push(text),

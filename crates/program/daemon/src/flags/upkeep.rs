@@ -1,4 +1,4 @@
-//! Settings for watching a member and keeping it in order while they are collected, and etcd's feature gates.
+//! Draft settings for monitoring and maintenance, and etcd's feature gates.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::settings::Draft;
 pub(super) const INITIAL_CHECK: &str = "InitialCorruptCheck";
 pub(super) const COMPACTION_CHECK: &str = "CompactHashCheck";
 
-/// Each gate of etcd 3.7: its name, its stage, whether it is on here, and why it can't be switched, if it can't.
+/// The gates of etcd 3.7: name, stage, whether it is enabled here, and the reason if it is fixed.
 const GATES: [(&str, &str, bool, Option<&str>); 9] = [
     (INITIAL_CHECK, "ALPHA", false, None),
     (COMPACTION_CHECK, "ALPHA", false, None),
@@ -20,11 +20,11 @@ const GATES: [(&str, &str, bool, Option<&str>); 9] = [
     ("StopGRPCServiceOnDefrag", "ALPHA", false, Some("a member serves while it defragments")),
     ("SetMemberLocalAddr", "ALPHA", false, Some("the system chooses the address to dial from")),
     ("PriorityRequest", "ALPHA", false, Some("clients take turns; expiries never wait for them")),
-    ("FastLeaseKeepAlive", "BETA", false, Some("a renewal is confirmed as a linearizable read is")),
+    ("FastLeaseKeepAlive", "BETA", false, Some("renewals are confirmed like linearizable reads")),
     ("TxnModeWriteWithSharedBuffer", "BETA", false, Some("the storage has no such buffer")),
 ];
 
-/// What was given so far.
+/// The values parsed so far.
 #[derive(Debug)]
 pub(super) struct UpkeepDraft {
     pub(super) reporting: Reporting,
@@ -77,7 +77,7 @@ impl UpkeepDraft {
 }
 
 impl Draft {
-    /// Switches a feature gate, or all of a stage.
+    /// Sets a feature gate, or all gates of a stage.
     pub(super) fn switch_gate(&mut self, gate: &str, is_on: bool) -> Result<(), ValueError> {
         let mut is_known = false;
         for (feature, (name, stage, _, fixed)) in

@@ -1,4 +1,4 @@
-//! The subsystem "certificates": expiry and failed reloads, for every port with TLS.
+//! The `certificates` health check: expiry and failed reloads, for every port with TLS.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,8 +15,8 @@ use quorate_etcd_api::{examination::wall_clock_ms, metrics::Metrics};
 use quorate_rpc::metrics::MetricsPage;
 use quorate_tls::{DatedItem, DatedKind, Tls, TlsFileReport};
 
-/// The longest warning before an expiry. A short-lived certificate is reported in the last fifth
-/// of its life, after the usual tools have renewed it.
+/// The longest advance warning of an expiry. A short-lived certificate is reported only in the last
+/// fifth of its life, by which time the usual tools have renewed it.
 const EXPIRY_WARNING_SECONDS: i64 = 30 * 86_400;
 
 /// Each use of TLS, by its label.
@@ -55,7 +55,8 @@ fn findings(files: &TlsFileReport, now: i64) -> Vec<HealthFinding> {
         Some(match item.kind {
             DatedKind::Revocations if is_renewed => return None,
             DatedKind::Trusted if is_renewed => HealthFinding { severity: Note, ..finding },
-            // Whether any peer or client still depends on this one of several is not known.
+            // There are several CAs, and it is unknown whether a peer or client still uses this
+            // one.
             DatedKind::Trusted if files.items.iter().any(is_fine) => {
                 HealthFinding { severity: Warning, ..finding }
             }
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_judged_by_their_dates() {
+    fn certificate_findings_follow_their_dates() {
         use DatedKind::{Revocations, Shown, Trusted};
         assert!(found(&[(Shown, "a", -300, 31), (Shown, "short", -2, 1)]).is_empty());
         assert_eq!(found(&[(Shown, "a", -300, 29)]), ["warning certificate-expiring"]);

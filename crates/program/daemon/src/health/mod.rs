@@ -1,4 +1,4 @@
-//! The subsystems that every server process has, and the thread that logs all findings.
+//! The health checks that every server process has, and the thread that logs all findings.
 
 mod certificates;
 
@@ -21,7 +21,7 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_server::ServerConfig;
 
-/// The time between two examinations for the log.
+/// The interval between health checks for the log.
 const EXAMINE_EVERY: Duration = Duration::from_secs(1);
 /// The time between two comparisons with the peers' clocks.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ pub(crate) struct HealthThread {
     _running: mpsc::Sender<()>,
 }
 
-/// Registers the subsystems that need no member, and logs findings as they appear and clear.
+/// Registers the checks that need no running member, and logs findings as they appear and clear.
 pub(crate) fn watch(metrics: &Arc<Metrics>, config: &ServerConfig) -> anyhow::Result<HealthThread> {
     metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());
     crate::quantum::watch(metrics, config);
@@ -49,7 +49,7 @@ pub(crate) fn watch(metrics: &Arc<Metrics>, config: &ServerConfig) -> anyhow::Re
         let mut jumps = jumps.lock();
         jumps.observe(began.elapsed().as_millis().try_into().unwrap_or(0), wall_clock_ms())
     };
-    // The first reading is the one that later ones are held against.
+    // The first reading is the baseline for later ones.
     jump();
     metrics.subsystems.register(BackgroundTask::new("clock", move |it| it.check("clocks", jump())));
     let (metrics, mut changes) = (Arc::clone(metrics), FindingChanges::default());

@@ -1,4 +1,4 @@
-//! `quorate qkd figures`: the simulation beside what theory says of it.
+//! `quorate qkd figures`: compares the simulation with theory.
 
 use anyhow::Result;
 use quorate_cli_common::output;
@@ -7,9 +7,10 @@ use quorate_qkd::bb84::{Bb84Link, OpticalChannel, binary_entropy, error_rate_of_
 
 use super::RUN_BITS;
 
-/// So many sifted bits that the sample of a run with 10 % errors stays below the 11 % that abort.
+/// Enough sifted bits that the sampled error rate of a 10 % run stays below the abort limit of 11
+/// %.
 const EFFICIENCY_RUN_BITS: usize = 1 << 18;
-/// Each halves the range of error rates in which the key ends.
+/// The bisection steps in the search for the highest error rate that yields a key.
 const SEARCH_STEPS: u8 = 8;
 
 pub(super) fn print(bits: usize, runs: u16, seed: u64) -> Result<()> {

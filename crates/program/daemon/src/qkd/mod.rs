@@ -1,4 +1,4 @@
-//! `quorate qkd`: asks a key manager, or simulates one.
+//! `quorate qkd`: queries or simulates a key manager.
 
 mod figures;
 
@@ -18,7 +18,7 @@ use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 /// The sifted bits of each run of the served link.
 const RUN_BITS: usize = 1 << 16;
 
-/// Ask a key manager for quantum key distribution, or run a SIMULATED one
+/// Query a quantum key distribution (QKD) key manager, or run a SIMULATED one
 #[derive(Debug, Parser)]
 #[command(name = "quorate qkd")]
 struct Arguments {
@@ -32,7 +32,7 @@ enum Verb {
     Simulate(Simulate),
     /// Print a key manager's status for one peer, as JSON
     Status {
-        /// The key manager
+        /// URL of the key manager
         #[arg(long, value_name = "URL")]
         kme_url: KmeUrl,
         /// The peer's SAE id
@@ -42,13 +42,13 @@ enum Verb {
     },
     /// Compare the SIMULATED link with theory: error rates, Cascade's efficiency and key rates
     Figures {
-        /// The sifted bits of each run that looks for the end of the key rate
+        /// Sifted bits per run in the search for the highest error rate that yields a key
         #[arg(long, default_value_t = 1 << 21)]
         bits: usize,
-        /// The runs with an eavesdropper
+        /// Number of runs with an eavesdropper
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
         runs: u16,
-        /// Determines all runs
+        /// Random seed of all runs
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
@@ -56,7 +56,7 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct Simulate {
-    /// Where it listens
+    /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:2390", value_name = "IP:PORT")]
     listen: SocketAddr,
     #[command(flatten)]
@@ -64,16 +64,16 @@ struct Simulate {
     /// Loss of fibre and detectors, in decibels
     #[arg(long, default_value_t = 10.0)]
     loss_db: f64,
-    /// The probability that a detector fires without a photon, for each pulse
+    /// Probability per pulse that a detector fires without a photon
     #[arg(long, default_value_t = 1e-6)]
     dark_count: f64,
-    /// The probability that a photon reaches the wrong detector
+    /// Probability that a photon reaches the wrong detector
     #[arg(long, default_value_t = 0.015)]
     misalignment: f64,
-    /// The share of photons that an eavesdropper intercepts and resends, from 0 to 1
+    /// Fraction of photons that an eavesdropper intercepts and resends, from 0 to 1
     #[arg(long, default_value_t = 0.0)]
     eavesdrop: f64,
-    /// Determines all keys; random without it
+    /// Random seed of all keys; by default a random one
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -81,13 +81,13 @@ struct Simulate {
 #[derive(Debug, Args)]
 #[allow(clippy::struct_field_names, reason = "they are the names of flags")]
 struct Files {
-    /// The certificate that is shown; a caller's common name is its SAE id
+    /// TLS certificate to present; a client's common name is its SAE id
     #[arg(long, value_name = "FILE")]
     cert_file: PathBuf,
-    /// Its private key
+    /// Private key of --cert-file
     #[arg(long, value_name = "FILE")]
     key_file: PathBuf,
-    /// The authority of the other side's certificate
+    /// CA that verifies the other side's certificate
     #[arg(long, value_name = "FILE")]
     trusted_ca_file: PathBuf,
 }
@@ -112,7 +112,7 @@ pub fn grammar() -> clap::Command {
 /// Runs one verb.
 ///
 /// # Errors
-/// Wrong arguments; a file or an address cannot be used; the key manager refuses.
+/// The arguments are invalid, a file or address is unusable, or the key manager refuses.
 pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let verb = match Arguments::try_parse_from([vec!["quorate qkd".into()], arguments].concat()) {
         Ok(arguments) => arguments.verb,

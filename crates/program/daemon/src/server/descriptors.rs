@@ -1,13 +1,14 @@
-//! How many descriptors the process may have, and so how many clients.
+//! The limit on file descriptors, and the resulting limit on client connections.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Descriptors for everything but clients: peers, files, pipes. Source: etcd `server/embed/serve.go`,
-/// `reservedInternalFDNum`.
+/// Descriptors for everything but clients: peers, files, pipes. Source: etcd
+/// `server/embed/serve.go`, `reservedInternalFDNum`.
 const RESERVED: u64 = 150;
 
-/// Takes as many descriptors as the system allows this process, as Go's programs do, and tells how many clients they are
-/// enough for: `wanted` at most. The others wait in the system's queue; a member must not lose its files to them.
+/// Raises the descriptor limit to the hard limit, as Go programs do, and returns how many client
+/// connections it allows, at most `wanted`. Further clients wait in the listen backlog, so that
+/// they cannot use up the descriptors for the member's files.
 pub(super) fn connections_max(wanted: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -21,12 +22,12 @@ pub(super) fn connections_max(wanted: usize) -> usize {
     enough_for(allowed, wanted)
 }
 
-/// `None` allowed is no limit.
+/// An `allowed` of `None` means no limit.
 fn enough_for(allowed: Option<u64>, wanted: usize) -> usize {
     let left = allowed.map_or(usize::MAX, |allowed| {
         usize::try_from(allowed.saturating_sub(RESERVED)).unwrap_or(usize::MAX)
     });
-    // One client at least: a member that serves nobody is no use.
+    // Always allow at least one client.
     left.clamp(1, wanted.max(1))
 }
 

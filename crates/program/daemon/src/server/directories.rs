@@ -1,4 +1,4 @@
-//! The subsystem "directories": a store that stays closed, and the data that is set aside.
+//! The `directories` subsystem: reports a store that stays closed, and data that is set aside.
 //!
 //! | In the member's directory | Kept until |
 //! |---|---|
@@ -35,9 +35,9 @@ const REPLACED_FILES: &str = "replaced-files";
 const RETIRED_STORE: &str = "store.retired-";
 /// The folders that a successor's first start empties.
 const REPLACED_FOLDERS: [&str; 2] = ["wal", "state"];
-/// How often the directory is looked at.
+/// The interval between scans of the directory.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long a successor that gets no vote serves before the replaced files go.
+/// The time that a successor serves as a learner before the replaced files are deleted.
 const LEARNER_TRIAL: Duration = Duration::from_mins(1);
 
 const STORE_CLOSED: &str = "The store stays closed, and the finding or the exit names the remedy.";
@@ -51,7 +51,7 @@ const FILES: &[OwnedFile] = &[
     OwnedFile { path: "peers", when_damaged: "It is written anew from the member list." },
 ];
 
-/// What is known of one process's directory.
+/// The known state of one process's directory.
 #[derive(Debug, Default)]
 pub(super) struct Directories {
     dir: PathBuf,
@@ -73,12 +73,12 @@ impl Directories {
         this
     }
 
-    /// Reports why the store is closed, or that it is no longer. Returns whether that is news.
+    /// Sets or clears the reason why the store is closed. Returns whether it has changed.
     pub(super) fn report_store(&self, finding: Option<HealthFinding>) -> bool {
         let mut known = self.closed_store.lock();
-        let is_news = *known != finding;
+        let is_change = *known != finding;
         *known = finding;
-        is_news
+        is_change
     }
 
     /// Reports that a missing store is given up. A volume that was not mounted looks the same.
@@ -96,7 +96,7 @@ impl Directories {
                 if handle.serves() && self.aside.lock().contains_key(&replaced) {
                     let served = serves_since.get_or_insert_with(Instant::now).elapsed();
                     if !handle.status().is_learner || served >= LEARNER_TRIAL {
-                        // What stays behind stays a finding.
+                        // Files that cannot be deleted are still reported as a finding.
                         _ = fs::remove_dir_all(&replaced);
                     }
                 }
@@ -165,7 +165,7 @@ impl Subsystem for Directories {
         report.check("directories", aside.iter().map(|(path, bytes)| Self::finding(path, *bytes)));
     }
 
-    /// The groups whose files are here answer for them.
+    /// The subsystems that own the files make this check.
     fn check_member_loss(&self, _: u64) -> Result<(), UnsafeStep> {
         Ok(())
     }
@@ -188,8 +188,8 @@ impl Subsystem for Directories {
     }
 }
 
-/// Arranges the data directory `top`. Deleting etcd's two folders wipes a member, which supersedes
-/// all its files. With `keeps_store`, for a member that joins, the store comes back from there.
+/// Prepares the data directory `top`. Deleting etcd's two folders wipes a member, and supersedes
+/// all its files. With `keeps_store`, for a joining member, the superseded store is moved back.
 pub(super) fn arrange(top: &Path, keeps_store: bool) -> anyhow::Result<PathBuf> {
     let before = superseded_stores(top);
     let home = member_dir::arrange(top)?;
@@ -197,7 +197,7 @@ pub(super) fn arrange(top: &Path, keeps_store: bool) -> anyhow::Result<PathBuf> 
     if let Some(store) = wiped.filter(|_| keeps_store) {
         let moved = fs::rename(&store, home.join(STORE_DIR)).and_then(|()| RealVfs.sync_dir(&home));
         if let Err(error) = moved {
-            tracing::warn!(%error, path = %store.display(), "the former member's store stays aside");
+            tracing::warn!(%error, path = %store.display(), "can't move the former member's store back");
         }
     }
     Ok(home)
@@ -216,9 +216,9 @@ fn entries(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     all.filter(|it| it.file_name().to_str().is_some_and(&is_wanted)).map(|it| it.path()).collect()
 }
 
-/// Keeps the files of the member in `dir`, which is about to go to its successor. They get second
-/// names, so the directory is whole at every moment. There is one such folder: an earlier one stays,
-/// since it holds more than a successor that never caught up.
+/// Preserves the files of the member in `dir` before its successor takes over. They are
+/// hard-linked, so the directory is complete at every moment. An existing copy is kept instead,
+/// since it holds more than the files of a successor that never caught up.
 pub(super) fn keep_replaced_files(dir: &Path) {
     let bytes = REPLACED_FOLDERS.iter().map(|folder| bytes_in(&dir.join(folder))).sum();
     let kept = dir.join(REPLACED_FILES);
@@ -247,7 +247,7 @@ fn link_files(dir: &Path, kept: &Path) -> io::Result<()> {
             let names = if from.is_dir() { RealVfs.list(&from)? } else { Vec::new() };
             for name in names.iter().filter(|it| *it != "LOCK" && from.join(it).is_file()) {
                 let (from, to) = (from.join(name), to.join(name));
-                // The folder may be a volume of its own.
+                // The folder may be a separate volume.
                 fs::hard_link(&from, &to).or_else(|_| copy(&from, &to))?;
             }
             RealVfs.sync_dir(&to)?;

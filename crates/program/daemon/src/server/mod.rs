@@ -3,11 +3,11 @@
 //! | Thread | Owns | Waits for |
 //! |---|---|---|
 //! | `raft` | the node, the log | peers, clients, the disk, time |
-//! | `raft-standby` | the node, while the disk takes long | the same |
+//! | `raft-standby` | the node, during a slow disk write | the same |
 //! | `apply` | the state machine | committed entries |
 //! | `client-N` | connections of clients | requests, answers |
 //! | `peer-*` | connections of members | messages |
-//! | `tasks` | the clock's work of a leader | time |
+//! | `tasks` | the leader's timers | time |
 //! | `tikv`, `store*` | with `--tikv`: placement's and TiKV's timers; the store | time; peers, clients, the disk |
 //! | `accountant` | in accountable mode: the signing key, the journal | votes, statements, time, the disk |
 //! | `names` | the log's names of members | time, the disk |
@@ -18,7 +18,7 @@
 //! | `backups` | backups on a schedule | time, the disk |
 //! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
 //! | `traces` | the connection to a collector | time, the collector |
-//! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one job beside | the disk, locks |
+//! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one background job | the disk, locks |
 
 pub(crate) mod accountable;
 mod backups;
@@ -90,23 +90,23 @@ use crate::{
     traces::{ExportOptions, Traces},
 };
 
-/// A step of stopping that takes longer hangs: a disk does not answer.
+/// A shutdown step that takes longer is considered hung on its disk.
 const STOP_STEP_MAX: Duration = Duration::from_secs(30);
 
-/// What the process hears of.
+/// An event for the main thread.
 #[derive(Debug)]
-enum News {
-    /// SIGUSR1 keeps a flight recording, the others end the server.
+enum ProcessEvent {
+    /// SIGUSR1 saves a flight recording; the other signals stop the server.
     Signal(i32),
-    /// It can't go on.
+    /// A thread has failed, and the server must stop.
     Failed(anyhow::Error),
 }
 
-/// Runs a server until it is told to stop by SIGTERM or SIGINT. SIGUSR1 keeps a flight recording.
-/// With `join_urls` it is a store that is not a member.
+/// Runs a server until SIGTERM or SIGINT. SIGUSR1 saves a flight recording. With `join_urls`, it
+/// runs a store that is not a member.
 ///
 /// # Errors
-/// What kept it from starting, or what stopped it: the message names file, offset or value.
+/// The server cannot start, or fails. The message names the file, offset or value.
 pub(crate) fn run(
     config: &ServerConfig,
     join_urls: &[String],
@@ -122,8 +122,8 @@ pub(crate) fn run(
         data_dir.display()
     );
     bft::refuse_directory(data_dir)?;
-    tell_settings(config);
-    let (sender, news) = mpsc::channel();
+    log_settings(config);
+    let (sender, events) = mpsc::channel();
     listen_for_signals(sender.clone())?;
     let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
     let client_tls = open(&tls.client).context("set up TLS for clients")?;
@@ -131,11 +131,11 @@ pub(crate) fn run(
     let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
     if !join_urls.is_empty() {
         warn_if_open_to_others(data_dir);
-        return tikv::joined::run(config, join_urls, &sender, &news);
+        return tikv::joined::run(config, join_urls, &sender, &events);
     }
     ensure!(
         !data_dir.join(JOINED_STORE_DIR).exists(),
-        "{} holds a store that is not a member: start it with --tikv-join, or take another --data-dir",
+        "{} holds a store that is not a member: start it with --tikv-join, or use another --data-dir",
         data_dir.display()
     );
     etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
@@ -143,17 +143,17 @@ pub(crate) fn run(
     let home = directories::arrange(data_dir, config.joins && config.tikv.is_enabled)?;
     let config = &ServerConfig { data_dir: home, ..config.clone() };
     tikv::check_directory(config)?;
-    let Ok(known_damage) = replace::make_up_for_noted(config, &news) else { return Ok(()) };
+    let Ok(known_damage) = replace::resume_replacement(config, &events) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, keys, console, export, &sender) {
         Err(damage) if config.replaces_damaged && is_damage(&damage) => {
-            if let Err(error) = replace::replace(config, &format!("{damage:#}"), &news) {
+            if let Err(error) = replace::replace(config, &format!("{damage:#}"), &events) {
                 if error.is::<replace::Interrupted>() {
                     return Ok(());
                 }
                 return Err(damage.context(format!("this member can't be replaced: {error:#}")));
             }
-            // What the old member's files lacked is nothing to the new one.
+            // The old member's damage does not affect the new one.
             Server::begin(
                 &ServerConfig { known_damage: None, ..config.clone() },
                 keys,
@@ -165,26 +165,26 @@ pub(crate) fn run(
         begun => begun?,
     };
     loop {
-        match news.recv().context("every thread has ended")? {
-            News::Signal(SIGUSR1) => server.handle.keep_recording(),
-            News::Signal(signal) => {
+        match events.recv().context("every thread has ended")? {
+            ProcessEvent::Signal(SIGUSR1) => server.handle.keep_recording(),
+            ProcessEvent::Signal(signal) => {
                 tracing::info!(signal, "stopping");
                 return shutdown::within(STOP_STEP_MAX, move |step| server.stop(step));
             }
-            News::Failed(error) if error.is::<rebuild::RebuildOrdered>() => {
+            ProcessEvent::Failed(error) if error.is::<rebuild::RebuildOrdered>() => {
                 tracing::warn!(%error, "stopping");
                 let member = server.handle.membership().me;
                 shutdown::within(STOP_STEP_MAX, move |step| server.stop(step))?;
                 return Err(rebuild::restart(config, member));
             }
-            News::Failed(error) if error.is::<Removed>() => {
+            ProcessEvent::Failed(error) if error.is::<Removed>() => {
                 tracing::error!(%error, "stopping");
                 shutdown::within(STOP_STEP_MAX, move |step| server.stop(step))?;
                 let was_replaced = replace::was_replaced(config)?;
-                ensure!(!was_replaced, "it was replaced: the next start goes on as the new member");
+                ensure!(!was_replaced, "it was replaced: the next start runs as the new member");
                 return Ok(());
             }
-            News::Failed(error) => {
+            ProcessEvent::Failed(error) => {
                 if is_damage(&error) {
                     replace::note_end(config, server.handle.membership().me, &error);
                 }
@@ -218,17 +218,17 @@ impl Server {
         keys: Option<&AccountKeys>,
         console: Option<&[SettingInForce]>,
         export: &ExportOptions,
-        exit: &mpsc::Sender<News>,
+        exit: &mpsc::Sender<ProcessEvent>,
     ) -> anyhow::Result<Self> {
         let config = &space::fit_keys(config);
         let identity = if config.joins { join::identity(config)? } else { identity(config)? };
-        // After the first start the directory says who this is, whatever the flags do.
+        // After the first start, the directory determines the identity, regardless of the flags.
         let kept = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &config.data_dir);
         logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
         try_addresses(config)?;
         keys.map_or(Ok(()), |_| accountable::verify_journal(&config.data_dir))?;
         let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
-        tell_breakable(config, &metrics);
+        warn_if_breakable(config, &metrics);
         metrics.build.feed([&config.build], |gauge| gauge.set(1));
         *metrics.evidence.lock() = config.reporting.evidence;
         let findings = health::watch(&metrics, config)?;
@@ -271,9 +271,10 @@ impl Server {
         }
         let sampled = console.clone();
         let tasks_stop = Arc::new(AtomicBool::new(false));
-        let (stop, counted) = (Arc::clone(&tasks_stop), (Arc::clone(&peers), Arc::clone(&metrics)));
+        let stop = Arc::clone(&tasks_stop);
+        let (sockets, counters) = (Arc::clone(&peers), Arc::clone(&metrics));
         let tasks = spawn(exit, "tasks", move || {
-            drive_tasks(tasks, &stop, &counted, sampled.as_deref())
+            drive_tasks(tasks, &stop, &sockets, &counters, sampled.as_deref())
                 .map_or(Ok(()), |removed| Err(removed.into()))
         })?;
         let hints = peer_hints::PeerHints::open(Arc::clone(&handle.host().vfs), &config.data_dir);
@@ -296,7 +297,8 @@ impl Server {
             config,
             &handle,
             metrics,
-            (console, adviser.clone()),
+            console,
+            adviser.clone(),
             traces.as_ref(),
             tikv.as_ref(),
         )?;
@@ -305,9 +307,9 @@ impl Server {
             spawn(exit, "tikv", move || driven.drive(&directories)).map(|thread| (tikv, thread))
         });
         let tikv = tikv.transpose()?;
-        // Not before clients are listened to, which may take longer.
+        // Readiness is announced only once the client listeners are open, which may be later.
         let (member, cluster) = (handle.membership().me.0, handle.membership().cluster_id);
-        handle.announce_when_ready(move || tell_ready(member, cluster));
+        handle.announce_when_ready(move || log_ready(member, cluster));
         Ok(Self {
             handle,
             front,
@@ -325,7 +327,8 @@ impl Server {
         })
     }
 
-    /// Clients first, so that what they began can end; then leadership, then the disk. Says before each step what it is to do.
+    /// Stops the clients first, so that their calls can finish; then leadership; then the disk.
+    /// Calls `step` with a description before each step.
     fn stop(self, step: &dyn Fn(&'static str)) {
         drop((self.followers, self.health));
         step("answer the clients' open calls");
@@ -338,7 +341,7 @@ impl Server {
             thread.join().is_ok()
         });
         self.tasks_stop.store(true, Relaxed);
-        step("hand leadership over and end the log");
+        step("transfer leadership and close the log");
         self.handle.stop_raft();
         clean &= self.raft.into_iter().all(|thread| thread.join().is_ok());
         clean &= self.accounting.is_none_or(|(accounting, thread)| {
@@ -356,7 +359,7 @@ impl Server {
     }
 }
 
-fn tell_settings(config: &ServerConfig) {
+fn log_settings(config: &ServerConfig) {
     let auto_compaction = match config.auto_compaction {
         AutoCompaction::Off => "off".to_owned(),
         AutoCompaction::Periodic(kept) => format!("keeps {kept:?}"),
@@ -381,13 +384,13 @@ fn tell_settings(config: &ServerConfig) {
     );
 }
 
-fn tell_ready(member: u64, cluster: u64) {
+fn log_ready(member: u64, cluster: u64) {
     let (member, cluster) = (format!("{member:x}"), format!("{cluster:x}"));
     tracing::info!(member, cluster, "ready to serve client requests");
     sd_notify::ready();
 }
 
-/// A first start makes the directory its member's for good, with the addresses that are configured. So they are tried before.
+/// Test-binds the configured addresses, because a first start stores them permanently.
 fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
     if config.data_dir.join("identity").exists() {
         return Ok(());
@@ -402,9 +405,9 @@ fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
     .context("listen for clients")
 }
 
-/// Nobody may take this build for one that keeps its promises.
+/// Warns that this build has injected bugs, so that it is not mistaken for a normal one.
 #[cfg(feature = "mutants")]
-fn tell_breakable(config: &ServerConfig, metrics: &Metrics) {
+fn warn_if_breakable(config: &ServerConfig, metrics: &Metrics) {
     metrics.breakable.set(1);
     let quorate_etcd_server::Breaks {
         stale_reads, vote_not_persisted, power_cut, no_fsync, ..
@@ -418,11 +421,11 @@ fn tell_breakable(config: &ServerConfig, metrics: &Metrics) {
     );
 }
 
-/// This build keeps its promises.
+/// A normal build has no injected bugs.
 #[cfg(not(feature = "mutants"))]
-fn tell_breakable(_: &ServerConfig, _: &Metrics) {}
+fn warn_if_breakable(_: &ServerConfig, _: &Metrics) {}
 
-/// What the server makes is for its own user alone; a directory that was there before may not be.
+/// Warns if other users can access `dir`. The server creates it private, but it may have existed.
 fn warn_if_open_to_others(dir: &Path) {
     let mode = std::fs::metadata(dir).map_or(0, |found| found.permissions().mode() & 0o777);
     if mode & 0o077 != 0 {
@@ -448,17 +451,18 @@ fn drive_apply(mut apply: ApplyLoop) -> anyhow::Result<()> {
     }
 }
 
-/// Until it is to stop, or the member was removed.
+/// Runs the timers until `stop` is set or the member is removed.
 fn drive_tasks(
     mut tasks: LeaderTasks,
     stop: &AtomicBool,
-    counted: &(Arc<PeerSockets>, Arc<Metrics>),
+    sockets: &PeerSockets,
+    metrics: &Metrics,
     console: Option<&Console>,
 ) -> Option<Removed> {
     let mut counts = PeerCounts::default();
     while !stop.load(Relaxed) {
         thread::park_timeout(TICK);
-        counted.0.count(&mut counts, &counted.1);
+        sockets.count(&mut counts, metrics);
         tasks.tick();
         if let Some(console) = console {
             console.tick();
@@ -474,7 +478,8 @@ fn open_front(
     config: &ServerConfig,
     handle: &Handle,
     metrics: Arc<Metrics>,
-    (console, adviser): (Option<Arc<Console>>, Option<Arc<MemberAdviser>>),
+    console: Option<Arc<Console>>,
+    adviser: Option<Arc<MemberAdviser>>,
     traces: Option<&Traces>,
     tikv: Option<&Tikv>,
 ) -> anyhow::Result<Running> {
@@ -509,14 +514,14 @@ fn open_front(
     serve_config.services.push(sites);
     let running = quorate_etcd_server::serve_clients(handle.clone(), &serve_config)
         .context("listen for clients")?;
-    demo::tell_parent();
+    demo::notify_parent();
     for address in &config.listen_client {
         tracing::info!(%address, "serving client traffic");
     }
     Ok(running)
 }
 
-/// What the front door is told.
+/// The settings of the client API.
 fn settings(
     config: &ServerConfig,
     console: Option<Arc<Console>>,
@@ -547,7 +552,7 @@ fn settings(
 
 /// Runs `work` on a thread of its own; its error or panic ends the server.
 fn spawn(
-    exit: &mpsc::Sender<News>,
+    exit: &mpsc::Sender<ProcessEvent>,
     name: &'static str,
     work: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
 ) -> anyhow::Result<JoinHandle<()>> {
@@ -556,18 +561,18 @@ fn spawn(
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
         let outcome = outcome.unwrap_or_else(|_| Err(anyhow::anyhow!("thread {name} panicked")));
         if let Err(error) = outcome {
-            // Nobody listens any more: it ends already.
-            let _ = exit.send(News::Failed(error));
+            // The receiver is gone only if the process is already exiting.
+            let _ = exit.send(ProcessEvent::Failed(error));
         }
     };
     thread::Builder::new().name(name.into()).spawn(guarded).context("start a thread")
 }
 
-fn listen_for_signals(exit: mpsc::Sender<News>) -> anyhow::Result<()> {
+fn listen_for_signals(exit: mpsc::Sender<ProcessEvent>) -> anyhow::Result<()> {
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGUSR1]).context("listen for signals")?;
     let wait = move || {
         for signal in signals.forever() {
-            if exit.send(News::Signal(signal)).is_err() {
+            if exit.send(ProcessEvent::Signal(signal)).is_err() {
                 return;
             }
         }
@@ -576,7 +581,7 @@ fn listen_for_signals(exit: mpsc::Sender<News>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A number that nobody can guess, from the system's source.
+/// An unpredictable number, seeded by the system.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }

@@ -1,7 +1,7 @@
 //! A rebuild that the leader's recovery has ordered.
 //!
-//! The member stops, leaves the note of a damaged one, and executes its own command line again
-//! under the same process id. The new process finds the note, and has the member replaced.
+//! The member stops, writes the note of a damaged member, and re-executes its command line under
+//! the same process id. The new process finds the note, and requests a replacement.
 
 use std::{env, fmt, os::unix::process::CommandExt, process::Command, sync::mpsc};
 
@@ -9,9 +9,9 @@ use quorate_advice_runner::RebuildHook;
 use quorate_etcd_server::ServerConfig;
 use quorate_raft::NodeId;
 
-use super::{News, bootstrap::replace};
+use super::{ProcessEvent, bootstrap::replace};
 
-/// Why the member stops.
+/// The reason for the member's stop.
 #[derive(Debug)]
 pub(super) struct RebuildOrdered;
 
@@ -23,24 +23,26 @@ impl fmt::Display for RebuildOrdered {
 
 impl std::error::Error for RebuildOrdered {}
 
-/// Takes the order, unless the replacement would be refused.
-pub(super) fn hook(config: &ServerConfig, news: mpsc::Sender<News>) -> RebuildHook {
+/// The hook that accepts a rebuild order, unless the replacement would be refused.
+pub(super) fn hook(config: &ServerConfig, events: mpsc::Sender<ProcessEvent>) -> RebuildHook {
     let (is_allowed, data_dir) = (config.replaces_damaged, config.data_dir.clone());
     Box::new(move || {
         if !is_allowed {
-            return Err("its flags forbid that it is replaced".into());
+            return Err("it runs with --replace-damaged=false".into());
         }
         replace::check_disk(&data_dir).map_err(|error| error.to_string())?;
-        news.send(News::Failed(RebuildOrdered.into())).map_err(|_| "it is stopping".into())
+        events
+            .send(ProcessEvent::Failed(RebuildOrdered.into()))
+            .map_err(|_| "it is stopping".into())
     })
 }
 
-/// Starts the program anew, once the member has stopped. Returns only if that fails.
+/// Re-executes the program after the member has stopped. Returns only on failure.
 pub(super) fn restart(config: &ServerConfig, member: NodeId) -> anyhow::Error {
     replace::note_end(config, member, &RebuildOrdered.into());
     let mut arguments = env::args_os();
     let name = arguments.next().unwrap_or_default();
     let program = env::current_exe().unwrap_or_else(|_| name.clone().into());
     let error = Command::new(program).arg0(name).args(arguments).exec();
-    anyhow::Error::from(error).context("start anew for a rebuild: the next start goes on with it")
+    anyhow::Error::from(error).context("restart for a rebuild, which the next start continues")
 }

@@ -1,6 +1,6 @@
-//! Tells a service manager that the server is ready, as `Type=notify` of systemd wants it.
+//! Notifies a service manager that the server is ready, for systemd's `Type=notify`.
 //!
-//! Source: `sd_notify(3)`; etcd `server/etcdmain/etcd.go`, which says it at the same moment.
+//! Source: `sd_notify(3)`; etcd `server/etcdmain/etcd.go`, which notifies at the same moment.
 
 use std::{
     env,
@@ -15,26 +15,26 @@ use std::{
     },
 };
 
-/// Where the service manager listens.
+/// The variable with the service manager's socket.
 const VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// Says that clients are served, if a service manager asked for it.
+/// Reports readiness, if a service manager has set the variable.
 pub(super) fn ready() {
     let Some(name) = env::var_os(VARIABLE).filter(|name| !name.is_empty()) else { return };
     if let Err(error) = send(&name, b"READY=1") {
-        tracing::warn!(%error, socket = %name.display(), "the service manager could not be told");
+        tracing::warn!(%error, socket = %name.display(), "can't notify the service manager");
     }
 }
 
 fn send(name: &OsStr, message: &[u8]) -> IoResult<()> {
     let socket = UnixDatagram::unbound()?;
-    // A manager that does not read must not hold the server up.
+    // A manager that does not read must not block the server.
     socket.set_nonblocking(true)?;
     socket.send_to_addr(message, &address(name)?)?;
     Ok(())
 }
 
-/// A path, or after `@` a name in the abstract space.
+/// A path, or after `@` a name in the abstract namespace.
 fn address(name: &OsStr) -> IoResult<SocketAddr> {
     match name.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name),
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_is_told_at_a_path_and_at_an_abstract_name() {
+    fn notifies_at_a_path_and_at_an_abstract_name() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let listener = UnixDatagram::bind(&path).unwrap();

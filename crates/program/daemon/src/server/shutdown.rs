@@ -1,4 +1,4 @@
-//! The end of a server that was told to stop, also when its disk is not there for it.
+//! Graceful shutdown, with a timeout in case the disk hangs.
 
 use std::{
     sync::mpsc::{self, RecvTimeoutError},
@@ -8,30 +8,30 @@ use std::{
 
 use anyhow::{Context, bail};
 
-/// Runs `stop` on a thread of its own. It says before each of its steps what that is to do; one that takes longer than `patience` is not
-/// waited for.
+/// Runs `stop` on its own thread. It announces each step before it begins; a step that takes longer
+/// than `timeout` is abandoned.
 ///
 /// # Errors
-/// What was not done.
+/// A step timed out; the message names it.
 pub(super) fn within(
-    patience: Duration,
+    timeout: Duration,
     stop: impl FnOnce(&dyn Fn(&'static str)) + Send + 'static,
 ) -> anyhow::Result<()> {
     let (begins, steps) = mpsc::channel();
     let work = move || {
         stop(&|step| {
-            // Nobody listens any more: the process ends.
+            // The receiver is gone only if the process is exiting.
             let _ = begins.send(step);
         });
     };
     thread::Builder::new().name("stop".into()).spawn(work).context("start a thread")?;
     let mut current = "begin to stop";
     loop {
-        match steps.recv_timeout(patience) {
+        match steps.recv_timeout(timeout) {
             Ok(step) => current = step,
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
             Err(RecvTimeoutError::Timeout) => bail!(
-                "not stopped in order: it took more than {patience:?} to {current}; does the disk answer? Nothing acknowledged depends on it"
+                "unclean shutdown: it took more than {timeout:?} to {current}; does the disk answer? Nothing acknowledged depends on it"
             ),
         }
     }
@@ -41,7 +41,6 @@ pub(super) fn within(
 mod tests {
     use super::*;
 
-    /// It once waited for ever.
     #[test]
     fn a_step_that_hangs_is_named_and_not_waited_for() {
         let (_held, hangs) = mpsc::channel::<()>();

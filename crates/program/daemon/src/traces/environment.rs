@@ -1,7 +1,7 @@
-//! The `OTEL_*` variables. They count only while tracing is on, and a flag overrides its variable.
+//! The `OTEL_*` variables. They apply only while tracing is on, and a flag overrides its variable.
 //!
-//! Platforms set these variables for every process, so one that cannot be followed gives a warning
-//! and never stops the start. Warnings show no values: headers and URLs may hold credentials.
+//! Platforms set these variables for every process, so an unsupported value gives a warning and
+//! never stops the start. Warnings show no values: headers and URLs may hold credentials.
 
 use std::{collections::BTreeMap, ffi::OsString, time::Duration};
 
@@ -9,9 +9,9 @@ use percent_encoding::percent_decode_str;
 use quorate_etcd_api::trace::TraceSettings;
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
-/// How long one attempt to export may take, with its connection, unless a variable says otherwise.
+/// The default timeout of one export attempt, including the connection.
 pub(super) const EXPORT_TIME_DEFAULT: Duration = Duration::from_secs(5);
-/// The longest time that the variable may ask for.
+/// The longest timeout that the variable may set.
 pub(super) const EXPORT_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// The exporter's settings that have no flag.
@@ -51,8 +51,8 @@ impl OtelVariables {
         Self { unread: set.filter_map(text).collect(), warnings: Vec::new() }
     }
 
-    /// Fills in those `settings` for which `has_flag` denies a flag, such as
-    /// `distributed-tracing-address`. Adds a warning for each variable without an effect.
+    /// Fills in the `settings` whose flags, such as `distributed-tracing-address`, were not given
+    /// according to `has_flag`. Adds a warning for each variable that has no effect.
     pub(crate) fn apply(
         mut self,
         settings: &mut TraceSettings,
@@ -100,7 +100,7 @@ impl OtelVariables {
         (address, self.read(&headers, metadata).unwrap_or_default())
     }
 
-    /// The variable that counts for an exporter's `option`: that for traces, or the general one.
+    /// The variable that applies to an exporter `option`: the one for traces, or the general one.
     fn exporter_variable(&mut self, option: &str) -> String {
         let general = format!("OTEL_EXPORTER_OTLP_{option}");
         let specific = format!("OTEL_EXPORTER_OTLP_TRACES_{option}");
@@ -156,7 +156,7 @@ fn metadata(list: &str) -> Result<HeaderMap, &'static str> {
     };
     let mut headers = HeaderMap::new();
     for pair in pairs(list)? {
-        let (name, value) = header(pair).ok_or("one of them is no valid HTTP header")?;
+        let (name, value) = header(pair).ok_or("an entry is not a valid HTTP header")?;
         headers.try_insert(name, value).map_err(|_| "there are too many headers")?;
     }
     Ok(headers)

@@ -41,9 +41,9 @@ pub(crate) use environment::{ExportOptions, OtelVariables};
 const EXPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// The most spans in one export.
 const EXPORT_SPANS_MAX: usize = 2048;
-/// How often one batch is tried. The pauses between six attempts add up to 6.2 s.
+/// The attempts per batch. The pauses between six attempts add up to 6.2 s.
 const EXPORT_ATTEMPTS_MAX: u32 = 6;
-/// How long a server that stops waits for its last spans to leave.
+/// The time that a stopping server waits for its last spans to be exported.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The statuses after which OTLP lets a client send the same request again.
@@ -56,17 +56,17 @@ const RETRYABLE: [Code; 6] = [
     Code::DataLoss,
 ];
 
-/// The thread that exports.
+/// The exporter thread.
 pub(crate) struct Traces {
     pub(crate) tracer: Arc<Tracer>,
     /// Closed to end the thread.
     running: mpsc::Sender<()>,
-    /// Closed by the thread's end.
+    /// Closed when the thread ends.
     ended: mpsc::Receiver<()>,
 }
 
 impl Traces {
-    /// Starts it, if tracing is on. The collector need not be there.
+    /// Starts the exporter if tracing is on. The collector need not be reachable.
     pub(crate) fn begin(
         config: &ServerConfig,
         options: &ExportOptions,
@@ -110,7 +110,7 @@ impl Traces {
         Ok(Some(Self { tracer, running, ended }))
     }
 
-    /// Sends what still waits, if the collector takes it soon.
+    /// Exports the remaining spans, waiting only briefly for the collector.
     pub(crate) fn flush(self) {
         drop(self.running);
         if self.ended.recv_timeout(FLUSH_TIME_MAX) == Err(RecvTimeoutError::Timeout) {
@@ -126,9 +126,9 @@ struct Exporter {
     collector: Endpoint,
     options: ExportOptions,
     connection: Option<Grpc<Channel>>,
-    /// A batch that is to be sent again, and how often it has failed.
+    /// A batch to retry, and its number of failures.
     retry: Option<(Vec<EndedSpan>, u32)>,
-    /// Why the last batch was dropped, if it was.
+    /// The reason if the last batch was dropped.
     failure: Arc<Mutex<Option<String>>>,
 }
 
@@ -159,7 +159,7 @@ impl Exporter {
         }
     }
 
-    /// How many of the spans the collector rejected. A connection is kept only after a success.
+    /// Returns the number of rejected spans. The connection is kept only after a success.
     async fn export(&mut self, spans: &[EndedSpan]) -> anyhow::Result<u64> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,

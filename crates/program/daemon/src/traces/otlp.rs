@@ -1,6 +1,7 @@
 //! The fields of OTLP's trace messages that are sent or read here.
 //!
-//! Source: opentelemetry-proto 1.x, `trace/v1/trace.proto` and `collector/trace/v1/trace_service.proto`.
+//! Source: opentelemetry-proto 1.x, `trace/v1/trace.proto` and
+//! `collector/trace/v1/trace_service.proto`.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +21,7 @@ const KIND_INTERNAL: i32 = 1;
 const KIND_SERVER: i32 = 2;
 const STATUS_ERROR: i32 = 2;
 
-/// The codes that are the server's failure and not its caller's, by OpenTelemetry's conventions for gRPC.
+/// The codes that indicate a server error, by OpenTelemetry's conventions for gRPC.
 const SERVER_FAILURES: [Code; 6] = [
     Code::Unknown,
     Code::DeadlineExceeded,

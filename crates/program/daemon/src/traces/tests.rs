@@ -15,7 +15,7 @@ use super::{
     environment::{EXPORT_TIME_DEFAULT, EXPORT_TIME_MAX},
     *,
 };
-use crate::flags::{self, Asked, Settings};
+use crate::flags::{self, Action, Settings};
 
 /// The headers and body of each request that a collector has received.
 type Received = Arc<Mutex<Vec<(HeaderMap, Bytes)>>>;
@@ -67,7 +67,7 @@ fn exporter(collector: SocketAddr, options: ExportOptions) -> Exporter {
     }
 }
 
-/// Options under which a loaded machine causes no timeout.
+/// Options with a timeout that a loaded machine does not reach.
 fn long_timeout() -> ExportOptions {
     ExportOptions { timeout: EXPORT_TIME_MAX, ..ExportOptions::default() }
 }
@@ -93,7 +93,7 @@ fn settings(line: &str, variables: &[(&str, &str)]) -> Settings {
     let arguments = line.split_whitespace().map(Into::into).collect();
     let variables = variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
     match flags::read("etcd", arguments, variables) {
-        Ok(Asked::Serve(settings)) => *settings,
+        Ok(Action::Serve(settings)) => *settings,
         other => panic!("{line}: {other:?}"),
     }
 }

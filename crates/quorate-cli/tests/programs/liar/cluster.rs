@@ -67,7 +67,7 @@ impl Cluster {
 
     fn kill(&mut self) {
         for mut server in self.servers.drain(..) {
-            // One that has ended needs no killing.
+            // The kill fails harmlessly if the server has already exited.
             let _ = server.kill();
             let _ = server.wait();
         }
@@ -95,8 +95,8 @@ impl Cluster {
         }
     }
 
-    /// Starts the liar anew. It claims this `command_version`, answers handshakes with `verdict`,
-    /// and may tell the others that they were removed.
+    /// Restarts the liar. It claims this `command_version`, answers handshakes with `verdict`, and
+    /// may report to the others that they were removed.
     pub(super) fn connect(&mut self, command_version: u8, verdict: Admission, removes: bool) {
         self.fall_silent();
         // A process that another test is starting may hold a copy of the old listener.
@@ -191,13 +191,13 @@ impl Cluster {
         read().unwrap_or(0)
     }
 
-    /// How often a member has counted this `kind` for `peer`.
+    /// The number of anomalies of this `kind` that a member has counted for `peer`.
     pub(super) fn counted(&self, member: usize, peer: usize, kind: &str) -> u64 {
         let (peer, kind) = (format!("peer=\"{:x}\"", self.ids[peer].0), format!("kind=\"{kind}\""));
         self.metric(member, &["quorate_peer_anomalies_total", &peer, &kind])
     }
 
-    /// The most memory that an honest member has had.
+    /// The highest peak memory of an honest member.
     pub(super) fn peak_bytes(&self) -> u64 {
         let peak = |server: &Child| {
             let status = fs::read_to_string(format!("/proc/{}/status", server.id())).unwrap();

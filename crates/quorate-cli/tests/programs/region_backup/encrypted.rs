@@ -1,4 +1,4 @@
-//! Encrypted backups of both APIs, asked for and on a schedule.
+//! Encrypted backups of both APIs, on demand and scheduled.
 
 use std::{fs, path::Path};
 

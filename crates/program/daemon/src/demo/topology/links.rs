@@ -1,4 +1,4 @@
-//! The state of the ways between a demo's places: when bytes arrive, and which ways are cut.
+//! The state of the links between a demo's places: their delays, and which are cut.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,13 +12,13 @@ use tokio::{sync::watch, time::Instant};
 pub(super) const USAGE: &str =
     "type `cut PLACE`, `cut PLACE PLACE`, `heal`, `heal PLACE` or `heal PLACE PLACE`";
 
-/// From one place to another.
+/// One direction of a link: the source place and the destination place.
 pub(super) type Way = (usize, usize);
 
 pub(super) struct Links {
     topology: Topology,
     cuts: watch::Sender<BTreeSet<Way>>,
-    /// Until when each way is busy sending.
+    /// The time until which each direction is busy sending.
     busy_until: Mutex<BTreeMap<Way, Instant>>,
 }
 
@@ -27,7 +27,7 @@ impl Links {
         Self { topology, cuts: watch::Sender::default(), busy_until: Mutex::default() }
     }
 
-    /// When so many bytes that are sent now arrive.
+    /// The arrival time of `bytes` bytes that are sent now.
     pub(super) fn arrival(&self, way: Way, bytes: usize) -> Instant {
         let hop = self.topology.distances.hop(way.0, way.1).unwrap_or_default();
         let bytes = f64::from(u32::try_from(bytes).unwrap_or(u32::MAX));
@@ -42,21 +42,22 @@ impl Links {
         self.cuts.borrow().contains(&way)
     }
 
-    /// Waits until the way is not cut.
+    /// Waits until the direction is not cut.
     pub(super) async fn whole(&self, way: Way) {
         // The sender lives as long as `self`.
         let _ = self.cuts.subscribe().wait_for(|cuts| !cuts.contains(&way)).await;
     }
 
-    /// Carries out a line of the terminal, and returns the answer.
-    pub(super) fn obey(&self, line: &str) -> String {
+    /// Executes a command typed at the terminal, and returns the reply.
+    pub(super) fn execute(&self, line: &str) -> String {
         let words: Vec<&str> = line.split_whitespace().collect();
         let (cuts, names) = match words.as_slice() {
             ["cut", names @ ..] if (1..=2).contains(&names.len()) => (true, names),
             ["heal", names @ ..] if names.len() <= 2 => (false, names),
             _ => return USAGE.to_owned(),
         };
-        let place = |name: &&str| self.topology.place(name).ok_or(format!("{name:?} is no place"));
+        let place =
+            |name: &&str| self.topology.place(name).ok_or(format!("{name:?} is not a place"));
         let named: Vec<usize> = match names.iter().map(place).collect() {
             Ok(named) => named,
             Err(error) => return error,
@@ -89,12 +90,12 @@ mod tests {
         let text = "places: [{name: a}, {name: b}, {name: c}]\nparent: [a]
 links: [{between: [a, b], round-trip-ms: 1}, {between: [a, c], round-trip-ms: 1}]";
         let links = Links::new(Topology::parse(text.as_bytes()).unwrap());
-        assert_eq!(links.obey("cut b"), "cut: a/b b/c");
-        assert_eq!(links.obey("heal b a"), "cut: b/c");
+        assert_eq!(links.execute("cut b"), "cut: a/b b/c");
+        assert_eq!(links.execute("heal b a"), "cut: b/c");
         assert!(links.is_cut((2, 1)) && !links.is_cut((0, 1)));
-        assert_eq!(links.obey("cut d"), "\"d\" is no place");
+        assert_eq!(links.execute("cut d"), "\"d\" is not a place");
         assert_eq!(
-            (links.obey("cut").as_str(), links.obey("heal").as_str()),
+            (links.execute("cut").as_str(), links.execute("heal").as_str()),
             (USAGE, "cut: nothing")
         );
     }

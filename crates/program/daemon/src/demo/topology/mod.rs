@@ -1,8 +1,9 @@
-//! `quorate demo --topology FILE`: a parent and its sites, behind proxies that delay and can be cut.
+//! `quorate demo --topology FILE`: a parent and its sites, behind proxies that delay and can be
+//! cut.
 //!
-//! Ports are those of any demo, the parent's members first. A member of the parent advertises its
-//! usual peer port, where a proxy listens, and listens itself on the port after that. A site
-//! reaches the parent's member *i* through a proxy on its own first client port + 10 + *i*.
+//! Ports are assigned as in any demo, the parent's members first. A member of the parent advertises
+//! its usual peer port, where a proxy listens, and itself listens on the next port. A site reaches
+//! the parent's member *i* through a proxy on the site's first client port + 10 + *i*.
 
 mod links;
 mod proxy;
@@ -20,14 +21,17 @@ use quorate_advice::locality::{DataApi, Topology};
 use quorate_cli_common::{output, topology_file};
 use tokio::runtime::{Builder, Runtime};
 
-use self::{links::Links, proxy::Origin};
+use self::{
+    links::Links,
+    proxy::{Origin, Target},
+};
 use super::{Demo, node::Plan, ports, signals::Signals};
 
-/// How many processes a topology's demo starts.
+/// The maximum number of processes in a topology's demo.
 const TOPOLOGY_NODES_MAX: u16 = 32;
-/// How far behind a site's first client port its proxies to the parent begin.
+/// The offset from a site's first client port to its first proxy to the parent.
 const UPLINK_OFFSET: u16 = 10;
-/// The file that says that the topology's grants have been made in this directory.
+/// The marker file that records that the topology's grants were made in this directory.
 const GRANTED: &str = "granted";
 
 pub(super) fn run(path: &Path, port: u16, home: &Path, signals: Signals) -> anyhow::Result<()> {
@@ -56,8 +60,8 @@ pub(super) fn run(path: &Path, port: u16, home: &Path, signals: Signals) -> anyh
         output::line(format_args!("site {site} endpoints={}", endpoints(&plans, Some(site))))?;
     }
     output::line(links::USAGE)?;
-    thread::Builder::new().name("demo-links".to_owned()).spawn(move || obey(&links))?;
-    demo.tend(&plans)
+    thread::Builder::new().name("demo-links".to_owned()).spawn(move || execute(&links))?;
+    demo.supervise(&plans)
 }
 
 fn plans(topology: &Topology, port: u16, home: &Path) -> anyhow::Result<Vec<Plan>> {
@@ -78,8 +82,8 @@ fn plans(topology: &Topology, port: u16, home: &Path) -> anyhow::Result<Vec<Plan
             members.len()
         )
     })?;
-    let plan = |((site, name), ports): ((Option<&str>, String), (u16, u16))| {
-        let mut plan = Plan::member(home, name, ports);
+    let plan = |((site, name), (client_port, peer_port)): ((Option<&str>, String), (u16, u16))| {
+        let mut plan = Plan::member(home, name, client_port, peer_port);
         plan.site = site.map(str::to_owned);
         plan
     };
@@ -87,7 +91,7 @@ fn plans(topology: &Topology, port: u16, home: &Path) -> anyhow::Result<Vec<Plan
     Ok(members.into_iter().zip(ports(port, count + 1)?).map(plan).collect())
 }
 
-/// Starts the proxies, and gives the nodes the flags that lead through them.
+/// Starts the proxies, and adds the flags that route the nodes through them.
 fn connect(
     topology: &Topology,
     plans: &mut [Plan],
@@ -105,7 +109,8 @@ fn connect(
     for (plan, place) in parent.iter_mut().zip(places()) {
         let own = plan.peer_port() + 1;
         super::check_free(own, &plan.name)?;
-        proxy::start(runtime, links, (members.clone(), plan.peer_port()), (place, own))?;
+        let target = Target { place, port: own };
+        proxy::start(runtime, links, members.clone(), plan.peer_port(), target)?;
         plan.more_arguments.push(format!("--listen-peer-urls=http://127.0.0.1:{own}"));
     }
     let clusters = sites.chunk_by_mut(|one, other| one.site == other.site);
@@ -113,8 +118,8 @@ fn connect(
         let first = cluster.first().map_or(0, Plan::client_port) + UPLINK_OFFSET;
         let mut urls = Vec::new();
         for ((plan, place), port) in parent.iter().zip(places()).zip(first..) {
-            let origin = (Origin::Place(site.place), port);
-            proxy::start(runtime, links, origin, (place, plan.client_port()))?;
+            let target = Target { place, port: plan.client_port() };
+            proxy::start(runtime, links, Origin::Place(site.place), port, target)?;
             let trip = topology.distances.hop(site.place, place).map(|hop| hop.round_trip);
             urls.push((trip, format!("http://127.0.0.1:{port}")));
         }
@@ -133,7 +138,8 @@ fn endpoints(plans: &[Plan], site: Option<&str>) -> String {
     cluster.map(Plan::endpoint).collect::<Vec<_>>().join(",")
 }
 
-/// Tells the parent of its sites, shares the listed data with all, and grants each its own.
+/// Registers the sites with the parent, shares the listed data with all of them, and grants each
+/// site its prefixes.
 fn grant(topology: &Topology, parent: &str) -> anyhow::Result<()> {
     let ctl = |verb: &str, flags: &[&str], words: &[&str]| {
         let mut command = Command::new(std::env::current_exe()?);
@@ -153,10 +159,10 @@ fn grant(topology: &Topology, parent: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Carries out the lines of standard input, until it ends.
-fn obey(links: &Links) {
+/// Executes commands from standard input until it closes.
+fn execute(links: &Links) {
     for line in io::stdin().lock().lines().map_while(Result::ok) {
-        if !line.trim().is_empty() && output::line(links.obey(&line)).is_err() {
+        if !line.trim().is_empty() && output::line(links.execute(&line)).is_err() {
             return;
         }
     }

@@ -1,5 +1,5 @@
-//! A proxy on loopback that delays bytes as a link would. A cut link holds them back and says
-//! nothing, so both ends find out by their own timeouts.
+//! A loopback proxy that delays bytes like a network link. A cut link holds them back silently, so
+//! both ends detect the cut by their own timeouts.
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
@@ -19,29 +19,38 @@ use tokio::{
 use super::links::{Links, Way};
 
 const CHUNK_BYTES: usize = 16 << 10;
-/// How many chunks are on their way in one direction of a connection before the sender waits.
+/// The chunks in flight in one direction of a connection before the sender waits.
 const CHUNKS_IN_FLIGHT: usize = 1_024;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where a proxy's connections come from.
+/// The source of a proxy's connections.
 #[derive(Clone)]
 pub(super) enum Origin {
     /// From this place.
     Place(usize),
-    /// From members, whose handshake has their address. This has the place of each address.
+    /// From members, identified by the address in their handshake. The map has each address's
+    /// place.
     Member(BTreeMap<String, usize>),
 }
 
-/// Passes connections from the origin's port on to a port at a place.
+/// The destination of a proxy's connections.
+#[derive(Clone, Copy)]
+pub(super) struct Target {
+    pub(super) place: usize,
+    pub(super) port: u16,
+}
+
+/// Listens on `port`, and forwards connections from `origin` to `target`.
 pub(super) fn start(
     runtime: &Runtime,
     links: &Arc<Links>,
-    (origin, port): (Origin, u16),
-    target: (usize, u16),
+    origin: Origin,
+    port: u16,
+    target: Target,
 ) -> anyhow::Result<()> {
     let listener = runtime.block_on(TcpListener::bind(("127.0.0.1", port)));
     let listener =
-        listener.with_context(|| format!("port {port} is in use; --port takes others"))?;
+        listener.with_context(|| format!("port {port} is in use; choose another with --port"))?;
     let links = Arc::clone(links);
     runtime.spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
@@ -54,9 +63,10 @@ pub(super) fn start(
 async fn relay(
     mut near: TcpStream,
     origin: Origin,
-    (to, port): (usize, u16),
+    target: Target,
     links: Arc<Links>,
 ) -> io::Result<()> {
+    let Target { place: to, port } = target;
     let (from, first) = match origin {
         Origin::Place(place) => (place, Vec::new()),
         Origin::Member(places) => {
@@ -87,7 +97,7 @@ async fn first_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
-/// One direction. A connection that is given up during a cut is dropped with all that it held.
+/// Forwards one direction. A connection closed during a cut is dropped with its buffered bytes.
 async fn carry(
     mut input: impl AsyncRead + Unpin,
     mut output: OwnedWriteHalf,

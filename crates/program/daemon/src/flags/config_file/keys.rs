@@ -14,16 +14,16 @@ const GO_FIELD: &str =
     "it is a field of etcd's Go library; use the key that is named like the flag";
 const OVERWRITTEN: &str = "etcd overwrites it after reading the file";
 
-/// What a key stands for.
+/// The meaning of a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Meaning {
     /// The flag of this name.
     Flag(&'static str),
-    /// More keys, for which this is the name of the block.
+    /// A nested block of keys, with this name.
     Block(&'static str),
-    /// Nothing, for this reason.
+    /// No effect, for this reason.
     NoEffect(&'static str),
-    /// It can't be honoured, for this reason.
+    /// Unsupported, for this reason.
     Refused(&'static str),
 }
 
@@ -79,7 +79,7 @@ const KEYS: &[(&str, &str, Meaning)] = &[
     ("auth", "username", Meaning::Flag("discovery-user")),
     ("auth", "password", Meaning::Flag("discovery-password")),
     ("auth", "token", Meaning::Flag("discovery-auth-jwt-token")),
-    // Go takes a field without a JSON name under its own name.
+    // Go's JSON decoder reads an untagged field under its Go name.
     ("", "clienttlsinfo", Meaning::Refused(GO_TLS)),
     ("", "peertlsinfo", Meaning::Refused(GO_TLS)),
     ("", "listenpeerurls", Meaning::Refused(GO_FIELD)),
@@ -90,14 +90,14 @@ const KEYS: &[(&str, &str, Meaning)] = &[
     ("", "advertiseclienturls", Meaning::Refused(GO_FIELD)),
     ("", "hostwhitelist", Meaning::Refused(GO_FIELD)),
     ("", "grpc-additional-server-options", Meaning::Refused("it holds values of Go's gRPC")),
-    ("", "zaploggerbuilder", Meaning::Refused("it holds a function of Go")),
+    ("", "zaploggerbuilder", Meaning::Refused("it holds a Go function")),
     ("", "serverfeaturegate", Meaning::NoEffect("the key for this is feature-gates")),
     ("", "clientautotls", Meaning::NoEffect(OVERWRITTEN)),
     ("", "peerautotls", Meaning::NoEffect(OVERWRITTEN)),
     ("", "flagsexplicitlyset", Meaning::NoEffect(OVERWRITTEN)),
 ];
 
-/// What etcd's `key` means in `block`, unless it is a flag's name at the top level.
+/// The meaning of etcd's `key` in `block`, unless it is a top-level flag name.
 pub(super) fn meaning(block: &str, key: &str) -> Option<Meaning> {
     KEYS.iter().find(|row| (row.0, row.1) == (block, key)).map(|row| row.2)
 }

@@ -1,8 +1,8 @@
-//! etcd's configuration file, YAML or JSON, read as etcd reads it.
+//! etcd's configuration file, YAML or JSON, parsed as etcd parses it.
 //!
-//! Most keys are the names of flags; [`keys`] has the others. Case does not matter, the last of two
-//! equal keys counts, and an empty value leaves the default. Text is taken as typed. Only a setting
-//! that is a number, a duration (in nanoseconds) or a truth value reads YAML's spellings of those.
+//! Most keys are flag names; [`keys`] has the others. Keys are case-insensitive, the last duplicate
+//! wins, and an empty value keeps the default. Text is used verbatim. YAML's alternative spellings
+//! apply only to numbers, durations (in nanoseconds) and booleans.
 
 mod keys;
 mod yaml;
@@ -21,7 +21,7 @@ use yaml::{Entry, Node, Value};
 /// A config file larger than this is a mistake.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Values that etcd takes for "not set", beside the empty one.
+/// Values that etcd treats as unset, in addition to the empty one.
 const UNSET: [(&str, &str); 5] = [
     ("initial-cluster", "default=http://localhost:2380"),
     ("self-signed-cert-validity", "0"),
@@ -30,17 +30,18 @@ const UNSET: [(&str, &str); 5] = [
     ("watch-progress-notify-interval", "0ns"),
 ];
 
-/// What a file says.
+/// The contents of a configuration file.
 #[derive(Debug, Default)]
 pub(super) struct File {
-    /// By the name of the flag.
+    /// Keyed by flag name.
     pub(super) settings: BTreeMap<&'static str, Setting>,
-    /// What does not count, and why.
+    /// The ignored keys, each with the reason.
     pub(super) unused: Vec<(Loss, String)>,
 }
 
 impl File {
-    /// Whether `flag` belongs to a feature that the file leaves off. etcd does not check its value then.
+    /// Whether `flag` belongs to a feature that the file leaves off. etcd does not validate it
+    /// then.
     pub(super) fn is_dormant(&self, flag: &str) -> bool {
         let is_on = |switch: &str| {
             let mut switches = self.settings.iter().filter(|(name, _)| name.ends_with(switch));
@@ -55,16 +56,16 @@ impl File {
 #[derive(Debug)]
 pub(super) struct Setting {
     pub(super) flag: &'static Flag,
-    /// As the flag would be given.
+    /// The value as it would be written on the command line.
     pub(super) value: String,
     /// The items, if it is written as a list. They may hold commas.
     pub(super) items: Option<Vec<String>>,
-    /// Where it stands, for messages: `FILE:LINE: KEY`.
+    /// Its location, for messages: `FILE:LINE: KEY`.
     pub(super) place: String,
     rank: Rank,
 }
 
-/// Of two keys for one flag the one with the higher rank counts: that is the one that etcd reads.
+/// If two keys set the same flag, the higher rank wins: that is the key that etcd reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     FlagInBlock,
@@ -75,7 +76,7 @@ enum Rank {
 /// Reads the file at `path`.
 ///
 /// # Errors
-/// A text that names the file, the line and what is wrong there.
+/// A message with the file, the line and the problem.
 pub(super) fn read(path: &Path) -> Result<File, String> {
     let problem = |why: &dyn std::fmt::Display| format!("--config-file {}: {why}", path.display());
     let mut bytes = Vec::new();
@@ -103,7 +104,7 @@ fn parse(text: &str, name: &str) -> Result<File, String> {
         }
     }
     for later in documents.iter().skip(1).filter(|later| !later.is_zero()) {
-        let text = format!("{name}: only the first YAML document counts, up to its --- or ...");
+        let text = format!("{name}: only the first YAML document is read, up to its --- or ...");
         walk.note(loss_within(later), text);
     }
     Ok(walk.finish())
@@ -125,7 +126,7 @@ impl<'n> Walk<'n> {
     fn block(&mut self, block: &str, entries: &[Entry]) -> Result<(), String> {
         for entry in entries {
             if entry.is_replaced {
-                // etcd never looks at it, so it need not be valid.
+                // etcd ignores a replaced key, so it need not be valid.
                 let mut replaced = Self::new(self.name);
                 let _ = replaced.entry(block, entry, entries);
                 self.overridden.extend(replaced.file.settings.into_values());
@@ -146,7 +147,7 @@ impl<'n> Walk<'n> {
             Some(Meaning::Flag(flag)) => (table::find(flag), Rank::KeyOfBlock),
             Some(Meaning::Block(inner)) => {
                 let Value::Map(entries) = &node.value else {
-                    return Err(format!("{place}: its settings stand below it, indented"));
+                    return Err(format!("{place}: its settings must be indented below it"));
                 };
                 return self.block(inner, entries);
             }
@@ -206,7 +207,7 @@ impl<'n> Walk<'n> {
                 // A key that is given again is overridden on purpose.
                 Some(winner) => (
                     if winner.rank == lost.rank { Loss::Harmless } else { loss },
-                    format!("{place}: not used, {} counts", winner.place),
+                    format!("{place}: not used, {} overrides it", winner.place),
                 ),
                 None => (loss, format!("{place}: not used, its key or block is given again")),
             };
@@ -217,11 +218,11 @@ impl<'n> Walk<'n> {
 }
 
 impl Setting {
-    /// An empty cluster token is a token of its own, and an empty name is an error.
+    /// An empty cluster token is a valid token, and an empty name is an error.
     fn is_unset(&self) -> bool {
         let flag = self.flag;
         let is_text = flag.kind == Kind::Text && !flag.is_number();
-        // etcd does not read these keys any more, and so takes any value.
+        // etcd no longer reads these keys, so it accepts any value.
         let is_text = is_text || flag.name.starts_with("experimental-");
         let is_empty = self.value.is_empty();
         (is_text && is_empty && !["name", "initial-cluster-token"].contains(&flag.name))
@@ -251,7 +252,7 @@ fn value(flag: &Flag, node: &Node) -> Result<(String, Option<Vec<String>>), &'st
             if items.len() > 1 && !is_list(flag.name) {
                 return Err("it takes one value, not a list");
             }
-            // In etcd this lets no certificate in. As a flag it would let all in.
+            // In etcd such a list rejects every certificate. As a flag value it would accept all.
             if flag.name.contains("allowed") && items == [""] {
                 return Err("the list has no name, and would restrict nothing");
             }
@@ -281,7 +282,7 @@ fn is_list(flag: &str) -> bool {
     ENDINGS.iter().any(|ending| flag.ends_with(ending))
 }
 
-/// A block of numbers and truth values as JSON.
+/// Converts a block of numbers and booleans to JSON.
 fn json(entries: &[Entry]) -> Result<String, &'static str> {
     let member = |entry: &Entry| {
         let Value::Plain(text) = &entry.node.value else { return None };
@@ -290,10 +291,10 @@ fn json(entries: &[Entry]) -> Result<String, &'static str> {
         Some(format!("{}:{value}", serde_json::Value::from(&*entry.key)))
     };
     let members: Option<Vec<_>> = entries.iter().filter(|it| !it.is_replaced).map(member).collect();
-    Ok(format!("{{{}}}", members.ok_or("its block takes numbers and truth values")?.join(",")))
+    Ok(format!("{{{}}}", members.ok_or("its block takes numbers and booleans")?.join(",")))
 }
 
-/// Whether a field of Go holds its zero value. A set is written as keys with empty blocks.
+/// Whether a Go field holds its zero value. A set is written as keys with empty blocks.
 fn is_unset(node: &Node) -> bool {
     let is_block = |entry: &Entry| matches!(entry.node.value, Value::Map(_));
     node.is_zero() && !matches!(&node.value, Value::Map(entries) if entries.iter().any(is_block))
@@ -304,7 +305,7 @@ fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Loss {
         Value::Plain(text) | Value::Text(text) => Some(text.clone()),
         Value::Null | Value::List(_) | Value::Map(_) => None,
     };
-    // Files from before etcd 3.4 often name the authority under both keys.
+    // Files from before etcd 3.4 often name the CA under both keys.
     let repeats_authority = &*entry.key == "ca-file"
         && siblings.iter().any(|it| &*it.key == "trusted-ca-file" && text(it) == text(entry));
     match block {
@@ -319,13 +320,13 @@ fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Loss {
 fn loss_of_entry(entry: &Entry) -> Loss {
     match &entry.node {
         node if node.is_zero() => Loss::Harmless,
-        // It is there for its aliases.
+        // It exists only to be referenced by aliases.
         node if node.is_anchored => Loss::Harmless,
         node => Loss::of_name(&entry.key).max(loss_within(node)),
     }
 }
 
-/// The gravest loss among the keys inside a value that does not count.
+/// The most serious loss among the keys inside an ignored value.
 fn loss_within(node: &Node) -> Loss {
     let gravest = match &node.value {
         Value::Map(entries) => entries.iter().map(loss_of_entry).max(),

@@ -1,13 +1,13 @@
-//! Configuration files, from their bytes to the settings in force.
+//! Tests from a configuration file's bytes to the effective settings.
 
 use std::time::Duration;
 
 use quorate_cli_common::flags::first_members;
 
 use super::*;
-use crate::flags::{self, Asked, Settings};
+use crate::flags::{self, Action, Settings};
 
-/// Every key that etcd 3.7 reads, with a value of its type. A dot stands between a block and its key.
+/// Every key that etcd 3.7 reads, with a value of its type. A dot separates a block from its key.
 const ETCD_KEYS: &str = include_str!("../../../testdata/etcd-config-keys.txt");
 
 const TLS: &str =
@@ -20,8 +20,8 @@ fn started(bytes: &[u8], line: &str, variables: &[(&str, &str)]) -> Result<Setti
     arguments.extend(line.split_whitespace().map(Into::into));
     let variables = variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
     match flags::read("etcd", arguments, variables)? {
-        Asked::Serve(settings) => Ok(*settings),
-        other @ (Asked::Help | Asked::Version(_)) => panic!("{other:?}"),
+        Action::Serve(settings) => Ok(*settings),
+        other @ (Action::Help(_) | Action::Version(_)) => panic!("{other:?}"),
     }
 }
 
@@ -153,7 +153,7 @@ fn files_of_editors_and_templates_mean_the_same() {
 }
 
 #[test]
-fn a_restriction_that_would_not_count_stops_the_start() {
+fn ignored_access_restriction_stops_the_start() {
     for text in [
         "allowed-cn: [a]",
         "client_cert_auth: true",
@@ -183,7 +183,7 @@ fn a_restriction_that_would_not_count_stops_the_start() {
 }
 
 #[test]
-fn a_choice_of_cluster_that_would_not_count_stops_the_first_start() {
+fn ignored_cluster_setting_stops_the_first_start() {
     for text in ["initial_cluster_state: existing", "discovery-config: {endpoints: [a]}"] {
         assert!(problem(text).contains("which cluster"), "{text}");
     }
@@ -211,7 +211,7 @@ fn each_setting_has_its_line() {
 }
 
 #[test]
-fn what_is_no_list_of_settings_is_told_with_its_line() {
+fn malformed_file_is_reported_with_its_line() {
     for (text, begins) in [
         ("just words", "f:1: not a list of settings"),
         ("- a\n- b", "f:1: not a list of settings"),
@@ -249,7 +249,7 @@ fn no_message_shows_a_secret() {
         let arguments = arguments.iter().map(Into::into).collect();
         told(flags::read("etcd", arguments, vec![(variable.0.into(), variable.1.into())]).map(
             |asked| {
-                if let Asked::Serve(settings) = asked { *settings } else { panic!("{asked:?}") }
+                if let Action::Serve(settings) = asked { *settings } else { panic!("{asked:?}") }
             },
         ))
     };

@@ -1,8 +1,8 @@
 //! YAML or JSON as a tree whose scalars keep their text.
 //!
-//! The setting decides whether `007` or `no` is a number, a truth value or text. Where YAML's
-//! versions differ, this follows etcd's parser (`go.yaml.in/yaml/v2`): keys and merges (`<<`) apply
-//! in the order in which they are written, and the later one wins.
+//! The setting decides whether `007` or `no` is a number, a boolean or text. Where YAML's versions
+//! differ, this follows etcd's parser (`go.yaml.in/yaml/v2`): keys and merges (`<<`) apply in the
+//! order written, and the later one wins.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -13,17 +13,18 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag, opt
 const EXPANDED_BYTES_MAX: usize = 2 << 20;
 /// The deepest nesting, with all aliases expanded. etcd's keys need four levels.
 const NESTING_MAX: usize = 32;
-/// How many comments may follow a value without a blank. Each costs a pass over the text.
+/// The maximum number of comments that follow a value without a space. Each costs a pass over the
+/// text.
 const COMMENT_REPAIRS_MAX: usize = 64;
 
-/// A line, counted from 1, and what is wrong there. It never quotes the file.
-pub(super) type Flaw = (usize, String);
+/// A line number, from 1, and the problem there. The message never quotes the file.
+pub(super) type SyntaxError = (usize, String);
 
 /// One value.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) value: Value,
-    /// It has an anchor, so it may stand here only to be used elsewhere.
+    /// It has an anchor, so it may exist only to be referenced elsewhere.
     pub(super) is_anchored: bool,
     expanded_bytes: usize,
     height: usize,
@@ -32,11 +33,11 @@ pub(super) struct Node {
 #[derive(Debug)]
 pub(super) enum Value {
     Null,
-    /// Without quotes: it may stand for a number or a truth value.
+    /// Unquoted: it may be a number or a boolean.
     Plain(String),
     Text(String),
     List(Vec<Rc<Node>>),
-    /// In the order of the keys' bytes, in which etcd applies keys that differ only in case.
+    /// Sorted bytewise by key, the order in which etcd applies keys that differ only in case.
     Map(Vec<Entry>),
 }
 
@@ -46,13 +47,13 @@ pub(super) struct Entry {
     pub(super) key: Rc<str>,
     pub(super) line: usize,
     pub(super) node: Rc<Node>,
-    /// The same key follows, and counts instead.
+    /// A later duplicate of the key overrides this one.
     pub(super) is_replaced: bool,
 }
 
-/// The documents in `text`. They end before a broken one that is not the first, since etcd reads
-/// no further than the first.
-pub(super) fn documents(text: &str) -> Result<Vec<Rc<Node>>, Flaw> {
+/// Parses the documents in `text`. A malformed document after the first ends the list without an
+/// error, since etcd reads only the first.
+pub(super) fn documents(text: &str) -> Result<Vec<Rc<Node>>, SyntaxError> {
     let options = options! { emit_comments: false, block_scalar_eof_without_line_feed: true };
     let text = with_comments_set_off(text.trim_start_matches('\u{feff}'));
     let parser = Parser::new_from_str_with_options(&text, options);
@@ -61,13 +62,13 @@ pub(super) fn documents(text: &str) -> Result<Vec<Rc<Node>>, Flaw> {
     loop {
         match reader.node(0) {
             Ok(Some(document)) => documents.push(document),
-            Err(flaw) if documents.is_empty() => return Err(flaw),
+            Err(error) if documents.is_empty() => return Err(error),
             Ok(None) | Err(_) => return Ok(documents),
         }
     }
 }
 
-/// etcd takes `"text"#comment`, where YAML 1.2 wants a blank before the comment.
+/// etcd accepts `"text"#comment`, whereas YAML 1.2 requires a space before the comment.
 fn with_comments_set_off(text: &str) -> String {
     let mut text = text.to_owned();
     for _ in 0..COMMENT_REPAIRS_MAX {
@@ -85,13 +86,13 @@ struct Reader<'t> {
     anchors: BTreeMap<usize, Rc<Node>>,
     /// The line of the last event.
     line: usize,
-    /// What the aliases so far expand to.
+    /// The total expanded size of the aliases so far.
     aliased_bytes: usize,
 }
 
 impl Reader<'_> {
     /// The next node; `None` at the end of a list, a map or the text.
-    fn node(&mut self, depth: usize) -> Result<Option<Rc<Node>>, Flaw> {
+    fn node(&mut self, depth: usize) -> Result<Option<Rc<Node>>, SyntaxError> {
         self.check_depth(depth)?;
         let (value, anchor) = loop {
             let Some(event) = self.parser.next() else { return Ok(None) };
@@ -119,10 +120,15 @@ impl Reader<'_> {
         Ok(Some(node))
     }
 
-    fn scalar(&self, text: String, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, Flaw> {
+    fn scalar(
+        &self,
+        text: String,
+        style: ScalarStyle,
+        tag: Option<&Tag>,
+    ) -> Result<Value, SyntaxError> {
         let is_plain = match tag.map(Tag::suffix) {
             None => style == ScalarStyle::Plain,
-            Some("binary") => return Err(self.flaw("!!binary is not read: write the text itself")),
+            Some("binary") => return Err(self.error("!!binary is not read: write the text itself")),
             Some(name) => matches!(name, "bool" | "float" | "int" | "merge" | "null"),
         };
         Ok(match text.as_str() {
@@ -132,30 +138,30 @@ impl Reader<'_> {
         })
     }
 
-    fn alias(&mut self, anchor: usize, depth: usize) -> Result<Rc<Node>, Flaw> {
+    fn alias(&mut self, anchor: usize, depth: usize) -> Result<Rc<Node>, SyntaxError> {
         let node = self.anchors.get(&anchor).cloned();
-        let node = node.ok_or_else(|| self.flaw("an alias stands inside its own anchor"))?;
+        let node = node.ok_or_else(|| self.error("an alias is inside its own anchor"))?;
         self.check_depth(depth + node.height)?;
         self.aliased_bytes += node.expanded_bytes;
         if self.aliased_bytes > EXPANDED_BYTES_MAX {
             return Err(
-                self.flaw(&format!("aliases expand to more than {EXPANDED_BYTES_MAX} bytes"))
+                self.error(&format!("aliases expand to more than {EXPANDED_BYTES_MAX} bytes"))
             );
         }
         Ok(node)
     }
 
-    fn list(&mut self, depth: usize) -> Result<Value, Flaw> {
+    fn list(&mut self, depth: usize) -> Result<Value, SyntaxError> {
         let items = std::iter::from_fn(|| self.node(depth + 1).transpose());
         items.collect::<Result<_, _>>().map(Value::List)
     }
 
-    fn map(&mut self, depth: usize) -> Result<Value, Flaw> {
-        // Each with whether a merge brought it.
+    fn map(&mut self, depth: usize) -> Result<Value, SyntaxError> {
+        // The flag is set for entries that come from a merge.
         let mut entries: Vec<(Entry, bool)> = Vec::new();
         while let Some(key) = self.node(depth + 1)? {
             let line = self.line;
-            let node = self.node(depth + 1)?.ok_or_else(|| self.flaw("a key has no value"))?;
+            let node = self.node(depth + 1)?.ok_or_else(|| self.error("a key has no value"))?;
             match &key.value {
                 Value::Plain(key) if key == "<<" => {
                     let merged =
@@ -179,7 +185,7 @@ impl Reader<'_> {
         let mut kept = Vec::new();
         while let Some((entry, is_merged)) = entries.next() {
             let is_replaced = entries.peek().is_some_and(|(next, _)| next.key == entry.key);
-            // A merge is there to be overridden.
+            // Overriding a merged key is intended, and needs no warning.
             if !(is_replaced && is_merged) {
                 kept.push(Entry { is_replaced, ..entry });
             }
@@ -187,19 +193,19 @@ impl Reader<'_> {
         Ok(Value::Map(kept))
     }
 
-    fn check_depth(&self, depth: usize) -> Result<(), Flaw> {
+    fn check_depth(&self, depth: usize) -> Result<(), SyntaxError> {
         if depth > NESTING_MAX {
-            return Err(self.flaw(&format!("nested more than {NESTING_MAX} levels deep")));
+            return Err(self.error(&format!("nested more than {NESTING_MAX} levels deep")));
         }
         Ok(())
     }
 
-    fn flaw(&self, what: &str) -> Flaw {
+    fn error(&self, what: &str) -> SyntaxError {
         (self.line, what.to_owned())
     }
 }
 
-/// What `<<: node` brings, weakest first: of a list of maps the first one wins.
+/// The entries that `<<: node` merges, weakest first: in a list of maps, the first one wins.
 fn merged(node: &Rc<Node>) -> Option<Vec<Entry>> {
     let maps = if let Value::List(maps) = &node.value { maps } else { std::slice::from_ref(node) };
     let mut all = Vec::new();
@@ -226,7 +232,7 @@ impl Node {
         Self { value, is_anchored, expanded_bytes, height }
     }
 
-    /// Whether it holds nothing but Go's zero values, as templates write for what is not set.
+    /// Whether it holds only Go's zero values, which templates write for unset fields.
     pub(super) fn is_zero(&self) -> bool {
         match &self.value {
             Value::Null => true,
@@ -238,7 +244,7 @@ impl Node {
     }
 }
 
-/// The truth value that a plain scalar stands for in YAML 1.1.
+/// The boolean that a plain scalar denotes in YAML 1.1.
 pub(super) fn boolean(text: &str) -> Option<bool> {
     match text {
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {

@@ -1,41 +1,48 @@
-//! The flags of predictions, recovery and tuning.
+//! Flags for predictions, automatic recovery and leader placement.
 
 use quorate_advice_runner::AdviserSettings;
 use quorate_cli_common::flags::values::ValueError;
 use quorate_etcd_server::ServerConfig;
 
-use super::{Flag, Kind, upkeep::flag};
+use super::{Flag, duration, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
-    flag(
+    text(
         "advice",
-        Kind::Text,
+        "FAMILY=MODE,...",
         "''",
         advice,
-        "Modes of the families of advice, as FAMILY=MODE,...: off, shadow, advise or act. A mode alone is for all. Plain 'off' runs no adviser and keeps no history.",
-    ),
-    flag(
+        "The mode of each family of advice: off, shadow, advise or act. A bare mode applies to \
+         all families; 'off' alone runs no adviser and keeps no history.",
+    )
+    .own(),
+    text(
         "recovery-auto",
-        Kind::Text,
+        "[SYMPTOM:]ACTION,...",
         "'slow-disk:move-leader'",
         recovery_auto,
-        "What recovery does without approval, as [SYMPTOM:]ACTION,...: move-leader, throttle, demote, rebuild, replace; or all, or none.",
-    ),
-    flag(
+        "Recovery actions that run without approval: move-leader, throttle, demote, rebuild, \
+         replace; or all, or none.",
+    )
+    .own(),
+    text(
         "leader-preference",
-        Kind::Text,
+        "PREFERENCE",
         "'allow'",
         leader_preference,
-        "Whether this member should lead: prefer, allow or avoid. It comes before the measured round trips.",
-    ),
-    flag(
+        "Whether this member should lead: prefer, allow or avoid. Overrides the measured round \
+         trips.",
+    )
+    .own(),
+    duration(
         "leader-hold-time",
-        Kind::Duration,
         "'5m0s'",
         leader_hold_time,
-        "How long another member must promise 15 % less latency before leadership moves there. At least 1s.",
-    ),
+        "Move leadership to a member once it has offered 15 % lower latency for this long. At \
+         least 1s.",
+    )
+    .own(),
 ];
 
 fn leader_preference(draft: &mut Draft, text: &str) -> Result<(), ValueError> {

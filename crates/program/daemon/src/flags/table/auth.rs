@@ -1,36 +1,61 @@
-//! Flags of tokens and passwords.
+//! Flags for authentication tokens and passwords.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::auth::{AuthSettings, Jwt, PASSWORD_BYTES_MAX};
 
-use super::{Flag, used::text};
+use super::{Flag, limits, text};
 use crate::flags::settings::Draft;
 
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 
-/// In the order of `etcd --help`.
-pub(in super::super) const FLAGS: &[Flag] = &[
+pub(super) const FLAGS: &[Flag] = &[
     text(
         "auth-token",
+        "TYPE",
         "'simple'",
         token,
-        "'simple', or 'jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m'.",
+        "The token type: 'simple', or 'jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m'.",
     ),
-    text("bcrypt-cost", "'10'", bcrypt_cost, "What hashing a new password costs, from 4 to 31."),
     text(
         "auth-token-ttl",
+        "SECONDS",
         "'300'",
         token_ttl,
-        "Seconds that a simple token lasts when it is not used.",
+        "Time after which an unused simple token expires.",
+    ),
+    text(
+        "bcrypt-cost",
+        "N",
+        "'10'",
+        bcrypt_cost,
+        "The bcrypt cost for hashing new passwords, from 4 to 31.",
     ),
     text(
         "auth-password-min-length",
+        "N",
         "'0'",
         password_min_length,
-        "The fewest characters of a new password (Quorate's own flag).",
-    ),
+        "Minimum length of a new password, in characters.",
+    )
+    .own(),
+    text(
+        "max-failed-logins",
+        "N",
+        "no limit",
+        |draft, value| limits::set(&mut draft.limits.failed_logins_max, value),
+        "Maximum wrong passwords per minute, for one user from one address.",
+    )
+    .own(),
+    text(
+        "max-password-threads",
+        "N",
+        "half of the cores",
+        |draft, value| limits::set(&mut draft.limits.passwords_max, value),
+        "Maximum number of passwords hashed concurrently.",
+    )
+    .own(),
 ];
 
 fn token(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
@@ -71,14 +96,14 @@ fn jwt<'v>(
     Jwt::new(method, &public, &private, ttl).map_err(|error| error.to_string())
 }
 
-/// etcd starts with a cost that there is not.
+/// An out-of-range cost only gives a warning, because etcd starts with one too.
 fn bcrypt_cost(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     let cost = values::number(value)?;
     if BCRYPT_COSTS.contains(&cost) {
         draft.auth.bcrypt_cost = cost;
     } else {
         let kept = draft.auth.bcrypt_cost;
-        draft.warnings.push(format!("--bcrypt-cost {cost} is not from 4 to 31: {kept} is taken"));
+        draft.warnings.push(format!("--bcrypt-cost {cost} is not from 4 to 31: using {kept}"));
     }
     Ok(())
 }
@@ -94,7 +119,7 @@ fn token_ttl(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
 fn password_min_length(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     let chars: u8 = values::number(value)?;
     if usize::from(chars) > PASSWORD_BYTES_MAX {
-        return Err(format!("no password is longer than {PASSWORD_BYTES_MAX}"));
+        return Err(format!("above the maximum password length of {PASSWORD_BYTES_MAX}"));
     }
     draft.auth.password_chars_min = chars;
     Ok(())

@@ -1,53 +1,58 @@
-//! Flags of the consensus mode and of the keys that it signs with.
+//! Flags for the consensus mode and its signing keys.
 
 use clap::ValueEnum;
 
 use super::{
-    Flag, Kind,
-    tls::{keep, turn},
-    upkeep::flag,
+    Flag, switch, text,
+    tls::{set_bool, set_text},
 };
 use crate::consensus::ConsensusMode;
 
-/// The mode, then its keys.
 pub(super) const FLAGS: &[Flag] = &[
-    flag(
+    text(
         "consensus",
-        Kind::Text,
+        "MODE",
         "'raft'",
         |draft, value| {
             let mode = ConsensusMode::from_str(value, false);
             draft.consensus.mode = mode.map_err(|_| "not raft, accountable or bft".to_owned())?;
             Ok(())
         },
-        "'raft'; 'accountable', which proves who lied; or 'bft', which is safe although some do (Quorate's own flag).",
-    ),
-    flag(
+        "'raft' tolerates crashes; 'accountable' also identifies lying members by their \
+         signatures; 'bft' stays safe while fewer than a third lie.",
+    )
+    .own(),
+    text(
         "signing-key-file",
-        Kind::Text,
+        "FILE",
         "''",
-        |draft, value| keep(&mut draft.consensus.key_file, value),
-        "What this member signs with under --consensus accountable or bft: signing.key of `quorate pki init` (Quorate's own flag).",
-    ),
-    flag(
+        |draft, value| set_text(&mut draft.consensus.key_file, value),
+        "This member's signing key for the accountable and bft modes: signing.key from 'quorate \
+         pki'.",
+    )
+    .own(),
+    text(
         "signing-cert-file",
-        Kind::Text,
+        "FILE",
         "''",
-        |draft, value| keep(&mut draft.consensus.cert_file, value),
-        "The root's certificate of that key: signing.crt (Quorate's own flag).",
-    ),
-    flag(
+        |draft, value| set_text(&mut draft.consensus.cert_file, value),
+        "The root's certificate for the signing key: signing.crt.",
+    )
+    .own(),
+    text(
         "trusted-root-file",
-        Kind::Text,
+        "FILE",
         "''",
-        |draft, value| keep(&mut draft.consensus.root_file, value),
-        "The root that certifies signing keys: root.pub. An SLH-DSA root must also endorse every trusted ML-DSA authority (Quorate's own flag).",
-    ),
-    flag(
+        |draft, value| set_text(&mut draft.consensus.root_file, value),
+        "The root public key that certifies signing keys: root.pub. An SLH-DSA root must also \
+         endorse every trusted ML-DSA CA.",
+    )
+    .own(),
+    switch(
         "require-post-quantum-evidence",
-        Kind::Bool,
         "'false'",
-        |draft, value| turn(&mut draft.consensus.requires_post_quantum, value),
-        "Every member must sign with both Ed25519 and ML-DSA-65 (Quorate's own flag).",
-    ),
+        |draft, value| set_bool(&mut draft.consensus.requires_post_quantum, value),
+        "Require every member to sign with both Ed25519 and ML-DSA-65.",
+    )
+    .own(),
 ];

@@ -1,67 +1,75 @@
-//! The flags for finding the first members.
+//! Flags for discovering the initial members, through DNS or through another cluster.
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, Kind, upkeep::flag};
+use super::{Effect, Flag, Kind, text};
 use crate::flags::settings::Draft;
 
-/// A flag that is handed to the client of the discovery service, under the name that `quorate ctl` has for it.
+/// A flag that is forwarded to the discovery client under its `quorate ctl` name.
 macro_rules! of_client {
-    ($name:literal, $kind:ident, $default:literal, $as_ctl:literal) => {
-        flag(
+    ($name:literal, $kind:ident, $value_name:literal, $default:literal, $as_ctl:literal) => {
+        Flag::new(
             $name,
             Kind::$kind,
+            $value_name,
             $default,
-            |draft, value| hand_on(draft, Kind::$kind, $as_ctl, value),
-            concat!("For --discovery-endpoints, what --", $as_ctl, " is for etcdctl."),
+            Effect::Set(
+                |draft, value| forward(draft, Kind::$kind, $as_ctl, value),
+                concat!("Like etcdctl's --", $as_ctl, ", for --discovery-endpoints."),
+            ),
         )
     };
 }
 
-/// In DNS, then in another cluster.
 pub(super) const FLAGS: &[Flag] = &[
-    flag(
+    text(
         "discovery-srv",
-        Kind::Text,
+        "DOMAIN",
         "''",
         |draft, value| set(&mut draft.discovery.domain, value),
-        "The domain whose SRV records name the first members.",
+        "Discover the initial members from the SRV records of this DNS domain.",
     ),
-    flag(
+    text(
         "discovery-srv-name",
-        Kind::Text,
+        "SUFFIX",
         "''",
         |draft, value| set(&mut draft.discovery.service_suffix, value),
-        "A suffix of the service in these records.",
+        "A suffix for the service name in the SRV records.",
     ),
-    flag(
+    text(
         "discovery-endpoints",
-        Kind::Text,
+        "URLS",
         "''",
         |draft, value| set(&mut draft.discovery.endpoints, value),
-        "Endpoints of another cluster, in which the first members register.",
+        "Discover the initial members by registering with the cluster at these endpoints.",
     ),
-    flag(
+    text(
         "discovery-token",
-        Kind::Text,
+        "TOKEN",
         "''",
         |draft, value| set(&mut draft.discovery.token, value),
-        "The name of this cluster there.",
+        "The name under which this cluster's members register at --discovery-endpoints.",
     ),
-    of_client!("discovery-dial-timeout", Duration, "'2s'", "dial-timeout"),
-    of_client!("discovery-request-timeout", Duration, "'5s'", "command-timeout"),
-    of_client!("discovery-keepalive-time", Duration, "'2s'", "keepalive-time"),
-    of_client!("discovery-keepalive-timeout", Duration, "'6s'", "keepalive-timeout"),
-    of_client!("discovery-insecure-transport", Bool, "'true'", "insecure-transport"),
-    of_client!("discovery-insecure-skip-tls-verify", Bool, "'false'", "insecure-skip-tls-verify"),
-    of_client!("discovery-cert", Text, "''", "cert"),
-    of_client!("discovery-key", Text, "''", "key"),
-    of_client!("discovery-cacert", Text, "''", "cacert"),
-    of_client!("discovery-user", Text, "''", "user"),
-    of_client!("discovery-password", Text, "''", "password"),
-    of_client!("discovery-auth-jwt-token", Text, "''", "auth-jwt-token"),
-    of_client!("discovery-max-request-bytes", Text, "'0'", "max-request-bytes"),
-    of_client!("discovery-max-recv-bytes", Text, "'0'", "max-recv-bytes"),
+    of_client!("discovery-dial-timeout", Duration, "DURATION", "'2s'", "dial-timeout"),
+    of_client!("discovery-request-timeout", Duration, "DURATION", "'5s'", "command-timeout"),
+    of_client!("discovery-keepalive-time", Duration, "DURATION", "'2s'", "keepalive-time"),
+    of_client!("discovery-keepalive-timeout", Duration, "DURATION", "'6s'", "keepalive-timeout"),
+    of_client!("discovery-insecure-transport", Bool, "BOOL", "'true'", "insecure-transport"),
+    of_client!(
+        "discovery-insecure-skip-tls-verify",
+        Bool,
+        "BOOL",
+        "'false'",
+        "insecure-skip-tls-verify"
+    ),
+    of_client!("discovery-cert", Text, "FILE", "''", "cert"),
+    of_client!("discovery-key", Text, "FILE", "''", "key"),
+    of_client!("discovery-cacert", Text, "FILE", "''", "cacert"),
+    of_client!("discovery-user", Text, "USER", "''", "user"),
+    of_client!("discovery-password", Text, "PASSWORD", "''", "password"),
+    of_client!("discovery-auth-jwt-token", Text, "TOKEN", "''", "auth-jwt-token"),
+    of_client!("discovery-max-request-bytes", Text, "BYTES", "'0'", "max-request-bytes"),
+    of_client!("discovery-max-recv-bytes", Text, "BYTES", "'0'", "max-recv-bytes"),
 ];
 
 fn set(setting: &mut String, value: &str) -> Result<(), ValueError> {
@@ -70,7 +78,7 @@ fn set(setting: &mut String, value: &str) -> Result<(), ValueError> {
     Ok(())
 }
 
-fn hand_on(draft: &mut Draft, kind: Kind, name: &str, value: &str) -> Result<(), ValueError> {
+fn forward(draft: &mut Draft, kind: Kind, name: &str, value: &str) -> Result<(), ValueError> {
     match kind {
         Kind::Text => {}
         Kind::Bool => _ = values::boolean(value)?,

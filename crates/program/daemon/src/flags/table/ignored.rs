@@ -2,14 +2,14 @@
 
 use super::{Effect, Flag, Kind};
 
-const OTHER_STORAGE: &str = "the storage is another one and has no such knob";
-const V2: &str = "etcd's version 2 API and store do not exist here";
-const FIXED_LIMIT: &str = "connections have fixed limits in this version";
-const ALWAYS_ON: &str = "it is always on";
-const NO_DISCOVERY: &str = "discovery by etcd's version 2 API is gone; see --discovery-endpoints";
+const OTHER_STORAGE: &str = "Quorate's storage has no such setting";
+const V2: &str = "etcd's v2 API and store are not implemented";
+const FIXED_LIMIT: &str = "these connection settings are fixed";
+const ALWAYS_ON: &str = "always enabled";
+const NO_DISCOVERY: &str = "v2 discovery is not supported; see --discovery-endpoints";
 const NO_GO: &str = "there is no Go runtime to profile";
-const NO_DOWNGRADE: &str = "there is no earlier version to go back to";
-const OLD_NAME: &str = "etcd 3.6 removed this name";
+const NO_DOWNGRADE: &str = "etcd's downgrade check is not implemented";
+const REMOVED: &str = "removed in etcd 3.6";
 
 const fn ignored(
     name: &'static str,
@@ -17,7 +17,7 @@ const fn ignored(
     default: &'static str,
     reason: &'static str,
 ) -> Flag {
-    Flag { name, default, kind, effect: Effect::Ignored(reason) }
+    Flag::new(name, kind, kind.value_name(), default, Effect::Ignored(reason))
 }
 
 const fn refused(
@@ -27,12 +27,12 @@ const fn refused(
     harmless: &'static [&'static str],
     reason: &'static str,
 ) -> Flag {
-    Flag { name, default, kind, effect: Effect::Refused(harmless, reason) }
+    Flag::new(name, kind, kind.value_name(), default, Effect::Refused(harmless, reason))
 }
 
-/// By subject.
+/// Flags with the same reason are adjacent, so that the help lists them together.
 pub(super) const FLAGS: &[Flag] = &[
-    // Storage: another log and another engine, without these knobs.
+    // Storage: Quorate has its own log and engine.
     ignored("max-snapshots", Kind::Text, "'5'", OTHER_STORAGE),
     ignored("max-wals", Kind::Text, "'5'", OTHER_STORAGE),
     ignored("memory-mlock", Kind::Bool, "'false'", OTHER_STORAGE),
@@ -51,23 +51,23 @@ pub(super) const FLAGS: &[Flag] = &[
     ignored("socket-reuse-address", Kind::Bool, "'false'", FIXED_LIMIT),
     ignored("raft-read-timeout", Kind::Duration, "'5s'", FIXED_LIMIT),
     ignored("raft-write-timeout", Kind::Duration, "'5s'", FIXED_LIMIT),
-    // Raft: what etcd lets one switch off is always on.
+    // Raft: these options of etcd cannot be disabled.
     ignored("initial-election-tick-advance", Kind::Bool, "'true'", ALWAYS_ON),
     ignored("pre-vote", Kind::Bool, "'true'", ALWAYS_ON),
     // Bootstrap by discovery.
     refused("discovery", Kind::Text, "''", &[""], NO_DISCOVERY),
     ignored("discovery-fallback", Kind::Text, "''", NO_DISCOVERY),
     ignored("discovery-proxy", Kind::Text, "''", NO_DISCOVERY),
-    // Watching the server.
+    // Diagnostics.
     ignored("enable-pprof", Kind::Bool, "'false'", NO_GO),
     ignored("downgrade-check-time", Kind::Duration, "'5s'", NO_DOWNGRADE),
     // Names from before etcd 3.6, which older start scripts still pass.
-    ignored("experimental-compaction-batch-limit", Kind::Text, "''", OLD_NAME),
-    ignored("experimental-compaction-sleep-interval", Kind::Duration, "''", OLD_NAME),
-    ignored("experimental-enable-lease-checkpoint", Kind::Bool, "''", OLD_NAME),
-    ignored("experimental-enable-lease-checkpoint-persist", Kind::Bool, "''", OLD_NAME),
-    ignored("experimental-memory-mlock", Kind::Bool, "''", OLD_NAME),
-    ignored("experimental-txn-mode-write-with-shared-buffer", Kind::Bool, "''", OLD_NAME),
-    ignored("experimental-stop-grpc-service-on-defrag", Kind::Bool, "''", OLD_NAME),
-    ignored("experimental-downgrade-check-time", Kind::Duration, "''", OLD_NAME),
+    ignored("experimental-compaction-batch-limit", Kind::Text, "''", REMOVED),
+    ignored("experimental-compaction-sleep-interval", Kind::Duration, "''", REMOVED),
+    ignored("experimental-enable-lease-checkpoint", Kind::Bool, "''", REMOVED),
+    ignored("experimental-enable-lease-checkpoint-persist", Kind::Bool, "''", REMOVED),
+    ignored("experimental-memory-mlock", Kind::Bool, "''", REMOVED),
+    ignored("experimental-txn-mode-write-with-shared-buffer", Kind::Bool, "''", REMOVED),
+    ignored("experimental-stop-grpc-service-on-defrag", Kind::Bool, "''", REMOVED),
+    ignored("experimental-downgrade-check-time", Kind::Duration, "''", REMOVED),
 ];

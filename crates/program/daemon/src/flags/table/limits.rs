@@ -1,150 +1,204 @@
-//! Quorate's own flags for what clients and snapshots may take; `docs/limits.md` says what happens at each.
+//! Flags that limit clients. `docs/limits.md` describes what happens at each limit.
 
 use std::{num::ParseIntError, str::FromStr, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError};
+use quorate_etcd_api::Limits;
 
-use super::{Flag, used::text};
+use super::{Flag, text};
+use crate::flags::settings::Draft;
 
-pub(in super::super) const FLAGS: &[Flag] = &[
+/// Limits on requests, watches and leases.
+pub(super) const REQUEST_FLAGS: &[Flag] = &[
     text(
-        "max-watchers",
-        "'2097152'",
-        |draft, value| set(&mut draft.limits.watchers_max, value),
-        "Watchers of all clients of this member (Quorate's own flag).",
+        "max-request-bytes",
+        "BYTES",
+        "'1572864'",
+        |draft, value| values::number(value).map(|bytes| draft.max_request_bytes = bytes),
+        "Maximum size of a client request.",
     ),
     text(
-        "max-partial-request-bytes",
-        "'1073741824'",
-        |draft, value| set(&mut draft.limits.partial_bytes_max, value),
-        "Requests that have come in part; half of it of one connection (Quorate's own flag).",
-    ),
-    text(
-        "max-waiting-proposal-bytes",
-        "'268435456'",
-        |draft, value| set(&mut draft.limits.proposal_bytes_waiting_max, value),
-        "Writes that wait for their turn; more are refused (Quorate's own flag).",
-    ),
-    text(
-        "max-answer-bytes",
-        "'67108864'",
-        |draft, value| set(&mut draft.limits.answer_bytes_max, value),
-        "Large answers that clients have not taken yet; more wait (Quorate's own flag).",
-    ),
-    text(
-        "max-snapshot-bytes-per-second",
-        "'134217728'",
-        |draft, value| values::number(value).map(|rate| draft.snapshot_bytes_per_second = rate),
-        "How fast snapshots are sent to other members; 0 is no limit (Quorate's own flag).",
-    ),
-    text(
-        "disk-reserve-bytes",
-        "by the disk's size",
-        |draft, value| values::number(value).map(|bytes| draft.disk_reserve_bytes = Some(bytes)),
-        "Growth is refused when less of the disk is free; 0 is never (Quorate's own flag).",
-    ),
-    text(
-        "max-txn-keys",
-        "'1000000'",
-        |draft, value| set(&mut draft.limits.txn_keys_max, value),
-        "Keys that a transaction which writes may look at (Quorate's own flag).",
-    ),
-    text(
-        "max-password-threads",
-        "half of the cores",
-        |draft, value| set(&mut draft.limits.passwords_max, value),
-        "Passwords that are hashed at once (Quorate's own flag).",
-    ),
-    text(
-        "max-failed-logins",
-        "no limit",
-        |draft, value| set(&mut draft.limits.failed_logins_max, value),
-        "Wrong passwords a minute, from one address for one user (Quorate's own flag).",
-    ),
-    text(
-        "max-client-bytes",
-        "'2147483648'",
-        |draft, value| set(&mut draft.limits.client_bytes_max, value),
-        "What all connections hold; beyond it the largest is closed (Quorate's own flag).",
-    ),
-    text(
-        "max-connections",
-        "'100000'",
-        |draft, value| set(&mut draft.limits.connections_max, value),
-        "Connections of clients; more wait (Quorate's own flag).",
-    ),
-    text(
-        "max-pending-resets",
-        "'4'",
-        |draft, value| set(&mut draft.limits.pending_resets_max, value),
-        "Resets read from a connection before others have their turn (Quorate's own flag).",
-    ),
-    text(
-        "max-watchers-per-stream",
-        "'1048576'",
-        |draft, value| set(&mut draft.limits.stream_watchers_max, value),
-        "Watchers of one watch stream (Quorate's own flag).",
-    ),
-    text(
-        "max-leases",
-        "'4194304'",
-        |draft, value| set(&mut draft.limits.leases_max, value),
-        "Leases of the cluster; this member grants no more (Quorate's own flag).",
-    ),
-    text(
-        "max-leases-per-connection",
-        "'1048576'",
-        |draft, value| set(&mut draft.limits.leases_of_client_max, value),
-        "Living leases granted over one connection (Quorate's own flag).",
+        "max-txn-ops",
+        "N",
+        "'128'",
+        |draft, value| values::number(value).map(|count| draft.max_txn_ops = count),
+        "Maximum number of operations in a transaction.",
     ),
     text(
         "max-txn-depth",
+        "N",
         "'40'",
         |draft, value| set(&mut draft.limits.txn_depth_max, value),
-        "Levels of a transaction, 40 at most; 1 forbids nesting (Quorate's own flag).",
-    ),
+        "Maximum nesting depth of a transaction, up to 40; 1 forbids nesting.",
+    )
+    .own(),
     text(
-        "max-range-buffer-bytes",
-        "'4194304'",
-        |draft, value| set(&mut draft.limits.range_kept_bytes_max, value),
-        "What is in memory of one range in key order (Quorate's own flag).",
-    ),
+        "max-txn-keys",
+        "N",
+        "'1000000'",
+        |draft, value| set(&mut draft.limits.txn_keys_max, value),
+        "Maximum number of keys that a writing transaction may scan.",
+    )
+    .own(),
     text(
         "max-read-bytes",
+        "BYTES",
         "'1073741824'",
         |draft, value| set(&mut draft.limits.read_bytes_max, value),
-        "Memory for one sorted range or read-only transaction (Quorate's own flag).",
-    ),
+        "Maximum memory for one sorted range or read-only transaction.",
+    )
+    .own(),
+    text(
+        "max-range-buffer-bytes",
+        "BYTES",
+        "'4194304'",
+        |draft, value| set(&mut draft.limits.range_kept_bytes_max, value),
+        "Buffer for one range in key order; the rest is read as the client receives it.",
+    )
+    .own(),
+    text(
+        "max-answer-bytes",
+        "BYTES",
+        "'67108864'",
+        |draft, value| set(&mut draft.limits.answer_bytes_max, value),
+        "Maximum total size of large responses that are not sent yet; further ones wait.",
+    )
+    .own(),
+    text(
+        "max-waiting-proposal-bytes",
+        "BYTES",
+        "'268435456'",
+        |draft, value| set(&mut draft.limits.proposal_bytes_waiting_max, value),
+        "Maximum total size of queued writes; further ones are refused.",
+    )
+    .own(),
     text(
         "max-apply-lag",
+        "N",
         "'5000'",
         |draft, value| set(&mut draft.limits.apply_lag_max, value),
-        "Committed entries not yet applied; then writes are refused (Quorate's own flag).",
+        "Refuse writes when this many committed entries are not applied yet.",
+    )
+    .own(),
+    text(
+        "max-watchers",
+        "N",
+        "'2097152'",
+        |draft, value| set(&mut draft.limits.watchers_max, value),
+        "Maximum number of watchers on this member.",
+    )
+    .own(),
+    text(
+        "max-watchers-per-stream",
+        "N",
+        "'1048576'",
+        |draft, value| set(&mut draft.limits.stream_watchers_max, value),
+        "Maximum number of watchers on one watch stream.",
+    )
+    .own(),
+    text(
+        "max-leases",
+        "N",
+        "'4194304'",
+        |draft, value| set(&mut draft.limits.leases_max, value),
+        "This member grants no lease once the cluster has this many.",
+    )
+    .own(),
+    text(
+        "max-leases-per-connection",
+        "N",
+        "'1048576'",
+        |draft, value| set(&mut draft.limits.leases_of_client_max, value),
+        "Maximum number of live leases granted over one connection.",
+    )
+    .own(),
+];
+
+/// Limits on client connections.
+pub(super) const CONNECTION_FLAGS: &[Flag] = &[
+    text(
+        "max-connections",
+        "N",
+        "'100000'",
+        |draft, value| set(&mut draft.limits.connections_max, value),
+        "Maximum number of client connections; further ones wait in the listen backlog.",
+    )
+    .own(),
+    text(
+        "max-connections-per-address",
+        "N",
+        "'16384'",
+        |draft, value| {
+            values::number(value).map(|count| draft.limits.connections_of_address_max = count)
+        },
+        "Maximum client connections from one IP address; further ones are closed. 0 means no \
+         limit.",
+    )
+    .own(),
+    text(
+        "max-concurrent-streams",
+        "N",
+        "'1048576'",
+        streams,
+        "Maximum concurrent calls per connection, and in the whole JSON gateway; further ones \
+         wait.",
     ),
+    text(
+        "max-client-bytes",
+        "BYTES",
+        "'2147483648'",
+        |draft, value| set(&mut draft.limits.client_bytes_max, value),
+        "Memory budget of all client connections; beyond it, the largest connection is closed.",
+    )
+    .own(),
+    text(
+        "max-partial-request-bytes",
+        "BYTES",
+        "'1073741824'",
+        |draft, value| set(&mut draft.limits.partial_bytes_max, value),
+        "Maximum total size of partly received requests; one connection may use half.",
+    )
+    .own(),
+    text(
+        "max-pending-resets",
+        "N",
+        "'4'",
+        |draft, value| set(&mut draft.limits.pending_resets_max, value),
+        "HTTP/2 stream resets that are read from one connection before others get their turn.",
+    )
+    .own(),
     text(
         "client-handshake-timeout",
+        "DURATION",
         "'5s'",
         |draft, value| set_time(&mut draft.limits.handshake_wait, value),
-        "Time for a client's TLS handshake (Quorate's own flag).",
-    ),
+        "Timeout for a client's TLS handshake.",
+    )
+    .own(),
     text(
         "client-header-timeout",
+        "DURATION",
         "'10s'",
         |draft, value| set_time(&mut draft.limits.header_wait, value),
-        "Time for a preface, or the headers of a request (Quorate's own flag).",
-    ),
+        "Timeout for the HTTP/2 connection preface, and for the headers of a request.",
+    )
+    .own(),
     text(
         "client-idle-timeout",
+        "DURATION",
         "'5m'",
         |draft, value| set_time(&mut draft.limits.idle_wait, value),
-        "Time between requests on an HTTP/1.1 connection (Quorate's own flag).",
-    ),
+        "Close an HTTP/1.1 connection that is idle for this long.",
+    )
+    .own(),
     text(
         "client-stall-timeout",
+        "DURATION",
         "'30s'",
         |draft, value| set_time(&mut draft.limits.stall_max, value),
-        "Time to send a JSON request, or take more of a large answer (Quorate's own flag).",
-    ),
+        "Timeout for a client to send a JSON request, or to read more of a large response.",
+    )
+    .own(),
 ];
 
 fn set_time(limit: &mut Duration, value: &str) -> Result<(), ValueError> {
@@ -153,10 +207,20 @@ fn set_time(limit: &mut Duration, value: &str) -> Result<(), ValueError> {
     if is_sane { Ok(()) } else { Err("must be from 1ms to 24h".to_owned()) }
 }
 
-fn set<N: FromStr<Err = ParseIntError> + Default + PartialEq>(
+pub(super) fn set<N: FromStr<Err = ParseIntError> + Default + PartialEq>(
     limit: &mut N,
     value: &str,
 ) -> Result<(), ValueError> {
     *limit = values::number(value)?;
     if *limit == N::default() { Err("must be at least 1".to_owned()) } else { Ok(()) }
+}
+
+/// 0 and etcd's default, 4294967295, both mean the maximum.
+fn streams(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    let most = Limits::default().concurrent_streams_max;
+    draft.limits.concurrent_streams_max = match values::number(value)? {
+        0 => most,
+        count => most.min(count),
+    };
+    Ok(())
 }

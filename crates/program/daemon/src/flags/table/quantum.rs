@@ -1,71 +1,99 @@
-//! The flags of quantum key distribution, and of an entropy source.
+//! Flags for quantum key distribution and an entropy source.
 
 use std::{str::FromStr, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Effect, Flag, Kind, used::text};
+use super::{Flag, duration, text};
 use crate::flags::settings::Draft;
 
-/// Pings carry the steps to a new key, and come once a second.
+/// Pings carry the rekeying steps, and are sent once a second.
 const REKEY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 pub(super) const FLAGS: &[Flag] = &[
     text(
         "qkd-kme-url",
+        "URL",
         "''",
         |draft, text| optional(text).map(|it| draft.quantum.kme_url = it),
-        "This member's key manager (ETSI GS QKD 014), whose keys are mixed into peer links.",
-    ),
+        "This member's key manager (KME, ETSI GS QKD 014), whose keys are mixed into peer links. \
+         Needs https peer URLs and --peer-trusted-ca-file.",
+    )
+    .own(),
     text(
         "qkd-sae-id",
+        "ID",
         "''",
         |draft, text| optional(text).map(|it| draft.quantum.sae_id = it),
-        "This member's SAE id at its key manager; --name without it.",
-    ),
-    text("qkd-peers", "''", peers, "The SAE ids of all members and stores, separated by commas."),
+        "This member's SAE id at its key manager; by default --name.",
+    )
+    .own(),
+    text(
+        "qkd-peers",
+        "IDS",
+        "''",
+        peers,
+        "The SAE ids of all members and joined stores; it may include this member's own.",
+    )
+    .own(),
     text(
         "qkd-policy",
+        "POLICY",
         "'degrade'",
         |draft, text| text.parse().map(|it| draft.quantum.policy = it),
-        "For a link without a fresh quantum key: 'degrade' goes on with an alarm, 'refuse' closes it.",
-    ),
-    Flag {
-        name: "qkd-rekey-interval",
-        default: "'1m'",
-        kind: Kind::Duration,
-        effect: Effect::Set(rekey_interval, "How often each peer link takes a new quantum key."),
-    },
+        "If a link has no fresh quantum key, 'degrade' keeps it open with an alarm, and 'refuse' \
+         closes it.",
+    )
+    .own(),
+    duration(
+        "qkd-rekey-interval",
+        "'1m'",
+        rekey_interval,
+        "Interval at which each peer link takes a new quantum key. At least 1s; use the same on \
+         all members.",
+    )
+    .own(),
     text(
         "qkd-cert-file",
+        "FILE",
         "''",
         |draft, text| optional(text).map(|it| draft.quantum.cert_file = it),
-        "The certificate that is shown to the key manager.",
-    ),
+        "The client certificate for the key manager.",
+    )
+    .own(),
     text(
         "qkd-key-file",
+        "FILE",
         "''",
         |draft, text| optional(text).map(|it| draft.quantum.key_file = it),
         "The private key of --qkd-cert-file.",
-    ),
+    )
+    .own(),
     text(
         "qkd-trusted-ca-file",
+        "FILE",
         "''",
         |draft, text| optional(text).map(|it| draft.quantum.trusted_ca_file = it),
-        "The authority of the key manager's certificate.",
-    ),
+        "CAs that verify the key manager's certificate.",
+    )
+    .own(),
     text(
         "entropy-source",
+        "SOURCE",
         "''",
         |draft, text| optional(text).map(|it| draft.quantum.entropy_source = it),
-        "Mixed into the system's randomness: a device, a file, unix://PATH or tcp://HOST:PORT.",
-    ),
+        "Mix this source into the system's randomness: a device, a file, unix://PATH or \
+         tcp://HOST:PORT.",
+    )
+    .own(),
     text(
         "entropy-bits-per-byte",
+        "BITS",
         "'4.0'",
         |draft, text| text.parse().map(|it| draft.quantum.min_entropy = it),
         "The min-entropy that --entropy-source is claimed to have, from 1 to 8.",
-    ),
+    )
+    .own(),
 ];
 
 fn optional<T: FromStr<Err: ToString>>(text: &str) -> Result<Option<T>, ValueError> {

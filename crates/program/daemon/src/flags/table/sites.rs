@@ -1,6 +1,6 @@
-//! The flags that make a cluster a site.
+//! Flags that run a cluster as a site.
 
-#![allow(clippy::unnecessary_wraps, reason = "all setters have the type of those that can fail")]
+#![allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -8,37 +8,45 @@ use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::sites::UplinkConfig;
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 
-use super::{Flag, used::text};
+use super::{Flag, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
     text(
         "site-parent",
+        "NAME=URL,...",
         "''",
         parent,
-        "Run as a site: NAME=URL,URL with the site's name and client URLs of its parent.",
-    ),
+        "Run this cluster as the site NAME of the parent cluster at these client URLs.",
+    )
+    .own(),
     text(
         "site-cert-file",
+        "FILE",
         "''",
         |draft, text| file(&mut draft.site.cert_file, text),
-        "The certificate that a site shows to its parent; its common name is the site's name.",
-    ),
+        "The client certificate for the parent; its common name is the site's name.",
+    )
+    .own(),
     text(
         "site-key-file",
+        "FILE",
         "''",
         |draft, text| file(&mut draft.site.key_file, text),
-        "The key of --site-cert-file.",
-    ),
+        "The private key of --site-cert-file.",
+    )
+    .own(),
     text(
         "site-trusted-ca-file",
+        "FILE",
         "''",
         |draft, text| file(&mut draft.site.trusted_ca_file, text),
-        "The authorities that certify the parent; without it, those of the system.",
-    ),
+        "CAs that verify the parent's certificate; by default the system's.",
+    )
+    .own(),
 ];
 
-/// How a site reaches its parent. Without URLs this cluster is none.
+/// The connection from a site to its parent. Without URLs, this cluster is not a site.
 #[derive(Clone, Debug, Default)]
 pub(in crate::flags) struct SiteFlags {
     name: String,
@@ -49,7 +57,7 @@ pub(in crate::flags) struct SiteFlags {
 }
 
 impl SiteFlags {
-    /// Refuses files that would not count, and a site that is no member of a Raft cluster.
+    /// Rejects TLS files that would be unused, and a site that is not a Raft cluster member.
     fn check(&self, is_member: bool) -> Result<(), String> {
         let has_files =
             [&self.cert_file, &self.key_file, &self.trusted_ca_file].iter().any(|it| it.is_some());
@@ -59,7 +67,7 @@ impl SiteFlags {
         } else if has_files && is_plain {
             "a site's TLS files need --site-parent with https URLs only"
         } else if !self.urls.is_empty() && !is_member {
-            "--site-parent goes neither with --tikv-join nor with --consensus bft"
+            "--site-parent cannot be combined with --tikv-join or --consensus bft"
         } else {
             return Ok(());
         };

@@ -1,10 +1,10 @@
-//! The flags of the store of regions and of TiKV's API, which etcd does not have.
+//! Flags for the region store and TiKV's API.
 
 use std::{ops::RangeInclusive, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Effect, Flag, Kind, tls::turn, used::text};
+use super::{Flag, duration, switch, text, tls::set_bool};
 use crate::flags::settings::Draft;
 
 /// A smaller region would be split at nearly every write.
@@ -12,69 +12,119 @@ const SPLIT_BYTES_MIN: u64 = 1 << 10;
 const REPLICAS: RangeInclusive<usize> = 1..=7;
 /// A transaction must be able to read at its start timestamp for a while.
 const GC_LIFE_TIME_MIN: Duration = Duration::from_secs(1);
-/// A shorter time would take a restart for a loss.
+/// A shorter time would mistake a restart for a lost store.
 const STORE_DOWN_TIME_MIN: Duration = Duration::from_secs(5);
-/// The length of all of a store's labels.
+/// The maximum total length of a store's labels.
 const LABELS_BYTES_MAX: usize = 1 << 10;
 
 pub(super) const FLAGS: &[Flag] = &[
-    Flag {
-        name: "tikv",
-        default: "'false'",
-        kind: Kind::Bool,
-        effect: Effect::Set(
-            |draft, value| turn(&mut draft.tikv.is_enabled, value),
-            "Keep a store of regions, and serve TiKV's and PD's APIs on the client port.",
-        ),
-    },
-    Flag {
-        name: "tikv-without-auth",
-        default: "'false'",
-        kind: Kind::Bool,
-        effect: Effect::Set(
-            |draft, value| turn(&mut draft.tikv.ignores_auth, value),
-            "Serve TiKV's API to every client, even while etcd's authentication is on.",
-        ),
-    },
+    switch(
+        "tikv",
+        "'false'",
+        |draft, value| set_bool(&mut draft.tikv.is_enabled, value),
+        "Run a region store, and serve TiKV's and PD's APIs on the client port.",
+    )
+    .own(),
+    text(
+        "tikv-join",
+        "URLS",
+        "''",
+        join,
+        "Run only a region store, without an etcd member, and join the cluster at these peer URLs.",
+    )
+    .own(),
+    text(
+        "tikv-replicas",
+        "N",
+        "'3'",
+        replicas,
+        "Replicas per region, from 1 to 7, if there are enough stores.",
+    )
+    .own(),
     text(
         "tikv-region-split-size",
+        "BYTES",
         "'100663296'",
         split_size,
-        "Bytes above which a region is split.",
-    ),
-    text("tikv-replicas", "'3'", replicas, "Replicas of each region, if there are as many stores."),
-    Flag {
-        name: "tikv-gc-life-time",
-        default: "'10m'",
-        kind: Kind::Duration,
-        effect: Effect::Set(gc_life_time, "How long a transaction can read old versions."),
-    },
+        "Split a region when it grows beyond this size.",
+    )
+    .own(),
+    duration(
+        "tikv-gc-life-time",
+        "'10m'",
+        gc_life_time,
+        "How long old versions stay readable for transactions. At least 1s.",
+    )
+    .own(),
+    duration(
+        "tikv-store-down-time",
+        "'30m'",
+        store_down_time,
+        "How long a store may be down before its replicas are rebuilt elsewhere. At least 5s.",
+    )
+    .own(),
     text(
         "tikv-labels",
+        "KEY=VALUE,...",
         "''",
         |draft, text| labels(text).map(|labels| draft.tikv.labels = labels),
-        "The store's labels, such as zone=a,rack=b. Replicas are kept apart by zone, rack and host.",
-    ),
-    Flag {
-        name: "tikv-store-down-time",
-        default: "'30m'",
-        kind: Kind::Duration,
-        effect: Effect::Set(
-            store_down_time,
-            "How long a store is down before its replicas are rebuilt on others.",
-        ),
-    },
-    text("tikv-capacity", "'0'", capacity, "Bytes that the store may take; 0: all that is free."),
+        "This store's labels, such as zone=a,rack=b. Replicas are spread by zone, rack and host.",
+    )
+    .own(),
+    text(
+        "tikv-capacity",
+        "BYTES",
+        "'0'",
+        capacity,
+        "Disk space that this store may use; 0 means all free space.",
+    )
+    .own(),
+    switch(
+        "tikv-without-auth",
+        "'false'",
+        |draft, value| set_bool(&mut draft.tikv.ignores_auth, value),
+        "Serve TiKV's API to every client, even while etcd's authentication is enabled.",
+    )
+    .own(),
 ];
 
 impl Draft {
-    /// Notes which of these flags were given, and warns of them if `--tikv` is off.
+    /// Enables the store for `--tikv-join`, and rejects flags that apply only to members.
+    pub(in crate::flags) fn check_join(&mut self) -> Result<(), String> {
+        if self.join_urls.is_empty() {
+            return Ok(());
+        }
+        self.tikv.is_enabled = true;
+        // Packaged configuration files have this key.
+        if !std::mem::take(&mut self.initial_cluster).is_empty() {
+            self.warnings.push("--initial-cluster: not used with --tikv-join".to_owned());
+        }
+        let of_members = [
+            ("force-new-cluster", self.forces_new_cluster),
+            ("discovery-srv", !self.discovery.domain.is_empty()),
+            ("discovery-endpoints", !self.discovery.endpoints.is_empty()),
+            ("backup-dir", self.backups.dir.is_some()),
+        ];
+        match of_members.into_iter().find(|(_, is_given)| *is_given) {
+            Some((flag, _)) => {
+                Err(format!("--{flag} is for members, and cannot be combined with --tikv-join"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Records which `--tikv-*` flags were given, and warns about them if `--tikv` is off.
     pub(in crate::flags) fn note_tikv_flags(&mut self) {
         self.tikv.given_flags =
             self.given.iter().copied().filter(|it| it.starts_with("tikv-")).collect();
         let unused = self.tikv.given_flags.iter().filter(|_| !self.tikv.is_enabled);
         self.warnings.extend(unused.map(|flag| format!("--{flag}: not used without --tikv")));
     }
+}
+
+fn join(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    draft.join_urls = if text.is_empty() { Vec::new() } else { values::urls(text)? };
+    Ok(())
 }
 
 fn split_size(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
@@ -127,9 +177,9 @@ fn labels(text: &str) -> Result<Vec<(String, String)>, ValueError> {
         let (key, value) = pair.ok_or_else(|| {
             format!("{label:?} is not KEY=VALUE, each of letters, digits and the signs -_./")
         })?;
-        // Otherwise `Zone` would silently keep nothing apart.
+        // Otherwise placement would silently ignore `Zone`.
         let key = key.to_ascii_lowercase();
-        // Clients skip a store whose `engine` is another one.
+        // Clients skip stores with a different `engine` label.
         if matches!(key.as_str(), "engine" | "quorate-version") {
             return Err(format!("the label {key} is reserved"));
         }

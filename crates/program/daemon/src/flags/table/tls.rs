@@ -1,189 +1,253 @@
-//! Flags of TLS, for clients and for peers.
+//! TLS flags for clients and peers.
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Effect, Flag, Kind, upkeep::OLD_NAME};
-use crate::flags::{post_quantum, settings::Draft};
+use super::{Flag, OLD_NAME, switch, text};
+use crate::flags::post_quantum;
 
-type Set = fn(&mut Draft, &str) -> Result<(), ValueError>;
-
-const fn text(name: &'static str, set: Set, help: &'static str) -> Flag {
-    Flag { name, default: "''", kind: Kind::Text, effect: Effect::Set(set, help) }
-}
-
-const fn switch(name: &'static str, set: Set, help: &'static str) -> Flag {
-    Flag { name, default: "'false'", kind: Kind::Bool, effect: Effect::Set(set, help) }
-}
-
-/// In the order of `etcd --help`.
-pub(in super::super) const FLAGS: &[Flag] = &[
+/// TLS on the client ports.
+pub(super) const CLIENT_FLAGS: &[Flag] = &[
     text(
         "cert-file",
-        |draft, value| keep(&mut draft.client_tls.cert_file, value),
-        "The certificate shown to clients at https:// URLs. Read again when it changes.",
-    ),
-    text("key-file", |draft, value| keep(&mut draft.client_tls.key_file, value), "Its key."),
-    switch(
-        "client-cert-auth",
-        |draft, value| turn(&mut draft.client_tls.requires_client_cert, value),
-        "Clients need a certificate of --trusted-ca-file.",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.client_tls.cert_file, value),
+        "The server certificate for https:// client URLs. Reloaded when it changes.",
     ),
     text(
-        "client-cert-file",
-        |draft, value| keep(&mut draft.client_tls.client_cert_file, value),
-        "Not needed: this server is nobody's client.",
-    ),
-    text(
-        "client-key-file",
-        |draft, value| keep(&mut draft.client_tls.client_key_file, value),
-        "Not needed: this server is nobody's client.",
-    ),
-    text(
-        "client-crl-file",
-        |draft, value| keep(&mut draft.client_tls.crl_file, value),
-        "Revocation lists for clients' certificates, PEM or DER. While it can't be read, all are refused.",
-    ),
-    text(
-        "client-cert-allowed-hostname",
-        |draft, value| list(&mut draft.client_tls.allowed_hostnames, value),
-        "Only clients whose certificate is good for one of these are served.",
+        "key-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.client_tls.key_file, value),
+        "The private key of --cert-file.",
     ),
     text(
         "trusted-ca-file",
-        |draft, value| keep(&mut draft.client_tls.trusted_ca_file, value),
-        "Whose certificates clients need; given, they need one whatever --client-cert-auth says.",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.client_tls.trusted_ca_file, value),
+        "CAs that verify client certificates. Setting it requires a certificate from every \
+         client, regardless of --client-cert-auth.",
+    ),
+    switch(
+        "client-cert-auth",
+        "'false'",
+        |draft, value| set_bool(&mut draft.client_tls.requires_client_cert, value),
+        "Require client certificates signed by a CA in --trusted-ca-file.",
+    ),
+    text(
+        "client-crl-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.client_tls.crl_file, value),
+        "Revocation lists for client certificates, in PEM or DER. While the file is unreadable, \
+         all certificates are rejected.",
+    ),
+    text(
+        "client-cert-allowed-cn",
+        "NAMES",
+        "''",
+        |draft, value| set_list(&mut draft.client_tls.allowed_cns, value),
+        "Accept only client certificates with one of these common names.",
+    )
+    .own(),
+    text(
+        "client-cert-allowed-hostname",
+        "HOSTS",
+        "''",
+        |draft, value| set_list(&mut draft.client_tls.allowed_hostnames, value),
+        "Accept only client certificates that are valid for one of these host names.",
     ),
     switch(
         "auto-tls",
-        |draft, value| turn(&mut draft.client_tls.makes_own, value),
-        "Without --cert-file a certificate is made, which nobody vouches for.",
+        "'false'",
+        |draft, value| set_bool(&mut draft.client_tls.is_self_signed, value),
+        "Generate a self-signed certificate if --cert-file is not set. Clients cannot verify it.",
     ),
     text(
-        "peer-cert-file",
-        |draft, value| keep(&mut draft.peer_tls.cert_file, value),
-        "The certificate shown to other members, both ways, at https:// URLs. Read again when it changes.",
-    ),
-    text("peer-key-file", |draft, value| keep(&mut draft.peer_tls.key_file, value), "Its key."),
-    switch(
-        "peer-client-cert-auth",
-        |draft, value| turn(&mut draft.peer_tls.requires_client_cert, value),
-        "Members need a certificate of --peer-trusted-ca-file.",
+        "client-cert-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.client_tls.client_cert_file, value),
+        "Not needed: the server never connects to its own client port.",
     ),
     text(
-        "peer-client-cert-file",
-        |draft, value| keep(&mut draft.peer_tls.client_cert_file, value),
-        "What is shown to members that are dialled, if it is another one.",
-    ),
-    text(
-        "peer-client-key-file",
-        |draft, value| keep(&mut draft.peer_tls.client_key_file, value),
-        "Its key.",
-    ),
-    text(
-        "peer-trusted-ca-file",
-        |draft, value| keep(&mut draft.peer_tls.trusted_ca_file, value),
-        "Whose certificates members need, both ways.",
-    ),
-    text(
-        "peer-cert-allowed-cn",
-        |draft, value| list(&mut draft.peer_tls.allowed_cns, value),
-        "Only members whose certificate has one of these common names are let in.",
-    ),
-    text(
-        "peer-cert-allowed-hostname",
-        |draft, value| list(&mut draft.peer_tls.allowed_hostnames, value),
-        "Only members whose certificate is good for one of these are let in.",
-    ),
-    switch(
-        "peer-skip-client-san-verification",
-        |draft, value| turn(&mut draft.peer_tls.skips_address, value),
-        "Members may call from addresses that are not in their certificates.",
-    ),
-    switch(
-        "experimental-peer-skip-client-san-verification",
-        |draft, value| turn(&mut draft.peer_tls.skips_address, value),
-        OLD_NAME,
-    ),
-    switch(
-        "peer-auto-tls",
-        |draft, value| turn(&mut draft.peer_tls.makes_own, value),
-        "Without --peer-cert-file certificates are made. Nobody can read along, but whoever stands between members from the start.",
-    ),
-    text(
-        "peer-crl-file",
-        |draft, value| keep(&mut draft.peer_tls.crl_file, value),
-        "Revocation lists for members' certificates, PEM or DER. While it can't be read, all are refused.",
-    ),
-    Flag {
-        name: "self-signed-cert-validity",
-        default: "'1'",
-        kind: Kind::Text,
-        effect: Effect::Set(
-            |draft, value| {
-                draft.self_signed_years = values::number(value)?;
-                let is_sensible = (1..=100).contains(&draft.self_signed_years);
-                if is_sensible { Ok(()) } else { Err("not from 1 to 100".to_owned()) }
-            },
-            "How many years certificates are good for that are made here.",
-        ),
-    },
-    text(
-        "cipher-suites",
-        |draft, value| algorithms(&mut draft.tls_policy.cipher_suites, value),
-        "Only these are used with TLS 1.2, separated by commas; none: all that are safe.",
-    ),
-    Flag {
-        name: "tls-min-version",
-        default: "'TLS1.2'",
-        kind: Kind::Text,
-        effect: Effect::Set(
-            |draft, value| version(&mut draft.tls_policy.version_min, value),
-            "No older version is spoken: TLS1.2 or TLS1.3.",
-        ),
-    },
-    text(
-        "tls-max-version",
-        |draft, value| version(&mut draft.tls_policy.version_max, value),
-        "No newer version is spoken.",
-    ),
-    switch(
-        "tls-require-post-quantum",
-        |draft, value| turn(&mut draft.tls_policy.requires_post_quantum, value),
-        "Whoever can't exchange keys by X25519MLKEM768 is turned away (Quorate's own flag).",
-    ),
-    Flag {
-        name: "require-post-quantum",
-        default: "'off'",
-        kind: Kind::Text,
-        effect: Effect::Set(
-            |draft, value| {
-                [draft.client_tls.post_quantum, draft.peer_tls.post_quantum] =
-                    post_quantum::parts(value)?;
-                Ok(())
-            },
-            "Refuse classical key exchange and certificates of 'peers', 'clients' or 'all'; with ':key-exchange' or ':certificates' behind it, only that (Quorate's own flag).",
-        ),
-    },
-    text(
-        "tls-key-exchanges",
-        |draft, value| algorithms(&mut draft.tls_policy.key_exchanges, value),
-        "Only these groups exchange keys: X25519MLKEM768, X25519, secp256r1, secp384r1; none: all (Quorate's own flag).",
-    ),
-    switch(
-        "peer-require-bound-cert",
-        |draft, value| turn(&mut draft.peer_tls.requires_binding, value),
-        "Every peer needs a certificate that names it and its cluster, as those of `quorate pki` do (Quorate's own flag).",
+        "client-key-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.client_tls.client_key_file, value),
+        "The private key of --client-cert-file; not needed either.",
     ),
 ];
 
-#[allow(clippy::unnecessary_wraps, reason = "all setters have the type of those that can fail")]
-pub(super) fn keep(setting: &mut String, value: &str) -> Result<(), ValueError> {
+/// TLS between members.
+pub(super) const PEER_FLAGS: &[Flag] = &[
+    text(
+        "peer-cert-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.peer_tls.cert_file, value),
+        "The certificate for incoming and outgoing https:// peer connections. Reloaded when it \
+         changes.",
+    ),
+    text(
+        "peer-key-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.peer_tls.key_file, value),
+        "The private key of --peer-cert-file.",
+    ),
+    text(
+        "peer-trusted-ca-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.peer_tls.trusted_ca_file, value),
+        "CAs that verify the certificates of peers, on incoming and outgoing connections.",
+    ),
+    switch(
+        "peer-client-cert-auth",
+        "'false'",
+        |draft, value| set_bool(&mut draft.peer_tls.requires_client_cert, value),
+        "Require peer certificates signed by a CA in --peer-trusted-ca-file.",
+    ),
+    text(
+        "peer-client-cert-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.peer_tls.client_cert_file, value),
+        "The certificate for outgoing peer connections, if it differs from --peer-cert-file.",
+    ),
+    text(
+        "peer-client-key-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.peer_tls.client_key_file, value),
+        "The private key of --peer-client-cert-file.",
+    ),
+    text(
+        "peer-crl-file",
+        "FILE",
+        "''",
+        |draft, value| set_text(&mut draft.peer_tls.crl_file, value),
+        "Revocation lists for peer certificates, in PEM or DER. While the file is unreadable, \
+         all certificates are rejected.",
+    ),
+    text(
+        "peer-cert-allowed-cn",
+        "NAMES",
+        "''",
+        |draft, value| set_list(&mut draft.peer_tls.allowed_cns, value),
+        "Accept only peer certificates with one of these common names.",
+    ),
+    text(
+        "peer-cert-allowed-hostname",
+        "HOSTS",
+        "''",
+        |draft, value| set_list(&mut draft.peer_tls.allowed_hostnames, value),
+        "Accept only peer certificates that are valid for one of these host names.",
+    ),
+    switch(
+        "peer-skip-client-san-verification",
+        "'false'",
+        |draft, value| set_bool(&mut draft.peer_tls.skips_address, value),
+        "Accept peers that connect from an address that is not in their certificate.",
+    ),
+    switch(
+        "experimental-peer-skip-client-san-verification",
+        "'false'",
+        |draft, value| set_bool(&mut draft.peer_tls.skips_address, value),
+        OLD_NAME,
+    ),
+    switch(
+        "peer-require-bound-cert",
+        "'false'",
+        |draft, value| set_bool(&mut draft.peer_tls.requires_binding, value),
+        "Require every peer's certificate to name that peer and its cluster, as those from \
+         'quorate pki' do.",
+    )
+    .own(),
+    switch(
+        "peer-auto-tls",
+        "'false'",
+        |draft, value| set_bool(&mut draft.peer_tls.is_self_signed, value),
+        "Encrypt peer traffic with self-signed certificates if --peer-cert-file is not set. \
+         Peers are not authenticated.",
+    ),
+];
+
+/// Settings for both kinds of port.
+pub(super) const SHARED_FLAGS: &[Flag] = &[
+    text(
+        "tls-min-version",
+        "VERSION",
+        "'TLS1.2'",
+        |draft, value| version(&mut draft.tls_policy.version_min, value),
+        "Minimum TLS version: TLS1.2 or TLS1.3.",
+    ),
+    text(
+        "tls-max-version",
+        "VERSION",
+        "''",
+        |draft, value| version(&mut draft.tls_policy.version_max, value),
+        "Maximum TLS version: TLS1.2 or TLS1.3.",
+    ),
+    text(
+        "cipher-suites",
+        "NAMES",
+        "''",
+        |draft, value| algorithms(&mut draft.tls_policy.cipher_suites, value),
+        "Cipher suites to allow with TLS 1.2; by default all secure ones.",
+    ),
+    text(
+        "tls-key-exchanges",
+        "NAMES",
+        "''",
+        |draft, value| algorithms(&mut draft.tls_policy.key_exchanges, value),
+        "Key exchange groups to allow: X25519MLKEM768, X25519, secp256r1, secp384r1; by default \
+         all.",
+    )
+    .own(),
+    switch(
+        "tls-require-post-quantum",
+        "'false'",
+        |draft, value| set_bool(&mut draft.tls_policy.requires_post_quantum, value),
+        "Reject TLS connections that cannot use the X25519MLKEM768 key exchange.",
+    )
+    .own(),
+    text(
+        "require-post-quantum",
+        "PORTS[:PART]",
+        "'off'",
+        |draft, value| {
+            [draft.client_tls.post_quantum, draft.peer_tls.post_quantum] =
+                post_quantum::parts(value)?;
+            Ok(())
+        },
+        "Reject classical key exchange and certificates from 'peers', 'clients' or 'all'. Append \
+         ':key-exchange' or ':certificates' to restrict only that part.",
+    )
+    .own(),
+    text(
+        "self-signed-cert-validity",
+        "YEARS",
+        "'1'",
+        |draft, value| {
+            draft.self_signed_years = values::number(value)?;
+            let is_sensible = (1..=100).contains(&draft.self_signed_years);
+            if is_sensible { Ok(()) } else { Err("not from 1 to 100".to_owned()) }
+        },
+        "Validity of the certificates of --auto-tls and --peer-auto-tls, from 1 to 100 years.",
+    ),
+];
+
+#[allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
+pub(super) fn set_text(setting: &mut String, value: &str) -> Result<(), ValueError> {
     value.clone_into(setting);
     Ok(())
 }
 
-#[allow(clippy::unnecessary_wraps, reason = "all setters have the type of those that can fail")]
-pub(super) fn list(setting: &mut Vec<String>, value: &str) -> Result<(), ValueError> {
+#[allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
+pub(super) fn set_list(setting: &mut Vec<String>, value: &str) -> Result<(), ValueError> {
     let names = value.split(',').map(str::trim).filter(|name| !name.is_empty());
     *setting = names.map(str::to_owned).collect();
     Ok(())
@@ -191,10 +255,10 @@ pub(super) fn list(setting: &mut Vec<String>, value: &str) -> Result<(), ValueEr
 
 fn algorithms(setting: &mut Vec<String>, value: &str) -> Result<(), ValueError> {
     post_quantum::check_not_refused(value)?;
-    list(setting, value)
+    set_list(setting, value)
 }
 
-pub(super) fn turn(setting: &mut bool, value: &str) -> Result<(), ValueError> {
+pub(super) fn set_bool(setting: &mut bool, value: &str) -> Result<(), ValueError> {
     *setting = values::boolean(value)?;
     Ok(())
 }

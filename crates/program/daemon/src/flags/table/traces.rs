@@ -1,74 +1,58 @@
-//! The flags of distributed tracing.
+//! Flags for distributed tracing.
 
 use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::trace::SAMPLING_RATE_MAX;
 use tonic::codegen::http::uri::Authority;
 
-use super::{
-    Flag, Kind,
-    upkeep::{OLD_NAME, flag},
-};
+use super::{Flag, OLD_NAME, switch, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
-    flag(
+    switch(
         "enable-distributed-tracing",
-        Kind::Bool,
         "'false'",
         enable,
-        "Send traces of calls to an OpenTelemetry collector.",
+        "Export traces of calls to an OpenTelemetry collector.",
     ),
-    flag("experimental-enable-distributed-tracing", Kind::Bool, "'false'", enable, OLD_NAME),
-    flag(
+    switch("experimental-enable-distributed-tracing", "'false'", enable, OLD_NAME),
+    text(
         "distributed-tracing-address",
-        Kind::Text,
+        "HOST:PORT",
         "'localhost:4317'",
         address,
-        "The collector, as host:port: OTLP over gRPC, without TLS.",
+        "The collector's address, for OTLP over gRPC without TLS.",
     ),
-    flag(
+    text(
         "experimental-distributed-tracing-address",
-        Kind::Text,
+        "HOST:PORT",
         "'localhost:4317'",
         address,
         OLD_NAME,
     ),
-    flag(
+    text(
         "distributed-tracing-service-name",
-        Kind::Text,
+        "NAME",
         "'etcd'",
         service_name,
-        "The service.name of the spans; the same on all members.",
+        "The service.name of the spans; use the same on all members.",
     ),
-    flag(
-        "experimental-distributed-tracing-service-name",
-        Kind::Text,
-        "'etcd'",
-        service_name,
-        OLD_NAME,
-    ),
-    flag(
+    text("experimental-distributed-tracing-service-name", "NAME", "'etcd'", service_name, OLD_NAME),
+    text(
         "distributed-tracing-instance-id",
-        Kind::Text,
+        "ID",
         "''",
         instance_id,
-        "Their service.instance.id; without it, --name.",
+        "The service.instance.id of the spans; by default --name.",
     ),
-    flag("experimental-distributed-tracing-instance-id", Kind::Text, "''", instance_id, OLD_NAME),
-    flag(
+    text("experimental-distributed-tracing-instance-id", "ID", "''", instance_id, OLD_NAME),
+    text(
         "distributed-tracing-sampling-rate",
-        Kind::Text,
+        "N",
         "'0'",
         sampling_rate,
-        "How many of a million calls are traced. A call with a traceparent is traced if that says so.",
+        "Calls traced per million. A call is also traced if its traceparent header requests it.",
     ),
-    flag(
-        "experimental-distributed-tracing-sampling-rate",
-        Kind::Text,
-        "'0'",
-        sampling_rate,
-        OLD_NAME,
-    ),
+    text("experimental-distributed-tracing-sampling-rate", "N", "'0'", sampling_rate, OLD_NAME),
 ];
 
 fn enable(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
@@ -76,7 +60,7 @@ fn enable(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     Ok(())
 }
 
-/// A configuration file that etcd's own types wrote may have an empty one, which leaves the default.
+/// An empty address keeps the default: configuration files generated from etcd's types have one.
 fn address(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     if text.is_empty() {
         return Ok(());
@@ -88,13 +72,13 @@ fn address(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     Ok(())
 }
 
-#[allow(clippy::unnecessary_wraps, reason = "all setters have the type of those that can fail")]
+#[allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
 fn service_name(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     draft.upkeep.reporting.traces.service_name = text.into();
     Ok(())
 }
 
-#[allow(clippy::unnecessary_wraps, reason = "all setters have the type of those that can fail")]
+#[allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
 fn instance_id(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     draft.upkeep.reporting.traces.instance_id = text.into();
     Ok(())

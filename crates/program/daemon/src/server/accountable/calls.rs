@@ -18,9 +18,9 @@ use quorate_node::Envelope;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::{Accounting, Books, cluster::Cluster};
+use super::{AccountState, Accounting, cluster::Cluster};
 
-/// How long a call waits for the cluster; less than `ctl`'s default timeout.
+/// The time that a call waits for the cluster; below `ctl`'s default timeout.
 const CALL_WAIT: Duration = Duration::from_secs(4);
 
 const NOT_FIXED: &str = "the mode is not fixed in the replicated state yet: that needs a leader and \
@@ -41,46 +41,46 @@ fn advice(found: &Conviction) -> String {
 
 impl ConsensusSource for Accounting {
     fn answer(&self, call: ConsensusCall, visitor: &SiteVisitor) -> Result<Value, Status> {
-        let books = &mut self.books.lock();
-        settled(books)?;
+        let state = &mut self.state.lock();
+        settled(state)?;
         match call {
             ConsensusCall::Status => {}
-            ConsensusCall::Ready => self.wait(books, NOT_FIXED, |it| it.registry.is_some())?,
+            ConsensusCall::Ready => self.wait(state, NOT_FIXED, |it| it.registry.is_some())?,
             ConsensusCall::Statements => {
-                let journal = [JOURNAL_MAGIC, &journal_frame(&books.accountant.records())].concat();
+                let journal = [JOURNAL_MAGIC, &journal_frame(&state.accountant.records())].concat();
                 return Ok(json!({ "file": BASE64_STANDARD.encode(journal) }));
             }
-            ConsensusCall::Receipt(revision) => return self.receipt(books, revision, visitor),
-            ConsensusCall::RotateKey => self.rotate(books)?,
-            ConsensusCall::RevokeKey(pem) => self.revoke(books, &pem)?,
+            ConsensusCall::Receipt(revision) => return self.receipt(state, revision, visitor),
+            ConsensusCall::RotateKey => self.rotate(state)?,
+            ConsensusCall::RevokeKey(pem) => self.revoke(state, &pem)?,
         }
-        Ok(self.status(books))
+        Ok(self.status(state))
     }
 }
 
-fn settled(books: &Books) -> Result<(), Status> {
-    if books.is_settled { Ok(()) } else { Err(Status::unavailable("the journal has failed")) }
+fn settled(state: &AccountState) -> Result<(), Status> {
+    if state.is_settled { Ok(()) } else { Err(Status::unavailable("the journal has failed")) }
 }
 
 impl Accounting {
     fn wait(
         &self,
-        books: &mut MutexGuard<'_, Books>,
+        state: &mut MutexGuard<'_, AccountState>,
         otherwise: &str,
-        mut is_done: impl FnMut(&Books) -> bool,
+        mut is_done: impl FnMut(&AccountState) -> bool,
     ) -> Result<(), Status> {
         let deadline = Instant::now() + CALL_WAIT;
-        while !is_done(books) {
-            if self.progress.wait_until(books, deadline).timed_out() {
+        while !is_done(state) {
+            if self.progress.wait_until(state, deadline).timed_out() {
                 return Err(Status::unavailable(otherwise));
             }
-            settled(books)?;
+            settled(state)?;
         }
         Ok(())
     }
 
-    fn status(&self, books: &Books) -> Value {
-        let (accountant, cluster) = (&books.accountant, Cluster::of(&self.handle, self.me));
+    fn status(&self, state: &AccountState) -> Value {
+        let (accountant, cluster) = (&state.accountant, Cluster::of(&self.handle, self.me));
         let figure = |name, value: u64| json!({ "name": name, "value": value.to_string() });
         let evidence = cluster.accused(accountant).map(|found| {
             let member = format!("{:x}", found.by.member);
@@ -98,10 +98,10 @@ impl Accounting {
             };
             json!({ "name": holder.name, "serial": holder.serial, "state": state })
         });
-        let suite = books.keys.keys.key.suite().name();
+        let suite = state.keys.keys.key.suite().name();
         json!({
             "mode": "accountable",
-            "notes": books.registry.is_none().then_some(NOT_FIXED).as_slice(),
+            "notes": state.registry.is_none().then_some(NOT_FIXED).as_slice(),
             "figures": [
                 figure("Committed index", self.handle.status().commit_index),
                 figure("Attested index", accountant.attested_index()),
@@ -113,17 +113,17 @@ impl Accounting {
         })
     }
 
-    /// A receipt shows the whole write, so it is for its own user and for `root`.
+    /// A receipt reveals the whole write, so only the write's user and `root` may read it.
     fn receipt(
         &self,
-        books: &mut MutexGuard<'_, Books>,
+        state: &mut MutexGuard<'_, AccountState>,
         revision: i64,
         visitor: &SiteVisitor,
     ) -> Result<Value, Status> {
-        books.follow(&self.handle);
-        let mut receipt = books.accountant.begin_receipt(revision).ok_or_else(|| {
+        state.follow(&self.handle);
+        let mut receipt = state.accountant.begin_receipt(revision).ok_or_else(|| {
             Status::not_found(format!(
-                "no receipt for revision {revision}: this member did not take that write, or no longer keeps it"
+                "no receipt for revision {revision}: this member did not receive that write, or no longer keeps it"
             ))
         })?;
         let command = Envelope::open(&receipt.content).ok().map(|it| Command::decode(it.command));
@@ -132,42 +132,46 @@ impl Accounting {
             return Err(EtcdError::PermissionDenied.into());
         }
         let late = "the write is committed, but no majority has signed it yet";
-        self.wait(books, late, |books| books.accountant.finish_receipt(&mut receipt))?;
+        self.wait(state, late, |state| state.accountant.finish_receipt(&mut receipt))?;
         Ok(json!({ "file": BASE64_STANDARD.encode(receipt.encode_file()) }))
     }
 
-    fn rotate(&self, books: &mut MutexGuard<'_, Books>) -> Result<(), Status> {
+    fn rotate(&self, state: &mut MutexGuard<'_, AccountState>) -> Result<(), Status> {
         let new =
-            read_keys(books).map_err(|why| Status::failed_precondition(format!("{why:#}")))?;
+            read_keys(state).map_err(|why| Status::failed_precondition(format!("{why:#}")))?;
         let change = RegistryChange::Register(new.certificate.as_bytes().to_vec());
-        let Books { accountant, effects, keys, .. } = &mut **books;
+        let AccountState { accountant, effects, keys, .. } = &mut **state;
         accountant.rotate(Arc::new(MemberSigner(new.clone())), effects);
         keys.keys = new;
         self.handle.change_key_registry(&change);
-        self.wait(books, "the new key signs, and is not registered yet", Books::is_registered)
+        self.wait(
+            state,
+            "the new key is in use, but is not registered yet",
+            AccountState::is_registered,
+        )
     }
 
-    fn revoke(&self, books: &mut MutexGuard<'_, Books>, pem: &str) -> Result<(), Status> {
+    fn revoke(&self, state: &mut MutexGuard<'_, AccountState>, pem: &str) -> Result<(), Status> {
         let refused = |why: String| Status::invalid_argument(format!("the revocation: {why}"));
         let revocation = KeyRevocation::from_pem(pem).map_err(|it| refused(it.to_string()))?;
-        let key = revocation.verify(&books.keys.keys.root).map_err(|it| refused(it.to_string()))?;
-        if key.cluster != books.keys.keys.claims().cluster {
+        let key = revocation.verify(&state.keys.keys.root).map_err(|it| refused(it.to_string()))?;
+        if key.cluster != state.keys.keys.claims().cluster {
             return Err(refused(format!("it is for the cluster {:?}", key.cluster)));
         }
-        self.wait(books, NOT_FIXED, |it| it.registry.is_some())?;
+        self.wait(state, NOT_FIXED, |it| it.registry.is_some())?;
         let row = revocation.as_bytes().to_vec();
-        let Books { accountant, effects, .. } = &mut **books;
+        let AccountState { accountant, effects, .. } = &mut **state;
         accountant.revoke(&row, effects);
         self.handle.change_key_registry(&RegistryChange::Revoke(row.clone()));
-        let late = "the revocation holds at this member, and is not registered yet";
-        self.wait(books, late, |it| it.registry.iter().any(|it| it.revocations.contains(&row)))
+        let late = "the revocation is in force on this member, but is not registered yet";
+        self.wait(state, late, |it| it.registry.iter().any(|it| it.revocations.contains(&row)))
     }
 }
 
 /// The newer key in the member's key files.
-fn read_keys(books: &Books) -> anyhow::Result<MemberKeys> {
-    let (files, old) = (&books.keys, &books.keys.keys);
-    anyhow::ensure!(books.registry.is_some(), NOT_FIXED);
+fn read_keys(state: &AccountState) -> anyhow::Result<MemberKeys> {
+    let (files, old) = (&state.keys, &state.keys.keys);
+    anyhow::ensure!(state.registry.is_some(), NOT_FIXED);
     let key = read_key_file(&files.key_file, SigningKey::from_pem)?;
     let certificate = read_key_file(&files.cert_file, KeyCertificate::from_pem)?;
     let new = MemberKeys::new(key, certificate, old.root.clone(), old.requires_post_quantum)?;
@@ -179,7 +183,7 @@ fn read_keys(books: &Books) -> anyhow::Result<MemberKeys> {
         "{file} is for another member or cluster"
     );
     anyhow::ensure!(
-        next.serial > now.serial && books.accountant.key_state(&next) == KeyState::Current,
+        next.serial > now.serial && state.accountant.key_state(&next) == KeyState::Current,
         "{file} has serial {}, which is revoked or not newer: put a new key into the member's key files first",
         next.serial
     );

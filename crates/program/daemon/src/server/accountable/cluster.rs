@@ -1,4 +1,4 @@
-//! What the accountant knows of its cluster during one round.
+//! The accountant's view of its cluster during one round.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ impl<'a> Cluster<'a> {
         self.names.keys().copied().filter(|id| *id != self.me.member).collect()
     }
 
-    /// The proved misdeeds of present members. An alarm ends with its member's removal.
+    /// The proved misdeeds of current members. Removing a member ends its alarm.
     pub(super) fn accused(
         &self,
         accountant: &'a Accountant,
@@ -52,9 +52,9 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// Any member can write a name into the state, but not into this member's own identity, which
-/// gives the `fixed` ones. A liar that gave its own name to another member could sign under that
-/// member's id, and have it removed.
+/// Merges the published names with the `fixed` ones from this member's identity file. Any member
+/// can write a name into the replicated state, but not into that file. Without this, a lying member
+/// could give its name to another member, sign under that member's id, and get it removed.
 fn names<'a>(
     mut published: BTreeMap<u64, String>,
     fixed: impl Fn(u64) -> Option<&'a str>,

@@ -1,4 +1,4 @@
-//! The accountable mode's duties towards the operator.
+//! Accountable mode as a [`Subsystem`]: its findings, files and disk space.
 
 use std::sync::Arc;
 
@@ -8,20 +8,21 @@ use quorate_duties::{
     Subsystem, UnsafeStep, codes::damage,
 };
 
-/// What the accountant's thread saw at its last tick. The thread holds its own lock across syncs.
+/// The accountant's status at its last tick: a copy, because the thread holds its own lock across
+/// syncs.
 #[derive(Clone, Debug, Default)]
-pub(super) struct AccountStanding {
+pub(super) struct AccountStatus {
     /// One sentence for each member whose misdeed is proved.
     pub(super) misdeeds: Vec<String>,
     pub(super) is_key_revoked: bool,
-    /// The cluster has a leader and has not fixed the mode, for longer than a start takes.
+    /// The cluster has had a leader for longer than a start takes, but has not fixed the mode.
     pub(super) is_mode_unfixed: bool,
     pub(super) journal_bytes: u64,
 }
 
 /// The journal, the proofs and this member's key.
 #[derive(Debug)]
-pub(super) struct AccountDuties(pub(super) Arc<Mutex<AccountStanding>>);
+pub(super) struct AccountDuties(pub(super) Arc<Mutex<AccountStatus>>);
 
 impl Subsystem for AccountDuties {
     fn name(&self) -> &'static str {
@@ -29,15 +30,15 @@ impl Subsystem for AccountDuties {
     }
 
     fn examine(&self, report: &mut HealthReport) {
-        let standing = self.0.lock().clone();
+        let last_status = self.0.lock().clone();
         let proved =
             |what| -> HealthFinding { damage::MISDEED_PROVED.finding(Severity::Critical, what) };
-        report.check("proofs of misdeeds", standing.misdeeds.into_iter().map(proved));
-        let revoked = standing.is_key_revoked.then(|| {
+        report.check("proofs of misdeeds", last_status.misdeeds.into_iter().map(proved));
+        let revoked = last_status.is_key_revoked.then(|| {
             let what = "This member's signing key was revoked or replaced.";
             damage::SIGNING_KEY_REVOKED.finding(Severity::Critical, what)
         });
-        let unfixed = standing.is_mode_unfixed.then(|| {
+        let unfixed = last_status.is_mode_unfixed.then(|| {
             let what = "The cluster has a leader, but no registry of signing keys.";
             damage::MODE_NOT_FIXED.finding(Severity::Warning, what)
         });
@@ -85,7 +86,7 @@ mod tests {
             report.findings.into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(codes(), "");
-        *duties.0.lock() = AccountStanding {
+        *duties.0.lock() = AccountStatus {
             misdeeds: vec!["m1 voted twice".into()],
             is_key_revoked: true,
             is_mode_unfixed: true,

@@ -1,5 +1,5 @@
-//! The accountant's queue, into which the transport diverts votes and packets. No call blocks, and
-//! each peer has a share of its own.
+//! The accountant's queue, into which the transport diverts votes and packets. Producers never
+//! block, and each peer has its own share of the queue.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -9,19 +9,19 @@ use quorate_accountable::{PACKET_TAG, PeerAnomaly, needs_signature};
 use quorate_node::PeerMessage;
 use quorate_raft::{Message, NodeId};
 
-/// The most inputs of one peer that wait.
+/// The maximum number of queued inputs per peer.
 const PEER_INPUTS_MAX: usize = 64;
-/// The most bytes of one peer that wait, beyond its last packet.
+/// The maximum queued bytes per peer, not counting its last packet.
 const PEER_INPUT_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Input {
     Packet(Bytes),
-    /// A vote or a request of this member's core, and its receiver.
+    /// A vote or vote request from this member's Raft core, and its recipient.
     OwnVote(NodeId, Message<()>),
-    /// The peer has answered a packet: it runs no accountant.
+    /// The peer has replied to a packet, which shows that it runs no accountant.
     RunsRaft,
-    /// So many messages were refused before the queue.
+    /// This many messages were refused before they were queued.
     Refused(PeerAnomaly, u64),
 }
 

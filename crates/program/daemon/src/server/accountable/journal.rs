@@ -1,8 +1,8 @@
 //! The file of a member's journal. Each append is one synced frame; a file that has grown is
-//! replaced atomically by what the accountant still keeps.
+//! replaced atomically by the records that the accountant still needs.
 //!
-//! A member with a damaged journal may have forgotten what it has signed, and could be convicted
-//! of contradicting it. So it is replaced, as after damage to its log.
+//! A member with a damaged journal may have forgotten what it signed, and could then provably
+//! contradict it. It is therefore replaced, as after damage to its log.
 
 use std::{
     fs::{self, File},
@@ -21,7 +21,7 @@ use quorate_host::{awaits_successor, is_damage};
 use quorate_node::LogError;
 use quorate_vfs::{Open, RealVfs, UNREADABLE_SECTOR, Vfs, unreadable_at};
 
-/// How much is appended to a journal before it is rewritten.
+/// The bytes appended to a journal before it is rewritten.
 const JOURNAL_APPENDED_BYTES_MAX: usize = 8 << 20;
 
 /// Reads the journal in `dir` before the member starts, so that damage is found while it can still

@@ -34,21 +34,21 @@ use quorate_raft::NodeId;
 
 use self::{
     cluster::Cluster,
-    duties::{AccountDuties, AccountStanding},
+    duties::{AccountDuties, AccountStatus},
     inbox::Input,
     journal::Journal,
 };
 pub(crate) use self::{inbox::AccountInbox, journal::verify_journal};
 use crate::consensus::AccountKeys;
 
-/// How often a leader signs a batch.
+/// The interval at which a leader signs a batch.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// Every so many batch intervals, waiting records are written and a registration is repeated.
+/// The batch intervals between writes of pending records, and between registration retries.
 const UPKEEP_TICKS: u64 = 10;
-/// After so many batch intervals under a leader, a mode that is not fixed is reported.
+/// The batch intervals under a leader after which a mode that is not fixed is reported.
 const UNFIXED_TICKS_MAX: u64 = 100;
 
-/// Refuses what this mode does not cover.
+/// Rejects the settings that this mode does not support.
 pub(crate) fn check_settings(config: &ServerConfig, join_urls: &[String]) -> anyhow::Result<()> {
     for (is_set, flag, why) in [
         (config.tikv.is_enabled || !join_urls.is_empty(), "--tikv", "regions are not signed"),
@@ -77,15 +77,15 @@ pub(crate) struct Accounting {
     me: Signatory,
     pub(crate) inbox: Arc<AccountInbox>,
     /// Held until the journal is synced, so that no call reveals a statement before that.
-    books: Mutex<Books>,
+    state: Mutex<AccountState>,
     /// Signalled after each round.
     progress: Condvar,
     stops: AtomicBool,
-    standing: Arc<Mutex<AccountStanding>>,
+    last_status: Arc<Mutex<AccountStatus>>,
 }
 
 #[derive(Debug)]
-struct Books {
+struct AccountState {
     accountant: Accountant,
     effects: AccountantEffects,
     journal: Journal,
@@ -97,7 +97,7 @@ struct Books {
     unfixed_ticks: u64,
 }
 
-impl Books {
+impl AccountState {
     fn key_state(&self) -> KeyState {
         self.accountant.key_state(&holder_of(self.keys.keys.claims()))
     }
@@ -136,7 +136,7 @@ impl Accounting {
         let signer = Arc::new(MemberSigner(keys.keys.clone()));
         let verifier = Arc::new(RootVerifier::Member(Box::new(keys.keys.clone())));
         let accountant = Accountant::recover(me, signer, verifier, Journal::read(dir)?);
-        let mut books = Books {
+        let mut state = AccountState {
             journal: Journal::create(dir, &accountant.records())?,
             accountant,
             effects: AccountantEffects::default(),
@@ -145,21 +145,21 @@ impl Accounting {
             is_settled: true,
             unfixed_ticks: 0,
         };
-        books.follow(handle);
+        state.follow(handle);
         ensure!(
-            books.key_state() == KeyState::Current,
+            state.key_state() == KeyState::Current,
             "--signing-cert-file {}: this key was revoked or replaced; `quorate pki issue` makes a new one",
             keys.cert_file.display()
         );
-        let standing = Arc::default();
-        metrics.subsystems.register(Arc::new(AccountDuties(Arc::clone(&standing))));
+        let last_status = Arc::default();
+        metrics.subsystems.register(Arc::new(AccountDuties(Arc::clone(&last_status))));
         Ok(Arc::new(Self {
-            standing,
+            last_status,
             handle: handle.clone(),
             metrics: Arc::clone(metrics),
             me,
             inbox: Arc::new(AccountInbox::new(identity.me)),
-            books: Mutex::new(books),
+            state: Mutex::new(state),
             progress: Condvar::new(),
             stops: AtomicBool::new(false),
         }))
@@ -184,17 +184,17 @@ impl Accounting {
             });
             self.round(inputs, tick)?;
         }
-        let books = &mut *self.books.lock();
-        books.journal.append(&mut books.effects.records, &books.accountant)
+        let state = &mut *self.state.lock();
+        state.journal.append(&mut state.effects.records, &state.accountant)
     }
 
     fn round(&self, inputs: Vec<(NodeId, Input)>, tick: Option<u64>) -> anyhow::Result<()> {
-        let mut guard = self.books.lock();
-        let books = &mut *guard;
-        books.is_settled = false;
-        books.follow(&self.handle);
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        state.is_settled = false;
+        state.follow(&self.handle);
         let cluster = Cluster::of(&self.handle, self.me);
-        let (accountant, out) = (&mut books.accountant, &mut books.effects);
+        let (accountant, out) = (&mut state.accountant, &mut state.effects);
         for ((peer, anomaly), count) in self.handle.take_anomalies() {
             accountant.count_many(peer.0, anomaly, count);
         }
@@ -203,7 +203,7 @@ impl Accounting {
                 Input::Packet(packet) => accountant.receive(peer.0, &packet, &cluster, out),
                 Input::OwnVote(to, vote) => accountant.send_vote(to.0, &vote, out)?,
                 Input::Refused(anomaly, count) => accountant.count_many(peer.0, anomaly, count),
-                Input::RunsRaft if books.registry.is_none() && cluster.is_led_by(peer) => bail!(
+                Input::RunsRaft if state.registry.is_none() && cluster.is_led_by(peer) => bail!(
                     "this cluster runs --consensus raft, and this member was started with --consensus accountable"
                 ),
                 Input::RunsRaft => accountant.count(peer.0, PeerAnomaly::UnsignedVote),
@@ -215,13 +215,13 @@ impl Accounting {
         }
         let is_upkeep = tick.is_some_and(|tick| tick.is_multiple_of(UPKEEP_TICKS));
         if std::mem::take(&mut out.must_sync) || is_upkeep {
-            books.journal.append(&mut out.records, accountant).context("keep signed statements")?;
+            state.journal.append(&mut out.records, accountant).context("save signed statements")?;
         }
-        books.is_settled = true;
-        self.carry_out(&mut books.effects, &cluster);
+        state.is_settled = true;
+        self.carry_out(&mut state.effects, &cluster);
         if tick.is_some() {
-            self.register(books, &cluster, is_upkeep);
-            self.report(books, &cluster);
+            self.register(state, &cluster, is_upkeep);
+            self.report(state, &cluster);
         }
         drop(guard);
         self.progress.notify_all();
@@ -251,42 +251,42 @@ impl Accounting {
     }
 
     /// Only a leader fixes the mode: its signed votes show that a majority runs in it.
-    fn register(&self, books: &Books, cluster: &Cluster<'_>, is_upkeep: bool) {
-        let is_due = match books.registry {
+    fn register(&self, state: &AccountState, cluster: &Cluster<'_>, is_upkeep: bool) {
+        let is_due = match state.registry {
             None => cluster.is_led_by(NodeId(self.me.member)),
-            Some(_) => is_upkeep && cluster.leadership().1.is_some() && !books.is_registered(),
+            Some(_) => is_upkeep && cluster.leadership().1.is_some() && !state.is_registered(),
         };
         if is_due {
-            let certificate = books.keys.keys.certificate.as_bytes().to_vec();
+            let certificate = state.keys.keys.certificate.as_bytes().to_vec();
             self.handle.change_key_registry(&RegistryChange::Register(certificate));
         }
         if is_upkeep
             && cluster.leadership().1.is_some()
-            && let Some(registry) = &books.registry
-            && let Some(revocation) = books.accountant.unregistered_revocation(registry)
+            && let Some(registry) = &state.registry
+            && let Some(revocation) = state.accountant.unregistered_revocation(registry)
         {
             self.handle.change_key_registry(&RegistryChange::Revoke(revocation.to_vec()));
         }
     }
 
-    fn report(&self, books: &mut Books, cluster: &Cluster<'_>) {
-        let mut alarms: Vec<_> = cluster.accused(&books.accountant).map(calls::alarm).collect();
+    fn report(&self, state: &mut AccountState, cluster: &Cluster<'_>) {
+        let mut alarms: Vec<_> = cluster.accused(&state.accountant).map(calls::alarm).collect();
         self.metrics.proved_misdeeds.set((alarms.len() as u64).cast_signed());
-        self.metrics.attested_index.set(books.accountant.attested_index().cast_signed());
-        let is_unfixed = books.registry.is_none() && cluster.leadership().1.is_some();
-        books.unfixed_ticks = if is_unfixed { books.unfixed_ticks + 1 } else { 0 };
-        let is_key_revoked = books.key_state() != KeyState::Current;
-        *self.standing.lock() = AccountStanding {
+        self.metrics.attested_index.set(state.accountant.attested_index().cast_signed());
+        let is_unfixed = state.registry.is_none() && cluster.leadership().1.is_some();
+        state.unfixed_ticks = if is_unfixed { state.unfixed_ticks + 1 } else { 0 };
+        let is_key_revoked = state.key_state() != KeyState::Current;
+        *self.last_status.lock() = AccountStatus {
             misdeeds: alarms.clone(),
             is_key_revoked,
-            is_mode_unfixed: books.unfixed_ticks > UNFIXED_TICKS_MAX,
-            journal_bytes: books.journal.size_bytes(),
+            is_mode_unfixed: state.unfixed_ticks > UNFIXED_TICKS_MAX,
+            journal_bytes: state.journal.size_bytes(),
         };
         if is_key_revoked {
             alarms.push("this member's signing key was revoked or replaced".to_owned());
         }
         self.handle.set_account_alarms(alarms);
-        for ((peer, anomaly), count) in books.accountant.counters() {
+        for ((peer, anomaly), count) in state.accountant.counters() {
             let labels = [&format!("{peer:x}"), anomaly.name()];
             self.metrics.peer_anomalies.feed(labels, |it| it.add(count.saturating_sub(it.get())));
         }

@@ -1,5 +1,5 @@
 //! Encrypts the scheduled backups of etcd's keys. Each is verified with its own file key, which is
-//! forgotten then: the member never has the private key.
+//! then discarded: the member never has the private key.
 
 use std::{
     fs::File,
@@ -12,7 +12,7 @@ use quorate_age::{AgeFile, AgeWriter, BackupRecipients, DecryptingVfs};
 use quorate_etcd_disk::backup::BackupCipher;
 use quorate_vfs::{RealVfs, Vfs};
 
-/// The room that verifying takes for granted, as a multiple of the backup's size.
+/// The free space that verification needs, as a multiple of the backup's size.
 const VERIFY_ROOM_FACTOR: u64 = 2;
 
 pub(super) struct AgeCipher {
@@ -47,7 +47,7 @@ impl BackupCipher for AgeCipher {
     }
 }
 
-/// Verifying must not fill the log's disk: it would do so on all members alike.
+/// Verification must not fill the log's disk, which would happen on all members at once.
 fn check_room(backup_bytes: u64, free_bytes: Option<u64>) -> io::Result<()> {
     let needed = backup_bytes.saturating_mul(VERIFY_ROOM_FACTOR);
     free_bytes.filter(|free| *free < needed).map_or(Ok(()), |free| {

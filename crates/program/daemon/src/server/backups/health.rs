@@ -1,4 +1,4 @@
-//! What backups and restores tell the doctor.
+//! The health findings of backups and restores.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,8 @@ use quorate_duties::{
     codes::backups::{BACKUP_FAILED, BACKUP_OVERDUE},
 };
 
-/// A backup is overdue this long after twice its interval, and twice the time that the last took.
+/// A backup is overdue after twice the sum of its interval and the last backup's duration, plus
+/// this.
 const OVERDUE_GRACE: Duration = Duration::from_mins(2);
 
 /// One kind of scheduled backups. Ages are monotonic, so a step of the wall clock changes none.
@@ -18,7 +19,7 @@ const OVERDUE_GRACE: Duration = Duration::from_mins(2);
 pub(super) struct Series {
     what: &'static str,
     interval: Duration,
-    /// The newest backup had this age at that moment. Without a backup, the schedule's start.
+    /// The newest backup's age, and when that was measured. Without a backup, the schedule's start.
     newest: (Duration, Instant),
     took: Duration,
     failure: Option<String>,

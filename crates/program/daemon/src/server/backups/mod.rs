@@ -1,5 +1,5 @@
-//! Backups on a schedule. The threads are not waited for when the server stops: what they leave
-//! half done has no backup's name.
+//! Scheduled backups. A stopping server does not wait for these threads: an unfinished backup never
+//! has a backup's file name.
 //!
 //! etcd's keys and the [`regions`] have a thread each, so that neither delays the other or ages out
 //! its files. They share the metrics, so that a member's backups look fresh only if both are.
@@ -33,20 +33,21 @@ use quorate_vfs::{RealVfs, Vfs};
 
 use self::{cipher::AgeCipher, health::BackupHealth};
 
-/// After a failure the next try comes no later than this.
+/// The longest delay before a failed backup is retried.
 const BACKUP_RETRY_MAX: Duration = Duration::from_mins(1);
-/// A backup whose disk takes nothing for so long is given up.
+/// A backup is abandoned if its disk makes no progress for this long.
 const BACKUP_STALL_MAX: Duration = Duration::from_mins(1);
-/// Syncing, verifying and naming a backup show no progress. They may take so many times as long as writing it.
+/// Syncing, verifying and renaming a backup report no progress. They may take this many times as
+/// long as writing it.
 const BACKUP_FINISH_FACTOR: u64 = 10;
-/// How long a backup waits for a trough of the load, at most. Three quarters of the interval bound
-/// it too.
+/// The longest wait for a period of low load. It is also at most three quarters of the interval.
 const BACKUP_WAIT: Duration = Duration::from_hours(18);
 
-/// Begins to take the backups that `config` asks for. A restart does not put the next one off.
+/// Starts the backups that `config` schedules. A restart does not postpone the next one.
 ///
 /// # Errors
-/// There is no thread for it. A directory that can't be used is a backup that fails, and keeps no member from serving.
+/// A thread cannot be started. An unusable directory only fails the backups; the member still
+/// serves.
 pub(super) fn begin(
     config: &ServerConfig,
     handle: &Handle,
@@ -60,8 +61,8 @@ pub(super) fn begin(
     let has_data = !handle.membership().me.is_witness();
     let Some(dir) = config.backups.dir.clone().filter(|_| has_data) else { return Ok(()) };
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
-    let own = RecoveredIdentity::find(&vfs, &config.data_dir)
-        .context("read the data directory's number")?;
+    let own =
+        RecoveredIdentity::find(&vfs, &config.data_dir).context("read the data directory's id")?;
     let (series, keep, interval) = (own.directory.0, config.backups.keep, config.backups.interval);
     let regions_keep = config.backups.regions_keep.map_or(Some(keep), NonZeroUsize::new);
     let freshness = Arc::new(Freshness {
@@ -88,7 +89,7 @@ pub(super) fn begin(
     Ok(())
 }
 
-/// When the newest backups were begun, in seconds since 1970; 0 if there is none.
+/// The start times of the newest backups, in Unix seconds; 0 if there is none.
 #[derive(Default)]
 struct Newest {
     keys: u64,
@@ -178,11 +179,12 @@ impl Backups {
         self.freshness.keep(BackupPart::Keys, interval, newest, |seconds| self.take(seconds));
     }
 
-    /// Watches over a backup until it has ended. One that hangs counts as a failure at once, since it may never end.
+    /// Monitors a backup until it ends. A hung backup counts as failed at once, since it may never
+    /// end.
     fn guard(&self, source: &BackupSource, ended: &Receiver<()>) {
-        let mut patience = Patience::default();
+        let mut timer = FinishTimer::default();
         while ended.recv_timeout(BACKUP_STALL_MAX) == Err(RecvTimeoutError::Timeout) {
-            if patience.is_over(source.is_released()) || source.give_up_if_stalled() {
+            if timer.is_over(source.is_released()) || source.give_up_if_stalled() {
                 let why = format!("the disk of {} hangs", self.dir.dir.display());
                 self.freshness.fail(BackupPart::Keys, why);
                 tracing::error!(dir = %self.dir.dir.display(), "the disk of a backup hangs");
@@ -193,7 +195,7 @@ impl Backups {
 
     fn take(&self, seconds: u64) -> anyhow::Result<()> {
         let begun = Instant::now();
-        // A member that is cut off must not pass an old state for a new backup.
+        // A partitioned member must not save stale state as a new backup.
         self.runtime.block_on(self.handle.read_barrier()).context("catch up with the cluster")?;
         let reader = self.handle.reader();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
@@ -216,15 +218,15 @@ impl Backups {
     }
 }
 
-/// How often a backup was looked at while it was written, and since.
+/// The number of checks of a backup during its writing, and after it.
 #[derive(Default)]
-struct Patience {
+struct FinishTimer {
     writing: u64,
     finishing: u64,
 }
 
-impl Patience {
-    /// One more look. Whether finishing has taken too long.
+impl FinishTimer {
+    /// Counts one check, and returns whether finishing has taken too long.
     fn is_over(&mut self, is_written: bool) -> bool {
         self.writing += u64::from(!is_written);
         self.finishing += u64::from(is_written);
@@ -232,8 +234,8 @@ impl Patience {
     }
 }
 
-/// Sleeps while a backup that is due waits for a trough of the load. Retries, and the first backup
-/// after a start, do not wait.
+/// Delays a due backup until a period of low load. Retries, and the first backup after a start, do
+/// not wait.
 fn await_trough(handle: &Handle, interval: Duration) {
     let mut wait = TroughWait::new((interval / 4 * 3).min(BACKUP_WAIT));
     let mut holds = || wait.holds(handle.host().clock.now(), handle.trough_in());
@@ -245,7 +247,7 @@ fn await_trough(handle: &Handle, interval: Duration) {
     }
 }
 
-/// What is left of the interval since the newest backup.
+/// The rest of the interval since the newest backup.
 fn first_pause(interval: Duration, newest_seconds: u64) -> Duration {
     interval.saturating_sub(Duration::from_secs(now_seconds().saturating_sub(newest_seconds)))
 }
@@ -261,8 +263,8 @@ mod tests {
     #[test]
     fn finishing_a_backup_may_take_ten_times_as_long_as_writing_it() {
         for (writing, finishing) in [(0, 10), (3, 40)] {
-            let mut patience = Patience::default();
-            let over = (1..100).find(|look| patience.is_over(*look > writing));
+            let mut timer = FinishTimer::default();
+            let over = (1..100).find(|look| timer.is_over(*look > writing));
             assert_eq!(over, Some(writing + finishing));
         }
     }

@@ -15,10 +15,10 @@ use quorate_tikv_backup::{ClusterClient, DirectDialer, Error, RegionBackupSeries
 
 use super::Freshness;
 
-/// How often a member looks whether its cluster has got stores.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a backup waits for TiKV's API, which opens some time after the member's start.
-const START_PATIENCE: Duration = Duration::from_secs(30);
+/// The polling interval while the cluster has no stores.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time that a backup waits for TiKV's API, which opens some time after the member starts.
+const START_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn begin(
     config: &ServerConfig,
@@ -42,7 +42,7 @@ struct RegionBackups {
 impl RegionBackups {
     fn run(&self, interval: Duration) {
         while !self.freshness.owes_regions() {
-            thread::sleep(LOOK_INTERVAL);
+            thread::sleep(POLL_INTERVAL);
         }
         let newest = self.series.newest_seconds().ok().flatten();
         self.freshness.keep(BackupPart::Regions, interval, newest, |seconds| self.take(seconds));
@@ -66,7 +66,7 @@ impl RegionBackups {
     }
 }
 
-/// How a member reaches TiKV's API of its own cluster.
+/// A member's connection settings for its own cluster's TiKV API.
 pub(super) struct OwnCluster {
     pub(super) handle: Handle,
     dialer: DirectDialer,
@@ -81,11 +81,11 @@ impl OwnCluster {
     }
 
     pub(super) async fn connect(&self) -> Result<ClusterClient, Error> {
-        ClusterClient::connect(Box::new(self.dialer.clone()), self.endpoints(), START_PATIENCE)
+        ClusterClient::connect(Box::new(self.dialer.clone()), self.endpoints(), START_WAIT_MAX)
             .await
     }
 
-    /// Its own first. The others are for a member that has no store.
+    /// This member's URLs first; the others are for a member without a store.
     fn endpoints(&self) -> Vec<String> {
         let members = self.handle.members();
         let urls = members.into_iter().flat_map(|member| member.client_ur_ls);

@@ -4,8 +4,8 @@
 //! cluster. That writes only into a cluster without keys, or continues the same restore, so a
 //! restart is safe at any point. The file is a copy, and is deleted once all of it is verified.
 //!
-//! Once the restore has met keys that are not the backup's, it stays stopped, also after a restart:
-//! clients use the cluster, and another run would write the backup's values over theirs.
+//! If the restore finds keys that are not from the backup, it stays stopped, even after a restart:
+//! clients use the cluster, and another run would overwrite their values.
 
 use std::{
     fs::{self, File},
@@ -83,7 +83,7 @@ impl PendingRestore {
                 let Err(error) = self.attempt() else { break };
                 is_refused = error.downcast_ref().is_some_and(needs_operator);
                 if let Err(error) = note_stop(&note, &error) {
-                    tracing::warn!(%error, path = %note.display(), "can't write it: a restart may restore again");
+                    tracing::warn!(%error, path = %note.display(), "can't record that the restore has stopped; a restart may run it again");
                 }
                 let error = format!("{error:#}");
                 self.report(&error);
@@ -94,7 +94,7 @@ impl PendingRestore {
             }
             thread::sleep(RETRY_PAUSE);
         }
-        // A note that stays has no effect without the regions' file.
+        // A leftover note has no effect without the regions' file.
         _ = fs::remove_file(&note);
         *self.health.restore.lock() = None;
     }
@@ -132,8 +132,8 @@ impl PendingRestore {
     }
 }
 
-/// Whether another try would fail alike, or could surprise: a cluster that has keys now must not
-/// get the backup's when it is emptied later.
+/// Whether a retry would fail the same way, or be unsafe: a cluster that has keys now must not
+/// receive the backup's when it is emptied later.
 fn needs_operator(error: &Error) -> bool {
     !matches!(
         error,
@@ -155,7 +155,7 @@ fn note_stop(path: &Path, error: &anyhow::Error) -> io::Result<()> {
     path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))
 }
 
-/// Why an earlier process has stopped the restore. A note that cannot be read counts too.
+/// The reason why an earlier process stopped the restore. An unreadable note stops it too.
 fn stop_reason(path: &Path) -> Option<String> {
     let reason = match fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return None,

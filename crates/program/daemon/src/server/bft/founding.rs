@@ -1,4 +1,4 @@
-//! The first start: this member hands out its card, and asks the others for theirs.
+//! The first start: this member serves its key certificate, and fetches those of the others.
 
 use std::{collections::BTreeMap, sync::mpsc, time::Duration};
 
@@ -11,20 +11,20 @@ use quorate_node::Admission;
 use signal_hook::consts::SIGUSR1;
 
 use super::peers::{BftSockets, transport_config};
-use crate::server::News;
+use crate::server::ProcessEvent;
 
-/// The pause between two rounds of questions.
+/// The pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Waits until the cards suffice. `None`: a signal came first.
+/// Waits until enough members have answered. Returns `None` if a signal arrives first.
 pub(super) fn find_origin(
     config: &ServerConfig,
     keys: &MemberKeys,
-    news: &mpsc::Receiver<News>,
+    events: &mpsc::Receiver<ProcessEvent>,
 ) -> Result<Option<BftOrigin>> {
     let mut founding = BftFounding::new(config, keys)?;
     let card = founding.card()?;
-    // It has no cluster and no peers yet, so it only answers questions.
+    // There is no cluster and no peer yet, so this transport only answers inquiries.
     let waiting = transport_config(config, 1, 1);
     let transport = Transport::start(waiting, |_, _| Admission::Unavailable, |_, _| {});
     let transport = transport.context("listen for peers")?;
@@ -42,7 +42,8 @@ pub(super) fn find_origin(
         if let Some(origin) = founding.origin()? {
             return Ok(Some(origin));
         }
-        if matches!(news.recv_timeout(PAUSE), Ok(News::Signal(signal)) if signal != SIGUSR1) {
+        if matches!(events.recv_timeout(PAUSE), Ok(ProcessEvent::Signal(signal)) if signal != SIGUSR1)
+        {
             return Ok(None);
         }
     }

@@ -1,4 +1,5 @@
-//! One server process with `--consensus bft`: the threads and sockets of a `quorate-etcd-bft-server`.
+//! One server process with `--consensus bft`: the threads and sockets of a
+//! `quorate-etcd-bft-server`.
 //!
 //! | Thread | Owns | Waits for |
 //! |---|---|---|
@@ -27,7 +28,7 @@ use quorate_keys::signing::MemberKeys;
 use signal_hook::consts::SIGUSR1;
 
 use self::peers::BftSockets;
-use super::{News, STOP_STEP_MAX, peers::peer_counts::PeerCounts, shutdown};
+use super::{ProcessEvent, STOP_STEP_MAX, peers::peer_counts::PeerCounts, shutdown};
 use crate::{demo, flags::Settings, tls::TlsPlan, traces::Traces};
 
 const NO_ADVISER: &str = "--consensus bft has no adviser, since advisers trust their peers: look at \
@@ -46,9 +47,9 @@ pub(crate) fn refuse_directory(data_dir: &Path) -> Result<()> {
 /// Runs a member until SIGTERM or SIGINT, or until it is removed.
 pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
     check(settings)?;
-    super::tell_settings(&settings.server);
+    super::log_settings(&settings.server);
     tracing::warn!("--consensus bft has not been audited");
-    let (exit, news) = mpsc::channel();
+    let (exit, events) = mpsc::channel();
     super::listen_for_signals(exit.clone())?;
     let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
     let client_tls = open(&settings.tls.client).context("set up TLS for clients")?;
@@ -61,10 +62,10 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
              by connecting under the others' ids"
         );
     }
-    let Some((directory, origin)) = open_directory(config, keys, &news)? else { return Ok(()) };
+    let Some((directory, origin)) = open_directory(config, keys, &events)? else { return Ok(()) };
 
     let (metrics, sockets) = (Arc::new(Metrics::default()), Arc::new(BftSockets::new(config)));
-    super::tell_breakable(config, &metrics);
+    super::warn_if_breakable(config, &metrics);
     metrics.build.feed([&config.build], |gauge| gauge.set(1));
     *metrics.evidence.lock() = config.reporting.evidence;
     let _findings = crate::health::watch(&metrics, config)?;
@@ -101,7 +102,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
         ..ServeConfig::default()
     };
     let front = serve_bft_clients(handle.clone(), &serve_config).context("listen for clients")?;
-    demo::tell_parent();
+    demo::notify_parent();
     let thread = super::spawn(&exit, "bft", move || match node.run()? {
         BftStop::Asked => Ok(()),
         BftStop::Removed => Err(Removed { member: identity.member_id }.into()),
@@ -109,13 +110,15 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
 
     let (mut counts, mut is_ready) = (PeerCounts::default(), false);
     loop {
-        match news.recv_timeout(if is_ready { TICK } else { TICK / 10 }) {
-            Ok(News::Signal(SIGUSR1)) => tracing::warn!("--consensus bft has no flight recorder"),
-            Ok(News::Signal(signal)) => break tracing::info!(signal, "stopping"),
-            Ok(News::Failed(error)) if error.is::<Removed>() => {
+        match events.recv_timeout(if is_ready { TICK } else { TICK / 10 }) {
+            Ok(ProcessEvent::Signal(SIGUSR1)) => {
+                tracing::warn!("--consensus bft has no flight recorder");
+            }
+            Ok(ProcessEvent::Signal(signal)) => break tracing::info!(signal, "stopping"),
+            Ok(ProcessEvent::Failed(error)) if error.is::<Removed>() => {
                 break tracing::error!(%error, "stopping");
             }
-            Ok(News::Failed(error)) => return Err(error),
+            Ok(ProcessEvent::Failed(error)) => return Err(error),
             Err(_) => {}
         }
         sockets.count(&mut counts, &metrics);
@@ -125,7 +128,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
         }
         if !is_ready && handle.catching_up().is_none() {
             is_ready = true;
-            super::tell_ready(identity.member_id, identity.cluster_id);
+            super::log_ready(identity.member_id, identity.cluster_id);
         }
     }
     shutdown::within(STOP_STEP_MAX, move |step| {
@@ -156,11 +159,11 @@ fn check(settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// `None`: the server was told to stop while it waited for the other members.
+/// Returns `None` if the server is stopped while it waits for the other members.
 fn open_directory(
     config: &ServerConfig,
     keys: &MemberKeys,
-    news: &mpsc::Receiver<News>,
+    events: &mpsc::Receiver<ProcessEvent>,
 ) -> Result<Option<(BftDirectory, BftOrigin)>> {
     let factor = super::space::shrink_factor(config, &config.data_dir);
     let open = || BftDirectory::open_shrunk(super::disk(config), &config.data_dir, factor);
@@ -171,7 +174,7 @@ fn open_directory(
         }
     }
     super::try_addresses(config)?;
-    let Some(origin) = founding::find_origin(config, keys, news)? else { return Ok(None) };
+    let Some(origin) = founding::find_origin(config, keys, events)? else { return Ok(None) };
     let mut directory = open()?;
     origin.store(&mut directory)?;
     Ok(Some((directory, origin)))

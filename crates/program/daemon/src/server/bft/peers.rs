@@ -1,7 +1,6 @@
-//! The sockets to the other members. A message is a packet whose `from` is its channel.
+//! The sockets to the other members. A message is a packet whose `from` field holds its channel.
 //!
-//! Nothing that the transport reports on a peer's word, such as a removal or a new address, is
-//! believed.
+//! Transport events that rest on a peer's claim, such as a removal or a new address, are ignored.
 
 use std::{
     collections::BTreeMap,
@@ -22,9 +21,9 @@ use quorate_tls::Tls;
 
 use crate::server::peers::{peer_counts::PeerCounts, sockets::limits};
 
-/// How long each step of fetching a card may take.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// A snapshot's chunk fits, although it may end with a role of more than 32 MiB.
+/// The timeout for each step of fetching a peer's key certificate.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Large enough for a snapshot chunk, which may end with a role of more than 32 MiB.
 const FRAME_BYTES: usize = 48 << 20;
 
 #[derive(Debug)]
@@ -38,7 +37,7 @@ impl BftSockets {
         Self { transport: OnceLock::new(), tls: config.peer_tls.clone() }
     }
 
-    /// Listens. Call it before the member's loop runs, which names the peers.
+    /// Starts listening. Call it before the member's loop runs and registers the peers.
     pub(super) fn open(&self, config: &ServerConfig, handle: &BftHandle) -> Result<()> {
         let (identity, member) = (handle.identity(), handle.clone());
         let take = move |from: NodeId, event| {
@@ -59,7 +58,7 @@ impl BftSockets {
         Ok(())
     }
 
-    /// Copies what the transport has counted.
+    /// Copies the transport's counters to the metrics.
     pub(super) fn count(&self, counts: &mut PeerCounts, metrics: &Metrics) {
         if let Some(transport) = self.transport.get() {
             counts.copy(metrics, &transport.stats());
@@ -74,14 +73,14 @@ impl BftPeers for BftSockets {
     fn send(&self, to: u64, channel: BftChannel, body: Bytes) {
         let lane = if channel == BftChannel::Engine { Lane::Urgent } else { Lane::Bulk };
         let packet = StorePacket { from: channel as u32, to: 0, body };
-        // The engine sends again what matters.
+        // The engine retransmits lost messages that matter.
         let _ = self.transport.get().map(|it| it.send_packet(NodeId(to), lane, packet));
     }
 
     fn meet(&self, peers: &BTreeMap<u64, String>) {
         let peers = peers.iter().map(|(id, url)| (NodeId(*id), dial_address(url).to_owned()));
         if let Some(Err(error)) = self.transport.get().map(|it| it.meet(&peers.collect())) {
-            tracing::error!(%error, "some members can't be talked to");
+            tracing::error!(%error, "can't connect to some members");
         }
     }
 
@@ -92,7 +91,7 @@ impl BftPeers for BftSockets {
     }
 
     fn card_at(&self, url: &str) -> Result<Vec<u8>> {
-        Ok(inquire(dial_address(url), None, self.tls.as_deref(), PATIENCE)?)
+        Ok(inquire(dial_address(url), None, self.tls.as_deref(), REPLY_TIMEOUT)?)
     }
 }
 

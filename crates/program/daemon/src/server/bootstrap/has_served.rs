@@ -1,18 +1,20 @@
-//! Keeps a host that has been a member from founding an empty cluster after it has lost its directory.
+//! Keeps a former member's host from bootstrapping an empty cluster after it has lost its data
+//! directory.
 //!
-//! All that a server remembers is in that directory, so whoever starts it has to remember for it: by a file elsewhere, which it makes
-//! once the member is ready. The Debian package's unit does.
+//! All of a server's state is in that directory, so its supervisor must create a marker file
+//! elsewhere once the member is ready. The Debian package's unit does so.
 
 use std::path::PathBuf;
 
 use quorate_cli_common::datadir::holds_member;
 use quorate_etcd_server::ServerConfig;
 
-/// Names that file. A variable, since flags do not count beside a configuration file, and the file is the operator's.
+/// The variable that names the marker file. A flag would be ignored beside a configuration file,
+/// which belongs to the operator.
 const VARIABLE: &str = "QUORATE_HAS_SERVED";
 
 /// # Errors
-/// This start would found a cluster, and the file exists: the ways out.
+/// This start would bootstrap a cluster, and the marker exists. The message lists the remedies.
 pub(crate) fn check(config: &ServerConfig) -> Result<(), String> {
     let Some(file) = std::env::var_os(VARIABLE).map(PathBuf::from) else { return Ok(()) };
     if config.joins || holds_member(&config.data_dir) || !file.exists() {

@@ -1,4 +1,4 @@
-//! Joining a cluster that runs: its members say who the new one is.
+//! Joining a running cluster: its members supply the new member's identity.
 
 use std::{
     thread,
@@ -11,17 +11,17 @@ use quorate_etcd_server::{ServerConfig, join_by};
 use quorate_host::{Identity, dial_address};
 use quorate_net::inquire;
 
-/// How long one member is waited for.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// How long they are asked again: some may hear a little later than others that a member was added.
+/// The timeout for one member's reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The total retry time: some members learn of an added member later than others.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// The pause between.
+/// The pause between retries.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Asks those that the configuration names, one after the other, and again for a while.
+/// Fetches this member's identity from the configured members, asking each in turn, with retries.
 ///
 /// # Errors
-/// None of them tells; or what they tell does not fit the configuration.
+/// No member replies, or the replies do not match the configuration.
 pub(crate) fn identity(config: &ServerConfig) -> anyhow::Result<Identity> {
     let began = Instant::now();
     loop {
@@ -36,7 +36,7 @@ fn ask_all(config: &ServerConfig) -> anyhow::Result<Identity> {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     let (mut answers, mut silent) = (Vec::new(), Vec::new());
     for url in others.flat_map(|(_, urls)| urls) {
-        match inquire(dial_address(url), None, config.peer_tls.as_deref(), PATIENCE) {
+        match inquire(dial_address(url), None, config.peer_tls.as_deref(), REPLY_TIMEOUT) {
             Ok(told) => answers.push(told),
             Err(error) => silent.push(format!("{:#}", anyhow::Error::from(error))),
         }
@@ -45,9 +45,7 @@ fn ask_all(config: &ServerConfig) -> anyhow::Result<Identity> {
         return join_by(config, &answers, are_equivalent).context("join the cluster");
     }
     if silent.is_empty() {
-        bail!(
-            "--initial-cluster names nobody to join: it takes the cluster's members and this one"
-        );
+        bail!("--initial-cluster names no member to join: list the cluster's members and this one");
     }
     bail!("no member of the cluster can be asked: {}", silent.join("; "))
 }

@@ -1,12 +1,13 @@
-//! A member whose files are damaged is replaced by the others, and its process goes on as the new one.
+//! Replacement of a member with damaged files: the others replace it, and its process continues as
+//! the new member.
 //!
-//! | In the data directory | What |
+//! | In the data directory | Contents |
 //! |---|---|
-//! | `damaged` | a member, and which file of it a process has found damaged: the next one has it replaced, or goes on without that note |
-//! | `replaced` | who was replaced last, and why |
+//! | `damaged` | a member id and its damage; the next process requests a replacement or drops it |
+//! | `replaced` | the last replaced member, and the reason |
 //! | `replaced-files/` | that member's files, until its successor has caught up |
 //!
-//! Not twice within a day: then it is the disk that has to be replaced.
+//! A member is replaced at most once a day: repeated damage means that the disk must be replaced.
 
 use std::{
     collections::BTreeSet,
@@ -27,31 +28,31 @@ use quorate_tls::Tls;
 use quorate_vfs::{RealVfs, Vfs, is_readable_again};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::server::{News, directories::keep_replaced_files, peers::peer_hints};
+use crate::server::{ProcessEvent, directories::keep_replaced_files, peers::peer_hints};
 
 const DAMAGED_FILE: &str = "damaged";
 pub(crate) const REPLACED_FILE: &str = "replaced";
-/// How long one member is waited for.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// How long they are asked while they can't do it.
+/// The timeout for one member's reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The retry time while the others report that they cannot replace the member.
 const STUCK_MAX: Duration = Duration::from_secs(3);
-/// How long they are asked in all: they may have to elect a leader first.
+/// The total retry time: the others may have to elect a leader first.
 const WAIT_MAX: Duration = Duration::from_secs(15);
-/// The pause between.
+/// The pause between retries.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// The process was told to stop while it asked. Its note stays, so the next one goes on asking.
+/// A signal stopped the process during the request. The note stays, so the next process continues.
 #[derive(Debug)]
 pub(crate) struct Interrupted;
 
 impl fmt::Display for Interrupted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("told to stop")
+        f.write_str("stopped by a signal")
     }
 }
 
-/// Notes that a file of `member` is damaged: the same bytes may not be read by the next start, or the others may have replaced the member
-/// already when this process dies.
+/// Records that a file of `member` is damaged. The next start may not read the same bytes, and the
+/// others may already have replaced the member if this process dies.
 fn note(data_dir: &Path, member: NodeId, damage: &str) {
     let path = data_dir.join(DAMAGED_FILE);
     if let Err(error) = fs::write(&path, format!("{:x}\n{damage}\n", member.0)) {
@@ -59,53 +60,55 @@ fn note(data_dir: &Path, member: NodeId, damage: &str) {
     }
 }
 
-/// The process of `member` ends since it met damage.
+/// Records that the process of `member` exits because of `damage`.
 pub(crate) fn note_end(config: &ServerConfig, member: NodeId, damage: &anyhow::Error) {
     if config.replaces_damaged {
         note(&config.data_dir, member, &format!("{damage:#}"));
     }
 }
 
-/// Has the member replaced if the last process ended since it met damage. If that can't be, this one goes on with what it has: the damage.
-pub(crate) fn make_up_for_noted(
+/// Requests a replacement if the last process exited because of damage. If that fails, returns the
+/// damage, and this process continues with its files.
+pub(crate) fn resume_replacement(
     config: &ServerConfig,
-    news: &Receiver<News>,
+    events: &Receiver<ProcessEvent>,
 ) -> Result<Option<String>, Interrupted> {
     let Ok(noted) = fs::read_to_string(config.data_dir.join(DAMAGED_FILE)) else { return Ok(None) };
     let (member, damage) = noted.split_once('\n').unwrap_or_default();
     let remains = RecoveredIdentity::find(&disk(), &config.data_dir);
-    // The one that was replaced may have been another one.
+    // The note may be about an earlier member that was already replaced.
     let is_own = remains.is_some_and(|it| format!("{:x}", it.identity.me.0) == member);
     if !config.replaces_damaged || !is_own || is_readable_again(&RealVfs, damage) {
         forget(&config.data_dir);
         return Ok(None);
     }
-    let Err(error) = replace(config, damage.trim(), news) else { return Ok(None) };
+    let Err(error) = replace(config, damage.trim(), events) else { return Ok(None) };
     if error.is::<Interrupted>() {
         return Err(Interrupted);
     }
-    tracing::warn!(error = format!("{error:#}"), "goes on, though a file was found damaged");
+    tracing::warn!(error = format!("{error:#}"), "continuing although a file was found damaged");
     Ok(Some(damage.trim().to_owned()))
 }
 
-/// Has the others replace this member, whose files have `damage`. The data directory is the new member's when it returns.
+/// Asks the others to replace this member, whose files have `damage`. On success, the data
+/// directory belongs to the new member.
 ///
 /// # Errors
-/// Nobody does, or may: why. [`Interrupted`] by `news`.
+/// The replacement fails or is not allowed, or a signal in `events` causes [`Interrupted`].
 pub(crate) fn replace(
     config: &ServerConfig,
     damage: &str,
-    news: &Receiver<News>,
+    events: &Receiver<ProcessEvent>,
 ) -> anyhow::Result<()> {
     let data_dir = &config.data_dir;
     let remains =
-        RecoveredIdentity::find(&disk(), data_dir).context("it is not known whose they are")?;
+        RecoveredIdentity::find(&disk(), data_dir).context("the owner of the files is unknown")?;
     names::learn_own(&remains.identity, &config.name);
     let old = remains.identity.me;
     let member = format!("{:x}", old.0);
     tracing::warn!(member, damage, "files of this member are damaged");
     note(data_dir, old, damage);
-    let replaced = check_disk(data_dir).and_then(|()| ask(config, &remains, news));
+    let replaced = check_disk(data_dir).and_then(|()| ask(config, &remains, events));
     if replaced.as_ref().is_err_and(anyhow::Error::is::<Interrupted>) {
         bail!(Interrupted);
     }
@@ -116,18 +119,18 @@ pub(crate) fn replace(
         remains.leave_to(new, &disk(), data_dir)?;
         tracing::warn!(member, new_member, "this member was replaced: its process goes on as the new one, and gets all data from the others");
         let said = format!("member {member} by {new_member}: {damage}\n");
-        fs::write(data_dir.join(REPLACED_FILE), said).context("note who was replaced")
+        fs::write(data_dir.join(REPLACED_FILE), said).context("record the replacement")
     });
     forget(data_dir);
     given
 }
 
-/// What was noted is over.
+/// Removes the note of damage.
 fn forget(data_dir: &Path) {
     let path = data_dir.join(DAMAGED_FILE);
     match fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%error, path = %path.display(), "can't remove it: the next start will have the member replaced");
+            tracing::warn!(%error, path = %path.display(), "can't remove the note of damage; the next start will have the member replaced");
         }
         Ok(()) | Err(_) => {}
     }
@@ -137,7 +140,7 @@ fn disk() -> Arc<dyn Vfs> {
     Arc::new(RealVfs)
 }
 
-/// Whether the disk may be given all of it once more.
+/// Checks that the last replacement is long enough ago to trust the disk with another.
 pub(crate) fn check_disk(data_dir: &Path) -> anyhow::Result<()> {
     let path = data_dir.join(REPLACED_FILE);
     let age = fs::metadata(&path).and_then(|found| found.modified()).ok();
@@ -150,11 +153,11 @@ pub(crate) fn check_disk(data_dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A member that was removed may have been replaced, late, after it had given up asking for that. Then the directory is the new member's, and
-/// the next process is: whether that is so.
+/// Returns whether this removed member was in fact replaced, after its request had timed out. If
+/// so, hands the directory to the new member, which the next process becomes.
 ///
 /// # Errors
-/// Those of the disk.
+/// The directory cannot be written.
 pub(crate) fn was_replaced(config: &ServerConfig) -> anyhow::Result<bool> {
     let Some(remains) = RecoveredIdentity::find(&disk(), &config.data_dir) else {
         return Ok(false);
@@ -168,12 +171,12 @@ pub(crate) fn was_replaced(config: &ServerConfig) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Whom a member can ask what is to become of it.
+/// The peers that a member asks about its replacement.
 struct Others<'a> {
     remains: &'a RecoveredIdentity,
-    /// The peer URLs that this process is started for.
+    /// This process's own peer URLs.
     own: &'a [String],
-    /// Where the others are found, as far as it is known, `host:port`.
+    /// The known addresses of the other members, as `host:port`.
     addresses: BTreeSet<String>,
     tls: Option<&'a Tls>,
 }
@@ -189,7 +192,7 @@ impl<'a> Others<'a> {
         Self { remains, own, addresses, tls: config.peer_tls.as_deref() }
     }
 
-    /// Asks all of them once; what is to become of the member, and why some do not answer.
+    /// Asks each peer once. Returns the replacement's status, and the errors of unreachable peers.
     fn ask(
         &mut self,
         damaged: Option<Damaged>,
@@ -197,7 +200,7 @@ impl<'a> Others<'a> {
         self.addresses.retain(|other| !self.own.iter().any(|url| address(url) == address(other)));
         let (mut told, mut silent) = (Vec::new(), Vec::new());
         for address in &self.addresses {
-            match inquire(address, damaged, self.tls, PATIENCE) {
+            match inquire(address, damaged, self.tls, REPLY_TIMEOUT) {
                 Ok(roster) => told.push(roster),
                 Err(error) => silent.push(format!("{:#}", anyhow::Error::from(error))),
             }
@@ -208,18 +211,18 @@ impl<'a> Others<'a> {
     }
 }
 
-/// Asks until the member is replaced, or can't be.
+/// Retries until the member is replaced, or cannot be.
 fn ask(
     config: &ServerConfig,
     remains: &RecoveredIdentity,
-    news: &Receiver<News>,
+    events: &Receiver<ProcessEvent>,
 ) -> anyhow::Result<Identity> {
     let RecoveredIdentity { identity, directory } = remains;
     let (cluster_id, member) = (identity.cluster_id, identity.me);
     let damaged = Damaged { cluster_id, member, directory: *directory };
     let mut others = Others::new(config, remains);
     let (began, mut stuck) = (Instant::now(), None);
-    // First they are only asked who they are.
+    // The first round only fetches the member list.
     let mut asks = None;
     loop {
         match others.ask(asks)? {
@@ -228,7 +231,7 @@ fn ask(
                 (asks, stuck) = (Some(damaged), None);
                 ensure!(
                     began.elapsed() < WAIT_MAX,
-                    "the others do not replace it; the log of whoever leads may say why"
+                    "the other members did not replace it; the leader's log may say why"
                 );
             }
             (ReplacementStatus::Stuck(why), silent) => {
@@ -238,8 +241,8 @@ fn ask(
                 }
             }
         }
-        // No server runs yet: all news are signals.
-        if let Ok(News::Signal(signal @ (SIGINT | SIGTERM))) = news.recv_timeout(PAUSE) {
+        // No server thread runs yet, so every event is a signal.
+        if let Ok(ProcessEvent::Signal(signal @ (SIGINT | SIGTERM))) = events.recv_timeout(PAUSE) {
             tracing::info!(signal, "stopping");
             bail!(Interrupted);
         }

@@ -1,6 +1,6 @@
-//! Keeps the [peer hints](super::peer_hints) and the members' names, for the log and for their
-//! certificates, up to date. It has a thread of its own:
-//! the list is in the state, whose disk may hang.
+//! Keeps the [peer hints](super::peer_hints) and the members' names up to date, for the log and for
+//! certificate checks. It has its own thread, because the member list is in the state, whose disk
+//! may hang.
 
 use std::{
     io,
@@ -15,17 +15,18 @@ use quorate_tls::Tls;
 
 use super::peer_hints::PeerHints;
 
-/// How soon a member that has joined has its name in the log.
+/// The longest delay before a new member's name appears in the log.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Takes note of the members at once, before any of them is talked to, and again until what it returns is dropped.
+/// Loads the members at once, before any peer connects, and then periodically until the returned
+/// sender is dropped.
 pub(crate) fn follow(
     handle: Handle,
     mut hints: PeerHints,
     tls: Option<Arc<Tls>>,
 ) -> io::Result<mpsc::Sender<()>> {
     if let Some(tls) = &tls {
-        // No member can change what the data directory says.
+        // Other members cannot change the names in the data directory.
         let first = handle.membership().members.values();
         tls.learn_members(first.map(|member| (member.id.0, member.name.as_str())));
     }

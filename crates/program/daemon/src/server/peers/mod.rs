@@ -1,4 +1,4 @@
-//! What the process keeps about the other members.
+//! The process's connections to the other members, and its records of them.
 //!
 //! [`sockets`] connects the transport and [`peer_counts`] exports its counters. [`member_names`]
 //! follows the membership for the log and for the file of [`peer_hints`].

@@ -1,4 +1,4 @@
-//! What the transport counts, for `/metrics`.
+//! The transport's counters, for `/metrics`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,15 +6,15 @@ use quorate_etcd_api::metrics::Metrics;
 use quorate_net::PeerStats;
 use quorate_raft::NodeId;
 
-/// Takes over what the transport counts.
+/// Copies the transport's counters to the metrics.
 #[derive(Debug, Default)]
 pub(crate) struct PeerCounts {
-    /// The round trip of each peer that was noted last.
+    /// The last recorded round-trip time of each peer.
     round_trips: BTreeMap<NodeId, Duration>,
 }
 
 impl PeerCounts {
-    /// A round trip is noted once, the first time that it is seen.
+    /// Updates the metrics. A round-trip sample is recorded only when it changes.
     pub(crate) fn copy(&mut self, metrics: &Metrics, peers: &[PeerStats]) {
         metrics.keep_peers(|id| peers.iter().any(|stats| stats.node.0 == id));
         for stats in peers {

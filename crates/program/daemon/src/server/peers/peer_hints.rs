@@ -1,10 +1,9 @@
 //! The file `peers` in the data directory: the other members' peer URLs, one on each line.
 //!
 //! A member whose log or state is damaged can't read the member list, and its flags and `identity`
-//! name only the members of its first start. This file tells it where else to ask. It is a hint:
-//! answers count only if they carry the cluster's id, so a stale line does no harm. Each URL has a
-//! line with its checksum, so that damage costs that URL alone. Release 8b1d4e8c skips those lines,
-//! and writes none.
+//! name only the members of its first start. This file supplies further addresses. It is only a
+//! hint: a reply must carry the cluster's id, so a stale line is harmless. Each URL has a checksum
+//! line, so that damage loses only that URL. Release 8b1d4e8c skips those lines, and writes none.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +18,7 @@ use quorate_raft::NodeId;
 use quorate_vfs::{Open, Vfs};
 
 const FILE: &str = "peers";
-/// How much of the file is read.
+/// The maximum bytes read from the file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Keeps the file up to date.
@@ -27,7 +26,7 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 pub(crate) struct PeerHints {
     vfs: Arc<dyn Vfs>,
     data_dir: PathBuf,
-    /// What the file holds, or was last meant to.
+    /// The URLs of the last write, even if it failed.
     urls: Vec<String>,
     /// The last write failed, and that was logged.
     has_failed: bool,
@@ -94,8 +93,8 @@ fn sum_line(url: &str) -> String {
     format!("sum {:08x}", crc32c::crc32c(url.as_bytes()))
 }
 
-/// Where to ask: at the URLs of the file, `latest`, and at `older` ones. Once all peers use TLS, an
-/// older URL without it is left out, since anybody could answer there.
+/// The addresses to query: the file's URLs, `latest`, and the `older` ones. Once all peers use TLS,
+/// older plaintext URLs are left out, since replies from them are not authenticated.
 pub(crate) fn addresses<'a>(
     latest: &'a [String],
     older: impl Iterator<Item = &'a String>,

@@ -18,55 +18,59 @@ use quorate_tikv_store::LinkEvent;
 use super::peer_counts::PeerCounts;
 use crate::server::accountable::AccountInbox;
 
-/// Takes what the transport has for a member's store.
+/// The receiver of the transport's events for a store.
 pub(crate) trait StoreInbox: Send + Sync {
-    /// Whether a joined store with this card may be talked to.
-    fn admits(&self, store: NodeId, card: PeerInfo) -> Admission;
+    /// Whether the joined store that presents `info` may connect.
+    fn admits(&self, store: NodeId, info: PeerInfo) -> Admission;
 
-    /// A packet of the store of member `from`.
+    /// Delivers a packet from the store of member `from`.
     fn packet(&self, from: NodeId, packet: StorePacket);
 
-    /// News of the connection to `member`.
+    /// Reports a change of the connection to `member`.
     fn link(&self, member: NodeId, event: LinkEvent);
 
-    /// Runs `deliver`, and then the store's round for the packets that it has brought.
+    /// Runs `deliver`, then one round of the store for the delivered packets.
     fn deliver_within(&self, deliver: &mut dyn FnMut());
 }
 
-/// The way to the other members; open from the moment that the server can take what they say.
+/// The connections to the other members, opened once the server can process their messages.
 #[derive(Debug, Default)]
-pub(crate) struct PeerSockets(OnceLock<Transport>, OnceLock<Arc<AccountInbox>>);
+pub(crate) struct PeerSockets {
+    transport: OnceLock<Transport>,
+    /// Set in accountable mode.
+    accountant: OnceLock<Arc<AccountInbox>>,
+}
 
 impl Peers for PeerSockets {
     fn send(&self, to: NodeId, message: PeerMessage) -> bool {
-        if self.1.get().is_some_and(|inbox| inbox.diverts_outgoing(to, &message)) {
+        if self.accountant.get().is_some_and(|inbox| inbox.diverts_outgoing(to, &message)) {
             return true;
         }
-        self.0.get().is_some_and(|transport| transport.send(to, message).is_ok())
+        self.transport.get().is_some_and(|transport| transport.send(to, message).is_ok())
     }
 
     fn send_all(&self, messages: &mut Vec<(NodeId, PeerMessage)>) -> Vec<(GroupId, NodeId)> {
-        if let Some(inbox) = self.1.get() {
+        if let Some(inbox) = self.accountant.get() {
             messages.retain(|(to, message)| !inbox.diverts_outgoing(*to, message));
         }
-        self.0.get().map(|transport| transport.send_all(messages)).unwrap_or_default()
+        self.transport.get().map(|transport| transport.send_all(messages)).unwrap_or_default()
     }
 
     fn meet(&self, members: &BTreeMap<NodeId, String>, removed: &BTreeSet<NodeId>) -> bool {
-        let Some(transport) = self.0.get() else { return false };
+        let Some(transport) = self.transport.get() else { return false };
         transport.part_from(removed);
         if let Err(error) = transport.meet(members) {
-            tracing::error!(%error, "some members can't be talked to");
+            tracing::error!(%error, "can't connect to some members");
         }
         true
     }
 }
 
 impl PeerSockets {
-    /// Starts to talk to the other members. `answers` replies to the questions of joined stores.
+    /// Starts the transport. `answers` replies to the requests of joined stores.
     ///
     /// # Errors
-    /// The address can't be listened on.
+    /// The address cannot be bound.
     pub(crate) fn open(
         &self,
         config: &ServerConfig,
@@ -85,20 +89,20 @@ impl PeerSockets {
             tls: config.peer_tls.clone(),
             limits: limits(config),
         };
-        let (door, server) = (handle.clone(), handle.clone());
+        let (admitter, server) = (handle.clone(), handle.clone());
         let stores = store.clone();
-        let admits = move |peer, card: PeerInfo| match &stores {
+        let admits = move |peer, info: PeerInfo| match &stores {
             Some(stores) if is_store_node(peer) => {
-                let admission = stores.admits(peer, card);
+                let admission = stores.admits(peer, info);
                 if admission == Admission::Admitted {
-                    door.note_joined_level(store_of_node(peer), Some(card.command_version));
+                    admitter.note_joined_level(store_of_node(peer), Some(info.command_version));
                 }
                 admission
             }
-            Some(_) | None => door.admits(peer, card),
+            Some(_) | None => admitter.admits(peer, info),
         };
         let inbox = store.clone();
-        let account = self.1.get().cloned();
+        let account = self.accountant.get().cloned();
         let take = move |from, event| {
             if let (Some(account), PeerEvent::Message(message)) = (&account, &event)
                 && account.diverts_incoming(from, message)
@@ -125,31 +129,35 @@ impl PeerSockets {
         Ok(())
     }
 
-    /// Has votes go through an accountant in both directions. Call it before [`Self::open`].
+    /// Routes votes through an accountant in both directions. Call it before [`Self::open`].
     pub(crate) fn divert_votes(&self, inbox: Arc<AccountInbox>) {
-        self.1.get_or_init(|| inbox);
+        self.accountant.get_or_init(|| inbox);
     }
 
-    /// Takes the process's one transport.
+    /// Installs the process's only transport.
     pub(crate) fn set(&self, transport: Transport) {
-        self.0.get_or_init(|| transport);
+        self.transport.get_or_init(|| transport);
     }
 
-    /// These are the joined stores from now on.
+    /// Replaces the set of joined stores.
     pub(crate) fn meet_stores(&self, stores: &BTreeMap<NodeId, String>) {
-        if let Some(Err(error)) = self.0.get().map(|transport| transport.meet_stores(stores)) {
-            tracing::error!(%error, "some stores can't be talked to");
+        if let Some(Err(error)) =
+            self.transport.get().map(|transport| transport.meet_stores(stores))
+        {
+            tracing::error!(%error, "can't connect to some stores");
         }
     }
 
-    /// Sends a packet to the store of member `to`, and says whether it was taken.
+    /// Sends a packet to the store of member `to`. Returns whether the transport accepted it.
     pub(crate) fn send_packet(&self, to: NodeId, lane: Lane, packet: StorePacket) -> bool {
-        self.0.get().is_some_and(|transport| transport.send_packet(to, lane, packet).is_ok())
+        self.transport
+            .get()
+            .is_some_and(|transport| transport.send_packet(to, lane, packet).is_ok())
     }
 
-    /// Copies what was counted.
+    /// Copies the transport's counters to the metrics.
     pub(crate) fn count(&self, counts: &mut PeerCounts, metrics: &Metrics) {
-        if let Some(transport) = self.0.get() {
+        if let Some(transport) = self.transport.get() {
             let mut members = transport.stats();
             members.retain(|peer| !is_store_node(peer.node));
             counts.copy(metrics, &members);
@@ -173,7 +181,7 @@ pub(crate) fn limits(config: &ServerConfig) -> Limits {
     limits
 }
 
-/// Gives a store the events that concern it.
+/// Forwards the events that concern a store.
 pub(crate) fn pass_to_store(store: &dyn StoreInbox, from: NodeId, event: PeerEvent) {
     match event {
         PeerEvent::Store(packet) => store.packet(from, packet),
@@ -193,7 +201,7 @@ fn take_in(server: &Handle, store: Option<&dyn StoreInbox>, from: NodeId, event:
         PeerEvent::Disconnected(_) | PeerEvent::Gone if is_store_node(from) => {
             server.note_joined_level(store_of_node(from), None);
         }
-        // Nothing that a joined store says reaches the member.
+        // A joined store's messages never reach the member.
         _ if is_store_node(from) => {}
         PeerEvent::Message(message) => return server.take_peer_message(from, message),
         PeerEvent::FoundAt(address) => return server.found_at(from, address),

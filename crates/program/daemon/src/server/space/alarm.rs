@@ -1,8 +1,8 @@
-//! The alarm NOSPACE of a member whose disk is full.
+//! The NOSPACE alarm of a member whose disk is full.
 //!
 //! A follower must store whatever its leader commits, so the whole cluster has to stop growing. The
-//! member clears only an alarm that it has raised itself. An empty file remembers that across a
-//! restart, so that an operator's alarm stays.
+//! member clears only an alarm that it raised itself. An empty file records that across a restart,
+//! so that an operator's alarm stays.
 
 use std::{
     fs,
@@ -20,15 +20,15 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use quorate_etcd_server::Handle;
 
-/// The file that says that the member's alarm is the disk's.
+/// The marker file of an alarm that the member raised for its full disk.
 pub(super) const MARK_FILE: &str = "disk-alarm";
-/// A proposal that has failed, or has no answer, is followed by the next after this long.
+/// The delay before a failed or unanswered proposal is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Whether a proposal was applied.
 type Applied = Pin<Box<dyn Future<Output = bool> + Send>>;
 
-/// What the alarm needs of a member.
+/// The member's operations that the alarm needs.
 pub(in crate::server) trait AlarmPort: Send + 'static {
     /// Whether its alarm is raised. `None`: it has not caught up, or never raises one.
     fn is_raised(&self) -> Option<bool>;
@@ -36,7 +36,7 @@ pub(in crate::server) trait AlarmPort: Send + 'static {
     /// Proposes to raise or clear it.
     fn change(&self, action: AlarmAction) -> Applied;
 
-    /// Tells it the reserve.
+    /// Passes the size of the reserve to the member.
     fn keep_reserve(&self, _bytes: u64) {}
 }
 
@@ -92,7 +92,7 @@ impl<P: AlarmPort> DiskAlarm<P> {
         Self { member, is_marked: mark.exists(), mark, proposed: None }
     }
 
-    /// Makes the alarm follow `room`.
+    /// Raises or clears the alarm according to `room`.
     pub(super) fn tend(&mut self, room: &DiskRoom) {
         self.member.keep_reserve(room.reserve_bytes());
         if let Some((action, at, applied)) = &mut self.proposed {
@@ -111,13 +111,16 @@ impl<P: AlarmPort> DiskAlarm<P> {
         }
         let action = match self.member.is_raised() {
             Some(false) if is_full => AlarmAction::Activate,
-            // Also if it is not raised: a proposal to raise it may still be on its way.
+            // Even if it is not raised: a proposal to raise it may still be in flight.
             Some(_) if !is_full => AlarmAction::Deactivate,
             Some(_) | None => return,
         };
         self.set_mark(true);
         self.proposed = Some((action, Instant::now(), self.member.change(action)));
-        tracing::info!(action = action.as_str_name(), "the alarm NOSPACE follows the disk");
+        tracing::info!(
+            action = action.as_str_name(),
+            "changing the NOSPACE alarm to match the free disk space"
+        );
     }
 
     fn set_mark(&mut self, is_marked: bool) {

@@ -20,19 +20,19 @@ pub(super) struct DiskFigures {
 fn figures(path: &Path) -> Option<DiskFigures> {
     let disk = rustix::fs::statvfs(path).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    // Some file systems in memory or in user space state no size.
+    // Some in-memory and user-space file systems report no size.
     (disk.f_blocks > 0).then(|| DiskFigures {
         total_bytes: bytes(disk.f_blocks),
         free_bytes: bytes(disk.f_bavail),
     })
 }
 
-/// The disk on which `dir` is, or will be made.
+/// The disk that holds `dir`, or will once it is created.
 pub(super) fn measure(dir: &Path) -> Option<DiskFigures> {
     figures(std::path::absolute(dir).ok()?.ancestors().find(|it| it.exists())?)
 }
 
-/// Feeds the [`DiskRoom`] of one user.
+/// Updates the [`DiskRoom`] of one [`DiskUser`].
 #[derive(Debug)]
 pub(in crate::server) struct DiskMeter {
     user: DiskUser,
@@ -70,7 +70,7 @@ impl DiskMeter {
                 tracing::warn!(%dir, free_bytes, reserve_bytes, "the disk is full: growth is refused");
             }
             Some(DiskLevel::Low) => {
-                tracing::info!(%dir, free_bytes, reserve_bytes, "the disk is low: writes are taken");
+                tracing::info!(%dir, free_bytes, reserve_bytes, "the disk is low: writes are still accepted");
             }
             Some(DiskLevel::Ok) | None => {}
         }

@@ -31,14 +31,14 @@ use quorate_tikv_store::StoreConfig;
 use self::alarm::{AlarmPort, DiskAlarm};
 pub(super) use self::{gauge::DiskMeter, report::register};
 
-/// How often a disk is measured while it is far from its reserve.
+/// The measuring interval while a disk is far from its reserve.
 const SLOW_INTERVAL: Duration = Duration::from_millis(200);
-/// How often otherwise. A follower learns of its leader's writes only by measuring.
+/// The interval otherwise. A follower notices its leader's writes only by measuring.
 const FAST_INTERVAL: Duration = Duration::from_millis(10);
-/// Far means so many reserves above it.
+/// A disk is far from its reserve with this many times the reserve to spare.
 const FAR_RESERVES: u64 = 8;
 
-/// By how much the files in `dir` are to be smaller than usual.
+/// The factor by which the files in `dir` are smaller than usual, for a small disk.
 pub(super) fn shrink_factor(config: &ServerConfig, dir: &Path) -> u64 {
     let disk = gauge::measure(dir).filter(|_| config.disk.reserve_bytes != Some(0));
     disk.map_or(1, |disk| quorate_duties::shrink_factor(disk.total_bytes))

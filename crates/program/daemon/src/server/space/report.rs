@@ -19,14 +19,14 @@ struct DiskReport {
     metrics: Weak<Metrics>,
 }
 
-/// Has the process report on its disks.
+/// Registers the report on the process's disks.
 pub(in crate::server) fn register(config: &ServerConfig, metrics: &Arc<Metrics>) {
     let report = DiskReport { disk: config.disk.clone(), metrics: Arc::downgrade(metrics) };
     metrics.subsystems.register(Arc::new(report));
 }
 
 impl DiskReport {
-    /// Adds what each subsystem uses and how that is freed, the largest first.
+    /// Adds each subsystem's usage and its remedy, the largest first.
     fn with_uses(&self, mut finding: HealthFinding) -> HealthFinding {
         let all = self.metrics.upgrade().map(|it| it.subsystems.all()).unwrap_or_default();
         let mut uses: Vec<_> = all.iter().filter_map(|it| Some((it.name(), it.space()?))).collect();

@@ -1,4 +1,4 @@
-//! A member's answers to stores that are not members: it admits them and tells them the cluster.
+//! A member's replies to stores that are not members: it admits them and describes the cluster.
 //!
 //! The peer port's TLS has authorised the caller. Every member answers, with or without `--tikv`.
 
@@ -20,18 +20,18 @@ use super::{
     questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
 };
 
-/// A question waits this long for etcd's group. The store waits longer for the answer.
-const ANSWER_PATIENCE: Duration = Duration::from_millis(1500);
+/// The time that a request waits for etcd's Raft group. The store's own timeout is longer.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The longest peer URL of a joined store.
 const PEER_URL_BYTES_MAX: usize = 512;
 
-/// Answers on the threads of the peer port.
+/// Answers on the peer port's threads.
 #[derive(Debug)]
 pub(crate) struct StoreAdmission {
     handle: Handle,
-    /// That of this member's own store.
+    /// The gate of this member's own store.
     gate: Option<Arc<Gate>>,
-    /// A store asks one question at a time.
+    /// Each store has at most one request in flight.
     slots: Semaphore,
 }
 
@@ -58,7 +58,7 @@ impl StoreAdmission {
             return Ok(need::answer(self.gate.as_deref(), nonce, &question));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let in_time = async { tokio::time::timeout(ANSWER_PATIENCE, self.settle(&question)).await };
+        let in_time = async { tokio::time::timeout(ANSWER_TIMEOUT, self.settle(&question)).await };
         runtime.block_on(in_time).ok().context("a majority of the members does not answer")?
     }
 
@@ -111,7 +111,7 @@ fn decide(table: &StoreTable, question: &StoreQuestion) -> JoinDecision {
     let is_url = values::urls(peer_url).is_ok_and(|urls| urls.len() == 1);
     if !is_url || peer_url.len() > PEER_URL_BYTES_MAX {
         return JoinDecision::Refuse(format!(
-            "its peer URL is no URL of {PEER_URL_BYTES_MAX} bytes at most"
+            "its peer URL is not a URL of at most {PEER_URL_BYTES_MAX} bytes"
         ));
     }
     let request = JoinRequest { directory, nonce, store, peer_url, is_starting, is_created, start };
@@ -136,7 +136,9 @@ mod tests {
         for peer_url in [long, "http://a\n:1".into(), String::new()] {
             let question = StoreQuestion { peer_url, ..StoreQuestion::default() };
             let decision = decide(&StoreTable::default(), &question);
-            assert!(matches!(decision, JoinDecision::Refuse(reason) if reason.contains("no URL")));
+            assert!(
+                matches!(decision, JoinDecision::Refuse(reason) if reason.contains("not a URL"))
+            );
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Checksums for the small text files that say which store a directory holds.
+//! Checksums for the small text files that identify a directory's store.
 //!
-//! Release 8b1d4e8c refuses such a file with a further line. So `NAME.sum` beside it holds the text
-//! again, and a line with its CRC-32C. A file that differs is never repaired by itself, since that
-//! release may have given the directory to another store, without touching the copy.
+//! Release 8b1d4e8c rejects such a file if it has an extra line, so `NAME.sum` beside it holds a
+//! copy of the text and a line with its CRC-32C. A file that differs from its copy is never
+//! repaired automatically: that release may have given the directory to another store without
+//! updating the copy.
 
 use std::{
     fs,
@@ -24,8 +25,8 @@ pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
     replace(&copy, &with_sum(text))
 }
 
-/// What `parse` makes of the file at `path`; `None` if there is neither the file nor its copy. A
-/// missing file is written again from its copy, and a missing or damaged copy from the file.
+/// Parses the file at `path`; `None` if neither it nor its copy exists. A missing file is restored
+/// from its copy, and a missing or damaged copy from the file.
 pub(super) fn read<T>(path: &Path, parse: impl Fn(&str) -> Option<T>) -> anyhow::Result<Option<T>> {
     let (copy_path, shown) = (path.with_extension("sum"), path.display());
     let copy = read_copy(&copy_path);

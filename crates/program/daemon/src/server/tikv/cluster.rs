@@ -1,11 +1,13 @@
-//! What a store needs of etcd's group. A member reads it from its own state; a joined store asks.
+//! The state of etcd's Raft group that a store needs. A member reads it locally; a joined store
+//! queries the members.
 
 use std::{fmt::Debug, time::Duration};
 
 use quorate_etcd_kv::StoreTable;
 use quorate_tikv_region::StoreId;
 
-/// For how long a process that is cut off from etcd's majority believes that authentication is off.
+/// The time for which a process that is cut off from etcd's majority assumes that authentication is
+/// still off.
 pub(super) const AUTH_STATE_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Whether etcd's authentication is on.
@@ -13,17 +15,17 @@ pub(super) const AUTH_STATE_AGE_MAX: Duration = Duration::from_secs(5);
 pub(super) enum AuthState {
     /// It is off.
     Off,
-    /// It was on when this process last heard.
+    /// It was on at this process's last update.
     On,
-    /// It is off in the state of this member, which has long had no leader.
+    /// It is off in this member's state, but the member has long been without a leader.
     OffWithoutLeader,
-    /// No member has confirmed lately that it is off.
+    /// No member has recently confirmed that it is off.
     Unknown,
 }
 
 /// A store's view of etcd's group.
 pub(super) trait StoreCluster: Debug + Send + Sync {
-    /// Runs at every call of a client.
+    /// The authentication state. Called for every client request.
     fn auth(&self) -> AuthState;
 
     /// The cluster's feature level, as far as this process knows it. Runs at every tick.
@@ -35,19 +37,19 @@ pub(super) trait StoreCluster: Debug + Send + Sync {
     /// The store table, if it differs from `known`. Runs at every tick.
     fn newer_table(&self, known: &StoreTable) -> anyhow::Result<Option<StoreTable>>;
 
-    /// The store table as this process has it now. Any thread may ask.
+    /// The store table as this process knows it now. May be called from any thread.
     fn current_table(&self) -> anyhow::Result<Option<StoreTable>> {
         self.newer_table(&StoreTable::default())
     }
 
-    /// Takes a drained or lost store out of the table for good, if this process can.
+    /// Permanently removes a drained or lost store from the table, if this process can.
     fn remove(&self, _store: StoreId) {}
 
-    /// Whether balancing waits for a trough of the load. Runs at every tick.
+    /// Whether balancing waits for a period of low load. Runs at every tick.
     fn holds_balancing(&self, _wait: &mut quorate_etcd_server::TroughWait) -> bool {
         false
     }
 
-    /// The store has begun to serve.
+    /// Called when the store begins to serve.
     fn opened(&self) {}
 }

@@ -18,7 +18,7 @@ use super::checked_file;
 
 const CLAIM_FILE: &str = "claim";
 const CLAIM_HEAD: &str = "quorate store 1";
-/// Begins the name of an empty file, which ends with the number of the last start. A name needs
+/// The prefix of an empty file whose name ends with the number of the last start. A name needs
 /// neither a checksum nor a free block.
 const START_PREFIX: &str = "start-";
 /// The directories of the store's log and engine.
@@ -34,12 +34,12 @@ fn parse_claim(text: &str) -> Option<Claim> {
     Some(Claim { nonce: u64::from_str_radix(nonce, 16).ok()?, store: store.parse().ok()? })
 }
 
-/// The place of a member's store.
+/// The directory of a store.
 #[derive(Debug)]
 pub(super) struct StoreDirectory(PathBuf);
 
 impl StoreDirectory {
-    /// That of the member whose files are in `data_dir`.
+    /// The store directory of the member whose files are in `data_dir`.
     pub(super) fn of(data_dir: &Path) -> Self {
         Self(data_dir.join(STORE_DIR))
     }
@@ -71,7 +71,7 @@ impl StoreDirectory {
         let claim = checked_file::read(&path, parse_claim)?.with_context(|| {
             format!("{} is missing: put it back, or move its directory away", path.display())
         })?;
-        // The lowest counts: an old copy may have been written over the newer files.
+        // Use the lowest: an old copy may have been written over the newer files.
         let start = self.starts()?.into_iter().min().unwrap_or(0);
         Ok(Some(FoundStore { claim, start, is_forced: self.0.join(USE_ANYWAY_FILE).exists() }))
     }
@@ -81,8 +81,8 @@ impl StoreDirectory {
         Ok(names.iter().filter_map(|name| name.strip_prefix(START_PREFIX)?.parse().ok()).collect())
     }
 
-    /// Durably gives this start its `number`, and returns that. On a disk that takes no new name it
-    /// returns 0: the store still runs, and only a copy from its last run goes unnoticed.
+    /// Durably records `number` as this start's, and returns it. Returns 0 if the disk accepts no
+    /// new file name: the store still runs, and only a copy from its last run goes undetected.
     pub(super) fn count_start(&self, number: u64) -> u64 {
         let path = |number| self.0.join(format!("{START_PREFIX}{number}"));
         let count = || {
@@ -100,14 +100,14 @@ impl StoreDirectory {
         };
         count().map_or_else(
             |error| {
-                tracing::warn!(%error, path = %self.0.display(), "can't count the store's start");
+                tracing::warn!(%error, path = %self.0.display(), "can't record the store's start");
                 0
             },
             |()| number,
         )
     }
 
-    /// Durably gives an empty directory to a store.
+    /// Durably assigns an empty directory to a store.
     pub(super) fn claim(&self, claim: Claim) -> anyhow::Result<()> {
         let path = self.0.join(CLAIM_FILE);
         let write = || {

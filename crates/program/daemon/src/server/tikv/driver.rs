@@ -27,15 +27,15 @@ use super::{
 };
 use crate::server::space;
 
-/// How often the timers of placement and of TiKV's API run.
+/// The interval of the timers of placement and of TiKV's API.
 const TICK: Duration = Duration::from_millis(25);
-/// Placement may be without a leader for this long before the log says so, and between such lines.
+/// The time without a placement leader before a warning, and between warnings.
 const LEADERLESS_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How often drained stores are looked for. One leaves the table at the second look, so that a
-/// client which follows the drain through that very store sees it end.
+/// The interval between checks for drained stores. A store is removed at the second check, so that
+/// a client that follows the drain through that store sees it finish.
 const RETIREMENT_INTERVAL: Duration = Duration::from_secs(2);
-/// How long balancing waits for a trough of the load, at most.
+/// The longest time that balancing waits for a period of low load.
 const BALANCE_WAIT: Duration = Duration::from_hours(6);
 
 /// Lets other threads end the driver's pause.
@@ -61,7 +61,7 @@ impl Wakeups {
         self.change(|state| state.is_stopped = true);
     }
 
-    /// Pauses last until the returned function is called.
+    /// Extends the driver's pauses until the returned function is called.
     pub(super) fn begin_proposal(self: &Arc<Self>) -> impl FnOnce() + Send + use<> {
         self.state.lock().is_proposing = true;
         let wakeups = Arc::clone(self);
@@ -84,7 +84,7 @@ impl Wakeups {
     }
 }
 
-/// What the thread works with.
+/// The state of the `tikv` thread.
 #[derive(Debug)]
 pub(super) struct Driver {
     pub(super) config: ServerConfig,

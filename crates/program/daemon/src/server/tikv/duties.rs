@@ -16,20 +16,20 @@ use quorate_tikv_region::StoreId;
 
 use super::driver::Driver;
 
-/// How long a store may take to open before that is reported.
+/// The time that a store may take to open before the finding becomes critical.
 const OPENING_GRACE: Duration = Duration::from_secs(15);
 
 const WHEN_DAMAGED: &str = "A replica with damaged data is replaced from a whole copy. Damage in \
                             the log or in the store's own records stops the store: move its \
                             directory away, and the other stores refill it.";
 
-/// Holds the driver weakly, since that leads back to the registry's owner.
+/// Holds the driver weakly, since the driver refers back to the registry's owner.
 struct RegionDuties {
     driver: Weak<Driver>,
     started_at: Instant,
 }
 
-/// Has `registry` answer for the store of `driver`.
+/// Registers the store of `driver` as a subsystem.
 pub(super) fn register(registry: &SubsystemRegistry, driver: &Arc<Driver>) {
     let (driver, started_at) = (Arc::downgrade(driver), Instant::now());
     registry.register(Arc::new(RegionDuties { driver, started_at }));

@@ -16,7 +16,7 @@ fn mark(config: &ServerConfig) -> PathBuf {
     config.data_dir.join(MARK_FILE)
 }
 
-/// Makes the mark if this start forces a new cluster. A flag that was left in place forces none.
+/// Creates the marker if this start forces a new cluster. A leftover flag does not force one again.
 pub(super) fn note_start_without_store(config: &ServerConfig) -> anyhow::Result<()> {
     // The start itself reports an identity that cannot be read.
     let is_unforced = || {
@@ -30,12 +30,12 @@ pub(super) fn note_start_without_store(config: &ServerConfig) -> anyhow::Result<
     written.with_context(|| format!("write {}", mark(config).display()))
 }
 
-/// Whether the cluster's only store may begin anew.
+/// Whether the cluster's only store may start empty.
 pub(super) fn is_marked(config: &ServerConfig) -> bool {
     mark(config).exists()
 }
 
-/// Removes the mark, since the member has a store.
+/// Removes the marker, since the member has a store.
 pub(super) fn forget(config: &ServerConfig) -> anyhow::Result<()> {
     match fs::remove_file(mark(config)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -1,9 +1,10 @@
-//! The one gate in front of PD's and TiKV's services, for gRPC and HTTP.
+//! Access control for PD's and TiKV's services, over gRPC and HTTP.
 //!
 //! TiKV's API has no users. While etcd's authentication is on, it is therefore served only to
-//! clients that had to show a certificate, unless the operator has opened it to all. The store opens
-//! after the process has caught up, so the check never sees a state older than its start. A process
-//! that is cut off from etcd's majority can't know that authentication is still off, and closes too.
+//! clients that had to present a certificate, unless the operator has opened it to all. The store
+//! opens after the process has caught up, so the check never sees a state older than its start. A
+//! process that is cut off from etcd's majority can't know that authentication is still off, and
+//! refuses clients too.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -33,7 +34,7 @@ const UNCONFIRMED: &str = "this store can't reach a majority of etcd's members, 
                            turned authentication on: it serves only clients with a required \
                            certificate, or all with --tikv-without-auth";
 
-/// What stands behind the gate once the store runs.
+/// The services behind the gate, once the store runs.
 #[derive(Debug)]
 pub(super) struct Backends {
     pub(super) store: StoreHandle,
@@ -48,7 +49,7 @@ pub(super) struct Backends {
 pub(super) struct Gate {
     cluster: Arc<dyn StoreCluster>,
     settings: TikvSettings,
-    /// How long a request waits for the store to open.
+    /// The time that a request waits for the store to open.
     wait_max: Duration,
     backends: OnceLock<Backends>,
     /// Why the store is not expected to open soon. Its receivers are also woken when it opens.
@@ -75,7 +76,7 @@ impl Gate {
         ]
     }
 
-    /// Has requests refused at once, for this reason, until the store opens.
+    /// Refuses requests immediately, with this reason, until the store opens.
     pub(super) fn obstruct(&self, reason: String) {
         self.obstacle.send_replace(Some(reason));
     }
@@ -97,7 +98,7 @@ impl Gate {
         if self.always_admits(client) { Ok(()) } else { check_auth(&*self.cluster, is_lookup) }
     }
 
-    /// Waits for the store, or says why it does not run.
+    /// Waits for the store to open, or returns why it has not.
     async fn backends(&self) -> Result<&Backends, String> {
         let mut changes = self.obstacle.subscribe();
         let settled = changes.wait_for(|it| it.is_some() || self.backends.get().is_some());
@@ -109,8 +110,8 @@ impl Gate {
         })
     }
 
-    /// Whether this client is served whatever becomes of etcd's authentication. The connection's
-    /// own certificate counts, since the member may listen without TLS too.
+    /// Whether this client is served regardless of etcd's authentication. This checks the
+    /// connection's own certificate, since the member may also listen without TLS.
     fn always_admits(&self, client: &ClientInfo) -> bool {
         self.settings.ignores_auth
             || (self.settings.requires_certificates && client.certificate.is_some())
@@ -155,7 +156,7 @@ impl TikvSide for Gate {
     }
 }
 
-/// The console has etcd's users, and decides by them.
+/// The console applies etcd's users and permissions itself.
 impl ConsoleStoreSource for Gate {
     fn store(&self) -> Result<ConsoleStore, String> {
         let obstacle =
@@ -216,7 +217,7 @@ impl Service for Gated {
                 Ok(backends) => backends,
                 Err(reason) => return refusal(StatusCode::SERVICE_UNAVAILABLE, &reason),
             };
-            // A browser shows its certificate for whichever page asks.
+            // A browser presents its certificate on behalf of any web page.
             let is_page = request.headers().contains_key(ORIGIN);
             let client = if is_page { ClientInfo::default() } else { connection.info.clone() };
             let is_lookup = is_lookup_route(request.method(), request.uri().path());
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_is_cut_off_lets_nobody_change_placement() {
+    fn partitioned_member_refuses_placement_changes() {
         let is_served = |is_lookup| check_auth(&CutOffMember, is_lookup).is_ok();
         let methods = quorate_tikv_pd::pd_service_spec().methods;
         let refused = methods.iter().filter(|it| !is_served(is_lookup_call(it.path)));

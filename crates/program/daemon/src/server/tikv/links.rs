@@ -20,7 +20,8 @@ use quorate_tikv_store::{LinkEvent, PacketLane, StoreHandle, StoreNetwork};
 
 use crate::server::peers::sockets::{PeerSockets, StoreInbox};
 
-/// Translates between stores and peers, which are members or joined stores. Until the store runs, packets are dropped.
+/// Maps stores to peers, which are members or joined stores. Packets are dropped until the store
+/// runs.
 #[derive(Debug)]
 pub(super) struct Links {
     sockets: Arc<PeerSockets>,
@@ -28,7 +29,8 @@ pub(super) struct Links {
     members: RwLock<BTreeMap<StoreId, NodeId>>,
     /// The directories of the joined stores.
     directories: RwLock<BTreeMap<NodeId, DirectoryId>>,
-    /// The last event of each member. Held while one is passed on, which keeps their order.
+    /// The last event of each member. The lock is held while an event is forwarded, to keep their
+    /// order.
     states: Mutex<BTreeMap<NodeId, LinkEvent>>,
     local: OnceLock<(StoreHandle, Weak<PdAgent>)>,
 }
@@ -44,7 +46,7 @@ impl Links {
         self.local.get_or_init(|| (store, Arc::downgrade(agent)));
     }
 
-    /// Takes in a new store table.
+    /// Applies a new store table.
     pub(super) fn follow(&self, table: &StoreTable) {
         let Some((local, _)) = self.local.get() else { return };
         let node =
@@ -54,11 +56,11 @@ impl Links {
         let mut states = self.states.lock();
         let before = std::mem::replace(&mut *self.members.write(), now.clone());
         for (store, member) in before.iter().filter(|(store, _)| !now.contains_key(store)) {
-            self.tell(*store, LinkEvent::Gone);
+            self.report_link(*store, LinkEvent::Gone);
             tracing::info!(%store, member = format!("{:x}", member.0), "a store is retired");
         }
         for (store, member) in now.iter().filter(|(store, it)| before.get(store) != Some(it)) {
-            self.tell(*store, *states.entry(*member).or_insert(LinkEvent::Down));
+            self.report_link(*store, *states.entry(*member).or_insert(LinkEvent::Down));
             // That member has been connected for longer, while this store dropped its packets.
             self.send(*store, PacketLane::Urgent, Bytes::new());
         }
@@ -82,7 +84,7 @@ impl Links {
         self.sockets.meet_stores(&addresses);
     }
 
-    fn tell(&self, store: StoreId, event: LinkEvent) {
+    fn report_link(&self, store: StoreId, event: LinkEvent) {
         let Some((local, agent)) = self.local.get() else { return };
         local.link(store, event);
         if let Some(agent) = agent.upgrade() {
@@ -105,8 +107,8 @@ impl StoreNetwork for Links {
 }
 
 impl StoreInbox for Links {
-    fn admits(&self, store: NodeId, card: PeerInfo) -> Admission {
-        let is_known = self.directories.read().get(&store) == Some(&card.directory);
+    fn admits(&self, store: NodeId, info: PeerInfo) -> Admission {
+        let is_known = self.directories.read().get(&store) == Some(&info.directory);
         if is_known { Admission::Admitted } else { Admission::OtherDirectory }
     }
 
@@ -122,7 +124,7 @@ impl StoreInbox for Links {
         // The sender has just opened. If the connection to it is not up yet, that event follows.
         let states = self.states.lock();
         if states.get(&from) == Some(&LinkEvent::Up) {
-            self.tell(sender, LinkEvent::Up);
+            self.report_link(sender, LinkEvent::Up);
         }
     }
 
@@ -138,7 +140,7 @@ impl StoreInbox for Links {
         states.insert(member, event);
         let store = self.members.read().iter().find(|(_, it)| **it == member).map(|(id, _)| *id);
         if let Some(store) = store {
-            self.tell(store, event);
+            self.report_link(store, event);
         }
     }
 }

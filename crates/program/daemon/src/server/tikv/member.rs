@@ -1,4 +1,4 @@
-//! The store of a member: how it opens, and how it reads the member's replica of group 0.
+//! The store of a member: its opening, and its view of the member's replica of group 0.
 
 use std::{
     sync::Arc,
@@ -26,10 +26,10 @@ use super::{
 use crate::server::{directories::Directories, peers::sockets::PeerSockets};
 
 /// A new cluster raises its feature level within this time, if its members are all running.
-const LEVEL_PATIENCE: Duration = Duration::from_secs(3);
-/// The pause before a closed store is decided on again.
+const LEVEL_GRACE: Duration = Duration::from_secs(3);
+/// The pause before a closed store is checked again.
 const HOLD_INTERVAL: Duration = Duration::from_millis(500);
-/// The pause before files are opened again after an error of the system, such as a full disk.
+/// The pause before files are reopened after an I/O error, such as a full disk.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Opens and runs a member's store.
@@ -40,7 +40,7 @@ pub(super) struct MemberStore<'a> {
     pub(super) directories: &'a Directories,
 }
 
-/// What this process has done towards opening its store.
+/// This process's progress towards opening its store.
 #[derive(Default)]
 struct Progress {
     files: Option<Opened>,
@@ -63,8 +63,8 @@ impl MemberStore<'_> {
         self.driver.serve(opened, table)
     }
 
-    /// Waits until the member has caught up and the cluster allows stores. A directory that has a
-    /// store is judged at any level. Returns whether to go on.
+    /// Waits until the member has caught up and the cluster allows stores. A directory that already
+    /// has a store is checked at any level. Returns whether to continue.
     fn await_level(&self) -> anyhow::Result<bool> {
         let (mut serves_since, mut has_warned) = (None, false);
         while self.driver.wakeups.pause()? {
@@ -78,7 +78,7 @@ impl MemberStore<'_> {
                 return Ok(true);
             }
             let waited = serves_since.get_or_insert_with(Instant::now).elapsed();
-            if waited >= LEVEL_PATIENCE && !std::mem::replace(&mut has_warned, true) {
+            if waited >= LEVEL_GRACE && !std::mem::replace(&mut has_warned, true) {
                 let reason = format!(
                     "the cluster is at feature level {level}. When all members run this version, \
                      run `quorate ctl upgrade finalize {}`",
@@ -91,11 +91,11 @@ impl MemberStore<'_> {
         Ok(false)
     }
 
-    /// Takes the steps of [`MemberStart::next`]. `None`: the process stops.
+    /// Runs the steps of [`MemberStart::next`]. Returns `None` if the process stops.
     fn open(&self) -> anyhow::Result<Option<(Opened, StoreTable)>> {
         let (driver, mut progress) = (self.driver, Progress::default());
         loop {
-            // Not held any longer: a reader keeps its state's files.
+            // The readers are dropped at once, because a reader pins its state's files.
             let level = self.handle.reader().feature_level()?;
             let table = self.handle.reader().store_table()?;
             let step = self.decide(table.as_ref(), level, &mut progress)?;
@@ -161,7 +161,7 @@ impl MemberStore<'_> {
         Ok(step)
     }
 
-    /// Founds the regions again on the only store. No other store is left that has had its votes,
+    /// Bootstraps the regions again on the only store. No remaining store has received its votes,
     /// so it keeps its id, and its former files become an old copy.
     fn begin_anew(&self, table: StoreTable, store: u32) -> anyhow::Result<Opened> {
         tracing::warn!(store, "the cluster was forced without its store; the regions begin empty");
@@ -218,7 +218,7 @@ impl MemberStore<'_> {
         Ok(Duration::ZERO)
     }
 
-    /// Tells the log, the registry and TiKV's clients why the store stays closed.
+    /// Reports why the store stays closed to the log, the registry and TiKV's clients.
     fn hold(&self, obstacle: &StoreObstacle) {
         let finding = obstacle.finding(&self.driver.directory.path().display().to_string());
         let remedy = finding.remedy.clone();
@@ -249,7 +249,7 @@ impl MemberStore<'_> {
 pub(super) struct AppliedState {
     handle: Handle,
     sockets: Arc<PeerSockets>,
-    /// The applied index at the last look, and whether authentication was on.
+    /// The applied index at the last check, and whether authentication was on.
     seen: Mutex<(u64, bool)>,
 }
 
@@ -294,7 +294,7 @@ impl StoreCluster for AppliedState {
         Ok(self.handle.reader().store_table()?)
     }
 
-    /// Also prompts the joined stores to ask, if the table or the authentication has changed.
+    /// Also prompts the joined stores to poll, if the table or the authentication has changed.
     fn newer_table(&self, known: &StoreTable) -> anyhow::Result<Option<StoreTable>> {
         let reader = self.handle.reader();
         let now = (reader.applied().index, reader.auth().is_enabled());

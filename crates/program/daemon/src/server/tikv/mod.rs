@@ -7,12 +7,12 @@
 //! | `need` | asks the running stores whether the regions need a store, and answers that |
 //! | `forced` | the mark of a member that was forced into a new cluster without its store |
 //! | `joined` | the process of a store that is not a member |
-//! | `questions`, `admission` | what such a store asks, and how a member answers |
-//! | `cluster` | what both kinds of store need of etcd's group |
+//! | `questions`, `admission` | the requests of such a store, and a member's replies |
+//! | `cluster` | the state of etcd's group that both kinds of store need |
 //! | `driver` | the thread that opens the files, and then runs the timers |
 //! | `placement` | the store's labels and disk, for the scheduler |
 //! | `links` | packets between stores, over the peer connections |
-//! | `gate` | which clients are served, and what they are told while the store is not open |
+//! | `gate` | access control, and the errors while the store is not open |
 //! | `duties` | the store as a subsystem: findings, safe removals, space, settings |
 //! | `metrics` | the store's part of `/metrics` |
 
@@ -49,7 +49,7 @@ use self::{
 };
 use super::peers::sockets::{PeerSockets, StoreInbox};
 
-/// Refuses settings under which the regions in the member's directory would be left behind.
+/// Rejects settings that would abandon the regions in the member's directory.
 ///
 /// # Errors
 /// The directory has a store, and `--tikv` is off.
@@ -98,17 +98,17 @@ impl Tikv {
         Some(Self(Arc::new(driver), handle.clone()))
     }
 
-    /// Has the registry answer for the store.
+    /// Registers the store as a subsystem.
     pub(super) fn register(&self, registry: &quorate_duties::SubsystemRegistry) {
         duties::register(registry, &self.0);
     }
 
-    /// What the peer transport feeds.
+    /// The receiver of the peer transport's store events.
     pub(super) fn inbox(&self) -> Arc<dyn StoreInbox> {
         Arc::clone(&self.0.links) as _
     }
 
-    /// What etcd's API asks.
+    /// The store's interface to etcd's API.
     pub(super) fn side(&self) -> Arc<dyn TikvSide> {
         Arc::clone(&self.0.gate) as _
     }
@@ -136,11 +136,12 @@ impl Tikv {
     /// The directory is another cluster's or member's, or the open store has failed.
     pub(super) fn drive(&self, directories: &super::Directories) -> anyhow::Result<()> {
         let store = MemberStore { driver: &self.0, handle: &self.1, directories };
-        // As text, so that damage in the store is not taken for damage in the member's own files.
+        // Flattened to text, so that damage in the store is not mistaken for damage in the member's
+        // files.
         store.run().map_err(|error| anyhow::anyhow!("the store of regions: {error:#}"))
     }
 
-    /// Has [`Tikv::drive`] close the store and return.
+    /// Makes [`Tikv::drive`] close the store and return.
     pub(super) fn stop(&self) {
         self.0.wakeups.stop();
     }

@@ -18,8 +18,8 @@ use super::{
     questions::{NeedAnswer, StoreAnswer, StoreAnswerFrame, StoreQuestion},
 };
 
-/// How long a store may take for each step of an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout for each step of a store's reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks the other stores of `table` about `store`, all at once.
 pub(super) fn ask(handle: &Handle, tls: Option<&Tls>, table: &StoreTable, store: u32) -> StoreNeed {
@@ -31,7 +31,7 @@ pub(super) fn ask(handle: &Handle, tls: Option<&Tls>, table: &StoreTable, store:
     let question = StoreQuestion { nonce: table.nonce, about: store, ..StoreQuestion::default() };
     let question = &question.encode_to_vec();
     let ask_one = move |url: &str| {
-        let answer = ask_member(dial_address(url), question, tls, PATIENCE).ok()?;
+        let answer = ask_member(dial_address(url), question, tls, REPLY_TIMEOUT).ok()?;
         let answer = StoreAnswerFrame::decode(answer.as_slice()).ok()?.answer?;
         let StoreAnswer::Need(NeedAnswer { kind, reason }) = answer else { return None };
         let reason = reason.escape_debug().to_string();
@@ -49,7 +49,7 @@ pub(super) fn ask(handle: &Handle, tls: Option<&Tls>, table: &StoreTable, store:
     })
 }
 
-/// The answer of the store behind `gate`, which was given out by the table with this `nonce`.
+/// The reply of the store behind `gate`, whose id comes from the table with this `nonce`.
 pub(super) fn answer(gate: Option<&Gate>, nonce: u64, question: &StoreQuestion) -> StoreAnswer {
     let Some(agent) = gate.and_then(Gate::agent).filter(|_| question.nonce == nonce) else {
         return StoreAnswer::Later("no store of that cluster is open here".to_owned());

@@ -1,4 +1,4 @@
-//! What placement is told of this store: its labels, its disk, and its patience with others.
+//! This store's configuration for placement: its labels, its disk, and the store-down time.
 
 use std::{
     path::{Path, PathBuf},
@@ -19,7 +19,7 @@ struct StoreDisk {
 
 impl DiskGauge for StoreDisk {
     fn free_bytes(&self) -> Option<u64> {
-        // The reserve is no room for replicas.
+        // The reserve is not available to replicas.
         let is_full = self.room.level().is_full();
         let free_bytes = self.vfs.free_bytes(&self.dir)?;
         Some(if is_full { 0 } else { free_bytes.saturating_sub(self.room.reserve_bytes()) })

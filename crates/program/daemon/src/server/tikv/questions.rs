@@ -1,4 +1,4 @@
-//! What a joined store asks a member, and the answer. Format: `docs/formats/stores.md`.
+//! A joined store's request to a member, and the reply. Format: `docs/formats/stores.md`.
 
 use quorate_etcd_kv::StoreTable;
 use quorate_etcd_proto::etcdserverpb::Member;
@@ -15,7 +15,7 @@ pub(super) struct StoreQuestion {
     /// Its id; 0 while it has none.
     #[prost(uint32, tag = "3")]
     pub(super) store: u32,
-    /// Where it is reached.
+    /// Its peer URL.
     #[prost(string, tag = "4")]
     pub(super) peer_url: String,
     /// This process has had no view yet. Only then may it change its store's URL.
@@ -27,10 +27,11 @@ pub(super) struct StoreQuestion {
     /// The number that this process has given its start; 0 if none.
     #[prost(uint64, tag = "7")]
     pub(super) start: u64,
-    /// If not 0, a member asks whether the regions need this store, and only `nonce` counts besides.
+    /// If not 0, a member asks whether the regions need this store; then only `nonce` is also read.
     #[prost(uint32, tag = "8")]
     pub(super) about: u32,
-    /// The highest feature level that it supports; 0 from a build that knows only the stores' first.
+    /// The highest feature level that it supports; 0 from a build that knows only the first with
+    /// stores.
     #[prost(uint32, tag = "15")]
     pub(super) feature_level_max: u32,
 }
@@ -41,7 +42,7 @@ pub(super) enum StoreAnswer {
     /// The store belongs to this cluster.
     #[prost(message, tag = "1")]
     View(ClusterView),
-    /// This member can't tell now, for this reason.
+    /// This member cannot answer now, for this reason.
     #[prost(string, tag = "2")]
     Later(String),
     /// The store must end, for this reason.
@@ -81,7 +82,7 @@ pub(super) struct ClusterView {
     /// Required to be true for open access, so that a missing field closes it.
     #[prost(bool, tag = "4")]
     pub(super) is_auth_off: bool,
-    /// The cluster's feature level; 0 from a member that knows only the stores' first.
+    /// The cluster's feature level; 0 from a member that knows only the first with stores.
     #[prost(uint32, tag = "5")]
     pub(super) feature_level: u32,
 }

@@ -1,6 +1,7 @@
-//! A disk that nobody waits for: `--unsafe-no-fsync`.
+//! A file system that never syncs: `--unsafe-no-fsync`.
 //!
-//! What the process wrote survives the process, but not the machine. For tests and throw-away clusters.
+//! Writes survive a crash of the process, but not of the machine. For tests and disposable
+//! clusters.
 
 use std::{io, path::Path};
 

@@ -1,10 +1,11 @@
-//! A disk whose unsynced writes die with the process: `kill -9` is a power cut to it. Only with the feature `mutants`.
+//! A file system that loses unsynced writes with the process, so that `kill -9` simulates a power
+//! failure. Only with the feature `mutants`.
 //!
-//! What is written stays in pages in memory, where readers find it, and goes to the system's file at a sync. A process that is killed
-//! between two pages of a sync leaves a part of it, as a disk may.
+//! Writes stay in memory pages, where readers see them, and reach the real file at a sync. A
+//! process killed during a sync leaves a partial write, as a disk may.
 //!
-//! Left out: names. They are kept as soon as they are given, which a disk may do as well. And order: pages go to the file
-//! by their place.
+//! Not simulated: lost directory entries, which persist at once, as they may on a disk; and
+//! reordering, since pages are written in offset order.
 
 use std::{
     collections::BTreeMap,
@@ -20,10 +21,10 @@ use quorate_vfs::{Open, RealVfs, Vfs, VfsFile};
 
 const PAGE_BYTES: usize = 4096;
 
-/// When a sync does nothing, this is how much later its writes reach the file.
+/// The delay before writes reach the file when syncs are ignored.
 const LATE: Duration = Duration::from_secs(1);
 
-/// The system's files behind pages that have to be synced.
+/// The real file system behind a cache of unsynced pages.
 #[derive(Debug)]
 pub(crate) struct PowerCutVfs {
     honest: bool,
@@ -33,19 +34,19 @@ pub(crate) struct PowerCutVfs {
 type Nodes = BTreeMap<PathBuf, Arc<Node>>;
 
 impl PowerCutVfs {
-    /// A disk. One that is not `honest` syncs nothing when asked, and everything a second later.
+    /// If `honest` is false, syncs are ignored, and everything is written a second later.
     pub(crate) fn new(honest: bool) -> Self {
         let nodes = Arc::default();
         if !honest {
             let late = Arc::downgrade(&nodes);
-            // Without the thread nothing would ever be written, which is no less dishonest.
+            // If the thread cannot start, nothing is ever written, which is just as faulty.
             let _ = thread::Builder::new().name("late-sync".into()).spawn(move || sync_late(&late));
         }
         Self { honest, nodes }
     }
 }
 
-/// Ends with the disk.
+/// Syncs all files periodically, until the file system is dropped.
 fn sync_late(nodes: &Weak<Mutex<Nodes>>) {
     loop {
         thread::sleep(LATE);
@@ -92,7 +93,7 @@ impl Vfs for PowerCutVfs {
     }
 }
 
-/// A file, shared by all who opened it.
+/// A file, shared by all its open handles.
 #[derive(Debug)]
 struct Node {
     file: Box<dyn VfsFile>,
@@ -103,7 +104,7 @@ struct Node {
 struct Unsynced {
     /// The length that readers see.
     size: u64,
-    /// Up to here the file below holds what it should; behind it, readers see zeroes.
+    /// The real file is valid up to this offset; beyond it, readers see zeroes.
     valid: u64,
     pages: BTreeMap<u64, Box<[u8; PAGE_BYTES]>>,
 }
@@ -152,7 +153,7 @@ struct PowerCutFile {
     honest: bool,
 }
 
-/// Where in which page a byte of a file is.
+/// The page of a file offset, and the offset within that page.
 fn place(offset: u64) -> (u64, usize) {
     let bytes = PAGE_BYTES as u64;
     (offset / bytes, usize::try_from(offset % bytes).unwrap_or(0))

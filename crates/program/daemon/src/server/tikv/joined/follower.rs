@@ -1,4 +1,4 @@
-//! The thread `store-table` of a joined store: asks the members for group 0's state, again and again.
+//! The `store-table` thread of a joined store, which polls the members for group 0's state.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,14 +32,14 @@ use crate::server::{
     },
 };
 
-/// The pause between questions. Members that have a store cut it short when something changes.
+/// The polling interval. Members with a store cut it short when something changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A further pause, which nothing cuts short.
+/// An additional pause that is never cut short.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The pause after no member has answered.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// How long one member may take for each step of an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout for each step of a member's reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time between log lines while no member answers.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -64,7 +64,7 @@ pub(super) struct Follower {
     seeds: Vec<String>,
     tls: Option<Arc<Tls>>,
     question: Mutex<StoreQuestion>,
-    /// The last view, and when its question was sent.
+    /// The last view, and the time at which it was requested.
     view: RwLock<Option<(Arc<ClusterView>, Instant)>>,
     is_hurried: Mutex<bool>,
     hurried: Condvar,
@@ -86,7 +86,8 @@ impl Follower {
         self.view.read().as_ref().map(|(_, asked_at)| asked_at.elapsed())
     }
 
-    /// Has the members record that the store's files are complete, and the number of this start.
+    /// Asks the members to record that the store's files are complete, and the number of this
+    /// start.
     pub(super) fn report_created(&self, start: u64) {
         let mut question = self.question.lock();
         (question.is_created, question.start) = (true, start);
@@ -94,7 +95,7 @@ impl Follower {
         self.hurry();
     }
 
-    /// Has the next question asked soon.
+    /// Triggers the next poll early.
     pub(super) fn hurry(&self) {
         *self.is_hurried.lock() = true;
         self.hurried.notify_one();
@@ -145,7 +146,7 @@ impl Follower {
         self.seeds.iter().any(|url| dial_address(url) == address)
     }
 
-    /// The first view that one of `addresses` gives, or their reasons for giving none.
+    /// The first view that one of `addresses` returns, or the reasons why none did.
     fn ask(
         &self,
         addresses: Vec<String>,
@@ -161,7 +162,8 @@ impl Follower {
                     bail!("the cluster refuses this store: {}", reason.escape_debug())
                 }
                 Ok(StoreAnswer::Retired(_)) => return Err(Retired.into()),
-                // Later on, another cluster may have taken over the address of a former member.
+                // After the start, this may be another cluster that reuses a former member's
+                // address.
                 Ok(StoreAnswer::Foreign(cluster))
                     if question.is_starting && self.is_seed(&address) =>
                 {
@@ -173,7 +175,7 @@ impl Follower {
                 }
                 Ok(StoreAnswer::Foreign(cluster)) => format!("it belongs to cluster {cluster:x}"),
                 Ok(StoreAnswer::Later(reason)) => reason,
-                Ok(StoreAnswer::Need(_)) => "it has answered another question".to_owned(),
+                Ok(StoreAnswer::Need(_)) => "it sent an unexpected reply".to_owned(),
                 Err(error) => error.root_cause().to_string(),
             };
             reasons.push(format!("{address}: {reason}"));
@@ -182,7 +184,8 @@ impl Follower {
     }
 
     fn ask_one(&self, address: &str, question: &StoreQuestion) -> anyhow::Result<StoreAnswer> {
-        let answer = ask_member(address, &question.encode_to_vec(), self.tls.as_deref(), PATIENCE)?;
+        let answer =
+            ask_member(address, &question.encode_to_vec(), self.tls.as_deref(), REPLY_TIMEOUT)?;
         let answer = StoreAnswerFrame::decode(answer.as_slice())?.answer;
         answer.ok_or_else(|| anyhow::anyhow!("its answer is of a later version"))
     }

@@ -1,5 +1,5 @@
-//! What a joined store serves in place of etcd's API: probes, metrics, its health, and the two calls that TiKV's
-//! clients make for themselves. It refuses every other call of etcd by name.
+//! A joined store's substitute for etcd's API: probes, metrics, its health, and the two etcd calls
+//! that TiKV's clients make. It refuses every other etcd call by name.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ pub(super) struct StoreFront {
     pub(super) metrics: Arc<Metrics>,
     pub(super) _findings: crate::health::HealthThread,
     pub(super) access: HttpAccess,
-    /// Whether every listener uses TLS, under which a browser checks the host's name itself.
+    /// Whether every listener uses TLS, in which case a browser verifies the host name itself.
     pub(super) is_secure: bool,
 }
 
@@ -88,7 +88,8 @@ impl StoreFront {
                 {
                     return Err(refusal());
                 }
-                // A store has no users. Whom its gate does not admit gets what `/metrics` tells.
+                // A store has no users. A client that the gate refuses gets only what `/metrics`
+                // shows.
                 let is_admitted = self.gate.check(&call.connection().info, true).is_ok();
                 let health = self.health();
                 let is_whole = is_admitted && request.call == HEALTH_CALL;
@@ -117,7 +118,7 @@ impl StoreFront {
         view.ok_or_else(|| Status::unavailable("this store is starting"))
     }
 
-    /// Why `/health` fails.
+    /// The reason why `/health` fails, if it does.
     fn problem(&self) -> Option<&'static str> {
         let Some(agent) = self.gate.agent() else { return Some("the store is not open") };
         if self.follower.age().is_none_or(|age| age >= AUTH_STATE_AGE_MAX) {
@@ -179,7 +180,7 @@ impl Service for StoreFront {
         Box::pin(async move { self.page(request.uri().path()) })
     }
 
-    /// `--host-whitelist` and `--cors` hold for PD's routes, as on a member.
+    /// `--host-whitelist` and `--cors` apply to PD's routes, as on a member.
     fn refuse_http(&self, request: &Parts) -> Option<Response<ReplyBody>> {
         let (status, reason) = if !self.is_secure && self.access.foreign_host(request).is_some() {
             (StatusCode::MISDIRECTED_REQUEST, "the Host header is not in --host-whitelist\n")

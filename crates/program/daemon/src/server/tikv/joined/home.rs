@@ -20,18 +20,19 @@ const ID_HEAD: &str = "quorate joined store 1\ndirectory ";
 /// The directory, locked for this process.
 pub(super) struct Home {
     pub(super) path: PathBuf,
-    /// Drawn and made durable before the first question, so a repeated join finds the same store.
+    /// Generated and made durable before the first request, so a repeated join finds the same
+    /// store.
     pub(super) id: DirectoryId,
     _lock: Box<dyn VfsLock>,
 }
 
 impl Home {
-    /// Opens it, or makes it.
+    /// Opens the directory, creating it if needed.
     pub(super) fn open(data_dir: &Path) -> anyhow::Result<Self> {
         let (path, shown) = (data_dir.join(JOINED_STORE_DIR), data_dir.display());
         ensure!(
             !holds_member(data_dir) && !data_dir.join(MEMBER).exists(),
-            "{shown} holds an etcd member: start it without --tikv-join, or take another --data-dir"
+            "{shown} holds an etcd member: start it without --tikv-join, or use another --data-dir"
         );
         RealVfs.create_dir_all(&path).with_context(|| format!("make {}", path.display()))?;
         let lock = match RealVfs.lock(&path.join("LOCK")) {
@@ -50,7 +51,7 @@ impl Home {
         self.path.join(RETIRED_FILE).exists()
     }
 
-    /// Notes that. It need not be durable, since the members would say it again.
+    /// Records the retirement. This need not be durable, since the members would repeat it.
     pub(super) fn mark_retired(&self) -> anyhow::Result<()> {
         let file = self.path.join(RETIRED_FILE);
         fs::write(&file, "").with_context(|| format!("write {}", file.display()))

@@ -6,7 +6,7 @@
 //! | File | Job |
 //! |---|---|
 //! | `home` | its directory |
-//! | `follower` | its questions to the members |
+//! | `follower` | its polling of the members |
 //! | `front` | probes, metrics, and the refusal of etcd's API |
 
 mod follower;
@@ -48,7 +48,7 @@ use super::{
 use crate::{
     demo,
     server::{
-        News, STOP_STEP_MAX, descriptors,
+        ProcessEvent, STOP_STEP_MAX, descriptors,
         directories::Directories,
         disk,
         peers::{
@@ -59,15 +59,15 @@ use crate::{
     },
 };
 
-/// Runs the store until it is told to stop. `seeds` are the URLs of `--tikv-join`.
+/// Runs the store until a signal stops it. `seeds` are the URLs of `--tikv-join`.
 ///
 /// # Errors
-/// What kept it from starting, or what stopped it.
+/// The store cannot start, or fails.
 pub(in crate::server) fn run(
     config: &ServerConfig,
     seeds: &[String],
-    exit: &mpsc::Sender<News>,
-    news: &mpsc::Receiver<News>,
+    exit: &mpsc::Sender<ProcessEvent>,
+    events: &mpsc::Receiver<ProcessEvent>,
 ) -> anyhow::Result<()> {
     let listeners = config.listen_peer.iter().map(|address| PeerListener::bind(address));
     let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
@@ -98,17 +98,17 @@ pub(in crate::server) fn run(
     })?;
     let thread = spawn(exit, "tikv", move || store.drive(listeners))?;
     let outcome = loop {
-        match news.recv().context("every thread has ended")? {
-            News::Signal(SIGUSR1) => {}
-            News::Signal(signal) => {
+        match events.recv().context("every thread has ended")? {
+            ProcessEvent::Signal(SIGUSR1) => {}
+            ProcessEvent::Signal(signal) => {
                 tracing::info!(signal, "stopping");
                 break Ok(());
             }
-            News::Failed(error) if error.is::<Retired>() => {
+            ProcessEvent::Failed(error) if error.is::<Retired>() => {
                 tracing::warn!(reason = %error, "stopping");
                 break home.mark_retired();
             }
-            News::Failed(error) => break Err(error),
+            ProcessEvent::Failed(error) => break Err(error),
         }
     };
     let stopped = shutdown::within(STOP_STEP_MAX, move |step| {
@@ -177,11 +177,11 @@ fn open_front(
         ..ListenConfig::default()
     };
     let running = server::serve(&transport, services, &listen)?;
-    demo::tell_parent();
+    demo::notify_parent();
     Ok(running)
 }
 
-/// What the process's threads share.
+/// The state that the process's threads share.
 struct Joined {
     driver: Arc<Driver>,
     follower: Arc<Follower>,
@@ -225,7 +225,7 @@ impl Joined {
         driver.serve(opened, view.table.clone())
     }
 
-    /// `None`: the process stops.
+    /// Waits for a view that `is_wanted` accepts. Returns `None` if the process stops.
     fn await_view(
         &self,
         is_wanted: impl Fn(&ClusterView) -> bool,
@@ -255,20 +255,20 @@ impl Joined {
             tls: self.driver.config.peer_tls.clone(),
             limits: sockets::limits(&self.driver.config),
         };
-        let (door, links) = (Arc::clone(&self.driver.links), Arc::clone(&self.driver.links));
-        // Members show no directory id to a joined store.
-        let admits = move |peer, card| {
+        let (admitter, links) = (Arc::clone(&self.driver.links), Arc::clone(&self.driver.links));
+        // Members send no directory id to a joined store.
+        let admits = move |peer, info| {
             if quorate_net::is_store_node(peer) {
-                door.admits(peer, card)
+                admitter.admits(peer, info)
             } else {
                 Admission::Admitted
             }
         };
         let follower = Arc::clone(&self.follower);
         let take = move |from, event| {
-            let is_news = matches!(&event, PeerEvent::Store(packet) if packet.to == 0)
+            let is_change = matches!(&event, PeerEvent::Store(packet) if packet.to == 0)
                 || matches!(event, PeerEvent::FoundAt(_) | PeerEvent::KnowsOtherDirectory);
-            if is_news { follower.hurry() } else { sockets::pass_to_store(&*links, from, event) }
+            if is_change { follower.hurry() } else { sockets::pass_to_store(&*links, from, event) }
         };
         let transport = Transport::start_on(listeners, config, admits, take)?;
         let links = Arc::clone(&self.driver.links);
@@ -278,7 +278,7 @@ impl Joined {
             let question = StoreQuestion::decode(question).ok().filter(|it| it.about != 0);
             let answer = match question {
                 Some(question) => need::answer(Some(&gate), nonce, &question),
-                None => StoreAnswer::Later("it is a joined store, and no member".to_owned()),
+                None => StoreAnswer::Later("it is a joined store, not a member".to_owned()),
             };
             StoreAnswerFrame { answer: Some(answer) }.encode_to_vec()
         });

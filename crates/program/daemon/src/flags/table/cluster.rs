@@ -1,0 +1,100 @@
+//! Flags for bootstrapping a cluster and changing its members.
+
+use quorate_cli_common::flags::values::{self, ValueError};
+
+use super::{Flag, OLD_NAME, switch, text};
+use crate::flags::settings::Draft;
+
+pub(super) const FLAGS: &[Flag] = &[
+    text(
+        "initial-cluster",
+        "NAME=URL,...",
+        "'default=http://localhost:2380'",
+        initial_cluster,
+        "The name and peer URL of every initial member.",
+    ),
+    text(
+        "initial-cluster-state",
+        "STATE",
+        "'new'",
+        cluster_state,
+        "'new' to bootstrap a cluster, or 'existing' to join or rejoin one.",
+    ),
+    text(
+        "initial-cluster-token",
+        "TOKEN",
+        "'etcd-cluster'",
+        cluster_token,
+        "Distinguishes clusters that are bootstrapped with the same peer URLs.",
+    ),
+    text(
+        "max-learners",
+        "N",
+        "'1'",
+        max_learners,
+        "Maximum number of learners (non-voting members).",
+    ),
+    text("experimental-max-learners", "N", "'1'", max_learners, OLD_NAME),
+    switch(
+        "strict-reconfig-check",
+        "'true' under the name etcd, else 'false'",
+        strict_reconfig,
+        "Allow membership changes only while a majority has been connected for 4.5 s. A change \
+         that would lose the majority is always refused.",
+    ),
+    switch(
+        "replace-damaged",
+        "'true'",
+        replace_damaged,
+        "If this member's files are damaged, ask the others to replace it, and rejoin as the new \
+         member.",
+    )
+    .own(),
+    switch(
+        "force-new-cluster",
+        "'false'",
+        force_new_cluster,
+        "After a majority is permanently lost, form a one-member cluster from this member's \
+         data. Use it for one start only.",
+    ),
+];
+
+fn initial_cluster(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.initial_cluster = values::cluster(value)?;
+    Ok(())
+}
+
+fn cluster_state(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.existing = match value {
+        "new" => false,
+        "existing" => true,
+        _ => return Err("neither new nor existing".to_owned()),
+    };
+    Ok(())
+}
+
+#[allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
+fn cluster_token(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    value.clone_into(&mut draft.initial_cluster_token);
+    Ok(())
+}
+
+fn max_learners(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.learners_max = values::number(value)?;
+    Ok(())
+}
+
+fn strict_reconfig(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.upkeep.changes_need_connections = values::boolean(value)?;
+    Ok(())
+}
+
+fn replace_damaged(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.replaces_damaged = values::boolean(value)?;
+    Ok(())
+}
+
+fn force_new_cluster(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.forces_new_cluster = values::boolean(value)?;
+    Ok(())
+}

@@ -1,0 +1,138 @@
+//! Flags for the quota, history compaction, defragmentation and durability.
+
+use quorate_cli_common::flags::values::{self, ValueError};
+
+use super::{Flag, OLD_NAME, switch, text};
+use crate::flags::settings::{CompactionMode, Draft};
+
+pub(super) const FLAGS: &[Flag] = &[
+    text(
+        "quota-backend-bytes",
+        "BYTES",
+        "'0'",
+        quota,
+        "Raise the NOSPACE alarm when keys, values and history exceed this size. 0 means 2 GiB, \
+         and a negative value means no limit.",
+    ),
+    text(
+        "disk-reserve-bytes",
+        "BYTES",
+        "depends on the disk's size",
+        |draft, value| values::number(value).map(|bytes| draft.disk_reserve_bytes = Some(bytes)),
+        "Refuse writes that add data when less disk space than this is free; 0 disables the \
+         reserve.",
+    )
+    .own(),
+    text(
+        "auto-compaction-mode",
+        "MODE",
+        "'periodic'",
+        compaction_mode,
+        "'periodic' keeps history by age, 'revision' by number of revisions.",
+    ),
+    text(
+        "auto-compaction-retention",
+        "VALUE",
+        "'0'",
+        compaction_retention,
+        "History that automatic compaction keeps: hours or a duration in periodic mode, \
+         revisions in revision mode. 0 disables it.",
+    ),
+    switch(
+        "auto-defrag",
+        "'true'",
+        auto_defragment,
+        "Defragment automatically, to return free space to the file system.",
+    )
+    .own(),
+    text(
+        "bootstrap-defrag-threshold-megabytes",
+        "MIB",
+        "'0'",
+        start_defragment,
+        "Defragment after startup if this many MiB of the state file are free; 0 disables it.",
+    ),
+    text(
+        "experimental-bootstrap-defrag-threshold-megabytes",
+        "MIB",
+        "'0'",
+        start_defragment,
+        OLD_NAME,
+    ),
+    text(
+        "memtable-bytes",
+        "BYTES",
+        "'4194304'",
+        memtable,
+        "Applied writes that are buffered in memory before a flush. Bounds the log replay at \
+         startup.",
+    )
+    .own(),
+    text(
+        "wal-dir",
+        "DIR",
+        "''",
+        wal_dir,
+        "The location of etcd's WAL, read only to import etcd's data directory. Quorate's own \
+         log is always in --data-dir.",
+    ),
+    switch(
+        "unsafe-no-fsync",
+        "'false'",
+        no_fsync,
+        "Disable fsync. Unsafe: a power failure loses acknowledged writes.",
+    ),
+];
+
+fn quota(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.quota_backend_bytes = values::number(value)?;
+    Ok(())
+}
+
+fn compaction_mode(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.compaction_mode = match value {
+        "periodic" => CompactionMode::Periodic,
+        "revision" => CompactionMode::Revision,
+        _ => return Err("neither periodic nor revision".to_owned()),
+    };
+    Ok(())
+}
+
+/// The unit depends on the mode, so the value is parsed once both are known.
+#[allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
+fn compaction_retention(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    value.clone_into(&mut draft.compaction_retention);
+    Ok(())
+}
+
+fn auto_defragment(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.upkeep.defragments_unasked = values::boolean(value)?;
+    Ok(())
+}
+
+fn start_defragment(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.upkeep.start_defragment_bytes = values::number::<u64>(value)?.saturating_mul(1 << 20);
+    Ok(())
+}
+
+fn memtable(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.memtable_bytes = values::number(value)?;
+    Ok(())
+}
+
+#[allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
+fn wal_dir(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    if !value.is_empty() {
+        draft.warnings.push(
+            "--wal-dir is only read to import etcd's data: Quorate's log is in --data-dir"
+                .to_owned(),
+        );
+        draft.upkeep.etcd_wal_dir = Some(value.into());
+    }
+    Ok(())
+}
+
+fn no_fsync(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.unsafe_no_fsync = values::boolean(value)?;
+    Ok(())
+}
