@@ -1,9 +1,9 @@
-//! Why a benchmark fails, by the stage at which it does.
+//! The failures of a benchmark, by stage.
 
-/// What went wrong, in words for the user, with its sources.
+/// A message for the user, with its sources.
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a benchmark fails.
+/// The reason why a benchmark fails.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -16,7 +16,4 @@ pub enum Error {
     /// A run failed or was interrupted, or its keys could not be removed.
     #[error(transparent)]
     Run(Cause),
-    /// A request of a [`TikvClient`](crate::TikvClient) failed.
-    #[error(transparent)]
-    Request(Cause),
 }

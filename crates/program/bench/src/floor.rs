@@ -14,7 +14,7 @@ use http::{HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 use tokio::task::JoinSet;
 
 use crate::{
-    client::{self, Channel},
+    client::Channel,
     load::{Scope, Workload},
     pace::Latencies,
     processes,
@@ -119,7 +119,7 @@ async fn acknowledge_all(socket: TcpStream) -> Result<()> {
             }
             let head = Response::builder().header(CONTENT_TYPE, "application/grpc").body(())?;
             let mut stream = reply.send_response(head, false)?;
-            stream.send_data(client::frame(&())?, false)?;
+            stream.send_data(quorate_dial::grpc::frame(&())?, false)?;
             let status = (HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"));
             anyhow::Ok(stream.send_trailers([status].into_iter().collect())?)
         });

@@ -32,13 +32,8 @@ use std::{
 use anyhow::{Context, Result, bail};
 
 pub use crate::{
-    client::{Dial, Dialled, Socket},
-    error::Error,
-    floor::MachineFloor,
-    load::Workload,
-    report::Comparison,
+    client::Dial, error::Error, floor::MachineFloor, load::Workload, report::Comparison,
     subject::Subject,
-    tikv::{TikvClient, TxnKeyRecord},
 };
 use crate::{cluster::Cluster, load::Scope, report::Figures, subject::Source, writers::Writers};
 
@@ -196,7 +191,7 @@ impl Bench {
 /// A cluster, by its API.
 enum Measured<D> {
     Etcd(Cluster<D>),
-    Tikv(tikv::Cluster<D>),
+    Tikv(tikv::Cluster),
 }
 
 impl<D: Dial> Measured<D> {

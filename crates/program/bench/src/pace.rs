@@ -26,7 +26,8 @@ impl Pace {
         begun: Instant,
         lasts: Duration,
         rate: u32,
-        (number, clients): (u32, u32),
+        number: u32,
+        clients: u32,
     ) -> Self {
         let gap = Duration::from_secs(1).checked_div(rate);
         Self {
@@ -93,10 +94,10 @@ mod tests {
     #[test]
     fn a_stall_takes_no_request_off_the_schedule() {
         let (begun, second) = (Instant::now(), Duration::from_secs(1));
-        let mut paced = Pace::new(begun, second, 10, (1, 4));
+        let mut paced = Pace::new(begun, second, 10, 1, 4);
         let due = std::iter::from_fn(|| paced.next_due(begun + 9 * second));
         assert!(due.map(|due| (due - begun).as_millis()).eq([100, 500, 900]));
-        let mut closed = Pace::new(begun, 2 * second, 0, (1, 4));
+        let mut closed = Pace::new(begun, 2 * second, 0, 1, 4);
         assert_eq!(closed.next_due(begun + second), Some(begun + second));
         assert_eq!(closed.next_due(begun + 9 * second), None);
     }

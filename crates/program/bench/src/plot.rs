@@ -62,7 +62,7 @@ impl fmt::Display for Plot<'_> {
                     .flatten()
                     .filter_map(|run| run.get(&figure).copied())
                     .fold(f64::EPSILON, f64::max);
-                bars(f, (x, y), row, figure, BAR_WIDTH / most)?;
+                bars(f, x, y, row, figure, BAR_WIDTH / most)?;
             }
         }
         writeln!(f, "</svg>")
@@ -72,7 +72,8 @@ impl fmt::Display for Plot<'_> {
 /// From zero, with `scale` pixels for each unit: the same for the loads of one series, so that growth shows.
 fn bars(
     f: &mut fmt::Formatter<'_>,
-    (x, top): (usize, usize),
+    x: usize,
+    top: usize,
     row: &Comparison,
     figure: Figure,
     scale: f64,

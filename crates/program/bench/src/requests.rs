@@ -4,10 +4,11 @@ use std::{net::SocketAddr, ops::Range};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use quorate_dial::grpc::Call;
 use quorate_etcd_proto::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
 
 use crate::{
-    client::{Call, Channel, patiently},
+    client::{Channel, patiently},
     load::{Kind, Workload},
     run::Asks,
     writers::Writers,

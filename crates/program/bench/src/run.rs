@@ -96,7 +96,7 @@ pub(crate) async fn ask(
 ) -> Result<Latencies> {
     let (begun, latencies, mut clients) = (Instant::now(), Latencies::new(), JoinSet::new());
     for (number, mut asker) in (0..).zip(askers) {
-        let mut pace = Pace::new(begun, lasts, load.rate, (number, load.clients));
+        let mut pace = Pace::new(begun, lasts, load.rate, number, load.clients);
         let (latencies, mut over) = (latencies.clone(), writers.over());
         clients.spawn(writers.spawn(async move {
             while let Some(since) = over.unless(pace.next()).await {

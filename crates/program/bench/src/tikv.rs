@@ -1,35 +1,19 @@
 //! Loads on a cluster that speaks TiKV's API: raw, or in transactions, in version 1 or 2.
 //!
-//! Keys lie in regions that split, merge and change their leaders, and transactions collide. TiKV's clients try again then, and so do
-//! these: the time counts for the operation's latency. Any other refusal, or a broken connection, ends the run.
-//!
-//! Each request is a call of its own, as in TiKV's Rust client; the Go client gathers them into `BatchCommands`.
+//! Regions split, merge and change their leaders, and transactions collide. The clients retry then,
+//! as TiKV's own do, and the time counts towards the operation's latency. Any other refusal, or a
+//! broken connection, ends the run. Locks are waited out and not resolved: all locks under the
+//! prefix belong to the clients of this run, which live as long as it does.
 
-mod client;
-mod keyspace;
-mod placement;
-mod requests;
-mod router;
-
-use std::{
-    fmt,
-    ops::Range,
-    path::Path,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{fmt, ops::Range, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use bytes::Bytes;
+use quorate_tikv_client::{
+    ApiVersion, Dialer, Error, Keyspace, Mode, Operation, Pd, Policy, RegionCache, Router,
+};
 use quorate_tikv_proto::kvrpcpb::KvPair;
 
-pub use self::client::{TikvClient, TxnKeyRecord};
-use self::{
-    keyspace::{ApiVersion, Keyspace, Mode},
-    placement::{Pd, RegionCache},
-    requests::Operation,
-    router::{Backoff, Conflict, Router},
-};
 use crate::{
     client::{Dial, patiently},
     load::{Kind, Workload},
@@ -54,22 +38,22 @@ pub(crate) enum Protocol {
 
 /// A cluster that runs already, or one that is started for the run.
 #[derive(Debug)]
-pub(crate) struct Cluster<D> {
+pub(crate) struct Cluster {
     endpoints: Vec<String>,
-    dial: D,
+    dialer: Arc<dyn Dialer>,
     keyspace: Keyspace,
     protocol: Protocol,
     is_filled: bool,
     processes: Option<Processes>,
 }
 
-impl<D: Dial> Cluster<D> {
+impl Cluster {
     /// Starts members with `--tikv`, and waits until their stores serve.
     pub(crate) async fn start(
         program: &Path,
         dir: &Path,
         protocol: Protocol,
-        dial: &D,
+        dial: &impl Dial,
         load: &Workload,
     ) -> Result<Self> {
         let mut processes = Processes::start(program, dir, load.members, &["--tikv"])?;
@@ -83,17 +67,18 @@ impl<D: Dial> Cluster<D> {
     pub(crate) async fn join(
         endpoints: &[String],
         protocol: Protocol,
-        dial: &D,
+        dial: &impl Dial,
         load: &Workload,
     ) -> Result<Self> {
         let mode = if protocol == Protocol::Raw { Mode::Raw } else { Mode::Txn };
-        let pd = Pd::connect(endpoints, dial).await?;
-        let router = |keyspace| Router::new(Arc::new(RegionCache::new(&pd, keyspace)), dial);
+        let dialer: Arc<dyn Dialer> = Arc::new(dial.clone());
+        let pd = Pd::connect(Arc::clone(&dialer), endpoints, Policy::FAIL_FAST).await?;
+        let router = |keyspace| Router::new(Arc::new(RegionCache::new(&pd, keyspace)));
         let [v1, v2] = [ApiVersion::V1, ApiVersion::V2].map(|version| Keyspace { mode, version });
         let keyspace = if let Err(not_v2) = patiently(probe(&router(v2), load)).await {
             let probed = patiently(probe(&router(v1), load)).await;
             // Where raw keys bound the regions, this explains why the probe has failed.
-            check_mode(&pd, v1, dial).await.and(probed).map(|()| v1).map_err(|error| {
+            check_mode(&pd, v1).await.and(probed).map(|()| v1).map_err(|error| {
                 if error.is::<OtherMode>() {
                     return error;
                 }
@@ -107,8 +92,8 @@ impl<D: Dial> Cluster<D> {
             "{} has keys: give another --prefix, or delete them with a client of TiKV if an earlier run has left them",
             load.prefix
         );
-        let (endpoints, dial) = (endpoints.to_vec(), dial.clone());
-        Ok(Self { endpoints, dial, keyspace, protocol, is_filled: false, processes: None })
+        let endpoints = endpoints.to_vec();
+        Ok(Self { endpoints, dialer, keyspace, protocol, is_filled: false, processes: None })
     }
 
     pub(crate) async fn run(
@@ -118,11 +103,11 @@ impl<D: Dial> Cluster<D> {
         lasts: Duration,
     ) -> Result<Figures> {
         let regions = self.regions().await?;
-        let router = || Arc::new(Router::new(Arc::clone(&regions), &self.dial));
+        let router = || Arc::new(Router::new(Arc::clone(&regions)));
         if !std::mem::replace(&mut self.is_filled, true) {
             // Once more: another column of the table may be the same cluster, and have been filled meanwhile.
-            check_mode(&regions.pd, self.keyspace, &self.dial).await?;
             let router = router();
+            check_mode(router.pd(), self.keyspace).await?;
             load.fill(writers, load.keys, |numbers| {
                 put_all(Arc::clone(&router), load.clone(), numbers)
             })
@@ -140,7 +125,7 @@ impl<D: Dial> Cluster<D> {
             asked: 0,
             swapped: None,
         });
-        let retries = || routers.iter().map(|router| router.retries.load(Relaxed)).sum::<u64>();
+        let retries = || routers.iter().map(|router| router.retries()).sum::<u64>();
         let before = retries();
         let work = run::ask(askers, writers, load, lasts);
         let mut figures = run::measure(self.processes.as_ref(), load, lasts, work).await?;
@@ -157,7 +142,7 @@ impl<D: Dial> Cluster<D> {
     }
 
     async fn clear(&self, load: &Workload) -> Result<()> {
-        let router = Router::new(self.regions().await?, &self.dial);
+        let router = Router::new(self.regions().await?);
         let keys = load.key(0)..load.key(u32::MAX);
         Operation::begin(&router).await?.delete_range(within(&router, keys.clone())).await?;
         ensure!(!has_keys(&router, keys).await?, "keys come after they were deleted");
@@ -166,19 +151,20 @@ impl<D: Dial> Cluster<D> {
 
     /// From a new connection to PD: its leader may have changed.
     async fn regions(&self) -> Result<Arc<RegionCache>> {
-        let pd = Pd::connect(&self.endpoints, &self.dial).await?;
+        let pd = Pd::connect(Arc::clone(&self.dialer), &self.endpoints, Policy::FAIL_FAST).await?;
         Ok(Arc::new(RegionCache::new(&pd, self.keyspace)))
     }
 }
 
 /// Repeats `attempt` after any error, for as long as a request is repeated.
 async fn retried<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
-    let mut pauses = Backoff::default();
+    let mut backoff = Policy::FAIL_FAST.backoff();
     patiently(async {
         loop {
             match attempt().await {
                 Ok(done) => return Ok(done),
-                Err(error) => tokio::time::sleep(pauses.next().ok_or(error)?).await,
+                Err(error) if !backoff.pause().await => return Err(error),
+                Err(_) => {}
             }
         }
     })
@@ -186,14 +172,16 @@ async fn retried<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> R
 }
 
 /// A get, which a store refuses if it has another version of the API.
-async fn probe(router: &Router<impl Dial>, load: &Workload) -> Result<()> {
-    let key = router.regions.keyspace.key(load.key(0));
-    let got = Operation::begin(router).await?.get(&key).await;
-    got.map(drop).or_else(|error| if error.is::<Conflict>() { Ok(()) } else { Err(error) })
+async fn probe(router: &Router, load: &Workload) -> Result<()> {
+    let key = router.keyspace().key(load.key(0));
+    match Operation::begin(router).await?.get(&key).await {
+        Ok(_) | Err(Error::Conflict) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// How the first region that holds anything was written, told by its column families. Only version 1 lets a client look there.
-async fn mode_of_data(raw: &Router<impl Dial>) -> Result<Option<Mode>> {
+async fn mode_of_data(raw: &Router) -> Result<Option<Mode>> {
     let (operation, mut rest) = (Operation::begin(raw).await?, Bytes::new()..Bytes::new());
     loop {
         let mut next = Bytes::new();
@@ -212,12 +200,12 @@ async fn mode_of_data(raw: &Router<impl Dial>) -> Result<Option<Mode>> {
 }
 
 /// Under version 1 both modes share their regions. One that splits at a raw key can't be read by transactions any more, TiDB's included.
-async fn check_mode(pd: &Pd, wanted: Keyspace, dial: &impl Dial) -> Result<()> {
+async fn check_mode(pd: &Pd, wanted: Keyspace) -> Result<()> {
     if wanted.version == ApiVersion::V2 {
         return Ok(());
     }
     let regions = RegionCache::new(pd, Keyspace { mode: Mode::Raw, ..wanted });
-    match patiently(mode_of_data(&Router::new(Arc::new(regions), dial))).await? {
+    match patiently(mode_of_data(&Router::new(Arc::new(regions)))).await? {
         Some(found) if found != wanted.mode => bail!(OtherMode(found)),
         _ => Ok(()),
     }
@@ -240,15 +228,15 @@ impl fmt::Display for OtherMode {
     }
 }
 
-async fn has_keys(router: &Router<impl Dial>, keys: Range<Bytes>) -> Result<bool> {
+async fn has_keys(router: &Router, keys: Range<Bytes>) -> Result<bool> {
     match Operation::begin(router).await?.scan(within(router, keys), 1).await {
-        Err(error) if error.is::<Conflict>() => Ok(true),
+        Err(Error::Conflict) => Ok(true),
         count => Ok(count? > 0),
     }
 }
 
 /// Reads a key of each region, so that no measured request waits for a connection.
-async fn connect_to_leaders(router: &Router<impl Dial>, load: &Workload) -> Result<()> {
+async fn connect_to_leaders(router: &Router, load: &Workload) -> Result<()> {
     let mut rest = within(router, load.key(0)..load.key(u32::MAX));
     let operation = Operation::begin(router).await?;
     while !rest.is_empty() {
@@ -257,28 +245,24 @@ async fn connect_to_leaders(router: &Router<impl Dial>, load: &Workload) -> Resu
     Ok(())
 }
 
-async fn put_all(
-    router: Arc<Router<impl Dial>>,
-    load: Workload,
-    numbers: Range<u32>,
-) -> Result<()> {
+async fn put_all(router: Arc<Router>, load: Workload, numbers: Range<u32>) -> Result<()> {
     let pairs: Vec<_> = numbers.map(|number| pair(&router, &load, number)).collect();
-    Operation::begin(&router).await?.put(&pairs).await
+    Ok(Operation::begin(&router).await?.put(&pairs).await?)
 }
 
-fn pair<D>(router: &Router<D>, load: &Workload, number: u32) -> KvPair {
-    let key = router.regions.keyspace.key(load.key(number));
+fn pair(router: &Router, load: &Workload, number: u32) -> KvPair {
+    let key = router.keyspace().key(load.key(number));
     KvPair { key, value: load.value(), ..KvPair::default() }
 }
 
-fn within<D>(router: &Router<D>, keys: Range<Bytes>) -> Range<Bytes> {
-    router.regions.keyspace.key(keys.start)..router.regions.keyspace.key(keys.end)
+fn within(router: &Router, keys: Range<Bytes>) -> Range<Bytes> {
+    router.keyspace().key(keys.start)..router.keyspace().key(keys.end)
 }
 
 /// One client, with one operation under way at a time.
 #[derive(Debug)]
-struct Asker<D> {
-    router: Arc<Router<D>>,
+struct Asker {
+    router: Arc<Router>,
     load: Workload,
     protocol: Protocol,
     /// The number of a key that nobody else writes.
@@ -288,7 +272,7 @@ struct Asker<D> {
     swapped: Option<Bytes>,
 }
 
-impl<D: Dial> Asks for Asker<D> {
+impl Asks for Asker {
     async fn ask(&mut self) -> Result<()> {
         self.asked += 1;
         let (Self { router, load, .. }, turn) = (&*self, self.asked + self.own);
@@ -297,7 +281,7 @@ impl<D: Dial> Asks for Asker<D> {
         } else {
             load.is_put(turn).then(|| pair(router, load, load.random_key(turn)))
         };
-        let (first, mut backoff) = (load.random_key(turn), Backoff::default());
+        let (first, mut backoff) = (load.random_key(turn), Policy::FAIL_FAST.backoff());
         let mut operation = Operation::begin(router).await?;
         loop {
             let outcome = match &written {
@@ -305,7 +289,9 @@ impl<D: Dial> Asks for Asker<D> {
                 None => self.read(&operation, first).await,
             };
             match outcome {
-                Err(error) if error.is::<Conflict>() => router.pause(&mut backoff, error).await?,
+                Err(error) if error.downcast_ref() == Some(&Error::Conflict) => {
+                    router.pause(&mut backoff, Error::Conflict).await?;
+                }
                 outcome => break outcome?,
             }
             // A reader keeps its timestamp, so that later locks are not in its way.
@@ -318,8 +304,8 @@ impl<D: Dial> Asks for Asker<D> {
     }
 }
 
-impl<D: Dial> Asker<D> {
-    async fn write(&self, operation: &Operation<'_, D>, pair: &KvPair) -> Result<()> {
+impl Asker {
+    async fn write(&self, operation: &Operation<'_>, pair: &KvPair) -> Result<()> {
         if let Some(previous) = &self.swapped {
             let is_raw = self.protocol == Protocol::Raw;
             let had_it = if is_raw {
@@ -333,15 +319,16 @@ impl<D: Dial> Asker<D> {
             }
         }
         match self.protocol {
-            Protocol::OnePhase => operation.put_in_one_phase(pair).await,
-            Protocol::Raw | Protocol::TwoPhase => operation.put(std::slice::from_ref(pair)).await,
+            Protocol::OnePhase => operation.put_in_one_phase(pair).await?,
+            Protocol::Raw | Protocol::TwoPhase => operation.put(std::slice::from_ref(pair)).await?,
         }
+        Ok(())
     }
 
-    async fn read(&self, operation: &Operation<'_, D>, first: u32) -> Result<()> {
+    async fn read(&self, operation: &Operation<'_>, first: u32) -> Result<()> {
         let Self { router, load, .. } = self;
         if load.span_keys == 1 {
-            let bytes = operation.get(&router.regions.keyspace.key(load.key(first))).await?.len();
+            let bytes = operation.get(&router.keyspace().key(load.key(first))).await?.len();
             ensure!(bytes == load.value_bytes as usize, "a value has {bytes} bytes");
         } else {
             let keys = load.key(first)..load.key(first + load.span_keys);

@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bytes::Buf;
+use quorate_dial::grpc::Call;
 use quorate_etcd_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::task::JoinSet;
 
 use crate::{
-    client::{Call, Channel, all_succeed},
+    client::{Channel, all_succeed},
     load::{Kind, Workload},
     pace::{Latencies, Pace},
     requests,
@@ -89,7 +90,7 @@ pub(crate) async fn write_and_listen(
         let channel = channel.clone();
         writers.spawn(async move { channel.write(requests::PUT, &put).await }).await
     };
-    let (mut pace, mut events) = (Pace::new(begun, lasts, load.rate, (0, 1)), 0);
+    let (mut pace, mut events) = (Pace::new(begun, lasts, load.rate, 0, 1), 0);
     let writing = async {
         while let Some(due) = pace.next().await {
             put((due - begun).as_micros().try_into()?).await?;

@@ -4,20 +4,17 @@ use std::{ffi::OsString, fs, path::PathBuf};
 
 use anyhow::{Context, anyhow};
 use clap::Parser;
-use quorate_bench::{Bench, Dial, Dialled, Subject, Workload};
+use quorate_bench::{Bench, Dial, Subject, Workload};
 use quorate_cli_common::{
     CliError, output,
     progress::{ProgressReporter, ProgressUnit},
 };
-use tonic::codegen::{
-    Service,
-    http::uri::{Scheme, Uri},
-};
+use quorate_dial::grpc;
 
 use crate::{
     Program,
     args::{Global, syntax},
-    client::session::{CallError, Session, Target},
+    client::session::{CallError, Session},
     not_run,
     print::Format,
     signals::StopSignals,
@@ -100,22 +97,11 @@ async fn measure(
 }
 
 impl Dial for Session {
-    /// By way of a usual connection, which says best what is wrong with an endpoint. The token is this endpoint's own: the last one may
-    /// be another cluster's.
-    async fn dial(&self, endpoint: &str, has_users: bool) -> anyhow::Result<Dialled> {
-        let told = |error: CallError| anyhow!(error.text);
-        let usual = self.dial_first(&mut [endpoint.to_owned()].into()).await.map_err(told)?;
-        let token = if has_users {
-            self.credentials.forget_token();
-            self.credentials.token(usual).await.map_err(|status| told(status.into()))?
-        } else {
-            None
-        };
-        let Target { uri, mut connector, is_secure, .. } =
-            self.target(endpoint).map_err(anyhow::Error::msg)?;
-        let socket = Box::new(connector.call(uri.clone()).await?.into_inner());
-        let mut parts = uri.into_parts();
-        parts.scheme = Some(if is_secure { Scheme::HTTPS } else { Scheme::HTTP });
-        Ok(Dialled { socket, uri: Uri::from_parts(parts)?, token })
+    /// Fetches a token from this endpoint, because the cached one may be another cluster's.
+    async fn dial_as_user(&self, endpoint: &str) -> anyhow::Result<grpc::Channel> {
+        let (channel, usual) = self.dial_direct(endpoint).await?;
+        self.credentials.forget_token();
+        let token = self.credentials.token(usual).await;
+        Ok(channel.with_token(token.map_err(|status| anyhow!(CallError::from(status).text))?))
     }
 }

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_bench::{Dial, Dialled, TikvClient};
+use quorate_tikv_client::{DirectDialer, TikvClient};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -122,22 +122,6 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-#[derive(Clone)]
-struct Plain;
-
-impl Dial for Plain {
-    async fn dial(&self, endpoint: &str, _: bool) -> anyhow::Result<Dialled> {
-        let address = endpoint.trim_start_matches("http://");
-        let socket = tokio::net::TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
-        Ok(Dialled {
-            socket: Box::new(socket),
-            uri: format!("http://{address}").parse()?,
-            token: None,
-        })
-    }
-}
-
 /// Clients that write new keys under every letter, and read earlier ones back.
 #[derive(Default)]
 struct Load {
@@ -161,7 +145,9 @@ impl Load {
         let mut keys = ('a'..='p').cycle().zip(0..).map(|(at, n)| format!("{at}/{writer}/{n}"));
         let mut written: Vec<String> = Vec::new();
         while !self.is_over.load(SeqCst) {
-            let Some(client) = answer(TikvClient::connect(endpoints, &Plain, false)).await else {
+            let Some(client) =
+                answer(TikvClient::connect(endpoints, DirectDialer(None), false)).await
+            else {
                 continue;
             };
             for key in keys.by_ref().take_while(|_| !self.is_over.load(SeqCst)) {
@@ -201,7 +187,8 @@ fn acknowledged_writes_survive_splits_merges_moves_and_a_kill() {
     let members = Members::new(4);
     let mut programs = members.start_all();
     wait_until("four stores", || members.list("store").len() == 4);
-    let (load, endpoints) = (&Load::default(), &members.endpoints());
+    let urls: Vec<_> = members.endpoints().iter().map(|at| format!("http://{at}")).collect();
+    let (load, endpoints) = (&Load::default(), &urls);
     let written: Vec<String> = thread::scope(|scope| {
         let ends = Ends(load);
         let writers = [0, 1].map(|writer| {

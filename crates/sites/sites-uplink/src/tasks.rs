@@ -13,11 +13,7 @@ use quorate_sites::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    SiteDriver, now_ms,
-    parent_client::{ParentClient, failure_of},
-    random,
-};
+use crate::{SiteDriver, now_ms, parent_client::ParentClient, random};
 
 /// How soon a leader notices a write that its parent or its sites wait for.
 const TICK: Duration = Duration::from_millis(10);
@@ -177,7 +173,7 @@ impl SiteDriver {
             // The call only waits for news, and a new write should not wait for it.
             () = written, if !request.changes_parent() => return Ok(()),
         };
-        let reply = reply.map_err(|status| failure_of(&status))?.sync;
+        let reply = reply.map_err(LinkFailure::from)?.sync;
         let mut reply =
             reply.ok_or_else(|| failure(LinkFault::Unreachable, "the parent's reply is empty"))?;
         let withheld =

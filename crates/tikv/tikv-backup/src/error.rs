@@ -1,6 +1,6 @@
 //! Why a backup, a restore or an import fails.
 
-use std::{io, time::Duration};
+use std::io;
 
 use crate::{DataSpace, UnfinishedRestore};
 
@@ -52,18 +52,10 @@ pub enum Error {
     /// The file is not the one that was checked.
     #[error("the backup was replaced while it was in use")]
     Changed,
-    /// A request failed in a way that may pass.
-    #[error("{0}")]
-    Unavailable(String),
-    /// A request kept failing.
-    #[error("gave up after {waited:?}: {cause}")]
-    GaveUp {
-        /// For how long it was tried.
-        waited: Duration,
-        /// The last failure.
-        cause: String,
-    },
-    /// A server refused a request for good, or its answer cannot be used.
+    /// A request to the cluster has failed.
+    #[error(transparent)]
+    Request(#[from] quorate_tikv_client::Error),
+    /// The cluster or its data does not allow the operation.
     #[error("{0}")]
     Refused(String),
     /// Garbage collection has passed the timestamp that is read at.

@@ -46,7 +46,7 @@ use crate::{
     write::Plan,
 };
 pub use crate::{
-    client::{ClusterClient, ClusterDialer, DirectDialer, UnfinishedRestore},
+    client::{ClusterClient, UnfinishedRestore},
     error::Error,
     file::BackupFileInfo,
     pairs::RegionBackupWriter,

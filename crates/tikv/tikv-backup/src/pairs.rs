@@ -3,11 +3,12 @@
 use std::{fmt, io::Write, time::SystemTime};
 
 use bytes::Bytes;
+use quorate_tikv_client::physical_ms;
 use quorate_tikv_proto::keyspacepb::KeyspaceMeta;
 
 use crate::{
     BackupFileInfo, DataSpace,
-    client::{is_marker, physical_ms},
+    client::is_marker,
     error::Result,
     file::FileWriter,
     read::boundary_near,

@@ -15,10 +15,9 @@ use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
+use quorate_dial::Target;
 use quorate_tls::Tls;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
-use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 use zeroize::Zeroizing;
 
 use crate::SIMULATED;
@@ -59,8 +58,6 @@ pub(crate) fn is_id(text: &str) -> bool {
 /// `https://HOST[:PORT][/PREFIX]`, to which `/api/v1/keys/…` is added.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KmeUrl {
-    host: String,
-    port: u16,
     authority: String,
     prefix: String,
 }
@@ -72,10 +69,9 @@ impl FromStr for KmeUrl {
         let parse = || {
             let uri: Uri = text.parse().ok().filter(|_| !text.contains(['@', '?', '#']))?;
             let authority = uri.authority().filter(|_| uri.scheme_str() == Some("https"))?;
-            let has_port = authority.as_str() != authority.host();
-            Some(Self {
-                host: authority.host().trim_matches(['[', ']']).to_owned(),
-                port: if has_port { authority.port_u16()? } else { 443 },
+            let has_valid_port =
+                authority.as_str() == authority.host() || authority.port().is_some();
+            has_valid_port.then(|| Self {
                 authority: authority.to_string(),
                 prefix: uri.path().trim_end_matches('/').to_owned(),
             })
@@ -169,13 +165,9 @@ impl KmeClient {
         path: String,
         body: Option<&Value>,
     ) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-        let KmeUrl { host, port, authority, prefix } = &self.url;
-        let mut config = self.tls.client();
-        Arc::make_mut(&mut config).alpn_protocols = vec![b"http/1.1".to_vec()];
-        let socket = TcpStream::connect((host.as_str(), *port)).await?;
-        socket.set_nodelay(true)?;
-        let name = ServerName::try_from(host.clone())?;
-        let stream = TlsConnector::from(config).connect(name, socket).await?;
+        let KmeUrl { authority, prefix } = &self.url;
+        let target = Target::parse(&format!("https://{authority}"), Some(&self.tls))?;
+        let stream = target.http1_only().connect().await?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);

@@ -11,7 +11,7 @@ use tonic::{body::Body, codegen::Service};
 
 use super::{
     channel::Channel,
-    session::{Pending, Session, Target},
+    session::{Pending, Session},
 };
 
 /// The size at which a metrics page is truncated.
@@ -97,14 +97,12 @@ impl Metrics {
 /// With TLS the connection negotiates HTTP/2. Without it, etcd treats all HTTP/2 as gRPC, so the
 /// request uses HTTP/1.1.
 async fn page(session: &Session, endpoint: &str, mut channel: Channel) -> anyhow::Result<Vec<u8>> {
-    let Target { uri, mut connector, is_secure, .. } =
-        session.target(endpoint).map_err(|text| anyhow!(text))?;
-    if is_secure {
+    let target = session.target(endpoint).map_err(|text| anyhow!(text))?;
+    if target.is_secure() {
         let response = channel.call(Request::get("/metrics").body(Body::empty())?).await?;
         return read_page(response.into_body()).await;
     }
-    let host = uri.host().unwrap_or_default().to_owned();
-    page_by_http1(connector.call(uri).await?.into_inner(), &host).await
+    page_by_http1(target.connect().await?, target.host()).await
 }
 
 async fn page_by_http1(

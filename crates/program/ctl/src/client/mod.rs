@@ -1,6 +1,6 @@
 //! The etcd client that all commands use.
 //!
-//! A [`session`] holds the flags of one run and dials endpoints through the [`connector`]; a failed
+//! A [`session`] holds the flags of one run and dials endpoints through `quorate-dial`; a failed
 //! dial becomes a [`dial_error`]. Calls go through a [`channel`], which adds the token of the
 //! [`credentials`] and retries where that is safe. All unary calls share the code in [`rpc`], and
 //! [`cause`] classifies their errors. [`metrics`] fetches a server's `/metrics`, [`discovery`] is
@@ -8,7 +8,6 @@
 
 pub(crate) mod cause;
 pub(crate) mod channel;
-mod connector;
 mod consistency;
 pub(crate) mod credentials;
 mod dial_error;

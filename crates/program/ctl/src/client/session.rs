@@ -5,29 +5,26 @@ use std::{
     fmt,
     future::Future,
     hash::{BuildHasher, RandomState},
+    io,
     pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use quorate_cli_common::{CliError, output};
+use quorate_dial::{Connector, EndpointError, FirstReply, Target, grpc};
 use quorate_etcd_api::errors::EtcdError;
 use quorate_etcd_proto::grpc::{
     kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
     watch_client::WatchClient,
 };
+use quorate_tikv_client::{DialFuture, Dialer};
 use quorate_tls::{DatedKind, Tls};
-use tokio::sync::oneshot;
-use tonic::{
-    Code, Request, Status,
-    metadata::MetadataValue,
-    transport::{Channel as Connection, Endpoint, Uri},
-};
+use tonic::{Code, Request, Status, metadata::MetadataValue, transport::Channel as Connection};
 
 use super::{
     cause::Cause,
     channel::Channel,
-    connector::{Connector, FirstWord},
     credentials::Credentials,
     dial_error::{self, DialError},
 };
@@ -57,15 +54,6 @@ pub(crate) struct Session {
     pub(crate) format: Format,
     /// `None`: endpoints without a scheme are dialled without TLS.
     tls: Option<Arc<Tls>>,
-}
-
-/// The address of an endpoint, and the connector that reaches it.
-#[derive(Debug)]
-pub(crate) struct Target {
-    pub(crate) uri: Uri,
-    pub(crate) connector: Connector,
-    pub(crate) is_secure: bool,
-    spoke: oneshot::Receiver<FirstWord>,
 }
 
 /// A network operation in progress. Boxing keeps its large state, and the code that drops it, out
@@ -246,38 +234,39 @@ impl Session {
 
     /// Parses `endpoint`.
     pub(crate) fn target(&self, endpoint: &str) -> Result<Target, String> {
-        let path = endpoint.strip_prefix("unix:").or_else(|| endpoint.strip_prefix("unixs:"));
-        let path = path.map(|path| path.strip_prefix("//").unwrap_or(path));
-        // As in etcdctl, a socket file named `HOST:PORT` gives the request's authority.
-        let name = path.and_then(|path| path.rsplit('/').next());
-        let name = name.filter(|name| dial_error::uri(name, None).is_ok());
-        let (address, default_port, tls) = match endpoint.split_once("://") {
-            _ if path.is_some() => (name.unwrap_or("localhost"), Some(80), self.tls.clone()),
-            None => (endpoint, None, self.tls.clone()),
-            Some(("http", address)) => (address, Some(80), None),
-            Some(("https", address)) => (address, Some(443), self.tls.clone()),
-            Some((scheme, _)) => {
-                return Err(format!(
-                    "not a valid endpoint: {scheme} is none of http, https, unix and unixs"
-                ));
+        match Target::parse(endpoint, self.tls.as_ref()) {
+            Ok(target) => Ok(target.with_server_name(self.global.server_name())),
+            Err(EndpointError::NoTls) => {
+                Err("it speaks TLS: give --cacert, or --insecure-transport=false".to_owned())
             }
-        };
-        // The endpoint came from the member list. A password must not be sent to it unencrypted.
-        if tls.is_none() && ["https:", "unixs:"].iter().any(|scheme| endpoint.starts_with(scheme)) {
-            return Err("it speaks TLS: give --cacert, or --insecure-transport=false".to_owned());
+            Err(error) => Err(error.to_string()),
         }
-        // The connector handles TLS, so the URI always has the scheme `http`.
-        let uri = dial_error::uri(address, default_port)?;
-        let is_secure = tls.is_some();
-        let (connector, spoke) = Connector::new(tls, path, self.global.server_name());
-        Ok(Target { uri, connector, is_secure, spoke })
     }
 
+    /// Opens a channel of `quorate-dial`. A usual connection is made first, and returned too,
+    /// because its errors explain best what is wrong with an endpoint.
+    pub(crate) async fn dial_direct(
+        &self,
+        endpoint: &str,
+    ) -> io::Result<(grpc::Channel, Connection)> {
+        let usual = self.dial_first(&mut [endpoint.to_owned()].into()).await;
+        let usual = usual.map_err(|error| io::Error::other(error.text))?;
+        let target = self.target(endpoint).map_err(io::Error::other)?;
+        let direct = async {
+            tokio::time::timeout(self.global.dial_timeout, grpc::Channel::connect(&target)).await?
+        };
+        let failed = |error| io::Error::other(format!("{endpoint}: can't connect: {error}"));
+        Ok((direct.await.map_err(failed)?, usual))
+    }
+
+    /// A connection counts as made when the server's `SETTINGS` frame has arrived, as in Go's gRPC
+    /// library, which etcdctl uses.
     async fn dial(&self, endpoint: &str) -> Result<Connection, String> {
-        let Target { uri, connector, is_secure, mut spoke } = self.target(endpoint)?;
-        let address =
-            uri.authority().filter(|_| !endpoint.starts_with("unix")).map(ToString::to_string);
-        let mut target = Endpoint::from(uri).connect_timeout(self.global.dial_timeout);
+        let target = self.target(endpoint)?;
+        let (connector, is_secure) = (Connector::new(&target), target.is_secure());
+        let (mut greeting, address) =
+            (connector.greeting(), target.tcp_address().map(str::to_owned));
+        let mut target = target.endpoint().connect_timeout(self.global.dial_timeout);
         if !self.global.keepalive_time.is_zero() {
             target = target
                 .http2_keep_alive_interval(self.global.keepalive_time)
@@ -285,16 +274,15 @@ impl Session {
         }
         let timeout = self.global.dial_timeout;
         let error = match target.connect_with_connector(connector).await {
-            Err(error) => match spoke.try_recv() {
-                Ok(Err(refusal)) => DialError::Failed(refusal),
-                Ok(Ok(_)) | Err(_) => DialError::of(&error),
+            Err(error) => match greeting.get().and_then(|reply| reply.policy_refusal()) {
+                Some(refusal) => DialError::Failed(refusal),
+                None => DialError::of(&error),
             },
-            Ok(channel) => match tokio::time::timeout(timeout, spoke).await {
+            Ok(channel) => match tokio::time::timeout(timeout, greeting.wait()).await {
                 // An HTTP/2 frame starts with its 24-bit length, and `SETTINGS` is short.
-                Ok(Ok(Ok(0))) => return Ok(channel),
-                Ok(Ok(Ok(first))) => DialError::Foreign(first),
-                Ok(Ok(Err(refusal))) => DialError::Failed(refusal),
-                Ok(Err(_)) => DialError::Closed,
+                Ok(FirstReply::Byte(0)) => return Ok(channel),
+                Ok(FirstReply::Byte(first)) => DialError::Foreign(first),
+                Ok(reply) => reply.policy_refusal().map_or(DialError::Closed, DialError::Failed),
                 Err(_) => {
                     return Err(format!(
                         "it takes connections, but no server has spoken within {timeout:?} (--dial-timeout)"
@@ -316,6 +304,12 @@ impl Session {
         let (tls, timeout) = (self.tls.clone().filter(|_| is_secure), self.global.dial_timeout);
         let ask = move || quorate_net::inquire(&address, None, tls.as_deref(), timeout).is_ok();
         tokio::task::spawn_blocking(ask).await.unwrap_or(false)
+    }
+}
+
+impl Dialer for Session {
+    fn dial<'a>(&'a self, url: &'a str) -> DialFuture<'a> {
+        Box::pin(async { Ok(self.dial_direct(url).await?.0) })
     }
 }
 

@@ -4,14 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use http::uri::PathAndQuery;
+use quorate_dial::{Connector, Target};
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, grpc::kv_client::KvClient};
 use quorate_tikv_proto::pdpb;
 use tokio::runtime::{Builder, Runtime};
-use tonic::{
-    Request,
-    client::Grpc,
-    transport::{Channel, Endpoint},
-};
+use tonic::{Request, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
 /// The timeout of a probe.
@@ -40,11 +37,10 @@ impl Probes {
 }
 
 async fn ask(endpoint: &str, is_member: bool, stores: usize) -> anyhow::Result<()> {
-    let endpoint = Endpoint::try_from(format!("http://{endpoint}"))?
-        .connect_timeout(ANSWER_WAIT_MAX)
-        .timeout(ANSWER_WAIT_MAX);
+    let target = Target::parse(endpoint, None)?;
+    let endpoint = target.endpoint().connect_timeout(ANSWER_WAIT_MAX).timeout(ANSWER_WAIT_MAX);
     let request = RangeRequest { key: "\0".into(), limit: 1, ..RangeRequest::default() };
-    let channel = endpoint.connect().await?;
+    let channel = endpoint.connect_with_connector(Connector::new(&target)).await?;
     if is_member {
         KvClient::new(channel.clone()).range(request).await?;
     }

@@ -20,6 +20,7 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use quorate_dial::{Connector, Target};
 use quorate_duties::{BackgroundTask, Severity, codes::process::TRACES_DROPPED};
 use quorate_etcd_api::{
     metrics::Metrics,
@@ -27,11 +28,8 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_server::ServerConfig;
 use tonic::{
-    Code, Request, Status,
-    client::Grpc,
-    codegen::http::uri::PathAndQuery,
-    metadata::MetadataMap,
-    transport::{Channel, Endpoint},
+    Code, Request, Status, client::Grpc, codegen::http::uri::PathAndQuery, metadata::MetadataMap,
+    transport::Channel,
 };
 use tonic_prost::ProstCodec;
 
@@ -85,7 +83,7 @@ impl Traces {
             metrics: Arc::clone(metrics),
             resource: otlp::Resource::new(&settings.service_name, instance, &options.attributes),
             options: options.clone(),
-            collector: Endpoint::from_shared(format!("http://{}", settings.address))?,
+            collector: Target::plain(format!("http://{}", settings.address).parse()?),
             connection: None,
             retry: None,
             failure: Arc::default(),
@@ -123,7 +121,7 @@ struct Exporter {
     tracer: Arc<Tracer>,
     metrics: Arc<Metrics>,
     resource: otlp::Resource,
-    collector: Endpoint,
+    collector: Target,
     options: ExportOptions,
     connection: Option<Grpc<Channel>>,
     /// A batch to retry, and its number of failures.
@@ -161,9 +159,11 @@ impl Exporter {
 
     /// Returns the number of rejected spans. The connection is kept only after a success.
     async fn export(&mut self, spans: &[EndedSpan]) -> anyhow::Result<u64> {
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => Grpc::new(self.collector.connect().await?),
+        let mut connection = if let Some(connection) = self.connection.take() {
+            connection
+        } else {
+            let connector = Connector::new(&self.collector);
+            Grpc::new(self.collector.endpoint().connect_with_connector(connector).await?)
         };
         connection.ready().await?;
         let mut request = Request::new(otlp::ExportRequest::new(self.resource.clone(), spans));
@@ -180,7 +180,7 @@ impl Exporter {
         let dropped = rejected.as_ref().map_or(spans, |rejected| spans.min(*rejected));
         self.metrics.spans_exported.add(spans - dropped);
         self.metrics.spans_dropped.add(dropped);
-        let collector = self.collector.uri();
+        let collector = self.collector.origin();
         let failure = rejected.as_ref().err().map(|error| error.root_cause().to_string());
         let was_failing = std::mem::replace(&mut *self.failure.lock(), failure).is_some();
         match (was_failing, rejected) {

@@ -59,7 +59,7 @@ fn exporter(collector: SocketAddr, options: ExportOptions) -> Exporter {
         tracer: Arc::new(Tracer::new(0, Arc::clone(&metrics.spans_dropped))),
         metrics,
         resource: otlp::Resource::new("etcd", "n1", &options.attributes),
-        collector: format!("http://{collector}").parse().unwrap(),
+        collector: Target::plain(format!("http://{collector}").parse().unwrap()),
         options,
         connection: None,
         retry: None,

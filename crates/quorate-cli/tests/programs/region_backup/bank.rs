@@ -82,8 +82,10 @@ fn restored(file: &str) -> Vec<i64> {
 
 /// Requests the current time as the safe point, and returns the resulting one.
 fn advance_safe_point(client: &Client) -> u64 {
-    let request =
-        pdpb::UpdateGcSafePointRequest { header: client.inner.header(), safe_point: client.now() };
+    let request = pdpb::UpdateGcSafePointRequest {
+        header: client.inner.pd().header(),
+        safe_point: client.now(),
+    };
     let answer: pdpb::UpdateGcSafePointResponse = client.pd("/pdpb.PD/UpdateGCSafePoint", &request);
     answer.new_safe_point
 }

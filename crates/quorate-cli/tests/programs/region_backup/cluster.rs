@@ -3,12 +3,14 @@
 use std::{
     fs,
     path::PathBuf,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_tikv_backup::{ClusterClient, DataSpace, DirectDialer};
+use quorate_tikv_backup::{ClusterClient, DataSpace};
+use quorate_tikv_client::{DirectDialer, StoreRequest};
 use quorate_tikv_proto::kvrpcpb::{self as pb, Context, KeyError, Mutation};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -104,35 +106,35 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(endpoints: &[String]) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let dialer = Box::new(DirectDialer(None));
-        let inner = runtime.block_on(ClusterClient::connect(dialer, endpoints.to_vec(), PATIENCE));
+        let dialer = Arc::new(DirectDialer(None));
+        let inner = runtime.block_on(ClusterClient::connect(dialer, endpoints, PATIENCE));
         Self { inner: inner.unwrap(), runtime }
     }
 
     pub(super) fn now(&self) -> u64 {
-        self.runtime.block_on(self.inner.timestamp()).unwrap()
+        self.runtime.block_on(self.inner.pd().timestamp()).unwrap()
     }
 
-    pub(super) fn pd<A: Message + Default>(&self, path: &str, request: &impl Message) -> A {
-        self.runtime.block_on(self.inner.ask_pd(path, request)).unwrap()
+    pub(super) fn pd<A: Message + Default>(&self, path: &'static str, request: &impl Message) -> A {
+        self.runtime.block_on(self.inner.pd().call(path, request)).unwrap()
     }
 
-    fn send<Q: Message, A: Message + Default>(
+    pub(super) fn send<Q: StoreRequest>(
         &self,
-        (space, key): (DataSpace, &str),
-        method: &str,
+        space: DataSpace,
+        key: &str,
         request: impl Fn(Option<Context>, Bytes) -> Q,
-    ) -> A {
+    ) -> Q::Response {
         let key = Bytes::from(key.to_owned());
-        let request = |context| request(context, key.clone());
-        self.runtime.block_on(self.inner.send(space, method, &key, request)).unwrap()
+        let request = |context, _: &_| request(context, key.clone());
+        self.runtime.block_on(self.inner.router(space).send(&key, request)).unwrap().0
     }
 
     pub(super) fn get(&self, key: &str, version: u64) -> Result<Option<String>, Box<KeyError>> {
         let request =
             |context, key| pb::GetRequest { context, key, version, need_commit_ts: false };
         let pb::GetResponse { error, value, not_found, .. } =
-            self.send((DataSpace::Txn, key), "KvGet", request);
+            self.send(DataSpace::Txn, key, request);
         error.map_or_else(|| Ok((!not_found).then(|| string(&value))), Err)
     }
 
@@ -143,7 +145,7 @@ impl Client {
             mutations: vec![Mutation { key, value: value.to_owned().into(), ..Default::default() }],
             ..txn.clone()
         };
-        let answer: pb::PrewriteResponse = self.send((DataSpace::Txn, key), "KvPrewrite", request);
+        let answer: pb::PrewriteResponse = self.send(DataSpace::Txn, key, request);
         answer.errors.is_empty()
     }
 
@@ -161,8 +163,7 @@ impl Client {
             keys: vec![key],
             txn_infos: Vec::new(),
         };
-        let answer: pb::ResolveLockResponse =
-            self.send((DataSpace::Txn, key), "KvResolveLock", request);
+        let answer: pb::ResolveLockResponse = self.send(DataSpace::Txn, key, request);
         answer.error.map_or(Ok(()), Err)
     }
 
@@ -186,8 +187,7 @@ impl Client {
         let mutations = keys.iter().map(put).collect();
         let txn = pb::PrewriteRequest { mutations, try_one_pc: true, ..self.begin(&keys[0], 0) };
         let request = |context, _| pb::PrewriteRequest { context, ..txn.clone() };
-        let answer: pb::PrewriteResponse =
-            self.send((DataSpace::Txn, &keys[0]), "KvPrewrite", request);
+        let answer: pb::PrewriteResponse = self.send(DataSpace::Txn, &keys[0], request);
         assert!(answer.errors.is_empty(), "{answer:?}");
     }
 
@@ -200,14 +200,15 @@ impl Client {
             ttl,
             for_cas: false,
         };
-        assert_eq!(self.send::<_, pb::RawPutResponse>((space, key), "RawPut", request).error, "");
+        assert_eq!(self.send(space, key, request).error, "");
     }
 
     /// The value and the TTL of a raw key.
     pub(super) fn raw_get(&self, space: DataSpace, key: &str) -> Option<(String, u64)> {
         let request = |context, key| pb::RawGetRequest { context, key, cf: family(space) };
-        let got: pb::RawGetResponse = self.send((space, key), "RawGet", request);
-        let ttl: pb::RawGetKeyTtlResponse = self.send((space, key), "RawGetKeyTTL", request);
+        let got: pb::RawGetResponse = self.send(space, key, request);
+        let request = |context, key| pb::RawGetKeyTtlRequest { context, key, cf: family(space) };
+        let ttl: pb::RawGetKeyTtlResponse = self.send(space, key, request);
         (!got.not_found).then(|| (string(&got.value), ttl.ttl))
     }
 }

@@ -72,7 +72,8 @@ fn assert_raw_v1(client: &Client) {
 fn assert_v2(client: &Client) {
     assert_expiring(client.raw_get(DataSpace::RawV2, RAW_V2), "raw-v2");
     assert_eq!(client.get(TXN_V2, client.now()).unwrap().unwrap(), "txn-v2");
-    let request = GetAllKeyspacesRequest { header: client.inner.header(), start_id: 1, limit: 0 };
+    let request =
+        GetAllKeyspacesRequest { header: client.inner.pd().header(), start_id: 1, limit: 0 };
     let GetAllKeyspacesResponse { keyspaces, .. } =
         client.pd("/keyspacepb.Keyspace/GetAllKeyspaces", &request);
     let found = keyspaces.iter().map(|it| (it.id, &*it.name, &*it.config["owner"], it.state()));
@@ -173,9 +174,8 @@ fn abandoned_transaction_of_many_pages_does_not_end_a_backup() {
     let insert = |number| Mutation { key: key(number), ..Mutation::default() };
     let mutations = (0..4200).map(insert).collect();
     let txn = PrewriteRequest { mutations, ..client.begin("a0000", 1) };
-    let request = |context| PrewriteRequest { context, ..txn.clone() };
-    let locking = client.inner.send(DataSpace::Txn, "KvPrewrite", &txn.primary_lock, request);
-    let PrewriteResponse { errors, .. } = client.runtime.block_on(locking).unwrap();
+    let request = |context, _| PrewriteRequest { context, ..txn.clone() };
+    let PrewriteResponse { errors, .. } = client.send(DataSpace::Txn, "a0000", request);
     assert_eq!(errors, []);
     let mut file = Vec::new();
     let saving = quorate_tikv_backup::save(&client.inner, &mut file, &|_| {});

@@ -2,12 +2,13 @@
 //!
 //! It is an ordinary key that sorts early, so that a first look at the cluster shows it.
 
-use std::fmt;
+use std::{fmt, ops::Range};
 
 use bytes::Bytes;
+use quorate_tikv_client::check_raw_error;
 use quorate_tikv_proto::kvrpcpb as pb;
 
-use super::{ClusterClient, accepted};
+use super::ClusterClient;
 use crate::{DataSpace, Error, error::Result};
 
 const KEY: &[u8] = b"!quorate/unfinished-restore";
@@ -43,11 +44,12 @@ impl ClusterClient {
     /// The restore or import that runs in this Quorate cluster, or was interrupted there.
     ///
     /// # Errors
-    /// As [`ClusterClient::send`].
+    /// A store refuses the request, or it fails for two minutes.
     pub async fn unfinished_restore(&self) -> Result<Option<UnfinishedRestore>> {
-        let request = |context| pb::RawGetRequest { context, key: KEY.into(), cf: String::new() };
-        let answer: pb::RawGetResponse = self.send(SPACE, "RawGet", &KEY.into(), request).await?;
-        accepted(&answer.error)?;
+        let request =
+            |context, _: &_| pb::RawGetRequest { context, key: KEY.into(), cf: String::new() };
+        let (answer, _) = self.router(SPACE).send(&KEY.into(), request).await?;
+        check_raw_error(&answer.error)?;
         Ok((!answer.not_found).then_some(UnfinishedRestore(answer.value)))
     }
 
@@ -57,7 +59,7 @@ impl ClusterClient {
         previous: Option<&UnfinishedRestore>,
         own: &UnfinishedRestore,
     ) -> Result<()> {
-        let request = |context| pb::RawCasRequest {
+        let request = |context, _: &_| pb::RawCasRequest {
             context,
             key: KEY.into(),
             value: own.0.clone(),
@@ -65,9 +67,8 @@ impl ClusterClient {
             previous_value: previous.map(|it| it.0.clone()).unwrap_or_default(),
             ..Default::default()
         };
-        let answer: pb::RawCasResponse =
-            self.send(SPACE, "RawCompareAndSwap", &KEY.into(), request).await?;
-        accepted(&answer.error)?;
+        let (answer, _) = self.router(SPACE).send(&KEY.into(), request).await?;
+        check_raw_error(&answer.error)?;
         // An earlier copy of the request may have succeeded.
         if answer.succeed || answer.previous_value == own.0 { Ok(()) } else { Err(overtaken()) }
     }
@@ -77,20 +78,22 @@ impl ClusterClient {
         if self.unfinished_restore().await?.as_ref() != Some(own) {
             return Err(overtaken());
         }
-        let request =
-            |context| pb::RawDeleteRequest { context, key: KEY.into(), ..Default::default() };
-        let answer: pb::RawDeleteResponse =
-            self.send(SPACE, "RawDelete", &KEY.into(), request).await?;
-        accepted(&answer.error)
+        let request = |context, _: &_| pb::RawDeleteRequest {
+            context,
+            key: KEY.into(),
+            ..Default::default()
+        };
+        let (answer, _) = self.router(SPACE).send(&KEY.into(), request).await?;
+        Ok(check_raw_error(&answer.error)?)
     }
 
     /// The ranges of `space` on both sides of the marker.
-    pub(crate) fn ranges_beside_marker(space: DataSpace) -> Vec<(Bytes, Bytes)> {
-        let (start, end) = super::Scope::from(space).range();
+    pub(crate) fn ranges_beside_marker(space: DataSpace) -> Vec<Range<Bytes>> {
+        let whole = super::Scope::from(space).range();
         if space == SPACE {
-            vec![(start, KEY.into()), ([KEY, &[0]].concat().into(), end)]
+            vec![whole.start..KEY.into(), [KEY, &[0]].concat().into()..whole.end]
         } else {
-            vec![(start, end)]
+            vec![whole]
         }
     }
 }

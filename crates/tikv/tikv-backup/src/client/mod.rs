@@ -1,103 +1,148 @@
-//! A client of TiKV's API that outlasts splits, merges, moves, elections and broken connections.
+//! The connections of a backup, which outlast splits, merges, elections and broken connections.
 //!
-//! | File | Job |
-//! |---|---|
-//! | `dial` | how an address becomes a connection |
-//! | `grpc` | one call, and which failures may pass |
-//! | `backoff` | the pauses between tries |
-//! | `pd` | finding PD's leader; timestamps, safe points and keyspaces |
-//! | `router` | bringing a request to the leader of its key's region |
-//! | `marker` | the key that marks an unfinished restore |
+//! `quorate-tikv-client` routes and retries the requests. `pd` has the calls for safe points and
+//! keyspaces, and `marker` the key that marks an unfinished restore.
 //!
 //! Every request is sent again after a failure, so every request has to be idempotent.
 
-mod backoff;
-mod dial;
-mod grpc;
 mod marker;
 mod pd;
-mod router;
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::{BTreeMap, VecDeque},
-    fmt,
-    rc::Rc,
-    time::Duration,
+use std::{cell::Cell, ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use quorate_tikv_client::{
+    ApiVersion, Backoff, Dialer, Keyspace, Mode, Pd, Policy, RegionCache, Router,
 };
 
-use tonic::transport::Channel;
+pub use self::marker::UnfinishedRestore;
+pub(crate) use self::{marker::is_marker, pd::ClusterClock};
+use crate::{DataSpace, error::Result};
 
-pub(crate) use self::{
-    backoff::Backoff,
-    marker::is_marker,
-    pd::{ClusterClock, physical_ms},
-    router::{Route, Scope, accepted, refusal},
+/// The time after its first failure for which a request is retried, or a lock is waited for.
+const REQUEST_RETRY_MAX: Duration = Duration::from_mins(2);
+/// The time after which a call counts as lost.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The largest response. A scan that exceeds it is repeated for one key.
+const SCAN_ANSWER_BYTES_MAX: usize = 32 << 20;
+
+pub(crate) const POLICY: Policy = Policy {
+    patience: REQUEST_RETRY_MAX,
+    reconnects: true,
+    call_timeout: Some(CALL_TIMEOUT),
+    response_bytes_max: SCAN_ANSWER_BYTES_MAX,
+    keeps_scheme: true,
 };
-pub use self::{
-    dial::{ClusterDialer, DirectDialer},
-    marker::UnfinishedRestore,
-};
-use crate::error::Result;
 
 /// Connections to one cluster.
+#[derive(Debug)]
 pub struct ClusterClient {
-    dialer: Box<dyn ClusterDialer>,
-    endpoints: Vec<String>,
-    /// 0 until PD has answered. Every later answer must have the same.
-    cluster_id: Cell<u64>,
+    raw_v1: Router,
+    raw_v2: Router,
+    txn_v1: Router,
+    txn_v2: Router,
     /// The timestamp at which this client holds the safe point.
     held: Cell<Option<u64>>,
-    known: RefCell<Known>,
-}
-
-/// What was learnt from the cluster. It is never borrowed across a wait.
-#[derive(Default)]
-struct Known {
-    /// That of the endpoint that answered. All addresses get it, so that none can turn TLS off.
-    scheme: &'static str,
-    /// PD's members, which are asked when the endpoints fail.
-    members: Vec<String>,
-    pd: Option<Channel>,
-    stores: BTreeMap<u64, Channel>,
-    /// The newest first.
-    routes: VecDeque<Rc<Route>>,
 }
 
 impl ClusterClient {
-    /// Connects to PD's leader by way of `endpoints`, which are tried for `patience`, and at least
+    /// Connects to PD's leader through `endpoints`, which are tried for `patience`, and at least
     /// once each.
     ///
     /// # Errors
-    /// No endpoint names a leader that answers.
+    /// No endpoint names a leader that can be reached.
     pub async fn connect(
-        dialer: Box<dyn ClusterDialer>,
-        endpoints: Vec<String>,
+        dialer: Arc<dyn Dialer>,
+        endpoints: &[String],
         patience: Duration,
     ) -> Result<Self> {
-        let (cluster_id, held, known) = Default::default();
-        let client = Self { dialer, endpoints, cluster_id, held, known };
-        let mut backoff = Backoff::within(patience);
-        while let Err(error) = client.pd_leader().await {
-            backoff.after(error).await?;
-        }
-        Ok(client)
+        let mut backoff = Backoff::new(patience);
+        let pd = loop {
+            match Pd::connect(Arc::clone(&dialer), endpoints, POLICY).await {
+                Ok(pd) => break pd,
+                Err(error) => backoff.after(error).await?,
+            }
+        };
+        let first = Keyspace { mode: Mode::Raw, version: ApiVersion::V1 };
+        let raw_v1 = Router::new(Arc::new(RegionCache::new(&pd, first)));
+        let router = |mode, version| raw_v1.for_keyspace(Keyspace { mode, version });
+        Ok(Self {
+            raw_v2: router(Mode::Raw, ApiVersion::V2),
+            txn_v1: router(Mode::Txn, ApiVersion::V1),
+            txn_v2: router(Mode::Txn, ApiVersion::V2),
+            raw_v1,
+            held: Cell::new(None),
+        })
+    }
+
+    /// The cluster's PD.
+    pub fn pd(&self) -> &Pd {
+        self.raw_v1.pd()
     }
 
     /// The id that PD gives the cluster.
     pub fn cluster_id(&self) -> u64 {
-        self.cluster_id.get()
+        self.pd().cluster_id()
     }
 
-    /// `address` with the scheme that is in use, in place of its own.
-    fn url_of(&self, address: &str) -> String {
-        let address = address.split_once("://").map_or(address, |(_, address)| address);
-        format!("{}{}", self.known.borrow().scheme, address.trim_end_matches('/'))
+    /// The router for the keys of `space`. Requests must be idempotent.
+    pub fn router(&self, space: DataSpace) -> &Router {
+        self.router_of(space.into())
+    }
+
+    pub(crate) fn router_of(&self, scope: Scope) -> &Router {
+        match (scope.space, scope.is_v2) {
+            (DataSpace::Txn, false) => &self.txn_v1,
+            (DataSpace::Txn, true) => &self.txn_v2,
+            (_, false) => &self.raw_v1,
+            (_, true) => &self.raw_v2,
+        }
     }
 }
 
-impl fmt::Debug for ClusterClient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClusterClient").field("endpoints", &self.endpoints).finish_non_exhaustive()
+/// A space, and the API version by which it is reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Scope {
+    pub(crate) space: DataSpace,
+    pub(crate) is_v2: bool,
+}
+
+impl From<DataSpace> for Scope {
+    /// The whole space. In Quorate, API V1 reaches the transactional keys of all keyspaces too.
+    fn from(space: DataSpace) -> Self {
+        Self { space, is_v2: space == DataSpace::RawV2 }
+    }
+}
+
+impl Scope {
+    /// The range of its keys. An empty end is no bound.
+    pub(crate) fn range(self) -> Range<Bytes> {
+        match (self.is_v2, self.space) {
+            (false, _) => Range::default(),
+            (true, DataSpace::Txn) => "x\0\0\0".into().."y".into(),
+            (true, _) => "r\0\0\0".into().."s".into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_tikv_client::Error;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn request_of_a_region_backup_is_given_up_with_its_last_failure() {
+        let (mut backoff, began) = (POLICY.backoff(), Instant::now());
+        let refused = Error::Refused("denied".into());
+        assert_eq!(backoff.after(refused.clone()).await, Err(refused));
+        let error = loop {
+            if let Err(error) = backoff.after(Error::Unavailable("no leader".into())).await {
+                break error;
+            }
+        };
+        assert_eq!(error.to_string(), "gave up after 120s: no leader");
+        assert_eq!(began.elapsed().as_secs(), REQUEST_RETRY_MAX.as_secs());
     }
 }

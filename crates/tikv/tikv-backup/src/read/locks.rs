@@ -6,13 +6,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_tikv_client::{Error, Region, Router, physical_ms};
 use quorate_tikv_proto::kvrpcpb::{self as pb, Action, LockInfo};
 
-use crate::{
-    ClusterClient,
-    client::{Route, Scope, physical_ms, refusal},
-    error::Result,
-};
+use crate::error::Result;
 
 enum Fate {
     /// Committed at this timestamp, or rolled back if it is 0.
@@ -23,8 +20,7 @@ enum Fate {
 }
 
 pub(super) struct Resolver<'c> {
-    pub(super) client: &'c ClusterClient,
-    pub(super) scope: Scope,
+    pub(super) router: &'c Router,
     /// The reader's.
     pub(super) timestamp: u64,
     /// The transactions whose locks the reader may pass.
@@ -39,7 +35,7 @@ impl Resolver<'_> {
             let key = lock.key.clone();
             transactions.entry(lock.lock_version).or_insert((lock, Vec::new())).1.push(key);
         }
-        let now = self.client.timestamp().await?;
+        let now = self.router.pd().timestamp().await?;
         for (start_ts, (lock, keys)) in transactions {
             match self.fate(&lock, now).await? {
                 Fate::Decided(commit_ts) => self.finish(start_ts, commit_ts, &keys).await?,
@@ -76,7 +72,7 @@ impl Resolver<'_> {
         }
         Ok(match status.error.as_deref() {
             Some(error) if error.txn_not_found.is_some() => Fate::Pending,
-            Some(error) => return Err(refusal(error)),
+            Some(error) => return Err(Error::refusal(error).into()),
             None if status.action() == Action::MinCommitTsPushed => Fate::CommitsLater,
             None if status.lock_ttl != 0 || status.lock_info.is_some() => Fate::Pending,
             None => Fate::Decided(status.commit_version),
@@ -87,11 +83,9 @@ impl Resolver<'_> {
         &self,
         request: &pb::CheckTxnStatusRequest,
     ) -> Result<pb::CheckTxnStatusResponse> {
-        let routed = |context, _: &Route| {
-            Ok(pb::CheckTxnStatusRequest { context: Some(context), ..request.clone() })
-        };
+        let routed = |context, _: &_| pb::CheckTxnStatusRequest { context, ..request.clone() };
         let key = &request.primary_key;
-        Ok(self.client.send_routed(self.scope, "KvCheckTxnStatus", key, routed).await?.0)
+        Ok(self.router.send(key, routed).await?.0)
     }
 
     /// An async commit is complete exactly if all its keys were prewritten. `None`: a prewrite fell
@@ -101,22 +95,17 @@ impl Resolver<'_> {
         keys.sort_unstable();
         let (mut rest, mut commit_ts, mut is_async) = (&keys[..], primary.min_commit_ts, true);
         while let Some(first) = rest.first() {
-            let request = |context, route: &Route| {
-                Ok(pb::CheckSecondaryLocksRequest {
-                    context: Some(context),
-                    keys: self.split(rest, route).0.to_vec(),
-                    start_version: primary.lock_version,
-                })
+            let request = |context, region: &_| pb::CheckSecondaryLocksRequest {
+                context,
+                keys: split(rest, region).0.to_vec(),
+                start_version: primary.lock_version,
             };
-            let (found, route): (pb::CheckSecondaryLocksResponse, _) = self
-                .client
-                .send_routed(self.scope, "KvCheckSecondaryLocks", first, request)
-                .await?;
+            let (found, region) = self.router.send(first, request).await?;
             if let Some(error) = &found.error {
-                return Err(refusal(error));
+                return Err(Error::refusal(error).into());
             }
             let asked;
-            (asked, rest) = self.split(rest, &route);
+            (asked, rest) = split(rest, &region);
             if found.locks.len() < asked.len() {
                 return Ok(Some(found.commit_ts));
             }
@@ -132,27 +121,25 @@ impl Resolver<'_> {
     async fn finish(&self, start_version: u64, commit_version: u64, keys: &[Bytes]) -> Result<()> {
         let mut rest = keys;
         while let Some(first) = rest.first() {
-            let request = |context, route: &Route| {
-                Ok(pb::ResolveLockRequest {
-                    context: Some(context),
-                    start_version,
-                    commit_version,
-                    keys: self.split(rest, route).0.to_vec(),
-                    txn_infos: Vec::new(),
-                })
+            let request = |context, region: &_| pb::ResolveLockRequest {
+                context,
+                start_version,
+                commit_version,
+                keys: split(rest, region).0.to_vec(),
+                txn_infos: Vec::new(),
             };
-            let (pb::ResolveLockResponse { error, .. }, route) =
-                self.client.send_routed(self.scope, "KvResolveLock", first, request).await?;
+            let (pb::ResolveLockResponse { error, .. }, region) =
+                self.router.send(first, request).await?;
             if let Some(error) = &error {
-                return Err(refusal(error));
+                return Err(Error::refusal(error).into());
             }
-            rest = self.split(rest, &route).1;
+            rest = split(rest, &region).1;
         }
         Ok(())
     }
+}
 
-    /// The leading keys that are in the region, and the others.
-    fn split<'k>(&self, keys: &'k [Bytes], route: &Route) -> (&'k [Bytes], &'k [Bytes]) {
-        keys.split_at(keys.iter().take_while(|key| route.contains(self.scope, key)).count())
-    }
+/// Splits sorted keys that begin in `region` at the region's end.
+fn split<'k>(keys: &'k [Bytes], region: &Region) -> (&'k [Bytes], &'k [Bytes]) {
+    keys.split_at(keys.iter().take_while(|key| region.contains(key)).count())
 }

@@ -13,13 +13,14 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use quorate_tikv_client::{Error as ClientError, check_raw_error};
 use quorate_tikv_proto::{kvrpcpb as pb, pdpb};
 use quorate_tikv_txn::{KEY_BYTES_MAX, memcomparable};
 
 pub(crate) use self::scan::Scanner;
 use crate::{
     ClusterClient, DataSpace, Error,
-    client::{Backoff, ClusterClock, Route, Scope, accepted},
+    client::{ClusterClock, POLICY, Scope},
     error::Result,
     record::{Pair, Record},
 };
@@ -121,7 +122,7 @@ impl<'c> ClusterReader<'c> {
     ) -> Result<Self> {
         // Before the timestamp, at which a restore that ends in between would have only a part.
         refuse_unfinished(client, is_quorate).await?;
-        let timestamp = client.timestamp().await?;
+        let timestamp = client.pd().timestamp().await?;
         let mut reader = Self {
             client,
             timestamp,
@@ -168,17 +169,17 @@ impl<'c> ClusterReader<'c> {
     }
 
     async fn boundaries(&mut self, start_key: Bytes, mut last: Bytes) -> Result<Stage<'c>> {
-        let (header, limit) = (self.client.header(), REGIONS_PER_CALL);
+        let (header, limit) = (self.client.pd().header(), REGIONS_PER_CALL);
         let request = pdpb::ScanRegionsRequest { header, start_key, limit, end_key: Bytes::new() };
-        let mut backoff = Backoff::new();
+        let mut backoff = POLICY.backoff();
         let (regions, end) = loop {
             let pdpb::ScanRegionsResponse { region_metas, .. } =
-                self.client.ask_pd("/pdpb.PD/ScanRegions", &request).await?;
+                self.client.pd().call("/pdpb.PD/ScanRegions", &request).await?;
             match region_metas.last().map(|region| region.end_key.clone()) {
                 Some(end) if end.is_empty() || end > request.start_key => {
                     break (region_metas, end);
                 }
-                _ => backoff.after(Error::Unavailable("PD lists no region".into())).await?,
+                _ => backoff.after(ClientError::Unavailable("PD lists no region".into())).await?,
             }
         };
         let mut boundaries = Vec::new();
@@ -218,13 +219,14 @@ impl<'c> ClusterReader<'c> {
 
     /// `None`: the key was deleted, or has expired, since the scan.
     async fn with_expiry(&self, scope: Scope, pair: &Pair) -> Result<Option<Pair>> {
-        let request = |context, _: &Route| {
-            let (context, key) = (Some(context), pair.key.clone());
-            Ok(pb::RawGetKeyTtlRequest { context, key, cf: String::new() })
+        let request = |context, _: &_| pb::RawGetKeyTtlRequest {
+            context,
+            key: pair.key.clone(),
+            cf: String::new(),
         };
         let (pb::RawGetKeyTtlResponse { error, ttl, not_found, .. }, _) =
-            self.client.send_routed(scope, "RawGetKeyTTL", &pair.key, request).await?;
-        accepted(&error)?;
+            self.client.router_of(scope).send(&pair.key, request).await?;
+        check_raw_error(&error)?;
         let expiry_ms =
             if ttl == 0 { 0 } else { self.clock.now_ms().saturating_add(ttl.saturating_mul(1000)) };
         Ok((!not_found).then(|| Pair { expiry_ms, ..pair.clone() }))

@@ -3,13 +3,16 @@
 //! The only state is the next key, so a split, a merge or a move between two pages changes nothing.
 //! A page with fewer pairs than were asked for is the end of the region that answered.
 
+use std::ops::Range;
+
 use bytes::Bytes;
+use quorate_tikv_client::{Backoff, Error as ClientError, Region, Router};
 use quorate_tikv_proto::kvrpcpb::{self as pb, Context, KvPair};
 
 use super::locks::Resolver;
 use crate::{
     ClusterClient, DataSpace, Error,
-    client::{Backoff, Route, Scope, refusal},
+    client::{POLICY, Scope},
     error::Result,
     record::{Pair, RECORD_ITEMS_MAX},
 };
@@ -20,7 +23,7 @@ const FIRST_PAGE_KEYS: usize = 16;
 const PAGE_BYTES: usize = 2 << 20;
 
 pub(crate) struct Scanner<'c> {
-    client: &'c ClusterClient,
+    router: &'c Router,
     pub(super) scope: Scope,
     /// At which transactional keys are read.
     timestamp: u64,
@@ -36,10 +39,11 @@ impl<'c> Scanner<'c> {
     pub(crate) fn new(
         client: &'c ClusterClient,
         scope: Scope,
-        (start, end): (Bytes, Bytes),
+        range: Range<Bytes>,
         timestamp: u64,
     ) -> Self {
-        Self { client, scope, timestamp, start: Some(start), end, limit: FIRST_PAGE_KEYS }
+        let (router, Range { start, end }) = (client.router_of(scope), range);
+        Self { router, scope, timestamp, start: Some(start), end, limit: FIRST_PAGE_KEYS }
     }
 
     /// The next pairs, without their expiries. A page may be empty; `None` follows the last.
@@ -48,7 +52,7 @@ impl<'c> Scanner<'c> {
         let Some(start) = self.start.clone().filter(is_inside) else { return Ok(None) };
         let (found, region_end) = match Box::pin(self.request(&start)).await {
             // Servers and libraries word "too large" in many ways. Any other refusal comes again.
-            Err(Error::Refused(_)) if self.limit > 1 => {
+            Err(Error::Request(ClientError::Refused(_))) if self.limit > 1 => {
                 self.limit = 1;
                 Box::pin(self.request(&start)).await?
             }
@@ -80,49 +84,47 @@ impl<'c> Scanner<'c> {
     }
 
     async fn raw_page(&self, start: &Bytes, limit: u32) -> Result<(Vec<KvPair>, Bytes)> {
-        let Self { client, scope, ref end, .. } = *self;
-        let request = |context, route: &Route| {
-            Ok(pb::RawScanRequest {
-                context: Some(context),
-                start_key: start.clone(),
-                end_key: route.clip(scope, end)?,
-                limit,
-                cf: scope.space.column_family(),
-                ..Default::default()
-            })
+        let Self { router, scope, ref end, .. } = *self;
+        let request = |context, region: &Region| pb::RawScanRequest {
+            context,
+            start_key: start.clone(),
+            end_key: region.clip(end),
+            limit,
+            cf: scope.space.column_family(),
+            ..Default::default()
         };
-        let (pb::RawScanResponse { kvs, .. }, route) =
-            client.send_routed(scope, "RawScan", start, request).await?;
+        let (pb::RawScanResponse { kvs, .. }, region) = router.send(start, request).await?;
         match kvs.iter().find_map(|pair| pair.error.as_deref()) {
-            Some(error) => Err(refusal(error)),
-            None => Ok((kvs, route.clip(scope, end)?)),
+            Some(error) => Err(ClientError::refusal(error).into()),
+            None => Ok((kvs, region.clip(end))),
         }
     }
 
     /// Repeats the scan until no lock is in its way. Only transactions that began before the
     /// timestamp can be, so new ones do not starve it.
     async fn snapshot_page(&self, start: &Bytes, limit: u32) -> Result<(Vec<KvPair>, Bytes)> {
-        let Self { client, scope, timestamp, ref end, .. } = *self;
-        let mut resolver = Resolver { client, scope, timestamp, commit_later: Vec::new() };
+        let Self { router, timestamp, ref end, .. } = *self;
+        let mut resolver = Resolver { router, timestamp, commit_later: Vec::new() };
         let mut wait = LockWait::default();
         loop {
-            let request = |context, route: &Route| {
+            let request = |context: Option<Context>, region: &Region| {
                 let resolved_locks = resolver.commit_later.clone();
-                Ok(pb::ScanRequest {
-                    context: Some(Context { resolved_locks, ..context }),
+                pb::ScanRequest {
+                    context: context.map(|context| Context { resolved_locks, ..context }),
                     start_key: start.clone(),
-                    end_key: route.clip(scope, end)?,
+                    end_key: region.clip(end),
                     limit,
                     version: timestamp,
                     ..Default::default()
-                })
+                }
             };
-            let (pb::ScanResponse { pairs, error, .. }, route) =
-                client.send_routed(scope, "KvScan", start, request).await?;
+            let (pb::ScanResponse { pairs, error, .. }, region) =
+                router.send(start, request).await?;
             let errors = error.iter().chain(pairs.iter().filter_map(|pair| pair.error.as_ref()));
-            let locks = errors.map(|error| error.locked.clone().ok_or_else(|| refusal(error)));
-            let locks = locks.collect::<Result<Vec<_>>>()?;
-            let Some(first) = locks.first() else { return Ok((pairs, route.clip(scope, end)?)) };
+            let locks =
+                errors.map(|error| error.locked.clone().ok_or_else(|| ClientError::refusal(error)));
+            let locks = locks.collect::<Result<Vec<_>, _>>()?;
+            let Some(first) = locks.first() else { return Ok((pairs, region.clip(end))) };
             let first = (first.key.clone(), first.lock_version);
             Box::pin(resolver.resolve(locks)).await?;
             wait.after(first).await?;
@@ -141,9 +143,9 @@ impl LockWait {
     /// Pauses, unless this lock has been the first for too long.
     async fn after(&mut self, lock: (Bytes, u64)) -> Result<()> {
         self.0.take_if(|(earlier, _)| *earlier != lock);
-        let ((key, owner), backoff) = self.0.get_or_insert_with(|| (lock, Backoff::new()));
+        let ((key, owner), backoff) = self.0.get_or_insert_with(|| (lock, POLICY.backoff()));
         let locked = format!("transaction {owner} keeps the key \"{}\" locked", key.escape_ascii());
-        backoff.after(Error::Unavailable(locked)).await
+        Ok(backoff.after(ClientError::Unavailable(locked)).await?)
     }
 }
 

@@ -1,11 +1,14 @@
 //! Writes one batch, reads a range back, and deletes what an unfinished restore has left.
 
+use std::ops::Range;
+
 use bytes::Bytes;
+use quorate_tikv_client::{Error as ClientError, Region, check_raw_error};
 use quorate_tikv_proto::kvrpcpb::{self as pb, KvPair, Mutation, Op};
 
 use crate::{
     ClusterClient, DataSpace, Error,
-    client::{Backoff, ClusterClock, Route, Scope, accepted, is_marker, refusal},
+    client::{ClusterClock, POLICY, Scope, is_marker},
     error::Result,
     read::Scanner,
     record::Pair,
@@ -25,7 +28,7 @@ impl Writer<'_> {
     pub(super) async fn put(self, space: DataSpace, pairs: &[Pair]) -> Result<u64> {
         let now_ms = self.clock.now_ms();
         let live: Vec<_> = pairs.iter().filter(|pair| !pair.has_expired(now_ms)).collect();
-        let (mut rest, mut backoff) = (&live[..], Backoff::new());
+        let (mut rest, mut backoff) = (&live[..], POLICY.backoff());
         while let Some(first) = rest.first() {
             let written = if space == DataSpace::Txn {
                 self.commit(&first.key, rest).await
@@ -34,7 +37,8 @@ impl Writer<'_> {
             };
             match written {
                 Ok(count) => rest = rest.split_at(count).1,
-                Err(error) => backoff.after(error).await?,
+                Err(Error::Request(error)) => backoff.after(error).await?,
+                Err(error) => return Err(error),
             }
         }
         Ok((pairs.len() - live.len()) as u64)
@@ -42,73 +46,73 @@ impl Writer<'_> {
 
     /// Commits the pairs of the first region in one phase, which leaves no lock whatever happens.
     async fn commit(self, first: &Bytes, pairs: &[&Pair]) -> Result<usize> {
-        let (scope, start_version) = (DataSpace::Txn.into(), self.client.timestamp().await?);
-        let request = |context, route: &Route| {
+        let start_version = self.client.pd().timestamp().await?;
+        let request = |context, region: &_| {
             let put = |pair: &&Pair| Mutation {
                 op: Op::Put.into(),
                 key: pair.key.clone(),
                 value: pair.value.clone(),
                 ..Mutation::default()
             };
-            let mutations: Vec<_> = inside(route, scope, pairs).iter().map(put).collect();
+            let mutations: Vec<_> = inside(region, pairs).iter().map(put).collect();
             // The primary key counts once for each key towards the size of a write.
             let shortest = mutations.iter().map(|it| &it.key).min_by_key(|key| key.len());
-            Ok(pb::PrewriteRequest {
-                context: Some(context),
+            pb::PrewriteRequest {
+                context,
                 primary_lock: shortest.cloned().unwrap_or_default(),
                 mutations,
                 start_version,
                 try_one_pc: true,
                 ..Default::default()
-            })
+            }
         };
-        let (pb::PrewriteResponse { errors, one_pc_commit_ts, .. }, route) =
-            self.client.send_routed(scope, "KvPrewrite", first, request).await?;
+        let (pb::PrewriteResponse { errors, one_pc_commit_ts, .. }, region) =
+            self.client.router(DataSpace::Txn).send(first, request).await?;
         let Some(error) = errors.first() else {
             return match one_pc_commit_ts {
                 0 => Err(Error::Refused("a store does not commit in one phase".into())),
-                _ => Ok(inside(&route, scope, pairs).len()),
+                _ => Ok(inside(&region, pairs).len()),
             };
         };
         Err(match &error.locked {
             Some(lock) => mismatch(DataSpace::Txn, &lock.key, "is locked by a client"),
             // A write of an interrupted run has arrived late.
-            None if error.conflict.is_some() => Error::Unavailable("a write conflicts".into()),
-            None => refusal(error),
+            None if error.conflict.is_some() => ClientError::Conflict.into(),
+            None => ClientError::refusal(error).into(),
         })
     }
 
     async fn put_raw(self, space: DataSpace, first: &Bytes, pairs: &[&Pair]) -> Result<usize> {
-        let scope = space.into();
-        let request = |context, route: &Route| {
-            let (pairs, now_ms) = (inside(route, scope, pairs), self.clock.now_ms());
+        let request = |context, region: &_| {
+            let (pairs, now_ms) = (inside(region, pairs), self.clock.now_ms());
             let pair = |it: &&Pair| KvPair {
                 key: it.key.clone(),
                 value: it.value.clone(),
                 ..KvPair::default()
             };
-            Ok(pb::RawBatchPutRequest {
-                context: Some(context),
+            pb::RawBatchPutRequest {
+                context,
                 pairs: pairs.iter().map(pair).collect(),
                 ttls: pairs.iter().map(|pair| ttl_seconds(pair.expiry_ms, now_ms)).collect(),
                 cf: space.column_family(),
                 ..Default::default()
-            })
+            }
         };
-        let (pb::RawBatchPutResponse { error, .. }, route) =
-            self.client.send_routed(scope, "RawBatchPut", first, request).await?;
-        accepted(&error)?;
-        Ok(inside(&route, scope, pairs).len())
+        let (pb::RawBatchPutResponse { error, .. }, region) =
+            self.client.router(space).send(first, request).await?;
+        check_raw_error(&error)?;
+        Ok(inside(&region, pairs).len())
     }
 
     /// Fails unless `range` holds exactly the `expected` keys and values, but for expired ones.
     pub(super) async fn verify(
         self,
         space: DataSpace,
-        range: (Bytes, Bytes),
+        range: Range<Bytes>,
         expected: &[Pair],
     ) -> Result<()> {
-        let timestamp = if space == DataSpace::Txn { self.client.timestamp().await? } else { 0 };
+        let timestamp =
+            if space == DataSpace::Txn { self.client.pd().timestamp().await? } else { 0 };
         let mut scanner = Scanner::new(self.client, space.into(), range, timestamp);
         scanner.limit = expected.len() + 1;
         let mut rest = expected;
@@ -131,7 +135,7 @@ impl Writer<'_> {
     /// Deletes all keys but the marker.
     pub(super) async fn delete_all(self) -> Result<()> {
         for space in DataSpace::ALL {
-            for (mut start, end) in ClusterClient::ranges_beside_marker(space) {
+            for Range { mut start, end } in ClusterClient::ranges_beside_marker(space) {
                 loop {
                     start = self.delete_in_region(space, &start, &end).await?;
                     if start == end {
@@ -143,30 +147,34 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Returns where the range leaves the region of `start`.
+    /// Returns the key at which the range leaves the region of `start`.
     async fn delete_in_region(self, space: DataSpace, start: &Bytes, end: &Bytes) -> Result<Bytes> {
-        let scope = space.into();
-        // The two requests have the same fields, but for the column family, and so do the answers.
-        let method = if space == DataSpace::Txn { "KvDeleteRange" } else { "RawDeleteRange" };
-        let request = |context, route: &Route| {
-            Ok(pb::RawDeleteRangeRequest {
-                context: Some(context),
-                // No key is empty, and a deletion without any bound is refused.
-                start_key: start.clone().max(Bytes::from_static(&[0])),
-                end_key: route.clip(scope, end)?,
-                cf: space.column_family(),
-            })
+        // No key is empty, and a deletion without any bound is refused.
+        let first = || start.clone().max(Bytes::from_static(&[0]));
+        let router = self.client.router(space);
+        let (error, region) = if space == DataSpace::Txn {
+            let request = |context, region: &Region| {
+                let (start_key, end_key) = (first(), region.clip(end));
+                pb::DeleteRangeRequest { context, start_key, end_key, ..Default::default() }
+            };
+            let (response, region) = router.send(start, request).await?;
+            (response.error, region)
+        } else {
+            let request = |context, region: &Region| {
+                let (start_key, end_key) = (first(), region.clip(end));
+                pb::RawDeleteRangeRequest { context, start_key, end_key, cf: space.column_family() }
+            };
+            let (response, region) = router.send(start, request).await?;
+            (response.error, region)
         };
-        let (pb::RawDeleteRangeResponse { error, .. }, route) =
-            self.client.send_routed(scope, method, start, request).await?;
-        accepted(&error)?;
-        route.clip(scope, end)
+        check_raw_error(&error)?;
+        Ok(region.clip(end))
     }
 }
 
 /// The leading pairs that are in the region.
-fn inside<'a, 'p>(route: &Route, scope: Scope, pairs: &'a [&'p Pair]) -> &'a [&'p Pair] {
-    pairs.split_at(pairs.partition_point(|pair| route.contains(scope, &pair.key))).0
+fn inside<'a, 'p>(region: &Region, pairs: &'a [&'p Pair]) -> &'a [&'p Pair] {
+    pairs.split_at(pairs.partition_point(|pair| region.contains(&pair.key))).0
 }
 
 /// Rounded up, because a TTL of 0 means that the key never expires.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use quorate_tikv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState, UpdateKeyspaceStateRequest};
 
-use crate::{ClusterClient, Error, client::Backoff, error::Result, record::KEYSPACE_ID_MAX};
+use crate::{ClusterClient, Error, client::POLICY, error::Result, record::KEYSPACE_ID_MAX};
 
 /// Fails unless a cluster with the `existing` keyspaces can come to have the `wanted` ones.
 pub(super) fn check(
@@ -39,7 +39,7 @@ pub(super) async fn create_all(client: &ClusterClient, keyspaces: Vec<KeyspaceMe
 }
 
 async fn create(client: &ClusterClient, wanted: &KeyspaceMeta) -> Result<()> {
-    let mut backoff = Backoff::new();
+    let mut backoff = POLICY.backoff();
     let found = loop {
         if let Some(found) = client.keyspaces(wanted.id).await?.into_iter().flatten().next() {
             break found;
@@ -52,8 +52,9 @@ async fn create(client: &ClusterClient, wanted: &KeyspaceMeta) -> Result<()> {
         return Err(conflict(found.id, &found.name));
     }
     for state in steps(found.state(), wanted.state()) {
-        let request = UpdateKeyspaceStateRequest { header: client.header(), id: wanted.id, state };
-        client.ask_pd::<()>("/keyspacepb.Keyspace/UpdateKeyspaceState", &request).await?;
+        let request =
+            UpdateKeyspaceStateRequest { header: client.pd().header(), id: wanted.id, state };
+        client.pd().call::<()>("/keyspacepb.Keyspace/UpdateKeyspaceState", &request).await?;
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ use quorate_tikv_proto::pdpb;
 use self::batch::Writer;
 use crate::{
     BackupContents, ClusterClient, DataSpace, Error, UnfinishedRestore,
-    client::{Backoff, ClusterClock, Scope},
+    client::{ClusterClock, POLICY, Scope},
     error::Result,
     record::{Record, Tally},
 };
@@ -59,7 +59,7 @@ pub(crate) async fn fill(
     let mut tally = Tally::new(plan.expected.timestamp, plan.expected.cluster_id);
     // For each space, the first key that no batch's range covers.
     let mut uncovered: BTreeMap<_, _> =
-        DataSpace::ALL.map(|space| (space, Scope::from(space).range().0)).into();
+        DataSpace::ALL.map(|space| (space, Scope::from(space).range().start)).into();
     let (mut batches, mut keyspaces, mut expired_keys) = (FuturesUnordered::new(), Vec::new(), 0);
     while let Some(record) = next().await? {
         let invalid = |why| Error::Refused(format!("the source's data cannot be copied: {why}"));
@@ -74,7 +74,7 @@ pub(crate) async fn fill(
                 let start = uncovered.insert(space, end.clone()).unwrap_or_default();
                 batches.push(async move {
                     let expired = Box::pin(writer.put(space, &pairs)).await?;
-                    Box::pin(writer.verify(space, (start, end), &pairs)).await?;
+                    Box::pin(writer.verify(space, start..end, &pairs)).await?;
                     progress(bytes);
                     Ok::<_, Error>(expired)
                 });
@@ -88,7 +88,7 @@ pub(crate) async fn fill(
         expired_keys += expired;
     }
     for (space, start) in uncovered {
-        writer.verify(space, (start, Scope::from(space).range().1), &[]).await?;
+        writer.verify(space, start..Scope::from(space).range().end, &[]).await?;
     }
     Box::pin(keyspaces::create_all(client, keyspaces)).await?;
     client.unmark(&mark).await?;
@@ -102,7 +102,7 @@ async fn prepare<'c>(
     if !client.is_quorate().await? {
         return Err(Error::Refused("the cluster to write to is TiKV, and not Quorate".into()));
     }
-    let writer = Writer { client, clock: ClusterClock::at(client.timestamp().await?) };
+    let writer = Writer { client, clock: ClusterClock::at(client.pd().timestamp().await?) };
     let previous = client.unfinished_restore().await?;
     match &previous {
         None => writer.require_empty().await?,
@@ -124,9 +124,9 @@ async fn prepare<'c>(
 
 /// Timestamps never fall, so after this all that the cluster gives out are above `floor`.
 async fn timestamp_above(client: &ClusterClient, floor: u64) -> Result<u64> {
-    let mut backoff = Backoff::new();
+    let mut backoff = POLICY.backoff();
     loop {
-        let now = client.timestamp().await?;
+        let now = client.pd().timestamp().await?;
         if now > floor {
             return Ok(now);
         }
@@ -137,7 +137,7 @@ async fn timestamp_above(client: &ClusterClient, floor: u64) -> Result<u64> {
 }
 
 async fn split(client: &ClusterClient, split_keys: Vec<Bytes>) -> Result<()> {
-    let header = client.header();
+    let header = client.pd().header();
     let request = pdpb::SplitAndScatterRegionsRequest { header, split_keys, ..Default::default() };
-    client.ask_pd::<()>("/pdpb.PD/SplitAndScatterRegions", &request).await
+    Ok(client.pd().call("/pdpb.PD/SplitAndScatterRegions", &request).await?)
 }

@@ -1,7 +1,7 @@
 //! Runs one request of a TiKV client within the session's time limit.
 
 use anyhow::{Context, anyhow};
-use quorate_bench::{Error, TikvClient};
+use quorate_tikv_client::{Error, TikvClient};
 
 use crate::client::session::Session;
 
@@ -9,10 +9,11 @@ use crate::client::session::Session;
 pub(super) async fn run<T>(
     session: &Session,
     is_v2: bool,
-    request: impl AsyncFnOnce(&TikvClient<Session>) -> Result<T, Error>,
+    request: impl AsyncFnOnce(&TikvClient) -> Result<T, Error>,
 ) -> anyhow::Result<T> {
     let whole = async {
-        let client = Box::pin(TikvClient::connect(&session.endpoints(), session, is_v2)).await?;
+        let client =
+            Box::pin(TikvClient::connect(&session.endpoints(), session.clone(), is_v2)).await?;
         request(&client).await
     };
     let timeout = session.global.command_timeout;

@@ -3,8 +3,8 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use clap::Args;
-use quorate_bench::TxnKeyRecord;
 use quorate_cli_common::{CliError, go};
+use quorate_tikv_client::TxnKeyRecord;
 use quorate_tikv_proto::kvrpcpb::Op;
 use serde::Serialize;
 use serde_json::json;

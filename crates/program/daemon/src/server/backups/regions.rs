@@ -11,7 +11,8 @@ use anyhow::Context;
 use quorate_duties::BackupPart;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_server::{Handle, ServerConfig};
-use quorate_tikv_backup::{ClusterClient, DirectDialer, Error, RegionBackupSeries};
+use quorate_tikv_backup::{ClusterClient, Error, RegionBackupSeries};
+use quorate_tikv_client::DirectDialer;
 
 use super::Freshness;
 
@@ -81,7 +82,7 @@ impl OwnCluster {
     }
 
     pub(super) async fn connect(&self) -> Result<ClusterClient, Error> {
-        ClusterClient::connect(Box::new(self.dialer.clone()), self.endpoints(), START_WAIT_MAX)
+        ClusterClient::connect(Arc::new(self.dialer.clone()), &self.endpoints(), START_WAIT_MAX)
             .await
     }
 

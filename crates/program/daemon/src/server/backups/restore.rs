@@ -135,10 +135,7 @@ impl PendingRestore {
 /// Whether a retry would fail the same way, or be unsafe: a cluster that has keys now must not
 /// receive the backup's when it is emptied later.
 fn needs_operator(error: &Error) -> bool {
-    !matches!(
-        error,
-        Error::Unavailable(_) | Error::GaveUp { .. } | Error::Refused(_) | Error::Io { .. }
-    )
+    !matches!(error, Error::Request(_) | Error::Refused(_) | Error::Io { .. })
 }
 
 /// Durably notes `error` at `path`, if it shows that the cluster has other keys than the backup's.

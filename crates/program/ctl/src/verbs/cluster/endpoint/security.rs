@@ -8,13 +8,9 @@ use anyhow::{Context, anyhow};
 use quorate_cli_common::{CliError, output};
 use quorate_tls::is_post_quantum;
 use serde::Serialize;
-use tonic::codegen::Service;
 
 use crate::{
-    client::{
-        metrics::Metrics,
-        session::{Session, Target},
-    },
+    client::{metrics::Metrics, session::Session},
     print::{Answer, Lines, Table},
 };
 
@@ -43,9 +39,10 @@ async fn ask(session: &Session, endpoint: &str) -> anyhow::Result<Vec<SecuredLin
     let member = page.label("etcd_server_id").filter(|_| page.0.contains(FAMILY));
     let member = member
         .context("its metrics lack this information: it is not Quorate, or is an older release")?;
-    let Target { uri, mut connector, .. } = session.target(endpoint).map_err(|it| anyhow!(it))?;
-    let stream = tokio::time::timeout(session.global.dial_timeout, connector.call(uri)).await??;
-    let [key_exchange, certificate] = stream.inner().algorithms.map(Protection::new);
+    let target = session.target(endpoint).map_err(|it| anyhow!(it))?;
+    let stream = tokio::time::timeout(session.global.dial_timeout, target.connect()).await??;
+    let [key_exchange, certificate] =
+        [stream.key_exchange(), stream.certificate_algorithm()].map(Protection::new);
     let (from, evidence) = ("ctl".to_owned(), Protection::new("none"));
     let own = SecuredLink { from, to: member.clone(), key_exchange, certificate, evidence };
     Ok([own].into_iter().chain(peer_links(&page, &member)).collect())

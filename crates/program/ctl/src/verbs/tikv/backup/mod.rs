@@ -5,9 +5,8 @@ mod report;
 mod start_over;
 
 use std::{
-    future::Future,
     path::{Path, PathBuf},
-    pin::Pin,
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,8 +18,7 @@ use quorate_cli_common::{
     progress::{ProgressReporter, ProgressUnit, files},
 };
 use quorate_text::FileKind;
-use quorate_tikv_backup::{CheckedBackup, ClusterClient, ClusterDialer};
-use tonic::transport::Channel;
+use quorate_tikv_backup::{CheckedBackup, ClusterClient};
 
 use self::{report::Report, start_over::StartOverArgs};
 use super::region;
@@ -194,17 +192,6 @@ fn measure(
 }
 
 pub(crate) async fn connect(session: &Session) -> anyhow::Result<ClusterClient> {
-    let dialer = Box::new(session.clone());
-    Ok(Box::pin(ClusterClient::connect(dialer, session.endpoints(), Duration::ZERO)).await?)
-}
-
-impl ClusterDialer for Session {
-    fn dial<'a>(
-        &'a self,
-        url: &'a str,
-    ) -> Pin<Box<dyn Future<Output = Result<Channel, String>> + 'a>> {
-        Box::pin(async move {
-            self.dial_first(&mut [url.to_owned()].into()).await.map_err(|error| error.text)
-        })
-    }
+    let dialer = Arc::new(session.clone());
+    Ok(Box::pin(ClusterClient::connect(dialer, &session.endpoints(), Duration::ZERO)).await?)
 }

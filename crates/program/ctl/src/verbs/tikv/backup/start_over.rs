@@ -45,7 +45,7 @@ impl StartOverArgs {
                  or name a place for the plain file with --set-aside FILE",
             ));
         }
-        let timestamp = cluster.timestamp().await.context("ask the cluster")?;
+        let timestamp = cluster.pd().timestamp().await.context("ask the cluster")?;
         let suffix = if recipients.is_some() { ".age" } else { "" };
         let default = || dir.join(format!("set-aside-{timestamp}.regions{suffix}"));
         let path = self.set_aside.clone().unwrap_or_else(default);

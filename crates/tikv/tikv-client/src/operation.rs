@@ -1,58 +1,42 @@
 //! Reads and writes, raw or as optimistic transactions (Percolator), in two phases or in one.
 //!
-//! Locks are waited out, not resolved: all under the prefix are those of this run, whose clients live as long as it does.
+//! A lock of another transaction is reported as [`Error::Conflict`], and is not resolved.
 
 use std::ops::Range;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::Bytes;
 use quorate_tikv_proto::kvrpcpb::{self as pb, KvPair};
 
-use super::{
-    keyspace::Mode,
-    placement::Region,
-    router::{Router, check_key_error, check_raw_error},
+use crate::{
+    Mode, Region, Router,
+    error::{Error, Result, check_key_error, check_raw_error},
 };
-use crate::client::Dial;
 
-const RAW_GET: &str = "/tikvpb.Tikv/RawGet";
-const RAW_PUT: &str = "/tikvpb.Tikv/RawPut";
-const RAW_BATCH_PUT: &str = "/tikvpb.Tikv/RawBatchPut";
-const RAW_CAS: &str = "/tikvpb.Tikv/RawCompareAndSwap";
-const RAW_SCAN: &str = "/tikvpb.Tikv/RawScan";
-const RAW_DELETE_RANGE: &str = "/tikvpb.Tikv/RawDeleteRange";
-const GET: &str = "/tikvpb.Tikv/KvGet";
-const SCAN: &str = "/tikvpb.Tikv/KvScan";
-const PREWRITE: &str = "/tikvpb.Tikv/KvPrewrite";
-const COMMIT: &str = "/tikvpb.Tikv/KvCommit";
-const SCAN_LOCK: &str = "/tikvpb.Tikv/KvScanLock";
-const ROLLBACK: &str = "/tikvpb.Tikv/KvBatchRollback";
-const DELETE_RANGE: &str = "/tikvpb.Tikv/KvDeleteRange";
-
-/// As long as TiKV's clients give a transaction that they keep alive.
+/// The TTL that TiKV's clients give a transaction that they keep alive.
 const LOCK_TTL_MS: u64 = 20_000;
-/// How many keys one scan asks for: the most that TiKV's clients allow.
-pub(super) const SCAN_KEYS_MAX: u32 = 10_240;
+/// The most keys that one scan asks for, as in TiKV's clients.
+pub(crate) const SCAN_KEYS_MAX: u32 = 10_240;
 
 /// One operation: raw requests, or a transaction.
 #[derive(Debug)]
-pub(super) struct Operation<'a, D> {
-    router: &'a Router<D>,
-    /// `None`: it is raw.
+pub struct Operation<'a> {
+    router: &'a Router,
+    /// `None` for raw requests.
     start_ts: Option<u64>,
 }
 
-impl<'a, D: Dial> Operation<'a, D> {
-    pub(super) async fn begin(router: &'a Router<D>) -> Result<Self> {
-        let start_ts = match router.regions.keyspace.mode {
+impl<'a> Operation<'a> {
+    /// Begins an operation in the mode of the router. A transaction gets its start timestamp.
+    pub async fn begin(router: &'a Router) -> Result<Self> {
+        let start_ts = match router.keyspace().mode {
             Mode::Raw => None,
-            Mode::Txn => Some(router.regions.pd.timestamp().await?),
+            Mode::Txn => Some(router.pd().timestamp().await?),
         };
         Ok(Self { router, start_ts })
     }
 
-    /// Empty where there is no key.
-    pub(super) async fn get(&self, key: &Bytes) -> Result<Bytes> {
+    /// The value of a key; empty if the key does not exist.
+    pub async fn get(&self, key: &Bytes) -> Result<Bytes> {
         let Some(version) = self.start_ts else {
             return Ok(self.raw_get(key).await?.unwrap_or_default());
         };
@@ -62,27 +46,29 @@ impl<'a, D: Dial> Operation<'a, D> {
             version,
             ..Default::default()
         };
-        let pb::GetResponse { error, value, .. } = self.router.send(GET, key, request).await?.0;
+        let pb::GetResponse { error, value, .. } = self.router.send(key, request).await?.0;
         check_key_error(error.as_deref()).map(|()| value)
     }
 
     /// The value of a raw key, if it exists.
-    pub(super) async fn raw_get(&self, key: &Bytes) -> Result<Option<Bytes>> {
+    pub(crate) async fn raw_get(&self, key: &Bytes) -> Result<Option<Bytes>> {
         let request =
             |context, _: &_| pb::RawGetRequest { context, key: key.clone(), ..Default::default() };
         let pb::RawGetResponse { error, value, not_found, .. } =
-            self.router.send(RAW_GET, key, request).await?.0;
+            self.router.send(key, request).await?.0;
         check_raw_error(&error).map(|()| (!not_found).then_some(value))
     }
 
     /// Reads the first `limit` keys of a range, and counts them.
-    pub(super) async fn scan(&self, mut range: Range<Bytes>, limit: u32) -> Result<u32> {
+    pub async fn scan(&self, mut range: Range<Bytes>, limit: u32) -> Result<u32> {
         let mut count = 0;
         while count < limit && !range.is_empty() {
             let asked = (limit - count).min(SCAN_KEYS_MAX);
             let (pairs, region_end) = self.scan_region(&range, asked, "").await?;
-            let found = u32::try_from(pairs.len())?;
-            ensure!(found <= asked, "a scan for {asked} keys gives {found}");
+            let found = u32::try_from(pairs.len()).unwrap_or(u32::MAX);
+            if found > asked {
+                return Err(Error::Refused(format!("a scan for {asked} keys gives {found}")));
+            }
             count += found;
             range.start = match pairs.last() {
                 Some(last) if found == asked => [&last.key, &[0][..]].concat().into(),
@@ -92,13 +78,15 @@ impl<'a, D: Dial> Operation<'a, D> {
         Ok(count)
     }
 
-    /// The first pairs of a range as far as its first region goes, and where that part ends. Only raw scans have a `column_family`.
-    pub(super) async fn scan_region(
+    /// The first pairs of a range within its first region, and the key at which the range leaves
+    /// that region. Only raw scans have a `column_family`.
+    pub async fn scan_region(
         &self,
-        Range { start, end }: &Range<Bytes>,
+        range: &Range<Bytes>,
         limit: u32,
         column_family: &str,
     ) -> Result<(Vec<KvPair>, Bytes)> {
+        let Range { start, end } = range;
         let (pairs, region) = if let Some(version) = self.start_ts {
             let request = |context, region: &Region| {
                 let (start_key, end_key) = (start.clone(), region.clip(end));
@@ -111,8 +99,7 @@ impl<'a, D: Dial> Operation<'a, D> {
                     ..Default::default()
                 }
             };
-            let (answer, region): (pb::ScanResponse, _) =
-                self.router.send(SCAN, start, request).await?;
+            let (answer, region) = self.router.send(start, request).await?;
             check_key_error(answer.error.as_deref())?;
             (answer.pairs, region)
         } else {
@@ -121,8 +108,7 @@ impl<'a, D: Dial> Operation<'a, D> {
                     (start.clone(), region.clip(end), column_family.into());
                 pb::RawScanRequest { context, start_key, limit, cf, end_key, ..Default::default() }
             };
-            let (answer, region): (pb::RawScanResponse, _) =
-                self.router.send(RAW_SCAN, start, request).await?;
+            let (answer, region) = self.router.send(start, request).await?;
             (answer.kvs, region)
         };
         check_key_error(pairs.iter().find_map(|pair| pair.error.as_deref()))?;
@@ -130,14 +116,10 @@ impl<'a, D: Dial> Operation<'a, D> {
     }
 
     /// Writes pairs that are sorted by key, and commits.
-    pub(super) async fn put(&self, pairs: &[KvPair]) -> Result<()> {
+    pub async fn put(&self, pairs: &[KvPair]) -> Result<()> {
         if let Some(start_ts) = self.start_ts {
             self.prewrite(pairs, start_ts).await?;
-            // Whatever keeps it from being committed is no conflict after which nothing is left.
-            return self
-                .commit(pairs, start_ts)
-                .await
-                .map_err(|error| anyhow!("commit: {error:#}"));
+            return self.commit(pairs, start_ts).await.map_err(commit_failure);
         }
         let mut rest = pairs;
         while let [first, ..] = rest {
@@ -148,7 +130,7 @@ impl<'a, D: Dial> Operation<'a, D> {
                     pb::RawPutRequest { context, key, value, ..Default::default() }
                 };
                 let (pb::RawPutResponse { error, .. }, region) =
-                    self.router.send(RAW_PUT, key, request).await?;
+                    self.router.send(key, request).await?;
                 (error, region)
             } else {
                 let request = |context, region: &_| {
@@ -156,7 +138,7 @@ impl<'a, D: Dial> Operation<'a, D> {
                     pb::RawBatchPutRequest { context, pairs, ..Default::default() }
                 };
                 let (pb::RawBatchPutResponse { error, .. }, region) =
-                    self.router.send(RAW_BATCH_PUT, key, request).await?;
+                    self.router.send(key, request).await?;
                 (error, region)
             };
             check_raw_error(&error)?;
@@ -166,8 +148,9 @@ impl<'a, D: Dial> Operation<'a, D> {
     }
 
     /// Commits one pair by its prewrite, at a timestamp that the store chooses.
-    pub(super) async fn put_in_one_phase(&self, pair: &KvPair) -> Result<()> {
-        let start_version = self.start_ts.context("a raw put has no phases")?;
+    pub async fn put_in_one_phase(&self, pair: &KvPair) -> Result<()> {
+        let start_version =
+            self.start_ts.ok_or_else(|| Error::Refused("a raw put has no phases".into()))?;
         let request = |context, _: &_| pb::PrewriteRequest {
             context,
             mutations: vec![mutation(pair)],
@@ -178,18 +161,18 @@ impl<'a, D: Dial> Operation<'a, D> {
             try_one_pc: true,
             ..Default::default()
         };
-        let answer: pb::PrewriteResponse = self.router.send(PREWRITE, &pair.key, request).await?.0;
+        let answer = self.router.send(&pair.key, request).await?.0;
         check_key_error(answer.errors.first())?;
         if answer.one_pc_commit_ts != 0 {
             return Ok(());
         }
         // The store has fallen back to two phases.
         let committed = self.commit(std::slice::from_ref(pair), start_version).await;
-        committed.map_err(|error| anyhow!("commit: {error:#}"))
+        committed.map_err(commit_failure)
     }
 
-    /// Writes a raw pair if its key has the `previous` value, and answers whether it had.
-    pub(super) async fn raw_swap(&self, pair: &KvPair, previous: &Bytes) -> Result<bool> {
+    /// Writes a raw pair if its key has the `previous` value, and returns whether it had.
+    pub async fn raw_swap(&self, pair: &KvPair, previous: &Bytes) -> Result<bool> {
         let request = |context, _: &_| pb::RawCasRequest {
             context,
             key: pair.key.clone(),
@@ -197,14 +180,15 @@ impl<'a, D: Dial> Operation<'a, D> {
             previous_value: previous.clone(),
             ..Default::default()
         };
-        let answer: pb::RawCasResponse = self.router.send(RAW_CAS, &pair.key, request).await?.0;
+        let answer = self.router.send(&pair.key, request).await?.0;
         check_raw_error(&answer.error)?;
         // A leader that refuses a request as stale may have had it committed by the next one.
         Ok(answer.succeed || answer.previous_value == pair.value)
     }
 
-    /// Removes a range with all its versions, past any transaction.
-    pub(super) async fn delete_range(&self, Range { mut start, end }: Range<Bytes>) -> Result<()> {
+    /// Removes a range with all its versions, bypassing transactions.
+    pub async fn delete_range(&self, range: Range<Bytes>) -> Result<()> {
+        let Range { mut start, end } = range;
         if let Some(now) = self.start_ts {
             self.roll_back_all(start.clone()..end.clone(), now).await?;
         }
@@ -215,7 +199,7 @@ impl<'a, D: Dial> Operation<'a, D> {
                     pb::DeleteRangeRequest { context, start_key, end_key, ..Default::default() }
                 };
                 let (pb::DeleteRangeResponse { error, .. }, region) =
-                    self.router.send(DELETE_RANGE, &start, request).await?;
+                    self.router.send(&start, request).await?;
                 (error, region)
             } else {
                 let request = |context, region: &Region| {
@@ -223,7 +207,7 @@ impl<'a, D: Dial> Operation<'a, D> {
                     pb::RawDeleteRangeRequest { context, start_key, end_key, ..Default::default() }
                 };
                 let (pb::RawDeleteRangeResponse { error, .. }, region) =
-                    self.router.send(RAW_DELETE_RANGE, &start, request).await?;
+                    self.router.send(&start, request).await?;
                 (error, region)
             };
             check_raw_error(&error)?;
@@ -232,8 +216,8 @@ impl<'a, D: Dial> Operation<'a, D> {
         Ok(())
     }
 
-    /// A store's resolved timestamp takes no notice of a lock that goes with a range, and would wait for it for ever (tikv/tikv,
-    /// `components/resolved_ts`). So those that a broken run has left are rolled back first.
+    /// Rolls back the locks in a range. A store's resolved timestamp does not notice a lock that is
+    /// deleted with a range, and would wait for it forever (tikv/tikv, `components/resolved_ts`).
     async fn roll_back_all(&self, mut range: Range<Bytes>, max_version: u64) -> Result<()> {
         while !range.is_empty() {
             let request = |context, region: &Region| pb::ScanLockRequest {
@@ -244,9 +228,9 @@ impl<'a, D: Dial> Operation<'a, D> {
                 end_key: region.clip(&range.end),
             };
             let (pb::ScanLockResponse { error, mut locks, .. }, region) =
-                self.router.send(SCAN_LOCK, &range.start, request).await?;
+                self.router.send(&range.start, request).await?;
             check_key_error(error.as_deref())?;
-            // Older stores take no end.
+            // Older stores ignore the end key.
             locks.retain(|lock| range.contains(&lock.key));
             if locks.is_empty() {
                 range.start = region.clip(&range.end);
@@ -257,8 +241,7 @@ impl<'a, D: Dial> Operation<'a, D> {
                     start_version,
                     keys: vec![key.clone()],
                 };
-                let answer: pb::BatchRollbackResponse =
-                    self.router.send(ROLLBACK, &key, request).await?.0;
+                let answer = self.router.send(&key, request).await?.0;
                 check_key_error(answer.error.as_deref())?;
             }
         }
@@ -277,17 +260,16 @@ impl<'a, D: Dial> Operation<'a, D> {
                 lock_ttl: LOCK_TTL_MS,
                 ..Default::default()
             };
-            let (answer, region): (pb::PrewriteResponse, _) =
-                self.router.send(PREWRITE, &first.key, request).await?;
+            let (answer, region) = self.router.send(&first.key, request).await?;
             check_key_error(answer.errors.first())?;
             rest = split(rest, &region).1;
         }
         Ok(())
     }
 
-    /// The primary key is the first, so its region decides before any other is told.
+    /// The primary key is the first, so its region commits before any other.
     async fn commit(&self, mut rest: &[KvPair], start_version: u64) -> Result<()> {
-        let commit_version = self.router.regions.pd.timestamp().await?;
+        let commit_version = self.router.pd().timestamp().await?;
         while let [first, ..] = rest {
             let request = |context, region: &_| pb::CommitRequest {
                 context,
@@ -295,8 +277,7 @@ impl<'a, D: Dial> Operation<'a, D> {
                 keys: split(rest, region).0.iter().map(|pair| pair.key.clone()).collect(),
                 commit_version,
             };
-            let (answer, region): (pb::CommitResponse, _) =
-                self.router.send(COMMIT, &first.key, request).await?;
+            let (answer, region) = self.router.send(&first.key, request).await?;
             check_key_error(answer.error.as_deref())?;
             rest = split(rest, &region).1;
         }
@@ -304,7 +285,13 @@ impl<'a, D: Dial> Operation<'a, D> {
     }
 }
 
-/// Sorted pairs that begin in `region`: those in it, and those behind it.
+/// A failed commit leaves locks behind, so it must not be retried as a conflict.
+#[expect(clippy::needless_pass_by_value, reason = "it is an argument of `map_err`")]
+fn commit_failure(error: Error) -> Error {
+    Error::Refused(format!("commit: {error}"))
+}
+
+/// Splits sorted pairs that begin in `region` at the region's end.
 fn split<'a>(pairs: &'a [KvPair], region: &Region) -> (&'a [KvPair], &'a [KvPair]) {
     pairs.split_at(pairs.partition_point(|pair| region.contains(&pair.key)))
 }

@@ -1,0 +1,323 @@
+//! A minimal gRPC client directly on HTTP/2.
+//!
+//! A load generator shares its machine with the servers that it measures, so a call passes no
+//! middleware and no task but the connection's. A broken connection is not dialled again.
+
+use std::io::{self, Read};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use flate2::read::{GzDecoder, ZlibDecoder};
+use h2::{RecvStream, SendStream, client::SendRequest};
+use http::{
+    HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header, request, uri::PathAndQuery,
+};
+use prost::Message;
+pub use tonic::Code;
+
+use crate::Target;
+
+/// The bytes before each message: whether it is compressed, and its length.
+const PREFIX_BYTES: usize = 5;
+/// The size of a compressed response after decompression.
+const INFLATED_BYTES_MAX: usize = 2 << 30;
+
+/// The reason why a call fails.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// The connection or the stream broke.
+    #[error("{0}")]
+    Broken(h2::Error),
+    /// The server ended the call early, without an error status.
+    #[error("the call has ended without {0}")]
+    Incomplete(&'static str),
+    /// The server replied with an error status.
+    #[error("status {}: {message}", i32::from(*code))]
+    Status {
+        /// The status code.
+        code: Code,
+        /// The server's message.
+        message: String,
+    },
+    /// The response exceeds this many bytes.
+    #[error("the response has more than {0} bytes")]
+    TooLarge(usize),
+    /// A message or a header cannot be encoded or decoded.
+    #[error("a message is invalid: {0}")]
+    Invalid(String),
+}
+
+impl From<h2::Error> for CallError {
+    fn from(error: h2::Error) -> Self {
+        Self::Broken(error)
+    }
+}
+
+impl CallError {
+    fn invalid(error: impl std::error::Error) -> Self {
+        Self::Invalid(error.to_string())
+    }
+}
+
+/// One HTTP/2 connection. Clones share it, and it closes when the last call and clone are dropped.
+#[derive(Clone, Debug)]
+pub struct Channel {
+    sender: SendRequest<Bytes>,
+    origin: Uri,
+    token: Option<HeaderValue>,
+    response_bytes_max: usize,
+}
+
+impl Channel {
+    /// Connects to `target`, and spawns the connection's task.
+    ///
+    /// # Errors
+    /// As [`Target::connect`].
+    pub async fn connect(target: &Target) -> io::Result<Self> {
+        let (sender, connection) = h2::client::Builder::new()
+            .initial_window_size(1 << 20)
+            .initial_connection_window_size(16 << 20)
+            .data_frame_budget(1 << 30)
+            .handshake(target.connect().await?)
+            .await
+            .map_err(io::Error::other)?;
+        tokio::spawn(connection);
+        Ok(Self { sender, origin: target.origin(), token: None, response_bytes_max: usize::MAX })
+    }
+
+    /// Sends etcd's authentication token, if given, with every call.
+    #[must_use]
+    pub fn with_token(self, token: Option<HeaderValue>) -> Self {
+        Self { token, ..self }
+    }
+
+    /// Refuses larger responses with [`CallError::TooLarge`].
+    #[must_use]
+    pub fn with_response_bytes_max(self, response_bytes_max: usize) -> Self {
+        Self { response_bytes_max, ..self }
+    }
+
+    /// Makes a unary call. A response type with fewer fields is cheaper to decode, and `()` has
+    /// none.
+    pub async fn unary<A: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<A, CallError> {
+        decode(self.unary_framed(path, frame(request)?).await?)
+    }
+
+    /// Makes a unary call with a request from [`frame`], and returns the encoded response.
+    pub async fn unary_framed(
+        &self,
+        path: &'static str,
+        request: Bytes,
+    ) -> Result<Bytes, CallError> {
+        let mut call = self.begin(path, request, true).await?;
+        let response = call.next_encoded().await?;
+        while call.responses.data().await.transpose()?.is_some() {}
+        call.check_end().await?;
+        Ok(response)
+    }
+
+    /// Begins a bidirectional stream with its first request.
+    pub async fn stream(
+        &self,
+        path: &'static str,
+        first: &impl Message,
+    ) -> Result<Call, CallError> {
+        self.begin(path, frame(first)?, false).await
+    }
+
+    /// Posts JSON to an HTTP route. Quorate serves those on the same connection as gRPC.
+    pub async fn post_json(
+        &self,
+        path: &'static str,
+        json: Bytes,
+    ) -> Result<Response<Vec<u8>>, CallError> {
+        let head = self.head(path, "application/json").body(()).map_err(CallError::invalid)?;
+        let (response, mut body) = self.sender.clone().ready().await?.send_request(head, false)?;
+        body.send_data(json, true)?;
+        let ((head, mut parts), mut whole) = (response.await?.into_parts(), Vec::new());
+        while let Some(part) = parts.data().await.transpose()? {
+            parts.flow_control().release_capacity(part.len())?;
+            whole.extend_from_slice(&part);
+            if whole.len() > self.response_bytes_max {
+                return Err(CallError::TooLarge(self.response_bytes_max));
+            }
+        }
+        Ok(Response::from_parts(head, whole))
+    }
+
+    async fn begin(
+        &self,
+        path: &'static str,
+        first: Bytes,
+        is_last: bool,
+    ) -> Result<Call, CallError> {
+        let head = self.head(path, "application/grpc");
+        let head = head.header(header::TE, HeaderValue::from_static("trailers")).body(());
+        let head = head.map_err(CallError::invalid)?;
+        let (response, mut requests) =
+            self.sender.clone().ready().await?.send_request(head, false)?;
+        requests.send_data(first, is_last)?;
+        let (head, responses) = response.await?.into_parts();
+        check_status(&head.headers)?;
+        check_http_status(head.status)?;
+        let (unread, bytes_max) = (BytesMut::new(), self.response_bytes_max);
+        Ok(Call { requests, responses, unread, bytes_max })
+    }
+
+    fn head(&self, path: &'static str, content_type: &'static str) -> request::Builder {
+        let mut uri = self.origin.clone().into_parts();
+        uri.path_and_query = Some(PathAndQuery::from_static(path));
+        let head =
+            Request::post(uri).header(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+        match &self.token {
+            Some(token) => head.header("token", token.clone()),
+            None => head,
+        }
+    }
+}
+
+/// A stream whose response headers have arrived.
+#[derive(Debug)]
+pub struct Call {
+    requests: SendStream<Bytes>,
+    responses: RecvStream,
+    unread: BytesMut,
+    bytes_max: usize,
+}
+
+impl Call {
+    /// Queues another request.
+    pub fn send(&mut self, request: &impl Message) -> Result<(), CallError> {
+        Ok(self.requests.send_data(frame(request)?, false)?)
+    }
+
+    /// Waits for the next response. The end of the stream is an error.
+    pub async fn next<A: Message + Default>(&mut self) -> Result<A, CallError> {
+        decode(self.next_encoded().await?)
+    }
+
+    async fn next_encoded(&mut self) -> Result<Bytes, CallError> {
+        self.fill(PREFIX_BYTES).await?;
+        let (is_compressed, bytes) = (self.unread.get_u8() != 0, self.unread.get_u32() as usize);
+        if bytes > self.bytes_max {
+            return Err(CallError::TooLarge(self.bytes_max));
+        }
+        self.fill(bytes).await?;
+        let message = self.unread.split_to(bytes).freeze();
+        if is_compressed {
+            inflate(&message, self.bytes_max.min(INFLATED_BYTES_MAX))
+        } else {
+            Ok(message)
+        }
+    }
+
+    async fn fill(&mut self, bytes: usize) -> Result<(), CallError> {
+        self.unread.reserve(bytes.saturating_sub(self.unread.len()));
+        while self.unread.len() < bytes {
+            let Some(data) = self.responses.data().await.transpose()? else {
+                self.check_end().await?;
+                return Err(CallError::Incomplete("a response"));
+            };
+            self.responses.flow_control().release_capacity(data.len())?;
+            self.unread.extend_from_slice(&data);
+        }
+        Ok(())
+    }
+
+    async fn check_end(&mut self) -> Result<(), CallError> {
+        check_status(&self.responses.trailers().await?.ok_or(CallError::Incomplete("a status"))?)
+    }
+}
+
+/// Encodes a message with gRPC's length prefix.
+pub fn frame(message: &impl Message) -> Result<Bytes, CallError> {
+    let bytes = message.encoded_len();
+    let mut framed = Vec::with_capacity(PREFIX_BYTES + bytes);
+    framed.put_u8(0);
+    framed.put_u32(bytes.try_into().map_err(CallError::invalid)?);
+    message.encode(&mut framed).map_err(CallError::invalid)?;
+    Ok(framed.into())
+}
+
+/// Decodes a response of [`Channel::unary_framed`].
+pub fn decode<A: Message + Default>(response: Bytes) -> Result<A, CallError> {
+    A::decode(response).map_err(CallError::invalid)
+}
+
+/// This client never asks for compression, but some versions of TiKV compress for every client
+/// once they are configured to.
+fn inflate(message: &[u8], bytes_max: usize) -> Result<Bytes, CallError> {
+    let (mut inflated, limit) = (Vec::new(), bytes_max as u64 + 1);
+    let read = match message {
+        [0x1f, 0x8b, ..] => GzDecoder::new(message).take(limit).read_to_end(&mut inflated),
+        _ => ZlibDecoder::new(message).take(limit).read_to_end(&mut inflated),
+    };
+    let unknown = |error| format!("its compression is neither gzip nor deflate: {error}");
+    if read.map_err(|error| CallError::Invalid(unknown(error)))? > bytes_max {
+        return Err(CallError::TooLarge(bytes_max));
+    }
+    Ok(inflated.into())
+}
+
+fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
+    let Some(code) = headers.get("grpc-status").filter(|code| *code != "0") else { return Ok(()) };
+    let message = headers.get("grpc-message").map_or(&[][..], HeaderValue::as_bytes);
+    let (code, message) = (Code::from_bytes(code.as_bytes()), percent_decoded(message));
+    Err(CallError::Status { code, message })
+}
+
+/// Maps the reply of a proxy or a plain HTTP server, as gRPC's `http-grpc-status-mapping.md` does.
+fn check_http_status(status: StatusCode) -> Result<(), CallError> {
+    let code = match status.as_u16() {
+        200 => return Ok(()),
+        400 => Code::Internal,
+        401 => Code::Unauthenticated,
+        403 => Code::PermissionDenied,
+        404 => Code::Unimplemented,
+        429 | 502..=504 => Code::Unavailable,
+        _ => Code::Unknown,
+    };
+    Err(CallError::Status { code, message: format!("HTTP {status}") })
+}
+
+fn percent_decoded(mut text: &[u8]) -> String {
+    let mut decoded = Vec::new();
+    while let Some((&first, rest)) = text.split_first() {
+        let escaped = rest.split_at_checked(2).filter(|_| first == b'%').and_then(|(hex, rest)| {
+            Some((u8::from_str_radix(str::from_utf8(hex).ok()?, 16).ok()?, rest))
+        });
+        let (byte, rest) = escaped.unwrap_or((first, rest));
+        decoded.push(byte);
+        text = rest;
+    }
+    String::from_utf8_lossy(&decoded).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compressed_response_is_inflated_up_to_a_limit() {
+        let mut compressed = Vec::new();
+        let mut encoder =
+            flate2::read::ZlibEncoder::new(&[7; 100][..], flate2::Compression::fast());
+        encoder.read_to_end(&mut compressed).unwrap();
+        assert_eq!(inflate(&compressed, 100).unwrap(), [7; 100][..]);
+        assert!(matches!(inflate(&compressed, 99), Err(CallError::TooLarge(99))));
+        assert!(matches!(inflate(b"snappy", 100), Err(CallError::Invalid(_))));
+    }
+
+    #[test]
+    fn error_status_keeps_its_code_and_message() {
+        let mut headers = HeaderMap::new();
+        headers.insert("grpc-status", HeaderValue::from_static("12"));
+        headers.insert("grpc-message", HeaderValue::from_static("no%20%22caf%C3%A9%22 at 5%"));
+        let error = check_status(&headers).unwrap_err();
+        assert!(matches!(error, CallError::Status { code: Code::Unimplemented, .. }));
+        assert_eq!(error.to_string(), "status 12: no \"café\" at 5%");
+    }
+}

@@ -1,0 +1,116 @@
+//! The encoding of keys in requests, and in the bounds of regions.
+//!
+//! API V2 puts a mode and a keyspace id before each key. Region bounds are plain keys only for raw
+//! keys of API V1; otherwise they are [`memcomparable`].
+
+use bytes::Bytes;
+pub use quorate_tikv_proto::kvrpcpb::ApiVersion;
+use quorate_tikv_txn::memcomparable;
+
+/// The mode and the keyspace id that begin a key of API V2.
+const PREFIX_BYTES: usize = 4;
+/// A memcomparable group of eight bytes, with its marker.
+const GROUP_BYTES: usize = 9;
+
+/// One of TiKV's two interfaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Keys without versions.
+    Raw,
+    /// Transactions.
+    Txn,
+}
+
+/// The mode and API version of a client's requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keyspace {
+    /// The interface.
+    pub mode: Mode,
+    /// The version that requests name.
+    pub version: ApiVersion,
+}
+
+impl Keyspace {
+    /// A user's key as a request has it. Under API V2 it is in the keyspace `DEFAULT`, with id 0.
+    pub fn key(self, key: Bytes) -> Bytes {
+        match (self.is_v2(), self.mode) {
+            (false, _) => key,
+            (true, Mode::Raw) => [&b"r\0\0\0"[..], &key].concat().into(),
+            (true, Mode::Txn) => [&b"x\0\0\0"[..], &key].concat().into(),
+        }
+    }
+
+    /// The first key above all those of [`Keyspace::key`]; empty for no bound.
+    pub(crate) fn end(self) -> Bytes {
+        match (self.is_v2(), self.mode) {
+            (false, _) => Bytes::new(),
+            (true, Mode::Raw) => Bytes::from_static(b"r\0\0\x01"),
+            (true, Mode::Txn) => Bytes::from_static(b"x\0\0\x01"),
+        }
+    }
+
+    /// A request's key as PD has it.
+    pub(crate) fn encode(self, key: &Bytes) -> Bytes {
+        if self.has_plain_bounds() { key.clone() } else { memcomparable::encode(key).into() }
+    }
+
+    /// A region's bound as a request's key; `None` if it should be memcomparable, and is not. The
+    /// empty bound at either end of all keys stays empty.
+    pub(crate) fn decode(self, bound: &Bytes) -> Option<Bytes> {
+        if self.has_plain_bounds() || bound.is_empty() {
+            return Some(bound.clone());
+        }
+        // A timestamp may follow the last group, which is the first whose marker is not 0xFF.
+        let last = bound.chunks(GROUP_BYTES).position(|group| group.last() != Some(&0xFF))?;
+        let mut key = memcomparable::decode(bound.get(..(last + 1) * GROUP_BYTES)?)?;
+        // API V2 refuses a shorter bound, and has no key between that and the padded one.
+        if self.is_v2() && key.len() < PREFIX_BYTES {
+            key.resize(PREFIX_BYTES, 0);
+        }
+        Some(key.into())
+    }
+
+    fn has_plain_bounds(self) -> bool {
+        !self.is_v2() && self.mode == Mode::Raw
+    }
+
+    fn is_v2(self) -> bool {
+        self.version == ApiVersion::V2
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TXN: Keyspace = Keyspace { mode: Mode::Txn, version: ApiVersion::V1 };
+
+    #[test]
+    fn bounds_are_memcomparable() {
+        let pairs: [(&[u8], &[u8]); 3] = [
+            (b"", b"\0\0\0\0\0\0\0\0\xf7"),
+            (b"abc", b"abc\0\0\0\0\0\xfa"),
+            (b"12345678", b"12345678\xff\0\0\0\0\0\0\0\0\xf7"),
+        ];
+        for (key, bound) in pairs {
+            assert_eq!(TXN.encode(&key.into()), bound);
+            assert_eq!(TXN.decode(&bound.into()).unwrap(), key);
+            assert_eq!(TXN.decode(&[bound, &[7; 8]].concat().into()).unwrap(), key);
+        }
+    }
+
+    #[test]
+    fn plain_bound_is_invalid_for_transactions() {
+        for bound in [&b"user42"[..], b"user424242", b"12345678\xff"] {
+            assert_eq!(TXN.decode(&bound.into()), None, "{bound:?}");
+            assert_eq!(Keyspace { mode: Mode::Raw, ..TXN }.decode(&bound.into()).unwrap(), bound);
+        }
+    }
+
+    #[test]
+    fn short_bound_is_padded_for_api_v2() {
+        let raw = Keyspace { mode: Mode::Raw, version: ApiVersion::V2 };
+        assert_eq!(raw.decode(&memcomparable::encode(b"ra").into()).unwrap(), "ra\0\0");
+        assert_eq!(raw.decode(&Bytes::new()).unwrap(), "");
+    }
+}
