@@ -1,7 +1,7 @@
-//! How much one run may write to somebody's cluster.
+//! Limits the bytes that one run may write to a cluster that it has not started.
 //!
-//! A cluster that reaches its quota refuses everybody's writes until an operator steps in. Writes are counted before they are sent,
-//! because the size that a member reports lags behind them.
+//! A cluster that reaches its quota refuses all writes until an operator intervenes. Writes are
+//! counted before they are sent, because the size that a member reports lags behind them.
 
 use std::sync::{
     Arc,
@@ -11,11 +11,12 @@ use std::sync::{
 use anyhow::{Result, ensure};
 use quorate_etcd_proto::etcdserverpb::StatusResponse;
 
-/// How full a run may leave a cluster.
+/// The share of its quota up to which a run may fill a cluster.
 const QUOTA_PERCENT_MAX: i64 = 75;
-/// For members that report no quota, as etcd before 3.6: its default.
+/// etcd's default quota, for members that report none, as etcd before 3.6.
 const ASSUMED_QUOTA_BYTES: i64 = 2 << 30;
-/// What a byte of a request is taken to need, with the index, half-empty pages and the key's deletion.
+/// The estimated bytes on disk for each byte of a request, including the index, half-empty pages
+/// and the key's deletion.
 const STORED_PER_BYTE: i64 = 3;
 
 /// The bytes that are left. Clones share them.
@@ -23,7 +24,7 @@ const STORED_PER_BYTE: i64 = 3;
 pub(crate) struct Allowance(Arc<AtomicI64>);
 
 impl Allowance {
-    /// What the fullest of these members has room for.
+    /// The room that the fullest of these members has left.
     pub(crate) fn of(members: &[StatusResponse]) -> Self {
         Self(Arc::new(members.iter().map(free_bytes).min().unwrap_or_default().into()))
     }

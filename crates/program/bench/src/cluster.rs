@@ -1,4 +1,5 @@
-//! A cluster that speaks etcd's API: somebody's, or one that is started for the run.
+//! A cluster that serves etcd's API: one that is already running, or one that is started for the
+//! run.
 
 use std::path::Path;
 
@@ -24,7 +25,8 @@ enum Members<D> {
 }
 
 impl<D: Dial> Cluster<D> {
-    /// Everything under the prefix is deleted afterwards, so nothing of anybody's may be there.
+    /// Refuses a cluster that has keys under the prefix, because all of those are deleted
+    /// afterwards.
     pub(crate) async fn join(endpoints: &[String], dial: &D, load: &Workload) -> Result<Self> {
         let cluster = Self {
             members: Members::Running(endpoints.to_vec(), dial.clone(), Allowance::default()),
@@ -57,7 +59,8 @@ impl<D: Dial> Cluster<D> {
         }
     }
 
-    /// Waits until every member has applied what was written so far, and finds out how much later connections may write.
+    /// Waits until every member has applied all writes so far, and sets the allowance of later
+    /// connections.
     pub(crate) async fn ready(&mut self, load: &Workload) -> Result<()> {
         match &mut self.members {
             Members::Running(endpoints, dial, allowance) => {
@@ -78,7 +81,7 @@ impl<D: Dial> Cluster<D> {
         self.connect_many(1).await?.pop().context("there is no endpoint")
     }
 
-    /// Connections to the members in turn, from that one on.
+    /// Connects to the members round-robin, beginning with the one of [`Cluster::connect`].
     pub(crate) async fn connect_many(&self, count: u32) -> Result<Vec<Channel>> {
         let mut channels = Vec::new();
         match &self.members {
@@ -96,7 +99,8 @@ impl<D: Dial> Cluster<D> {
         Ok(channels)
     }
 
-    /// Tries one endpoint after the other: the loss of a member may be what has ended the run.
+    /// Deletes the load's keys. Tries each endpoint in turn, because the loss of a member may have
+    /// ended the run.
     pub(crate) async fn clean_up(self, load: &Workload) -> Result<()> {
         let Members::Running(endpoints, dial, _) = self.members else { return Ok(()) };
         let clear = async |at| requests::clear(&Channel::dial(&dial, at).await?, load, 0).await;

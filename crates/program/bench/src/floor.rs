@@ -1,4 +1,5 @@
-//! What no server can be faster than on this machine: one sync of the disk, one round trip, one call that does nothing.
+//! Measures this machine's lower bounds for any server: one disk sync, one round trip, and one call
+//! that does nothing.
 
 use std::{
     fmt,
@@ -26,7 +27,7 @@ use crate::{
 const TRIES: u16 = 500;
 const MESSAGE: [u8; 400] = [1; 400];
 
-/// The least that this machine takes for the parts of a request. Shown as two sentences.
+/// The minimum costs of the parts of a request on this machine. Displayed as two sentences.
 #[derive(Clone, Copy, Debug)]
 pub struct MachineFloor {
     sync_ms: f64,
@@ -38,12 +39,12 @@ impl MachineFloor {
     pub(crate) async fn measure(dir: &Path) -> Result<Self> {
         Ok(Self {
             sync_ms: sync_ms(dir).with_context(|| format!("write in {}", dir.display()))?,
-            round_trip_ms: round_trip_ms().context("speak on loopback")?,
-            call_cpu_us: call_cpu_us().await.context("answer calls on loopback")?,
+            round_trip_ms: round_trip_ms().context("measure a round trip on loopback")?,
+            call_cpu_us: call_cpu_us().await.context("serve calls on loopback")?,
         })
     }
 
-    /// As an object with the one key `floor`.
+    /// The figures as a JSON object with the single key `floor`.
     pub fn json(&self) -> serde_json::Value {
         serde_json::json!({"floor": {
             "sync_ms": self.sync_ms,
@@ -63,7 +64,7 @@ impl fmt::Display for MachineFloor {
     }
 }
 
-/// Into blocks that the file has already, as a log does at its best.
+/// Overwrites blocks that are already allocated, which is the best case for a log.
 fn sync_ms(dir: &Path) -> io::Result<f64> {
     let mut file = tempfile::tempfile_in(dir)?;
     file.write_all(&MESSAGE.repeat(TRIES.into()))?;
@@ -83,7 +84,7 @@ fn round_trip_ms() -> io::Result<f64> {
     median_ms(|_| near.write_all(&message).and_then(|()| near.read_exact(&mut message)))
 }
 
-/// Under the usual hundred clients, with the library that Quorate serves by.
+/// Measures with the default hundred clients, and the HTTP/2 library of Quorate's server.
 async fn call_cpu_us() -> Result<f64> {
     let load = Workload::parse_all(&["put".into()], "/", Scope::STARTED)?
         .pop()

@@ -1,4 +1,4 @@
-//! The keys and values of a load, whatever API they go through.
+//! The keys and values of a load, for either API.
 
 use std::ops::Range;
 
@@ -13,12 +13,12 @@ use crate::{
 };
 
 pub(crate) const KEY_BYTES: usize = 64;
-/// What is left of a key beside its number.
+/// The room that a key has beside its number.
 const PREFIX_BYTES_MAX: usize = KEY_BYTES - 11;
-/// How many requests fill a cluster at a time.
+/// The number of concurrent requests that fill a cluster.
 const FILLERS: usize = 16;
 
-/// Reads `--prefix`.
+/// Parses `--prefix`.
 pub(crate) fn prefix(text: &str) -> Result<String> {
     ensure!(
         (1..=PREFIX_BYTES_MAX).contains(&text.len()),
@@ -28,7 +28,7 @@ pub(crate) fn prefix(text: &str) -> Result<String> {
 }
 
 impl Workload {
-    /// Keys are in the order of their numbers.
+    /// The key with this number. Keys sort in the order of their numbers.
     pub(crate) fn key(&self, number: u32) -> Bytes {
         let mut key = format!("{}{number:010}/", self.prefix).into_bytes();
         key.resize(KEY_BYTES, b'k');
@@ -39,7 +39,7 @@ impl Workload {
         self.prefix.clone().into()..[self.prefix.as_bytes(), &[0xff]].concat().into()
     }
 
-    /// One that does not compress.
+    /// A random, incompressible value.
     pub(crate) fn value(&self) -> Bytes {
         let mut value = vec![0; self.value_bytes as usize];
         fastrand::Rng::new().fill(&mut value);
@@ -52,12 +52,12 @@ impl Workload {
             || (matches!(self.kind, Kind::Mixed | Kind::Count) && turn.is_multiple_of(10))
     }
 
-    /// The number of the key that it puts, or at which its range begins.
+    /// The number of the key that the request of this `turn` puts, or at which its range begins.
     pub(crate) fn random_key(&self, turn: u32) -> u32 {
         fastrand::u32(..=self.keys - if self.is_put(turn) { 1 } else { self.span_keys })
     }
 
-    /// Has the first so many keys written once, by a `write` for each batch of their numbers.
+    /// Writes the first `keys` keys once, with one call of `write` for each batch of their numbers.
     pub(crate) async fn fill<F>(
         &self,
         writers: &Writers,

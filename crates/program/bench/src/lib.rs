@@ -1,8 +1,10 @@
-//! Runs the same loads on clusters that speak etcd's API or TiKV's, in turn, and compares them: `quorate bench`.
+//! `quorate bench`: runs the same loads in turn on clusters that serve etcd's API or TiKV's, and
+//! compares them.
 //!
-//! The generator is one thread that speaks HTTP/2 itself, so that it leaves most of a small machine to the servers. A cluster either runs
-//! already, or is started here with etcd's flags on loopback; then what it spends is read from `/proc`, which needs Linux. How endpoints
-//! are reached, with TLS and tokens, is the caller's business: see [`Dial`].
+//! The generator is one thread that uses HTTP/2 directly, so that it leaves most of a small machine
+//! to the servers. A cluster is either already running, or is started here on loopback with etcd's
+//! flags; then its resource use is read from `/proc`, which needs Linux. The caller supplies
+//! connections, with TLS and tokens: see [`Dial`].
 
 #![allow(clippy::cast_precision_loss, reason = "measured figures have three digits")]
 
@@ -37,32 +39,34 @@ pub use crate::{
 };
 use crate::{cluster::Cluster, load::Scope, report::Figures, subject::Source, writers::Writers};
 
-/// What is measured, and how often.
+/// The clusters, the loads and the number of rounds.
 #[derive(Debug, clap::Args)]
 #[command(after_help = load::HELP)]
 pub struct Bench {
-    /// Clusters to compare, in place of --endpoints: NAME=ENDPOINT,ENDPOINT for one that speaks etcd's API; NAME=tikv://PD,PD for TiKV's raw
-    /// API, tikv+txn:// for its transactions and tikv+1pc:// for those in one phase; NAME=DIRECTORY/PROGRAM for one that is started with
-    /// etcd's flags, NAME=tikv://DIRECTORY/PROGRAM for one that is started with --tikv too, and NAME=bft://DIRECTORY/PROGRAM for
-    /// at least four members with --consensus bft
+    /// Clusters to compare, instead of --endpoints. NAME=ENDPOINT,ENDPOINT uses etcd's API.
+    /// NAME=tikv://PD,PD uses TiKV's raw API; tikv+txn:// uses transactions, and tikv+1pc://
+    /// one-phase commits. NAME=DIRECTORY/PROGRAM starts a cluster with etcd's flags;
+    /// NAME=tikv://DIRECTORY/PROGRAM adds --tikv, and NAME=bft://DIRECTORY/PROGRAM starts at least
+    /// four members with --consensus bft
     #[arg(value_name = "CLUSTER")]
     pub subjects: Vec<Subject>,
-    /// A load; may be repeated. Without any, the usual ones are run
+    /// A load to run; may be repeated. Without this flag, a default set is run
     #[arg(long = "load", short, value_name = "KIND[,SETTING=N]...")]
     loads: Vec<String>,
-    /// How often each load is run on each cluster
+    /// Number of runs of each load on each cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// How long each run measures
+    /// Duration of each run in seconds
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..))]
     seconds: u16,
-    /// Where to write. No key may be there, and all are deleted afterwards
+    /// Prefix of the keys to write. It must have no keys; all are deleted afterwards
     #[arg(long, default_value = "/quorate-bench/", value_parser = keys::prefix)]
     prefix: String,
-    /// Where started clusters have their data: this disk is measured [default: the temporary directory]
+    /// Directory for the data of started clusters; its disk is measured [default: the temporary
+    /// directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Keep a started cluster for all rounds of a load, where filling it takes long
+    /// Keep a started cluster for all rounds of a load, so that it is filled only once
     #[arg(long)]
     fill_once: bool,
 }
@@ -71,18 +75,18 @@ impl Bench {
     /// The loads that were asked for.
     ///
     /// # Errors
-    /// One can't be read, or would harm a cluster that was not started for it.
+    /// A load is invalid, or would harm a cluster that was not started for it.
     pub fn loads(&self) -> Result<Vec<Workload>, Error> {
         Workload::parse_all(&self.loads, &self.prefix, self.scope())
             .map_err(|error| Error::Usage(error.into()))
     }
 
-    /// How many runs one load takes.
+    /// The number of runs of one load.
     pub fn runs(&self) -> u64 {
         u64::from(self.rounds) * self.subjects.len() as u64
     }
 
-    /// What this machine allows at best; `None` where the clusters may be on others.
+    /// Measures this machine's lower bounds; `None` if a cluster may be on another machine.
     pub async fn floor(&self) -> Result<Option<MachineFloor>, Error> {
         if !self.scope().is_started {
             return Ok(None);
@@ -108,7 +112,8 @@ impl Bench {
         plot::Plot { names: &self.names(), comparisons }.to_string()
     }
 
-    /// Runs all rounds of `load`, and calls `ran` after each run. What was written or started is removed again, also after an error.
+    /// Runs all rounds of `load`, and calls `ran` after each run. Written keys and started clusters
+    /// are removed afterwards, also after an error.
     ///
     /// # Errors
     /// A request was refused or wrongly answered, or `stop` came first.
@@ -149,7 +154,8 @@ impl Bench {
     ) -> Result<Comparison> {
         let mut comparison = Comparison::new(load, self.subjects.len());
         let lasts = Duration::from_secs(self.seconds.into());
-        // All are looked at before any is written to: two of them may be members of one cluster.
+        // All clusters are checked before any is written to, because two subjects may be one
+        // cluster.
         for (subject, kept) in self.subjects.iter().zip(&mut *clusters) {
             *kept =
                 Measured::join(&subject.source, dial, load).await.context(subject.name.clone())?;
@@ -195,7 +201,7 @@ enum Measured<D> {
 }
 
 impl<D: Dial> Measured<D> {
-    /// `None` for one that is to be started.
+    /// Checks a running cluster. Returns `None` for a cluster that is to be started.
     async fn join(source: &Source, dial: &D, load: &Workload) -> Result<Option<Self>> {
         Ok(match source {
             Source::Etcd(at) => Some(Self::Etcd(Cluster::join(at, dial, load).await?)),
@@ -206,7 +212,7 @@ impl<D: Dial> Measured<D> {
         })
     }
 
-    /// `None` for one that runs already.
+    /// Starts a cluster. Returns `None` for a cluster that is already running.
     async fn start(source: &Source, dir: &Path, dial: &D, load: &Workload) -> Result<Option<Self>> {
         Ok(match source {
             Source::Program(program) => Some(Self::Etcd(Cluster::start(program, dir, load)?)),

@@ -1,4 +1,4 @@
-//! What a load is, and how it is written on the command line.
+//! Loads, and their syntax on the command line.
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
@@ -15,7 +15,7 @@ Kinds of load:
   swap          transactions that compare a client's key and put it
   keep-alive    renewals of leases, a stream for each client
   watch         one writer, and `clients` watchers of its key; latency is from the put to the event
-  slow-watch    the same beside a watcher that takes nothing
+  slow-watch    the same beside a watcher that does not read
   delete        puts while one request deletes all `keys`
 TiKV takes put, get, mixed and swap.
 Only on clusters that are started:
@@ -30,11 +30,11 @@ Settings:
   keys=10000  written before the run; a key has 64 bytes
   value=256   bytes
   span=1      keys in a range
-  rate=0      requests a second of all clients. 0: each asks again when it has its answer. Otherwise latency counts
+  rate=0      requests a second of all clients. 0: each sends its next one on a response. Otherwise latency counts
               from when a request was due, so that a stall is not hidden by the clients that wait for it.
 A setting may have several values, as in put,clients=1/100/1000: each is a load.";
 
-/// For clusters that run already.
+/// The default loads for clusters that are already running.
 const FEW: [&str; 4] = ["put,clients=1/100", "get,clients=1/100", "swap", "watch,rate=100"];
 const FEW_FOR_TIKV: [&str; 3] = ["put,clients=1/100", "get,clients=1/100", "swap"];
 
@@ -78,26 +78,26 @@ pub(crate) enum Kind {
     Disk,
 }
 
-/// What decides which loads the clusters of one table can be given.
+/// The properties of the compared clusters that restrict the loads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Scope {
-    /// Whether any is measured by TiKV's API.
+    /// Whether any cluster is measured through TiKV's API.
     pub(crate) has_tikv: bool,
-    /// Whether all are started for the run.
+    /// Whether all clusters are started for the run.
     pub(crate) is_started: bool,
 }
 
 impl Scope {
-    /// Takes every load.
+    /// Allows every load.
     pub(crate) const STARTED: Self = Self { has_tikv: false, is_started: true };
 }
 
-/// What clients ask, how many, and how fast.
+/// The kind of requests, the number of clients, and their rate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Workload {
-    /// As on the command line, with one value for each setting.
+    /// The load as on the command line, with one value for each setting.
     pub name: String,
-    /// As on the command line: the same for loads that differ in such a value.
+    /// The whole `--load` argument, which the loads of a setting with several values share.
     pub(crate) series: String,
     pub(crate) prefix: String,
     pub(crate) kind: Kind,
@@ -151,8 +151,8 @@ impl Workload {
     fn parse(text: &str, prefix: &str) -> Result<Vec<Self>> {
         let mut parts = text.split(',');
         let name = parts.next().unwrap_or_default();
-        let kind = Kind::from_str(name, false)
-            .map_err(|_| anyhow!("no load is called {name}; see --help"))?;
+        let kind =
+            Kind::from_str(name, false).map_err(|_| anyhow!("unknown load {name}; see --help"))?;
         let mut loads = vec![Self {
             name: name.into(),
             series: text.into(),
@@ -173,7 +173,7 @@ impl Workload {
                 .flat_map(|load| values.split('/').map(|value| load.clone().with(setting, value)));
             loads = each.collect::<Result<_>>()?;
         }
-        ensure!(loads.iter().all(|load| load.span_keys <= load.keys), "span is more than keys");
+        ensure!(loads.iter().all(|load| load.span_keys <= load.keys), "span exceeds keys");
         Ok(loads)
     }
 
@@ -186,7 +186,7 @@ impl Workload {
             "value" => (&mut self.value_bytes, 16..=1 << 20),
             "span" => (&mut self.span_keys, 1..=1_000_000_000),
             "rate" => (&mut self.rate, 0..=10_000_000),
-            _ => bail!("no setting is called {setting}; see --help"),
+            _ => bail!("unknown setting {setting}; see --help"),
         };
         *field =
             value.parse().ok().filter(|number| allowed.contains(number)).with_context(|| {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_elses_cluster_is_compacted() {
+    fn running_cluster_is_never_compacted() {
         assert!(Workload::parse_all(&[], "p", RUNNING).is_ok());
         for text in ["compact", "disk", "restart", "idle-watch", "put,members=1"] {
             assert!(Workload::parse_all(&[text.into()], "p", RUNNING).is_err(), "{text}");

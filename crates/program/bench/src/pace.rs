@@ -1,8 +1,8 @@
-//! When a client asks, and what counts as the time of its answer.
+//! Schedules a client's requests, and records their latencies.
 //!
-//! A client that waits for each answer sends nothing during a stall, and so records one slow request where users would have had
-//! thousands (Tene's "coordinated omission"). With a rate, every request has its time on a schedule, and all that are due before the
-//! end are sent, however late.
+//! A client that waits for each response sends nothing during a stall, and so records one slow
+//! request where users would have had thousands (Tene's "coordinated omission"). With a rate, every
+//! request has its time on a schedule, and all that are due before the end are sent, however late.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -15,13 +15,13 @@ use hdrhistogram::Histogram;
 #[derive(Debug)]
 pub(crate) struct Pace {
     due: Instant,
-    /// `None`: the next is due at once.
+    /// `None` if the next request is always due at once.
     interval: Option<Duration>,
     end: Instant,
 }
 
 impl Pace {
-    /// Of client `number` among so many, who take turns to ask `rate` times a second.
+    /// The schedule of client `number` of `clients`, which together send `rate` requests a second.
     pub(crate) fn new(
         begun: Instant,
         lasts: Duration,
@@ -37,7 +37,8 @@ impl Pace {
         }
     }
 
-    /// Waits for the next request's time, and answers from when its latency counts. The lateness of the generator's own timer does not.
+    /// Waits until the next request is due, and returns the instant from which its latency counts.
+    /// The lateness of the generator's own timer is excluded.
     pub(crate) async fn next(&mut self) -> Option<Instant> {
         let now = Instant::now();
         let due = self.next_due(now)?;
@@ -58,7 +59,7 @@ impl Pace {
 /// Tokio rounds a deadline up to a millisecond, and so does the system call under it.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(2);
 
-/// The latencies of all clients, in microseconds, to three digits.
+/// The latencies of all clients, in microseconds, to three significant digits.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies(Arc<Mutex<Histogram<u64>>>);
 

@@ -1,4 +1,5 @@
-//! The main figures as SVG: a row for each load, a column for each figure, a bar for each server and a line over its spread.
+//! The main figures as SVG: a row for each load, a column for each figure, a bar for each server
+//! and a line over its spread.
 
 use std::fmt;
 
@@ -15,14 +16,14 @@ const FIGURES: [Figure; 8] = [
     Figure::Stored,
 ];
 const COLOURS: [&str; 4] = ["#a0a0a0", "#0072b2", "#e69f00", "#009e73"];
-/// In pixels, as all that follow.
+/// This and the following sizes are in pixels.
 const LABEL_WIDTH: usize = 320;
 const COLUMN_WIDTH: usize = 170;
 const BAR_WIDTH: f64 = 110.0;
 const LINE_HEIGHT: usize = 13;
 const HEAD_HEIGHT: usize = 50;
 
-/// Shown as a whole file.
+/// A plot, which is displayed as a complete SVG file.
 #[derive(Debug)]
 pub(crate) struct Plot<'a> {
     pub(crate) names: &'a [&'a str],
@@ -69,7 +70,8 @@ impl fmt::Display for Plot<'_> {
     }
 }
 
-/// From zero, with `scale` pixels for each unit: the same for the loads of one series, so that growth shows.
+/// Draws bars from zero, with `scale` pixels per unit. The loads of one series share the scale, so
+/// that growth is visible.
 fn bars(
     f: &mut fmt::Formatter<'_>,
     x: usize,

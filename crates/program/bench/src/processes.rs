@@ -1,4 +1,4 @@
-//! The processes of one cluster, and what they spend.
+//! The processes of a started cluster, and their resource use.
 
 use std::{
     fmt::Display,
@@ -17,15 +17,15 @@ use crate::requests;
 
 /// The unit of CPU time in `/proc`, on every Linux that Rust runs on.
 const TICK: Duration = Duration::from_millis(10);
-/// How often a member that does not answer yet is asked again.
+/// The interval at which a starting member is polled.
 const READY_INTERVAL: Duration = Duration::from_millis(5);
-/// How long a member may take to start.
+/// The time that a member has to start.
 const START_WAIT_MAX: Duration = Duration::from_mins(10);
 
 /// Members that are started with this flag get signing keys.
 pub(crate) const BFT_FLAG: &str = "--consensus=bft";
 
-/// Dropping it kills the members and removes their data.
+/// A started cluster. Dropping it kills the members and removes their data.
 #[derive(Debug)]
 pub(crate) struct Processes {
     /// The leader first, once it is ready.
@@ -40,16 +40,16 @@ struct Member {
     address: SocketAddr,
 }
 
-/// What has been spent since the start.
+/// The resources that all members have used since their start.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spent {
     pub(crate) cpu: Duration,
-    /// By all members, to their disks.
+    /// The bytes written to disk.
     pub(crate) written_bytes: u64,
 }
 
 impl Processes {
-    /// `flags` are given to each member, beside those that name it.
+    /// Starts the members. Each gets `flags` in addition to its name and addresses.
     pub(crate) fn start(
         binary: &Path,
         parent: &Path,
@@ -83,7 +83,7 @@ impl Processes {
         }
         let start = |&[address, peer]: &[SocketAddr; 2]| {
             let mut command = Command::new(&link);
-            // Variables of the caller may name a data directory that is in use.
+            // The caller's environment may name a data directory that is in use.
             command.env_clear();
             command.current_dir(dir.path()).stdout(log.try_clone()?).stderr(log.try_clone()?).args(
                 [
@@ -162,7 +162,7 @@ impl Processes {
         })
     }
 
-    /// What the files of all members take of the disk, without their logs.
+    /// The disk space of all members' files, without their logs.
     pub(crate) fn stored_bytes(&self) -> Result<u64> {
         stored_bytes(self.dir.path())
     }
@@ -172,7 +172,7 @@ impl Processes {
         self.ids().map(|id| Ok(number(id, "status", "VmRSS:")? << 10)).sum()
     }
 
-    /// The most that any member has had resident since this was last asked.
+    /// The highest resident memory of any member since the previous call.
     pub(crate) fn take_peak_bytes(&self) -> Result<u64> {
         self.ids().try_fold(0, |most, id| {
             let peak = number(id, "status", "VmHWM:")? << 10;
@@ -188,7 +188,7 @@ impl Processes {
 
 impl Member {
     fn kill(&mut self) {
-        // Fails only for one that has ended.
+        // This fails only if the process has already exited.
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }
@@ -199,7 +199,7 @@ impl Drop for Member {
     }
 }
 
-/// Below the ports that the system gives to connections, so that none of those takes one meanwhile.
+/// Finds free ports below the ephemeral range, so that no outgoing connection takes one meanwhile.
 fn free_addresses(count: u32) -> Result<Vec<SocketAddr>> {
     let addresses =
         (fastrand::u16(10_000..19_000)..20_000).map(|port| ([127, 0, 0, 1], port).into());
@@ -225,7 +225,7 @@ fn read(id: impl Display, file: &str) -> Result<String> {
     fs::read_to_string(&path).context(path)
 }
 
-/// Of a process by its id, or of `thread-self`.
+/// The CPU time of a process, given its id, or of `thread-self`.
 pub(crate) fn cpu(id: impl Display) -> Result<Duration> {
     let stat = read(id, "stat")?;
     let behind_name = stat.rsplit(')').next().unwrap_or_default().split_whitespace();

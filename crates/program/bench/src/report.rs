@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::load::Workload;
 
-/// What is measured. An operation is a request, or an event at one watcher.
+/// A measured quantity. An operation is a request, or an event at one watcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Figure {
     Cpu,
@@ -72,10 +72,10 @@ impl Figure {
     }
 }
 
-/// Of one run.
+/// The figures of one run.
 pub(crate) type Figures = BTreeMap<Figure, f64>;
 
-/// Of one figure over the rounds.
+/// The spread of one figure over the rounds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Spread {
     pub(crate) least: f64,
@@ -88,7 +88,7 @@ impl Spread {
         Self::over(runs.iter().filter_map(|run| run.get(&figure).copied()))
     }
 
-    /// How many times better `runs` are than `first`, round by round.
+    /// The factor by which `runs` are better than `first`, round by round.
     fn of_ratios(first: &[Figures], runs: &[Figures], figure: Figure) -> Option<Self> {
         let ratios = first.iter().zip(runs).filter_map(|(first, run)| {
             let ratio = first.get(&figure)? / run.get(&figure)?;
@@ -106,7 +106,7 @@ impl Spread {
     }
 }
 
-/// One load on all servers. Shown as rows of the table.
+/// The results of one load on all servers. Displayed as rows of the table.
 #[derive(Debug)]
 pub struct Comparison {
     pub(crate) load: String,
@@ -124,7 +124,7 @@ impl Comparison {
         }
     }
 
-    /// `names` are those of the servers, in their order.
+    /// The results as JSON. `names` are those of the servers, in their order.
     pub(crate) fn json(&self, names: &[&str]) -> Value {
         let cluster = |(name, runs): (&&str, &Vec<Figures>)| {
             let figures = runs.iter().flat_map(Figures::keys).filter_map(|figure| {
@@ -169,7 +169,7 @@ pub(crate) fn head(names: &[&str]) -> String {
     format!("| {} |\n|{}", columns.join(" | "), "---|".repeat(columns.len()))
 }
 
-/// About three of them.
+/// Formats `value` with about three significant digits.
 pub(crate) fn digits(value: f64) -> String {
     let decimals = usize::from(value < 10.0) + usize::from(value < 100.0);
     format!("{value:.decimals$}")

@@ -1,4 +1,5 @@
-//! What the clients of each kind of load ask of etcd's API. Every answer is checked: a server that refuses is not a fast one.
+//! The requests of each kind of load to etcd's API. Every response is checked, so that a server
+//! that refuses requests does not look fast.
 
 use std::{net::SocketAddr, ops::Range};
 
@@ -24,17 +25,17 @@ const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
-/// How many keys one request clears away: other clients' writes wait for it.
+/// The most keys that one request deletes in a clean-up, because other clients' writes wait for it.
 const CLEARED_KEYS_MAX: u32 = 5_000;
 
-/// Of a `RangeResponse`, without the cost of its pairs.
+/// The count of a `RangeResponse`, without the cost of decoding its pairs.
 #[derive(prost::Message)]
 struct RangeCount {
     #[prost(uint32, tag = "4")]
     count: u32,
 }
 
-/// Refuses a cluster that has keys where a load writes and deletes. Answers its id.
+/// Refuses a cluster that has keys under the load's prefix. Returns the cluster's id.
 pub(crate) async fn check_unused(channel: &Channel, load: &Workload) -> Result<u64> {
     let prefix = &load.prefix;
     let Range { start: key, end: range_end } = load.whole_prefix();
@@ -47,7 +48,8 @@ pub(crate) async fn check_unused(channel: &Channel, load: &Workload) -> Result<u
     Ok(header.unwrap_or_default().cluster_id)
 }
 
-/// Refuses the etcd inside TiKV's placement driver, whose leadership and timestamps hang on that store's speed.
+/// Refuses the etcd inside TiKV's placement driver, whose leadership and timestamps depend on that
+/// store's speed.
 pub(crate) async fn check_not_pd(channel: &Channel) -> Result<()> {
     let request = pb::RangeRequest { key: "/pd/cluster_id".into(), ..Default::default() };
     // A user may be forbidden to read it; PD has no users.
@@ -59,7 +61,8 @@ pub(crate) async fn check_not_pd(channel: &Channel) -> Result<()> {
     Ok(())
 }
 
-/// Deletes the load's keys from `first` on. Puts whose connection broke may come later, so it goes on until it finds none.
+/// Deletes the load's keys from `first` on. A put whose connection broke may be applied late, so
+/// this repeats until it finds no key.
 pub(crate) async fn clear(channel: &Channel, load: &Workload, first: u32) -> Result<()> {
     for from in (first..u32::MAX - CLEARED_KEYS_MAX).step_by(CLEARED_KEYS_MAX as usize) {
         if delete(channel, load, from..from + CLEARED_KEYS_MAX).await? == 0 {
@@ -90,7 +93,8 @@ fn put_op(number: u32, load: &Workload) -> pb::RequestOp {
     pb::RequestOp { request: Some(Request::RequestPut(put(number, load))) }
 }
 
-/// The status of a member that has applied all earlier writes, as a linearizable read of `key` shows.
+/// The status of a member that has applied all earlier writes, as a linearizable read of `key`
+/// shows.
 pub(crate) async fn caught_up(channel: &Channel, key: Bytes) -> Result<pb::StatusResponse> {
     channel.unary::<()>(RANGE, &pb::RangeRequest { key, ..Default::default() }).await?;
     channel.unary(STATUS, &()).await.context("ask a member for its status")
@@ -102,7 +106,7 @@ pub(crate) async fn leads(address: SocketAddr) -> Result<bool> {
     Ok(status.header.is_some_and(|header| header.member_id == status.leader))
 }
 
-/// Writes so many keys of the load once.
+/// Writes the first `keys` keys of the load once.
 pub(crate) async fn fill(
     channel: &Channel,
     writers: &Writers,
@@ -129,12 +133,12 @@ pub(crate) async fn compact(channel: &Channel) -> Result<()> {
     channel.unary(COMPACT, &pb::CompactionRequest { revision, physical: true }).await
 }
 
-/// One client, with one request under way at a time.
+/// One client, with one request in flight at a time.
 #[derive(Debug)]
 pub(crate) struct Asker {
     channel: Channel,
     load: Workload,
-    /// The number of a key that nobody else writes.
+    /// The number of a key that only this client writes.
     own: u32,
     asked: u32,
     renewals: Option<(Call, pb::LeaseKeepAliveRequest)>,
@@ -168,7 +172,7 @@ impl Asker {
         Self { channel, load: load.clone(), own: load.keys + number, asked: 0, renewals: None }
     }
 
-    /// All clients of a load, who share the channels.
+    /// All clients of a load, which share the channels.
     pub(crate) fn all(channels: &[Channel], load: &Workload) -> impl Iterator<Item = Self> {
         let clients = (0..load.clients).zip(channels.iter().cycle());
         clients.map(|(number, channel)| Self::new(channel.clone(), load, number))
@@ -203,7 +207,7 @@ impl Asker {
             failure: Vec::new(),
         };
         let pb::TxnResponse { succeeded, .. } = self.channel.write(TXN, &txn).await?;
-        ensure!(succeeded, "a key has another version than its only writer gave it");
+        ensure!(succeeded, "a key has a version that its only writer did not write");
         Ok(())
     }
 

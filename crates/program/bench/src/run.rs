@@ -1,4 +1,4 @@
-//! One load on one cluster.
+//! Runs one load on one cluster.
 
 use std::time::{Duration, Instant};
 
@@ -18,16 +18,16 @@ use crate::{
     writers::Writers,
 };
 
-/// How many keys are written again right before a kill, so that there is a log to replay.
+/// The number of keys that are rewritten right before a kill, so that there is a log to replay.
 const REPLAYED_KEYS: u32 = 10_000;
 
-/// One client, with one operation under way at a time.
+/// One client, with one operation in flight at a time.
 pub(crate) trait Asks: Send + 'static {
-    /// Makes the next one, and checks its answer.
+    /// Performs the next operation, and checks its response.
     fn ask(&mut self) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// On a cluster that speaks etcd's API.
+/// Runs a load on a cluster that serves etcd's API.
 pub(crate) async fn run(
     cluster: &mut Cluster<impl Dial>,
     writers: &Writers,
@@ -69,7 +69,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Writes the keys, as far as an earlier round has not left them as they are needed.
+/// Writes the load's keys, unless an earlier round has left them as they are needed.
 async fn prepare(
     channel: &Channel,
     writers: &Writers,
@@ -110,7 +110,7 @@ pub(crate) async fn ask(
     Ok(latencies)
 }
 
-/// The one large request that some loads have.
+/// Times the one large request that some loads make beside their clients.
 async fn beside(channel: &Channel, load: &Workload, after: Duration) -> Result<Figures> {
     tokio::time::sleep(after).await;
     let begun = Instant::now();
@@ -135,8 +135,8 @@ pub(crate) async fn measure(
     let generator_cpu = || processes::cpu("self").ok();
     let generator_before = generator_cpu();
     let latencies = tokio::time::timeout(lasts + ANSWER_WAIT_MAX, work).await;
-    let latencies = latencies
-        .context("the cluster does not answer, or is far from keeping up with the rate")??;
+    let latencies =
+        latencies.context("the cluster does not answer, or is far too slow for the rate")??;
     // At a low rate the last request is answered long before the end.
     let (seconds, count) = (begun.elapsed().max(lasts).as_secs_f64(), latencies.count() as f64);
     let mut figures = Figures::from([

@@ -1,4 +1,4 @@
-//! What is measured, as the command line names it.
+//! The clusters to measure, as the command line names them.
 
 use std::{path::PathBuf, str::FromStr};
 
@@ -6,7 +6,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::tikv::Protocol;
 
-/// Before the endpoints of TiKV's placement driver, or a program that is started with `--tikv`.
+/// The schemes that precede the endpoints of TiKV's placement driver, or a program to start with
+/// `--tikv`.
 const TIKV_SCHEMES: [(&str, Protocol); 3] = [
     ("tikv://", Protocol::Raw),
     ("tikv+txn://", Protocol::TwoPhase),
@@ -32,7 +33,7 @@ pub(crate) enum Source {
 }
 
 impl Subject {
-    /// A cluster that runs already. The first endpoint's scheme says whether it is TiKV's.
+    /// A cluster that is already running. The first endpoint's scheme selects the API.
     pub fn running(name: &str, endpoints: Vec<String>) -> Self {
         let is_first = |scheme| endpoints.first().is_some_and(|first| first.starts_with(scheme));
         let source = match TIKV_SCHEMES.into_iter().find(|(scheme, _)| is_first(*scheme)) {
@@ -45,7 +46,7 @@ impl Subject {
         Self { name: name.into(), source }
     }
 
-    /// Its endpoints; none of one that is to be started.
+    /// Its endpoints; empty for a cluster that is to be started.
     pub fn endpoints(&self) -> &[String] {
         match &self.source {
             Source::Etcd(endpoints) | Source::Tikv(endpoints, _) => endpoints,
@@ -80,7 +81,7 @@ impl Subject {
             !value.starts_with("tikv")
                 || !value.contains("://")
                 || TIKV_SCHEMES.iter().any(|(scheme, _)| value.starts_with(scheme)),
-            "TiKV is named by tikv://, tikv+txn:// or tikv+1pc://"
+            "the scheme for TiKV is tikv://, tikv+txn:// or tikv+1pc://"
         );
         if let Some(path) = value.strip_prefix("bft://") {
             let program = std::fs::canonicalize(path)

@@ -1,4 +1,4 @@
-//! Loads on a cluster that speaks TiKV's API: raw, or in transactions, in version 1 or 2.
+//! Loads on a cluster that serves TiKV's API: raw or transactional, in API V1 or V2.
 //!
 //! Regions split, merge and change their leaders, and transactions collide. The clients retry then,
 //! as TiKV's own do, and the time counts towards the operation's latency. Any other refusal, or a
@@ -26,17 +26,17 @@ use crate::{
 /// The kinds of load that TiKV's API has requests for.
 pub(crate) const KINDS: [Kind; 4] = [Kind::Put, Kind::Get, Kind::Mixed, Kind::Swap];
 
-/// How a load writes and reads.
+/// The protocol of a load's reads and writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Raw,
     /// Optimistic transactions.
     TwoPhase,
-    /// The same, but a put is committed by its prewrite.
+    /// Optimistic transactions whose puts are committed by their prewrite.
     OnePhase,
 }
 
-/// A cluster that runs already, or one that is started for the run.
+/// A cluster that is already running, or one that is started for the run.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     endpoints: Vec<String>,
@@ -63,7 +63,7 @@ impl Cluster {
         Ok(Self { processes: Some(processes), ..cluster })
     }
 
-    /// Finds out the version of its API, and refuses a cluster that the load would harm.
+    /// Detects the cluster's API version, and refuses a cluster that the load would harm.
     pub(crate) async fn join(
         endpoints: &[String],
         protocol: Protocol,
@@ -105,7 +105,8 @@ impl Cluster {
         let regions = self.regions().await?;
         let router = || Arc::new(Router::new(Arc::clone(&regions)));
         if !std::mem::replace(&mut self.is_filled, true) {
-            // Once more: another column of the table may be the same cluster, and have been filled meanwhile.
+            // Checked again, because another subject may be the same cluster and have filled it
+            // meanwhile.
             let router = router();
             check_mode(router.pd(), self.keyspace).await?;
             load.fill(writers, load.keys, |numbers| {
@@ -133,7 +134,8 @@ impl Cluster {
         Ok(figures)
     }
 
-    /// The loss of a store, or of PD's leader, may be what has ended the run: it waits for their successors.
+    /// Deletes the load's keys. The loss of a store or of PD's leader may have ended the run, so
+    /// this waits for their successors.
     pub(crate) async fn clean_up(self, load: &Workload) -> Result<()> {
         if self.processes.is_some() {
             return Ok(());
@@ -145,11 +147,11 @@ impl Cluster {
         let router = Router::new(self.regions().await?);
         let keys = load.key(0)..load.key(u32::MAX);
         Operation::begin(&router).await?.delete_range(within(&router, keys.clone())).await?;
-        ensure!(!has_keys(&router, keys).await?, "keys come after they were deleted");
+        ensure!(!has_keys(&router, keys).await?, "keys were written after the clean-up");
         Ok(())
     }
 
-    /// From a new connection to PD: its leader may have changed.
+    /// An empty region cache on a new connection to PD, whose leader may have changed.
     async fn regions(&self) -> Result<Arc<RegionCache>> {
         let pd = Pd::connect(Arc::clone(&self.dialer), &self.endpoints, Policy::FAIL_FAST).await?;
         Ok(Arc::new(RegionCache::new(&pd, self.keyspace)))
@@ -171,7 +173,7 @@ async fn retried<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> R
     .await
 }
 
-/// A get, which a store refuses if it has another version of the API.
+/// Sends a get, which a store refuses if it has another API version.
 async fn probe(router: &Router, load: &Workload) -> Result<()> {
     let key = router.keyspace().key(load.key(0));
     match Operation::begin(router).await?.get(&key).await {
@@ -180,7 +182,8 @@ async fn probe(router: &Router, load: &Workload) -> Result<()> {
     }
 }
 
-/// How the first region that holds anything was written, told by its column families. Only version 1 lets a client look there.
+/// Infers the mode of the first non-empty region from its column families, which only API V1 lets a
+/// client read.
 async fn mode_of_data(raw: &Router) -> Result<Option<Mode>> {
     let (operation, mut rest) = (Operation::begin(raw).await?, Bytes::new()..Bytes::new());
     loop {
@@ -199,7 +202,8 @@ async fn mode_of_data(raw: &Router) -> Result<Option<Mode>> {
     }
 }
 
-/// Under version 1 both modes share their regions. One that splits at a raw key can't be read by transactions any more, TiDB's included.
+/// Refuses a cluster with data of the other mode. Under API V1 both modes share their regions, and
+/// transactions, including TiDB's, cannot read a region that has split at a raw key.
 async fn check_mode(pd: &Pd, wanted: Keyspace) -> Result<()> {
     if wanted.version == ApiVersion::V2 {
         return Ok(());
@@ -211,7 +215,7 @@ async fn check_mode(pd: &Pd, wanted: Keyspace) -> Result<()> {
     }
 }
 
-/// How a cluster's data were written, which the load would have written otherwise.
+/// The mode of a cluster's data, which differs from the load's.
 #[derive(Debug)]
 struct OtherMode(Mode);
 
@@ -223,7 +227,7 @@ impl fmt::Display for OtherMode {
         };
         write!(
             f,
-            "this cluster holds {data}, and under version 1 of TiKV's API keys of both kinds damage it: name it by {scheme}"
+            "this cluster holds {data}, and mixing raw and transactional keys under API V1 damages it: use {scheme}"
         )
     }
 }
@@ -259,16 +263,16 @@ fn within(router: &Router, keys: Range<Bytes>) -> Range<Bytes> {
     router.keyspace().key(keys.start)..router.keyspace().key(keys.end)
 }
 
-/// One client, with one operation under way at a time.
+/// One client, with one operation in flight at a time.
 #[derive(Debug)]
 struct Asker {
     router: Arc<Router>,
     load: Workload,
     protocol: Protocol,
-    /// The number of a key that nobody else writes.
+    /// The number of a key that only this client writes.
     own: u32,
     asked: u32,
-    /// What the last swap has put there.
+    /// The value that the last swap wrote to that key.
     swapped: Option<Bytes>,
 }
 

@@ -1,4 +1,5 @@
-//! Loads of watchers. A value begins with the time of its put, so that each event tells how long it was on its way.
+//! Loads of watchers. A value begins with the time of its put, so that each event gives its own
+//! latency.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ use crate::{
 };
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
-/// In the place of a time: the last put.
+/// Marks the last put, in place of its time.
 const LAST: u64 = u64::MAX;
 
 /// The watchers of one stream.
@@ -73,7 +74,8 @@ impl Watchers {
     }
 }
 
-/// Writes the watched key for so long, and waits until every watcher has heard of every put.
+/// Writes the watched key for the time `lasts`, and waits until every watcher has received every
+/// put.
 pub(crate) async fn write_and_listen(
     channel: &Channel,
     writers: &Writers,

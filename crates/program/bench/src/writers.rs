@@ -1,14 +1,15 @@
 //! Tasks that write to a cluster, and outlive a run that fails or is interrupted.
 //!
-//! A write that is merely dropped may still be carried out, after the keys have been cleared away; and a transaction that is dropped
-//! leaves its locks. So each task ends the operation that it has begun, and clearing waits for that.
+//! A cancelled write may still be applied after the clean-up, and a cancelled transaction leaves
+//! its locks. So each task completes the operation that it has begun, and the clean-up waits for
+//! that.
 
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use tokio::sync::watch;
 
-/// How long the operations that are under way may take once the run is over.
+/// The time that operations in flight have to finish once the run is over.
 const FINISH_WAIT_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,16 +20,16 @@ enum Phase {
     CutOff,
 }
 
-/// Those of one load, on all clusters. Each holds a receiver.
+/// The writing tasks of one load, on all clusters. Each task holds a receiver.
 #[derive(Debug, Default)]
 pub(crate) struct Writers(watch::Sender<Phase>);
 
-/// Tells a task that makes many operations when to begin no more.
+/// Signals to a task that it must begin no more operations.
 #[derive(Debug)]
 pub(crate) struct Over(watch::Receiver<Phase>);
 
 impl Writers {
-    /// Starts `work` as a task that goes on when the answered future is dropped.
+    /// Spawns `work` as a task that continues when the returned future is dropped.
     pub(crate) fn spawn<F>(&self, work: F) -> impl Future<Output = Result<()>> + use<F>
     where
         F: Future<Output = Result<()>> + Send + 'static,
@@ -48,19 +49,21 @@ impl Writers {
         Over(self.0.subscribe())
     }
 
-    /// Waits for the operations that are under way.
+    /// Waits for the operations in flight.
     pub(crate) async fn finish(&self) -> Result<()> {
         self.0.send_replace(Phase::Finishing);
         if tokio::time::timeout(FINISH_WAIT_MAX, self.0.closed()).await.is_err() {
             self.0.send_replace(Phase::CutOff);
-            bail!("some requests had no answer within {FINISH_WAIT_MAX:?}, and may yet leave keys");
+            bail!(
+                "some requests had no answer within {FINISH_WAIT_MAX:?}, and may still write keys"
+            );
         }
         Ok(())
     }
 }
 
 impl Over {
-    /// `None` once the run is over, without waiting for `next`.
+    /// Waits for `next`, but returns `None` as soon as the run is over.
     pub(crate) async fn unless<T>(&mut self, next: impl Future<Output = Option<T>>) -> Option<T> {
         let next = tokio::select! {
             biased;
@@ -85,7 +88,7 @@ mod tests {
         let ((write, written), mut over) = (oneshot::channel(), writers.over());
         drop(writers.spawn(async move {
             over.unless(pending::<Option<()>>()).await;
-            write.send(()).map_err(|()| anyhow::anyhow!("nobody listens"))
+            write.send(()).map_err(|()| anyhow::anyhow!("the receiver is gone"))
         }));
         writers.finish().await.unwrap();
         assert_eq!((written.await, began.elapsed()), (Ok(()), Duration::ZERO));

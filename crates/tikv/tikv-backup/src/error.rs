@@ -1,4 +1,4 @@
-//! Why a backup, a restore or an import fails.
+//! The failures of a backup, a restore or an import.
 
 use std::io;
 
@@ -6,16 +6,16 @@ use crate::{DataSpace, UnfinishedRestore};
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a backup, a restore or an import fails.
+/// The reason why a backup, a restore or an import fails.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A file or directory cannot be used.
     #[error("{what}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// What the system says.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
@@ -34,15 +34,15 @@ pub enum Error {
     /// A checksum is wrong, or a frame breaks the format's rules.
     #[error("the backup is damaged at offset {offset}: {what}")]
     Damaged {
-        /// Where the frame begins.
+        /// The frame's offset in the file.
         offset: u64,
-        /// What is wrong with it.
+        /// The rule that the frame breaks.
         what: &'static str,
     },
     /// A frame is missing, repeated or moved.
     #[error("the backup is out of order at offset {offset}: frame {found} in place of {expected}")]
     OutOfOrder {
-        /// Where the frame begins.
+        /// The frame's offset in the file.
         offset: u64,
         /// The number that belongs there.
         expected: u64,
@@ -75,7 +75,7 @@ pub enum Error {
     /// The cluster to write has keys.
     #[error("the cluster is not empty: it has the {space} key \"{}\"", key.escape_ascii())]
     NotEmpty {
-        /// Where the key is.
+        /// The key's space.
         space: DataSpace,
         /// The first key.
         key: Vec<u8>,
@@ -87,16 +87,16 @@ pub enum Error {
         key.escape_ascii()
     )]
     Mismatch {
-        /// Where the key is.
+        /// The key's space.
         space: DataSpace,
         /// The first key that differs.
         key: Vec<u8>,
-        /// How it differs.
+        /// The kind of difference.
         what: &'static str,
     },
 }
 
-/// Makes an error of the system one of this crate.
+/// Wraps an I/O error with the operation that failed.
 pub(crate) fn during(what: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
     move |source| Error::Io { what: what.into(), source }
 }

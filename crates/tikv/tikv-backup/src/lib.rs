@@ -7,15 +7,16 @@
 //! pairs ----------> records --file--> backup      RegionBackupWriter
 //! ```
 //!
-//! Records stream, so memory does not grow with the data. The crate knows nothing of stores' files,
-//! replicas or members, which is why a backup restores into a cluster of any size. `read` uses only
-//! calls that TiKV serves too; `write` needs Quorate, which takes all API versions at once.
+//! Records are streamed, so memory does not grow with the data. The crate knows nothing of stores'
+//! files, replicas or members, which is why a backup restores into a cluster of any size. `read`
+//! uses only calls that TiKV serves too; `write` needs Quorate, which accepts all API versions at
+//! once.
 //!
 //! Transactional keys are read at one timestamp, without their history. Raw keys have no versions:
 //! each has a value that it had at some moment of the backup.
 //!
-//! The futures are not `Send`, and read and write files on the calling thread: run them on a runtime
-//! of their own. The file is described in `docs/formats/region-backup.md`.
+//! The futures are not `Send`, and read and write files on the calling thread: run them on a
+//! runtime of their own. The file is described in `docs/formats/region-backup.md`.
 
 mod client;
 mod error;
@@ -56,14 +57,14 @@ pub use crate::{
     write::RestoreOutcome,
 };
 
-/// Writes a backup of all regions of a Quorate cluster to `out`. `progress` is told the bytes of
-/// keys and values of each batch.
+/// Writes a backup of all regions of a Quorate cluster to `out`. `progress` is called with the
+/// bytes of keys and values of each batch.
 ///
 /// A caller that drops the future should call [`ClusterClient::release_safe_point`].
 ///
 /// # Errors
-/// The cluster is no Quorate, has an unfinished restore, or does not answer; those of `out`. What
-/// was written by then is refused as incomplete.
+/// The cluster is not Quorate, has an unfinished restore, or does not answer; or writing to `out`
+/// fails. A restore refuses the partial output as incomplete.
 pub async fn save(
     cluster: &ClusterClient,
     out: &mut dyn Write,
@@ -75,7 +76,7 @@ pub async fn save(
 /// As [`save`], for a cluster with an [`UnfinishedRestore`], before its keys are deleted.
 ///
 /// # Errors
-/// The cluster does not answer; those of `out`.
+/// The cluster does not answer, or writing to `out` fails.
 pub async fn save_unfinished(
     cluster: &ClusterClient,
     out: &mut dyn Write,
@@ -141,8 +142,8 @@ pub async fn import(
     if source.cluster_id() == target.cluster_id() {
         let id = source.cluster_id();
         return Err(Error::Refused(format!(
-            "source and destination are the same cluster, or both have the id {id}: found the new \
-             one with an --initial-cluster-token of its own"
+            "source and destination are the same cluster, or both have the id {id}: create the new \
+             one with a different --initial-cluster-token"
         )));
     }
     let imported = Box::pin(async {
@@ -158,7 +159,7 @@ pub async fn import(
     imported
 }
 
-/// An open backup that was read to its end and found whole.
+/// An open backup that was read to its end and found intact.
 pub struct CheckedBackup {
     file: Box<dyn AgeInput>,
     info: BackupFileInfo,
@@ -171,15 +172,16 @@ impl fmt::Debug for CheckedBackup {
 }
 
 impl CheckedBackup {
-    /// Reads and checks all of a file. `progress` is told the bytes of the file as they are read.
+    /// Reads and checks a whole file. `progress` is called with the bytes of the file as they are
+    /// read.
     ///
     /// # Errors
-    /// The file is no backup, is of a later version, or is damaged, incomplete or out of order.
+    /// The file is not a backup, is of a later version, or is damaged, incomplete or out of order.
     pub fn open(path: &Path, progress: &dyn Fn(u64)) -> Result<Self> {
         Self::of(Box::new(File::open(path).map_err(during("open the file"))?), progress)
     }
 
-    /// The same for a file that [`save_encrypted`] has just written.
+    /// As [`open`](Self::open), for a file that [`save_encrypted`] has just written.
     ///
     /// # Errors
     /// Those of [`open`](Self::open), and of decrypting.
@@ -188,7 +190,7 @@ impl CheckedBackup {
         Self::of(Box::new(AgeFile::read_back(Box::new(file), key)?), progress)
     }
 
-    /// The same for an open file, such as an [`AgeFile`].
+    /// As [`open`](Self::open), for an open file such as an [`AgeFile`].
     ///
     /// # Errors
     /// Those of [`open`](Self::open).
@@ -197,7 +199,7 @@ impl CheckedBackup {
         Ok(Self { file, info })
     }
 
-    /// What it holds.
+    /// The backup's contents, size and checksum.
     pub fn info(&self) -> &BackupFileInfo {
         &self.info
     }
@@ -205,14 +207,14 @@ impl CheckedBackup {
     /// The file from its start, decrypted.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The file cannot be rewound.
     pub fn into_plaintext(mut self) -> Result<Box<dyn AgeInput>> {
         self.file.rewind().map_err(during("read the file again"))?;
         Ok(self.file)
     }
 
     /// Writes the backup into an empty Quorate cluster, and reads every range back. `progress` is
-    /// told the bytes of keys and values of each batch.
+    /// called with the bytes of keys and values of each batch.
     ///
     /// Until it succeeds the cluster has an [`UnfinishedRestore`], and the same backup can be
     /// restored into it again. With `starts_over`, all keys of such a cluster are deleted first.

@@ -1,4 +1,4 @@
-//! Writes a backup from single pairs, for a source that is no running cluster.
+//! Writes a backup from single pairs, for a source that is not a running cluster.
 
 use std::{fmt, io::Write, time::SystemTime};
 
@@ -15,7 +15,7 @@ use crate::{
     record::{BATCH_BYTES_MAX, Pair, RECORD_ITEMS_MAX, Record},
 };
 
-/// So many boundaries are split at in one call of a restore.
+/// The boundaries at which a restore splits in one call.
 const BOUNDARIES_PER_RECORD: usize = 128;
 
 /// A backup that is being written.
@@ -26,8 +26,8 @@ pub struct RegionBackupWriter<'w> {
     pairs: Vec<Pair>,
     bytes: u64,
     has_marker: bool,
-    /// How far the timestamp is ahead of this machine's clock. A file's expiries count by
-    /// timestamps, which stay ahead after a clock's jump, and a store's do not.
+    /// The lead of the timestamp over this machine's clock. Expiries in a file count by timestamps,
+    /// which stay ahead after a clock jump; a store's expiries do not.
     lead_ms: u64,
 }
 

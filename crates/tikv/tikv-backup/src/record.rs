@@ -1,4 +1,4 @@
-//! What flows from a cluster or a file to a file or a cluster, and the order in which it does.
+//! The records that flow between clusters and files, and their order.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -16,7 +16,7 @@ pub(crate) const KEYSPACE_ID_MAX: u32 = 4096;
 /// The size of a keyspace's record.
 const KEYSPACE_RECORD_BYTES_MAX: usize = 4 << 10;
 
-/// One of the sets of keys that a cluster keeps apart, with its number in a file.
+/// One of a cluster's separate key spaces, with its number in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DataSpace {
     /// Transactional keys: those of API V1, and with their prefixes those of API V2.
@@ -83,7 +83,7 @@ impl Pair {
 /// Boundaries come first, then each space's pairs, then keyspaces; each kind ascending.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Record {
-    /// Where regions start, memcomparable.
+    /// The memcomparable start keys of regions.
     Boundaries(Vec<Bytes>),
     Pairs(DataSpace, Vec<Pair>),
     Keyspace(KeyspaceMeta),
@@ -114,7 +114,7 @@ impl Record {
     }
 }
 
-/// How much one space holds.
+/// The size of one space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceTotals {
     /// The number of keys.
@@ -123,14 +123,14 @@ pub struct SpaceTotals {
     pub bytes: u64,
 }
 
-/// What a backup holds.
+/// A summary of a backup's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupContents {
     /// The timestamp at which transactional keys were read.
     pub timestamp: u64,
     /// The cluster that was read.
     pub cluster_id: u64,
-    /// How many regions it had.
+    /// The number of its regions.
     pub regions: u64,
     /// The spaces that have keys.
     pub spaces: BTreeMap<DataSpace, SpaceTotals>,
@@ -177,7 +177,7 @@ impl Tally {
         Self { contents: BackupContents::new(timestamp, cluster_id), last: Position::Start }
     }
 
-    /// The error is the rule that `record` breaks.
+    /// Counts `record`. The error is the rule that it breaks.
     pub(crate) fn add(&mut self, record: &Record) -> Result<(), &'static str> {
         match record {
             Record::Boundaries(boundaries) => {

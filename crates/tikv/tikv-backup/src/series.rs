@@ -6,8 +6,8 @@
 //! | `SERIES-SECONDS.regions.age` | the same, encrypted |
 //! | `.SERIES.regions.part` | one that is being written or checked |
 //!
-//! An old backup goes only when a new one is durable, and only one of the same series. A name's time
-//! is above all earlier ones, so names sort in the order of taking whatever the clock does.
+//! An old backup is removed only when a new one of the same series is durable. A name's time is
+//! above all earlier ones, so names sort in the order of creation even if the clock goes back.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -28,18 +28,18 @@ use crate::{
 /// One series of backups of regions.
 #[derive(Debug)]
 pub struct RegionBackupSeries {
-    /// Made if it is missing. Several series may share it.
+    /// The directory, which is created if it is missing. Several series may share it.
     pub dir: PathBuf,
     /// The number of the member's data directory.
     pub series: u64,
-    /// How many are kept.
+    /// The number of backups to keep.
     pub keep: NonZeroUsize,
     /// The public keys that backups are encrypted to. `None`: they are plain.
     pub recipients: Option<Arc<BackupRecipients>>,
 }
 
 impl RegionBackupSeries {
-    /// When the newest was begun, in seconds since 1970.
+    /// The start time of the newest backup, in seconds since 1970.
     ///
     /// # Errors
     /// The directory can't be made or listed.
@@ -47,7 +47,7 @@ impl RegionBackupSeries {
         Ok(self.list()?.last().map(|(seconds, _)| *seconds))
     }
 
-    /// Takes a backup, checks it, and removes those that are too many.
+    /// Takes a backup, checks it, and removes the oldest ones beyond `keep`.
     ///
     /// # Errors
     /// Those of [`save`](crate::save), and of the disk. Earlier backups are kept then.
@@ -65,7 +65,7 @@ impl RegionBackupSeries {
         let draft = dir.join(format!(".{series:016x}.regions.part"));
         let info =
             write_checked(cluster, recipients.as_deref(), &draft).await.inspect_err(|_| {
-                // The disk may be full. What stays, the next one removes.
+                // The disk may be full. If this fails, the next backup removes the draft.
                 let _ = fs::remove_file(&draft);
             })?;
         let named = fs::rename(&draft, &path).and_then(|()| File::open(dir)?.sync_all());
@@ -101,7 +101,7 @@ async fn write_checked(
     draft: &Path,
 ) -> Result<BackupFileInfo> {
     let failed = || during(format!("write {}", draft.display()));
-    // If one is left that cannot be removed, making the new one fails.
+    // If a leftover draft cannot be removed, creating the new one fails.
     let _ = fs::remove_file(draft);
     let file = File::options().write(true).create_new(true).mode(0o600).open(draft);
     let file = file.map_err(failed())?;

@@ -1,6 +1,6 @@
 //! The raw key that a cluster has from before a restore's first write until after its last check.
 //!
-//! It is an ordinary key that sorts early, so that a first look at the cluster shows it.
+//! It is an ordinary key that sorts early, so that a scan of the cluster shows it first.
 
 use std::{fmt, ops::Range};
 
@@ -20,7 +20,7 @@ pub(crate) fn is_marker(space: DataSpace, key: &[u8]) -> bool {
     space == SPACE && key == KEY
 }
 
-/// A restore or an import that has begun to write to a cluster, and has not ended well.
+/// A restore or an import that has begun to write to a cluster, and has not completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnfinishedRestore(Bytes);
 
@@ -53,7 +53,7 @@ impl ClusterClient {
         Ok((!answer.not_found).then_some(UnfinishedRestore(answer.value)))
     }
 
-    /// Puts `own` in place of `previous`, unless another run has come between.
+    /// Replaces `previous` with `own`, unless another run has replaced it first.
     pub(crate) async fn mark(
         &self,
         previous: Option<&UnfinishedRestore>,

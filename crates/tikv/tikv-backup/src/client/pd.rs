@@ -11,9 +11,9 @@ use quorate_tikv_proto::{
 use super::{ClusterClient, POLICY};
 use crate::{Error, error::Result};
 
-/// How long PD keeps a hold on the safe point that is not renewed.
+/// The time for which PD keeps a hold on the safe point that is not renewed.
 const HOLD_SECONDS: i64 = 600;
-/// How long the end of a hold may take. Otherwise it expires.
+/// The time that releasing a hold may take. Otherwise it expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const KEYSPACES_PER_CALL: u32 = 256;
 /// Every store of Quorate has this label.
@@ -27,7 +27,7 @@ pub(crate) struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// `timestamp` was just given out.
+    /// Starts the clock at a `timestamp` that PD has just given out.
     pub(crate) fn at(timestamp: u64) -> Self {
         Self { unix_ms: physical_ms(timestamp), read_at: Instant::now() }
     }
@@ -60,7 +60,7 @@ impl ClusterClient {
         }
     }
 
-    /// Returns the lowest point of all services.
+    /// Sets this backup's service safe point. Returns the lowest safe point of all services.
     async fn claim_safe_point(&self, safe_point: u64, ttl: i64) -> Result<u64> {
         let service_id = format!("quorate-backup-{safe_point}").into();
         let header = self.pd().header();
@@ -86,7 +86,7 @@ impl ClusterClient {
         }
     }
 
-    /// The next keyspaces from `start_id` on; none at the end. `None`: this PD cannot list them.
+    /// The next keyspaces from `start_id` on; empty at the end. `None` if this PD cannot list them.
     pub(crate) async fn keyspaces(&self, start_id: u32) -> Result<Option<Vec<KeyspaceMeta>>> {
         let request = GetAllKeyspacesRequest {
             header: self.pd().header(),
@@ -103,13 +103,13 @@ impl ClusterClient {
         }
     }
 
-    /// One try of making a keyspace with the next id.
+    /// Makes one attempt to create a keyspace with the next id.
     pub(crate) async fn create_keyspace(&self, keyspace: &KeyspaceMeta) -> Result<(), ClientError> {
         let json = serde_json::json!({ "name": keyspace.name, "config": keyspace.config });
         self.pd().post("/pd/api/v2/keyspaces", json.to_string()).await
     }
 
-    /// One try of making all later timestamps greater than `floor`.
+    /// Makes one attempt to raise all later timestamps above `floor`.
     pub(crate) async fn raise_timestamps(&self, floor: u64) -> Result<(), ClientError> {
         let json = serde_json::json!({ "tso": floor.to_string(), "force-use-larger": true });
         self.pd().post("/pd/api/v1/admin/reset-ts", json.to_string()).await

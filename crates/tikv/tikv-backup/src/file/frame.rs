@@ -1,7 +1,7 @@
 //! Frames: their numbers, compression and checksums.
 //!
-//! A frame's header has a checksum of its own, so that a frame in the wrong place can be told from
-//! a damaged one, and a damaged length from a file that is cut short.
+//! A frame's header has a checksum of its own, which distinguishes a misplaced frame from a damaged
+//! one, and a damaged length from a truncated file.
 
 use std::io::{Read, Write};
 
@@ -13,7 +13,7 @@ use crate::{
     error::{Result, during},
 };
 
-/// What a backup of regions begins with.
+/// The first bytes of a backup of regions.
 const MAGIC: &[u8; 8] = b"QREGIONS";
 const VERSION: u32 = 1;
 /// Number, kind, the body's size, its compressed size, and the CRC-32C of those.
@@ -22,7 +22,7 @@ pub(super) const DIGEST_BYTES: usize = 32;
 /// The size of a frame's body, compressed or not: twice the largest write.
 pub(super) const BACKUP_FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// Where a file has come to.
+/// The position in a file, and the hash of all bytes before it.
 #[derive(Default)]
 pub(super) struct Chain {
     pub(super) offset: u64,

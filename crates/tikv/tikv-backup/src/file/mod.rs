@@ -1,7 +1,7 @@
 //! The backup's file: a version, then numbered frames that each end with the SHA-256 of all before.
 //!
-//! `frame` has the checksums, and this file what frames hold. No record is given out before its
-//! frame is checked. `docs/formats/region-backup.md` lists every byte.
+//! `frame` has the checksums, and this file the contents of frames. No record is returned before
+//! its frame is checked. `docs/formats/region-backup.md` lists every byte.
 
 pub(crate) mod frame;
 #[cfg(test)]
@@ -28,10 +28,10 @@ const END: u8 = 5;
 
 const SHORT: &str = "a frame ends in the middle of a field";
 
-/// A whole backup's file.
+/// The description of a complete backup file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupFileInfo {
-    /// What it holds.
+    /// Its contents.
     pub contents: BackupContents,
     /// Its size.
     pub size_bytes: u64,
@@ -89,12 +89,12 @@ impl<'r> FileReader<'r> {
         let offset = frames.chain.offset;
         let (kind, mut body) = frames.next()?;
         if (kind, body.len()) != (HEAD, 16) {
-            return Err(Error::Damaged { offset, what: "the first frame is no head" });
+            return Err(Error::Damaged { offset, what: "the first frame is not the head frame" });
         }
         Ok(Self { frames, tally: Tally::new(body.get_u64_le(), body.get_u64_le()) })
     }
 
-    /// `None`: the file has ended as it should.
+    /// The next record; `None` at the file's proper end.
     pub(crate) fn next(&mut self) -> Result<Option<Record>> {
         let offset = self.frames.chain.offset;
         let damaged = |what| Error::Damaged { offset, what };

@@ -1,4 +1,4 @@
-//! What a reader does about locks: Percolator's lock resolution, with TiKV's async commit.
+//! Resolves the locks that block a reader: Percolator's lock resolution, with TiKV's async commit.
 //!
 //! The primary key decides a transaction's fate. A transaction that is alive is never rolled back:
 //! it is pushed to commit above the reader's timestamp if it allows that, and else waited for.
@@ -21,14 +21,14 @@ enum Fate {
 
 pub(super) struct Resolver<'c> {
     pub(super) router: &'c Router,
-    /// The reader's.
+    /// The reader's timestamp.
     pub(super) timestamp: u64,
     /// The transactions whose locks the reader may pass.
     pub(super) commit_later: Vec<u64>,
 }
 
 impl Resolver<'_> {
-    /// Does what can be done about these locks now.
+    /// Resolves those of the locks that can be resolved now.
     pub(super) async fn resolve(&mut self, locks: Vec<LockInfo>) -> Result<()> {
         let mut transactions = BTreeMap::<u64, (LockInfo, Vec<Bytes>)>::new();
         for lock in locks {
@@ -88,8 +88,8 @@ impl Resolver<'_> {
         Ok(self.router.send(key, routed).await?.0)
     }
 
-    /// An async commit is complete exactly if all its keys were prewritten. `None`: a prewrite fell
-    /// back to two phases, so the primary decides.
+    /// Decides an async commit, which is complete exactly if all its keys were prewritten. Returns
+    /// `None` if a prewrite fell back to two phases, so that the primary decides.
     async fn check_secondaries(&self, primary: &LockInfo) -> Result<Option<u64>> {
         let mut keys = primary.secondaries.clone();
         keys.sort_unstable();

@@ -25,13 +25,13 @@ use crate::{
     record::{Pair, Record},
 };
 
-/// How often the hold on the safe point is renewed.
+/// The interval at which the hold on the safe point is renewed.
 const HOLD_INTERVAL: Duration = Duration::from_mins(1);
 /// Few enough for one call that splits and scatters.
 const REGIONS_PER_CALL: i32 = 128;
-/// A scan returns no TTLs, so each key takes a call. So many run at a time.
+/// The number of concurrent TTL lookups. A scan returns no TTLs, so each key takes a call.
 const TTL_CALLS_AT_ONCE: usize = 64;
-/// The memcomparable form of a key of up to so many bytes sorts right behind that key.
+/// The memcomparable form of a key of up to this many bytes sorts right after that key.
 const PLAIN_BOUNDARY_BYTES: usize = 7;
 
 /// TiKV's settings `storage.api-version` and `storage.enable-ttl`.
@@ -45,7 +45,7 @@ pub enum TikvApiVersion {
     V2,
 }
 
-/// What an import reads. TiKV's API cannot tell what a cluster holds.
+/// The data that an import reads. TiKV's API does not report which kinds a cluster holds.
 #[derive(Clone, Copy, Debug)]
 pub struct ImportSelection {
     /// The source's API version.
@@ -57,10 +57,10 @@ pub struct ImportSelection {
 }
 
 enum Stage<'c> {
-    /// With the key that comes next, and the last boundary.
+    /// Holds the next key, and the last boundary.
     Boundaries(Bytes, Bytes),
     Pairs(Scanner<'c>),
-    /// With the id that comes next.
+    /// Holds the next id.
     Keyspaces(u32),
     Done,
 }
@@ -72,7 +72,7 @@ pub(crate) struct ClusterReader<'c> {
     is_quorate: bool,
     has_ttls: bool,
     has_keyspaces: bool,
-    /// Those that are not begun.
+    /// The scopes that are still to be read.
     scopes: VecDeque<Scope>,
     /// When the hold on the safe point was last renewed, while there is one.
     held_at: Option<Instant>,
@@ -84,13 +84,15 @@ impl<'c> ClusterReader<'c> {
     /// Reads all that a Quorate cluster holds.
     pub(crate) async fn everything(client: &'c ClusterClient) -> Result<Self> {
         if !client.is_quorate().await? {
-            return Err(Error::Refused("this is TiKV: `quorate import` copies from it".into()));
+            return Err(Error::Refused(
+                "the cluster is TiKV, not Quorate: copy its data with `quorate import`".into(),
+            ));
         }
         let scopes = DataSpace::ALL.map(Scope::from).into();
         Self::begin(client, scopes, TikvApiVersion::V2, true).await
     }
 
-    /// The same, also if it has an unfinished restore, whose mark is among the pairs.
+    /// As [`Self::everything`], but accepts an unfinished restore, whose mark is among the pairs.
     pub(crate) async fn leftovers(client: &'c ClusterClient) -> Result<Self> {
         Self::begin(client, DataSpace::ALL.map(Scope::from).into(), TikvApiVersion::V2, false).await
     }
@@ -120,7 +122,8 @@ impl<'c> ClusterReader<'c> {
         version: TikvApiVersion,
         is_quorate: bool,
     ) -> Result<Self> {
-        // Before the timestamp, at which a restore that ends in between would have only a part.
+        // Checked before the timestamp is taken: a restore that ends in between would be partial at
+        // it.
         refuse_unfinished(client, is_quorate).await?;
         let timestamp = client.pd().timestamp().await?;
         let mut reader = Self {
@@ -150,7 +153,7 @@ impl<'c> ClusterReader<'c> {
         if self.has_keyspaces { keyspace_names(self.client).await } else { Ok(BTreeMap::new()) }
     }
 
-    /// `None`: all is read.
+    /// The next record; `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Record>> {
         loop {
             if self.held_at.is_some_and(|at| at.elapsed() >= HOLD_INTERVAL) {
@@ -217,7 +220,7 @@ impl<'c> ClusterReader<'c> {
         Ok(Stage::Pairs(scanner))
     }
 
-    /// `None`: the key was deleted, or has expired, since the scan.
+    /// Looks up a pair's expiry. `None` if the key was deleted, or has expired, since the scan.
     async fn with_expiry(&self, scope: Scope, pair: &Pair) -> Result<Option<Pair>> {
         let request = |context, _: &_| pb::RawGetKeyTtlRequest {
             context,
@@ -275,7 +278,8 @@ pub(crate) async fn keyspace_names(client: &ClusterClient) -> Result<BTreeMap<u3
     Ok(names)
 }
 
-/// A boundary that Quorate takes. TiKV bounds the regions of API V1's raw keys by plain keys.
+/// A boundary near `bound` that Quorate accepts. TiKV bounds the regions of API V1's raw keys by
+/// plain keys.
 pub(crate) fn boundary_near(bound: &[u8]) -> Bytes {
     let (mut key, length) = match memcomparable::decode(bound) {
         Some(key) => (key, KEY_BYTES_MAX),

@@ -25,13 +25,13 @@ const PAGE_BYTES: usize = 2 << 20;
 pub(crate) struct Scanner<'c> {
     router: &'c Router,
     pub(super) scope: Scope,
-    /// At which transactional keys are read.
+    /// The timestamp at which transactional keys are read.
     timestamp: u64,
-    /// `None`: all is read.
+    /// The next key; `None` at the end.
     start: Option<Bytes>,
     /// Empty for no bound.
     end: Bytes,
-    /// How many keys the next page asks for.
+    /// The number of keys that the next page asks for.
     pub(crate) limit: usize,
 }
 
@@ -51,7 +51,7 @@ impl<'c> Scanner<'c> {
         let is_inside = |key: &Bytes| self.end.is_empty() || *key < self.end;
         let Some(start) = self.start.clone().filter(is_inside) else { return Ok(None) };
         let (found, region_end) = match Box::pin(self.request(&start)).await {
-            // Servers and libraries word "too large" in many ways. Any other refusal comes again.
+            // Servers report "too large" in many ways. Any other refusal recurs with one key.
             Err(Error::Request(ClientError::Refused(_))) if self.limit > 1 => {
                 self.limit = 1;
                 Box::pin(self.request(&start)).await?
@@ -100,8 +100,8 @@ impl<'c> Scanner<'c> {
         }
     }
 
-    /// Repeats the scan until no lock is in its way. Only transactions that began before the
-    /// timestamp can be, so new ones do not starve it.
+    /// Repeats the scan until no lock blocks it. Only transactions that began before the timestamp
+    /// can block it, so new ones do not starve it.
     async fn snapshot_page(&self, start: &Bytes, limit: u32) -> Result<(Vec<KvPair>, Bytes)> {
         let Self { router, timestamp, ref end, .. } = *self;
         let mut resolver = Resolver { router, timestamp, commit_later: Vec::new() };
@@ -132,10 +132,10 @@ impl<'c> Scanner<'c> {
     }
 }
 
-/// The first lock in a page's way, by its key and its transaction, and the wait for it.
+/// The first lock that blocks a page, by its key and its transaction, and the wait for it.
 ///
-/// Each lock gets the whole patience. A scan shows only a page of locks at a time, so rolling back
-/// a large transaction takes many tries, none of which has failed.
+/// Each lock gets the whole retry time. A scan shows only a page of locks at a time, so rolling
+/// back a large transaction takes many attempts, none of which is a failure.
 #[derive(Default)]
 struct LockWait(Option<((Bytes, u64), Backoff)>);
 
@@ -149,7 +149,7 @@ impl LockWait {
     }
 }
 
-/// The limit after a page of so many keys and bytes.
+/// The limit of the next page, after a page with `keys` keys and `bytes` bytes.
 fn next_limit(limit: usize, keys: usize, bytes: usize) -> usize {
     let fitting = (keys * PAGE_BYTES).checked_div(bytes).unwrap_or(limit);
     let grown = if keys < limit { limit } else { 2 * limit };

@@ -1,4 +1,4 @@
-//! Makes the source's keyspaces, with their ids, since the ids are in the keys.
+//! Creates the source's keyspaces with the same ids, because the ids are part of the keys.
 //!
 //! Quorate gives ids in order. PD may skip some; each of those becomes a tombstone.
 
@@ -14,7 +14,8 @@ pub(super) fn check(
     wanted: &BTreeMap<u32, String>,
 ) -> Result<()> {
     if let Some((id, name)) = wanted.last_key_value().filter(|(id, _)| **id > KEYSPACE_ID_MAX) {
-        let why = format!("keyspace {name:?} has id {id}, and Quorate's end at {KEYSPACE_ID_MAX}");
+        let why =
+            format!("keyspace {name:?} has id {id}, above Quorate's limit of {KEYSPACE_ID_MAX}");
         return Err(Error::Refused(why));
     }
     let is_wanted = |id: &u32, name: &String| match wanted.get(id) {
@@ -25,7 +26,7 @@ pub(super) fn check(
     other.map_or(Ok(()), |(id, name)| Err(conflict(*id, name)))
 }
 
-/// `keyspaces` ascend. The default one, 0, is in every cluster.
+/// Creates `keyspaces`, which ascend. The default one, 0, is in every cluster.
 pub(super) async fn create_all(client: &ClusterClient, keyspaces: Vec<KeyspaceMeta>) -> Result<()> {
     let mut next_id = 1;
     for keyspace in keyspaces.iter().filter(|keyspace| keyspace.id != 0) {
@@ -59,7 +60,8 @@ async fn create(client: &ClusterClient, wanted: &KeyspaceMeta) -> Result<()> {
     Ok(())
 }
 
-/// The states on the way. They advance one at a time; PD refuses a way back that it does not have.
+/// The state changes that lead from `from` to `to`. States advance one at a time; PD refuses a step
+/// back that it does not allow.
 fn steps(from: KeyspaceState, to: KeyspaceState) -> Vec<i32> {
     let (from, to) = (i32::from(from), i32::from(to));
     if to < from { vec![to] } else { (from + 1..=to).collect() }
@@ -72,7 +74,7 @@ fn placeholder(id: u32) -> KeyspaceMeta {
 
 fn conflict(id: u32, name: &str) -> Error {
     Error::Refused(format!(
-        "the cluster has the keyspace {name:?} with id {id}, and the source has not: use a new cluster"
+        "the cluster has the keyspace {name:?} with id {id}, which the source lacks: use a new cluster"
     ))
 }
 

@@ -27,10 +27,10 @@ use crate::{
     record::{Record, Tally},
 };
 
-/// How many batches are written at a time.
+/// The number of batches that are written concurrently.
 const BATCHES_AT_ONCE: usize = 4;
 
-/// What is to be written.
+/// The description of the data to write.
 pub(crate) struct Plan<'p> {
     /// Names the source in the mark. A run continues only one of the same origin.
     pub(crate) origin: String,
@@ -39,12 +39,12 @@ pub(crate) struct Plan<'p> {
     pub(crate) starts_over: bool,
 }
 
-/// What a restore or an import has written and verified.
+/// The data that a restore or an import has written and verified.
 #[derive(Clone, Debug)]
 pub struct RestoreOutcome {
-    /// What the source held.
+    /// The source's contents.
     pub contents: BackupContents,
-    /// How many of those keys were left out because they had expired.
+    /// The number of those keys that were left out because they had expired.
     pub expired_keys: u64,
 }
 
@@ -122,7 +122,7 @@ async fn prepare<'c>(
     Ok((writer, mark))
 }
 
-/// Timestamps never fall, so after this all that the cluster gives out are above `floor`.
+/// Raises the cluster's timestamps above `floor`, and returns one. They never fall afterwards.
 async fn timestamp_above(client: &ClusterClient, floor: u64) -> Result<u64> {
     let mut backoff = POLICY.backoff();
     loop {
