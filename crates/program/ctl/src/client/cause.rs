@@ -37,6 +37,8 @@ pub(crate) enum Cause {
     AwaitsApprovals,
     /// The process returned no health report, and may be release 8b1d4e8c.
     NoHealthReport,
+    /// TLS failed because the client's or the server's certificate has expired.
+    CertificateExpired,
     /// The server does not have the method.
     Unimplemented,
     /// Anything else.
@@ -71,6 +73,16 @@ impl Cause {
             }
             None if status.code() == Code::Unimplemented => Self::Unimplemented,
             None => Self::Other,
+        }
+    }
+
+    /// Classifies a failed connection. The HTTP/2 library passes on only the text of a TLS error.
+    pub(crate) fn of_transport(error: &str) -> Self {
+        let error = error.to_lowercase();
+        if error.contains("certificate") && error.contains("expired") {
+            Self::CertificateExpired
+        } else {
+            Self::Other
         }
     }
 

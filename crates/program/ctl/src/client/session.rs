@@ -75,7 +75,7 @@ pub(crate) struct CallError {
 impl CallError {
     /// A failure without a response from a server.
     pub(crate) fn unanswered(text: String) -> Self {
-        Self { text, is_transient: true, cause: Cause::Other, status: None }
+        Self { cause: Cause::of_transport(&text), text, is_transient: true, status: None }
     }
 
     /// Whether the user's name and password were rejected.
@@ -99,7 +99,11 @@ impl From<Status> for CallError {
         } else {
             format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
         };
-        Self { text, is_transient, cause: Cause::of(&status), status: Some(status) }
+        let cause = match Cause::of(&status) {
+            Cause::Other if is_broken => Cause::of_transport(&text),
+            cause => cause,
+        };
+        Self { text, is_transient, cause, status: Some(status) }
     }
 }
 

@@ -17,7 +17,10 @@ use serde::Serialize;
 
 use self::survey::Survey;
 use super::advice::{Shown, plain};
-use crate::client::session::Session;
+use crate::client::{
+    cause::Cause,
+    session::{CallError, Session},
+};
 
 /// The time for which a critical finding must persist. Members that have just started connect and
 /// elect a leader sooner.
@@ -89,9 +92,9 @@ impl Diagnosis {
             }
             this.processes.insert(name, process);
         }
-        for (name, why) in unanswered {
+        for (name, CallError { text: why, cause, .. }) in unanswered {
             let what = format!("{name} gave no report: {why}");
-            let finding = if survey::is_certificate_expired(&why) {
+            let finding = if cause == Cause::CertificateExpired {
                 CERTIFICATE_EXPIRED.finding(Severity::Critical, what)
             } else {
                 NOT_EXAMINED.finding(Severity::Warning, what)
@@ -168,7 +171,7 @@ mod tests {
         let down =
             [MEMBER_DOWN.finding(Severity::Critical, "c\x1b is down.").with_remedy("Start it.")];
         let reports = vec![report("a", &down), report("b", &down)];
-        let unanswered = vec![("c".to_owned(), "refused".to_owned())];
+        let unanswered = vec![("c".to_owned(), CallError::unanswered("refused".to_owned()))];
         let diagnosis = Diagnosis::of(Survey { reports, unanswered, ..Survey::default() });
         let expected = "critical: c\u{fffd} is down. [member-down, from a, b]\n  Start it.\n\
                         warning: c gave no report: refused [not-examined]\n";

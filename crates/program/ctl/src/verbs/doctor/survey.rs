@@ -28,7 +28,7 @@ pub(super) struct Survey {
     /// The offsets of those processes' clocks from the local one.
     pub(super) clocks: Vec<(String, ClockOffset)>,
     /// The names of the processes without a report, each with the reason.
-    pub(super) unanswered: Vec<(String, String)>,
+    pub(super) unanswered: Vec<(String, CallError)>,
 }
 
 type Answered = Result<TimedHealth, CallError>;
@@ -58,7 +58,7 @@ impl Survey {
             survey.note(endpoint, Ok(timed));
         }
         if known.is_empty() {
-            survey.unanswered.extend(failed.into_iter().map(|(at, error)| (at, error.text)));
+            survey.unanswered.extend(failed);
         }
         survey.reports.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(survey)
@@ -70,7 +70,7 @@ impl Survey {
                 self.clocks.push((name.clone(), clock));
                 self.reports.push((name, health));
             }
-            Err(error) => self.unanswered.push((name, error.text)),
+            Err(error) => self.unanswered.push((name, error)),
         }
     }
 
@@ -80,11 +80,13 @@ impl Survey {
         failed: Vec<(String, CallError)>,
     ) -> Result<(), CliError> {
         if let Some(why) = session.expired_certificate() {
-            self.unanswered.extend(failed.into_iter().map(|(at, _)| (at, why.clone())));
+            let error =
+                CallError { cause: Cause::CertificateExpired, ..CallError::unanswered(why) };
+            self.unanswered.extend(failed.into_iter().map(|(at, _)| (at, error.clone())));
             return Ok(());
         }
-        if failed.iter().any(|(_, error)| is_certificate_expired(&error.text)) {
-            self.unanswered.extend(failed.into_iter().map(|(at, error)| (at, error.text)));
+        if failed.iter().any(|(_, error)| error.cause == Cause::CertificateExpired) {
+            self.unanswered.extend(failed);
             return Ok(());
         }
         if failed.iter().any(|(_, it)| it.cause == Cause::NoHealthReport || !it.is_transient) {
@@ -167,12 +169,6 @@ impl Survey {
             self.note(name, answer);
         }
     }
-}
-
-/// Whether TLS failed because one side's certificate has expired.
-pub(super) fn is_certificate_expired(error: &str) -> bool {
-    let error = error.to_lowercase();
-    error.contains("certificate") && error.contains("expired")
 }
 
 async fn ask_endpoint(session: &Session, endpoint: &str) -> Answered {
