@@ -1,4 +1,4 @@
-//! `quorate bench`: the loads of `quorate-bench`, on endpoints that are reached as `ctl` reaches them.
+//! `quorate bench`: runs the loads of `quorate-bench`, with the connection flags of `ctl`.
 
 use std::{ffi::OsString, fs, path::PathBuf};
 
@@ -32,7 +32,7 @@ struct BenchLine {
     global: Global,
 }
 
-/// Its flags, for completion and the manual.
+/// The command's grammar, for completions and the manual.
 pub fn grammar() -> clap::Command {
     syntax::grammar::<BenchLine>()
 }
@@ -40,13 +40,13 @@ pub fn grammar() -> clap::Command {
 /// Runs the loads and prints the table, or with `-w json` one object for each load.
 ///
 /// # Errors
-/// Wrong arguments; a cluster refuses a request, or answers it wrongly.
+/// The arguments are invalid, or a cluster rejects a request or returns a wrong result.
 pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let BenchLine { mut bench, plot, mut global } = match syntax::parse(grammar(), arguments) {
         Ok(line) => line,
         Err(error) => return not_run(Program::Quorate, &error),
     };
-    // An `https://` among them turns TLS on.
+    // An `https://` endpoint of any subject turns TLS on.
     global.endpoints.extend(bench.subjects.iter().flat_map(Subject::endpoints).cloned());
     let session = Session::new(Program::Quorate, global, "Password: ")?;
     if bench.subjects.is_empty() {
@@ -63,7 +63,7 @@ async fn measure(
     session: &Session,
     plot: Option<PathBuf>,
 ) -> Result<(), CliError> {
-    // Before the first load too: a path that can't be written is better found at once.
+    // Also called before the first load, so that an unwritable path fails early.
     let draw = |comparisons: &[_]| {
         let Some(path) = &plot else { return Ok(()) };
         fs::write(path, bench.plot(comparisons))

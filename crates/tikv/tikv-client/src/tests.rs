@@ -136,7 +136,9 @@ async fn permanent_failures_are_not_retried() {
     let disk_full = Some(errorpb::DiskFull::default());
     let full = Step::RegionError(Box::new(errorpb::Error { disk_full, ..Default::default() }));
     let router = router(RECONNECTING, [full, Step::Status(7)]).await;
-    let full = Error::Refused("region 5 at store 1: its disk is full".into());
+    let full = Error::Refused(
+        "region 5 at store 1: its disk is full: delete data, or give it more space".into(),
+    );
     assert_eq!(get(&router).await, Err(full));
     assert!(matches!(get(&router).await, Err(Error::Refused(_))));
     let unknown = router.pd().call::<()>("/pdpb.PD/Unknown", &()).await;

@@ -1,23 +1,23 @@
-//! Why an endpoint gives no connection, in an operator's words.
+//! Connection failures, described for operators.
 
 use std::{error::Error, io};
 
 /// The first byte of a TLS alert (RFC 8446, section 5.1).
 const TLS_ALERT: u8 = 21;
 
-/// How a connection failed.
+/// The way in which a connection failed.
 #[derive(Debug)]
 pub(crate) enum DialError {
-    /// Nobody took it, or TLS failed.
+    /// The connection was not accepted, or the TLS handshake failed.
     Failed(String),
-    /// Somebody took it, and hung up without a word.
+    /// The peer accepted the connection and closed it without sending anything.
     Closed,
-    /// The answer began with this byte, as no frame of settings does.
+    /// The peer's first byte, which cannot start a `SETTINGS` frame.
     Foreign(u8),
 }
 
 impl DialError {
-    /// What the gRPC library says.
+    /// Classifies an error of the gRPC library.
     pub(crate) fn of(error: &(dyn Error + 'static)) -> Self {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         let mut kinds = causes(error).filter_map(|it| it.downcast_ref().map(io::Error::kind));
@@ -44,7 +44,7 @@ impl DialError {
     }
 }
 
-/// The libraries wrap it in words such as "transport error".
+/// The innermost cause. The libraries wrap it in texts such as "transport error".
 pub(crate) fn root_cause(error: &(dyn Error + 'static)) -> String {
     causes(error).last().unwrap_or(error).to_string()
 }
