@@ -32,7 +32,7 @@ fn a_mistake_is_answered_with_what_was_meant() {
         ("snapshot status /", "quorate export --data-dir /"),
         ("import 127.0.0.1:2379", "http://HOST:2379"),
         ("log summary /nowhere", "give the --data-dir"),
-        ("server --election-timeout 1s", "Milliseconds"),
+        ("server --election-timeout 1s", "in milliseconds"),
         ("server --initial-cluster a=http://a:1,b=http://b:1", "--initial-cluster's: a,b"),
     ] {
         let (exit, _, stderr) = called(quorate().args(line.split(' ')));

@@ -67,6 +67,14 @@ fn every_flag_is_listed_once_under_its_heading() {
     assert_eq!(listed.len(), table::flags().count());
 }
 
+/// The completion script for zsh does not escape them, and a colon ends the field.
+#[test]
+fn value_names_have_no_colon() {
+    for flag in table::flags() {
+        assert!(!flag.value_name.contains(':'), "{}", flag.name);
+    }
+}
+
 #[test]
 fn book_reference_is_current() {
     if env::var_os("UPDATE_GOLDENFILES").is_some() {

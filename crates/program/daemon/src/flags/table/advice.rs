@@ -19,11 +19,11 @@ pub(super) const FLAGS: &[Flag] = &[
     .own(),
     text(
         "recovery-auto",
-        "[SYMPTOM:]ACTION,...",
+        "ACTIONS",
         "'slow-disk:move-leader'",
         recovery_auto,
         "Recovery actions that run without approval: move-leader, throttle, demote, rebuild, \
-         replace; or all, or none.",
+         replace; or all, or none. SYMPTOM:ACTION allows one for that symptom only.",
     )
     .own(),
     text(

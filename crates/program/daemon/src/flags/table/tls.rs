@@ -216,7 +216,7 @@ pub(super) const SHARED_FLAGS: &[Flag] = &[
     .own(),
     text(
         "require-post-quantum",
-        "PORTS[:PART]",
+        "PORTS",
         "'off'",
         |draft, value| {
             [draft.client_tls.post_quantum, draft.peer_tls.post_quantum] =

@@ -17,14 +17,14 @@ pub(super) const FLAGS: &[Flag] = &[
     switch("experimental-enable-distributed-tracing", "'false'", enable, OLD_NAME),
     text(
         "distributed-tracing-address",
-        "HOST:PORT",
+        "ADDRESS",
         "'localhost:4317'",
         address,
-        "The collector's address, for OTLP over gRPC without TLS.",
+        "The collector's host:port, for OTLP over gRPC without TLS.",
     ),
     text(
         "experimental-distributed-tracing-address",
-        "HOST:PORT",
+        "ADDRESS",
         "'localhost:4317'",
         address,
         OLD_NAME,
