@@ -1,6 +1,6 @@
 //! Connections to etcd's API, and the time limit of all requests.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use prost::Message;
@@ -16,10 +16,13 @@ use crate::allowance::Allowance;
 /// The time that a cluster has to answer, beyond the time that is measured.
 pub(crate) const ANSWER_WAIT_MAX: Duration = Duration::from_mins(2);
 
+/// The future of [`Dial::dial_as_user`].
+pub type UserDialFuture<'a> = Pin<Box<dyn Future<Output = Result<grpc::Channel>> + Send + 'a>>;
+
 /// Connects to running clusters. TiKV's API has no users, and is reached through the [`Dialer`].
-pub trait Dial: Dialer + Clone {
+pub trait Dial: Dialer {
     /// Opens a connection to etcd's API at `endpoint`, with the user's token if there is one.
-    fn dial_as_user(&self, endpoint: &str) -> impl Future<Output = Result<grpc::Channel>> + Send;
+    fn dial_as_user<'a>(&'a self, endpoint: &'a str) -> UserDialFuture<'a>;
 }
 
 /// One connection to etcd's API, for any number of clients.
@@ -38,7 +41,7 @@ impl Channel {
     }
 
     /// Connects to a running cluster, as the user of `dial`.
-    pub(crate) async fn dial(dial: &impl Dial, endpoint: &str) -> Result<Self> {
+    pub(crate) async fn dial(dial: &Arc<dyn Dial>, endpoint: &str) -> Result<Self> {
         Ok(Self { grpc: patiently(dial.dial_as_user(endpoint)).await?, allowance: None })
     }
 

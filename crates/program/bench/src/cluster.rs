@@ -1,7 +1,7 @@
 //! A cluster that serves etcd's API: one that is already running, or one that is started for the
 //! run.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use anyhow::{Context, Result, ensure};
 
@@ -13,23 +13,27 @@ use crate::{
     requests,
 };
 
-pub(crate) struct Cluster<D> {
-    members: Members<D>,
+pub(crate) struct Cluster {
+    members: Members,
     /// Whether the load's keys have been written.
     pub(crate) is_filled: bool,
 }
 
-enum Members<D> {
-    Running(Vec<String>, D, Allowance),
+enum Members {
+    Running(Vec<String>, Arc<dyn Dial>, Allowance),
     Started(Processes),
 }
 
-impl<D: Dial> Cluster<D> {
+impl Cluster {
     /// Refuses a cluster that has keys under the prefix, because all of those are deleted
     /// afterwards.
-    pub(crate) async fn join(endpoints: &[String], dial: &D, load: &Workload) -> Result<Self> {
+    pub(crate) async fn join(
+        endpoints: &[String],
+        dial: &Arc<dyn Dial>,
+        load: &Workload,
+    ) -> Result<Self> {
         let cluster = Self {
-            members: Members::Running(endpoints.to_vec(), dial.clone(), Allowance::default()),
+            members: Members::Running(endpoints.to_vec(), Arc::clone(dial), Allowance::default()),
             is_filled: false,
         };
         let mut ids = Vec::new();

@@ -28,13 +28,19 @@ mod writers;
 
 use std::{
     path::{Path, PathBuf},
+    pin::Pin,
+    sync::Arc,
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
 
 pub use crate::{
-    client::Dial, error::Error, floor::MachineFloor, load::Workload, report::Comparison,
+    client::{Dial, UserDialFuture},
+    error::Error,
+    floor::MachineFloor,
+    load::Workload,
+    report::Comparison,
     subject::Subject,
 };
 use crate::{cluster::Cluster, load::Scope, report::Figures, subject::Source, writers::Writers};
@@ -117,11 +123,23 @@ impl Bench {
     ///
     /// # Errors
     /// A request was refused or wrongly answered, or `stop` came first.
-    pub async fn compare(
+    pub fn compare<'a>(
+        &'a self,
+        load: &'a Workload,
+        dial: &'a Arc<dyn Dial>,
+        ran: &'a dyn Fn(),
+        stop: Pin<Box<dyn Future<Output = ()> + 'a>>,
+    ) -> Pin<Box<dyn Future<Output = Result<Comparison, Error>> + 'a>> {
+        // Boxed and not generic, so that the loads are compiled with this crate's optimisation
+        // level instead of the caller's.
+        Box::pin(self.compare_and_clean_up(load, dial, ran, stop))
+    }
+
+    async fn compare_and_clean_up(
         &self,
         load: &Workload,
-        dial: &impl Dial,
-        ran: impl Fn(),
+        dial: &Arc<dyn Dial>,
+        ran: &dyn Fn(),
         stop: impl Future,
     ) -> Result<Comparison, Error> {
         let mut clusters: Vec<_> = self.subjects.iter().map(|_| None).collect();
@@ -144,13 +162,13 @@ impl Bench {
         outcome.map_err(|error| Error::Run(error.into()))
     }
 
-    async fn take_turns<D: Dial>(
+    async fn take_turns(
         &self,
         load: &Workload,
-        dial: &D,
+        dial: &Arc<dyn Dial>,
         writers: &Writers,
         ran: impl Fn(),
-        clusters: &mut [Option<Measured<D>>],
+        clusters: &mut [Option<Measured>],
     ) -> Result<Comparison> {
         let mut comparison = Comparison::new(load, self.subjects.len());
         let lasts = Duration::from_secs(self.seconds.into());
@@ -195,14 +213,14 @@ impl Bench {
 }
 
 /// A cluster, by its API.
-enum Measured<D> {
-    Etcd(Cluster<D>),
+enum Measured {
+    Etcd(Cluster),
     Tikv(tikv::Cluster),
 }
 
-impl<D: Dial> Measured<D> {
+impl Measured {
     /// Checks a running cluster. Returns `None` for a cluster that is to be started.
-    async fn join(source: &Source, dial: &D, load: &Workload) -> Result<Option<Self>> {
+    async fn join(source: &Source, dial: &Arc<dyn Dial>, load: &Workload) -> Result<Option<Self>> {
         Ok(match source {
             Source::Etcd(at) => Some(Self::Etcd(Cluster::join(at, dial, load).await?)),
             Source::Tikv(at, protocol) => {
@@ -213,7 +231,12 @@ impl<D: Dial> Measured<D> {
     }
 
     /// Starts a cluster. Returns `None` for a cluster that is already running.
-    async fn start(source: &Source, dir: &Path, dial: &D, load: &Workload) -> Result<Option<Self>> {
+    async fn start(
+        source: &Source,
+        dir: &Path,
+        dial: &Arc<dyn Dial>,
+        load: &Workload,
+    ) -> Result<Option<Self>> {
         Ok(match source {
             Source::Program(program) => Some(Self::Etcd(Cluster::start(program, dir, load)?)),
             Source::BftProgram(program) => {

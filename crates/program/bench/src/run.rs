@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use tokio::task::JoinSet;
 
 use crate::{
-    client::{ANSWER_WAIT_MAX, Channel, Dial, all_succeed, patiently},
+    client::{ANSWER_WAIT_MAX, Channel, all_succeed, patiently},
     cluster::Cluster,
     keys::KEY_BYTES,
     load::{Kind, Workload},
@@ -29,7 +29,7 @@ pub(crate) trait Asks: Send + 'static {
 
 /// Runs a load on a cluster that serves etcd's API.
 pub(crate) async fn run(
-    cluster: &mut Cluster<impl Dial>,
+    cluster: &mut Cluster,
     writers: &Writers,
     load: &Workload,
     lasts: Duration,

@@ -53,7 +53,7 @@ impl Cluster {
         program: &Path,
         dir: &Path,
         protocol: Protocol,
-        dial: &impl Dial,
+        dial: &Arc<dyn Dial>,
         load: &Workload,
     ) -> Result<Self> {
         let mut processes = Processes::start(program, dir, load.members, &["--tikv"])?;
@@ -67,11 +67,11 @@ impl Cluster {
     pub(crate) async fn join(
         endpoints: &[String],
         protocol: Protocol,
-        dial: &impl Dial,
+        dial: &Arc<dyn Dial>,
         load: &Workload,
     ) -> Result<Self> {
         let mode = if protocol == Protocol::Raw { Mode::Raw } else { Mode::Txn };
-        let dialer: Arc<dyn Dialer> = Arc::new(dial.clone());
+        let dialer: Arc<dyn Dialer> = Arc::<dyn Dial>::clone(dial);
         let pd = Pd::connect(Arc::clone(&dialer), endpoints, Policy::FAIL_FAST).await?;
         let router = |keyspace| Router::new(Arc::new(RegionCache::new(&pd, keyspace)));
         let [v1, v2] = [ApiVersion::V1, ApiVersion::V2].map(|version| Keyspace { mode, version });

@@ -1,15 +1,14 @@
 //! `quorate bench`: runs the loads of `quorate-bench`, with the connection flags of `ctl`.
 
-use std::{ffi::OsString, fs, path::PathBuf};
+use std::{ffi::OsString, fs, path::PathBuf, sync::Arc};
 
 use anyhow::{Context, anyhow};
 use clap::Parser;
-use quorate_bench::{Bench, Dial, Subject, Workload};
+use quorate_bench::{Bench, Dial, Subject, UserDialFuture, Workload};
 use quorate_cli_common::{
     CliError, output,
     progress::{ProgressReporter, ProgressUnit},
 };
-use quorate_dial::grpc;
 
 use crate::{
     Program,
@@ -77,10 +76,12 @@ async fn measure(
         Some(floor) => output::line(format_args!("{floor}\n"))?,
         None => {}
     }
+    let dial: Arc<dyn Dial> = Arc::new(session.clone());
     for load in loads {
         let progress =
             ProgressReporter::begin(&load.name, ProgressUnit::Items("runs"), Some(bench.runs()));
-        let compared = bench.compare(load, session, || progress.add(1), stop.asked()).await;
+        let compared =
+            bench.compare(load, &dial, &|| progress.add(1), Box::pin(stop.asked())).await;
         let comparison = progress.end(compared).map_err(anyhow::Error::new)?;
         if is_json {
             output::line(bench.json(&comparison))?;
@@ -98,10 +99,12 @@ async fn measure(
 
 impl Dial for Session {
     /// Fetches a token from this endpoint, because the cached one may be another cluster's.
-    async fn dial_as_user(&self, endpoint: &str) -> anyhow::Result<grpc::Channel> {
-        let (channel, usual) = self.dial_direct(endpoint).await?;
-        self.credentials.forget_token();
-        let token = self.credentials.token(usual).await;
-        Ok(channel.with_token(token.map_err(|status| anyhow!(CallError::from(status).text))?))
+    fn dial_as_user<'a>(&'a self, endpoint: &'a str) -> UserDialFuture<'a> {
+        Box::pin(async move {
+            let (channel, usual) = self.dial_direct(endpoint).await?;
+            self.credentials.forget_token();
+            let token = self.credentials.token(usual).await;
+            Ok(channel.with_token(token.map_err(|status| anyhow!(CallError::from(status).text))?))
+        })
     }
 }

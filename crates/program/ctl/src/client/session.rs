@@ -99,10 +99,8 @@ impl From<Status> for CallError {
         } else {
             format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
         };
-        let cause = match Cause::of(&status) {
-            Cause::Other if is_broken => Cause::of_transport(&text),
-            cause => cause,
-        };
+        let cause =
+            if is_broken && !late { Cause::of_transport(&text) } else { Cause::of(&status) };
         Self { text, is_transient, cause, status: Some(status) }
     }
 }
