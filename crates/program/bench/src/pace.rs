@@ -1,8 +1,8 @@
-//! When a client asks, and what counts as the time of its answer.
+//! Schedules a client's requests, and records their latencies.
 //!
-//! A client that waits for each answer sends nothing during a stall, and so records one slow request where users would have had
-//! thousands (Tene's "coordinated omission"). With a rate, every request has its time on a schedule, and all that are due before the
-//! end are sent, however late.
+//! A client that waits for each response sends nothing during a stall, and so records one slow
+//! request where users would have had thousands (Tene's "coordinated omission"). With a rate, every
+//! request has its time on a schedule, and all that are due before the end are sent, however late.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -15,18 +15,19 @@ use hdrhistogram::Histogram;
 #[derive(Debug)]
 pub(crate) struct Pace {
     due: Instant,
-    /// `None`: the next is due at once.
+    /// `None` if the next request is always due at once.
     interval: Option<Duration>,
     end: Instant,
 }
 
 impl Pace {
-    /// Of client `number` among so many, who take turns to ask `rate` times a second.
+    /// The schedule of client `number` of `clients`, which together send `rate` requests a second.
     pub(crate) fn new(
         begun: Instant,
         lasts: Duration,
         rate: u32,
-        (number, clients): (u32, u32),
+        number: u32,
+        clients: u32,
     ) -> Self {
         let gap = Duration::from_secs(1).checked_div(rate);
         Self {
@@ -36,7 +37,8 @@ impl Pace {
         }
     }
 
-    /// Waits for the next request's time, and answers from when its latency counts. The lateness of the generator's own timer does not.
+    /// Waits until the next request is due, and returns the instant from which its latency counts.
+    /// The lateness of the generator's own timer is excluded.
     pub(crate) async fn next(&mut self) -> Option<Instant> {
         let now = Instant::now();
         let due = self.next_due(now)?;
@@ -57,7 +59,7 @@ impl Pace {
 /// Tokio rounds a deadline up to a millisecond, and so does the system call under it.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(2);
 
-/// The latencies of all clients, in microseconds, to three digits.
+/// The latencies of all clients, in microseconds, to three significant digits.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies(Arc<Mutex<Histogram<u64>>>);
 
@@ -93,10 +95,10 @@ mod tests {
     #[test]
     fn a_stall_takes_no_request_off_the_schedule() {
         let (begun, second) = (Instant::now(), Duration::from_secs(1));
-        let mut paced = Pace::new(begun, second, 10, (1, 4));
+        let mut paced = Pace::new(begun, second, 10, 1, 4);
         let due = std::iter::from_fn(|| paced.next_due(begun + 9 * second));
         assert!(due.map(|due| (due - begun).as_millis()).eq([100, 500, 900]));
-        let mut closed = Pace::new(begun, 2 * second, 0, (1, 4));
+        let mut closed = Pace::new(begun, 2 * second, 0, 1, 4);
         assert_eq!(closed.next_due(begun + second), Some(begun + second));
         assert_eq!(closed.next_due(begun + 9 * second), None);
     }

@@ -1,35 +1,19 @@
-//! Loads on a cluster that speaks TiKV's API: raw, or in transactions, in version 1 or 2.
+//! Loads on a cluster that serves TiKV's API: raw or transactional, in API V1 or V2.
 //!
-//! Keys lie in regions that split, merge and change their leaders, and transactions collide. TiKV's clients try again then, and so do
-//! these: the time counts for the operation's latency. Any other refusal, or a broken connection, ends the run.
-//!
-//! Each request is a call of its own, as in TiKV's Rust client; the Go client gathers them into `BatchCommands`.
+//! Regions split, merge and change their leaders, and transactions collide. The clients retry then,
+//! as TiKV's own do, and the time counts towards the operation's latency. Any other refusal, or a
+//! broken connection, ends the run. Locks are waited out and not resolved: all locks under the
+//! prefix belong to the clients of this run, which live as long as it does.
 
-mod client;
-mod keyspace;
-mod placement;
-mod requests;
-mod router;
-
-use std::{
-    fmt,
-    ops::Range,
-    path::Path,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{fmt, ops::Range, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use bytes::Bytes;
+use quorate_tikv_client::{
+    ApiVersion, Dialer, Error, Keyspace, Mode, Operation, Pd, Policy, RegionCache, Router,
+};
 use quorate_tikv_proto::kvrpcpb::KvPair;
 
-pub use self::client::{TikvClient, TxnKeyRecord};
-use self::{
-    keyspace::{ApiVersion, Keyspace, Mode},
-    placement::{Pd, RegionCache},
-    requests::Operation,
-    router::{Backoff, Conflict, Router},
-};
 use crate::{
     client::{Dial, patiently},
     load::{Kind, Workload},
@@ -42,34 +26,34 @@ use crate::{
 /// The kinds of load that TiKV's API has requests for.
 pub(crate) const KINDS: [Kind; 4] = [Kind::Put, Kind::Get, Kind::Mixed, Kind::Swap];
 
-/// How a load writes and reads.
+/// The protocol of a load's reads and writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Raw,
     /// Optimistic transactions.
     TwoPhase,
-    /// The same, but a put is committed by its prewrite.
+    /// Optimistic transactions whose puts are committed by their prewrite.
     OnePhase,
 }
 
-/// A cluster that runs already, or one that is started for the run.
+/// A cluster that is already running, or one that is started for the run.
 #[derive(Debug)]
-pub(crate) struct Cluster<D> {
+pub(crate) struct Cluster {
     endpoints: Vec<String>,
-    dial: D,
+    dialer: Arc<dyn Dialer>,
     keyspace: Keyspace,
     protocol: Protocol,
     is_filled: bool,
     processes: Option<Processes>,
 }
 
-impl<D: Dial> Cluster<D> {
+impl Cluster {
     /// Starts members with `--tikv`, and waits until their stores serve.
     pub(crate) async fn start(
         program: &Path,
         dir: &Path,
         protocol: Protocol,
-        dial: &D,
+        dial: &Arc<dyn Dial>,
         load: &Workload,
     ) -> Result<Self> {
         let mut processes = Processes::start(program, dir, load.members, &["--tikv"])?;
@@ -79,21 +63,22 @@ impl<D: Dial> Cluster<D> {
         Ok(Self { processes: Some(processes), ..cluster })
     }
 
-    /// Finds out the version of its API, and refuses a cluster that the load would harm.
+    /// Detects the cluster's API version, and refuses a cluster that the load would harm.
     pub(crate) async fn join(
         endpoints: &[String],
         protocol: Protocol,
-        dial: &D,
+        dial: &Arc<dyn Dial>,
         load: &Workload,
     ) -> Result<Self> {
         let mode = if protocol == Protocol::Raw { Mode::Raw } else { Mode::Txn };
-        let pd = Pd::connect(endpoints, dial).await?;
-        let router = |keyspace| Router::new(Arc::new(RegionCache::new(&pd, keyspace)), dial);
+        let dialer: Arc<dyn Dialer> = Arc::<dyn Dial>::clone(dial);
+        let pd = Pd::connect(Arc::clone(&dialer), endpoints, Policy::FAIL_FAST).await?;
+        let router = |keyspace| Router::new(Arc::new(RegionCache::new(&pd, keyspace)));
         let [v1, v2] = [ApiVersion::V1, ApiVersion::V2].map(|version| Keyspace { mode, version });
         let keyspace = if let Err(not_v2) = patiently(probe(&router(v2), load)).await {
             let probed = patiently(probe(&router(v1), load)).await;
             // Where raw keys bound the regions, this explains why the probe has failed.
-            check_mode(&pd, v1, dial).await.and(probed).map(|()| v1).map_err(|error| {
+            check_mode(&pd, v1).await.and(probed).map(|()| v1).map_err(|error| {
                 if error.is::<OtherMode>() {
                     return error;
                 }
@@ -107,8 +92,8 @@ impl<D: Dial> Cluster<D> {
             "{} has keys: give another --prefix, or delete them with a client of TiKV if an earlier run has left them",
             load.prefix
         );
-        let (endpoints, dial) = (endpoints.to_vec(), dial.clone());
-        Ok(Self { endpoints, dial, keyspace, protocol, is_filled: false, processes: None })
+        let endpoints = endpoints.to_vec();
+        Ok(Self { endpoints, dialer, keyspace, protocol, is_filled: false, processes: None })
     }
 
     pub(crate) async fn run(
@@ -118,11 +103,12 @@ impl<D: Dial> Cluster<D> {
         lasts: Duration,
     ) -> Result<Figures> {
         let regions = self.regions().await?;
-        let router = || Arc::new(Router::new(Arc::clone(&regions), &self.dial));
+        let router = || Arc::new(Router::new(Arc::clone(&regions)));
         if !std::mem::replace(&mut self.is_filled, true) {
-            // Once more: another column of the table may be the same cluster, and have been filled meanwhile.
-            check_mode(&regions.pd, self.keyspace, &self.dial).await?;
+            // Checked again, because another subject may be the same cluster and have filled it
+            // meanwhile.
             let router = router();
+            check_mode(router.pd(), self.keyspace).await?;
             load.fill(writers, load.keys, |numbers| {
                 put_all(Arc::clone(&router), load.clone(), numbers)
             })
@@ -140,7 +126,7 @@ impl<D: Dial> Cluster<D> {
             asked: 0,
             swapped: None,
         });
-        let retries = || routers.iter().map(|router| router.retries.load(Relaxed)).sum::<u64>();
+        let retries = || routers.iter().map(|router| router.retries()).sum::<u64>();
         let before = retries();
         let work = run::ask(askers, writers, load, lasts);
         let mut figures = run::measure(self.processes.as_ref(), load, lasts, work).await?;
@@ -148,7 +134,8 @@ impl<D: Dial> Cluster<D> {
         Ok(figures)
     }
 
-    /// The loss of a store, or of PD's leader, may be what has ended the run: it waits for their successors.
+    /// Deletes the load's keys. The loss of a store or of PD's leader may have ended the run, so
+    /// this waits for their successors.
     pub(crate) async fn clean_up(self, load: &Workload) -> Result<()> {
         if self.processes.is_some() {
             return Ok(());
@@ -157,43 +144,47 @@ impl<D: Dial> Cluster<D> {
     }
 
     async fn clear(&self, load: &Workload) -> Result<()> {
-        let router = Router::new(self.regions().await?, &self.dial);
+        let router = Router::new(self.regions().await?);
         let keys = load.key(0)..load.key(u32::MAX);
         Operation::begin(&router).await?.delete_range(within(&router, keys.clone())).await?;
-        ensure!(!has_keys(&router, keys).await?, "keys come after they were deleted");
+        ensure!(!has_keys(&router, keys).await?, "keys were written after the clean-up");
         Ok(())
     }
 
-    /// From a new connection to PD: its leader may have changed.
+    /// An empty region cache on a new connection to PD, whose leader may have changed.
     async fn regions(&self) -> Result<Arc<RegionCache>> {
-        let pd = Pd::connect(&self.endpoints, &self.dial).await?;
+        let pd = Pd::connect(Arc::clone(&self.dialer), &self.endpoints, Policy::FAIL_FAST).await?;
         Ok(Arc::new(RegionCache::new(&pd, self.keyspace)))
     }
 }
 
 /// Repeats `attempt` after any error, for as long as a request is repeated.
 async fn retried<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
-    let mut pauses = Backoff::default();
+    let mut backoff = Policy::FAIL_FAST.backoff();
     patiently(async {
         loop {
             match attempt().await {
                 Ok(done) => return Ok(done),
-                Err(error) => tokio::time::sleep(pauses.next().ok_or(error)?).await,
+                Err(error) if !backoff.pause().await => return Err(error),
+                Err(_) => {}
             }
         }
     })
     .await
 }
 
-/// A get, which a store refuses if it has another version of the API.
-async fn probe(router: &Router<impl Dial>, load: &Workload) -> Result<()> {
-    let key = router.regions.keyspace.key(load.key(0));
-    let got = Operation::begin(router).await?.get(&key).await;
-    got.map(drop).or_else(|error| if error.is::<Conflict>() { Ok(()) } else { Err(error) })
+/// Sends a get, which a store refuses if it has another API version.
+async fn probe(router: &Router, load: &Workload) -> Result<()> {
+    let key = router.keyspace().key(load.key(0));
+    match Operation::begin(router).await?.get(&key).await {
+        Ok(_) | Err(Error::Conflict) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
-/// How the first region that holds anything was written, told by its column families. Only version 1 lets a client look there.
-async fn mode_of_data(raw: &Router<impl Dial>) -> Result<Option<Mode>> {
+/// Infers the mode of the first non-empty region from its column families, which only API V1 lets a
+/// client read.
+async fn mode_of_data(raw: &Router) -> Result<Option<Mode>> {
     let (operation, mut rest) = (Operation::begin(raw).await?, Bytes::new()..Bytes::new());
     loop {
         let mut next = Bytes::new();
@@ -211,19 +202,20 @@ async fn mode_of_data(raw: &Router<impl Dial>) -> Result<Option<Mode>> {
     }
 }
 
-/// Under version 1 both modes share their regions. One that splits at a raw key can't be read by transactions any more, TiDB's included.
-async fn check_mode(pd: &Pd, wanted: Keyspace, dial: &impl Dial) -> Result<()> {
+/// Refuses a cluster with data of the other mode. Under API V1 both modes share their regions, and
+/// transactions, including TiDB's, cannot read a region that has split at a raw key.
+async fn check_mode(pd: &Pd, wanted: Keyspace) -> Result<()> {
     if wanted.version == ApiVersion::V2 {
         return Ok(());
     }
     let regions = RegionCache::new(pd, Keyspace { mode: Mode::Raw, ..wanted });
-    match patiently(mode_of_data(&Router::new(Arc::new(regions), dial))).await? {
+    match patiently(mode_of_data(&Router::new(Arc::new(regions)))).await? {
         Some(found) if found != wanted.mode => bail!(OtherMode(found)),
         _ => Ok(()),
     }
 }
 
-/// How a cluster's data were written, which the load would have written otherwise.
+/// The mode of a cluster's data, which differs from the load's.
 #[derive(Debug)]
 struct OtherMode(Mode);
 
@@ -235,20 +227,20 @@ impl fmt::Display for OtherMode {
         };
         write!(
             f,
-            "this cluster holds {data}, and under version 1 of TiKV's API keys of both kinds damage it: name it by {scheme}"
+            "this cluster holds {data}, and mixing raw and transactional keys under API V1 damages it: use {scheme}"
         )
     }
 }
 
-async fn has_keys(router: &Router<impl Dial>, keys: Range<Bytes>) -> Result<bool> {
+async fn has_keys(router: &Router, keys: Range<Bytes>) -> Result<bool> {
     match Operation::begin(router).await?.scan(within(router, keys), 1).await {
-        Err(error) if error.is::<Conflict>() => Ok(true),
+        Err(Error::Conflict) => Ok(true),
         count => Ok(count? > 0),
     }
 }
 
 /// Reads a key of each region, so that no measured request waits for a connection.
-async fn connect_to_leaders(router: &Router<impl Dial>, load: &Workload) -> Result<()> {
+async fn connect_to_leaders(router: &Router, load: &Workload) -> Result<()> {
     let mut rest = within(router, load.key(0)..load.key(u32::MAX));
     let operation = Operation::begin(router).await?;
     while !rest.is_empty() {
@@ -257,38 +249,34 @@ async fn connect_to_leaders(router: &Router<impl Dial>, load: &Workload) -> Resu
     Ok(())
 }
 
-async fn put_all(
-    router: Arc<Router<impl Dial>>,
-    load: Workload,
-    numbers: Range<u32>,
-) -> Result<()> {
+async fn put_all(router: Arc<Router>, load: Workload, numbers: Range<u32>) -> Result<()> {
     let pairs: Vec<_> = numbers.map(|number| pair(&router, &load, number)).collect();
-    Operation::begin(&router).await?.put(&pairs).await
+    Ok(Operation::begin(&router).await?.put(&pairs).await?)
 }
 
-fn pair<D>(router: &Router<D>, load: &Workload, number: u32) -> KvPair {
-    let key = router.regions.keyspace.key(load.key(number));
+fn pair(router: &Router, load: &Workload, number: u32) -> KvPair {
+    let key = router.keyspace().key(load.key(number));
     KvPair { key, value: load.value(), ..KvPair::default() }
 }
 
-fn within<D>(router: &Router<D>, keys: Range<Bytes>) -> Range<Bytes> {
-    router.regions.keyspace.key(keys.start)..router.regions.keyspace.key(keys.end)
+fn within(router: &Router, keys: Range<Bytes>) -> Range<Bytes> {
+    router.keyspace().key(keys.start)..router.keyspace().key(keys.end)
 }
 
-/// One client, with one operation under way at a time.
+/// One client, with one operation in flight at a time.
 #[derive(Debug)]
-struct Asker<D> {
-    router: Arc<Router<D>>,
+struct Asker {
+    router: Arc<Router>,
     load: Workload,
     protocol: Protocol,
-    /// The number of a key that nobody else writes.
+    /// The number of a key that only this client writes.
     own: u32,
     asked: u32,
-    /// What the last swap has put there.
+    /// The value that the last swap wrote to that key.
     swapped: Option<Bytes>,
 }
 
-impl<D: Dial> Asks for Asker<D> {
+impl Asks for Asker {
     async fn ask(&mut self) -> Result<()> {
         self.asked += 1;
         let (Self { router, load, .. }, turn) = (&*self, self.asked + self.own);
@@ -297,7 +285,7 @@ impl<D: Dial> Asks for Asker<D> {
         } else {
             load.is_put(turn).then(|| pair(router, load, load.random_key(turn)))
         };
-        let (first, mut backoff) = (load.random_key(turn), Backoff::default());
+        let (first, mut backoff) = (load.random_key(turn), Policy::FAIL_FAST.backoff());
         let mut operation = Operation::begin(router).await?;
         loop {
             let outcome = match &written {
@@ -305,7 +293,9 @@ impl<D: Dial> Asks for Asker<D> {
                 None => self.read(&operation, first).await,
             };
             match outcome {
-                Err(error) if error.is::<Conflict>() => router.pause(&mut backoff, error).await?,
+                Err(error) if error.downcast_ref() == Some(&Error::Conflict) => {
+                    router.pause(&mut backoff, Error::Conflict).await?;
+                }
                 outcome => break outcome?,
             }
             // A reader keeps its timestamp, so that later locks are not in its way.
@@ -318,8 +308,8 @@ impl<D: Dial> Asks for Asker<D> {
     }
 }
 
-impl<D: Dial> Asker<D> {
-    async fn write(&self, operation: &Operation<'_, D>, pair: &KvPair) -> Result<()> {
+impl Asker {
+    async fn write(&self, operation: &Operation<'_>, pair: &KvPair) -> Result<()> {
         if let Some(previous) = &self.swapped {
             let is_raw = self.protocol == Protocol::Raw;
             let had_it = if is_raw {
@@ -333,15 +323,16 @@ impl<D: Dial> Asker<D> {
             }
         }
         match self.protocol {
-            Protocol::OnePhase => operation.put_in_one_phase(pair).await,
-            Protocol::Raw | Protocol::TwoPhase => operation.put(std::slice::from_ref(pair)).await,
+            Protocol::OnePhase => operation.put_in_one_phase(pair).await?,
+            Protocol::Raw | Protocol::TwoPhase => operation.put(std::slice::from_ref(pair)).await?,
         }
+        Ok(())
     }
 
-    async fn read(&self, operation: &Operation<'_, D>, first: u32) -> Result<()> {
+    async fn read(&self, operation: &Operation<'_>, first: u32) -> Result<()> {
         let Self { router, load, .. } = self;
         if load.span_keys == 1 {
-            let bytes = operation.get(&router.regions.keyspace.key(load.key(first))).await?.len();
+            let bytes = operation.get(&router.keyspace().key(load.key(first))).await?.len();
             ensure!(bytes == load.value_bytes as usize, "a value has {bytes} bytes");
         } else {
             let keys = load.key(first)..load.key(first + load.span_keys);

@@ -1,14 +1,16 @@
-//! Loads of watchers. A value begins with the time of its put, so that each event tells how long it was on its way.
+//! Loads of watchers. A value begins with the time of its put, so that each event gives its own
+//! latency.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bytes::Buf;
+use quorate_dial::grpc::Call;
 use quorate_etcd_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::task::JoinSet;
 
 use crate::{
-    client::{Call, Channel, all_succeed},
+    client::{Channel, all_succeed},
     load::{Kind, Workload},
     pace::{Latencies, Pace},
     requests,
@@ -16,7 +18,7 @@ use crate::{
 };
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
-/// In the place of a time: the last put.
+/// Marks the last put, in place of its time.
 const LAST: u64 = u64::MAX;
 
 /// The watchers of one stream.
@@ -72,7 +74,8 @@ impl Watchers {
     }
 }
 
-/// Writes the watched key for so long, and waits until every watcher has heard of every put.
+/// Writes the watched key for the time `lasts`, and waits until every watcher has received every
+/// put.
 pub(crate) async fn write_and_listen(
     channel: &Channel,
     writers: &Writers,
@@ -89,7 +92,7 @@ pub(crate) async fn write_and_listen(
         let channel = channel.clone();
         writers.spawn(async move { channel.write(requests::PUT, &put).await }).await
     };
-    let (mut pace, mut events) = (Pace::new(begun, lasts, load.rate, (0, 1)), 0);
+    let (mut pace, mut events) = (Pace::new(begun, lasts, load.rate, 0, 1), 0);
     let writing = async {
         while let Some(due) = pace.next().await {
             put((due - begun).as_micros().try_into()?).await?;

@@ -1,23 +1,19 @@
-//! `quorate bench`: the loads of `quorate-bench`, on endpoints that are reached as `ctl` reaches them.
+//! `quorate bench`: runs the loads of `quorate-bench`, with the connection flags of `ctl`.
 
-use std::{ffi::OsString, fs, path::PathBuf};
+use std::{ffi::OsString, fs, path::PathBuf, sync::Arc};
 
 use anyhow::{Context, anyhow};
 use clap::Parser;
-use quorate_bench::{Bench, Dial, Dialled, Subject, Workload};
+use quorate_bench::{Bench, Dial, Subject, UserDialFuture, Workload};
 use quorate_cli_common::{
     CliError, output,
     progress::{ProgressReporter, ProgressUnit},
-};
-use tonic::codegen::{
-    Service,
-    http::uri::{Scheme, Uri},
 };
 
 use crate::{
     Program,
     args::{Global, syntax},
-    client::session::{CallError, Session, Target},
+    client::session::{CallError, Session},
     not_run,
     print::Format,
     signals::StopSignals,
@@ -35,7 +31,7 @@ struct BenchLine {
     global: Global,
 }
 
-/// Its flags, for completion and the manual.
+/// The command's grammar, for completions and the manual.
 pub fn grammar() -> clap::Command {
     syntax::grammar::<BenchLine>()
 }
@@ -43,13 +39,13 @@ pub fn grammar() -> clap::Command {
 /// Runs the loads and prints the table, or with `-w json` one object for each load.
 ///
 /// # Errors
-/// Wrong arguments; a cluster refuses a request, or answers it wrongly.
+/// The arguments are invalid, or a cluster rejects a request or returns a wrong result.
 pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let BenchLine { mut bench, plot, mut global } = match syntax::parse(grammar(), arguments) {
         Ok(line) => line,
         Err(error) => return not_run(Program::Quorate, &error),
     };
-    // An `https://` among them turns TLS on.
+    // An `https://` endpoint of any subject turns TLS on.
     global.endpoints.extend(bench.subjects.iter().flat_map(Subject::endpoints).cloned());
     let session = Session::new(Program::Quorate, global, "Password: ")?;
     if bench.subjects.is_empty() {
@@ -66,7 +62,7 @@ async fn measure(
     session: &Session,
     plot: Option<PathBuf>,
 ) -> Result<(), CliError> {
-    // Before the first load too: a path that can't be written is better found at once.
+    // Also called before the first load, so that an unwritable path fails early.
     let draw = |comparisons: &[_]| {
         let Some(path) = &plot else { return Ok(()) };
         fs::write(path, bench.plot(comparisons))
@@ -80,10 +76,12 @@ async fn measure(
         Some(floor) => output::line(format_args!("{floor}\n"))?,
         None => {}
     }
+    let dial: Arc<dyn Dial> = Arc::new(session.clone());
     for load in loads {
         let progress =
             ProgressReporter::begin(&load.name, ProgressUnit::Items("runs"), Some(bench.runs()));
-        let compared = bench.compare(load, session, || progress.add(1), stop.asked()).await;
+        let compared =
+            bench.compare(load, &dial, &|| progress.add(1), Box::pin(stop.asked())).await;
         let comparison = progress.end(compared).map_err(anyhow::Error::new)?;
         if is_json {
             output::line(bench.json(&comparison))?;
@@ -100,22 +98,13 @@ async fn measure(
 }
 
 impl Dial for Session {
-    /// By way of a usual connection, which says best what is wrong with an endpoint. The token is this endpoint's own: the last one may
-    /// be another cluster's.
-    async fn dial(&self, endpoint: &str, has_users: bool) -> anyhow::Result<Dialled> {
-        let told = |error: CallError| anyhow!(error.text);
-        let usual = self.dial_first(&mut [endpoint.to_owned()].into()).await.map_err(told)?;
-        let token = if has_users {
+    /// Fetches a token from this endpoint, because the cached one may be another cluster's.
+    fn dial_as_user<'a>(&'a self, endpoint: &'a str) -> UserDialFuture<'a> {
+        Box::pin(async move {
+            let (channel, usual) = self.dial_direct(endpoint).await?;
             self.credentials.forget_token();
-            self.credentials.token(usual).await.map_err(|status| told(status.into()))?
-        } else {
-            None
-        };
-        let Target { uri, mut connector, is_secure, .. } =
-            self.target(endpoint).map_err(anyhow::Error::msg)?;
-        let socket = Box::new(connector.call(uri.clone()).await?.into_inner());
-        let mut parts = uri.into_parts();
-        parts.scheme = Some(if is_secure { Scheme::HTTPS } else { Scheme::HTTP });
-        Ok(Dialled { socket, uri: Uri::from_parts(parts)?, token })
+            let token = self.credentials.token(usual).await;
+            Ok(channel.with_token(token.map_err(|status| anyhow!(CallError::from(status).text))?))
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! What a new operator reads: hints, logs, progress, and `top`.
+//! The output that a new operator reads: hints, logs, progress, and `top`.
 
 use std::{os::unix::fs::symlink, process::Command};
 
@@ -23,7 +23,7 @@ fn a_mistake_is_answered_with_what_was_meant() {
         ("status", "did you mean quorate ctl endpoint status?"),
         ("ctl set a b", "did you mean quorate ctl put?"),
         ("--name n1", "quorate server --name"),
-        ("top 127.0.0.1:2379", "behind --endpoints"),
+        ("top 127.0.0.1:2379", "with --endpoints"),
         ("ctl put a two words", r#""words" is a third"#),
         ("ctl del a b c", r#""c" is a third"#),
         ("ctl lease grant 10s", r#""10s" is not a whole number of seconds"#),
@@ -32,7 +32,7 @@ fn a_mistake_is_answered_with_what_was_meant() {
         ("snapshot status /", "quorate export --data-dir /"),
         ("import 127.0.0.1:2379", "http://HOST:2379"),
         ("log summary /nowhere", "give the --data-dir"),
-        ("server --election-timeout 1s", "Milliseconds"),
+        ("server --election-timeout 1s", "in milliseconds"),
         ("server --initial-cluster a=http://a:1,b=http://b:1", "--initial-cluster's: a,b"),
     ] {
         let (exit, _, stderr) = called(quorate().args(line.split(' ')));
@@ -101,7 +101,7 @@ fn top_and_the_log_name_the_members_that_are_lost() {
     wait_logged(&demo.nodes[0].1, "no leader: nothing is written");
     let log = std::fs::read_to_string(&demo.nodes[0].1).unwrap();
     assert!(log.contains(r#""peer-name":"node3""#), "{log}");
-    crate::log_lines::judge(&log, &[]);
+    crate::log_lines::check_lines(&log, &[]);
     let line = format!("top --interval=100ms --dial-timeout=1m --endpoints={}", demo.endpoint(0));
     let (_, picture, stderr) = called(quorate().args(line.split(' ')));
     for wanted in ["NO LEADER", "node1  no leader", "node1  node3  down"] {

@@ -16,14 +16,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_bench::{Dial, Dialled, TikvClient};
+use quorate_tikv_client::{DirectDialer, TikvClient};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, text, wait_logged};
 
-/// A writer that has no answer for this long turns to a new connection.
+/// A writer without a response for this long opens a new connection.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 
 /// The directories and ports of a cluster's members.
@@ -122,23 +122,7 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-#[derive(Clone)]
-struct Plain;
-
-impl Dial for Plain {
-    async fn dial(&self, endpoint: &str, _: bool) -> anyhow::Result<Dialled> {
-        let address = endpoint.trim_start_matches("http://");
-        let socket = tokio::net::TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
-        Ok(Dialled {
-            socket: Box::new(socket),
-            uri: format!("http://{address}").parse()?,
-            token: None,
-        })
-    }
-}
-
-/// Clients that write new keys all over the letters, and read earlier ones back.
+/// Clients that write new keys under every letter, and read earlier ones back.
 #[derive(Default)]
 struct Load {
     acknowledged: Mutex<usize>,
@@ -161,7 +145,9 @@ impl Load {
         let mut keys = ('a'..='p').cycle().zip(0..).map(|(at, n)| format!("{at}/{writer}/{n}"));
         let mut written: Vec<String> = Vec::new();
         while !self.is_over.load(SeqCst) {
-            let Some(client) = answer(TikvClient::connect(endpoints, &Plain, false)).await else {
+            let Some(client) =
+                answer(TikvClient::connect(endpoints, DirectDialer(None), false)).await
+            else {
                 continue;
             };
             for key in keys.by_ref().take_while(|_| !self.is_over.load(SeqCst)) {
@@ -201,7 +187,8 @@ fn acknowledged_writes_survive_splits_merges_moves_and_a_kill() {
     let members = Members::new(4);
     let mut programs = members.start_all();
     wait_until("four stores", || members.list("store").len() == 4);
-    let (load, endpoints) = (&Load::default(), &members.endpoints());
+    let urls: Vec<_> = members.endpoints().iter().map(|at| format!("http://{at}")).collect();
+    let (load, endpoints) = (&Load::default(), &urls);
     let written: Vec<String> = thread::scope(|scope| {
         let ends = Ends(load);
         let writers = [0, 1].map(|writer| {

@@ -1,4 +1,4 @@
-//! Who the user is: a name and a password that are exchanged for tokens, or a token that was given.
+//! The user's credentials: a name and password that are exchanged for tokens, or a given token.
 
 use std::{
     fmt,
@@ -7,19 +7,21 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_cli_common::CliError;
+use quorate_etcd_api::errors::EtcdError;
 use quorate_etcd_proto::{etcdserverpb::AuthenticateRequest, grpc::auth_client::AuthClient};
 use quorate_text::LineDecoder;
 use tonic::{Status, codegen::http::HeaderValue, transport::Channel as Connection};
 
-use super::channel::is_wrong_member;
+use super::cause::Cause;
 use crate::args::{Global, bad_arguments};
 
-/// What all connections of a session show.
+/// The credentials that all connections of a session share.
 pub(crate) struct Credentials {
     login: Option<AuthenticateRequest>,
     token: Mutex<Token>,
-    /// Held while a token is asked for: checking a password is slow on purpose, and one answer serves all who wait.
-    asking: tokio::sync::Mutex<()>,
+    /// Held during authentication. A password check is slow by design, and one token serves all
+    /// waiting calls.
+    authenticating: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone)]
@@ -30,11 +32,11 @@ enum Token {
 }
 
 impl Credentials {
-    /// As the flags say. A password that they lack is asked for with `prompt`.
+    /// Reads the credentials from the flags. A missing password is asked for with `prompt`.
     pub(crate) fn new(global: &Global, prompt: &str) -> Result<Self, CliError> {
         let (mut login, mut token) = (None, Token::Unknown);
         if !global.auth_jwt_token.is_empty() {
-            let wrong = || bad_arguments("--auth-jwt-token has characters that no token has");
+            let wrong = || bad_arguments("--auth-jwt-token contains invalid characters");
             token = Token::Given(header(&global.auth_jwt_token).ok_or_else(wrong)?);
         } else if !global.user.is_empty() {
             let (name, password) = match global.user.split_once(':') {
@@ -42,24 +44,29 @@ impl Credentials {
                 Some((name, password)) => (name, password.to_owned()),
                 None => (&*global.user, ask_password(prompt)?),
             };
-            // As in etcd's client, a user without a password is known by a certificate or not at all.
+            // As in etcd's client, a user without a password is identified by certificate, if at
+            // all.
             login = (!name.is_empty() && !password.is_empty())
                 .then(|| AuthenticateRequest { name: name.to_owned(), password });
         }
-        Ok(Self { login, token: Mutex::new(token), asking: tokio::sync::Mutex::new(()) })
+        Ok(Self { login, token: Mutex::new(token), authenticating: tokio::sync::Mutex::new(()) })
     }
 
-    /// Those of nobody.
+    /// Anonymous credentials.
     pub(crate) fn none() -> Self {
-        Self { login: None, token: Mutex::new(Token::Unknown), asking: tokio::sync::Mutex::new(()) }
+        Self {
+            login: None,
+            token: Mutex::new(Token::Unknown),
+            authenticating: tokio::sync::Mutex::new(()),
+        }
     }
 
-    /// The token to show, if any; asked for on `connection` if none is known.
+    /// The token to send, if any. Authenticates on `connection` if none is cached.
     pub(crate) async fn token(
         &self,
         connection: Connection,
     ) -> Result<Option<HeaderValue>, Status> {
-        let _asking = self.asking.lock().await;
+        let _guard = self.authenticating.lock().await;
         let mut token = self.token.lock().clone();
         if let (Token::Unknown, Some(login)) = (&token, &self.login) {
             token = authenticate(connection, login.clone()).await?;
@@ -71,7 +78,7 @@ impl Credentials {
         })
     }
 
-    /// Has the next call ask for a new token. False if there is no password to ask with.
+    /// Makes the next call authenticate again. Returns false if there is no password to do so.
     pub(crate) fn forget_token(&self) -> bool {
         if self.login.is_some() {
             *self.token.lock() = Token::Unknown;
@@ -90,12 +97,12 @@ async fn authenticate(connection: Connection, login: AuthenticateRequest) -> Res
     match AuthClient::new(connection).authenticate(login).await {
         Ok(answer) => header(&answer.get_ref().token)
             .map(Token::Given)
-            .ok_or_else(|| Status::internal("the server's token has characters that no token has")),
-        Err(refusal) if refusal.message() == "etcdserver: authentication is not enabled" => {
+            .ok_or_else(|| Status::internal("the server's token contains invalid characters")),
+        Err(refusal) if Cause::of(&refusal) == Cause::Etcd(EtcdError::AuthNotEnabled) => {
             Ok(Token::NotNeeded)
         }
-        // The call itself is refused likewise, and moves on.
-        Err(refusal) if is_wrong_member(&refusal) => Ok(Token::Unknown),
+        // The call itself gets the same error, and then fails over.
+        Err(refusal) if Cause::of(&refusal) == Cause::WrongMember => Ok(Token::Unknown),
         Err(refusal) => Err(refusal),
     }
 }
@@ -106,9 +113,9 @@ fn header(token: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// One line of standard input, which a terminal does not show.
+/// Reads one line of standard input, without echo on a terminal.
 pub(crate) fn ask_password(prompt: &str) -> io::Result<String> {
-    // On standard output, where programs that drive etcdctl wait for it.
+    // The prompt goes to standard output, where programs that drive etcdctl expect it.
     let mut out = io::stdout();
     write!(out, "{prompt}")?;
     out.flush()?;
@@ -120,7 +127,7 @@ pub(crate) fn ask_password(prompt: &str) -> io::Result<String> {
     Ok(password)
 }
 
-/// One line of standard input, without its end.
+/// Reads one line of standard input, without its terminator.
 pub(crate) fn input_line() -> io::Result<String> {
     static DECODER: Mutex<LineDecoder> = Mutex::new(LineDecoder::new());
     let line = DECODER.lock().next_line(&mut io::stdin().lock())?.unwrap_or_default();

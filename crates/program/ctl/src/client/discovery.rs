@@ -1,4 +1,4 @@
-//! The client that a server is of its discovery service: another cluster, reached as `ctl` reaches any.
+//! A server's client for its discovery service, which is another cluster, dialled as by `ctl`.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use quorate_etcd_proto::{
 };
 use tokio::runtime::{Builder, Runtime};
 
-use super::session::{CallError, Session};
+use super::{rpc::Unary, session::Session};
 use crate::{
     Program,
     args::{Global, prefix_end, syntax},
 };
 
-/// The pause before a service that could not be reached is asked again. It is waited for without an end, as by etcd.
+/// The pause between attempts to reach the service. As in etcd, they never stop.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Parser)]
@@ -31,8 +31,8 @@ struct GrpcDiscovery {
     runtime: Runtime,
 }
 
-/// A client with these flags of `ctl`. It ignores `ETCDCTL_*`: those variables are meant for the
-/// cluster that is being founded.
+/// Creates a client from these `ctl` flags. It ignores `ETCDCTL_*`, since those variables are meant
+/// for the cluster that is being bootstrapped.
 pub fn connect_discovery(flags: Vec<String>) -> Result<Box<dyn DiscoveryClient>, CliError> {
     let grammar = syntax::grammar::<Flags>().mut_args(|flag| flag.env(None));
     let Flags { global } = syntax::parse(grammar, flags.into_iter().map(Into::into).collect())
@@ -46,33 +46,20 @@ impl DiscoveryClient for GrpcDiscovery {
     fn list(&self, prefix: &str) -> Result<Vec<KeyValue>, CliError> {
         let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()));
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
-        self.retry(async |session| {
-            Ok(session
-                .call(super::session::kv(session.connect().await?).range(request.clone()))
-                .await?
-                .kvs)
-        })
+        Ok(self.retry(&request)?.kvs)
     }
 
     fn put(&self, key: String, value: String) -> Result<(), CliError> {
         let request = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
-        self.retry(async |session| {
-            session
-                .call(super::session::kv(session.connect().await?).put(request.clone()))
-                .await
-                .map(drop)
-        })
+        self.retry(&request).map(drop)
     }
 }
 
 impl GrpcDiscovery {
-    fn retry<T>(
-        &self,
-        mut call: impl AsyncFnMut(&Session) -> Result<T, CallError>,
-    ) -> Result<T, CliError> {
+    fn retry<R: Unary>(&self, request: &R) -> Result<R::Response, CliError> {
         loop {
-            match self.runtime.block_on(call(&self.session)) {
-                Err(error) if error.may_pass => {
+            match self.runtime.block_on(self.session.unary(request)) {
+                Err(error) if error.is_transient => {
                     tracing::warn!(error = error.text, "the discovery service does not answer");
                     std::thread::sleep(RETRY_PAUSE);
                 }

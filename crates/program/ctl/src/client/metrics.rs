@@ -1,4 +1,4 @@
-//! A server's `/metrics`: fetching the page, and reading figures from it.
+//! Fetches and parses a server's `/metrics`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,10 +11,10 @@ use tonic::{body::Body, codegen::Service};
 
 use super::{
     channel::Channel,
-    session::{Session, Target},
+    session::{Pending, Session},
 };
 
-/// How much of a page of metrics is read.
+/// The size at which a metrics page is truncated.
 const METRICS_PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// A page in Prometheus' text format.
@@ -22,13 +22,13 @@ const METRICS_PAGE_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Metrics(pub(crate) String);
 
 impl Metrics {
-    /// That of `endpoint`, to which `channel` leads, within `--command-timeout`.
+    /// Fetches the page of `endpoint`, to which `channel` is connected, within `--command-timeout`.
     pub(crate) async fn fetch(
         session: &Session,
         endpoint: &str,
         channel: Channel,
     ) -> anyhow::Result<Self> {
-        let page = page(session, endpoint, channel);
+        let page: Pending<'_, _> = Box::pin(page(session, endpoint, channel));
         let page = tokio::time::timeout(session.global.command_timeout, page).await??;
         Ok(Self(String::from_utf8_lossy(&page).into_owned()))
     }
@@ -44,14 +44,14 @@ impl Metrics {
         Some(self.series(name).next()?.0.split('"').nth(1)?.to_owned())
     }
 
-    /// The [`sum`](Self::sum) of something that is counted.
+    /// The [`sum`](Self::sum) of an integer metric.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts are whole")]
     pub(crate) fn count(&self, name: &str, label: &str) -> Option<u64> {
         self.sum(name, label).map(|sum| sum as u64)
     }
 
-    /// The time within which this `share` of a histogram's observations since the page `before` lie, interpolated within its bucket as by
-    /// Prometheus. `None` without observations.
+    /// The `share` quantile of a histogram's observations since the page `before`, interpolated
+    /// within its bucket as in Prometheus. `None` without observations.
     pub(crate) fn quantile(&self, before: &Self, histogram: &str, share: f64) -> Option<Duration> {
         let mut buckets = self.buckets(histogram);
         for (bound, count) in before.buckets(histogram) {
@@ -69,7 +69,7 @@ impl Metrics {
         Some(lower)
     }
 
-    /// How many observations lie at or below each bound, over all other labels.
+    /// The cumulative count at each bucket bound, summed over all other labels.
     fn buckets(&self, histogram: &str) -> BTreeMap<Duration, f64> {
         let bound = |labels: &str| {
             let seconds = labels.rsplit_once("le=\"")?.1.split('"').next()?.parse().ok()?;
@@ -94,16 +94,15 @@ impl Metrics {
     }
 }
 
-/// Under TLS our connections agree on HTTP/2; without it, etcd takes all HTTP/2 for gRPC.
+/// With TLS the connection negotiates HTTP/2. Without it, etcd treats all HTTP/2 as gRPC, so the
+/// request uses HTTP/1.1.
 async fn page(session: &Session, endpoint: &str, mut channel: Channel) -> anyhow::Result<Vec<u8>> {
-    let Target { uri, mut connector, is_secure, .. } =
-        session.target(endpoint).map_err(|text| anyhow!(text))?;
-    if is_secure {
+    let target = session.target(endpoint).map_err(|text| anyhow!(text))?;
+    if target.is_secure() {
         let response = channel.call(Request::get("/metrics").body(Body::empty())?).await?;
         return read_page(response.into_body()).await;
     }
-    let host = uri.host().unwrap_or_default().to_owned();
-    page_by_http1(connector.call(uri).await?.into_inner(), &host).await
+    page_by_http1(target.connect().await?, target.host()).await
 }
 
 async fn page_by_http1(
@@ -142,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quantile_is_of_what_came_since_the_page_before() {
+    fn quantile_covers_observations_since_the_previous_page() {
         let median = |now| histogram(now).quantile(&histogram([90; 3]), "t", 0.5);
         assert_eq!(median([90, 100, 100]), Some(Duration::from_millis(1500)));
         assert_eq!(median([90, 90, 100]), Some(Duration::from_secs(2)), "beyond the last bound");
@@ -156,7 +155,7 @@ mod tests {
         assert_eq!((page.count("a", ""), page.count("a", "To=\"1\"")), (Some(1002), Some(2)));
     }
 
-    /// The page of a server that answers the request with the bytes of `response`.
+    /// Fetches the page from a server that replies with the bytes of `response`.
     async fn page_of(mut response: impl AsyncRead + Send + Unpin + 'static) -> Vec<u8> {
         let (client, mut server) = tokio::io::duplex(1 << 16);
         tokio::spawn(async move {

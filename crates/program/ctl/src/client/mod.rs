@@ -1,12 +1,13 @@
 //! The etcd client that all commands use.
 //!
-//! A [`session`] holds the flags of one run and dials endpoints through the [`connector`]; a
-//! failure becomes a [`dial_error`]. Calls go through a [`channel`], which adds the token of the
-//! [`credentials`] and retries where that is safe. [`metrics`] fetches a server's `/metrics`, and
-//! [`discovery`] is the client of a server's discovery service. [`pd_http`] asks PD's HTTP routes.
+//! A [`session`] holds the flags of one run and dials endpoints through `quorate-dial`; a failed
+//! dial becomes a [`dial_error`]. Calls go through a [`channel`], which adds the token of the
+//! [`credentials`] and retries where that is safe. All unary calls share the code in [`rpc`], and
+//! [`cause`] classifies their errors. [`metrics`] fetches a server's `/metrics`, [`discovery`] is
+//! the client of a server's discovery service, and [`pd_http`] calls PD's HTTP routes.
 
+pub(crate) mod cause;
 pub(crate) mod channel;
-mod connector;
 mod consistency;
 pub(crate) mod credentials;
 mod dial_error;
@@ -14,4 +15,5 @@ pub(crate) mod discovery;
 pub(crate) mod health;
 pub(crate) mod metrics;
 pub(crate) mod pd_http;
+pub(crate) mod rpc;
 pub(crate) mod session;

@@ -1,30 +1,30 @@
-//! Connections to endpoints, and what becomes of errors on the way.
+//! The state of one run of `ctl`, and its connections to endpoints.
 
 use std::{
     collections::VecDeque,
     fmt,
     future::Future,
     hash::{BuildHasher, RandomState},
+    io,
+    pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use quorate_cli_common::{CliError, output};
+use quorate_dial::{Connector, EndpointError, FirstReply, Target, grpc};
+use quorate_etcd_api::errors::EtcdError;
 use quorate_etcd_proto::grpc::{
-    auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient,
-    lease_client::LeaseClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
+    kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
+    watch_client::WatchClient,
 };
+use quorate_tikv_client::{DialFuture, Dialer};
 use quorate_tls::{DatedKind, Tls};
-use tokio::sync::oneshot;
-use tonic::{
-    Code, Request, Response, Status,
-    metadata::MetadataValue,
-    transport::{Channel as Connection, Endpoint, Uri},
-};
+use tonic::{Code, Request, Status, metadata::MetadataValue, transport::Channel as Connection};
 
 use super::{
+    cause::Cause,
     channel::Channel,
-    connector::{Connector, FirstWord},
     credentials::Credentials,
     dial_error::{self, DialError},
 };
@@ -35,13 +35,14 @@ use crate::{
     print::{self, Answer, Format},
 };
 
-/// What etcdctl says when there is no answer in time.
-const LATE: &str = "context deadline exceeded";
+/// etcdctl's error text for a timeout.
+const TIMED_OUT: &str = "context deadline exceeded";
 
-/// Go's gRPC library pings no more often whatever the flag says, and etcd hangs up on who pings more than every 5 s.
+/// Go's gRPC library never pings more often, whatever the flag says, and etcd disconnects a client
+/// that pings more often than every 5 s.
 const ETCDCTL_PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// How long to wait before a broken stream is taken up again, at the next endpoint.
+/// The pause before a broken stream is resumed at the next endpoint.
 pub(crate) const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
 /// One run of `ctl`.
@@ -51,48 +52,46 @@ pub(crate) struct Session {
     pub(crate) global: Arc<Global>,
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) format: Format,
-    /// None: endpoints without a scheme are spoken to plainly.
+    /// `None`: endpoints without a scheme are dialled without TLS.
     tls: Option<Arc<Tls>>,
 }
 
-/// How an endpoint is reached.
-#[derive(Debug)]
-pub(crate) struct Target {
-    pub(crate) uri: Uri,
-    pub(crate) connector: Connector,
-    pub(crate) is_secure: bool,
-    spoke: oneshot::Receiver<FirstWord>,
-}
+/// A network operation in progress. Boxing keeps its large state, and the code that drops it, out
+/// of every caller's future.
+pub(crate) type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A call failed: what to say of it.
+/// A failed call.
 #[derive(Clone, Debug)]
 pub(crate) struct CallError {
-    /// The server's text, or ours when no server answered.
+    /// The message for the user: the server's, or the client's if no server responded.
     pub(crate) text: String,
-    /// Another server, or the same one later, may answer.
-    pub(crate) may_pass: bool,
+    /// Whether another server, or the same one later, may succeed.
+    pub(crate) is_transient: bool,
+    pub(crate) cause: Cause,
+    /// The gRPC status, if the call ended with one.
+    pub(crate) status: Option<Status>,
 }
 
 impl CallError {
-    /// What went wrong before any server answered.
+    /// A failure without a response from a server.
     pub(crate) fn unanswered(text: String) -> Self {
-        Self { text, may_pass: true }
+        Self { cause: Cause::of_transport(&text), text, is_transient: true, status: None }
     }
 
-    /// Whether the user's name and password were refused.
+    /// Whether the user's name and password were rejected.
     pub(crate) fn is_wrong_password(&self) -> bool {
-        self.text.starts_with("etcdserver: authentication failed")
+        self.cause == Cause::Etcd(EtcdError::AuthFailed)
     }
 }
 
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
-        // What broke on the way has a cause; a server's refusal has none.
+        // A transport failure has a source; a server's error has none.
         let is_broken = std::error::Error::source(&status).is_some();
-        let may_pass = status.code() == Code::Unavailable || is_broken;
+        let is_transient = status.code() == Code::Unavailable || is_broken;
         let late = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled);
         let text = if late && !status.message().starts_with("etcdserver") {
-            LATE.to_owned()
+            TIMED_OUT.to_owned()
         } else if is_broken {
             format!("the connection broke: {}", dial_error::root_cause(&status))
         } else if status.message().starts_with("etcdserver") {
@@ -100,7 +99,9 @@ impl From<Status> for CallError {
         } else {
             format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
         };
-        Self { text, may_pass }
+        let cause =
+            if is_broken && !late { Cause::of_transport(&text) } else { Cause::of(&status) };
+        Self { text, is_transient, cause, status: Some(status) }
     }
 }
 
@@ -111,10 +112,10 @@ impl From<CallError> for CliError {
 }
 
 impl Session {
-    /// A password that the flags lack is asked for with `prompt`.
+    /// Creates a session. If the flags give a user but no password, asks for it with `prompt`.
     ///
     /// # Errors
-    /// For flags that can't be followed.
+    /// The flags are invalid.
     pub(crate) fn new(
         program: Program,
         mut global: Global,
@@ -133,13 +134,13 @@ impl Session {
         Ok(Self { program, global: Arc::new(global), credentials, format, tls })
     }
 
-    /// The same without password or token, for an address that the user has not named.
+    /// A copy without password or token, for an address that the user did not give.
     pub(crate) fn anonymous(&self) -> Self {
         Self { credentials: Arc::new(Credentials::none()), ..self.clone() }
     }
 
-    /// Says so if the certificate that this client shows has expired. A server may close such a
-    /// connection before its reason arrives.
+    /// A message if the client certificate has expired. A server may close such a connection before
+    /// its alert arrives.
     pub(crate) fn expired_certificate(&self) -> Option<String> {
         let now = (quorate_etcd_api::examination::wall_clock_ms() / 1000).cast_signed();
         let mut items = self.tls.as_ref()?.file_report().items.into_iter();
@@ -147,7 +148,7 @@ impl Session {
         Some(format!("this client's certificate in {} has expired", expired.path.display()))
     }
 
-    /// Tells what goes on, under `--debug`.
+    /// Logs a line if `--debug` is set.
     pub(crate) fn debug(&self, text: fmt::Arguments<'_>) {
         if self.global.debug {
             output::complain(text);
@@ -159,7 +160,7 @@ impl Session {
         self.global.endpoints.iter().map(|endpoint| endpoint.trim().to_owned()).collect()
     }
 
-    /// Writes an answer in the format asked for.
+    /// Prints a response in the selected format.
     ///
     /// # Errors
     /// See [`print::show`].
@@ -167,39 +168,41 @@ impl Session {
         print::show(self.format, self.global.hex, answer)
     }
 
-    /// A connection to the first endpoint whose server answers. Under the name `etcdctl` any may be asked first, as by the original.
+    /// Connects to the first endpoint that responds. Under the name `etcdctl` it starts at a random
+    /// endpoint, as etcdctl does.
     ///
     /// # Errors
-    /// When none does: each with its reason.
-    pub(crate) async fn connect(&self) -> Result<Channel, CallError> {
-        let turn = match self.program {
+    /// No endpoint responds. The text has the reason for each.
+    pub(crate) fn connect(&self) -> Pending<'_, Result<Channel, CallError>> {
+        let attempt = match self.program {
             Program::Quorate => 0,
             Program::Etcdctl => usize::try_from(RandomState::new().hash_one(()) >> 32).unwrap_or(0),
         };
-        self.connect_from(turn).await
+        self.connect_from(attempt)
     }
 
-    /// The same, but the endpoint at `turn`, counted round and round, is asked first: whoever has lost one endpoint begins
-    /// with the next.
+    /// Like [`Session::connect`], but starts at the endpoint with index `attempt`, modulo their
+    /// number, so that a retry starts at the next one.
     ///
     /// # Errors
     /// See [`Session::connect`].
-    pub(crate) async fn connect_from(&self, turn: usize) -> Result<Channel, CallError> {
+    pub(crate) fn connect_from(&self, attempt: usize) -> Pending<'_, Result<Channel, CallError>> {
         let mut endpoints = self.endpoints();
-        let first = turn.checked_rem(endpoints.len()).unwrap_or_default();
+        let first = attempt.checked_rem(endpoints.len()).unwrap_or_default();
         endpoints.rotate_left(first);
-        self.connect_among(endpoints.into()).await
+        Box::pin(self.connect_among(endpoints.into()))
     }
 
-    /// A connection to this endpoint.
+    /// Connects to this endpoint.
     ///
     /// # Errors
-    /// When there is none in time, or no server that speaks.
-    pub(crate) async fn connect_to(&self, endpoint: &str) -> Result<Channel, CallError> {
-        self.connect_among([endpoint.to_owned()].into()).await
+    /// The connection fails, or the server does not respond in time.
+    pub(crate) fn connect_to(&self, endpoint: &str) -> Pending<'_, Result<Channel, CallError>> {
+        Box::pin(self.connect_among([endpoint.to_owned()].into()))
     }
 
-    /// Scripts start a server and call etcdctl at once, so under that name a refusal is waited out.
+    /// Scripts start a server and call etcdctl at once, so under that name a failed dial is retried
+    /// until `--dial-timeout`.
     async fn connect_among(&self, endpoints: VecDeque<String>) -> Result<Channel, CallError> {
         let began = Instant::now();
         loop {
@@ -208,14 +211,14 @@ impl Session {
                 Ok(connection) => return Ok(Channel::new(self.clone(), connection, untried)),
                 Err(error) if self.program == Program::Quorate => return Err(error),
                 Err(error) if began.elapsed() >= self.global.dial_timeout => {
-                    return Err(CallError::unanswered(format!("{LATE}: {}", error.text)));
+                    return Err(CallError::unanswered(format!("{TIMED_OUT}: {}", error.text)));
                 }
                 Err(_) => tokio::time::sleep(RESUME_PAUSE).await,
             }
         }
     }
 
-    /// Takes endpoints out of `untried` until the server of one speaks.
+    /// Removes endpoints from `untried` until one responds.
     pub(crate) async fn dial_first(
         &self,
         untried: &mut VecDeque<String>,
@@ -231,40 +234,41 @@ impl Session {
         Err(CallError::unanswered(problems.join("; ")))
     }
 
-    /// How `endpoint` is reached, or what is wrong with it.
+    /// Parses `endpoint`.
     pub(crate) fn target(&self, endpoint: &str) -> Result<Target, String> {
-        let path = endpoint.strip_prefix("unix:").or_else(|| endpoint.strip_prefix("unixs:"));
-        let path = path.map(|path| path.strip_prefix("//").unwrap_or(path));
-        // As by etcdctl, a socket whose file is called `HOST:PORT` is addressed so.
-        let name = path.and_then(|path| path.rsplit('/').next());
-        let name = name.filter(|name| dial_error::uri(name, None).is_ok());
-        let (address, default_port, tls) = match endpoint.split_once("://") {
-            _ if path.is_some() => (name.unwrap_or("localhost"), Some(80), self.tls.clone()),
-            None => (endpoint, None, self.tls.clone()),
-            Some(("http", address)) => (address, Some(80), None),
-            Some(("https", address)) => (address, Some(443), self.tls.clone()),
-            Some((scheme, _)) => {
-                return Err(format!(
-                    "not a valid endpoint: {scheme} is none of http, https, unix and unixs"
-                ));
+        match Target::parse(endpoint, self.tls.as_ref()) {
+            Ok(target) => Ok(target.with_server_name(self.global.server_name())),
+            Err(EndpointError::NoTls) => {
+                Err("it speaks TLS: give --cacert, or --insecure-transport=false".to_owned())
             }
-        };
-        // An endpoint from the list of members: a password must not go there in the clear.
-        if tls.is_none() && ["https:", "unixs:"].iter().any(|scheme| endpoint.starts_with(scheme)) {
-            return Err("it speaks TLS: give --cacert, or --insecure-transport=false".to_owned());
+            Err(error) => Err(error.to_string()),
         }
-        // The connector knows better than the library what is spoken.
-        let uri = dial_error::uri(address, default_port)?;
-        let is_secure = tls.is_some();
-        let (connector, spoke) = Connector::new(tls, path, self.global.server_name());
-        Ok(Target { uri, connector, is_secure, spoke })
     }
 
+    /// Opens a channel of `quorate-dial`. A usual connection is made first, and returned too,
+    /// because its errors explain best what is wrong with an endpoint.
+    pub(crate) async fn dial_direct(
+        &self,
+        endpoint: &str,
+    ) -> io::Result<(grpc::Channel, Connection)> {
+        let usual = self.dial_first(&mut [endpoint.to_owned()].into()).await;
+        let usual = usual.map_err(|error| io::Error::other(error.text))?;
+        let target = self.target(endpoint).map_err(io::Error::other)?;
+        let direct = async {
+            tokio::time::timeout(self.global.dial_timeout, grpc::Channel::connect(&target)).await?
+        };
+        let failed = |error| io::Error::other(format!("{endpoint}: can't connect: {error}"));
+        Ok((direct.await.map_err(failed)?, usual))
+    }
+
+    /// A connection counts as made when the server's `SETTINGS` frame has arrived, as in Go's gRPC
+    /// library, which etcdctl uses.
     async fn dial(&self, endpoint: &str) -> Result<Connection, String> {
-        let Target { uri, connector, is_secure, mut spoke } = self.target(endpoint)?;
-        let address =
-            uri.authority().filter(|_| !endpoint.starts_with("unix")).map(ToString::to_string);
-        let mut target = Endpoint::from(uri).connect_timeout(self.global.dial_timeout);
+        let target = self.target(endpoint)?;
+        let (connector, is_secure) = (Connector::new(&target), target.is_secure());
+        let (mut greeting, address) =
+            (connector.greeting(), target.tcp_address().map(str::to_owned));
+        let mut target = target.endpoint().connect_timeout(self.global.dial_timeout);
         if !self.global.keepalive_time.is_zero() {
             target = target
                 .http2_keep_alive_interval(self.global.keepalive_time)
@@ -272,16 +276,15 @@ impl Session {
         }
         let timeout = self.global.dial_timeout;
         let error = match target.connect_with_connector(connector).await {
-            Err(error) => match spoke.try_recv() {
-                Ok(Err(refusal)) => DialError::Failed(refusal),
-                Ok(Ok(_)) | Err(_) => DialError::of(&error),
+            Err(error) => match greeting.get().and_then(|reply| reply.policy_refusal()) {
+                Some(refusal) => DialError::Failed(refusal),
+                None => DialError::of(&error),
             },
-            Ok(channel) => match tokio::time::timeout(timeout, spoke).await {
-                // A frame begins with its length, and settings are short.
-                Ok(Ok(Ok(0))) => return Ok(channel),
-                Ok(Ok(Ok(first))) => DialError::Foreign(first),
-                Ok(Ok(Err(refusal))) => DialError::Failed(refusal),
-                Ok(Err(_)) => DialError::Closed,
+            Ok(channel) => match tokio::time::timeout(timeout, greeting.wait()).await {
+                // An HTTP/2 frame starts with its 24-bit length, and `SETTINGS` is short.
+                Ok(FirstReply::Byte(0)) => return Ok(channel),
+                Ok(FirstReply::Byte(first)) => DialError::Foreign(first),
+                Ok(reply) => reply.policy_refusal().map_or(DialError::Closed, DialError::Failed),
                 Err(_) => {
                     return Err(format!(
                         "it takes connections, but no server has spoken within {timeout:?} (--dial-timeout)"
@@ -298,77 +301,63 @@ impl Session {
         Err(error.text(is_secure))
     }
 
-    /// Whether `address` answers the question of a member that joins, which changes nothing there.
+    /// Whether `address` answers a joining member's inquiry, which has no side effects.
     async fn is_peer_port(&self, address: String, is_secure: bool) -> bool {
         let (tls, timeout) = (self.tls.clone().filter(|_| is_secure), self.global.dial_timeout);
         let ask = move || quorate_net::inquire(&address, None, tls.as_deref(), timeout).is_ok();
         tokio::task::spawn_blocking(ask).await.unwrap_or(false)
     }
+}
 
-    /// Makes one call; it may take as long as `--command-timeout` says.
-    ///
-    /// # Errors
-    /// The server's, or a timeout.
-    pub(crate) async fn call<T>(
-        &self,
-        call: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<T, CallError> {
-        within(self.global.command_timeout, call).await.map(Response::into_inner)
+impl Dialer for Session {
+    fn dial<'a>(&'a self, url: &'a str) -> DialFuture<'a> {
+        Box::pin(async { Ok(self.dial_direct(url).await?.0) })
     }
 }
 
-/// Waits for a call, no longer than `timeout`.
+/// Waits for a call for at most `timeout`.
 ///
 /// # Errors
-/// The server's, or a timeout.
+/// The call fails or times out.
 pub(crate) async fn within<T>(
     timeout: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, CallError> {
     let outcome = tokio::time::timeout(timeout, call).await;
-    Ok(outcome.map_err(|_| CallError::unanswered(LATE.to_owned()))??)
+    let timed_out =
+        |_| CallError { cause: Cause::Deadline, ..CallError::unanswered(TIMED_OUT.into()) };
+    Ok(outcome.map_err(timed_out)??)
 }
 
-/// A call that ends with "no leader" where its member has lost the cluster, so that it goes on at another (etcd's
-/// `WithRequireLeader`; etcdctl asks so for watches and for keeping leases alive).
+/// A request that fails with "no leader" when its member loses the leader, so that the client can
+/// move to another member. This is etcd's `WithRequireLeader`, which etcdctl uses for watches and
+/// lease keep-alives.
 pub(crate) fn leader_required<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
     request
 }
 
-/// Keys.
+/// The client for `RangeStream`.
 pub(crate) fn kv(channel: Channel) -> KvClient<Channel> {
     let limit = channel.answer_bytes_max();
     KvClient::new(channel).max_decoding_message_size(limit)
 }
 
-/// Watches.
+/// The client for `Watch`.
 pub(crate) fn watch(channel: Channel) -> WatchClient<Channel> {
     let limit = channel.answer_bytes_max();
     WatchClient::new(channel).max_decoding_message_size(limit)
 }
 
-/// Leases.
+/// The client for `LeaseKeepAlive`.
 pub(crate) fn lease(channel: Channel) -> LeaseClient<Channel> {
     let limit = channel.answer_bytes_max();
     LeaseClient::new(channel).max_decoding_message_size(limit)
 }
 
-/// Members.
-pub(crate) fn cluster(channel: Channel) -> ClusterClient<Channel> {
-    let limit = channel.answer_bytes_max();
-    ClusterClient::new(channel).max_decoding_message_size(limit)
-}
-
-/// One server's state.
+/// The client for `Snapshot`.
 pub(crate) fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
     let limit = channel.answer_bytes_max();
     MaintenanceClient::new(channel).max_decoding_message_size(limit)
-}
-
-/// Users and roles.
-pub(crate) fn auth(channel: Channel) -> AuthClient<Channel> {
-    let limit = channel.answer_bytes_max();
-    AuthClient::new(channel).max_decoding_message_size(limit)
 }

@@ -1,4 +1,4 @@
-//! What a log holds, in numbers.
+//! Summarizes a log.
 
 use std::fmt::Write as _;
 
@@ -6,9 +6,9 @@ use quorate_node::{Entry, GroupLog};
 use quorate_raft::{GroupId, Index};
 use serde_json::{Value, json};
 
-use super::{entries::kind, reader::Found};
+use super::{entries::kind, reader::DirectoryLogs};
 
-/// The entries of one term that stand together.
+/// A run of consecutive entries of one term.
 #[derive(Debug, PartialEq, Eq)]
 struct Part {
     term: u64,
@@ -17,7 +17,7 @@ struct Part {
     bytes: u64,
 }
 
-/// The log by terms.
+/// Splits the log by term.
 fn parts(log: &GroupLog) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
     for (index, entry) in (log.base().index.next().0..).map(Index).zip(&log.entries) {
@@ -34,15 +34,15 @@ fn count(log: &GroupLog, wanted: &str) -> usize {
     log.entries.iter().filter(|entry| kind(entry) == wanted).count()
 }
 
-/// The entry with the most content.
+/// The index and size of the largest entry.
 fn largest(log: &GroupLog) -> Option<(Index, u32)> {
     let sizes = log.entries.iter().map(|entry: &Entry| entry.meta.bytes);
     let numbered = (log.base().index.next().0..).map(Index).zip(sizes);
     numbered.max_by_key(|(_, bytes)| *bytes)
 }
 
-/// For people.
-pub(super) fn text(found: &Found) -> String {
+/// The summary as text.
+pub(super) fn text(found: &DirectoryLogs) -> String {
     let mut text = found.directory.display().to_string();
     if let Some(owner) = &found.owner {
         let _ = write!(text, ": member {} of cluster {}", owner.member, owner.cluster);
@@ -53,7 +53,7 @@ pub(super) fn text(found: &Found) -> String {
         text.push_str(&group_text(*group, log));
     }
     if let Some(damage) = &found.damage {
-        let _ = write!(text, "\n  damaged, and read up to there: {damage}");
+        let _ = write!(text, "\n  damaged, and read up to the damage: {damage}");
     }
     text
 }
@@ -62,15 +62,14 @@ fn group_text(group: GroupId, log: &GroupLog) -> String {
     let (base, last) = (log.base().index, log.last_index());
     let mut text = format!("\n  group {group}: ");
     if log.entries.is_empty() {
-        let _ = write!(text, "no entries behind {base}");
+        let _ = write!(text, "no entries after {base}");
     } else {
         let _ = write!(text, "entries {} to {last}", base.next());
     }
     let committed = log.hard_state.commit.max(base);
     let _ = write!(text, ", committed up to {committed} at least, term {}", log.hard_state.term);
     if base > Index(0) {
-        let _ =
-            write!(text, "\n    1 to {base} were cut away: the member's state holds what they did");
+        let _ = write!(text, "\n    1 to {base} are compacted into the member's state");
     }
     for part in parts(log) {
         let Part { term, first, last, bytes } = part;
@@ -91,8 +90,8 @@ fn group_text(group: GroupId, log: &GroupLog) -> String {
     text
 }
 
-/// For programs.
-pub(super) fn json(found: &Found) -> Value {
+/// The summary as JSON.
+pub(super) fn json(found: &DirectoryLogs) -> Value {
     let group = |(group, log): (&GroupId, &GroupLog)| {
         let terms = parts(log).into_iter().map(|Part { term, first, last, bytes }| {
             json!({"term": term, "first": first.0, "last": last.0, "bytes": bytes})
@@ -120,8 +119,8 @@ pub(super) fn json(found: &Found) -> Value {
     })
 }
 
-/// Whether the log is whole, in one line.
-pub(super) fn verdict(found: &Found) -> String {
+/// The one-line result of `log verify`.
+pub(super) fn verdict(found: &DirectoryLogs) -> String {
     let directory = found.directory.display();
     let entries: usize = found.groups.values().map(|log| log.entries.len()).sum();
     let (segments, bytes) = found.segments;
@@ -143,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_told_by_terms_and_the_largest_is_named() {
+    fn entries_are_grouped_by_term_and_the_largest_is_found() {
         let entry = |(term, bytes): (u64, u32)| {
             let meta = EntryMeta { term: Term(term), kind: EntryKind::Normal, bytes };
             Entry { meta, payload: Bytes::new() }

@@ -1,4 +1,5 @@
-//! What is known of a cluster: the latest finding of each endpoint, and what has happened since `top` began.
+//! The cluster as `top` sees it: each endpoint's latest probe result, and the history since `top`
+//! started.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -7,9 +8,9 @@ use std::{
 
 use quorate_etcd_proto::etcdserverpb::Member;
 
-use super::probe::{Finding, Report};
+use super::probe::{ProbeResult, Report};
 
-/// How many samples and how many events are kept.
+/// The most samples, and the most events, that are kept.
 pub(super) const TOP_HISTORY_MAX: usize = 512;
 
 /// The whole cluster in one interval.
@@ -17,13 +18,13 @@ pub(super) const TOP_HISTORY_MAX: usize = 512;
 pub(super) struct Sample {
     pub(super) commits_per_second: u64,
     pub(super) reads_per_second: u64,
-    /// Of the slowest member.
+    /// The slowest member's.
     pub(super) request_p99_us: u64,
     /// The term of its leader, if it had one.
     pub(super) led_term: Option<u64>,
 }
 
-/// Who leads, and since when that is seen.
+/// The leader, its term, and when `top` first saw it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leadership {
     pub(super) leader: u64,
@@ -34,10 +35,10 @@ pub(super) struct Leadership {
 #[derive(Debug, Default)]
 pub(super) struct Cluster {
     given: Vec<String>,
-    findings: BTreeMap<String, Finding>,
-    /// That of whoever answered first.
+    results: BTreeMap<String, ProbeResult>,
+    /// The cluster id of the first member that responded.
     pub(super) id: Option<u64>,
-    /// By name.
+    /// Sorted by name.
     pub(super) members: Vec<Member>,
     pub(super) leadership: Option<Leadership>,
     /// The newest first.
@@ -51,34 +52,35 @@ impl Cluster {
         Self { given, ..Self::default() }
     }
 
-    /// Whom to ask: the given endpoints, and every member.
+    /// The endpoints to probe: the given ones, and every member's.
     pub(super) fn endpoints(&self) -> BTreeSet<String> {
         let listed = self.members.iter().filter_map(|member| self.endpoint_of(member));
         self.given.iter().chain(listed).cloned().collect()
     }
 
-    /// Where a member is asked. A given endpoint goes first: what the member advertises may be out of reach from here.
+    /// The endpoint at which a member is probed. A given endpoint is preferred, since the
+    /// advertised one may be unreachable from here.
     pub(super) fn endpoint_of<'a>(&'a self, member: &'a Member) -> Option<&'a String> {
-        let leads_there = |given: &&String| match self.findings.get(*given) {
+        let reaches_member = |given: &&String| match self.results.get(*given) {
             Some(Ok(report)) => report.header.member_id == member.id,
             Some(Err(_)) | None => {
                 member.client_ur_ls.iter().any(|url| url.ends_with(&format!("//{given}")))
             }
         };
-        self.given.iter().find(leads_there).or(member.client_ur_ls.first())
+        self.given.iter().find(reaches_member).or(member.client_ur_ls.first())
     }
 
-    pub(super) fn note(&mut self, endpoint: &str, finding: Finding, now: Instant) {
-        let finding = finding.and_then(|report| match report.header.cluster_id {
+    pub(super) fn note(&mut self, endpoint: &str, result: ProbeResult, now: Instant) {
+        let result = result.and_then(|report| match report.header.cluster_id {
             id if id == *self.id.get_or_insert(id) => Ok(report),
             id => Err(format!("{endpoint}: a member of another cluster, {id:x}")),
         });
-        let change = match (self.findings.get(endpoint), &finding) {
+        let change = match (self.results.get(endpoint), &result) {
             (Some(Ok(report)), Err(_)) => Some((report.header.member_id, "stopped answering")),
             (Some(Err(_)), Ok(report)) => Some((report.header.member_id, "answers again")),
             _ => None,
         };
-        self.findings.insert(endpoint.to_owned(), finding);
+        self.results.insert(endpoint.to_owned(), result);
         self.note_members();
         if let Some((member, what)) = change {
             let event = format!("{} {what}", self.name(member));
@@ -87,7 +89,7 @@ impl Cluster {
         self.note_leader(now);
     }
 
-    /// Adds the present to the history.
+    /// Appends the current figures to the history.
     pub(super) fn sample(&mut self) {
         let reports = self.members.iter().filter_map(|member| self.report(member.id));
         let loads = reports.filter_map(|report| report.load);
@@ -108,40 +110,41 @@ impl Cluster {
 
     /// Whether each endpoint has failed, or has answered often enough for rates.
     pub(super) fn is_complete(&self) -> bool {
-        self.findings.len() == self.endpoints().len() && self.reports().all(|it| it.load.is_some())
+        self.results.len() == self.endpoints().len() && self.reports().all(|it| it.load.is_some())
     }
 
     pub(super) fn reports(&self) -> impl Iterator<Item = &Report> {
-        self.findings.values().flatten()
+        self.results.values().flatten()
     }
 
     pub(super) fn report(&self, member: u64) -> Option<&Report> {
         self.reports().find(|report| report.header.member_id == member)
     }
 
-    /// Why endpoints told nothing.
+    /// The errors of the endpoints that failed.
     pub(super) fn problems(&self) -> impl Iterator<Item = &str> {
-        self.findings.values().filter_map(|finding| finding.as_ref().err()).map(String::as_str)
+        self.results.values().filter_map(|result| result.as_ref().err()).map(String::as_str)
     }
 
-    /// The id of one that has no name yet.
+    /// A member's name, or its id if it has no name yet.
     pub(super) fn name(&self, id: u64) -> String {
         let member = self.members.iter().find(|member| member.id == id && !member.name.is_empty());
         member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
     }
 
-    /// Whoever has come furthest knows them best.
+    /// Takes the member list from the report with the highest applied index.
     fn note_members(&mut self) {
-        let telling = self.reports().filter(|report| !report.members.is_empty());
-        if let Some(report) = telling.max_by_key(|report| report.status.raft_applied_index) {
+        let with_members = self.reports().filter(|report| !report.members.is_empty());
+        if let Some(report) = with_members.max_by_key(|report| report.status.raft_applied_index) {
             self.members = report.members.clone();
             self.members.sort_by_key(|member| (member.name.clone(), member.id));
         }
         let endpoints = self.endpoints();
-        self.findings.retain(|endpoint, _| endpoints.contains(endpoint));
+        self.results.retain(|endpoint, _| endpoints.contains(endpoint));
     }
 
-    /// The highest term counts: a leader that was cut off may not know yet.
+    /// Takes the leader of the highest term, since a partitioned leader may not know that it is
+    /// deposed.
     fn note_leader(&mut self, now: Instant) {
         let newest = self.reports().map(|it| (it.status.raft_term, it.status.leader)).max();
         let newest = newest.filter(|(_, leader)| *leader != 0);

@@ -1,14 +1,13 @@
-//! Asking one endpoint, again and again.
+//! Polls one endpoint.
 //!
-//! Only its status and list of members are needed. etcd has no `Inspect` service, and a port may serve no `/metrics`: those figures are
-//! missing then.
+//! Only the status and the member list are required. etcd has no `Inspect` service, and a port may
+//! not serve `/metrics`; those figures are then missing.
 
 use std::time::{Duration, Instant};
 
 use quorate_duties::HealthFinding;
 use quorate_etcd_proto::{
     etcdserverpb::{Member, MemberListRequest, ResponseHeader, StatusRequest, StatusResponse},
-    grpc_inspect::inspect_client::InspectClient,
     inspect::{NetworkRequest, PeerLink},
 };
 
@@ -16,20 +15,20 @@ use crate::client::{
     channel::Channel,
     health,
     metrics::Metrics,
-    session::{self, CallError, Session},
+    session::{CallError, Session},
 };
 
-/// What an endpoint told, or why it told nothing.
-pub(super) type Finding = Result<Report, String>;
+/// An endpoint's report, or the error text.
+pub(super) type ProbeResult = Result<Report, String>;
 
 /// A member at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// When it was asked for.
+    /// The start of the polling round.
     pub(super) round: Option<Instant>,
     pub(super) header: ResponseHeader,
     pub(super) status: StatusResponse,
-    /// Empty if it does not tell, as a learner.
+    /// Empty if the member does not serve the list, as a learner does not.
     pub(super) members: Vec<Member>,
     pub(super) links: Vec<PeerLink>,
     /// Empty for etcd and older releases.
@@ -42,7 +41,7 @@ pub(super) struct Report {
     pub(super) load: Option<Load>,
 }
 
-/// What a member did between two reports.
+/// A member's activity between two reports.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     pub(super) commits_per_second: Option<u64>,
@@ -53,7 +52,7 @@ pub(super) struct Load {
     pub(super) fsync_p99: Option<Duration>,
 }
 
-/// The connection to one endpoint, and the counters that came through it last.
+/// The connection to one endpoint, and its previous metrics.
 pub(super) struct Probe {
     session: Session,
     pub(super) endpoint: String,
@@ -65,11 +64,11 @@ impl Probe {
         Self { session, endpoint, last: None }
     }
 
-    /// Asks at the time of this `round`.
-    pub(super) async fn ask_in(mut self, round: Instant) -> (Self, Finding) {
+    /// Polls the endpoint at the time `round`.
+    pub(super) async fn poll_at(mut self, round: Instant) -> (Self, ProbeResult) {
         tokio::time::sleep_until(round.into()).await;
-        let finding = self.ask().await.map(|report| Report { round: Some(round), ..report });
-        (self, finding.map_err(|error| error.text))
+        let result = self.ask().await.map(|report| Report { round: Some(round), ..report });
+        (self, result.map_err(|error| error.text))
     }
 
     async fn ask(&mut self) -> Result<Report, CallError> {
@@ -78,19 +77,14 @@ impl Probe {
             Some((channel, page, at)) => (channel, Some((page, at))),
             None => (session.connect_to(endpoint).await?, None),
         };
-        // Until then its last report stands, so it gets no longer than a new connection.
-        let (patience, mut maintenance) =
-            (session.global.dial_timeout, session::maintenance(channel.clone()));
-        let status = session::within(patience, maintenance.status(StatusRequest {})).await;
+        // The previous report is shown until this returns, so use the short dial timeout.
+        let status = channel.unary_within(session.global.dial_timeout, &StatusRequest {}).await;
         let status = status
-            .map_err(|error| CallError { text: format!("{endpoint}: {}", error.text), ..error })?
-            .into_inner();
-        let mut cluster = session::cluster(channel.clone());
-        let mut inspect = InspectClient::new(channel.clone());
+            .map_err(|error| CallError { text: format!("{endpoint}: {}", error.text), ..error })?;
         let (list, network, health, page) = tokio::join!(
-            session.call(cluster.member_list(MemberListRequest { linearizable: false })),
-            session.call(inspect.network(NetworkRequest {})),
-            health::report(session, channel.clone(), None),
+            channel.unary(&MemberListRequest { linearizable: false }),
+            channel.unary(&NetworkRequest {}),
+            health::report(&channel, None),
             Metrics::fetch(session, endpoint, channel.clone()),
         );
         let page = page.unwrap_or_default();

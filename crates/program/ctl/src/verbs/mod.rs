@@ -1,8 +1,9 @@
-//! `quorate ctl`: a client on the command line, with etcdctl's verbs, flags and formats.
+//! `quorate ctl`: a command-line client with etcdctl's verbs, flags and formats.
 //!
-//! It speaks to any etcd. What it prints is what etcdctl 3.7.1 prints for the same answers, so that scripts can't tell;
-//! errors say more where etcdctl's say little. Each verb has one file with its flags, requests and
-//! formats, in the folder of its topic: `keys`, `cluster`, `maintenance`, `auth` or `tikv`.
+//! It works with any etcd. For the same responses it prints what etcdctl 3.7.1 prints, so scripts
+//! see no difference; only its errors are more detailed. Each verb has one file with its flags,
+//! requests and formats, in the folder of its topic: `keys`, `cluster`, `maintenance`, `auth` or
+//! `tikv`.
 //!
 //! `docs/book/ctl.md` lists what differs.
 
@@ -16,6 +17,7 @@ pub(crate) mod hints;
 mod keys;
 pub(crate) mod maintenance;
 mod place;
+mod remedies;
 pub(crate) mod sites;
 pub(crate) mod tikv;
 mod tune;
@@ -25,22 +27,40 @@ use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
-use quorate_cli_common::{CliError, output};
+use quorate_cli_common::{
+    CliError,
+    help::{self, Group},
+    output,
+};
 
 use self::{
     auth::{role, user},
     cluster::{endpoint, member, move_leader, upgrade},
     keys::{concurrency, kv, lease, mirror, txn, watch},
     maintenance::{alarm, check, snapshot},
+    remedies::Needs,
     tikv::{backup, raw, settings, store, transaction},
 };
 use crate::{
-    ETCDCTL_VERSION, Program,
+    ETCDCTL_VERSION, Program, Work,
     args::{Global, syntax},
     block_on,
     client::session::Session,
     not_run, print_completion,
 };
+
+/// The headings of `--help`.
+const GROUPS: &[Group<'static>] = &[
+    ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
+    ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
+    ("Maintenance", &["doctor", "alarm", "compaction", "defrag", "check"]),
+    ("Backups", &["backup", "snapshot", "make-mirror"]),
+    ("Security", &["auth", "user", "role", "audit"]),
+    ("TiKV API", &["raw", "transaction", "region", "store", "settings"]),
+    ("Sites and placement", &["site", "device", "place"]),
+    ("Advice", &["advice", "recovery", "tune", "forecast"]),
+    ("Other", &["version", "completion", "options"]),
+];
 
 impl Program {
     fn name(self) -> &'static str {
@@ -52,9 +72,11 @@ impl Program {
 
     fn grammar(self) -> clap::Command {
         let grammar = grammar().name(self.name()).bin_name(self.name());
-        // Flags behind a lock's command are etcdctl's own, but not ours.
+        // etcdctl parses flags after a lock's command as its own; `quorate ctl` passes them on.
         let command = |command: clap::Arg| command.trailing_var_arg(self == Self::Quorate);
-        grammar.mut_subcommand("lock", |lock| lock.mut_arg("command", command))
+        let grammar = grammar.mut_subcommand("lock", |lock| lock.mut_arg("command", command));
+        let more = format!("Run `{} help <COMMAND>` for a command's own flags.", self.name());
+        help::with_groups(grammar.after_help(more), GROUPS)
     }
 }
 
@@ -70,120 +92,120 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Task {
     #[command(flatten)]
-    Ask(Box<Verb>),
-    /// Say which version of etcdctl this stands for
+    Verb(Box<Verb>),
+    /// Print the compatible etcdctl version
     Version,
-    /// Print a script that completes commands in a shell
+    /// Print a shell completion script
     Completion { shell: Shell },
-    /// List the flags of all commands
+    /// List the global flags
     Options,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Put the given key into the store
+    /// Write a key
     #[command(alias = "p")]
     Put(kv::PutArgs),
-    /// Get the key or a range of keys
+    /// Read a key or a range of keys
     Get(kv::GetArgs),
-    /// Remove the specified key or range of keys
+    /// Delete a key or a range of keys
     Del(kv::DelArgs),
-    /// Process all the requests in one transaction
+    /// Run a transaction read from standard input
     // The aliases keep abbreviations that the verbs of TiKV's API would make ambiguous.
     #[command(alias = "t")]
     Txn(txn::TxnArgs),
-    /// Watch events on keys or prefixes
+    /// Watch keys or prefixes for changes
     Watch(watch::WatchArgs),
-    /// Lease related commands
+    /// Grant, renew, list and revoke leases
     #[command(subcommand)]
     Lease(lease::LeaseVerb),
-    /// Compact the event history
+    /// Compact the history up to a revision
     Compaction(kv::CompactionArgs),
-    /// Endpoint related commands
+    /// Show the health, status, hashes and links of endpoints
     Endpoint(endpoint::EndpointArgs),
-    /// Acquires a named lock
+    /// Acquire a named lock
     Lock(concurrency::LockArgs),
-    /// Observes and participates in leader election
+    /// Campaign in or observe a leader election
     Elect(concurrency::ElectArgs),
-    /// Alarm related commands
+    /// List and disarm alarms
     #[command(subcommand)]
     Alarm(alarm::AlarmVerb),
-    /// Membership related commands
+    /// List, add, remove and replace members
     #[command(subcommand)]
     Member(member::MemberVerb),
-    /// Transfers leadership to another node in the cluster
+    /// Transfer leadership to another member
     MoveLeader(move_leader::MoveLeaderArgs),
-    /// Save everything that the cluster holds: etcd's keys and the regions
+    /// Save a backup of all data: etcd's keys and the regions
     #[command(subcommand)]
     Backup(whole_backup::WholeBackupVerb),
     /// Save a backup of etcd's keys
     #[command(subcommand, alias = "s")]
     Snapshot(snapshot::SnapshotVerb),
-    /// Have members give free space back
+    /// Defragment members to release free disk space
     Defrag(maintenance::DefragArgs),
-    /// Take the cluster back to an earlier version
+    /// Downgrade the cluster to an earlier version
     #[command(subcommand, alias = "do")]
     Downgrade(maintenance::DowngradeVerb),
     /// Show the members' builds, and raise the feature level
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeVerb),
-    /// Say what is wrong with the cluster, or soon will be, and what to do
+    /// Diagnose current and impending problems, and suggest remedies
     Doctor {
-        /// With -w json, print an object that also has what was checked and each process's report
+        /// With -w json, also print the list of checks and each process's report
         #[arg(long)]
         full: bool,
     },
-    /// Show and steer predictions, recovery and tuning
+    /// Show and control predictions, recovery and tuning
     #[command(subcommand)]
     Advice(advice::AdviceVerb),
     /// Find faster batch, window, log and snapshot settings by experiment
     #[command(subcommand)]
     Tune(tune::TuneVerb),
-    /// Show and back-test the forecast of the load
+    /// Show and back-test the load forecast
     #[command(subcommand)]
     Forecast(forecast::ForecastVerb),
     /// Show, explain and approve recoveries
     #[command(subcommand)]
     Recovery(advice::RecoveryVerb),
-    /// Turn authentication on and off
+    /// Enable or disable authentication
     #[command(subcommand, alias = "au")]
     Auth(auth::AuthVerb),
-    /// Look for misdeeds among the signed statements of accountable members
+    /// Check accountable members' signed statements for misbehaviour
     Audit(audit::AuditArgs),
-    /// Users, their passwords and roles
+    /// Manage users, their passwords and their roles
     #[command(subcommand)]
     User(user::UserVerb),
-    /// Roles and their permissions
+    /// Manage roles and their permissions
     #[command(subcommand, alias = "r")]
     Role(role::RoleVerb),
-    /// Measure the cluster under load
+    /// Check the cluster's performance and memory use under load
     #[command(subcommand)]
     Check(check::CheckVerb),
-    /// Copy keys and all their changes to another cluster
+    /// Mirror keys and their changes to another cluster
     MakeMirror(mirror::MirrorArgs),
-    /// Plan where prefixes and replicas should be, by constraints and observed requests
+    /// Plan the placement of prefixes and replicas from constraints and observed requests
     #[command(subcommand)]
     Place(place::PlaceVerb),
-    /// Sites, and the prefixes that they own and cache
+    /// Manage sites and the prefixes that they own and cache
     #[command(subcommand)]
     Site(sites::SiteVerb),
-    /// A cache and an outbox in a local file, for a device that is often offline
+    /// Use a local cache and outbox on a device that is often offline
     Device(sites::device::DeviceArgs),
-    /// Keys of TiKV's raw API
+    /// Read and write keys of TiKV's raw API
     Raw(raw::RawArgs),
-    /// Show, split, merge and move the regions of TiKV's API
+    /// Show, split, merge, move and back up regions
     #[command(subcommand, alias = "re")]
     Region(backup::RegionCommand),
-    /// Show and drain the stores of regions
+    /// Show, drain and recover stores
     #[command(subcommand)]
     Store(store::StoreVerb),
-    /// Show or change the settings that all stores of regions share
+    /// Show or change the settings that all stores share
     Settings(settings::SettingsArgs),
-    /// Show a transaction of TiKV's API by its start timestamp
+    /// Show a TiKV transaction by its start timestamp
     Transaction(transaction::TransactionArgs),
 }
 
-/// Runs one command. `whole_grammar` gives that of all of `quorate`, for `ctl completion`.
+/// Runs one command. `whole_grammar` returns the grammar of all of `quorate`, for `ctl completion`.
 ///
 /// # Errors
 /// With etcdctl's exit code.
@@ -204,7 +226,9 @@ pub fn run(
         hints::warn_of_unknown_variables();
     }
     match task {
-        Task::Ask(verb) => block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb)),
+        Task::Verb(verb) => {
+            block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb))
+        }
         Task::Version => Ok(output::line(ETCDCTL_VERSION)?),
         Task::Completion { shell } => match program {
             Program::Quorate => print_completion(shell, whole_grammar()),
@@ -214,13 +238,13 @@ pub fn run(
     }
 }
 
-/// The same line with the verb before all flags: etcdctl takes a verb's own flags in front of it, too.
+/// Moves the verb before all flags, since etcdctl also accepts a verb's own flags before the verb.
 fn verb_first(grammar: &clap::Command, mut arguments: Vec<OsString>) -> Option<Vec<OsString>> {
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
     let flag = arguments.iter().position(is_flag)?;
     let verb = arguments.iter().position(|word| grammar.find_subcommand(word).is_some())?;
     let passed = arguments.get_mut(flag..=verb)?;
-    // Right behind a flag the word may be its value.
+    // A word right after a flag may be that flag's value.
     let [.., before, _] = &*passed else { return None };
     if is_flag(before) && !before.as_encoded_bytes().contains(&b'=') {
         return None;
@@ -229,49 +253,74 @@ fn verb_first(grammar: &clap::Command, mut arguments: Vec<OsString>) -> Option<V
     Some(arguments)
 }
 
-/// Its verbs and flags, for completion and the manual.
+/// The command's grammar, for completions and the manual.
 pub fn grammar() -> clap::Command {
     syntax::grammar::<Arguments>()
 }
 
-async fn dispatch(session: &Session, verb: Verb) -> Result<(), CliError> {
+/// Each verb is boxed on its own, so that no future holds the states of all of them.
+fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
     match verb {
-        Verb::Put(args) => kv::put(session, args).await,
-        Verb::Get(args) => kv::get(session, args).await,
-        Verb::Del(args) => kv::del(session, args).await,
-        Verb::Txn(args) => txn::run(session, &args).await,
-        Verb::Watch(args) => watch::run(session, args).await,
-        Verb::Lease(verb) => lease::run(session, verb).await,
-        Verb::Compaction(args) => kv::compaction(session, args).await,
-        Verb::Endpoint(args) => endpoint::run(session, args).await,
-        Verb::Lock(args) => concurrency::lock(session, args).await,
-        Verb::Elect(args) => concurrency::elect(session, args).await,
-        Verb::Alarm(verb) => alarm::run(session, verb).await,
-        Verb::Member(verb) => member::run(session, verb).await,
-        Verb::MoveLeader(args) => move_leader::run(session, &args).await,
-        Verb::Backup(verb) => Box::pin(whole_backup::run(session, verb)).await,
-        Verb::Snapshot(verb) => snapshot::run(session, verb).await,
-        Verb::Defrag(args) => maintenance::defrag(session, args).await,
-        Verb::Upgrade(verb) => upgrade::run(session, verb).await,
-        Verb::Downgrade(verb) => maintenance::downgrade(session, verb).await,
-        Verb::Doctor { full } => doctor::run(session, full).await,
-        Verb::Advice(verb) => advice::run(session, verb).await,
-        Verb::Tune(verb) => tune::run(session, verb).await,
-        Verb::Forecast(verb) => forecast::run(session, verb).await,
-        Verb::Recovery(verb) => advice::recovery(session, verb).await,
-        Verb::Auth(verb) => auth::run(session, verb).await,
-        Verb::Audit(args) => audit::run(session, args).await,
-        Verb::User(verb) => user::run(session, verb).await,
-        Verb::Role(verb) => role::run(session, verb).await,
-        Verb::Check(verb) => check::run(session, verb).await,
-        Verb::MakeMirror(args) => mirror::run(session, args).await,
-        Verb::Place(verb) => place::run(session, verb).await,
-        Verb::Site(verb) => sites::run(session, verb).await,
-        Verb::Device(args) => sites::device::run(session, args).await,
-        Verb::Raw(args) => raw::run(session, args).await,
-        Verb::Region(verb) => backup::run(session, verb).await,
-        Verb::Settings(args) => settings::run(session, args).await,
-        Verb::Store(verb) => store::run(session, verb).await,
-        Verb::Transaction(args) => transaction::run(session, args).await,
+        Verb::Put(args) => Box::pin(kv::put(session, args)),
+        Verb::Get(args) => Box::pin(kv::get(session, args)),
+        Verb::Del(args) => Box::pin(kv::del(session, args)),
+        Verb::Txn(args) => Box::pin(async move { txn::run(session, &args).await }),
+        Verb::Watch(args) => Box::pin(watch::run(session, args)),
+        Verb::Lease(verb) => Box::pin(lease::run(session, verb)),
+        Verb::Compaction(args) => Box::pin(kv::compaction(session, args)),
+        Verb::Endpoint(args) => Box::pin(endpoint::run(session, args)),
+        Verb::Lock(args) => Box::pin(concurrency::lock(session, args)),
+        Verb::Elect(args) => Box::pin(concurrency::elect(session, args)),
+        Verb::Alarm(verb) => Box::pin(alarm::run(session, verb)),
+        Verb::Member(verb) => Box::pin(member::run(session, verb)),
+        Verb::MoveLeader(args) => Box::pin(async move { move_leader::run(session, &args).await }),
+        Verb::Backup(verb) => {
+            remedies::on_failure(session, Needs::Backup, Box::pin(whole_backup::run(session, verb)))
+        }
+        Verb::Snapshot(verb) => Box::pin(snapshot::run(session, verb)),
+        Verb::Defrag(args) => Box::pin(maintenance::defrag(session, args)),
+        Verb::Upgrade(verb) => Box::pin(upgrade::run(session, verb)),
+        Verb::Downgrade(verb) => Box::pin(maintenance::downgrade(session, verb)),
+        Verb::Doctor { full } => Box::pin(doctor::run(session, full)),
+        Verb::Advice(verb) => Box::pin(advice::run(session, verb)),
+        Verb::Tune(verb) => Box::pin(tune::run(session, verb)),
+        Verb::Forecast(verb) => Box::pin(forecast::run(session, verb)),
+        Verb::Recovery(verb) => Box::pin(advice::recovery(session, verb)),
+        Verb::Auth(verb) => Box::pin(auth::run(session, verb)),
+        Verb::Audit(args) => Box::pin(audit::run(session, args)),
+        Verb::User(verb) => Box::pin(user::run(session, verb)),
+        Verb::Role(verb) => Box::pin(role::run(session, verb)),
+        Verb::Check(verb) => Box::pin(check::run(session, verb)),
+        Verb::MakeMirror(args) => Box::pin(mirror::run(session, args)),
+        Verb::Place(verb) => Box::pin(place::run(session, verb)),
+        Verb::Site(verb) => Box::pin(sites::run(session, verb)),
+        Verb::Device(args) => Box::pin(sites::device::run(session, args)),
+        Verb::Raw(args) => {
+            remedies::on_failure(session, Needs::Regions, Box::pin(raw::run(session, args)))
+        }
+        Verb::Region(verb) => Box::pin(backup::run(session, verb)),
+        Verb::Settings(args) => Box::pin(settings::run(session, args)),
+        Verb::Store(verb) => Box::pin(store::run(session, verb)),
+        Verb::Transaction(args) => Box::pin(transaction::run(session, args)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_verb_is_in_one_help_group() {
+        assert_eq!(help::misplaced(&grammar(), GROUPS), [""; 0]);
+    }
+
+    #[test]
+    fn help_has_headings_for_verbs_and_flags() {
+        let help = Program::Quorate.grammar().render_help().to_string();
+        for part in
+            ["Usage: quorate ctl [OPTIONS] <COMMAND>\n\nKeys:\n  put ", "\nTLS:\n      --cacert "]
+        {
+            assert!(help.contains(part), "{help}");
+        }
     }
 }

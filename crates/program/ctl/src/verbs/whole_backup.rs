@@ -19,8 +19,8 @@ use crate::{
     backup_manifest::WholeBackupDraft,
     client::{
         health,
-        pd_http::PdHttp,
-        session::{self, Session},
+        pd_http::{PdError, PdHttp},
+        session::Session,
     },
     signals::StopSignals,
 };
@@ -28,16 +28,16 @@ use crate::{
 /// `backup`
 #[derive(Debug, Subcommand)]
 pub(crate) enum WholeBackupVerb {
-    /// Store etcd's keys and, if the cluster has them, its regions; `quorate backup` restores them
+    /// Save etcd's keys and any regions to a directory; `quorate backup restore` restores them
     Save {
-        /// The directory that is written; it must hold no backup
+        /// The directory to write; it must not hold a backup
         directory: PathBuf,
         #[command(flatten)]
         encryption: EncryptionArgs,
     },
 }
 
-/// Takes as long as it needs, whatever `--command-timeout` says.
+/// Runs `backup save`, which ignores `--command-timeout`.
 pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), CliError> {
     let WholeBackupVerb::Save { directory, encryption } = verb;
     let recipients = encryption.recipients()?;
@@ -73,10 +73,9 @@ fn at(session: &Session, endpoints: Vec<String>) -> Session {
 
 /// The given endpoints, then those of all members: the given ones may have no store.
 async fn all_endpoints(session: &Session) -> Result<Vec<String>, CliError> {
-    let mut client = session::cluster(session.connect().await?);
-    let listed = session.call(client.member_list(MemberListRequest::default())).await?;
+    let listed = session.unary(&MemberListRequest::default()).await?;
     let mut endpoints = session.endpoints();
-    // With the scheme that was given, so that no member can turn TLS off.
+    // Keep the given scheme, so that a member cannot turn TLS off.
     let scheme = endpoints.first().and_then(|first| first.split_once("://"));
     let scheme = scheme.filter(|it| it.0.starts_with("http")).map(|it| format!("{}://", it.0));
     for url in listed.members.iter().filter_map(|member| member.client_ur_ls.first()) {
@@ -87,12 +86,12 @@ async fn all_endpoints(session: &Session) -> Result<Vec<String>, CliError> {
     Ok(endpoints)
 }
 
-/// Regions that still wait in a member's directory would be lacking in the backup.
+/// Fails during a restore, since the backup would lack the regions that are not loaded yet.
 async fn refuse_during_restore(session: &Session, endpoints: &[String]) -> anyhow::Result<()> {
     for endpoint in endpoints {
         let session = at(session, vec![endpoint.clone()]);
         if let Ok(channel) = session.connect().await
-            && let Ok((report, _)) = health::report(&session, channel, None).await
+            && let Ok((report, _)) = health::report(&channel, None).await
             && report.health.findings.iter().any(|it| it.code == RESTORE_UNFINISHED.name)
         {
             bail!(
@@ -104,15 +103,15 @@ async fn refuse_during_restore(session: &Session, endpoints: &[String]) -> anyho
     Ok(())
 }
 
-/// Whether a member lists regions among its parts, or serves TiKV's API, even if not to this client.
-/// Release 8b1d4e8c lists no parts, and neither does a member whose store is not open.
+/// Whether a member lists regions among its parts, or serves TiKV's API, even if not to this
+/// client. Release 8b1d4e8c lists no parts, and neither does a member whose store is not open.
 async fn has_regions(
     session: &Session,
     endpoints: &[String],
     warnings: &mut Vec<String>,
 ) -> anyhow::Result<bool> {
     if let Ok(channel) = session.connect().await
-        && let Ok((report, _)) = health::report(session, channel, None).await
+        && let Ok((report, _)) = health::report(&channel, None).await
         && (report.backup_parts.contains(&BackupPart::Regions) || !report.joined_stores.is_empty())
     {
         return Ok(true);
@@ -123,27 +122,28 @@ async fn has_regions(
             let pd = PdHttp::connect(&at(session, vec![endpoint.clone()])).await?;
             pd.get::<serde_json::Value>("stores").await
         };
-        match Box::pin(ask).await.map_err(|error| format!("{error:#}")) {
-            Err(text) if text.contains("start it with --tikv") => {}
-            Err(text) if !text.contains("HTTP status") => silent.push((endpoint, text)),
-            Ok(_) | Err(_) => return Ok(true),
+        let Err(error) = ask.await else { return Ok(true) };
+        match error.downcast_ref() {
+            Some(PdError::NotServed) => {}
+            Some(PdError::Rejected { .. }) => return Ok(true),
+            None => silent.push((endpoint, format!("{error:#}"))),
         }
     }
     if let Some((_, why)) = silent.first().filter(|_| silent.len() == endpoints.len()) {
         bail!(
-            "no member says whether the cluster has regions ({why}): `quorate ctl snapshot save` \
+            "no member reports whether the cluster has regions ({why}): `quorate ctl snapshot save` \
              saves etcd's keys alone"
         );
     }
     warnings.extend(silent.iter().map(|(endpoint, _)| {
         format!(
-            "{endpoint} did not answer: if only that member runs with --tikv, regions are lacking"
+            "{endpoint} did not answer: if only that member runs with --tikv, the backup lacks the regions"
         )
     }));
     Ok(false)
 }
 
-/// From the first given endpoint that can give them.
+/// Saves etcd's keys from the first given endpoint that serves them.
 async fn save_keys(
     session: &Session,
     path: &Path,

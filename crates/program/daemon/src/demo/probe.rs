@@ -1,33 +1,30 @@
-//! Whether a node serves: it answers a linearizable read, and placement knows all stores.
+//! The readiness probe: a node answers a linearizable read, and placement knows all stores.
 
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use http::uri::PathAndQuery;
+use quorate_dial::{Connector, Target};
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, grpc::kv_client::KvClient};
 use quorate_tikv_proto::pdpb;
 use tokio::runtime::{Builder, Runtime};
-use tonic::{
-    Request,
-    client::Grpc,
-    transport::{Channel, Endpoint},
-};
+use tonic::{Request, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
-/// An answer that takes longer is none.
+/// The timeout of a probe.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Asks nodes.
+/// A client that probes nodes.
 #[derive(Debug)]
 pub(super) struct Probes {
     runtime: Runtime,
-    /// How many stores the cluster has.
+    /// The number of stores in the cluster.
     stores: usize,
 }
 
 impl Probes {
     /// # Errors
-    /// When there is no runtime to be had.
+    /// The runtime cannot be created.
     pub(super) fn new(stores: usize) -> anyhow::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build().context("a runtime")?;
         Ok(Self { runtime, stores })
@@ -40,11 +37,10 @@ impl Probes {
 }
 
 async fn ask(endpoint: &str, is_member: bool, stores: usize) -> anyhow::Result<()> {
-    let endpoint = Endpoint::try_from(format!("http://{endpoint}"))?
-        .connect_timeout(ANSWER_WAIT_MAX)
-        .timeout(ANSWER_WAIT_MAX);
+    let target = Target::parse(endpoint, None)?;
+    let endpoint = target.endpoint().connect_timeout(ANSWER_WAIT_MAX).timeout(ANSWER_WAIT_MAX);
     let request = RangeRequest { key: "\0".into(), limit: 1, ..RangeRequest::default() };
-    let channel = endpoint.connect().await?;
+    let channel = endpoint.connect_with_connector(Connector::new(&target)).await?;
     if is_member {
         KvClient::new(channel.clone()).range(request).await?;
     }

@@ -20,6 +20,7 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use quorate_dial::{Connector, Target};
 use quorate_duties::{BackgroundTask, Severity, codes::process::TRACES_DROPPED};
 use quorate_etcd_api::{
     metrics::Metrics,
@@ -27,11 +28,8 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_server::ServerConfig;
 use tonic::{
-    Code, Request, Status,
-    client::Grpc,
-    codegen::http::uri::PathAndQuery,
-    metadata::MetadataMap,
-    transport::{Channel, Endpoint},
+    Code, Request, Status, client::Grpc, codegen::http::uri::PathAndQuery, metadata::MetadataMap,
+    transport::Channel,
 };
 use tonic_prost::ProstCodec;
 
@@ -41,9 +39,9 @@ pub(crate) use environment::{ExportOptions, OtelVariables};
 const EXPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// The most spans in one export.
 const EXPORT_SPANS_MAX: usize = 2048;
-/// How often one batch is tried. The pauses between six attempts add up to 6.2 s.
+/// The attempts per batch. The pauses between six attempts add up to 6.2 s.
 const EXPORT_ATTEMPTS_MAX: u32 = 6;
-/// How long a server that stops waits for its last spans to leave.
+/// The time that a stopping server waits for its last spans to be exported.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The statuses after which OTLP lets a client send the same request again.
@@ -56,17 +54,17 @@ const RETRYABLE: [Code; 6] = [
     Code::DataLoss,
 ];
 
-/// The thread that exports.
+/// The exporter thread.
 pub(crate) struct Traces {
     pub(crate) tracer: Arc<Tracer>,
     /// Closed to end the thread.
     running: mpsc::Sender<()>,
-    /// Closed by the thread's end.
+    /// Closed when the thread ends.
     ended: mpsc::Receiver<()>,
 }
 
 impl Traces {
-    /// Starts it, if tracing is on. The collector need not be there.
+    /// Starts the exporter if tracing is on. The collector need not be reachable.
     pub(crate) fn begin(
         config: &ServerConfig,
         options: &ExportOptions,
@@ -85,7 +83,7 @@ impl Traces {
             metrics: Arc::clone(metrics),
             resource: otlp::Resource::new(&settings.service_name, instance, &options.attributes),
             options: options.clone(),
-            collector: Endpoint::from_shared(format!("http://{}", settings.address))?,
+            collector: Target::plain(format!("http://{}", settings.address).parse()?),
             connection: None,
             retry: None,
             failure: Arc::default(),
@@ -110,7 +108,7 @@ impl Traces {
         Ok(Some(Self { tracer, running, ended }))
     }
 
-    /// Sends what still waits, if the collector takes it soon.
+    /// Exports the remaining spans, waiting only briefly for the collector.
     pub(crate) fn flush(self) {
         drop(self.running);
         if self.ended.recv_timeout(FLUSH_TIME_MAX) == Err(RecvTimeoutError::Timeout) {
@@ -123,12 +121,12 @@ struct Exporter {
     tracer: Arc<Tracer>,
     metrics: Arc<Metrics>,
     resource: otlp::Resource,
-    collector: Endpoint,
+    collector: Target,
     options: ExportOptions,
     connection: Option<Grpc<Channel>>,
-    /// A batch that is to be sent again, and how often it has failed.
+    /// A batch to retry, and its number of failures.
     retry: Option<(Vec<EndedSpan>, u32)>,
-    /// Why the last batch was dropped, if it was.
+    /// The reason if the last batch was dropped.
     failure: Arc<Mutex<Option<String>>>,
 }
 
@@ -159,11 +157,13 @@ impl Exporter {
         }
     }
 
-    /// How many of the spans the collector rejected. A connection is kept only after a success.
+    /// Returns the number of rejected spans. The connection is kept only after a success.
     async fn export(&mut self, spans: &[EndedSpan]) -> anyhow::Result<u64> {
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => Grpc::new(self.collector.connect().await?),
+        let mut connection = if let Some(connection) = self.connection.take() {
+            connection
+        } else {
+            let connector = Connector::new(&self.collector);
+            Grpc::new(self.collector.endpoint().connect_with_connector(connector).await?)
         };
         connection.ready().await?;
         let mut request = Request::new(otlp::ExportRequest::new(self.resource.clone(), spans));
@@ -180,7 +180,7 @@ impl Exporter {
         let dropped = rejected.as_ref().map_or(spans, |rejected| spans.min(*rejected));
         self.metrics.spans_exported.add(spans - dropped);
         self.metrics.spans_dropped.add(dropped);
-        let collector = self.collector.uri();
+        let collector = self.collector.origin();
         let failure = rejected.as_ref().err().map(|error| error.root_cause().to_string());
         let was_failing = std::mem::replace(&mut *self.failure.lock(), failure).is_some();
         match (was_failing, rejected) {

@@ -11,23 +11,23 @@ use anyhow::{Result, bail, ensure};
 use quorate_cli_common::datadir::{
     JOINED_STORE_DIR, PENDING_REGIONS, STORE_DIR, etcd_dir::EtcdDir, member_dir,
 };
-use quorate_etcd_disk::backup::StoppedMember;
-use quorate_host::RecoveredIdentity;
+use quorate_etcd_disk::backup::{self, StoppedMember};
+use quorate_host::{DataDirError, RecoveredIdentity};
 use quorate_tikv_store::StoppedStore;
 
 use crate::offline::{disk, open_stopped};
 
-/// What the given directories hold.
+/// The contents of the given directories.
 #[derive(Debug, Default)]
 pub(super) struct StoppedCluster {
     /// The members that could be opened, with their ids. The newest log comes last.
     pub(super) members: Vec<(PathBuf, u64, StoppedMember)>,
-    /// The backups' regions that restored members have not loaded yet.
+    /// Region backups that restored members have not loaded yet.
     pub(super) pending_regions: Vec<PathBuf>,
     pub(super) stores: Vec<(PathBuf, StoppedStore)>,
     /// Whether a store was found, even one that cannot be opened.
     pub(super) has_stores: bool,
-    /// What cannot be read of members.
+    /// The members that cannot be opened.
     pub(super) member_problems: Vec<String>,
     /// The stores that cannot be opened.
     pub(super) store_problems: Vec<String>,
@@ -36,7 +36,8 @@ pub(super) struct StoppedCluster {
 }
 
 impl StoppedCluster {
-    /// A damaged directory is noted and left out, since others may have its data.
+    /// Opens the directories. A damaged one is recorded and skipped, since others may have its
+    /// data.
     pub(super) fn open(data_dirs: &[PathBuf]) -> Result<Self> {
         let (mut cluster, mut seen) = (Self::default(), BTreeSet::new());
         for dir in data_dirs {
@@ -80,12 +81,7 @@ impl StoppedCluster {
     fn add_member(&mut self, dir: &Path) -> Result<()> {
         let member = match open_stopped(dir) {
             Ok(member) => member,
-            Err(error)
-                if matches!(
-                    error.downcast_ref(),
-                    Some(quorate_etcd_disk::backup::Error::Witness(_))
-                ) =>
-            {
+            Err(error) if matches!(error.downcast_ref(), Some(backup::Error::Witness(_))) => {
                 return Ok(());
             }
             Err(error) => {
@@ -97,7 +93,7 @@ impl StoppedCluster {
         if let Some(found) = &found {
             self.require_same("cluster id", found.identity.cluster_id, dir)?;
         }
-        // A state that cannot be read is met again when it is saved.
+        // An unreadable state is reported later, when it is saved.
         if let Ok(Some(table)) = member.applied_state().store_table() {
             self.require_same("store table", table.nonce, dir)?;
         }
@@ -137,14 +133,16 @@ impl StoppedCluster {
     }
 }
 
-/// Says why a directory is left out. Fails if it is not damaged, but in use or forbidden.
+/// Describes why a damaged directory is skipped. Fails if the cause is a lock or a permission.
 fn damage(dir: &Path, error: &anyhow::Error) -> Result<String> {
     let (shown, text) = (dir.display(), format!("{error:#}"));
     let has = |kind| {
         error.chain().any(|it| it.downcast_ref().is_some_and(|it: &io::Error| it.kind() == kind))
     };
+    let is_locked =
+        matches!(error.downcast_ref(), Some(backup::Error::DataDir(DataDirError::InUse(_))));
     ensure!(
-        !has(ErrorKind::WouldBlock) && !text.contains("in use by another process"),
+        !is_locked && !has(ErrorKind::WouldBlock),
         "{shown} is in use by another process: stop it, or run `quorate ctl backup save`"
     );
     ensure!(!has(ErrorKind::PermissionDenied), "{shown}: {text}");

@@ -19,7 +19,7 @@ use serde::Serialize;
 use super::ROOT;
 use crate::{
     args::{bad_arguments, bytes, exactly, no_end, prefix_end},
-    client::session::{self, Session},
+    client::session::Session,
     print::{Answer, Done, Lines, json},
 };
 
@@ -30,20 +30,20 @@ pub(crate) enum RoleVerb {
     Add(NameArgs),
     /// Delete a role
     Delete(NameArgs),
-    /// Show what a role permits
+    /// Show a role's permissions
     Get(NameArgs),
     /// List all roles
     List,
-    /// Let a role read or write keys
+    /// Grant a role read or write access to keys
     GrantPermission {
-        /// The role; read, write or readwrite; a key, and an end for a range
+        /// ROLE read|write|readwrite KEY, and optionally a range end
         arguments: Vec<OsString>,
         #[command(flatten)]
         extent: Extent,
     },
-    /// Take a permission from a role
+    /// Revoke a permission from a role
     RevokePermission {
-        /// The role; a key, and an end for a range
+        /// ROLE KEY, and optionally a range end
         arguments: Vec<OsString>,
         #[command(flatten)]
         extent: Extent,
@@ -64,20 +64,20 @@ impl NameArgs {
     }
 }
 
-/// How far a permission reaches from its key.
+/// The flags that extend a permission from one key to a range.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Extent {
-    /// All keys that begin with the key
+    /// Apply to all keys with this prefix
     #[arg(long)]
     prefix: bool,
-    /// The key and all behind it
+    /// Apply to all keys greater than or equal to this key
     #[arg(long)]
     from_key: bool,
 }
 
 impl Extent {
     fn range(self, key: &OsString, rest: &[OsString]) -> Result<(Bytes, Bytes), CliError> {
-        // etcdctl drops them, and takes two words of an unquoted key for a range.
+        // etcdctl ignores the surplus, and reads two words of an unquoted key as a range.
         if rest.len() > 1 && !terminal::stands_in_for_etcd() {
             return Err(bad_arguments("too many arguments: put a key that has spaces in quotes"));
         }
@@ -92,7 +92,8 @@ impl Extent {
             }
             (None, true, false) => prefix_end(&key),
             (None, false, true) => no_end(),
-            // etcdctl drops the end behind an empty key, and the same command must not permit more here.
+            // etcdctl ignores the end after an empty key, and the same command must not grant more
+            // here.
             (Some(end), false, false) if !key.is_empty() => bytes(end.clone()),
             (_, false, false) => Bytes::new(),
         };
@@ -100,7 +101,7 @@ impl Extent {
     }
 }
 
-/// Runs one of them.
+/// Runs a verb of `role`.
 pub(crate) async fn run(session: &Session, verb: RoleVerb) -> Result<(), CliError> {
     match verb {
         RoleVerb::Add(args) => add(session, args.name("add")?).await,
@@ -116,28 +117,24 @@ pub(crate) async fn run(session: &Session, verb: RoleVerb) -> Result<(), CliErro
 
 async fn add(session: &Session, name: String) -> Result<(), CliError> {
     let text = format!("Role {name} created");
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.role_add(AuthRoleAddRequest { name })).await?.header;
+    let header = session.unary(&AuthRoleAddRequest { name }).await?.header;
     session.show(&Done { text, header })
 }
 
 async fn delete(session: &Session, role: String) -> Result<(), CliError> {
     let text = format!("Role {role} deleted");
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.role_delete(AuthRoleDeleteRequest { role })).await?.header;
+    let header = session.unary(&AuthRoleDeleteRequest { role }).await?.header;
     session.show(&Done { text, header })
 }
 
-/// Shows what a role permits.
+/// Shows a role's permissions.
 pub(crate) async fn get(session: &Session, name: String) -> Result<(), CliError> {
-    let mut client = session::auth(session.connect().await?);
-    let answer = session.call(client.role_get(AuthRoleGetRequest { role: name.clone() })).await?;
+    let answer = session.unary(&AuthRoleGetRequest { role: name.clone() }).await?;
     session.show(&Role { name, answer })
 }
 
 async fn list(session: &Session) -> Result<(), CliError> {
-    let mut client = session::auth(session.connect().await?);
-    session.show(&session.call(client.role_list(AuthRoleListRequest {})).await?)
+    session.show(&session.unary(&AuthRoleListRequest {}).await?)
 }
 
 async fn grant(session: &Session, arguments: &[OsString], extent: Extent) -> Result<(), CliError> {
@@ -153,8 +150,7 @@ async fn grant(session: &Session, arguments: &[OsString], extent: Extent) -> Res
     let text = format!("Role {name} updated");
     let perm = Some(Permission { perm_type: kind.into(), key, range_end });
     let request = AuthRoleGrantPermissionRequest { name, perm };
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.role_grant_permission(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text, header })
 }
 
@@ -170,8 +166,7 @@ async fn revoke(session: &Session, arguments: &[OsString], extent: Extent) -> Re
     let keys = keys(given.as_encoded_bytes(), &range_end);
     let text = format!("Permission of {what} {keys} is revoked from role {role}");
     let request = AuthRoleRevokePermissionRequest { role, key, range_end };
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.role_revoke_permission(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text, header })
 }
 
@@ -182,7 +177,7 @@ fn role_name(argument: &OsStr) -> Result<String, CliError> {
         .ok_or_else(|| bad_arguments("the role's name is not UTF-8"))
 }
 
-/// A key or a range, for people.
+/// Formats a key or a range.
 fn keys(key: &[u8], end: &[u8]) -> String {
     let key = String::from_utf8_lossy(key);
     match end {
@@ -224,7 +219,7 @@ impl Answer for Role {
     fn fields(&self, out: &mut Lines) {
         out.header(self.answer.header.as_ref());
         for permission in &self.answer.perm {
-            // With etcdctl's second space.
+            // etcdctl prints a second space here.
             out.field("PermType", format_args!(" {}", permission.perm_type().as_str_name()));
             out.quoted("Key", &permission.key);
             out.quoted("RangeEnd", &permission.range_end);

@@ -18,7 +18,7 @@ use crate::{
     args::{bad_arguments, exactly},
     client::{
         credentials::{ask_password, input_line},
-        session::{self, Session},
+        session::Session,
     },
     print::{Answer, Done, Lines, json},
 };
@@ -37,7 +37,7 @@ pub(crate) enum UserVerb {
     Get {
         /// Name of the user
         arguments: Vec<String>,
-        /// Show what each role permits
+        /// Also show each role's permissions
         #[arg(long)]
         detail: bool,
     },
@@ -50,14 +50,14 @@ pub(crate) enum UserVerb {
         #[command(flatten)]
         input: PasswordInput,
     },
-    /// Give a role to a user
+    /// Grant a role to a user
     GrantRole {
-        /// Names of the user and of the role
+        /// USER ROLE
         arguments: Vec<String>,
     },
-    /// Take a role from a user
+    /// Revoke a role from a user
     RevokeRole {
-        /// Names of the user and of the role
+        /// USER ROLE
         arguments: Vec<String>,
     },
 }
@@ -69,18 +69,18 @@ pub(crate) struct AddArgs {
     arguments: Vec<String>,
     #[command(flatten)]
     input: PasswordInput,
-    /// The password; the name may hold colons then
+    /// Password; with this flag, the name may contain colons
     #[arg(long, default_value = "")]
     new_user_password: String,
-    /// The user is known by a client certificate only
+    /// Create the user without a password, for client certificate authentication only
     #[arg(long)]
     no_password: bool,
 }
 
-/// Where a new password comes from.
+/// The source of a new password.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct PasswordInput {
-    /// Ask for the password twice; if false, take the first word of standard input
+    /// Prompt for the password twice; if false, read the first word of standard input
     #[arg(long, default_value_t = true)]
     interactive: bool,
 }
@@ -92,7 +92,7 @@ impl PasswordInput {
             let mut words = line.split_whitespace();
             let password = words.next().unwrap_or_default().to_owned();
             if words.next().is_some() && !terminal::stands_in_for_etcd() {
-                output::complain("Warning: the password ends at its first blank, as in etcdctl");
+                output::complain("Warning: the password ends at its first space, as in etcdctl");
             }
             return Ok(password);
         }
@@ -107,7 +107,7 @@ impl PasswordInput {
     }
 }
 
-/// Runs one of them.
+/// Runs a verb of `user`.
 pub(crate) async fn run(session: &Session, verb: UserVerb) -> Result<(), CliError> {
     match verb {
         UserVerb::Add(args) => add(session, args).await,
@@ -138,21 +138,18 @@ async fn add(session: &Session, args: AddArgs) -> Result<(), CliError> {
     };
     let options = Some(UserAddOptions { no_password: args.no_password });
     let request = AuthUserAddRequest { name: name.into(), password, options, ..Default::default() };
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.user_add(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text: format!("User {name} created"), header })
 }
 
 async fn delete(session: &Session, name: String) -> Result<(), CliError> {
     let text = format!("User {name} deleted");
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.user_delete(AuthUserDeleteRequest { name })).await?.header;
+    let header = session.unary(&AuthUserDeleteRequest { name }).await?.header;
     session.show(&Done { text, header })
 }
 
 async fn get(session: &Session, name: String, detail: bool) -> Result<(), CliError> {
-    let mut client = session::auth(session.connect().await?);
-    let answer = session.call(client.user_get(AuthUserGetRequest { name: name.clone() })).await?;
+    let answer = session.unary(&AuthUserGetRequest { name: name.clone() }).await?;
     if !detail {
         return session.show(&User { name, answer });
     }
@@ -165,8 +162,7 @@ async fn get(session: &Session, name: String, detail: bool) -> Result<(), CliErr
 }
 
 async fn list(session: &Session) -> Result<(), CliError> {
-    let mut client = session::auth(session.connect().await?);
-    session.show(&session.call(client.user_list(AuthUserListRequest {})).await?)
+    session.show(&session.unary(&AuthUserListRequest {}).await?)
 }
 
 async fn change_password(
@@ -176,8 +172,7 @@ async fn change_password(
 ) -> Result<(), CliError> {
     let password = input.read(&name)?;
     let request = AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    let mut client = session::auth(session.connect().await?);
-    let header = session.call(client.user_change_password(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text: "Password updated".into(), header })
 }
 
@@ -185,9 +180,8 @@ async fn grant_role(session: &Session, arguments: Vec<String>) -> Result<(), Cli
     let wrong = "user grant command requires user name and role name as its argument";
     let [user, role] = exactly(arguments, wrong)?;
     let text = format!("Role {role} is granted to user {user}");
-    let mut client = session::auth(session.connect().await?);
     let request = AuthUserGrantRoleRequest { user, role };
-    let header = session.call(client.user_grant_role(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text, header })
 }
 
@@ -195,9 +189,8 @@ async fn revoke_role(session: &Session, arguments: Vec<String>) -> Result<(), Cl
     let wrong = "user revoke-role requires user name and role name as its argument";
     let [name, role] = exactly(arguments, wrong)?;
     let text = format!("Role {role} is revoked from user {name}");
-    let mut client = session::auth(session.connect().await?);
     let request = AuthUserRevokeRoleRequest { name, role };
-    let header = session.call(client.user_revoke_role(request)).await?.header;
+    let header = session.unary(&request).await?.header;
     session.show(&Done { text, header })
 }
 

@@ -1,4 +1,4 @@
-//! `member list`, and the way to its kin.
+//! The verbs of `member`, and `member list` itself.
 
 use clap::{Args, Subcommand};
 use prost::Message;
@@ -9,9 +9,12 @@ use serde::Serialize;
 
 use super::member_change::{self, AddArgs, IdArgs, RemoveArgs, ReplaceArgs, UpdateArgs};
 use crate::{
-    client::session::{self, Session},
+    client::session::Session,
     print::{Answer, Lines, Table, json},
-    verbs::keys::kv::is_serializable,
+    verbs::{
+        keys::kv::is_serializable,
+        remedies::{self, Needs},
+    },
 };
 
 /// `member`
@@ -19,29 +22,29 @@ use crate::{
 pub(crate) enum MemberVerb {
     /// List all members in the cluster
     List(ListArgs),
-    /// Add a member into the cluster
+    /// Add a member to the cluster
     Add(AddArgs),
     /// Remove a member from the cluster
     Remove(RemoveArgs),
-    /// Update a member in the cluster
+    /// Update a member's peer URLs
     Update(UpdateArgs),
-    /// Promote a non-voting member in the cluster
+    /// Promote a learner to a voter
     Promote(IdArgs),
     /// Remove a member whose data is lost, and add a new one in its place (not in etcdctl)
     Replace(ReplaceArgs),
-    /// Follow a new member until it has all data and votes (not in etcdctl)
+    /// Wait until a new member has caught up and is a voter (not in etcdctl)
     Wait(IdArgs),
 }
 
 /// `member list`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Linearizable(l) or Serializable(s)
+    /// Consistency: l (linearizable) or s (serializable)
     #[arg(long, default_value = "l")]
     consistency: String,
 }
 
-/// Runs one of them.
+/// Runs a verb of `member`.
 pub(crate) async fn run(session: &Session, verb: MemberVerb) -> Result<(), CliError> {
     match verb {
         MemberVerb::List(args) => list(session, &args).await,
@@ -50,14 +53,16 @@ pub(crate) async fn run(session: &Session, verb: MemberVerb) -> Result<(), CliEr
         MemberVerb::Update(args) => member_change::update(session, &args).await,
         MemberVerb::Promote(args) => member_change::promote(session, &args).await,
         MemberVerb::Wait(args) => member_change::wait(session, &args).await,
-        MemberVerb::Replace(args) => member_change::replace(session, &args).await,
+        MemberVerb::Replace(args) => {
+            let replace = Box::pin(member_change::replace(session, &args));
+            remedies::on_failure(session, Needs::Members, replace).await
+        }
     }
 }
 
 async fn list(session: &Session, args: &ListArgs) -> Result<(), CliError> {
     let linearizable = !is_serializable(&args.consistency)?;
-    let mut client = session::cluster(session.connect().await?);
-    let answer = session.call(client.member_list(MemberListRequest { linearizable })).await?;
+    let answer = session.unary(&MemberListRequest { linearizable }).await?;
     session.show(&List { answer, hex: session.global.hex })
 }
 
@@ -123,7 +128,7 @@ struct ListJson {
     members: Vec<MemberJson>,
 }
 
-/// A member, for programs.
+/// A member in the `json` format.
 #[derive(Serialize)]
 pub(crate) struct MemberJson {
     #[serde(rename = "ID", skip_serializing_if = "json::is_zero")]

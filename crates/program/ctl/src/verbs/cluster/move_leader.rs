@@ -1,4 +1,4 @@
-//! `move-leader`: hands leadership to another member, before the leader's machine is taken away, say.
+//! `move-leader`: transfers leadership to another member.
 
 use clap::Args;
 use prost::Message;
@@ -11,7 +11,7 @@ use crate::{
     args::bad_arguments,
     client::{
         channel::Channel,
-        session::{self, CallError, Session},
+        session::{CallError, Session},
     },
     print::{Answer, Lines},
 };
@@ -19,22 +19,21 @@ use crate::{
 /// `move-leader`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct MoveLeaderArgs {
-    /// ID of the member that is to lead, in hexadecimal, or its name
+    /// The new leader's ID in hexadecimal, or its name
     arguments: Vec<String>,
 }
 
-/// Asks the leader among the endpoints.
+/// Finds the leader among the endpoints, and asks it to transfer leadership.
 ///
 /// # Errors
-/// No endpoint is the leader's; or what the leader answers.
+/// No endpoint is the leader's, or the leader returns an error.
 pub(crate) async fn run(session: &Session, args: &MoveLeaderArgs) -> Result<(), CliError> {
     let [target] = args.arguments.as_slice() else {
         return Err(bad_arguments("move-leader command needs 1 argument"));
     };
     let to = member_id::resolve(session, target).await?;
     let (channel, from) = leader(session).await?;
-    let mut client = session::maintenance(channel);
-    session.call(client.move_leader(MoveLeaderRequest { target_id: to })).await?;
+    channel.unary(&MoveLeaderRequest { target_id: to }).await?;
     session.show(&Moved { from, to })
 }
 
@@ -42,7 +41,7 @@ pub(crate) async fn run(session: &Session, args: &MoveLeaderArgs) -> Result<(), 
 async fn leader(session: &Session) -> Result<(Channel, u64), CliError> {
     let mut problems = Vec::new();
     for endpoint in session.endpoints() {
-        match who_leads(session, &endpoint).await {
+        match member_and_leader(session, &endpoint).await {
             Ok((channel, member, leader)) if member == leader => return Ok((channel, leader)),
             Ok(_) => {}
             Err(error) => problems.push(format!("; no answer: {}", error.text)),
@@ -53,15 +52,17 @@ async fn leader(session: &Session) -> Result<(Channel, u64), CliError> {
     Err(bad_arguments(format!("no leader endpoint given at [{endpoints}]{problems}")))
 }
 
-/// The member at an endpoint, and whom it knows as the leader.
-async fn who_leads(session: &Session, endpoint: &str) -> Result<(Channel, u64, u64), CallError> {
+/// Connects to an endpoint. Returns the channel, the member's id and its leader's id.
+async fn member_and_leader(
+    session: &Session,
+    endpoint: &str,
+) -> Result<(Channel, u64, u64), CallError> {
     let channel = session.connect_to(endpoint).await?;
-    let mut client = session::maintenance(channel.clone());
-    let status = session.call(client.status(StatusRequest {})).await?;
+    let status = channel.unary(&StatusRequest {}).await?;
     Ok((channel, status.header.unwrap_or_default().member_id, status.leader))
 }
 
-/// Who led, and who leads.
+/// The old and the new leader.
 struct Moved {
     from: u64,
     to: u64,
@@ -77,7 +78,7 @@ impl Answer for Moved {
         out.id("To", self.to);
     }
 
-    /// As in etcd the answer itself is empty.
+    /// The response is empty, as in etcd.
     fn json(&self) -> impl Serialize {
         Empty {}
     }

@@ -17,13 +17,17 @@ use serde::Serialize;
 
 use self::survey::Survey;
 use super::advice::{Shown, plain};
-use crate::client::session::Session;
+use crate::client::{
+    cause::Cause,
+    session::{CallError, Session},
+};
 
-/// How long a critical finding must last: members that have just started connect and elect sooner.
+/// The time for which a critical finding must persist. Members that have just started connect and
+/// elect a leader sooner.
 const CRITICAL_AFTER: Duration = Duration::from_secs(3);
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What `doctor` prints.
+/// The output of `doctor`.
 #[derive(Debug, Default, Serialize)]
 struct Diagnosis {
     checked: Vec<String>,
@@ -31,7 +35,7 @@ struct Diagnosis {
     findings: Vec<MergedFinding>,
     /// Each process's whole report, by its name.
     processes: BTreeMap<String, ProcessHealth>,
-    /// Why the others gave none.
+    /// The error of each process without a report.
     unanswered: BTreeMap<String, String>,
 }
 
@@ -51,13 +55,13 @@ pub(crate) async fn run(session: &Session, is_full: bool) -> Result<(), CliError
         if !diagnosis.is_critical() || began.elapsed() >= CRITICAL_AFTER {
             break diagnosis;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     let is_critical = diagnosis.is_critical();
     if is_full {
         session.show(&Shown(diagnosis.text(), diagnosis))?;
     } else {
-        // The JSON of every release is this array.
+        // Every release prints this array as its JSON.
         session.show(&Shown(diagnosis.text(), diagnosis.findings))?;
     }
     if is_critical { Err(CliError::Silent(1)) } else { Ok(()) }
@@ -78,7 +82,8 @@ impl Diagnosis {
             }
             process.health.findings.iter().for_each(|it| this.add(it.clone(), Some(&name)));
             if process.is_codes_only {
-                let what = "Only codes were told, since the caller's permission cannot be checked.";
+                let what =
+                    "Only codes were reported, since the caller's permission cannot be checked.";
                 let remedy = "The process's log has its findings in full.";
                 this.add(
                     NOT_EXAMINED.finding(Severity::Note, what).with_remedy(remedy),
@@ -87,9 +92,9 @@ impl Diagnosis {
             }
             this.processes.insert(name, process);
         }
-        for (name, why) in unanswered {
+        for (name, CallError { text: why, cause, .. }) in unanswered {
             let what = format!("{name} gave no report: {why}");
-            let finding = if survey::is_certificate_expired(&why) {
+            let finding = if cause == Cause::CertificateExpired {
                 CERTIFICATE_EXPIRED.finding(Severity::Critical, what)
             } else {
                 NOT_EXAMINED.finding(Severity::Warning, what)
@@ -166,7 +171,7 @@ mod tests {
         let down =
             [MEMBER_DOWN.finding(Severity::Critical, "c\x1b is down.").with_remedy("Start it.")];
         let reports = vec![report("a", &down), report("b", &down)];
-        let unanswered = vec![("c".to_owned(), "refused".to_owned())];
+        let unanswered = vec![("c".to_owned(), CallError::unanswered("refused".to_owned()))];
         let diagnosis = Diagnosis::of(Survey { reports, unanswered, ..Survey::default() });
         let expected = "critical: c\u{fffd} is down. [member-down, from a, b]\n  Start it.\n\
                         warning: c gave no report: refused [not-examined]\n";

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::{
     client::{
+        cause::Cause,
         health::{self, TimedHealth},
         pd_http::{PdHttp, endpoint_of},
         session::{CallError, Session},
@@ -19,21 +20,21 @@ use crate::{
     verbs::advice,
 };
 
-/// What all processes have answered.
+/// The responses of all processes.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// The reports, each with its process's name.
     pub(super) reports: Vec<(String, ProcessHealth)>,
-    /// The clocks of those processes against this machine's.
+    /// The offsets of those processes' clocks from the local one.
     pub(super) clocks: Vec<(String, ClockOffset)>,
     /// The names of the processes without a report, each with the reason.
-    pub(super) unanswered: Vec<(String, String)>,
+    pub(super) unanswered: Vec<(String, CallError)>,
 }
 
 type Answered = Result<TimedHealth, CallError>;
 
 impl Survey {
-    /// Asks everybody. It fails if the user is refused, or no endpoint is a server with a report.
+    /// Queries every process. Fails if the user is rejected, or no endpoint returns a report.
     pub(super) async fn take(session: &Session) -> Result<Self, CliError> {
         let (mut given, mut failed) = (Vec::new(), Vec::new());
         let asked = session.endpoints().into_iter().map(|endpoint| {
@@ -43,7 +44,7 @@ impl Survey {
         for (answer, endpoint) in all_at_once(asked).await {
             match answer {
                 Ok(timed) => given.push((endpoint, timed)),
-                Err(error) if is_refusal(&error) => return Err(error.into()),
+                Err(error) if error.cause.is_access_denied() => return Err(error.into()),
                 Err(error) => failed.push((endpoint, error)),
             }
         }
@@ -57,7 +58,7 @@ impl Survey {
             survey.note(endpoint, Ok(timed));
         }
         if known.is_empty() {
-            survey.unanswered.extend(failed.into_iter().map(|(at, error)| (at, error.text)));
+            survey.unanswered.extend(failed);
         }
         survey.reports.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(survey)
@@ -69,7 +70,7 @@ impl Survey {
                 self.clocks.push((name.clone(), clock));
                 self.reports.push((name, health));
             }
-            Err(error) => self.unanswered.push((name, error.text)),
+            Err(error) => self.unanswered.push((name, error)),
         }
     }
 
@@ -79,21 +80,23 @@ impl Survey {
         failed: Vec<(String, CallError)>,
     ) -> Result<(), CliError> {
         if let Some(why) = session.expired_certificate() {
-            self.unanswered.extend(failed.into_iter().map(|(at, _)| (at, why.clone())));
+            let error =
+                CallError { cause: Cause::CertificateExpired, ..CallError::unanswered(why) };
+            self.unanswered.extend(failed.into_iter().map(|(at, _)| (at, error.clone())));
             return Ok(());
         }
-        if failed.iter().any(|(_, error)| is_certificate_expired(&error.text)) {
-            self.unanswered.extend(failed.into_iter().map(|(at, error)| (at, error.text)));
+        if failed.iter().any(|(_, error)| error.cause == Cause::CertificateExpired) {
+            self.unanswered.extend(failed);
             return Ok(());
         }
-        if failed.iter().any(|(_, it)| health::is_older_release(it) || !it.may_pass) {
+        if failed.iter().any(|(_, it)| it.cause == Cause::NoHealthReport || !it.is_transient) {
             return self.ask_adviser(session, None).await;
         }
         let texts: Vec<_> = failed.into_iter().map(|(_, error)| error.text).collect();
         Err(CallError::unanswered(texts.join("; ")).into())
     }
 
-    /// An adviser of release 8b1d4e8c speaks for all members.
+    /// Fetches the findings of an adviser of release 8b1d4e8c, which cover all members.
     async fn ask_adviser(&mut self, session: &Session, at: Option<u64>) -> Result<(), CliError> {
         let answer = advice::call(session, at, &AdviceCall::Status(None)).await?;
         let mut health = HealthReport::default();
@@ -102,14 +105,14 @@ impl Survey {
         Ok(())
     }
 
-    /// Notes every member that the `given` reports list, and returns their ids.
+    /// Queries every member that the `given` reports list, and returns their ids.
     async fn ask_members(
         &mut self,
         session: &Session,
         given: &[(String, TimedHealth)],
     ) -> BTreeSet<u64> {
         let mut members = BTreeMap::new();
-        // Members before joined stores, which cannot pass a question on.
+        // Prefer members to joined stores, which cannot relay a request.
         for (endpoint, (health, _)) in given.iter().rev() {
             for member in &health.members {
                 let via = (health.member != 0).then(|| endpoint.clone());
@@ -124,7 +127,7 @@ impl Survey {
             async move { (ask_member(&session, &member, via, own).await, member) }
         });
         for (answer, member) in all_at_once(asked).await {
-            let may_be_older = answer.as_ref().is_err_and(health::is_older_release);
+            let may_be_older = answer.as_ref().is_err_and(|it| it.cause == Cause::NoHealthReport);
             if !may_be_older || self.ask_adviser(session, Some(member.id)).await.is_err() {
                 self.note(member.name, answer);
             }
@@ -168,29 +171,18 @@ impl Survey {
     }
 }
 
-/// Whether TLS failed because one side's certificate has expired.
-pub(super) fn is_certificate_expired(error: &str) -> bool {
-    let error = error.to_lowercase();
-    error.contains("certificate") && error.contains("expired")
-}
-
-/// Whether the server has judged the user, so that other servers would say the same.
-fn is_refusal(error: &CallError) -> bool {
-    let texts = ["user name is empty", "invalid auth token", "permission denied"];
-    error.is_wrong_password() || texts.iter().any(|text| error.text.ends_with(text))
-}
-
 async fn ask_endpoint(session: &Session, endpoint: &str) -> Answered {
-    match health::report(session, session.connect_to(endpoint).await?, None).await {
-        // Nobody can log in without a majority, or at a joined store.
-        Err(error) if !is_refusal(&error) && !health::is_older_release(&error) => {
+    match health::report(&session.connect_to(endpoint).await?, None).await {
+        // Authentication is impossible without a majority, or at a joined store.
+        Err(error) if !error.cause.is_access_denied() && error.cause != Cause::NoHealthReport => {
             health::codes(session, endpoint).await.map_err(|_| error)
         }
         answer => answer,
     }
 }
 
-/// `own` is the member's answer as a given endpoint, and `via` an endpoint that may reach it.
+/// Fetches a member's report. `own` is its response as a given endpoint, and `via` is an endpoint
+/// that may relay the request.
 async fn ask_member(
     session: &Session,
     member: &ListedMember,
@@ -202,9 +194,8 @@ async fn ask_member(
     }
     let mut answer = Err(CallError::unanswered("it has not started".into()));
     if let Some(via) = via {
-        let relayed = async {
-            health::report(session, session.connect_to(&via).await?, Some(member.id)).await
-        };
+        let relayed =
+            async { health::report(&session.connect_to(&via).await?, Some(member.id)).await };
         answer = relayed.await;
     }
     if let (Err(_), Some(own)) = (&answer, own) {
@@ -215,18 +206,18 @@ async fn ask_member(
             break;
         }
         let direct = ask_discovered(&session.anonymous(), url, member.id).await;
-        // An older release refuses a caller without a user, and does not say that it is older.
-        if direct.is_ok() || answer.as_ref().is_err_and(|it| !health::is_older_release(it)) {
+        // An older release rejects an anonymous caller without revealing that it is older.
+        if direct.is_ok() || answer.as_ref().is_err_and(|it| it.cause != Cause::NoHealthReport) {
             answer = direct;
         }
     }
     answer
 }
 
-/// Asks an address that the cluster has named, where `member` is expected.
+/// Queries an address that the cluster advertises for `member`.
 async fn ask_discovered(session: &Session, endpoint: &str, member: u64) -> Answered {
     let timed = match ask_endpoint(session, endpoint).await {
-        Err(error) if is_refusal(&error) => health::codes(session, endpoint).await?,
+        Err(error) if error.cause.is_access_denied() => health::codes(session, endpoint).await?,
         answer => answer?,
     };
     if timed.0.member != member {
@@ -235,7 +226,7 @@ async fn ask_discovered(session: &Session, endpoint: &str, member: u64) -> Answe
     Ok(timed)
 }
 
-/// Runs the calls side by side, and keeps their order.
+/// Runs the calls concurrently, and returns their results in order.
 async fn all_at_once<T: Send + 'static>(
     calls: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
 ) -> Vec<T> {

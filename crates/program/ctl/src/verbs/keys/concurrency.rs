@@ -1,8 +1,10 @@
-//! `lock` and `elect`: wait for a turn, keep it while a command runs or until told to stop, and give it back.
+//! `lock` and `elect`: acquire a lock or leadership, hold it while a command runs or until a signal
+//! arrives, and release it.
 //!
-//! Both are calls to the server's own services, so whoever waits is one request and not a crowd of watches. With the turn comes a fencing token: the
-//! revision at which the key was made, which grows from holder to holder. What a lock protects should refuse a smaller one than
-//! it has seen: a process may stand still for longer than its lease, and go on as if it were its turn.
+//! Both call the server's own services, so a waiter costs one request instead of many watches. The
+//! holder gets a fencing token: its key's create revision, which grows from holder to holder. A
+//! protected resource should reject a token below the highest it has seen, because a process can
+//! pause for longer than its lease and then continue as if it still held the lock.
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt, process::Command};
 
@@ -12,7 +14,6 @@ use quorate_cli_common::CliError;
 use quorate_etcd_proto::{
     etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RangeResponse},
     grpc_election::election_client::ElectionClient,
-    grpc_lock::lock_client::LockClient,
     v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse},
     v3lockpb::LockRequest,
 };
@@ -22,7 +23,10 @@ use super::lease;
 use crate::{
     Program,
     args::{bad_arguments, bytes, coded},
-    client::session::{self, CallError, RESUME_PAUSE, Session, leader_required},
+    client::{
+        rpc::NO_TIMEOUT,
+        session::{CallError, RESUME_PAUSE, Session, leader_required},
+    },
     print::{Format, Lines},
     signals::StopSignals,
 };
@@ -30,15 +34,16 @@ use crate::{
 /// `lock`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LockArgs {
-    /// Seconds for which the lock outlives this process, if it can't give it back
+    /// Lease TTL in seconds: how long the lock stays held if this process cannot release it
     #[arg(long, default_value_t = 10)]
     ttl: i64,
     /// Name of the lock
     name: Option<OsString>,
-    /// The same as --exec
+    /// Command to run, as with --exec
     #[arg(conflicts_with = "exec")]
     command: Vec<OsString>,
-    /// Run the rest of the line while the lock is held, with `ETCD_LOCK_KEY`, `ETCD_LOCK_REV` and `QUORATE_FENCING_TOKEN` in its environment
+    /// Run the rest of the line while the lock is held, with `ETCD_LOCK_KEY`, `ETCD_LOCK_REV` and
+    /// `QUORATE_FENCING_TOKEN` in its environment
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_name = "COMMAND")]
     exec: Vec<OsString>,
 }
@@ -46,38 +51,38 @@ pub(crate) struct LockArgs {
 /// `elect`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ElectArgs {
-    /// Only tell who leads, now and from now on
+    /// Only observe: print the current leader and each later one
     #[arg(short, long, conflicts_with = "exec")]
     listen: bool,
-    /// Seconds for which leadership outlives this process, if it can't give it back
+    /// Lease TTL in seconds: how long leadership stays held if this process cannot resign
     #[arg(long, default_value_t = 60)]
     ttl: i64,
-    /// Name of the election, and what is said of whoever leads
+    /// Name of the election, and the value to publish as its leader
     arguments: Vec<OsString>,
     /// Run the rest of the line while leading, with the same environment as under a lock
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_name = "COMMAND")]
     exec: Vec<OsString>,
 }
 
-/// What is waited for.
+/// The lock or leadership to acquire.
 enum Claim {
     Lock { name: Bytes },
     Leadership { name: Bytes, proposal: Bytes },
 }
 
-/// A turn that has come.
-struct Turn {
+/// An acquired lock or leadership.
+struct Ownership {
     key: Bytes,
-    /// Greater than that of all before.
+    /// The fencing token, which is greater than that of every earlier holder.
     token: i64,
-    /// The key, as it was read when the turn had come.
+    /// The key, as read right after it was acquired.
     read: RangeResponse,
 }
 
 /// Runs `lock`.
 ///
 /// # Errors
-/// The server's; the lease's end; the command's exit code.
+/// A call fails, the lease expires, or the command exits with an error.
 pub(crate) async fn lock(session: &Session, args: LockArgs) -> Result<(), CliError> {
     let wrong = "lock takes a lock name argument and an optional command to execute";
     let name = bytes(args.name.ok_or_else(|| bad_arguments(wrong))?);
@@ -110,41 +115,41 @@ pub(crate) async fn elect(session: &Session, args: ElectArgs) -> Result<(), CliE
     }
 }
 
-/// Tells who leads, at whichever member answers.
+/// Prints each leader, and fails over between members.
 async fn listen(session: &Session, name: &Bytes) -> CliError {
-    let mut at = 0;
+    let mut attempt = 0;
     loop {
-        match observe(session, name, at).await {
-            Err(Lost::Server(error)) if error.may_pass => at += 1,
-            Err(Lost::Server(error)) => return error.into(),
-            Err(Lost::Reader(failure)) => return failure,
+        match observe(session, name, attempt).await {
+            Err(ObserveError::Server(error)) if error.is_transient => attempt += 1,
+            Err(ObserveError::Server(error)) => return error.into(),
+            Err(ObserveError::Output(failure)) => return failure,
             Ok(()) => {}
         }
         tokio::time::sleep(RESUME_PAUSE).await;
     }
 }
 
-/// Why nobody is told any more who leads.
-enum Lost {
+/// The reason why observing stopped.
+enum ObserveError {
     Server(CallError),
-    Reader(CliError),
+    Output(CliError),
 }
 
-/// Tells who leads for as long as one member answers.
-async fn observe(session: &Session, name: &Bytes, at: usize) -> Result<(), Lost> {
-    let lost = |status| Lost::Server(CallError::from(status));
-    let channel = session.connect_from(at).await.map_err(Lost::Server)?;
+/// Prints each leader until the connection to one member fails.
+async fn observe(session: &Session, name: &Bytes, attempt: usize) -> Result<(), ObserveError> {
+    let lost = |status| ObserveError::Server(CallError::from(status));
+    let channel = session.connect_from(attempt).await.map_err(ObserveError::Server)?;
     let request = leader_required(LeaderRequest { name: name.clone() });
     let answer = ElectionClient::new(channel).observe(request).await;
     let mut leaders = answer.map_err(lost)?.into_inner();
     while let Some(LeaderResponse { header, kv }) = leaders.message().await.map_err(lost)? {
         let leader = RangeResponse { header, kvs: kv.into_iter().collect(), ..Default::default() };
-        session.show(&leader).map_err(Lost::Reader)?;
+        session.show(&leader).map_err(ObserveError::Output)?;
     }
     Ok(())
 }
 
-/// Waits for a turn with a lease, uses it, and gives the lease back. All ends when the lease does.
+/// Acquires the claim under a lease, holds it, and revokes the lease. Losing the lease ends it all.
 async fn hold(
     session: &Session,
     claim: &Claim,
@@ -152,98 +157,97 @@ async fn hold(
     command: &[OsString],
 ) -> Result<(), CliError> {
     let mut stop = StopSignals::listen()?;
-    let grant = async {
-        let mut client = session::lease(session.connect().await?);
-        Ok(session.call(client.lease_grant(LeaseGrantRequest { ttl, id: 0 })).await?.id)
-    };
+    let grant = async { Ok(session.unary(&LeaseGrantRequest { ttl, id: 0 }).await?.id) };
     let lease = stop.cancels(grant).await?;
-    let use_turn = async {
-        let turn = stop.cancels(claim.wait(session, lease)).await?;
+    let acquire_and_hold = async {
+        let ownership = stop.cancels(claim.wait(session, lease)).await?;
         if let [program, arguments @ ..] = command {
-            return run(program, arguments, &turn, &mut stop).await;
+            return run(program, arguments, &ownership, &mut stop).await;
         }
-        claim.show(session, &turn)?;
+        claim.show(session, &ownership)?;
         stop.asked().await;
         Ok(())
     };
     let outcome = tokio::select! {
-        outcome = Box::pin(use_turn) => outcome,
+        outcome = Box::pin(acquire_and_hold) => outcome,
         lost = lease::keep(session, lease) => Err(lost),
     };
-    // The member that granted it may be gone. The lease ends by itself if nobody hears this.
+    // Reconnect, since the granting member may be gone. If this fails too, the lease expires.
     if let Ok(channel) = session.connect().await {
-        let mut client = session::lease(channel);
-        let _ = session.call(client.lease_revoke(LeaseRevokeRequest { id: lease })).await;
+        let _ = channel.unary(&LeaseRevokeRequest { id: lease }).await;
     }
     outcome
 }
 
 impl Claim {
-    async fn wait(&self, session: &Session, lease: i64) -> Result<Turn, CliError> {
-        let mut at = 0;
+    async fn wait(&self, session: &Session, lease: i64) -> Result<Ownership, CliError> {
+        let mut attempt = 0;
         let read = loop {
-            match self.ask(session, lease, at).await {
+            match self.ask(session, lease, attempt).await {
                 Ok(read) => break read,
-                // Another member may know of the same line.
-                Err(error) if error.may_pass => tokio::time::sleep(RESUME_PAUSE).await,
+                // The queue of waiters is replicated, so another member can continue the wait.
+                Err(error) if error.is_transient => tokio::time::sleep(RESUME_PAUSE).await,
                 Err(error) => return Err(error.into()),
             }
-            at += 1;
+            attempt += 1;
         };
         let pair = read.kvs.first().ok_or_else(|| coded(1, "lock lost on init"))?;
-        Ok(Turn { key: pair.key.clone(), token: pair.create_revision, read })
+        Ok(Ownership { key: pair.key.clone(), token: pair.create_revision, read })
     }
 
-    /// Waits at one member, and reads the key: etcd's lock does not tell when that was made.
+    /// Waits at one member, then reads the key, since etcd's lock service does not return its
+    /// create revision.
     async fn ask(
         &self,
         session: &Session,
         lease: i64,
-        at: usize,
+        attempt: usize,
     ) -> Result<RangeResponse, CallError> {
-        let channel = session.connect_from(at).await?;
+        let channel = session.connect_from(attempt).await?;
         let key = match self {
             Self::Lock { name } => {
                 let request = LockRequest { name: name.clone(), lease };
-                LockClient::new(channel.clone()).lock(request).await?.into_inner().key
+                channel.unary_within(NO_TIMEOUT, &request).await?.key
             }
             Self::Leadership { name, proposal } => {
                 let request =
                     CampaignRequest { name: name.clone(), lease, value: proposal.clone() };
-                let answer = ElectionClient::new(channel.clone()).campaign(request).await?;
-                answer.into_inner().leader.unwrap_or_default().key
+                let answer = channel.unary_within(NO_TIMEOUT, &request).await?;
+                answer.leader.unwrap_or_default().key
             }
         };
-        session.call(session::kv(channel).range(RangeRequest { key, ..Default::default() })).await
+        channel.unary(&RangeRequest { key, ..Default::default() }).await
     }
 
-    /// The other formats have the token as the key's create revision.
-    fn show(&self, session: &Session, turn: &Turn) -> Result<(), CliError> {
+    /// Prints the key and the fencing token. The other formats have the token as the key's create
+    /// revision.
+    fn show(&self, session: &Session, ownership: &Ownership) -> Result<(), CliError> {
         if session.program == Program::Etcdctl || session.format != Format::Simple {
-            return session.show(&turn.read);
+            return session.show(&ownership.read);
         }
         let mut out = Lines::new(session.global.hex);
-        out.bytes(&turn.key);
+        out.bytes(&ownership.key);
         if let Self::Leadership { proposal, .. } = self {
             out.bytes(proposal);
         }
-        out.line(turn.token);
+        out.line(ownership.token);
         Ok(out.flush()?)
     }
 }
 
-/// Runs a command to its end. Whoever stops waiting ends it: its turn is over.
+/// Runs a command to completion. Dropping the future terminates the command, since the lock is
+/// lost.
 async fn run(
     program: &OsString,
     arguments: &[OsString],
-    turn: &Turn,
+    ownership: &Ownership,
     stop: &mut StopSignals,
 ) -> Result<(), CliError> {
     let mut child = Command::new(program)
         .args(arguments)
-        .env("ETCD_LOCK_KEY", OsString::from_vec(turn.key.to_vec()))
-        .env("ETCD_LOCK_REV", turn.read.header.unwrap_or_default().revision.to_string())
-        .env("QUORATE_FENCING_TOKEN", turn.token.to_string())
+        .env("ETCD_LOCK_KEY", OsString::from_vec(ownership.key.to_vec()))
+        .env("ETCD_LOCK_REV", ownership.read.header.unwrap_or_default().revision.to_string())
+        .env("QUORATE_FENCING_TOKEN", ownership.token.to_string())
         .spawn()
         .map_err(|error| coded(1, format!("run {}: {error}", program.display())))?;
     let mut running = Running(Some(Pid::from_child(&child)));
@@ -252,7 +256,7 @@ async fn run(
     let ended = loop {
         tokio::select! {
             ended = &mut ended => break ended,
-            // The lock is held for as long as the command runs, which is asked to end.
+            // Ask the command to stop, and hold the lock until it has.
             () = stop.asked() => running.ask_to_end(),
         }
     };
@@ -265,13 +269,13 @@ async fn run(
     }
 }
 
-/// A command that ends with its turn.
+/// A child process that gets `SIGTERM` on drop.
 struct Running(Option<Pid>);
 
 impl Running {
     fn ask_to_end(&self) {
         if let Some(process) = self.0 {
-            // It may have ended by itself.
+            // It may have exited already.
             let _ = kill_process(process, Signal::TERM);
         }
     }

@@ -1,6 +1,7 @@
-//! `make-mirror`: copies keys to another cluster as they are at one revision, and then every change behind it.
+//! `make-mirror`: copies keys to another cluster at one revision, and then every later change.
 //!
-//! The changes of one revision arrive as one transaction, if they fit into one. Leases and revisions are not copied.
+//! The changes of one revision arrive as one transaction, if they fit into one. Leases and
+//! revisions are not copied.
 
 use std::{cell::Cell, ffi::OsString, num::NonZeroUsize, time::Duration};
 
@@ -12,7 +13,6 @@ use quorate_etcd_proto::{
         DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
         WatchResponse, request_op::Request,
     },
-    grpc::kv_client::KvClient,
     mvccpb::{Event, KeyValue, event::EventType},
 };
 use tokio::sync::mpsc;
@@ -22,14 +22,15 @@ use crate::{
     args::{Global, bad_arguments, bytes, exactly, prefix_range},
     client::{
         channel::Channel,
-        session::{self, CallError, Session},
+        rpc::NO_TIMEOUT,
+        session::{CallError, Session},
     },
 };
 
-/// Keys that are read at once.
+/// The number of keys per range request.
 const MIRROR_PAGE_KEYS_MAX: i64 = 1000;
 
-/// How often the number of copied keys and changes is printed.
+/// The interval at which the number of copied keys and changes is printed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// `make-mirror`
@@ -37,19 +38,19 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) struct MirrorArgs {
     /// Endpoint of the destination
     arguments: Vec<String>,
-    /// Copy only the keys that begin with this
+    /// Copy only keys with this prefix
     #[arg(long, default_value = "")]
     prefix: OsString,
     /// Copy only the changes from this revision on
     #[arg(long, default_value_t = 0)]
     rev: i64,
-    /// The most changes in one transaction; 0 for no limit
+    /// Maximum number of changes per transaction; 0 means no limit
     #[arg(long, default_value_t = 128)]
     max_txn_ops: usize,
-    /// What stands in place of the prefix at the destination
+    /// Replace the prefix with this one at the destination
     #[arg(long, default_value = "")]
     dest_prefix: OsString,
-    /// Leave the prefix out at the destination
+    /// Strip the prefix at the destination
     #[arg(long)]
     no_dest_prefix: bool,
     /// As --cert, for the destination
@@ -83,7 +84,8 @@ impl MirrorArgs {
         }
     }
 
-    /// It has the source's timeouts and limits, and none of its secrets.
+    /// The destination's session, which has the source's timeouts and limits but not its
+    /// credentials.
     fn destination(self, source: &Session) -> Result<Session, CliError> {
         let [endpoint] = exactly(self.arguments, "make-mirror takes one destination argument")?;
         let global = Global {
@@ -110,7 +112,7 @@ pub(crate) async fn run(source: &Session, args: MirrorArgs) -> Result<(), CliErr
         prefix: bytes(args.prefix.clone()),
         new_prefix: args.new_prefix()?,
         txn_ops_max: NonZeroUsize::new(args.max_txn_ops).unwrap_or(NonZeroUsize::MAX),
-        destination: session::kv(args.destination(source)?.connect().await?),
+        destination: args.destination(source)?.connect().await?,
         copied: Cell::new(0),
     };
     tokio::try_join!(mirror.copy(source, start_revision), mirror.report()).map(drop)
@@ -120,7 +122,7 @@ struct Mirror {
     prefix: Bytes,
     new_prefix: Bytes,
     txn_ops_max: NonZeroUsize,
-    destination: KvClient<Channel>,
+    destination: Channel,
     copied: Cell<usize>,
 }
 
@@ -136,14 +138,14 @@ impl Mirror {
             .map(drop)
     }
 
-    /// Gives the revision at which all of them were read.
+    /// Copies all keys, and returns the revision at which they were read.
     async fn copy_keys(&self, source: &Session) -> Result<i64, CallError> {
-        let mut client = session::kv(source.connect().await?);
+        let client = source.connect().await?;
         let (key, range_end) = prefix_range(&self.prefix);
         let mut request =
             RangeRequest { key, range_end, limit: MIRROR_PAGE_KEYS_MAX, ..Default::default() };
         loop {
-            let page = client.range(request.clone()).await?.into_inner();
+            let page = client.unary_within(NO_TIMEOUT, &request).await?;
             if request.revision == 0 {
                 request.revision = page.header.unwrap_or_default().revision;
             }
@@ -186,7 +188,9 @@ impl Mirror {
 
     async fn write(&self, success: Vec<RequestOp>) -> Result<(), CallError> {
         let count = success.len();
-        self.destination.clone().txn(TxnRequest { success, ..Default::default() }).await?;
+        self.destination
+            .unary_within(NO_TIMEOUT, &TxnRequest { success, ..Default::default() })
+            .await?;
         self.copied.update(|copied| copied + count);
         Ok(())
     }

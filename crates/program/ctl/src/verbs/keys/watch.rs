@@ -1,7 +1,7 @@
-//! `watch`: changes as they happen, for one range, or for several in interactive mode.
+//! `watch`: prints the events of one range, or of several in interactive mode.
 //!
-//! A watch whose server goes away, or has lost its cluster, goes on at the next endpoint, with the first change that it has
-//! not shown. [`Position`] knows which that is.
+//! If its server fails or loses the leader, a watch resumes at the next endpoint, from the first
+//! revision that it has not shown. [`Position`] tracks that revision.
 
 use std::{ffi::OsString, io, process::Command, sync::Arc, thread};
 
@@ -34,30 +34,30 @@ use crate::{
 /// `watch`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WatchArgs {
-    /// Key or prefix, and an end for a range
+    /// Key or prefix, and optionally a range end
     arguments: Vec<OsString>,
-    /// Interactive mode
+    /// Read watch commands from standard input
     #[arg(short, long)]
     interactive: bool,
     #[command(flatten)]
     options: WatchOptions,
-    /// A command to run for each change
+    /// Command to run for each event
     #[arg(last = true)]
     exec: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Args)]
 struct WatchOptions {
-    /// Watch on a prefix
+    /// Watch all keys with this prefix
     #[arg(long)]
     prefix: bool,
-    /// Get the previous key-value pair before the event happens
+    /// Include the previous key-value pair in each event
     #[arg(long)]
     prev_kv: bool,
-    /// Get periodic watch progress notification from server
+    /// Request periodic progress notifications
     #[arg(long)]
     progress_notify: bool,
-    /// Revision to start watching
+    /// Start watching at this revision
     #[arg(long, default_value_t = 0)]
     rev: i64,
 }
@@ -75,16 +75,16 @@ pub(crate) async fn run(session: &Session, args: WatchArgs) -> Result<(), CliErr
         return interactive(&Arc::new(session.clone())).await;
     }
     let request = request(args.arguments, &args.options)?;
-    Watch::new(request, Reader::User { exec: args.exec }).run(session).await
+    Watch::new(request, Consumer::User { exec: args.exec }).run(session).await
 }
 
-/// Hands all changes to `reader`, until the server ends the watch.
+/// Sends all events to `consumer`, until the server ends the watch.
 pub(crate) async fn follow(
     session: &Session,
     request: WatchCreateRequest,
-    reader: mpsc::Sender<WatchResponse>,
+    consumer: mpsc::Sender<WatchResponse>,
 ) -> Result<(), CliError> {
-    Watch::new(request, Reader::Command(reader)).run(session).await
+    Watch::new(request, Consumer::Command(consumer)).run(session).await
 }
 
 /// Key and end, which come from the arguments or from the environment.
@@ -125,7 +125,7 @@ fn request(
     })
 }
 
-/// Reads `watch ...` and `progress` lines; each watch runs beside the others.
+/// Reads `watch ...` and `progress` lines, and runs the watches concurrently.
 async fn interactive(session: &Arc<Session>) -> Result<(), CliError> {
     let mut lines = input_lines()?;
     let (failures, mut failed) = mpsc::unbounded_channel();
@@ -140,21 +140,21 @@ async fn interactive(session: &Arc<Session>) -> Result<(), CliError> {
         };
         match line_watch(&line)? {
             Line::Watch(mut watch) => {
-                let (ask, asks) = mpsc::channel(1);
-                watches.push(ask);
-                watch.asks = Some(asks);
+                let (sender, requests) = mpsc::channel(1);
+                watches.push(sender);
+                watch.progress_requests = Some(requests);
                 let (session, failures) = (Arc::clone(session), failures.clone());
                 tokio::spawn(async move {
                     if let Err(failure) = watch.run(&session).await {
-                        // Nobody listens when the program ends.
+                        // The receiver is gone once the program is exiting.
                         let _ = failures.send(failure);
                     }
                 });
             }
             Line::Progress => {
-                for ask in &watches {
-                    // One question is enough when one is under way already.
-                    let _ = ask.try_send(());
+                for watch in &watches {
+                    // A full channel already holds a request.
+                    let _ = watch.try_send(());
                 }
             }
             Line::Invalid(why) => {
@@ -168,7 +168,7 @@ async fn interactive(session: &Arc<Session>) -> Result<(), CliError> {
 enum Line {
     Watch(Watch),
     Progress,
-    /// Why it is skipped. The other watches go on.
+    /// The reason why the line is skipped. The other watches continue.
     Invalid(String),
 }
 
@@ -185,7 +185,7 @@ fn line_watch(line: &[u8]) -> Result<Line, CliError> {
     let LineArgs { watch } = syntax::parse(syntax::grammar::<LineArgs>(), words.collect())
         .map_err(|error| bad_arguments(error.to_string()))?;
     match request(watch.arguments, &watch.options) {
-        Ok(request) => Ok(Line::Watch(Watch::new(request, Reader::User { exec: watch.exec }))),
+        Ok(request) => Ok(Line::Watch(Watch::new(request, Consumer::User { exec: watch.exec }))),
         Err(CliError::Coded(_, why)) => Ok(Line::Invalid(why)),
         Err(failure) => Err(failure),
     }
@@ -205,21 +205,22 @@ fn input_lines() -> io::Result<mpsc::Receiver<Vec<u8>>> {
     Ok(lines)
 }
 
-/// From where a watch goes on.
+/// The point at which a watch resumes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Position {
-    /// A server has taken the watch.
+    /// Whether a server has created the watch.
     created: bool,
     /// The first revision that is still to be shown; 0: the first one after the watch is created.
     next_revision: i64,
 }
 
 impl Position {
-    /// Everything in `answer` is about to be shown.
+    /// Advances past `answer`, which is about to be shown.
     ///
-    /// A header's revision says how far the watch is only where nothing is on the way: in the answer to its creation, if it
-    /// begins "now", and in reports of progress. The header of changes is the store's revision in etcd, and a watch that
-    /// catches up gets a thousand revisions at a time: the last change counts there (etcd's client: `nextRev`).
+    /// The header's revision is the watch's position only if no events are pending: in the creation
+    /// response of a watch that starts "now", and in progress notifications. With events, etcd's
+    /// header has the store's revision, while a watch that catches up gets a thousand revisions at
+    /// a time, so the last event counts (`nextRev` in etcd's client).
     fn pass(&mut self, answer: &WatchResponse) {
         let header = answer.header.as_ref().map_or(0, |header| header.revision);
         let last =
@@ -234,11 +235,11 @@ impl Position {
     }
 }
 
-/// Who gets a watch's changes.
-enum Reader {
-    /// They are printed, and `exec` is run for each.
+/// The consumer of a watch's events.
+enum Consumer {
+    /// Prints the events, and runs `exec` for each.
     User { exec: Vec<OsString> },
-    /// Another command of ours.
+    /// Another verb, such as `make-mirror`.
     Command(mpsc::Sender<WatchResponse>),
 }
 
@@ -246,30 +247,30 @@ enum Reader {
 struct Watch {
     request: WatchCreateRequest,
     position: Position,
-    reader: Reader,
-    /// Asks for its progress.
-    asks: Option<mpsc::Receiver<()>>,
+    consumer: Consumer,
+    /// Progress requests from interactive mode.
+    progress_requests: Option<mpsc::Receiver<()>>,
 }
 
 impl Watch {
-    fn new(request: WatchCreateRequest, reader: Reader) -> Self {
+    fn new(request: WatchCreateRequest, consumer: Consumer) -> Self {
         let position = Position { created: false, next_revision: request.start_revision };
-        Self { request, position, reader, asks: None }
+        Self { request, position, consumer, progress_requests: None }
     }
 
     async fn run(mut self, session: &Session) -> Result<(), CliError> {
-        for turn in 0.. {
-            let broken = match session.connect_from(turn).await {
+        for attempt in 0.. {
+            let broken = match session.connect_from(attempt).await {
                 Ok(channel) => self.stream(session, channel).await?,
-                // Not even a first connection: there is nothing to take up again.
+                // The watch was never created, so there is nothing to resume.
                 Err(error) if !self.position.created => return Err(error.into()),
                 Err(error) => error,
             };
             if broken.is_wrong_password() {
-                // The password was changed: no endpoint will take it.
+                // The password was changed, so every endpoint will reject it.
                 return Err(broken.into());
             }
-            if !self.position.created && turn + 1 >= session.endpoints().len() {
+            if !self.position.created && attempt + 1 >= session.endpoints().len() {
                 return Err(broken.into());
             }
             tokio::time::sleep(RESUME_PAUSE).await;
@@ -277,13 +278,13 @@ impl Watch {
         Ok(())
     }
 
-    /// Watches on one connection until it breaks; gives what broke it.
+    /// Watches on one connection until it breaks, and returns the cause.
     async fn stream(&mut self, session: &Session, channel: Channel) -> Result<CallError, CliError> {
         let (requests, outgoing) = mpsc::channel(2);
         let start_revision = self.position.next_revision;
         let create = WatchCreateRequest { start_revision, ..self.request.clone() };
         // The channel has room for it.
-        let _ = requests.send(ask(RequestUnion::CreateRequest(create))).await;
+        let _ = requests.send(watch_request(RequestUnion::CreateRequest(create))).await;
         let outgoing = leader_required(ReceiverStream::new(outgoing));
         let opening = async {
             let mut answers = session::watch(channel).watch(outgoing).await?.into_inner();
@@ -304,7 +305,7 @@ impl Watch {
         Ok(CallError::unanswered("the server ended the stream".to_owned()))
     }
 
-    /// The next answer. Meanwhile the watch's progress may be asked for.
+    /// Waits for the next response, and forwards progress requests meanwhile.
     async fn next(
         &mut self,
         answers: &mut Streaming<WatchResponse>,
@@ -313,10 +314,10 @@ impl Watch {
         loop {
             tokio::select! {
                 answer = answers.message() => return answer,
-                () = asked(&mut self.asks) => {
+                () = progress_requested(&mut self.progress_requests) => {
                     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                    // When the stream has broken, the next answer says so.
-                    let _ = requests.send(ask(progress)).await;
+                    // If the stream is broken, the next read reports it.
+                    let _ = requests.send(watch_request(progress)).await;
                 }
             }
         }
@@ -329,7 +330,7 @@ impl Watch {
             } else {
                 &answer.cancel_reason
             };
-            if let Reader::Command(_) = self.reader {
+            if let Consumer::Command(_) = self.consumer {
                 return Err(coded(1, reason));
             }
             output::complain(format_args!("watch was canceled ({reason})"));
@@ -340,10 +341,10 @@ impl Watch {
         if answer.created {
             return Ok(());
         }
-        let exec = match &self.reader {
-            Reader::User { exec } => exec,
-            Reader::Command(reader) => {
-                return reader.send(answer).await.map_err(|_| CliError::Silent(1));
+        let exec = match &self.consumer {
+            Consumer::User { exec } => exec,
+            Consumer::Command(consumer) => {
+                return consumer.send(answer).await.map_err(|_| CliError::Silent(1));
             }
         };
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
@@ -358,14 +359,14 @@ impl Watch {
     }
 }
 
-fn ask(union: RequestUnion) -> WatchRequest {
+fn watch_request(union: RequestUnion) -> WatchRequest {
     WatchRequest { request_union: Some(union) }
 }
 
-/// Returns when the watch's progress is asked for; never, when nobody can ask.
-async fn asked(asks: &mut Option<mpsc::Receiver<()>>) {
-    if let Some(asks) = asks
-        && asks.recv().await.is_some()
+/// Waits for a progress request. Never returns if none can arrive.
+async fn progress_requested(progress_requests: &mut Option<mpsc::Receiver<()>>) {
+    if let Some(progress_requests) = progress_requests
+        && progress_requests.recv().await.is_some()
     {
         return;
     }
@@ -485,14 +486,14 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_goes_on_with_the_first_change_that_it_has_not_shown() {
+    fn watch_resumes_at_the_first_unshown_revision() {
         let created = |revision| answer(true, revision, &[]);
         check(0, &[created(7)], 8);
         check(3, &[created(7)], 3);
         check(3, &[created(7), answer(false, 7, &[])], 8);
         // A store far ahead of a watch that catches up.
         check(3, &[created(9000), answer(false, 9000, &[3, 3, 5])], 6);
-        // Taken up again, at a server that is behind.
+        // Resumed at a server that lags.
         check(0, &[created(7), created(5)], 8);
         check(0, &[created(7), answer(false, 6, &[])], 8);
     }

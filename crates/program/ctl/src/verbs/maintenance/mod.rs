@@ -26,15 +26,16 @@ use crate::{
     Program,
     args::bad_arguments,
     client::{
+        cause::Cause,
         channel::Channel,
         metrics::Metrics,
-        session::{self, CallError, Session},
+        session::{CallError, Session},
     },
     print::{Answer, Lines, json},
 };
 
-/// The time between two looks at a member that defragments.
-const LOOK_INTERVAL: Duration = Duration::from_millis(400);
+/// The interval between polls of a defragmenting member.
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// `defrag`
 #[derive(Clone, Copy, Debug, Args)]
@@ -44,7 +45,7 @@ pub(crate) struct DefragArgs {
     cluster: bool,
 }
 
-/// Asks one endpoint after the other.
+/// Defragments the endpoints one by one.
 pub(crate) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), CliError> {
     let endpoints =
         if args.cluster { endpoint::members(session, true).await? } else { session.endpoints() };
@@ -57,7 +58,7 @@ pub(crate) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), Cl
             Ok(()) => output::line(format_args!("Finished defragmenting {member}"))?,
             Err(error) => {
                 output::complain(format_args!("Failed to defragment {member}. ({})", error.text));
-                advise(session, &error.text);
+                advise(session, &error);
                 outcome = Err(CliError::Silent(1));
             }
         }
@@ -65,30 +66,30 @@ pub(crate) async fn defrag(session: &Session, args: DefragArgs) -> Result<(), Cl
     outcome
 }
 
-/// The usual advice on a timeout is about writes.
-fn advise(session: &Session, error: &str) {
-    if !error.contains("deadline exceeded") {
-        output::advise(error);
+/// Prints advice for an error. The usual advice for a timeout is about writes, so it is replaced.
+fn advise(session: &Session, error: &CallError) {
+    if error.cause != Cause::Deadline {
+        output::advise(&error.text);
     } else if session.program == Program::Quorate {
         output::complain(
-            "A member that has begun goes on. To see the end, give a longer --command-timeout, such as 10m.",
+            "A member that has started keeps defragmenting. To wait for it, give a longer --command-timeout, such as 10m.",
         );
     }
 }
 
-/// Asks one endpoint.
+/// Defragments one endpoint.
 pub(crate) async fn defragment(session: &Session, endpoint: &str) -> Result<(), CallError> {
     let channel = session.connect_to(endpoint).await?;
-    let mut client = session::maintenance(channel.clone());
+
     let progress = ProgressReporter::begin("defragment", ProgressUnit::Bytes, None);
     let outcome = tokio::select! {
-        answer = session.call(client.defragment(DefragmentRequest {})) => answer.map(drop),
+        answer = channel.unary(&DefragmentRequest {}) => answer.map(drop),
         never = follow(session, endpoint, &channel, &progress), if progress.is_shown() => match never {},
     };
     progress.end(outcome)
 }
 
-/// Reads from the member's metrics how much it has copied. etcd does not tell.
+/// Polls the member's metrics for the bytes copied. etcd has no such metric.
 async fn follow(
     session: &Session,
     endpoint: &str,
@@ -96,7 +97,7 @@ async fn follow(
     progress: &ProgressReporter,
 ) -> Infallible {
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let page = Metrics::fetch(session, endpoint, channel.clone()).await.unwrap_or_default();
         let copied_bytes = page.count("quorate_defrag_copied_bytes", "");
         let in_use_bytes = page.count("etcd_mvcc_db_total_size_in_use_in_bytes", "");
@@ -109,15 +110,15 @@ async fn follow(
 /// `downgrade`
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum DowngradeVerb {
-    /// Ask whether the cluster can go back to a version
+    /// Check whether the cluster can be downgraded to a version
     Validate(TargetArgs),
-    /// Begin to go back to a version
+    /// Start a downgrade to a version
     Enable(TargetArgs),
-    /// Give up going back
+    /// Cancel the downgrade
     Cancel,
 }
 
-/// Where a downgrade leads.
+/// The target of a downgrade.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TargetArgs {
     /// The version, such as 3.6
@@ -135,16 +136,15 @@ impl TargetArgs {
     }
 }
 
-/// Runs one of them.
+/// Runs a verb of `downgrade`.
 pub(crate) async fn downgrade(session: &Session, verb: DowngradeVerb) -> Result<(), CliError> {
     let (action, version) = match verb {
         DowngradeVerb::Validate(target) => (DowngradeAction::Validate, target.version()?),
         DowngradeVerb::Enable(target) => (DowngradeAction::Enable, target.version()?),
         DowngradeVerb::Cancel => (DowngradeAction::Cancel, String::new()),
     };
-    let mut client = session::maintenance(session.connect().await?);
     let request = DowngradeRequest { action: action.into(), version };
-    session.show(&Downgrade { action, answer: session.call(client.downgrade(request)).await? })
+    session.show(&Downgrade { action, answer: session.unary(&request).await? })
 }
 
 struct Downgrade {

@@ -1,4 +1,4 @@
-//! Prefixes of etcd's key space: who asks for them, and handing them to the parent or a site.
+//! Observes the demand for prefixes of etcd's key space, and hands them to the parent or a site.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,13 +10,9 @@ use quorate_etcd_proto::etcdserverpb::{MemberListRequest, RangeRequest, StatusRe
 use quorate_sites::{AccessCount, AdminReply, AdminRequest, PrefixOrder, PrefixShare, SiteChange};
 
 use super::{Finding, SYNC, amount};
-use crate::{
-    args::prefix_range,
-    client::session::{self, Session},
-    verbs::sites,
-};
+use crate::{args::prefix_range, client::session::Session, verbs::sites};
 
-/// The mean size of so many keys stands for all of a prefix.
+/// The number of keys sampled to estimate a prefix's mean key-value size.
 const SAMPLED_KEYS: i64 = 32;
 /// The term of a new grant.
 const TERM: Duration = Duration::from_hours(24);
@@ -113,7 +109,7 @@ fn owner(
     site.map(Some).with_context(|| format!("{} is not among the file's sites", grant.site))
 }
 
-/// How many keys the prefix has, and their mean size.
+/// The number of keys under the prefix, and their mean size.
 async fn size(session: &Session, data: &DataSpec) -> Result<(f64, f64), CliError> {
     let (key, range_end) = prefix_range(data.prefix.as_bytes());
     let request = RangeRequest {
@@ -123,13 +119,13 @@ async fn size(session: &Session, data: &DataSpec) -> Result<(f64, f64), CliError
         serializable: true,
         ..Default::default()
     };
-    let range = session.call(session::kv(session.connect().await?).range(request)).await?;
+    let range = session.unary(&request).await?;
     let bytes: usize = range.kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
     let mean = bytes.checked_div(range.kvs.len()).unwrap_or(data.prefix.len());
     Ok((amount(range.count.unsigned_abs()), amount(mean as u64)))
 }
 
-/// A member is in the place that its name has before any dot.
+/// The leader's place. A member's place is the part of its name before the first dot.
 async fn leader_place(session: &Session, topology: &Topology) -> Result<usize, CliError> {
     if let [first, rest @ ..] = topology.parent.as_slice()
         && rest.iter().all(|place| place == first)
@@ -137,10 +133,9 @@ async fn leader_place(session: &Session, topology: &Topology) -> Result<usize, C
         return Ok(*first);
     }
     let channel = session.connect().await?;
-    let status =
-        session.call(session::maintenance(channel.clone()).status(StatusRequest {})).await?;
+    let status = channel.unary(&StatusRequest {}).await?;
     let request = MemberListRequest { linearizable: true };
-    let members = session.call(session::cluster(channel).member_list(request)).await?.members;
+    let members = channel.unary(&request).await?.members;
     let leader = members.iter().find(|member| member.id == status.leader);
     let name = &leader.context("the parent has no leader")?.name;
     let place = name.split('.').next().and_then(|name| topology.place(name));
@@ -149,8 +144,8 @@ async fn leader_place(session: &Session, topology: &Topology) -> Result<usize, C
     })?)
 }
 
-/// A planned handover. The former owner keeps the prefix as a shared one, on the terms of its own
-/// share if it has one.
+/// Performs a planned handover. The former owner keeps the prefix as a shared one, on the terms of
+/// its existing share if it has one.
 pub(super) async fn hand_over(
     session: &Session,
     topology: &Topology,

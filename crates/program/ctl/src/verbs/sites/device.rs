@@ -11,7 +11,7 @@ use quorate_sites_device::{Device, DeviceRepair, Error};
 
 use crate::{
     args::{bytes, coded},
-    client::session::{self, Session},
+    client::session::Session,
     print::Lines,
 };
 
@@ -27,7 +27,7 @@ pub(crate) struct DeviceArgs {
 
 #[derive(Debug, Subcommand)]
 enum DeviceVerb {
-    /// Create the file
+    /// Create the device's file
     Init {
         /// The prefix of all keys that the device reads and writes
         prefix: OsString,
@@ -37,7 +37,7 @@ enum DeviceVerb {
         /// The key
         #[arg(id = "device_key", value_name = "KEY")]
         key: OsString,
-        /// Its value
+        /// The value
         value: OsString,
     },
     /// Delete a key in the cache and the outbox
@@ -54,13 +54,13 @@ enum DeviceVerb {
     },
     /// Deliver the outbox, then refresh the cache
     Sync {
-        /// If the server has lost track of the device: deliver the whole outbox under a new marker
+        /// If the server has lost track of the device, deliver the whole outbox under a new marker
         #[arg(long)]
         start_over: bool,
     },
-    /// Show how many writes are delivered, and how many wait
+    /// Show the numbers of delivered and pending writes
     Status,
-    /// Save what is whole of a damaged file; the damaged one is kept beside it
+    /// Salvage the intact writes of a damaged file, and keep the original next to it
     Repair,
 }
 
@@ -73,7 +73,7 @@ fn with_remedy(error: &Error) -> String {
     if matches!(error, Error::Diverged(_)) {
         format!("{error}; --start-over delivers the outbox regardless")
     } else if matches!(error, Error::Damaged(_)) {
-        format!("{error}; `quorate ctl device repair` saves the writes that are whole")
+        format!("{error}; `quorate ctl device repair` saves the intact writes")
     } else {
         error.to_string()
     }
@@ -91,7 +91,7 @@ fn repair(file: &Path) -> Result<(), CliError> {
     ))?)
 }
 
-/// Runs one of them.
+/// Runs a verb of `device`.
 pub(crate) async fn run(session: &Session, args: DeviceArgs) -> Result<(), CliError> {
     let DeviceArgs { file, verb } = args;
     let prefix =
@@ -141,9 +141,9 @@ async fn sync(
     device: &Device,
     mut may_start_over: bool,
 ) -> Result<(), CliError> {
-    let mut kv = session::kv(session.connect().await?);
+    let channel = session.connect().await?;
     while let Some(delivery) = device.next_delivery().map_err(failed)? {
-        let response = session.call(kv.txn(delivery.request.clone())).await?;
+        let response = channel.unary(&delivery.request).await?;
         match device.confirm(&delivery, &response) {
             Err(Error::Diverged(_)) if std::mem::take(&mut may_start_over) => device.start_over(),
             confirmed => confirmed,
@@ -152,7 +152,7 @@ async fn sync(
     }
     let mut next = Some(device.begin_refresh().map_err(failed)?);
     while let Some(page) = next {
-        let response = session.call(kv.range(page.request.clone())).await?;
+        let response = channel.unary(&page.request).await?;
         next = device.refresh(page, &response).map_err(failed)?;
     }
     Ok(())

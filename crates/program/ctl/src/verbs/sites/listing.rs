@@ -1,4 +1,4 @@
-//! How sites, grants, counts and writes are printed.
+//! Formats sites, grants, access counts and writes.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_cli_common::CliError;
@@ -13,7 +13,7 @@ use crate::{
     print::{Answer, Lines, Table},
 };
 
-/// Rows for people, and the same for programs.
+/// Rows for the text formats, and the same data as JSON.
 pub(super) struct Listing {
     head: &'static [&'static str],
     rows: Vec<Vec<String>>,
@@ -67,7 +67,7 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
         let name = text(link.name.as_bytes());
         return Err(coded(
             1,
-            format!("this cluster is the site {name}, and no parent: see `site status`"),
+            format!("this cluster is the site {name}, not a parent: see `site status`"),
         ));
     }
     let row = |site: &SiteRecord| {
@@ -151,7 +151,7 @@ pub(super) fn accesses(reply: &AdminReply) -> Listing {
 pub(super) fn own_status(reply: &AdminReply) -> Result<Listing, CliError> {
     let error = &reply.link_error;
     let link = reply.link.as_ref().ok_or_else(|| match error.as_str() {
-        "" => coded(1, "this cluster is no site: see `site list`"),
+        "" => coded(1, "this cluster is not a site: see `site list`"),
         _ => coded(1, format!("this cluster has not become a site: {}", error.escape_debug())),
     })?;
     let state = |held: &PrefixHolding| {

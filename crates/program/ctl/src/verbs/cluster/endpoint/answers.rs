@@ -1,4 +1,4 @@
-//! How the endpoints' answers are written.
+//! The output of `endpoint health`, `status` and `hashkv`.
 
 use std::time::Duration;
 
@@ -13,28 +13,28 @@ use crate::print::{Answer, Lines, Table, json};
 pub(super) struct Health {
     pub(super) endpoint: String,
     pub(super) took: Duration,
-    /// Why not.
+    /// `None` if it is healthy.
     pub(super) error: Option<String>,
 }
 
-/// All of them.
+/// The health of all endpoints.
 #[derive(Debug)]
 pub(super) struct Healths(pub(super) Vec<Health>);
 
-/// What an endpoint answered.
+/// An endpoint's response.
 #[derive(Debug)]
-pub(super) struct Asked<T> {
+pub(super) struct EndpointResponse<T> {
     pub(super) endpoint: String,
     pub(super) answer: T,
 }
 
-/// The state of all endpoints.
+/// The status of all endpoints.
 #[derive(Debug)]
-pub(super) struct Statuses(pub(super) Vec<Asked<StatusResponse>>);
+pub(super) struct Statuses(pub(super) Vec<EndpointResponse<StatusResponse>>);
 
 /// The hashes of all endpoints.
 #[derive(Debug)]
-pub(super) struct Hashes(pub(super) Vec<Asked<HashKvResponse>>);
+pub(super) struct Hashes(pub(super) Vec<EndpointResponse<HashKvResponse>>);
 
 impl Answer for Healths {
     fn simple(&self, out: &mut Lines) {
@@ -94,7 +94,7 @@ struct HealthJson {
     error: Option<String>,
 }
 
-impl Asked<StatusResponse> {
+impl EndpointResponse<StatusResponse> {
     fn row(&self) -> Vec<String> {
         let status = &self.answer;
         let member = status.header.as_ref().map_or(0, |header| header.member_id);
@@ -119,7 +119,7 @@ impl Asked<StatusResponse> {
         ]
     }
 
-    /// How much of the size on disk is not in use.
+    /// The share of the database size that is not in use.
     fn percent_free(&self) -> String {
         let (size, used) = (self.answer.db_size, self.answer.db_size_in_use);
         let percent = used.saturating_mul(100).checked_div(size).map_or(0, |used| 100 - used);
@@ -127,7 +127,7 @@ impl Asked<StatusResponse> {
     }
 }
 
-/// As Go shows a list that nothing was added to.
+/// Go serializes a slice that was never appended to as null.
 fn none_is_null<T>(list: Vec<T>) -> Option<Vec<T>> {
     (!list.is_empty()).then_some(list)
 }
@@ -142,7 +142,7 @@ impl Answer for Statuses {
     }
 
     fn fields(&self, out: &mut Lines) {
-        for Asked { endpoint, answer } in &self.0 {
+        for EndpointResponse { endpoint, answer } in &self.0 {
             let downgrade = answer.downgrade_info.clone().unwrap_or_default();
             out.header(answer.header.as_ref());
             out.quoted("Version", answer.version.as_bytes());
@@ -164,7 +164,7 @@ impl Answer for Statuses {
     }
 
     fn json(&self) -> impl Serialize {
-        let status = |asked: &Asked<StatusResponse>| StatusJson {
+        let status = |asked: &EndpointResponse<StatusResponse>| StatusJson {
             endpoint: asked.endpoint.clone(),
             status: json::message("etcdserverpb.StatusResponse", &asked.answer),
         };
@@ -190,7 +190,7 @@ impl Answer for Statuses {
             "DOWNGRADE TARGET VERSION",
             "DOWNGRADE ENABLED",
         ];
-        Some(Table::new(&head, self.0.iter().map(Asked::<StatusResponse>::row)))
+        Some(Table::new(&head, self.0.iter().map(EndpointResponse::<StatusResponse>::row)))
     }
 }
 
@@ -207,7 +207,7 @@ impl Answer for Hashes {
     }
 
     fn fields(&self, out: &mut Lines) {
-        for Asked { endpoint, answer } in &self.0 {
+        for EndpointResponse { endpoint, answer } in &self.0 {
             out.header(answer.header.as_ref());
             out.quoted("Endpoint", endpoint.as_bytes());
             out.field("Hash", answer.hash);
@@ -217,7 +217,7 @@ impl Answer for Hashes {
     }
 
     fn json(&self) -> impl Serialize {
-        let hash = |asked: &Asked<HashKvResponse>| HashJson {
+        let hash = |asked: &EndpointResponse<HashKvResponse>| HashJson {
             endpoint: asked.endpoint.clone(),
             hash_kv: json::message("etcdserverpb.HashKVResponse", &asked.answer),
         };
@@ -225,12 +225,12 @@ impl Answer for Hashes {
     }
 
     fn table(&self) -> Option<Table> {
-        let rows = self.0.iter().map(Asked::<HashKvResponse>::row);
+        let rows = self.0.iter().map(EndpointResponse::<HashKvResponse>::row);
         Some(Table::new(&["ENDPOINT", "HASH", "HASH REVISION"], rows))
     }
 }
 
-impl Asked<HashKvResponse> {
+impl EndpointResponse<HashKvResponse> {
     fn row(&self) -> Vec<String> {
         let HashKvResponse { hash, hash_revision, .. } = &self.answer;
         vec![self.endpoint.clone(), hash.to_string(), hash_revision.to_string()]
@@ -251,8 +251,8 @@ mod tests {
 
     use super::*;
 
-    fn from_a<T>(answer: T) -> Vec<Asked<T>> {
-        vec![Asked { endpoint: "a:1".to_owned(), answer }]
+    fn from_a<T>(answer: T) -> Vec<EndpointResponse<T>> {
+        vec![EndpointResponse { endpoint: "a:1".to_owned(), answer }]
     }
 
     #[test]

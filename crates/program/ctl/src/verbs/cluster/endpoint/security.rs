@@ -1,5 +1,6 @@
-//! `endpoint security`: which of key exchange, certificate and evidence are post-quantum on each
-//! link. Members' links come from their metrics; this program's own is looked at directly.
+//! `endpoint security`: whether each link's key exchange, certificate and evidence are
+//! post-quantum. Peer links come from the members' metrics; the client's own link is inspected
+//! directly.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +8,16 @@ use anyhow::{Context, anyhow};
 use quorate_cli_common::{CliError, output};
 use quorate_tls::is_post_quantum;
 use serde::Serialize;
-use tonic::codegen::Service;
 
 use crate::{
-    client::{
-        metrics::Metrics,
-        session::{Session, Target},
-    },
+    client::{metrics::Metrics, session::Session},
     print::{Answer, Lines, Table},
 };
 
 const HEAD: [&str; 5] = ["FROM", "TO", "KEY EXCHANGE", "CERTIFICATE", "EVIDENCE"];
 const FAMILY: &str = "quorate_peer_post_quantum";
 
-/// Asks and tells. Ends with 1 if somebody does not answer.
+/// Prints the links of each endpoint. The exit code is 1 if any does not respond.
 pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(), CliError> {
     let (mut links, mut is_whole) = (SecuredLinks(Vec::new()), true);
     for endpoint in endpoints {
@@ -40,10 +37,12 @@ async fn ask(session: &Session, endpoint: &str) -> anyhow::Result<Vec<SecuredLin
     let channel = session.connect_to(endpoint).await.map_err(|error| anyhow!(error.text))?;
     let page = Metrics::fetch(session, endpoint, channel).await?;
     let member = page.label("etcd_server_id").filter(|_| page.0.contains(FAMILY));
-    let member = member.context("its metrics do not tell: it is no Quorate, or an older one")?;
-    let Target { uri, mut connector, .. } = session.target(endpoint).map_err(|it| anyhow!(it))?;
-    let stream = tokio::time::timeout(session.global.dial_timeout, connector.call(uri)).await??;
-    let [key_exchange, certificate] = stream.inner().algorithms.map(Protection::new);
+    let member = member
+        .context("its metrics lack this information: it is not Quorate, or is an older release")?;
+    let target = session.target(endpoint).map_err(|it| anyhow!(it))?;
+    let stream = tokio::time::timeout(session.global.dial_timeout, target.connect()).await??;
+    let [key_exchange, certificate] =
+        [stream.key_exchange(), stream.certificate_algorithm()].map(Protection::new);
     let (from, evidence) = ("ctl".to_owned(), Protection::new("none"));
     let own = SecuredLink { from, to: member.clone(), key_exchange, certificate, evidence };
     Ok([own].into_iter().chain(peer_links(&page, &member)).collect())

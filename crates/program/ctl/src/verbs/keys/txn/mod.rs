@@ -1,6 +1,7 @@
 //! `txn`: one transaction, read from standard input as etcdctl reads it.
 //!
-//! Three lists, each ended by an empty line: what to compare, what to do if all of it holds, what to do otherwise.
+//! The input has three lists, each ended by an empty line: the comparisons, the requests on
+//! success, and the requests on failure.
 //!
 //! ```text
 //! mod("key1") > "0"
@@ -27,7 +28,7 @@ use serde::Serialize;
 use super::kv::{DelArgs, GetArgs, PutArgs};
 use crate::{
     args::{coded, syntax},
-    client::session::{self, Session},
+    client::session::Session,
     exit,
     print::{Answer, Lines, json},
 };
@@ -36,7 +37,7 @@ pub(crate) use parse::words;
 /// `txn`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TxnArgs {
-    /// Input transaction in interactive mode
+    /// Prompt for each part of the transaction
     #[arg(short, long)]
     interactive: bool,
 }
@@ -53,8 +54,7 @@ enum Step {
 /// Runs a transaction.
 pub(crate) async fn run(session: &Session, args: &TxnArgs) -> Result<(), CliError> {
     let request = read(&mut BufReader::new(io::stdin().lock()), args.interactive)?;
-    let mut client = session::kv(session.connect().await?);
-    session.show(&session.call(client.txn(request)).await?)
+    session.show(&session.unary(&request).await?)
 }
 
 fn read(input: &mut BufReader<impl Read>, interactive: bool) -> Result<TxnRequest, CliError> {
@@ -64,8 +64,8 @@ fn read(input: &mut BufReader<impl Read>, interactive: bool) -> Result<TxnReques
         success: section(input, decoder, interactive, "success requests (get, put, del):", step)?,
         failure: section(input, decoder, interactive, "failure requests (get, put, del):", step)?,
     };
-    // One empty line too many moves requests into the wrong list. Only input that has arrived is
-    // looked at: the writer may keep the pipe open until it has the answer.
+    // A surplus empty line moves requests into the wrong list. Only buffered input is checked,
+    // since the writer may keep the pipe open until it has the response.
     let mut arrived = input.buffer();
     let rest = std::iter::from_fn(|| decoder.next_line(&mut arrived).ok()?);
     let mut rest = rest.map(|line| parse::trim(&line).to_vec());
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_behind_the_third_empty_line_are_refused() {
+    fn requests_after_the_third_empty_line_are_rejected() {
         assert_eq!(read_text("mod(\"a\") > \"0\"\n\n\nput a b\n\ndel a\n\n"), None);
     }
 

@@ -1,4 +1,5 @@
-//! `check perf` and `check datascale`: etcdctl's workloads and its marks for passing. Both delete what they wrote.
+//! `check perf` and `check datascale`, with etcdctl's workloads and pass thresholds. Both delete
+//! what they wrote.
 
 mod load;
 mod memory;
@@ -11,44 +12,45 @@ use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, Ra
 
 use crate::{
     args::{coded, prefix_range},
-    client::session::{self, Session},
+    client::session::Session,
     exit,
     signals::StopSignals,
     verbs::maintenance,
 };
 use load::{Load, Pace, Tally};
 
-/// The share of the wanted writes a second that must be exceeded.
+/// The share of the target write rate that must be exceeded.
 const PASSING_SHARE: f64 = 0.9;
 /// The slowest write that passes.
 const PASSING_SLOWEST_SECONDS: f64 = 0.5;
 /// The largest standard deviation that passes.
 const PASSING_DEVIATION_SECONDS: f64 = 0.1;
-/// How long a call of a check may take at least: some delete millions of keys.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The minimum timeout of a check's calls: some delete millions of keys.
+const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 /// `check`
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CheckVerb {
-    /// Write at a fixed rate, and judge throughput and latency
+    /// Write at a fixed rate, and check throughput and latency
     Perf {
         #[command(flatten)]
         args: CheckArgs,
-        /// For how long (not in etcdctl)
+        /// Duration of the load (not in etcdctl)
         #[arg(long, default_value = "60s", value_parser = flags::duration)]
         duration: Duration,
     },
-    /// Write many keys, and say how much memory the first endpoint took for them
+    /// Write many keys, and report the first endpoint's memory growth
     Datascale(CheckArgs),
 }
 
-/// Flags of both.
+/// The flags of both checks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CheckArgs {
     /// Size of the workload: s, m, l or xl
     #[arg(long, default_value = "s")]
     load: String,
-    /// Where to write, in place of /etcdctl-check-perf/ or /etcdctl-check-datascale/; no key may be there
+    /// Prefix to write under, which must be empty [default: /etcdctl-check-perf/ or
+    /// /etcdctl-check-datascale/]
     #[arg(long)]
     prefix: Option<String>,
     /// Compact the whole history afterwards
@@ -59,7 +61,7 @@ pub(crate) struct CheckArgs {
     auto_defrag: bool,
 }
 
-/// What `--load` stands for.
+/// The parameters that `--load` selects.
 struct Size {
     clients: usize,
     writes_per_second: u32,
@@ -79,11 +81,11 @@ impl CheckArgs {
     }
 }
 
-/// Runs one of them.
+/// Runs a verb of `check`.
 pub(crate) async fn run(session: &Session, verb: CheckVerb) -> Result<(), CliError> {
     let mut session = session.clone();
     let global = Arc::make_mut(&mut session.global);
-    global.command_timeout = global.command_timeout.max(PATIENCE);
+    global.command_timeout = global.command_timeout.max(CALL_TIMEOUT_MIN);
     match verb {
         CheckVerb::Perf { args, duration } => perf(&session, &args, duration).await,
         CheckVerb::Datascale(args) => datascale(&session, &args).await,
@@ -158,12 +160,11 @@ async fn datascale(session: &Session, args: &CheckArgs) -> Result<(), CliError> 
     Ok(output::line(format_args!("PASS: Approximate system memory used : {used:.2} MB."))?)
 }
 
-/// Everything under the prefix is deleted afterwards, so nothing of anybody's may be there.
+/// Fails if the prefix has keys, since everything under it is deleted afterwards.
 async fn ensure_unused(session: &Session, prefix: &str) -> Result<(), CliError> {
     let (key, range_end) = prefix_range(prefix.as_bytes());
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
-    let mut client = session::kv(session.connect().await?);
-    if session.call(client.range(request)).await?.kvs.is_empty() {
+    if session.unary(&request).await?.kvs.is_empty() {
         return Ok(());
     }
     let command = format!("{} del --prefix {prefix}", session.program.name());
@@ -173,12 +174,12 @@ async fn ensure_unused(session: &Session, prefix: &str) -> Result<(), CliError> 
 async fn clean_up(session: &Session, args: &CheckArgs, prefix: &str) -> Result<(), CliError> {
     let (key, range_end) = prefix_range(prefix.as_bytes());
     let request = DeleteRangeRequest { key, range_end, prev_kv: false };
-    let mut client = session::kv(session.connect().await?);
-    let deleted = session.call(client.delete_range(request)).await?;
+    let client = session.connect().await?;
+    let deleted = client.unary(&request).await?;
     if args.auto_compact {
         let revision = deleted.header.unwrap_or_default().revision;
         output::line(format_args!("Compacting with revision {revision}"))?;
-        session.call(client.compact(CompactionRequest { revision, physical: true })).await?;
+        client.unary(&CompactionRequest { revision, physical: true }).await?;
         output::line(format_args!("Compacted with revision {revision}"))?;
     }
     if args.auto_defrag {
@@ -191,7 +192,7 @@ async fn clean_up(session: &Session, args: &CheckArgs, prefix: &str) -> Result<(
     Ok(())
 }
 
-/// Gives whether there were none.
+/// Prints the errors. Returns true if there were none.
 fn report_errors(tally: &Tally) -> Result<bool, CliError> {
     if !tally.errors.is_empty() {
         output::line("FAIL: too many errors")?;
