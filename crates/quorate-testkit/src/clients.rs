@@ -1,4 +1,4 @@
-//! Clients: each asks one thing after another, and goes to another member when it is disappointed.
+//! Simulated clients. Each sends one request at a time, and tries the next member after a failure.
 
 use std::sync::Arc;
 
@@ -17,53 +17,53 @@ use crate::{
     world::{Event, World},
 };
 
-/// How many of a hundred operations are reads.
+/// The share of operations that are reads, in percent.
 const READS: u64 = 30;
-/// How long a client waits before it asks another member, in nanoseconds.
+/// The delay before a client retries at another member, in nanoseconds.
 const AGAIN_NS: u64 = 50 * MS;
-/// Operations of clients that insist are numbered from here on.
+/// The first operation number of the clients that insist on one member.
 const INSISTED: u64 = 1 << 40;
-/// Streams of numbers with this label or a higher one are those of operations.
+/// The first label of the random streams that belong to operations.
 const OPERATIONS: u64 = 1 << 20;
 
-/// What a client hears, and of which question.
+/// The replies that clients have yet to process, each with its request's number.
 pub(crate) type Heard<T> = Arc<Mutex<Vec<(u64, Reply<AnswerOf<T>>)>>>;
 
-/// An answer of the library.
+/// A reply from the library.
 #[derive(Debug)]
 pub(crate) enum Reply<A> {
     Command(Result<Told<A>, quorate_host::Error>),
-    /// The state may be looked at.
+    /// The read barrier has passed, so the state may be read.
     Read(Result<(), quorate_host::Error>),
     Opened(Result<RequestId, Error>),
-    /// A command in a session.
+    /// The reply to a command in a session.
     Once(Result<Told<A>, Error>),
     Operator(Result<(), Error>),
 }
 
-/// A client.
+/// A simulated client.
 #[derive(Debug)]
 pub(crate) struct Client {
-    /// Whom it asks.
+    /// The member that gets its requests.
     pub(crate) member: usize,
-    /// It stays with its member until that has answered.
+    /// Whether it retries at the same member until a request succeeds.
     insists: bool,
     pub(crate) question: Option<Question>,
     pub(crate) session: Option<ClientSession>,
 }
 
-/// What it waits for.
+/// A request in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
     pub(crate) number: u64,
-    /// The newest acknowledged command when it was asked.
+    /// The index of the newest acknowledged command when the request was sent.
     floor: u64,
-    /// Asks the state, if this is a read.
+    /// The random stream that selects the query, if this is a read.
     random: Random,
 }
 
 impl Client {
-    /// One that begins at this member.
+    /// A client that starts at this member.
     pub(crate) fn new(member: usize, has_session: bool) -> Self {
         Self {
             member,
@@ -73,12 +73,12 @@ impl Client {
         }
     }
 
-    /// One that asks this member until it is answered.
+    /// A client that retries at this member until a request succeeds.
     pub(crate) fn insisting(member: usize) -> Self {
         Self { insists: true, ..Self::new(member, false) }
     }
 
-    /// Whether it waits for nothing.
+    /// Whether the client has no request in flight or to retry.
     pub(crate) fn is_idle(&self) -> bool {
         !self.insists && self.question.is_none() && !self.repeats()
     }
@@ -90,13 +90,13 @@ impl Client {
 }
 
 impl<T: Test> World<'_, T> {
-    /// One more client, whose first turn comes then.
+    /// Adds a client and schedules its first turn for `at`.
     pub(crate) fn add_client(&mut self, client: Client, at: u64) {
         self.put(at, Event::Client(self.clients.len()));
         self.clients.push(client);
     }
 
-    /// A client asks the next thing, if there is one.
+    /// Sends the client's next request, if it has one.
     pub(crate) fn turn(&mut self, number: usize) -> Result<(), Breach> {
         let Some(client) = self.clients.get(number) else { return Ok(()) };
         if client.question.is_some() {
@@ -150,8 +150,8 @@ impl<T: Test> World<'_, T> {
         self.settle(at)
     }
 
-    /// Begins a call of the library's interface at a running member. Its reply is heard as that to
-    /// the question `asked`.
+    /// Starts a call of the library's API at a running member. The reply is recorded under the
+    /// request number `asked`.
     pub(crate) fn call(
         &mut self,
         at: usize,
@@ -168,7 +168,7 @@ impl<T: Test> World<'_, T> {
         }));
     }
 
-    /// Clients take in what they were answered.
+    /// Delivers the recorded replies to their clients.
     pub(crate) fn hear(&mut self) -> Result<(), Breach> {
         let heard = std::mem::take(&mut *self.heard.lock());
         for (asked, reply) in heard {
@@ -228,7 +228,7 @@ impl<T: Test> World<'_, T> {
         Ok(format!("{answer:?} (index {})", told.index))
     }
 
-    /// Looks at the state of a member that was allowed to show it.
+    /// Reads the state of a member whose read barrier has passed.
     fn look(&mut self, at: usize, question: Question) -> Result<String, Breach> {
         let member = self.members.get(at).and_then(|member| member.running.as_ref());
         let Some(running) = member else { return Ok(String::new()) };
@@ -242,7 +242,7 @@ impl<T: Test> World<'_, T> {
         Ok(words)
     }
 
-    /// A client has its next turn later, at another member if it was disappointed.
+    /// Schedules a client's next turn, at the next member if its request failed.
     fn go_on(&mut self, number: usize, is_disappointed: bool) {
         let count = self.members.len();
         let Some(client) = self.clients.get_mut(number) else { return };
@@ -253,7 +253,7 @@ impl<T: Test> World<'_, T> {
         self.put(self.now + wait, Event::Client(number));
     }
 
-    /// The clients of a member that is gone never hear what became of their questions.
+    /// Disconnects the clients of a crashed member. They never learn the outcome of their requests.
     pub(crate) fn lose_clients(&mut self, member: usize) {
         for number in 0..self.clients.len() {
             let client = self.clients.get_mut(number).filter(|client| client.member == member);

@@ -1,4 +1,4 @@
-//! Cuts a run that breaks a promise down: what can be left out so that it still breaks the same one, is.
+//! Shrinks a failing run: removes whatever is not needed to break the same promise.
 
 use crate::{
     Test,
@@ -8,18 +8,18 @@ use crate::{
     world,
 };
 
-/// The most runs that this takes.
+/// The most runs spent on shrinking.
 const RUNS_MAX: u32 = 200;
 
 struct Cutter<'a, T> {
     test: &'a T,
     runs: u32,
-    /// The smallest run that still breaks the promise, how, and what happened in it: a state machine that depends on more than its
-    /// commands may not do it again.
+    /// The smallest failing run so far, with its breach and its trace. They are kept because a
+    /// nondeterministic state machine may not fail the same way again.
     best: (Draft, Breach, Story),
 }
 
-/// Cuts down what `whole` did.
+/// Shrinks the failing run `whole`.
 pub(crate) fn cut<T: Test>(test: &T, whole: Draft, breach: Breach, story: Story) -> Failure {
     let mut cutter = Cutter { test, runs: 0, best: (whole.clone(), breach, story) };
     cutter.fewer_members();
@@ -33,7 +33,8 @@ pub(crate) fn cut<T: Test>(test: &T, whole: Draft, breach: Breach, story: Story)
 }
 
 impl<T: Test> Cutter<'_, T> {
-    /// Tries the best run with a change, and keeps it if the same promise breaks. Whether it did.
+    /// Reruns the best run with a change, and keeps the change if the same promise breaks. Returns
+    /// whether it was kept.
     fn maybe(&mut self, change: impl FnOnce(&mut Draft)) -> bool {
         let mut draft = self.best.0.clone();
         change(&mut draft);
@@ -56,7 +57,7 @@ impl<T: Test> Cutter<'_, T> {
         }
     }
 
-    /// Leaves out of a list whatever it can: all, then halves, and at last one by one.
+    /// Removes as much of a list as possible: first all of it, then halves, down to single items.
     fn thin<E>(&mut self, list: impl Fn(&mut Draft) -> &mut Vec<E>) {
         let mut length = list(&mut self.best.0).len();
         while length > 0 {

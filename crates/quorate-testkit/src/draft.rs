@@ -1,4 +1,4 @@
-//! What a seed decides before a run begins, so that any of it can be left out afterwards.
+//! The plan of a run, drawn from the seed up front so that the shrinker can remove parts of it.
 
 use std::fmt;
 
@@ -10,33 +10,33 @@ use crate::{Plan, Random};
 pub(crate) const MS: u64 = 1_000_000;
 /// A second, in nanoseconds.
 pub(crate) const SECOND: u64 = 1_000 * MS;
-/// Faults begin within this time. A member makes its snapshots every five seconds.
+/// Faults begin within this time. A member takes snapshots every five seconds.
 const FAULTS_NS: u64 = 12 * SECOND;
-/// No fault lasts longer.
+/// The longest duration of a fault.
 const FAULT_NS_MAX: u64 = 6 * SECOND;
 
-/// Something that goes wrong. Members are numbered from 0.
+/// A kind of fault. Members are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A machine loses its power, and what its disk had not synced is in doubt.
+    /// A machine loses power, and its unsynced writes may be lost.
     Crash(usize, CrashStyle),
-    /// All of them do, at once.
+    /// All machines lose power at once.
     PowerCut(CrashStyle),
-    /// A process stands still.
+    /// A process is paused.
     Pause(usize),
-    /// Each sync of a disk takes long.
+    /// Every sync of a member's disk is slow.
     SlowDisk(usize),
-    /// Nobody reaches this member, and it reaches nobody.
+    /// A member is partitioned from all others.
     Isolate(usize),
-    /// Those whose bit is set and the others don't reach one another.
+    /// A partition between the members whose bit is set and the rest.
     Split(u64),
-    /// Nothing passes from the first to the second.
+    /// Messages from the first member to the second are dropped.
     OneWay(usize, usize),
     /// A member is replaced after losing its disk, or else removed and added again.
     Change { member: usize, loses_disk: bool },
 }
 
-/// When, and for how long, in nanoseconds.
+/// A fault with its start and duration, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) at: u64,
@@ -66,33 +66,33 @@ impl fmt::Display for Fault {
     }
 }
 
-/// What happens to messages.
+/// The network's behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Network {
-    /// How many of a hundred are lost.
+    /// The share of messages that are lost, in percent.
     pub(crate) lost: u64,
-    /// How many of a hundred arrive twice.
+    /// The share of messages that are duplicated, in percent.
     pub(crate) twice: u64,
-    /// They take up to this much longer, in nanoseconds.
+    /// The largest extra delay of a message, in nanoseconds.
     pub(crate) delay: u64,
-    /// Whether later ones overtake earlier ones.
+    /// Whether messages may be reordered.
     pub(crate) overtakes: bool,
 }
 
 impl Network {
-    /// Nothing is lost, and all is quick.
+    /// A fast network without faults.
     pub(crate) const CALM: Self = Self { lost: 0, twice: 0, delay: MS, overtakes: false };
 }
 
-/// All that is decided of a run.
+/// The complete plan of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Draft {
     pub(crate) seed: u64,
     pub(crate) members: usize,
     pub(crate) clients: usize,
-    /// The numbers of the operations: what each of them is, its number and the seed decide.
+    /// The operations' numbers. An operation is derived from its number and the seed.
     pub(crate) operations: Vec<u64>,
-    /// How long a client waits between two of them, on average, in nanoseconds.
+    /// A client's mean pause between two operations, in nanoseconds.
     pub(crate) pause: u64,
     pub(crate) faults: Vec<Fault>,
     pub(crate) network: Network,
@@ -113,7 +113,7 @@ impl fmt::Display for Draft {
 }
 
 impl Draft {
-    /// What `seed` decides within `plan`.
+    /// Draws a run from `seed` within the limits of `plan`.
     pub(crate) fn new(plan: &Plan, seed: u64) -> Self {
         let random = &mut Random::fork(seed, 0);
         let (least, most) = (*plan.members.start(), *plan.members.end());
@@ -135,7 +135,7 @@ impl Draft {
             delay: MS + worst * random.below(40 * MS),
             overtakes: random.percent(50 * worst),
         };
-        // In half of the runs clients are busy all along; in the others most is done before the faults are over.
+        // In half of the runs the operations span all faults; in the others most finish earlier.
         let spread = FAULTS_NS * clients as u64 / plan.operations.max(1);
         let pause = if random.percent(50) { spread } else { spread / 4 };
         let snapshot_count = random.within(2, 30);
@@ -143,7 +143,7 @@ impl Draft {
         Self { seed, members, clients, operations, pause, faults, network, snapshot_count }
     }
 
-    /// When the last fault is over.
+    /// The time at which the last fault ends.
     pub(crate) fn calm_at(&self) -> u64 {
         self.faults.iter().map(|fault| fault.at + fault.lasts).max().unwrap_or(0)
     }

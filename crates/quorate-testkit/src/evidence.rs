@@ -1,13 +1,13 @@
-//! Two things that should be the same, side by side.
+//! Formats two values that should be equal, for a failure report.
 
 use std::fmt::Debug;
 
-/// The most that is shown of each, in bytes.
+/// The most bytes shown of each value.
 const SHOWN_MAX: usize = 160;
-/// What is shown before the first difference, in bytes.
+/// The bytes of context shown before the first difference.
 const BEFORE: usize = 40;
 
-/// What differs where, a line for each.
+/// Describes a mismatch at `place`, with one line for each value.
 pub(crate) fn difference(
     place: &str,
     one: (&str, &impl Debug),
@@ -16,7 +16,7 @@ pub(crate) fn difference(
     format!("{place}:\n  {}: {:?}\n  {}: {:?}", one.0, one.1, other.0, other.1)
 }
 
-/// The same for bytes: from shortly before the first that differs.
+/// Like [`difference`] for byte strings, starting shortly before the first byte that differs.
 pub(crate) fn state_difference(place: &str, one: (&str, &[u8]), other: (&str, &[u8])) -> String {
     let same = one.1.iter().zip(other.1).take_while(|(one, other)| one == other).count();
     let from = same.saturating_sub(BEFORE);

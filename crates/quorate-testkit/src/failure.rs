@@ -1,24 +1,26 @@
-//! What is told of a broken promise.
+//! The properties that are checked, and the report of a violation.
 
 use std::fmt;
 
 use crate::{draft::Draft, story::Story};
 
-/// What a replicated state machine, and the cluster around it, has to keep.
+/// A property that a replicated state machine and its cluster must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Promise {
-    /// The same commands give the same answers and the same snapshot, on every machine. Where they don't, look for a clock, random
-    /// numbers, or the order of a `HashMap`.
+    /// The same commands give the same answers and the same snapshot on every member. If they do
+    /// not, look for a clock, random numbers, or the iteration order of a `HashMap`.
     Deterministic,
-    /// A restored snapshot is the state that it was taken of: it gives the same snapshot, and the same answers to what follows.
+    /// Restoring a snapshot reproduces the original state: it gives the same snapshot, and the same
+    /// answers to later commands.
     RoundTrip,
-    /// Answers and reads are those of one machine that did one thing after another, each between its question and its answer.
+    /// Answers and reads match a single state machine that executes the operations in sequence,
+    /// each between its request and its reply.
     Linearizable,
-    /// What was acknowledged stays, in its place, and once.
+    /// An acknowledged command stays in the log, at its index, and is applied exactly once.
     Durable,
-    /// After the last fault every member answers again, and all show the same state.
+    /// After the last fault every member answers again, and all reach the same state.
     Progress,
-    /// No command, snapshot or crash ends a member.
+    /// No command, snapshot or crash makes a member panic or stop with an error.
     Survives,
 }
 
@@ -42,7 +44,7 @@ impl fmt::Display for Promise {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Breach {
     pub(crate) promise: Promise,
-    /// What was seen, and what should have been.
+    /// The observed and the expected behaviour.
     pub(crate) evidence: String,
 }
 
@@ -52,14 +54,14 @@ impl Breach {
     }
 }
 
-/// A run that broke a promise, cut down to what it takes.
+/// A run that broke a promise, after shrinking.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// What decided everything in the run.
+    /// The seed that determines the run.
     pub seed: u64,
-    /// What was not kept.
+    /// The promise that was broken.
     pub promise: Promise,
-    /// What was seen, and what should have been.
+    /// The observed and the expected behaviour.
     pub evidence: String,
     pub(crate) whole: Draft,
     pub(crate) cut: Draft,

@@ -1,4 +1,4 @@
-//! What goes wrong, as it does.
+//! Injects the planned faults.
 
 use quorate_vfs::CrashStyle;
 
@@ -36,7 +36,7 @@ impl<T: Test> World<'_, T> {
         }
     }
 
-    /// Nothing passes between these until then.
+    /// Drops all messages on the links that `cuts` selects, until the time `until`.
     fn cut(&mut self, until: u64, cuts: impl Fn(usize, usize) -> bool) {
         let members = 0..self.members.len();
         for from in members.clone() {
@@ -47,13 +47,13 @@ impl<T: Test> World<'_, T> {
         }
     }
 
-    /// A member is gone until then, and with it what its disk had not synced, or some of it.
+    /// Crashes a member until the time `until`. It loses some or all of its unsynced writes.
     pub(crate) fn crash(&mut self, number: usize, style: CrashStyle, until: u64) {
         self.put(until, Event::Start(number));
         let seed = self.random.draw();
         let Some(member) = self.members.get_mut(number) else { return };
         let Some(running) = &member.running else { return };
-        // First, so that nothing that is dropped can still write.
+        // Crash the disk first, so that no destructor can still write to it.
         member.disk.crash(style, seed);
         let crashed = self.judge.is_on_disk().then(|| {
             std::mem::replace(&mut running.sides.machine.write().machine, self.test.machine())

@@ -1,7 +1,8 @@
-//! Looks at everything that members do with commands, and at what clients are told.
+//! The checker: it verifies every command that members apply, and every reply that clients get.
 //!
-//! No order has to be searched for: the log is one. A history is linearizable if all answers are those of one machine in the log's
-//! order, and that order agrees with real time: whatever begins after something was acknowledged stands behind it.
+//! No search for an order is needed, because the log is one. A history is linearizable if all
+//! answers match a single state machine that applies the log, and the log's order agrees with real
+//! time: an operation that begins after another was acknowledged comes after it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,7 @@ use crate::{
     witness::{Record, Records, Told, What},
 };
 
-/// A command in the log, and what a machine that did nothing else made of it.
+/// A command in the log, with the reference state machine's answer and snapshot.
 #[derive(Debug)]
 struct Entry<A> {
     index: u64,
@@ -27,41 +28,41 @@ struct Entry<A> {
     snapshot: Vec<u8>,
 }
 
-/// What a client read.
+/// A client's completed read.
 #[derive(Debug)]
 pub(crate) struct Read {
-    /// The last command that the state showed.
+    /// The index of the last command in the state that was read.
     pub(crate) index: u64,
-    /// What asked the question.
+    /// The random stream that selected the query.
     pub(crate) random: Random,
-    /// What the state said.
+    /// The result of the read.
     pub(crate) said: String,
-    /// The newest acknowledged command when the question was asked.
+    /// The index of the newest acknowledged command when the read was sent.
     pub(crate) floor: u64,
 }
 
-/// The judge of one run.
+/// The checker of one run.
 pub(crate) struct Judge<'a, T: Test> {
     test: &'a T,
     random: Random,
-    /// What the members noted and nobody has looked at.
+    /// The members' records that have not been checked yet.
     pub(crate) records: Records<AnswerOf<T>>,
     log: Vec<Entry<AnswerOf<T>>>,
-    /// The numbers of the proposals in the log, and where they stand.
+    /// The log index of each applied proposal, by its number.
     places: BTreeMap<u64, u64>,
-    /// Proposals that surely have no effect, as their clients were told.
+    /// Proposals whose clients got an error that guarantees no effect.
     refused: BTreeSet<u64>,
-    /// Applies the log, and nothing else ever happens to it.
+    /// The reference state machine, which only ever applies the log.
     plain: T::Machine,
-    /// Restores a snapshot now and then, and applies what follows it for a while.
+    /// A state machine that sometimes restores a snapshot and applies a few commands after it.
     restored: T::Machine,
-    /// How much it still applies.
+    /// The number of commands that `restored` has yet to apply.
     follows: u64,
     model: Box<dyn Model<AnswerOf<T>>>,
     reads: Vec<Read>,
-    /// The newest command that somebody was answered, or saw in a read.
+    /// The index of the newest command that a client was answered for or has read.
     acknowledged: u64,
-    /// Members that restored a snapshot, and its last command, until they are told of.
+    /// Snapshot restores not yet added to the trace: the member and the snapshot's last index.
     pub(crate) restores: Vec<(usize, u64)>,
 }
 
@@ -84,12 +85,12 @@ impl<'a, T: Test> Judge<'a, T> {
         }
     }
 
-    /// The newest command that somebody was answered, or saw in a read.
+    /// The index of the newest command that a client was answered for or has read.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
-    /// The last command in the log; 0: there is none.
+    /// The index of the last command in the log, or 0.
     pub(crate) fn last(&self) -> u64 {
         self.log.last().map_or(0, |entry| entry.index)
     }
@@ -102,8 +103,8 @@ impl<'a, T: Test> Judge<'a, T> {
         self.plain.answer_codec().is_some()
     }
 
-    /// The last command in a state machine with which a member starts. An on-disk one must hold
-    /// exactly the commands up to the index that it reports.
+    /// Returns the index of the last command in the state machine with which a member starts. An
+    /// on-disk one must hold exactly the commands up to the index that it reports.
     pub(crate) fn reopened(&self, member: usize, machine: &T::Machine) -> Result<u64, Breach> {
         let Some(applied) = machine.applied_on_disk() else { return Ok(0) };
         let entry = self.log.iter().rfind(|entry| entry.index <= applied);
@@ -120,7 +121,7 @@ impl<'a, T: Test> Judge<'a, T> {
         Ok(entry.map_or(0, |entry| entry.index))
     }
 
-    /// The answer that a client gets: as it was given, or as its session has kept it.
+    /// The answer that a client gets: the original, or the one decoded from its session.
     pub(crate) fn answer_of(&self, told: &Told<AnswerOf<T>>) -> Result<AnswerOf<T>, Breach> {
         let kept = || self.plain.answer_codec()?.decode(told.encoded.as_ref()?).ok();
         told.answer.clone().or_else(kept).ok_or_else(|| {
@@ -130,7 +131,7 @@ impl<'a, T: Test> Judge<'a, T> {
         })
     }
 
-    /// Looks at what the members have done since.
+    /// Checks the records that the members have added since the last call.
     pub(crate) fn look(&mut self) -> Result<(), Breach> {
         let records = std::mem::take(&mut *self.records.lock());
         records.into_iter().try_for_each(|record| self.take(record))
@@ -168,7 +169,8 @@ impl<'a, T: Test> Judge<'a, T> {
         }
     }
 
-    /// The command that a member has applied, if it is the one that stands there.
+    /// Returns the log's entry at `index`, after checking that the member applied that same command
+    /// and skipped none.
     fn entry(
         &self,
         member: usize,
@@ -195,7 +197,7 @@ impl<'a, T: Test> Judge<'a, T> {
         Ok(entry)
     }
 
-    /// A command that no member has applied before.
+    /// Appends a command that no member has applied before.
     fn append(&mut self, index: u64, proposal: u64, command: &[u8]) -> Result<(), Breach> {
         if let Some(first) = self.places.insert(proposal, index) {
             let evidence =
@@ -225,7 +227,7 @@ impl<'a, T: Test> Judge<'a, T> {
         Ok(())
     }
 
-    /// What the newest command is to a machine that restored a snapshot, and to the model.
+    /// Checks the newest command against the restored state machine and against the model.
     fn rehearse(&mut self) -> Result<(), Breach> {
         let Some(entry) = self.log.last() else { return Ok(()) };
         let Entry { index, command, .. } = entry;
@@ -246,7 +248,7 @@ impl<'a, T: Test> Judge<'a, T> {
         self.maybe_restore()
     }
 
-    /// Now and then a new machine, or one that stands far behind, becomes the newest snapshot.
+    /// Sometimes restores the newest snapshot into a new state machine, or into a stale one.
     fn maybe_restore(&mut self) -> Result<(), Breach> {
         let Some(newest) = self.log.last() else { return Ok(()) };
         if self.follows > 0 || self.random.percent(50) {
@@ -263,7 +265,8 @@ impl<'a, T: Test> Judge<'a, T> {
         same_snapshot(&place, &newest.snapshot, &self.restored.snapshot())
     }
 
-    /// A client hears the answer to a proposal that it made when `floor` was the newest acknowledged command.
+    /// Checks the answer to a proposal that was made when `floor` was the newest acknowledged
+    /// index.
     pub(crate) fn answered(
         &mut self,
         proposal: u64,
@@ -288,7 +291,7 @@ impl<'a, T: Test> Judge<'a, T> {
         }
     }
 
-    /// A client hears that its proposal surely has no effect.
+    /// Records that a proposal failed with an error that guarantees no effect.
     pub(crate) fn refuse(&mut self, proposal: u64) -> Result<(), Breach> {
         self.refused.insert(proposal);
         if self.places.contains_key(&proposal) { self.not_refused(proposal) } else { Ok(()) }
@@ -302,7 +305,7 @@ impl<'a, T: Test> Judge<'a, T> {
         Err(Breach::new(Promise::Durable, evidence))
     }
 
-    /// A client has read.
+    /// Records a read, and checks that it is not stale.
     pub(crate) fn read(&mut self, read: Read) -> Result<(), Breach> {
         self.acknowledge(read.index, read.floor, read.index >= read.floor)?;
         self.reads.push(read);
@@ -320,7 +323,7 @@ impl<'a, T: Test> Judge<'a, T> {
         Ok(())
     }
 
-    /// Once nothing more happens: whether a machine that does one command after another says what clients read, and the model.
+    /// At the end of a run, checks every read against a sequential state machine and the model.
     pub(crate) fn finish(&mut self) -> Result<(), Breach> {
         self.reads.sort_by_key(|read| read.index);
         let (mut machine, mut model) = (self.test.machine(), self.test.model());

@@ -1,15 +1,16 @@
-//! Tests your replicated state machine in simulated clusters where disks, networks and processes fail.
+//! Tests your replicated state machine in simulated clusters where disks, networks and processes
+//! fail.
 //!
 //! ## What you write
 //!
-//! A [`Test`]: how to make your [state machine](quorate::TryStateMachine), what clients propose, and what they read. Then one call in a
-//! `#[test]`:
+//! Implement [`Test`], which creates your [state machine](quorate::TryStateMachine) and generates
+//! the clients' commands and reads. Then make one call in a `#[test]`:
 //!
 //! ```
 //! use quorate::{BoxError, TryStateMachine};
 //! use quorate_testkit::{Model, Plan, Random, Test};
 //!
-//! /// A sum that everybody adds to.
+//! /// A sum that every client adds to.
 //! #[derive(Default)]
 //! struct Sum(u64);
 //!
@@ -46,7 +47,7 @@
 //!     }
 //! }
 //!
-//! /// What is right, in other words than the machine's own: without it, only what members disagree on is found.
+//! /// An independent model. Without one, only disagreements between members are found.
 //! #[derive(Default)]
 //! struct All(Vec<u8>);
 //!
@@ -70,24 +71,27 @@
 //!
 //! ## What you get
 //!
-//! Each seed decides a cluster of one to five members and everything that happens to it: the library as it is shipped, over disks in
-//! memory, with a simulated clock and network. Machines lose their power and what was not synced, processes stand still, disks are slow,
-//! the network splits, loses, repeats and reorders; members restart and get snapshots of one another. All the while every
-//! [`Promise`] is checked.
+//! Each seed determines a cluster of one to five members and everything that happens to it. The
+//! members run the real library on in-memory disks, with a simulated clock and network. Machines
+//! lose power and their unsynced writes, processes pause, disks are slow, and the network
+//! partitions and loses, duplicates and reorders messages. Members restart and send each other
+//! snapshots. Every [`Promise`] is checked throughout.
 //!
 //! An operator removes members, adds them again, and replaces those whose disks are lost. Snapshots
-//! are written after later commands were applied, and read in short pieces. If the state machine has
-//! an [`AnswerCodec`](quorate::AnswerCodec), some clients retry their commands in sessions. An on-disk
-//! state machine goes through [`Test::after_crash`] at each crash.
+//! are written after later commands were applied, and read in short pieces. If the state machine
+//! has an [`AnswerCodec`](quorate::AnswerCodec), some clients retry their commands in sessions. An
+//! on-disk state machine goes through [`Test::after_crash`] at each crash.
 //!
-//! The first seed that breaks one is cut down to fewer members, faults and commands, and told as a story. The same seed gives
-//! the same run, on every machine, as long as the state machine depends on nothing but its commands; where it does not, that is what is
-//! found.
+//! The first run that breaks a promise is shrunk to fewer members, faults and commands, and printed
+//! as a trace. The same seed gives the same run on every machine, provided that the state machine
+//! depends only on its commands. If it does not, that is reported as the failure.
 //!
 //! ## What it can't see
 //!
-//! A wrong answer that all members agree on, unless a [`Model`] knows better; the same for reads. A state machine that depends on something that never changes during a test, such as the machine's name; a clock that is read in whole
-//! seconds, most of the time. Disks fail only by losing what was not synced, or everything. A cluster has one group.
+//! It misses a wrong answer or read that all members agree on, unless a [`Model`] contradicts it.
+//! It misses a dependency on something that is constant during a test, such as the host name, and
+//! usually on a clock that is read in whole seconds. Disks fail only by losing their unsynced
+//! writes, or all data. A cluster has one group.
 
 mod clients;
 mod cut;
@@ -113,16 +117,16 @@ pub use failure::{Failure, Promise};
 pub use random::Random;
 pub use test::{AnswerOf, Model, Test};
 
-/// Which worlds are tried.
+/// The seeds to run, and the size of each run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The seeds, one run each.
     pub seeds: Range<u64>,
-    /// How many members a cluster has.
+    /// The range of cluster sizes.
     pub members: RangeInclusive<usize>,
-    /// How many commands and reads there are in a run.
+    /// The number of commands and reads in a run.
     pub operations: u64,
-    /// How many faults there are in a run, at most.
+    /// The maximum number of faults in a run.
     pub faults: u64,
 }
 
@@ -133,10 +137,10 @@ impl Default for Plan {
     }
 }
 
-/// Tries every seed of `plan`, for use in a `#[test]`.
+/// Runs every seed of `plan`, for use in a `#[test]`.
 ///
 /// # Panics
-/// A promise is broken: with the [`Failure`] as its text.
+/// If a promise is broken. The message is the [`Failure`].
 #[track_caller]
 #[allow(clippy::panic, reason = "this is how a test fails")]
 #[allow(clippy::needless_pass_by_value, reason = "a call in a test is one line")]
@@ -146,7 +150,7 @@ pub fn check<T: Test>(plan: Plan, test: T) {
     }
 }
 
-/// The same, for programs that look at the outcome.
+/// Like [`check`], but returns the failure instead of panicking.
 ///
 /// # Errors
 /// The first run that breaks a promise.

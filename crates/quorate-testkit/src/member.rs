@@ -1,4 +1,4 @@
-//! One member: the real library on a disk in memory, with a clock that the world moves.
+//! A simulated member: the real library on an in-memory disk, with a simulated clock.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,7 @@ use crate::{
     witness::Witness,
 };
 
-/// How much of the disk the log takes at a time.
+/// The size of a WAL segment.
 const SEGMENT_BYTES: u64 = 64 << 10;
 
 /// The address of the member with this number in its configuration.
@@ -30,7 +30,7 @@ pub(crate) fn address(id: u64) -> String {
     format!("member-{id}:7100")
 }
 
-/// What takes turns in a member.
+/// A loop of a member that the simulator schedules. `Beside` runs its background jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Raft,
@@ -43,15 +43,15 @@ impl Side {
     pub(crate) const ALL: [Self; 4] = [Self::Raft, Self::Log, Self::Apply, Self::Beside];
 }
 
-/// A member, running or not. It is numbered from 0.
+/// A member, running or not. Members are numbered from 0.
 pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
-    /// The node that it was at its last start.
+    /// Its node id at the last start.
     pub(crate) id: NodeId,
     label: u64,
     snapshot_count: u64,
-    /// It has lost a disk, and so is no founder any more.
+    /// Whether it has lost a disk, and so starts by joining instead of as a founder.
     joins: bool,
-    /// What the others told it since, which must admit it before it can start again.
+    /// The rosters received since the loss. It can start again only once they admit it.
     pub(crate) rosters: Vec<Vec<u8>>,
     /// An on-disk state machine, between a crash and the next start.
     pub(crate) survivor: Option<M>,
@@ -60,33 +60,33 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
     now: Arc<AtomicU64>,
     random: Random,
     pub(crate) running: Option<Running<M>>,
-    /// How often it was started.
+    /// The number of starts so far.
     pub(crate) boots: u64,
-    /// It stands still until then.
+    /// The end of its pause.
     pub(crate) paused_until: u64,
-    /// Its syncs take long until then.
+    /// The time until which its syncs are slow.
     pub(crate) slow_until: u64,
 }
 
-/// Its process.
+/// A member's running process.
 pub(crate) struct Running<M: StateMachine<Answer: Clone>> {
     pub(crate) sides: Sides<Witness<M>>,
     pub(crate) member: quorate::Member<Witness<M>>,
-    /// The calls of clients and of the operator that are under way here.
+    /// The calls of clients and of the operator that are in flight here.
     pub(crate) calls: Vec<Pin<Box<dyn Future<Output = ()>>>>,
     pub(crate) outbox: Arc<Outbox>,
-    /// When the next round of each side is planned.
+    /// The time for which each side's next round is scheduled.
     planned: [Option<u64>; 4],
-    /// Whom it is connected with.
+    /// The connected peers.
     pub(crate) connected: BTreeMap<usize, NodeId>,
-    /// Whether it led when it was last looked at.
+    /// Whether it was the leader at the last check.
     pub(crate) leads: bool,
-    /// The last to go.
+    /// The last field, so that it is dropped last.
     jobs: OwnBacklog,
 }
 
 impl<M: StateMachine<Answer: Clone>> Member<M> {
-    /// The member `number`, which was never started.
+    /// Creates the member `number` without starting it.
     pub(crate) fn new(draft: &Draft, number: usize) -> Self {
         let label = number as u64 + 1;
         let mut random = Random::fork(draft.seed, 100 + label);
@@ -117,13 +117,13 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
         config.snapshot_count(self.snapshot_count).wal_segment_bytes(SEGMENT_BYTES)
     }
 
-    /// It gets an empty disk, and must join to run again.
+    /// Replaces the disk with an empty one. The member must join to run again.
     pub(crate) fn lose_disk(&mut self) {
         self.disk = MemoryVfs::with_seed(self.random.draw());
         (self.joins, self.rosters, self.survivor) = (true, Vec::new(), None);
     }
 
-    /// Starts its process on what its disk holds, unless it waits to be admitted.
+    /// Starts the process from its disk, unless the member is still waiting to be admitted.
     pub(crate) fn start(&mut self, now: u64, machine: Witness<M>) -> anyhow::Result<()> {
         self.boots += 1;
         self.tell_time(now);
@@ -146,30 +146,30 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
         Ok(())
     }
 
-    /// Shows the world's time on its clock.
+    /// Sets the member's clock to the simulated time.
     pub(crate) fn tell_time(&self, now: u64) {
         self.now.store(now, SeqCst);
     }
 
-    /// What its groups share, if it runs.
+    /// The member's host, if it runs.
     pub(crate) fn host(&self) -> Option<&Arc<Host>> {
         Some(&self.running.as_ref()?.sides.replica.host)
     }
 
-    /// The last command that its state shows, if it runs.
+    /// The index of the last command in its state, if it runs.
     pub(crate) fn index(&self) -> Option<u64> {
         Some(self.running.as_ref()?.sides.machine.read().index)
     }
 }
 
 impl<M: StateMachine<Answer: Clone>> Running<M> {
-    /// Lets its calls go on.
+    /// Polls the calls in flight.
     pub(crate) fn poll_calls(&mut self) {
         let cx = &mut Context::from_waker(Waker::noop());
         self.calls.retain_mut(|call| call.as_mut().poll(cx).is_pending());
     }
 
-    /// When a side has to do something; `None`: not before something else happens.
+    /// The time at which a side next has work; `None` if it waits for another event.
     pub(crate) fn due(&self, side: Side, now: u64) -> Option<u64> {
         let Sides { raft, log, apply, .. } = &self.sides;
         let (is_ready, deadline) = match side {
@@ -181,7 +181,8 @@ impl<M: StateMachine<Answer: Clone>> Running<M> {
         if is_ready { Some(now) } else { deadline.map(|deadline| deadline.0.max(now)) }
     }
 
-    /// Plans a round, unless there is one before that. What has begun on a disk or beside is not begun again.
+    /// Schedules a round, unless an earlier one is scheduled. A log write or background job that
+    /// has begun is not rescheduled.
     pub(crate) fn plan(&mut self, side: Side, at: u64) -> bool {
         let Some(planned) = self.planned.get_mut(side as usize) else { return false };
         let has_begun = matches!(side, Side::Log | Side::Beside) && planned.is_some();
@@ -192,7 +193,7 @@ impl<M: StateMachine<Answer: Clone>> Running<M> {
         is_new
     }
 
-    /// One round of a side, if it is due.
+    /// Runs one round of a side, if it is due.
     pub(crate) fn round(&mut self, side: Side, now: u64) -> anyhow::Result<()> {
         let planned = self.planned.get_mut(side as usize);
         if planned.and_then(|planned| planned.take_if(|planned| *planned <= now)).is_none() {

@@ -1,4 +1,4 @@
-//! The way between members: who hears whom, and when.
+//! The simulated network: connections, message loss and delays.
 
 use quorate::simulation;
 use quorate_node::{Admission, PeerInfo, PeerMessage};
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl<T: Test> World<'_, T> {
-    /// Puts what a member sent on its way.
+    /// Schedules the delivery of the messages in a member's outbox.
     pub(crate) fn send_all(&mut self, from: usize) {
         let running = self.members.get(from).and_then(|member| member.running.as_ref());
         let sent = running.map(|running| running.outbox.take()).unwrap_or_default();
@@ -32,7 +32,7 @@ impl<T: Test> World<'_, T> {
         }
     }
 
-    /// When a message arrives that leaves now. A snapshot's pieces stay in order, as on their connection.
+    /// The arrival time of a message sent now. Snapshot chunks stay in order, as on a connection.
     fn arrival(&mut self, (from, to): (usize, usize), message: &PeerMessage) -> u64 {
         let at = self.now + MS / 10 + self.random.below(self.network.delay);
         if self.network.overtakes && !matches!(message, PeerMessage::SnapshotChunk { .. }) {
@@ -68,7 +68,7 @@ impl<T: Test> World<'_, T> {
         }
     }
 
-    /// One member hears soon that another one can be talked to, if both run.
+    /// Schedules a member's connection to `peer`, if both run.
     pub(crate) fn introduce(&mut self, number: usize, peer: usize) {
         let card = self.members.get(peer).and_then(|peer| Some((peer.id, peer.host()?.card())));
         let boot = self.members.get(number).map_or(0, |member| member.boots);

@@ -1,5 +1,5 @@
-//! An operator who changes the members while the faults go on: one change at a time, through the
-//! library's own calls, each repeated until it succeeds.
+//! A simulated operator that changes the membership during the faults. It makes one change at a
+//! time through the library's API, and retries each call until it succeeds.
 
 use std::collections::VecDeque;
 
@@ -30,12 +30,12 @@ enum Step {
     AwaitVoters,
 }
 
-/// What the operator has yet to do.
+/// The operator's remaining work.
 #[derive(Debug, Default)]
 pub(crate) struct Operator {
     /// Each step with the member that it concerns.
     steps: VecDeque<(Step, usize)>,
-    /// The member that has its call.
+    /// The member at which its call is in flight.
     calls: Option<usize>,
 }
 
@@ -44,12 +44,12 @@ impl Operator {
         self.steps.is_empty()
     }
 
-    /// Whether this member may end by itself, as a removed one does.
+    /// Whether this member is being removed, and so may stop by itself.
     pub(crate) fn removes(&self, member: usize) -> bool {
         matches!(self.steps.front(), Some(&(Step::Remove | Step::LoseDisk, it)) if it == member)
     }
 
-    /// What it waits for.
+    /// Describes the pending step, for a failure report.
     pub(crate) fn waits(&self) -> Option<String> {
         let (step, member) = self.steps.front()?;
         Some(format!("the operator waits at {step:?} of member {}", member + 1))
@@ -105,7 +105,7 @@ impl<T: Test> World<'_, T> {
         self.settle(at)
     }
 
-    /// Takes the outcome of the current step.
+    /// Handles the outcome of the current step.
     pub(crate) fn operated(&mut self, outcome: Result<(), Error>) -> Result<(), Breach> {
         let at = self.operator.calls.take();
         let Some(&(step, target)) = self.operator.steps.front() else { return Ok(()) };
@@ -131,7 +131,7 @@ impl<T: Test> World<'_, T> {
         Ok(())
     }
 
-    /// A call to a member that is gone is made again.
+    /// Retries the operator's call if it was in flight at the crashed `member`.
     pub(crate) fn lose_operator(&mut self, member: usize) {
         if self.operator.calls.take_if(|at| *at == member).is_some() {
             self.put(self.now + PAUSE_NS, Event::Operator);

@@ -1,4 +1,4 @@
-//! What a simulated member sends, and what it wants done beside, until the world takes it.
+//! Queues that hold a simulated member's messages and background jobs for the simulator.
 
 use std::{collections::VecDeque, fmt, io, sync::Arc};
 
@@ -7,12 +7,12 @@ use quorate_host::{Job, Jobs, Peers};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 
-/// What was sent and not yet carried away.
+/// Sent messages that the simulated network has not taken yet.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox(Mutex<Vec<(NodeId, PeerMessage)>>);
 
 impl Outbox {
-    /// Takes all of it.
+    /// Takes all queued messages.
     pub(crate) fn take(&self) -> Vec<(NodeId, PeerMessage)> {
         std::mem::take(&mut *self.0.lock())
     }
@@ -25,24 +25,24 @@ impl Peers for Outbox {
     }
 }
 
-/// Work beside, oldest first.
+/// Queued background jobs, oldest first.
 #[derive(Default)]
 pub(crate) struct Backlog(Mutex<VecDeque<Job>>);
 
 impl Backlog {
-    /// Takes the oldest.
+    /// Takes the oldest job.
     pub(crate) fn take(&self) -> Option<Job> {
         self.0.lock().pop_front()
     }
 
-    /// Whether there is none.
+    /// Whether no job is queued.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
 }
 
-/// The backlog of a process. What is left of it when the process ends is done too, on a disk that takes nothing any more: what waits for a
-/// job may hold the whole process in memory.
+/// The backlog of a process. Jobs that remain when the process ends are still run, on a disk that
+/// accepts no more writes, because a task waiting for one may keep the whole process in memory.
 #[derive(Default)]
 pub(crate) struct OwnBacklog(pub(crate) Arc<Backlog>);
 

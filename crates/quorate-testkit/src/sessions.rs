@@ -1,5 +1,5 @@
-//! Clients with sessions: each repeats a command until it is answered, and now and then after
-//! that, as if the answer had been lost on its way.
+//! Clients with sessions. Each retries a command until it is answered, and sometimes again after
+//! that, as if the answer had been lost.
 
 use quorate::{Error, RequestId};
 
@@ -11,7 +11,7 @@ use crate::{
     world::World,
 };
 
-/// How many of a hundred answers count as lost.
+/// The share of answers that are treated as lost, in percent.
 const LOST_ANSWERS: u64 = 25;
 
 /// A client's session.
@@ -19,7 +19,7 @@ const LOST_ANSWERS: u64 = 25;
 pub(crate) struct ClientSession {
     /// The id of its current command, once the session is open.
     pub(crate) request: Option<RequestId>,
-    /// That command, with the question as it was first asked.
+    /// The current command, with the request as it was first sent.
     pub(crate) unanswered: Option<(Question, Vec<u8>)>,
 }
 
@@ -44,7 +44,7 @@ impl<T: Test> World<'_, T> {
         self.settle(at)
     }
 
-    /// Takes the reply to a command in a session, and returns what the client makes of it.
+    /// Handles the reply to a command in a session, and returns the outcome that the client sees.
     pub(crate) fn heard_once(
         &mut self,
         number: usize,

@@ -1,8 +1,8 @@
-//! What happened in a run, for people.
+//! The human-readable trace of a run.
 
 use std::fmt;
 
-/// The most lines that are told: the last ones.
+/// The most lines that are printed. Earlier ones are omitted.
 const LINES_MAX: usize = 200;
 
 /// Lines with their time in nanoseconds.
@@ -10,12 +10,12 @@ const LINES_MAX: usize = 200;
 pub(crate) struct Story(Vec<(u64, String)>);
 
 impl Story {
-    /// One more thing happened.
+    /// Appends a line.
     pub(crate) fn tell(&mut self, now: u64, what: impl Into<String>) {
         self.0.push((now, what.into()));
     }
 
-    /// Whether something was told that contains `what`.
+    /// Whether a line contains `what`.
     #[cfg(test)]
     pub(crate) fn tells(&self, what: &str) -> bool {
         self.0.iter().any(|(_, line)| line.contains(what))

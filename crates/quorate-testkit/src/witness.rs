@@ -1,4 +1,4 @@
-//! A state machine that notes what it is told, and what it makes of it.
+//! A wrapper around the state machine that records every command and restore for the checker.
 
 use std::{
     io::{self, Read},
@@ -8,22 +8,22 @@ use std::{
 use parking_lot::Mutex;
 use quorate::{AnswerCodec, BoxError, FrozenState, StateMachine};
 
-/// What happened to a state.
+/// One change of a member's state.
 #[derive(Debug)]
 pub(crate) struct Record<A> {
     pub(crate) member: usize,
-    /// The last command before.
+    /// The index of the last command before the change.
     pub(crate) before: u64,
-    /// The last command that the state shows now; 0: none.
+    /// The index of the last command after the change, or 0.
     pub(crate) index: u64,
-    /// Since when the state comes from a snapshot: the last command in that.
+    /// The last index of the snapshot that this state was restored from, if any.
     pub(crate) restored: Option<u64>,
     pub(crate) what: What<A>,
-    /// The state now.
+    /// The state after the change.
     pub(crate) snapshot: Vec<u8>,
 }
 
-/// What it was.
+/// The kind of change.
 #[derive(Debug)]
 pub(crate) enum What<A> {
     /// A command was applied: the number of its proposal, its bytes, and the answer.
@@ -32,7 +32,7 @@ pub(crate) enum What<A> {
     Restored(Vec<u8>),
 }
 
-/// What all members note.
+/// The records of all members.
 pub(crate) type Records<A> = Arc<Mutex<Vec<Record<A>>>>;
 
 /// An answer, and the index of its command.
@@ -41,14 +41,14 @@ pub(crate) struct Told<A> {
     pub(crate) index: u64,
     /// `None` in the reply to a retry, which has only `encoded`.
     pub(crate) answer: Option<A>,
-    /// As the state machine's codec writes it.
+    /// The answer as the state machine's codec encodes it.
     pub(crate) encoded: Option<Vec<u8>>,
 }
 
-/// The state machine of one member.
+/// The recording wrapper of one member's state machine.
 pub(crate) struct Witness<M: StateMachine> {
     pub(crate) machine: M,
-    /// The last command that it applied.
+    /// The index of the last applied command.
     pub(crate) index: u64,
     member: usize,
     restored: Option<u64>,
@@ -68,7 +68,7 @@ impl<M: StateMachine> Witness<M> {
     }
 }
 
-/// A command as it is proposed: behind the number of its proposal.
+/// Prefixes a command with the number of its proposal.
 pub(crate) fn seal(proposal: u64, command: &[u8]) -> Vec<u8> {
     [&proposal.to_le_bytes(), command].concat()
 }
@@ -136,7 +136,7 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
     }
 }
 
-/// Gives one byte at the first read and one more at each later one, as any reader may.
+/// Returns one byte at the first read and one more at each later one, as `Read` allows.
 struct ShortReads<'a> {
     rest: &'a [u8],
     reads: u64,

@@ -1,4 +1,4 @@
-//! The world: members, what is under way between them, their clients, and one queue of all that is going to happen.
+//! The simulation: members, the network, clients and one event queue.
 
 use std::{
     any::Any,
@@ -23,35 +23,35 @@ use crate::{
     witness::Witness,
 };
 
-/// How often a member looks after its snapshots in flight.
+/// The interval of a member's tick, which drives snapshots in flight.
 const TICK_NS: u64 = 200 * MS;
-/// How much later than it could a thread runs, at most.
+/// The longest scheduling delay of a thread.
 const THREAD_DELAY_NS: u64 = 40_000;
-/// How long a sync takes, at most.
+/// The longest duration of a sync.
 const SYNC_NS: u64 = 2 * MS;
-/// The same for a slow disk.
+/// The longest duration of a sync on a slow disk.
 const SLOW_SYNC_NS: u64 = 800 * MS;
-/// When nobody is answered for so long, what clients have not asked yet is left out.
+/// After this long without a successful reply, the operations not yet started are dropped.
 const SILENCE_NS_MAX: u64 = 60 * SECOND;
-/// After the last fault everybody has an answer within this time.
+/// After the last fault, every client must get an answer within this time.
 const PROGRESS_NS: u64 = 60 * SECOND;
 
-/// Something that is going to happen.
+/// A scheduled event.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// To the process that a member had at its start of this number.
+    /// An event for a member's process, identified by the member and its boot count.
     Member(usize, u64, Happening),
-    /// A client has time.
+    /// A client's next turn.
     Client(usize),
     /// The fault of this number begins.
     Fault(usize),
     /// A member starts, if it does not run.
     Start(usize),
-    /// The operator has time.
+    /// The operator's next turn.
     Operator,
 }
 
-/// What happens to a process.
+/// An event for a process.
 #[derive(Debug)]
 pub(crate) enum Happening {
     Round(Side),
@@ -61,7 +61,7 @@ pub(crate) enum Happening {
     Disconnected(usize),
 }
 
-/// One world.
+/// The state of one run.
 pub(crate) struct World<'a, T: Test> {
     pub(crate) test: &'a T,
     pub(crate) draft: &'a Draft,
@@ -70,25 +70,25 @@ pub(crate) struct World<'a, T: Test> {
     queued: u64,
     pub(crate) random: Random,
     pub(crate) network: Network,
-    /// Until when nothing passes from one member to another.
+    /// The time until which each directed link is cut.
     pub(crate) cuts: BTreeMap<(usize, usize), u64>,
-    /// When the last message of a lane arrives.
+    /// The arrival time of the last message on each lane.
     pub(crate) last_arrivals: BTreeMap<(usize, usize, bool), u64>,
     pub(crate) members: Vec<Member<T::Machine>>,
     pub(crate) clients: Vec<Client>,
     pub(crate) operator: Operator,
     pub(crate) heard: Heard<T>,
-    /// What clients have not begun.
+    /// The operations that no client has started.
     pub(crate) operations: VecDeque<u64>,
     pub(crate) proposals: u64,
-    /// When a client last had what it asked for.
+    /// The time of the last successful reply.
     pub(crate) answered_at: u64,
     pub(crate) judge: Judge<'a, T>,
     pub(crate) story: Story,
     healed_at: Option<u64>,
 }
 
-/// Runs a draft to its end, or until a promise breaks, and tells what happened.
+/// Runs a draft until it ends or a promise breaks. Returns the outcome and the trace.
 pub(crate) fn run<T: Test>(test: &T, draft: &Draft) -> (Result<(), Breach>, Story) {
     let mut world = None;
     let outcome = catch_unwind(AssertUnwindSafe(|| world.insert(World::new(test, draft)).run()));
@@ -145,7 +145,7 @@ impl<'a, T: Test> World<'a, T> {
         world
     }
 
-    /// Plans something.
+    /// Schedules an event.
     pub(crate) fn put(&mut self, at: u64, event: Event) {
         self.queued += 1;
         self.queue.insert((at.max(self.now), self.queued), event);
@@ -171,14 +171,14 @@ impl<'a, T: Test> World<'a, T> {
         self.judge.finish()
     }
 
-    /// Whether the faults are over, and what clients wanted to do is done or gets nowhere.
+    /// Whether the faults are over, and the clients have finished or are stalled.
     fn is_calm(&self) -> bool {
         let is_idle = self.operations.is_empty() && self.clients.iter().all(Client::is_idle);
         let is_silent = self.now > self.answered_at + SILENCE_NS_MAX;
         self.now >= self.draft.calm_at() && (is_idle || is_silent)
     }
 
-    /// From now on nothing goes wrong, and one more client at each member insists on an answer.
+    /// Ends all faults, and adds a client at each member that retries until it is answered.
     fn heal(&mut self) {
         let left_out = self.operations.len();
         if left_out > 0 {
@@ -199,7 +199,7 @@ impl<'a, T: Test> World<'a, T> {
         }
     }
 
-    /// Whether everybody has an answer, and all members show the same state.
+    /// Whether all clients have their answers, and all members have applied the whole log.
     fn is_over(&self) -> bool {
         let last = self.judge.last();
         self.healed_at.is_some()
@@ -268,7 +268,8 @@ impl<'a, T: Test> World<'a, T> {
         self.settle(number)
     }
 
-    /// After something happened to a member: judges look, what it sent leaves, clients hear, and its next rounds are planned.
+    /// Follows up an event at a member: runs the checker, sends the member's messages, delivers
+    /// replies, and schedules its next rounds.
     pub(crate) fn settle(&mut self, number: usize) -> Result<(), Breach> {
         if let Some(running) = self.members.get_mut(number).and_then(|it| it.running.as_mut()) {
             running.poll_calls();
@@ -316,7 +317,7 @@ impl<'a, T: Test> World<'a, T> {
         }
     }
 
-    /// Starts a member, and connects it with those that run.
+    /// Starts a member, and connects it with the running ones.
     fn start(&mut self, number: usize) -> Result<(), Breach> {
         let now = self.now;
         let Some(member) = self.members.get_mut(number).filter(|member| member.running.is_none())
@@ -349,7 +350,7 @@ mod tests {
     use super::*;
     use crate::Plan;
 
-    /// Remembers how many commands there were.
+    /// Counts the commands.
     struct Count(u64);
 
     impl StateMachine for Count {

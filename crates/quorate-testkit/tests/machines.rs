@@ -1,4 +1,4 @@
-//! An honest state machine passes, and each planted bug is found as what it is.
+//! A correct state machine passes, and each planted bug breaks the expected promise.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -13,30 +13,31 @@ use std::{
 use quorate::StateMachine;
 use quorate_testkit::{Failure, Model, Plan, Promise, Random, Test, judge};
 
-/// What is wrong with a store.
+/// A bug planted in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     None,
     /// The snapshot has the pairs in the order of a `HashMap`.
     Unsorted,
-    /// The snapshot leaves out how often something was set.
+    /// The snapshot omits the count of sets.
     ForgetsCount,
-    /// What was there before a snapshot was restored stays.
+    /// Restoring a snapshot does not clear the old pairs.
     RestoresOver,
     /// Part of an answer comes from outside the state.
     OutsideCounter,
-    /// A command that makes no sense is a panic.
+    /// An invalid command causes a panic.
     Panics,
-    /// Every third time, the answer is another one than a store's.
+    /// Every third answer is wrong.
     WrongAnswer,
     /// A read finds nothing when there are many pairs.
     WrongRead,
 }
 
-/// How often any store was set.
+/// The number of sets in all stores.
 static SETS: AtomicU64 = AtomicU64::new(0);
 
-/// `ab` sets the key `a` to `b`, and `a0` removes it; the answer is what was there before, and how many such commands there were.
+/// `ab` sets the key `a` to `b`, and `a0` removes it. The answer is the previous value and the
+/// count of such commands.
 struct Store {
     bug: Bug,
     pairs: HashMap<u8, u8>,
@@ -112,7 +113,7 @@ impl Test for Sets {
     }
 }
 
-/// What a store is to answer and to show.
+/// The model of the store.
 #[derive(Default)]
 struct Right {
     pairs: HashMap<u8, u8>,

@@ -1,4 +1,4 @@
-//! A counter that three members keep together, in one process.
+//! A counter replicated by three members in one process.
 //!
 //! ```sh
 //! cargo run -p quorate --example counter
@@ -8,14 +8,14 @@
 
 use quorate::{BoxError, Config, TryStateMachine};
 
-/// What is replicated: a number, and nothing that knows of disks or networks.
+/// The replicated state. It knows nothing of disks or networks.
 #[derive(Default)]
 struct Counter(i64);
 
 impl TryStateMachine for Counter {
     type Answer = i64;
 
-    /// A command is a number in text. What is no number adds nothing: commands are answered, never a panic.
+    /// A command is a decimal number. An invalid one adds 0, because `apply` must not panic.
     fn apply(&mut self, _index: u64, command: &[u8]) -> i64 {
         let added = str::from_utf8(command).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
         self.0 = self.0.wrapping_add(added);
@@ -42,16 +42,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let [first, second, third] = [start(1)?, start(2)?, start(3)?];
 
-    // Any member takes commands, and its answer is the state behind that command.
+    // Any member accepts commands. The answer is the counter's value after that command.
     println!("member 1 adds 5: {}", first.propose("5").await?);
     println!("member 2 adds 37: {}", second.propose("37").await?);
 
-    // One of three may be gone: the others go on, without what they know being lost.
+    // Two of three members are a majority, so the cluster goes on and loses nothing.
     first.stop()?;
     println!("member 1 is gone, and member 3 reads {}", third.read(|counter| counter.0).await?);
     println!("member 2 adds -2: {}", second.propose("-2").await?);
 
-    // It comes back from its own disk, and catches up.
+    // The member restarts from its own disk, and catches up.
     let first = start(1)?;
     println!("member 1 is back, and reads {}", first.read(|counter| counter.0).await?);
     Ok(())

@@ -1,4 +1,4 @@
-//! A key-value store over TCP, in three processes. Each in a terminal of its own, and then a client:
+//! A key-value store over TCP, in three processes. Run each in its own terminal, then a client:
 //!
 //! ```sh
 //! cargo run -p quorate --example kv -- 1 /tmp/kv     # and the same with 2 and 3
@@ -6,7 +6,8 @@
 //! cargo run -p quorate --example kv -- ask 127.0.0.1:7203 get greeting
 //! ```
 //!
-//! Commands: `get K`, `scan FROM`, `set K V`, `delete K`, `set-if-not-exists K V`, `delete-if-equals K V`. Kill any one of the three.
+//! Commands: `get K`, `scan FROM`, `set K V`, `delete K`, `set-if-not-exists K V`,
+//! `delete-if-equals K V`. Kill any one of the three.
 
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 
@@ -54,7 +55,7 @@ impl TryStateMachine for Store {
     }
 }
 
-/// Answers one client, line by line. Reads are linearizable: they show what anybody was told before.
+/// Serves one client, line by line. Reads are linearizable: they see every acknowledged write.
 async fn serve(member: Member<Store>, client: TcpStream) -> io::Result<()> {
     let (from, mut to) = client.into_split();
     let mut lines = BufReader::new(from).lines();

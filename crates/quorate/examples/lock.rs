@@ -1,4 +1,4 @@
-//! A lock service whose grants exclude: every grant carries a fencing token that is greater than all before it.
+//! A lock service with fencing: every grant carries a token greater than all earlier ones.
 //!
 //! ```sh
 //! cargo run -p quorate --example lock
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use quorate::{BoxError, Config, TryStateMachine};
 
-/// Who holds which lock, and the token of the grant.
+/// The owner and the fencing token of each held lock.
 #[derive(Default)]
 struct Locks(BTreeMap<String, (String, u64)>);
 
@@ -25,7 +25,7 @@ impl TryStateMachine for Locks {
         let (verb, lock, owner) = (words.next()?, words.next()?, words.next()?);
         let held = self.0.get(&lock).cloned();
         match (verb.as_str(), held) {
-            // The command's own index is the token: no other grant ever has it, and later ones have greater ones.
+            // The command's index is the token: it is unique, and later grants have greater ones.
             ("acquire", None) => {
                 self.0.insert(lock, (owner, index));
                 Some(index)
@@ -49,8 +49,9 @@ impl TryStateMachine for Locks {
     }
 }
 
-/// What a lock protects. It remembers the greatest token that it has seen, and refuses older ones: a holder that was paused for so long
-/// that its lock went to somebody else can do no harm. A lock without this excludes nobody.
+/// The resource that the lock protects. It remembers the greatest token that it has seen and
+/// refuses older ones, so a holder that was paused while its lock passed to another owner can do no
+/// harm. Without this check a lock does not guarantee mutual exclusion.
 #[derive(Default)]
 struct Printer(u64);
 
@@ -70,13 +71,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let locks = Config::new(directory.path(), 1, [(1, "127.0.0.1:7121")]).start(Locks::default())?;
     let mut printer = Printer::default();
 
-    let ann = locks.propose("acquire printer ann").await?.ok_or("nobody has it")?;
+    let ann = locks.propose("acquire printer ann").await?.ok_or("the lock was not granted")?;
     println!("ben gets {:?} while ann has it", locks.propose("acquire printer ben").await?);
     println!("{}", printer.print(ann, "ann's page"));
 
-    // Ann stands still; an operator gives her lock back, and ben gets it.
+    // Ann stalls. An operator releases her lock, and Ben acquires it.
     locks.propose("release printer ann").await?;
-    let ben = locks.propose("acquire printer ben").await?.ok_or("nobody has it")?;
+    let ben = locks.propose("acquire printer ben").await?.ok_or("the lock was not granted")?;
     println!("{}", printer.print(ben, "ben's page"));
     println!("{}", printer.print(ann, "ann's late page"));
     Ok(())

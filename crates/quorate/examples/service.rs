@@ -50,7 +50,7 @@ impl TypedStateMachine for Journal {
     }
 }
 
-/// What a client asks a member.
+/// A client's request to a member.
 #[derive(Serialize, Deserialize)]
 enum Request {
     OpenSession,
@@ -68,7 +68,7 @@ enum Reply {
     Refused(String),
 }
 
-/// Where the cluster is.
+/// The cluster's directory and addresses.
 #[derive(Clone, Serialize, Deserialize)]
 struct Cluster {
     directory: PathBuf,
@@ -85,7 +85,7 @@ impl Cluster {
         self.peer_address(10 + id)
     }
 
-    /// Makes an authority for this cluster alone, and a certificate for each member.
+    /// Creates a certificate authority for this cluster alone, and a certificate for each member.
     fn init(&self) -> Result<(), BoxError> {
         fs::create_dir_all(&self.directory)?;
         let write = |name: String, text: String| fs::write(self.directory.join(name), text);

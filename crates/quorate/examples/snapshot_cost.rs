@@ -1,12 +1,13 @@
-//! Measures what the snapshot of a large state costs: the latency of proposals before and while it
-//! is written, the memory beside the state's own, and the time in which a new member installs it.
+//! Measures the cost of a large state's snapshot: the latency of proposals before and while it is
+//! written, the memory beyond the state's own, and the time a new member takes to install it.
 //!
 //! ```sh
 //! cargo run --release -p quorate --example snapshot_cost -- 1024 [MEMBERS [PORT]]
 //! ```
 //!
-//! The state has so many MiB. There is one member by default; all run in this process, and write
-//! their snapshots at the same time under `TMPDIR`. Memory is read from Linux's `/proc`.
+//! The first argument is the state's size in MiB. There is one member by default; all run in this
+//! process, and write their snapshots at the same time under `TMPDIR`. Memory is read from Linux's
+//! `/proc`.
 
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 
@@ -20,10 +21,10 @@ use std::{
 use quorate::{BoxError, Config, FrozenState, Member, Streamed, StreamingStateMachine};
 
 const BLOCK_BYTES: usize = 1 << 20;
-/// How long the usual latency is measured.
+/// The duration of the baseline measurement.
 const USUAL: Duration = Duration::from_secs(3);
 
-/// Blocks of bytes that do not compress, which snapshots share.
+/// Incompressible blocks of bytes, shared with snapshots.
 #[derive(Default)]
 struct Blocks(Vec<Arc<Vec<u8>>>);
 
@@ -103,7 +104,7 @@ async fn main() -> Result<(), BoxError> {
     let (directory, before) = (tempfile::tempdir()?, memory("VmRSS")?);
     let address = |id: u64| format!("127.0.0.1:{}", port + id);
     let path = |id: u64| directory.path().join(id.to_string());
-    // No snapshot is due by itself, so the usual latency is measured without one.
+    // No automatic snapshot becomes due, so the baseline is measured without one.
     let config = |id| Config::new(path(id), id, (1..=count).map(|id| (id, address(id))));
     let start = |config: Config| config.start(Streamed(Blocks::default()));
     let members = (1..=count).map(|id| start(config(id).snapshot_count(1 << 40)));
@@ -126,7 +127,7 @@ async fn main() -> Result<(), BoxError> {
     println!("p99 rises by a factor of {:.2}", during.div_duration_f64(usual));
     println!("a member adds {added} MiB at its peak to a state of {size} MiB");
 
-    // A restart with a short log makes the members cut it, so a new one needs the snapshot.
+    // A restart with a small snapshot count compacts the log, so a new member needs the snapshot.
     drop(members);
     let members = (1..=count).map(|id| start(config(id).snapshot_count(2)));
     let members = members.collect::<Result<Vec<_>, _>>()?;

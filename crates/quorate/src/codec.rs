@@ -1,4 +1,4 @@
-//! The fields of the library's own formats: see `docs/formats/library.md`.
+//! Field encoding for the library's own formats: see `docs/formats/library.md`.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use quorate_raft::NodeId;
 pub(crate) struct Encoder(pub(crate) Vec<u8>);
 
 impl Encoder {
-    /// What `write` appends to an empty buffer.
+    /// Returns the bytes that `write` appends to an empty buffer.
     pub(crate) fn collect(write: impl FnOnce(&mut Self) -> &mut Self) -> Vec<u8> {
         let mut encoder = Self::default();
         write(&mut encoder);
@@ -61,7 +61,7 @@ impl Encoder {
     }
 }
 
-/// What is before the checksum of [`Encoder::seal`], if that is right.
+/// Verifies the checksum of [`Encoder::seal`], and returns the bytes before it.
 pub(crate) fn unseal(bytes: &[u8]) -> Option<&[u8]> {
     let (content, sum) = bytes.split_last_chunk()?;
     (crc32c::crc32c(content) == u32::from_le_bytes(*sum)).then_some(content)
@@ -72,7 +72,7 @@ pub(crate) fn unseal(bytes: &[u8]) -> Option<&[u8]> {
 pub(crate) struct Decoder<'a>(&'a [u8]);
 
 impl<'a> Decoder<'a> {
-    /// What `read` makes of `bytes`, if it takes them all.
+    /// Decodes `bytes` with `read`, which must consume all of them.
     pub(crate) fn whole<T>(
         bytes: &'a [u8],
         read: impl FnOnce(&mut Self) -> Option<T>,

@@ -1,5 +1,5 @@
-//! What an entry of the log holds: a program's command as it is, or one of the library's behind
-//! [`MARK`]. A program's command that begins with the mark is wrapped, so any bytes are a command.
+//! The payload of a log entry: a program's command unchanged, or a library command after [`MARK`].
+//! A program's command that begins with the mark is wrapped, so any bytes are a valid command.
 
 use std::borrow::Cow;
 
@@ -16,7 +16,8 @@ use crate::{
 /// until all members announce this version.
 pub(crate) const VERSION: u8 = 2;
 
-/// Random bytes, with which no command of a release without the library's commands began.
+/// The prefix of library commands. It is random, so that no command logged by a release without
+/// them begins with it.
 const MARK: &[u8; 16] = b"\xff\x71\x9c\x0e\xd3\x5a\x41\xb7\x86\x2f\xe4\x1d\x68\xc5\x93\x3b";
 
 /// The content of an entry.
@@ -26,7 +27,7 @@ pub(crate) enum Command<'a> {
     Plain(&'a [u8]),
     /// A program's command in a session.
     Once(RequestId, &'a [u8]),
-    /// Opens a session that expires after so many idle ticks.
+    /// Opens a session that expires after `ticks` idle ticks.
     OpenSession {
         id: u64,
         ticks: u64,
@@ -36,16 +37,16 @@ pub(crate) enum Command<'a> {
     Tick,
     /// Every member hashes its state.
     Hash,
-    /// Changes the records, which first become these if they are another cluster's.
+    /// Changes the records, after replacing them with these if they belong to another cluster.
     Change(Records, Change),
 }
 
-/// A program's command as it is proposed.
+/// Encodes a program's command for the log.
 pub(crate) fn plain(command: &[u8]) -> Cow<'_, [u8]> {
     if command.starts_with(MARK) { Command::Plain(command).encode().into() } else { command.into() }
 }
 
-/// Tells the node which version an entry needs.
+/// The port through which the node learns which command version an entry needs.
 pub(crate) fn port() -> CommandPort {
     let version_of = |entry: &Bytes| match entry.strip_prefix(MARK) {
         None => Some(0),

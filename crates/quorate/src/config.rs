@@ -1,4 +1,4 @@
-//! How a member is told what it needs to know.
+//! The configuration of a member.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +23,7 @@ pub struct Config {
     pub(crate) data_dir: PathBuf,
     cluster_name: String,
     pub(crate) me: u64,
-    /// The founders; of a member that joins, only itself.
+    /// The founders; for a joining member, only itself.
     pub(crate) members: BTreeMap<u64, String>,
     /// The addresses through which this member joins; `None` for a founder.
     pub(crate) seeds: Option<Vec<String>>,
@@ -42,12 +42,12 @@ pub struct Config {
 }
 
 impl Config {
-    /// The member `me` of a cluster that `members` found: their numbers, and the addresses
-    /// (`host:port`) at which they listen for one another. The list is the same on every founder
-    /// and at every start, except that addresses may change. Later members are
-    /// [added](Member::add_voter), and [join](Self::join).
+    /// Configures the member `me` of a new cluster. `members` lists the founders: their numbers,
+    /// and the addresses (`host:port`) at which they listen for peers. The list must be the same on
+    /// every founder and at every start, except that addresses may change. Later members are
+    /// [added](Member::add_voter), and then [join](Self::join).
     ///
-    /// `data_dir` is where everything durable lives; it is made if it is missing.
+    /// `data_dir` holds all durable state. It is created if it is missing.
     pub fn new<A: Into<String>>(
         data_dir: impl Into<PathBuf>,
         me: u64,
@@ -75,9 +75,10 @@ impl Config {
         }
     }
 
-    /// The member `me` at `address`, which was [added](Member::add_voter) to a running cluster.
-    /// `seeds` are addresses of other members; one that answers is enough. They are asked only
-    /// while `data_dir` is empty or damaged, so the same configuration serves at every start.
+    /// Configures the member `me` at `address`, which was [added](Member::add_voter) to a running
+    /// cluster. `seeds` are addresses of other members; one that answers is enough. They are
+    /// contacted only while `data_dir` is empty or damaged, so the same configuration works at
+    /// every start.
     pub fn join<A: Into<String>>(
         data_dir: impl Into<PathBuf>,
         me: u64,
@@ -102,30 +103,30 @@ impl Config {
         Self { tls: Some(files), ..self }
     }
 
-    /// Reaches the other members through `transport` instead of TCP. Addresses are then whatever
-    /// it understands, without spaces, commas or control characters.
+    /// Reaches the other members through `transport` instead of TCP. An address is then any string
+    /// that the transport understands, without spaces, commas or control characters.
     #[must_use]
     pub fn transport(self, transport: impl PeerTransport) -> Self {
         Self { transport: Some(Arc::new(transport)), ..self }
     }
 
-    /// How long a session that is opened here lives without a command, at least; ten minutes by
+    /// The minimum idle time before a session opened at this member expires; ten minutes by
     /// default. It is counted in whole seconds, and only while the cluster has a leader.
     #[must_use]
     pub fn session_timeout(self, session_timeout: Duration) -> Self {
         Self { session_timeout, ..self }
     }
 
-    /// Whether a member that finds its log or snapshot corrupt at the start has the others replace
-    /// it, and gets the state from them; yes by default. It does so at most once a day.
+    /// Whether a member that finds its log or snapshot corrupt at startup asks its peers to replace
+    /// it, and gets the state from them; true by default. It does so at most once a day.
     #[must_use]
     pub fn replace_if_damaged(self, replaces_damaged: bool) -> Self {
         Self { replaces_damaged, ..self }
     }
 
-    /// Makes this member the only one of a new cluster, with all that its directory holds. It is
-    /// for a majority that is lost for good, and commands that never reached this member are lost
-    /// with it. Members of the old cluster are refused from then on; add new ones.
+    /// Makes this member the only one of a new cluster, with all the data in its directory. Use it
+    /// when a majority is permanently lost; commands that never reached this member are lost too.
+    /// Members of the old cluster are refused from then on; add new ones.
     ///
     /// It has no effect if the previous start had it too. Remove it once the member runs.
     #[must_use]
@@ -144,55 +145,58 @@ impl Config {
         startup::restore(self, backup.as_ref()).map_err(FatalError::new)
     }
 
-    /// The cluster's name, the same on every member and at every start; none, if nothing is said. Members of clusters with other
-    /// names refuse one another: give names where a wrong address could lead to another cluster.
+    /// The cluster's name, which must be the same on every member and at every start; empty by
+    /// default. Members with different cluster names refuse one another, so set a name wherever a
+    /// wrong address could lead to another cluster.
     #[must_use]
     pub fn cluster_name(self, cluster_name: impl Into<String>) -> Self {
         Self { cluster_name: cluster_name.into(), ..self }
     }
 
-    /// How long a follower waits for a leader before it asks for an election; some ten heartbeats, which follow from it. One
-    /// second, if nothing is said: far more than a round trip between members, and less than users mind. It does not wait for
-    /// a leader whose process has ended.
+    /// The time a follower waits for its leader before it starts an election; one second by
+    /// default. The heartbeat interval is a tenth of it. It should be far longer than a round trip
+    /// between members, and shorter than an outage that users would mind. A follower does not wait
+    /// for a leader whose process has exited.
     #[must_use]
     pub fn election_timeout(self, election_timeout: Duration) -> Self {
         Self { election_timeout, heartbeat_interval: election_timeout / 10, ..self }
     }
 
-    /// How long a command or a read waits for its answer; five seconds and two election timeouts, if nothing is said. With
-    /// [`Duration::MAX`] it waits for as long as it takes. A start that has to ask other members
-    /// waits as long, but a minute at most.
+    /// The time a command or a read waits for its answer; by default five seconds plus two election
+    /// timeouts. With [`Duration::MAX`] it waits indefinitely. A start that has to contact other
+    /// members waits equally long, but at most a minute.
     #[must_use]
     pub fn request_timeout(self, request_timeout: Duration) -> Self {
         Self { request_timeout: Some(request_timeout), ..self }
     }
 
-    /// After how many commands the log is cut behind a new snapshot, at least; 10,000, if nothing is said. Half of them stay, for
-    /// members that lag a little. Where commands are large it is cut earlier, and less of it stays: at most twice as much as the
-    /// state, or 64 MiB. A large state is written less often: only once the log has grown by a
-    /// quarter of it, with 1 KiB added for each command.
+    /// The minimum number of commands after which the log is compacted behind a new snapshot;
+    /// 10,000 by default. Half as many are retained for members that lag slightly. With large
+    /// commands the log is compacted earlier and less is retained: at most twice the state's size,
+    /// or 64 MiB. A large state is written less often: only once the log has grown by a quarter of
+    /// the state's size, counting an extra 1 KiB for each command.
     #[must_use]
     pub fn snapshot_count(self, snapshot_count: u64) -> Self {
         Self { snapshot_count: snapshot_count.max(2), ..self }
     }
 
-    /// How much of the disk the log takes at a time, in bytes; 16 MiB, if nothing is said.
+    /// The size of a WAL segment, the unit in which the log takes disk space; 16 MiB by default.
     #[must_use]
     pub fn wal_segment_bytes(self, wal_segment_bytes: u64) -> Self {
         Self { wal_segment_bytes, ..self }
     }
 
-    /// Starts the member: recovers what its directory holds, listens for the others, and goes on by itself. `machine` is the state
-    /// machine as it is before any command.
+    /// Starts the member: recovers its directory, listens for peers, and runs in the background.
+    /// `machine` is the state machine in its initial state, before any command.
     ///
     /// # Errors
-    /// The directory is damaged, in use or another member's, the address can't be listened on, or a setting makes no sense. A first
-    /// start that fails leaves the directory to whoever is next.
+    /// The directory is damaged, in use or another member's, the address cannot be bound, or a
+    /// setting is invalid. A failed first start does not claim the directory.
     pub fn start<M: StateMachine>(self, machine: M) -> Result<Member<M>, FatalError> {
         threads::start(&self, machine).map_err(FatalError::new)
     }
 
-    /// Who this member is. A cluster is told by its name and the numbers of its members.
+    /// This member's identity. The cluster's id derives from its name and its members' numbers.
     pub(crate) fn identity(&self) -> anyhow::Result<Identity> {
         anyhow::ensure!(
             self.members.contains_key(&self.me),
@@ -200,7 +204,7 @@ impl Config {
             self.me,
             self.members.keys()
         );
-        anyhow::ensure!(!self.members.contains_key(&0), "0 is no member's number");
+        anyhow::ensure!(!self.members.contains_key(&0), "0 is not a valid member number");
         if let Some((id, address)) = self.members.iter().find(|(_, it)| !self.is_address(it)) {
             anyhow::bail!("the address of member {id}, {address:?}, is not host:port");
         }
@@ -218,17 +222,17 @@ impl Config {
         fnv1a(numbers.into_iter().flat_map(u64::to_le_bytes).chain(self.cluster_name.bytes()))
     }
 
-    /// Stands for the cluster's name in files and messages.
+    /// The hash that represents the cluster's name in files and messages.
     pub(crate) fn name_hash(&self) -> u64 {
         self.cluster_id([])
     }
 
-    /// Where the others find this member.
+    /// The address at which peers reach this member.
     pub(crate) fn address(&self) -> String {
         self.members.get(&self.me).cloned().unwrap_or_default()
     }
 
-    /// Whether the transport can dial `address`, and the directory can keep it.
+    /// Whether the transport can dial `address`, and the data directory can store it.
     pub(crate) fn is_address(&self, address: &str) -> bool {
         let is_foreign = |letter: char| letter.is_whitespace() || letter.is_control();
         let is_word = !address.contains(is_foreign) && !address.contains(',');
@@ -241,7 +245,8 @@ impl Config {
             && (is_host_and_port || self.transport.is_some())
     }
 
-    /// Refuses settings that the Raft core can't do with. It does so itself, when the directory is this member's for good.
+    /// Rejects invalid Raft settings early. The core checks them too, but only after the directory
+    /// has been claimed for this member.
     pub(crate) fn check(&self, identity: &Identity) -> anyhow::Result<()> {
         let snapshot =
             SnapshotMeta { membership: identity.membership(), ..SnapshotMeta::default() };
@@ -250,23 +255,24 @@ impl Config {
         Ok(())
     }
 
-    /// Where this member listens for the others.
+    /// The address on which this member listens for peers.
     pub(crate) fn listen(&self) -> Option<&String> {
         self.listen_on.as_ref().or(self.members.get(&self.me))
     }
 
-    /// How long a start waits for the other members. It has to end: nothing can cancel it.
+    /// The time a start waits for the other members. It is bounded, as a start cannot be cancelled.
     pub(crate) fn start_timeout(&self) -> Duration {
         self.call_timeout().min(Duration::from_mins(1))
     }
 
-    /// How long a call waits for its answer.
+    /// The time a call waits for its answer.
     pub(crate) fn call_timeout(&self) -> Duration {
         let elections = self.election_timeout.saturating_mul(2);
         self.request_timeout.unwrap_or(Duration::from_secs(5).saturating_add(elections))
     }
 
-    /// `oldest_version` is that of the oldest member that this one may meet.
+    /// The host's configuration. `oldest_version` is the command version of the oldest member that
+    /// this one may meet.
     pub(crate) fn host(&self, oldest_version: u8) -> HostConfig {
         HostConfig {
             engine: quorate_storage::EngineConfig::default(),
@@ -311,7 +317,7 @@ impl Config {
     }
 }
 
-/// A hash that stays the same with every version. Source: Fowler, Noll and Vo, variant 1a, 64 bits.
+/// A hash that is stable across releases. Source: Fowler, Noll and Vo, variant 1a, 64 bits.
 fn fnv1a(bytes: impl Iterator<Item = u8>) -> u64 {
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -1,4 +1,4 @@
-//! What can go wrong.
+//! The library's errors.
 
 use std::sync::Arc;
 
@@ -6,11 +6,12 @@ use anyhow::anyhow;
 use quorate_host::{AlreadyBootstrapped, DataDirError, StartError};
 use quorate_node::ProposeError;
 
-/// What the user of the library can do about a member whose files are lost.
+/// The advice in errors about a member whose files are lost.
 pub(crate) const REPLACE_ADVICE: &str = "call `Member::replace_member` on another member, and \
     start this one again with an empty directory";
 
-/// Why a member did not start, or ended by itself: a text that names what, where and which value, with its causes.
+/// The reason why a member did not start, or ended by itself. Its text names the operation, the
+/// place and the value concerned, followed by the causes.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0:#}")]
 pub struct FatalError(Arc<anyhow::Error>);
@@ -21,7 +22,7 @@ impl FatalError {
     }
 }
 
-/// The library's text for those errors of the host that advise a command of the server.
+/// Rewords the host's errors that recommend a server command, which library users do not have.
 fn advice(error: &anyhow::Error) -> Option<anyhow::Error> {
     let start = error.downcast_ref::<StartError>();
     let cause = if error.is::<AlreadyBootstrapped>() {
@@ -40,33 +41,34 @@ fn advice(error: &anyhow::Error) -> Option<anyhow::Error> {
     ))
 }
 
-/// Why a command or a read has no answer.
+/// The reason why a command or a read failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Its time is up. A command may be carried out all the same, now or later.
+    /// The request timed out. A command may still be applied, now or later.
     #[error("request timed out")]
     Timeout,
-    /// There is no leader, and its time is up. Nothing was done, and nothing will be.
+    /// The request timed out while there was no leader. It has no effect, now or later.
     #[error("there is no leader")]
     NoLeader,
-    /// This member has no room for more, or is more than 5,000 commands behind with carrying them out: during a snapshot of a large
-    /// state, or right after a start. Nothing was done; ask again a little later.
+    /// This member's queue is full, or it has more than 5,000 commands left to apply, as during a
+    /// snapshot of a large state or right after a start. Nothing was done; retry shortly.
     #[error("too many requests")]
     Overloaded,
-    /// The command is larger than [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX). Nothing was done.
+    /// The command is larger than [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX). Nothing was
+    /// done.
     #[error("the command is too large")]
     TooLarge,
-    /// What became of the command is not known: a leader was lost with it, or a snapshot took its place.
+    /// The command's outcome is unknown: its leader lost leadership, or a snapshot superseded it.
     #[error("outcome unknown: {0}")]
     Unknown(&'static str),
-    /// This member has ended, or is ending. What became of a command is not known.
+    /// This member has ended, or is ending. A command's outcome is unknown.
     #[error("the member has ended")]
     Stopped,
     /// The disk of this member failed. Nothing was done.
     #[error("the disk of this member has failed")]
     Faulted,
-    /// The call makes no sense, for this reason. Nothing was done.
+    /// The call is invalid, for the given reason. Nothing was done.
     #[error("{0}")]
     Invalid(&'static str),
     /// No member has this number. Nothing was done.
@@ -90,7 +92,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether a command surely has no effect, now or later, so that it may be proposed again.
+    /// Whether the command is certain to have no effect, now or later, and so is safe to retry.
     pub fn has_no_effect(self) -> bool {
         match self {
             Self::NoLeader | Self::Overloaded | Self::Faulted | Self::TooLarge => true,
@@ -108,14 +110,14 @@ impl From<quorate_host::Error> for Error {
             quorate_host::Error::Refused(refused) => match refused {
                 ProposeError::NoLeader | ProposeError::NotLeader => Self::NoLeader,
                 ProposeError::Overloaded => Self::Overloaded,
-                ProposeError::LeaderLost => Self::Unknown("its leader lost the leadership first"),
-                ProposeError::Superseded => Self::Unknown("a snapshot took its place"),
+                ProposeError::LeaderLost => Self::Unknown("the leader lost its leadership"),
+                ProposeError::Superseded => Self::Unknown("a snapshot superseded its log entry"),
                 ProposeError::Faulted => Self::Faulted,
                 ProposeError::Refused => Self::OlderRelease,
-                // `ProposeError` may grow.
+                // `ProposeError` may gain variants.
                 ProposeError::Timeout | _ => Self::Timeout,
             },
-            // `quorate_host::Error` may grow.
+            // `quorate_host::Error` may gain variants.
             quorate_host::Error::Stopped | _ => Self::Stopped,
         }
     }

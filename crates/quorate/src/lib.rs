@@ -1,16 +1,17 @@
-//! Replicate your own state machine: every member of a cluster carries out the same commands in the same order, and what was
-//! answered survives the loss of any minority of them.
+//! Replicate your own state machine with Raft: every member of a cluster applies the same commands
+//! in the same order, and acknowledged commands survive the loss of any minority of the members.
 //!
 //! ## What you write
 //!
-//! A [`TryStateMachine`]: `apply` a command, give a `snapshot`, `restore` it. It knows nothing of disks, sockets or Raft. A snapshot that
-//! it cannot write or read ends the member with its error.
+//! A [`TryStateMachine`], which can `apply` a command, take a `snapshot` and `restore` one. It
+//! knows nothing of disks, sockets or Raft. If it cannot write or read a snapshot, the member ends
+//! with its error.
 //!
 //! ## What you get
 //!
-//! A [`Member`], from [`Config::start`]: [`propose`](Member::propose) a command at any of them, and have its answer when a majority
-//! holds it on their disks; [`read`](Member::read) a state that is as new as anything that anybody was told. The calls are `async` and
-//! run on any executor.
+//! A [`Member`], from [`Config::start`]. [`propose`](Member::propose) a command at any member, and
+//! get its answer once a majority has it on disk. [`read`](Member::read) is linearizable: it sees
+//! every command acknowledged before it. The calls are `async` and run on any executor.
 //!
 //! ```
 //! use quorate::{Config, BoxError, TryStateMachine};
@@ -37,7 +38,7 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let directory = tempfile::tempdir()?;
 //! # let data_dir = directory.path();
-//! // A cluster of one. Others are one more pair each: their number and address.
+//! // A cluster of one. Each further member adds a pair of number and address.
 //! let member = Config::new(data_dir, 1, [(1, "127.0.0.1:0")]).start(Visits::default())?;
 //! assert_eq!(member.propose("somebody came").await?, 1);
 //! assert_eq!(member.read(|visits| visits.0).await?, 1);
@@ -48,21 +49,25 @@
 //!
 //! ## What is durable when
 //!
-//! A command is on the disks of a majority, synced, before anybody is answered. The state itself is in memory; it comes back from the
-//! newest snapshot and the log behind it. A disk that fails ends the member: it never retries and never guesses. Your program goes on,
-//! and its calls give [`Error::Faulted`], or [`Error::Stopped`] once the member has ended: wait for [`Member::ended`] beside what you do, print what [`Member::stop`] says, and end.
+//! A command is synced to the disks of a majority before it is acknowledged. The state itself is in
+//! memory, and is rebuilt from the newest snapshot and the log after it. A disk failure ends the
+//! member, which neither retries nor guesses what was written. Your program keeps running, and its
+//! calls return [`Error::Faulted`], or [`Error::Stopped`] once the member has ended. So await
+//! [`Member::ended`] alongside your own work, print the error from [`Member::stop`], and exit.
 //!
 //! ## What can fail
 //!
-//! [`Error`] says of each refused call whether the command surely has no effect. A timeout is not a no: the command may be carried out
-//! later. Where that matters, propose it in a [session](Member::open_session), which makes retries safe.
+//! Each [`Error`] says whether the command is certain to have no effect. A timeout is not a
+//! rejection: the command may still be applied later. Where that matters, propose it in a
+//! [session](Member::open_session), which makes retries safe.
 //!
 //! ## How to test it
 //!
-//! `quorate-testkit` runs your state machine in simulated clusters where disks, networks and processes fail, and finds what it does
-//! that a replicated state machine must not: one call in a `#[test]`.
+//! `quorate-testkit` runs your state machine in simulated clusters where disks, networks and
+//! processes fail, and reports behaviour that is unsafe under replication. It takes one call in a
+//! `#[test]`.
 //!
-//! ## What else there is
+//! ## More features
 //!
 //! | Need | Start at |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! What `quorate-testkit` needs beyond [`sides`](crate::sides). It is not promised, and changes
-//! with the test kit.
+//! The hooks that `quorate-testkit` needs beyond [`sides`](crate::sides). They are not a stable
+//! API, and change with the test kit.
 
 use quorate_host::Env;
 use quorate_node::PeerMessage;
@@ -32,17 +32,17 @@ pub fn open<M: StateMachine>(
     Ok(Some((sides, Member::new(process, state, None))))
 }
 
-/// The member's timed work, which is due every 200 ms. An error ends the member.
+/// Does the member's periodic work, which is due every 200 ms. An error ends the member.
 pub fn tick<M: StateMachine>(member: &Member<M>) -> anyhow::Result<()> {
     member.process().tick()
 }
 
-/// What the member tells a process that joins.
+/// The encoded roster that the member sends to a joining process.
 pub fn roster<M: StateMachine>(member: &Member<M>) -> Vec<u8> {
     member.process().roster(None)
 }
 
-/// Passes on a message of a peer that is admitted.
+/// Delivers a message from an admitted peer.
 pub fn deliver<M: StateMachine>(member: &Member<M>, from: NodeId, message: PeerMessage) {
     member.process().take_message(from, message);
 }

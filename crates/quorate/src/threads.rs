@@ -2,8 +2,8 @@
 //!
 //! | Thread | What it does |
 //! |---|---|
-//! | `raft`, `raft-standby` | decide, write the log and sync it, for all groups |
-//! | `apply`, one for each group | carries out what is committed |
+//! | `raft`, `raft-standby` | run Raft, write the log and sync it, for all groups |
+//! | `apply`, one for each group | applies committed entries |
 //! | `tick` | looks after peers, memberships, sessions and snapshots in flight |
 //! | `peer-*` | connections to the other members |
 
@@ -33,7 +33,7 @@ use crate::{
     transport::{self, Link},
 };
 
-/// How often the timed work is done.
+/// The interval of the periodic work.
 const TICK: Duration = Duration::from_millis(200);
 
 thread_local! {
@@ -48,12 +48,12 @@ pub(crate) fn as_own(work: impl FnOnce()) {
     IS_OWN.set(before);
 }
 
-/// What drives a member.
+/// The threads that drive a member.
 #[derive(Debug)]
 pub(crate) struct Threads {
     process: Arc<Process>,
     link: Arc<dyn Link>,
-    /// Ended one after another: the first ones first. `None` once they have ended.
+    /// The threads in the order in which they are joined. `None` once they have ended.
     running: ReentrantMutex<Handles>,
 }
 
@@ -64,14 +64,14 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     let link = transport::open(config)?;
     let opened = recover(config, &link).and_then(|recovered| recovered.attach(machine));
     let Opened { sides, process, state } = opened.inspect_err(|_| link.close())?;
-    // No past silence foretells a rare long pause of the leader, and each would cost an election.
+    // Past delays do not predict a rare long pause of the leader, and each would cost an election.
     let mut tuning = process.host.tuning();
     tuning.node.raft.waits_full_timeout = true;
     process.host.tune(tuning);
     let Sides { raft, log, apply, .. } = sides;
     let running = ReentrantMutex::new(RefCell::new(Some(Vec::new())));
     let threads = Arc::new(Threads { process: Arc::clone(&process), link, running });
-    // From here on an error ends what has begun: the member is dropped.
+    // From here on an error drops the member, which stops the threads started so far.
     let member = Member::new(Arc::clone(&process), state, Some(Arc::clone(&threads)));
     let raft = RaftThreads::new(raft, log, config.heartbeat_interval);
     let (standby, link) = (Arc::clone(&raft), Arc::clone(&threads.link));
@@ -92,7 +92,7 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     Ok(member)
 }
 
-/// A start makes the directory its member's for good, so the address is taken before.
+/// Recovers the member. That claims the directory permanently, so the address is bound first.
 fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<Recovered> {
     let env = || Env {
         vfs: Arc::new(RealVfs),
@@ -100,7 +100,7 @@ fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<Recovered> {
         peers: Arc::clone(link) as _,
         jobs: Arc::new(JobThreads),
         turns: Arc::new(NeverYield),
-        // A number that nobody can guess, from the system's source.
+        // An unpredictable number, from the system's source.
         random: Box::new(|| RandomState::new().build_hasher().finish()),
     };
     // Asked before listening: founders that start together would wait for one another.
@@ -115,12 +115,10 @@ fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<Recovered> {
     if !config.replaces_damaged {
         return Err(damage.context(advice));
     }
-    tracing::warn!(damage = format!("{damage:#}"), "asks the others to replace this member");
+    tracing::warn!(damage = format!("{damage:#}"), "asking peers to replace this member");
     match startup::replace_damaged(config, &**link) {
         Ok(admitted) => startup::open(config, env(), Some(admitted)),
-        Err(why) => {
-            Err(damage.context(format!("{advice}. It was not replaced by itself: {why:#}")))
-        }
+        Err(why) => Err(damage.context(format!("{advice}. Automatic replacement failed: {why:#}"))),
     }
 }
 
@@ -159,7 +157,7 @@ impl Threads {
                 process.host.stop_raft();
                 process.groups().iter().for_each(|group| group.replica.stop_apply());
             }
-            // Whichever ends last finds whoever came meanwhile.
+            // The last thread to end fails the waiters that arrived meanwhile.
             if process.ended.is_over() {
                 fail_waiters(&process);
             }
@@ -177,8 +175,9 @@ impl Threads {
         Ok(running)
     }
 
-    /// Ends all of them, and says why they had ended before. A thread of a member's own can't wait for the others, which may wait for
-    /// it: another one does.
+    /// Stops all threads, and returns the error if the member had already failed. One of the
+    /// member's own threads cannot join the others, which may be waiting for it, so it spawns a
+    /// thread to do that.
     pub(crate) fn stop(self: &Arc<Self>) -> Result<(), FatalError> {
         if IS_OWN.get() {
             let this = Arc::clone(self);
@@ -190,7 +189,7 @@ impl Threads {
         self.process.ended.error.get().map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// The Raft side first. Whoever comes second waits for the first one, and does nothing.
+    /// Stops the threads, Raft's first. A second caller waits for the first and does nothing.
     fn end(&self) {
         // A task that is woken here may drop the last handle, which stops the member once more.
         as_own(|| {
@@ -219,7 +218,7 @@ impl Threads {
 fn join(threads: Vec<JoinHandle<()>>) {
     for thread in threads {
         thread.thread().unpark();
-        // A panic was taken for an error on its own thread.
+        // The thread has already turned its own panic into an error.
         let _ = thread.join();
     }
 }

@@ -1,4 +1,4 @@
-//! The examples, run as their heads say.
+//! Runs the examples as their module comments describe.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -10,7 +10,8 @@ use std::{
     sync::OnceLock,
 };
 
-/// Builds the examples as these tests were built, which takes a moment unless all tests are run, and finds one of them.
+/// Builds the examples with these tests' profile, which takes a moment unless all tests are run,
+/// and returns a command for one of them.
 fn example(name: &str) -> Command {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     let directory = BUILT.get_or_init(|| {

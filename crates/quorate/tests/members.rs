@@ -87,7 +87,7 @@ async fn what_was_answered_is_there_at_all_members_and_after_their_restarts() {
         let answer = members[number % 3].propose(number.to_string()).await.unwrap();
         assert_eq!(answer, number + 1);
     }
-    // One is away while the log is cut behind it, and needs a snapshot.
+    // One member is down while the log is compacted, so it needs a snapshot.
     members.pop().unwrap().stop().unwrap();
     for number in 60..200_usize {
         assert_eq!(members[number % 2].propose(number.to_string()).await.unwrap(), number + 1);
@@ -121,11 +121,11 @@ fn a_member_that_makes_no_sense_does_not_start() {
     assert!(other.contains("is the directory of member 1, and this is member 2"), "{other}");
     let nowhere = refused(Config::new(root.path(), 1, [(1, "no such place:1")]));
     assert!(nowhere.contains("listen for peers on no such place:1"), "{nowhere}");
-    // What had begun has ended, and let go of the directory.
+    // The failed start has stopped its threads and released the directory.
     Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).start(Journal::default()).unwrap();
 }
 
-/// What was to be corrected was once refused as another cluster's.
+/// The corrected configuration must not be refused as another cluster's.
 #[test]
 fn a_first_start_that_fails_leaves_the_directory_to_the_next() {
     let root = tempfile::tempdir().unwrap();
@@ -148,7 +148,7 @@ fn a_first_start_that_fails_leaves_the_directory_to_the_next() {
     usual().start(Journal::default()).unwrap();
 }
 
-/// One that ends in a line break was once kept in the directory, which nobody could read again.
+/// An address that ends in a line break would make the directory unreadable if it were stored.
 #[test]
 fn an_address_that_is_none_is_refused() {
     let root = tempfile::tempdir().unwrap();
@@ -194,7 +194,7 @@ async fn a_directory_keeps_its_cluster_and_finds_it_at_other_addresses() {
     assert_eq!(moved[1].propose("after").await, Ok(2));
 }
 
-/// A lone member, and the directory that goes with it.
+/// A single member, and its directory.
 fn alone() -> (Member<Journal>, TempDir) {
     let root = tempfile::tempdir().unwrap();
     let member = Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).start(Journal::default());
@@ -230,7 +230,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Answers once came by way of the runtime that a thread had used first.
+/// Answers must not depend on the runtime that a thread used first.
 #[test]
 fn calls_end_on_any_executor() {
     let (member, _root) = alone();
@@ -248,7 +248,7 @@ fn a_look_within_a_look_does_not_wait_for_a_command() {
     let proposing = member.clone();
     let proposed = member.read_stale(|_| {
         let proposed = std::thread::spawn(move || block_on(proposing.propose("a")));
-        // Until it waits to be carried out, and others who want to look wait behind it.
+        // Spin until the command waits for the write lock, and new readers queue behind it.
         let others_look = || {
             let (looking, (looked, heard)) = (member.clone(), channel());
             std::thread::spawn(move || {
@@ -288,7 +288,7 @@ fn who_waits_for_a_members_end_no_more_is_forgotten() {
     assert_eq!(Arc::strong_count(&unpark), 1);
 }
 
-/// Looks at its own member whenever it can.
+/// Reads its own member's state in `apply`.
 struct Curious(Arc<OnceLock<Member<Self>>>);
 
 impl StateMachine for Curious {
@@ -307,7 +307,7 @@ impl StateMachine for Curious {
     fn restore(&mut self, _snapshot: &[u8]) {}
 }
 
-/// It once waited for itself for ever.
+/// The read must panic instead of deadlocking.
 #[test]
 fn a_state_machine_that_looks_at_its_own_member_ends_it() {
     let (root, own) = (tempfile::tempdir().unwrap(), Arc::new(OnceLock::new()));
@@ -348,7 +348,7 @@ impl StateMachine for Tired {
     fn restore(&mut self, _snapshot: &[u8]) {}
 }
 
-/// The thread that ended it waited for itself.
+/// The thread that stops the member must not wait for itself.
 #[test]
 fn whoever_hears_of_the_end_may_drop_the_last_handle() {
     let (root, own) = (tempfile::tempdir().unwrap(), Arc::new(Mutex::new(None)));
@@ -375,20 +375,20 @@ fn a_call_waits_for_as_long_as_it_is_told_to() {
         let members = [(1, "127.0.0.1:0")].into_iter().chain(others.iter().copied());
         Config::new(root.path().join(directory), 1, members)
     };
-    // Nobody is at the other address, so nobody leads.
+    // No member runs at the other address, so there is no leader.
     let hasty = config("hasty", &[(2, "127.0.0.1:1")]).request_timeout(Duration::from_millis(300));
     let hasty = hasty.start(Journal::default()).unwrap();
     let since = Instant::now();
     assert_eq!(block_on(hasty.propose("a")), Err(quorate::Error::NoLeader));
     assert_eq!(block_on(hasty.read(|_| ())), Err(quorate::Error::NoLeader));
-    // What it is when nothing is said.
+    // The default timeout.
     assert!(since.elapsed() < Duration::from_secs(7));
     let patient = config("patient", &[]).request_timeout(Duration::MAX);
     let patient = patient.start(Journal::default()).unwrap();
     assert_eq!(block_on(patient.propose("a")), Ok(1));
 }
 
-/// A task that nobody runs any more, and that ends when it is woken.
+/// A task that no executor polls any more, and that is dropped when it is woken.
 struct Abandoned(Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>);
 
 impl Wake for Abandoned {
@@ -397,7 +397,7 @@ impl Wake for Abandoned {
     }
 }
 
-/// It once waited for itself, and kept threads, port and directory.
+/// The thread must not wait for itself, which would leak the threads, the port and the directory.
 #[test]
 fn a_member_whose_own_thread_drops_the_last_handle_ends() {
     let (member, root) = alone();
@@ -416,7 +416,7 @@ fn a_member_whose_own_thread_drops_the_last_handle_ends() {
     is_free_soon(&root);
 }
 
-/// Waits until another member can have the directory.
+/// Waits until another member can open the directory.
 fn is_free_soon(root: &TempDir) {
     let again = || Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).start(Journal::default());
     let since = Instant::now();
@@ -425,7 +425,8 @@ fn is_free_soon(root: &TempDir) {
     }
 }
 
-/// Counts commands. Its snapshots begin with its version, and it reads no other; version 0 cannot write any.
+/// Counts commands. Its snapshots begin with its version, and it reads no other; version 0 cannot
+/// write any.
 struct Versioned {
     version: u8,
     count: u64,

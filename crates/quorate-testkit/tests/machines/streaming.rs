@@ -1,4 +1,4 @@
-//! A streamed state on disk, with sessions: an honest one passes, and each planted bug is found.
+//! A streamed on-disk state with sessions: a correct one passes, and each planted bug is found.
 
 use std::{
     io::Read,
@@ -13,9 +13,9 @@ use quorate_testkit::{Plan, Promise, Random, Test, judge};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     None,
-    /// A snapshot's writer looks at the live state.
+    /// The snapshot's writer reads the live state.
     NotFrozen,
-    /// One `read` is taken to fill its buffer.
+    /// `restore` assumes that one `read` fills its buffer.
     ShortRead,
     /// The index reaches the disk before the command's effect.
     IndexAhead,

@@ -1,4 +1,4 @@
-//! What a program replicates.
+//! The state machine traits that a program implements.
 //!
 //! A member drives a [`StateMachine`]. The other traits are easier to implement, and each has a
 //! blanket implementation or a wrapper that makes it one.
@@ -15,17 +15,20 @@ pub use self::streaming::{
 #[cfg(feature = "serde")]
 pub use self::typed::{Typed, TypedStateMachine};
 
-/// Why a state machine could not write or read a snapshot. Any error or text converts to it with `?` or `into`.
+/// A state machine's error in writing or reading a snapshot. Any error or string converts to it
+/// with `?` or `into`.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A replicated state machine: what every member does with the same commands in the same order.
+/// A replicated state machine. Every member applies the same commands to it in the same order.
 ///
-/// A member keeps it in memory. What makes it durable is the log, and from time to time a snapshot: after a start, the newest
-/// snapshot is [restored](Self::restore), and the commands behind it are applied again. So all three functions must depend on
-/// nothing but the state and their arguments: no clock, no random numbers, no order of a `HashMap`. Whatever of these a command
-/// needs, the proposer puts into it.
+/// A member keeps it in memory, and makes it durable through the log and periodic snapshots: after
+/// a start, the newest snapshot is [restored](Self::restore) and the later commands are applied
+/// again. So all three functions must depend only on the state and their arguments, never on a
+/// clock, random numbers or the iteration order of a `HashMap`. If a command needs a time or a
+/// random number, the proposer puts it into the command.
 ///
-/// Every type with this trait is a [`StateMachine`], which is what [`Config::start`](crate::Config::start) takes.
+/// Every type with this trait is a [`StateMachine`], which is what
+/// [`Config::start`](crate::Config::start) takes.
 ///
 /// ```
 /// use quorate::{BoxError, TryStateMachine};
@@ -54,30 +57,33 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// }
 /// ```
 pub trait TryStateMachine: Send + Sync + 'static {
-    /// What the proposer of a command gets for it. It stays on the member where the command was proposed.
+    /// The result of a command, returned to its proposer. It never leaves the member where the
+    /// command was proposed.
     type Answer: Send + 'static;
 
-    /// Carries out a command. `index` is its place in the log: it rises from command to command, and no other command ever has
-    /// it, so it may serve as a fencing token.
+    /// Applies a command. `index` is its position in the log. It is unique and increases from
+    /// command to command, so it can serve as a fencing token.
     ///
-    /// Whatever was proposed comes here, at every member: a command that makes no sense is answered, never a panic.
+    /// Every member calls this with whatever was proposed, so answer an invalid command instead of
+    /// panicking.
     fn apply(&mut self, index: u64, command: &[u8]) -> Self::Answer;
 
-    /// The whole state as bytes, which [`restore`](Self::restore) understands. Commands wait
-    /// meanwhile, so a large state should be a [`StreamingStateMachine`].
+    /// Serializes the whole state for [`restore`](Self::restore). Commands wait meanwhile, so a
+    /// large state should be a [`StreamingStateMachine`].
     ///
     /// # Errors
     /// An error ends the member. Its previous snapshot and its log stay, so nothing is lost.
     fn snapshot(&self) -> Result<Vec<u8>, BoxError>;
 
-    /// Becomes the state of which these bytes were the snapshot, whatever it was before.
+    /// Replaces the whole state with the one in `snapshot`.
     ///
     /// # Errors
-    /// Return one for a snapshot that this program cannot read, such as one of a later version: a member that went on with another
-    /// state would give wrong answers. The member ends, or does not start, and keeps the snapshot for a program that can read it.
+    /// Return one for a snapshot that this program cannot read, such as one of a later version: a
+    /// member that went on with another state would give wrong answers. The member ends, or does
+    /// not start, and keeps the snapshot for a program that can read it.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError>;
 
-    /// How answers are stored for retries. [Sessions](crate::Member::open_session) need it.
+    /// The codec that stores answers for retries. [Sessions](crate::Member::open_session) need it.
     fn answer_codec(&self) -> Option<AnswerCodec<Self::Answer>> {
         None
     }
@@ -108,7 +114,7 @@ impl<A> AnswerCodec<A> {
         Self { encode, decode }
     }
 
-    /// An answer as bytes.
+    /// Encodes an answer.
     ///
     /// # Errors
     /// Those of the codec's function.
@@ -116,7 +122,7 @@ impl<A> AnswerCodec<A> {
         (self.encode)(answer)
     }
 
-    /// The answer in these bytes.
+    /// Decodes an answer.
     ///
     /// # Errors
     /// Those of the codec's function.
@@ -131,21 +137,24 @@ impl<A> fmt::Debug for AnswerCodec<A> {
     }
 }
 
-/// The state machine that a member drives. Implement [`TryStateMachine`], which provides this trait and has the rules for both.
+/// The state machine that a member drives. Implement [`TryStateMachine`], which provides this trait
+/// and has the rules for both.
 ///
-/// Implementing it directly is for machines whose snapshots cannot fail. Its [`restore`](Self::restore) can refuse a snapshot only by
-/// a panic, and must never fall back to an empty state.
+/// Implementing it directly is for machines whose snapshots cannot fail. Its
+/// [`restore`](Self::restore) can refuse a snapshot only by a panic, and must never fall back to an
+/// empty state.
 pub trait StateMachine: Send + Sync + 'static {
-    /// What the proposer of a command gets for it. It stays on the member where the command was proposed.
+    /// The result of a command, returned to its proposer. It never leaves the member where the
+    /// command was proposed.
     type Answer: Send + 'static;
 
-    /// Carries out a command: see [`TryStateMachine::apply`].
+    /// Applies a command: see [`TryStateMachine::apply`].
     fn apply(&mut self, index: u64, command: &[u8]) -> Self::Answer;
 
-    /// The whole state as bytes, which [`restore`](Self::restore) understands. Commands wait meanwhile.
+    /// Serializes the whole state for [`restore`](Self::restore). Commands wait meanwhile.
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Becomes the state of which these bytes were the snapshot, whatever it was before.
+    /// Replaces the whole state with the one in `snapshot`.
     fn restore(&mut self, snapshot: &[u8]);
 
     /// The fallible form of [`snapshot`](Self::snapshot).
@@ -165,7 +174,7 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// What a member calls with a command; by default [`apply`](Self::apply).
+    /// Called by a member to apply a command. Defaults to [`apply`](Self::apply).
     ///
     /// # Errors
     /// As [`StreamingStateMachine::apply`].
@@ -184,7 +193,7 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// What a member calls for a snapshot; by default [`try_snapshot`](Self::try_snapshot).
+    /// Called by a member to take a snapshot. Defaults to [`try_snapshot`](Self::try_snapshot).
     ///
     /// # Errors
     /// As [`StreamingStateMachine::snapshot`].
@@ -193,7 +202,7 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(FrozenState::new(move |to| Ok(to.write_all(&snapshot)?)))
     }
 
-    /// What a member calls with a snapshot; by default [`try_restore`](Self::try_restore).
+    /// Called by a member to restore a snapshot. Defaults to [`try_restore`](Self::try_restore).
     ///
     /// # Errors
     /// As [`StreamingStateMachine::restore`].
@@ -216,13 +225,14 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// How answers are stored for retries. [Sessions](crate::Member::open_session) need it.
+    /// The codec that stores answers for retries. [Sessions](crate::Member::open_session) need it.
     fn answer_codec(&self) -> Option<AnswerCodec<Self::Answer>> {
         None
     }
 }
 
-/// `snapshot` and `restore` panic where the machine returns an error. Members call `try_snapshot` and `try_restore`.
+/// `snapshot` and `restore` panic where the machine returns an error. Members call `try_snapshot`
+/// and `try_restore`.
 #[allow(clippy::panic, reason = "these signatures have no other way to refuse")]
 impl<M: TryStateMachine> StateMachine for M {
     type Answer = <M as TryStateMachine>::Answer;

@@ -42,15 +42,15 @@ use super::{AnswerCodec, BoxError, StateMachine};
 /// }
 /// ```
 pub trait StreamingStateMachine: Send + Sync + 'static {
-    /// What the proposer of a command gets for it.
+    /// The result of a command, returned to its proposer.
     type Answer: Send + 'static;
 
-    /// Carries out a command: see [`TryStateMachine::apply`](crate::TryStateMachine::apply).
+    /// Applies a command: see [`TryStateMachine::apply`](crate::TryStateMachine::apply).
     ///
     /// # Errors
     /// An error ends this member, and its next start applies the command again. Return one if the
-    /// disk failed, or if only a later version of the program knows the command. A command that
-    /// merely makes no sense gets an answer, since an error would stop every member.
+    /// disk failed, or if only a later version of the program knows the command. Answer a command
+    /// that is merely invalid, since an error would stop every member.
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Self::Answer, BoxError>;
 
     /// Freezes the state as it is now. Commands wait meanwhile, so this must be quick: clone an
@@ -60,14 +60,14 @@ pub trait StreamingStateMachine: Send + Sync + 'static {
     /// An error ends the member. Its previous snapshot and its log stay.
     fn snapshot(&self) -> Result<FrozenState, BoxError>;
 
-    /// Becomes the state that a [`FrozenState`] wrote, whatever it was before. The snapshot holds
-    /// all commands up to `index`. `from` is buffered, and its bytes are checked.
+    /// Replaces the whole state with the one that a [`FrozenState`] wrote. The snapshot holds all
+    /// commands up to `index`. `from` is buffered, and its checksums are verified.
     ///
     /// # Errors
     /// As [`TryStateMachine::restore`](crate::TryStateMachine::restore).
     fn restore(&mut self, index: u64, from: &mut dyn Read) -> Result<(), BoxError>;
 
-    /// How answers are stored for retries. [Sessions](crate::Member::open_session) need it.
+    /// The codec that stores answers for retries. [Sessions](crate::Member::open_session) need it.
     fn answer_codec(&self) -> Option<AnswerCodec<Self::Answer>> {
         None
     }
@@ -85,7 +85,7 @@ pub trait OnDiskStateMachine: StreamingStateMachine {
     /// The index that the last `apply` or `restore` stored; 0 for an empty state.
     fn applied(&self) -> u64;
 
-    /// Makes everything that was applied or restored durable. The log is cut only behind it.
+    /// Makes everything applied or restored so far durable. The log is compacted only up to there.
     ///
     /// # Errors
     /// An error ends the member.
@@ -94,7 +94,7 @@ pub trait OnDiskStateMachine: StreamingStateMachine {
 
 type WriteState = dyn FnOnce(&mut dyn Write) -> Result<(), BoxError> + Send;
 
-/// A state as it was at one moment, which another thread writes while commands go on.
+/// A point-in-time view of the state, which another thread writes while commands are applied.
 pub struct FrozenState(Box<WriteState>);
 
 impl FrozenState {
@@ -109,7 +109,7 @@ impl FrozenState {
     /// Writes the state.
     ///
     /// # Errors
-    /// Those of the function that it was made of.
+    /// Those of the function given to [`new`](Self::new).
     pub fn write_to(self, to: &mut dyn Write) -> Result<(), BoxError> {
         (self.0)(to)
     }

@@ -57,12 +57,12 @@ use crate::{Error, Member, RequestId};
 /// # }
 /// ```
 pub trait TypedStateMachine: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// What clients propose.
+    /// The commands that clients propose.
     type Command: Serialize + DeserializeOwned;
-    /// What the proposer of a command gets for it.
+    /// The result of a command, returned to its proposer.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Carries out a command: see [`TryStateMachine::apply`](crate::TryStateMachine::apply).
+    /// Applies a command: see [`TryStateMachine::apply`](crate::TryStateMachine::apply).
     fn apply(&mut self, index: u64, command: Self::Command) -> Self::Answer;
 }
 
@@ -71,7 +71,7 @@ pub trait TypedStateMachine: Clone + Serialize + DeserializeOwned + Send + Sync 
 pub struct Typed<M>(pub M);
 
 impl<M: TypedStateMachine> Typed<M> {
-    /// A command as the log holds it, for a test's clients.
+    /// Encodes a command as the log holds it, for a test's clients.
     ///
     /// # Errors
     /// [`Error::Invalid`]: serde cannot encode it.

@@ -1,4 +1,4 @@
-//! Further groups in one member, each with its own state machine, log order and leader.
+//! Additional Raft groups in one member, each with its own state machine, log order and leader.
 
 use std::sync::{Arc, atomic::Ordering::SeqCst, mpsc};
 

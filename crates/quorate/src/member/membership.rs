@@ -15,13 +15,13 @@ use crate::{
 pub struct MemberDetails {
     /// Its number.
     pub id: u64,
-    /// Where the others find it.
+    /// The address at which peers reach it.
     pub address: String,
-    /// What it is in this group.
+    /// Its role in this group.
     pub role: MemberRole,
 }
 
-/// What a member is in a group.
+/// A member's role in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberRole {
@@ -35,9 +35,9 @@ pub enum MemberRole {
     Leaving,
 }
 
-/// Every member takes these calls, and each is safe to repeat. A change holds for all groups. It is
-/// recorded first, and then the leaders carry it out in steps that keep a running majority; so
-/// after a time-out it may still go on.
+/// Every member accepts these calls, and each is safe to repeat. A change applies to all groups. It
+/// is recorded first, and then the leaders carry it out in steps that keep a running majority, so
+/// it may still complete after a timeout.
 impl<M: StateMachine> Member<M> {
     /// The members as this one knows them now, by number. During a replacement, the old and the
     /// new member are both listed.
@@ -47,7 +47,7 @@ impl<M: StateMachine> Member<M> {
 
     pub(super) fn nodes(&self) -> Vec<(NodeId, MemberDetails)> {
         let membership = self.0.state.group.replica.members();
-        // In the middle of a change, the old voters still decide too.
+        // In a joint configuration, the outgoing voters still count too.
         let settled = [&membership.voters, &membership.voters_outgoing];
         let votes = |node| settled.iter().all(|voters| voters.is_empty() || voters.contains(&node));
         let details = |Record { node, id, address, goal, .. }| {
@@ -86,7 +86,7 @@ impl<M: StateMachine> Member<M> {
 
     async fn add(&self, id: u64, address: String, goal: Goal) -> Result<(), Error> {
         if id == 0 {
-            return Err(Error::Invalid("0 is no member's number"));
+            return Err(Error::Invalid("0 is not a valid member number"));
         }
         let (address, node) = (self.checked(address)?, later_node(self.process().draw()?));
         self.change(|| Ok(Change::Add(Record { node, id, address, goal, follows_config: false })))
@@ -122,9 +122,9 @@ impl<M: StateMachine> Member<M> {
         process.until(process.config.call_timeout(), has_left).await
     }
 
-    /// Puts a new member with the same number and role in the place of one whose directory is lost.
-    /// Start it next with an empty directory: with its old configuration if `address` is the same,
-    /// or else with [`Config::join`](crate::Config::join). The old one ends if it still runs.
+    /// Replaces a member whose directory is lost by a new one with the same number and role. Start
+    /// it next with an empty directory: with its old configuration if `address` is the same, or
+    /// else with [`Config::join`](crate::Config::join). The old member ends if it still runs.
     ///
     /// Each call makes a new member, so repeat it only until you start that one.
     ///
@@ -136,8 +136,8 @@ impl<M: StateMachine> Member<M> {
         self.change(|| Ok(Change::Replace { old: old()?, new, address })).await
     }
 
-    /// Records that a member is found at another address. Restart it there next, with its
-    /// directory. From then on, its address in the others' configuration no longer counts.
+    /// Records a member's new address. Restart it there next, with its directory. From then on, the
+    /// other members ignore the address that their configuration has for it.
     ///
     /// # Errors
     /// [`Error::NotAMember`]; [`Error::Invalid`] for a bad or used address.
@@ -151,7 +151,8 @@ impl<M: StateMachine> Member<M> {
         is_address.then_some(address).ok_or(Error::Invalid("the address is not host:port"))
     }
 
-    /// `change` is made of the current records.
+    /// Proposes a change of the records. `change` is called after a read barrier, so it sees the
+    /// current ones.
     pub(super) async fn change(
         &self,
         change: impl FnOnce() -> Result<Change, Error>,

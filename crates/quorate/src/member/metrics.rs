@@ -1,4 +1,4 @@
-//! Numbers for a program's own metrics registry.
+//! Metrics for a program's own registry.
 
 use std::{
     fmt,
@@ -14,21 +14,21 @@ use crate::StateMachine;
 pub struct MetricSample {
     /// Its name, by Prometheus's conventions.
     pub name: &'static str,
-    /// What it measures.
+    /// Its description.
     pub help: &'static str,
-    /// How it changes.
+    /// Its type.
     pub kind: MetricKind,
     /// Its value.
     pub value: f64,
 }
 
-/// How a metric changes.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MetricKind {
-    /// It only rises, from the member's start on, and counts for all its groups.
+    /// A total over all of the member's groups since its start. It only increases.
     Counter,
-    /// It describes one group now.
+    /// A current value of one group.
     Gauge,
 }
 

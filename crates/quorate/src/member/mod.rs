@@ -1,4 +1,4 @@
-//! A running member, as the program that it belongs to sees it.
+//! A program's handle on a running member.
 
 mod groups;
 mod membership;
@@ -32,14 +32,14 @@ use crate::{
     threads::Threads,
 };
 
-/// The largest command, in bytes: half of what passes between members in one piece.
+/// The size of the largest command, in bytes: half of the largest message between members.
 pub const COMMAND_BYTES_MAX: usize = 32 << 20;
 
-/// A running member. Clones are handles on the same one; it ends when it is [stopped](Member::stop), or when the last of them is
-/// dropped.
+/// A handle on a running member. Clones share the member, which ends when it is
+/// [stopped](Member::stop) or the last handle is dropped.
 pub struct Member<M: StateMachine>(Arc<Running<M>>);
 
-/// What the handles of one group share.
+/// The state that the handles of one group share.
 struct Running<M: StateMachine> {
     state: Arc<SharedState<M>>,
     owner: Arc<Owner>,
@@ -80,14 +80,16 @@ impl<M: StateMachine> Member<M> {
         &self.0.owner.process
     }
 
-    /// Has a command carried out by every member, and gives the answer of this one's state machine. When it is there, the command
-    /// is on the disks of a majority.
+    /// Replicates a command, and returns the answer of this member's state machine. By then the
+    /// command is on the disks of a majority.
     ///
-    /// Any member takes commands; one that doesn't lead passes them on. While there is no leader they wait, for
-    /// [`Config::request_timeout`](crate::Config::request_timeout) at most. Dropping the future does not take the command back.
+    /// Any member accepts commands; a follower forwards them to the leader. While there is no
+    /// leader they wait, for [`Config::request_timeout`](crate::Config::request_timeout) at most.
+    /// Dropping the future does not cancel the command.
     ///
     /// # Errors
-    /// [`Error`]; its [`has_no_effect`](Error::has_no_effect) tells whether the command may be proposed again.
+    /// [`Error`]; its [`has_no_effect`](Error::has_no_effect) tells whether the command may be
+    /// proposed again.
     pub async fn propose(&self, command: impl AsRef<[u8]>) -> Result<M::Answer, Error> {
         let SharedState { group, pending, .. } = &*self.0.state;
         Self::check(command.as_ref())?;
@@ -108,31 +110,34 @@ impl<M: StateMachine> Member<M> {
         })
     }
 
-    /// Looks at the state when it shows everything that anybody was answered before this call: a linearizable read. It costs a
-    /// round trip to the other members and writes nothing.
+    /// A linearizable read: calls `look` once the state includes every command acknowledged before
+    /// this call. It costs a round trip to the other members and writes nothing.
     ///
     /// # Errors
-    /// No majority of the members could be asked within [`Config::request_timeout`](crate::Config::request_timeout).
+    /// No majority of the members was reached within
+    /// [`Config::request_timeout`](crate::Config::request_timeout).
     pub async fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, Error> {
         self.0.state.group.barrier().await?;
-        // The apply thread may have failed between the confirmation and this look.
+        // The apply thread may have failed between the barrier and this read.
         let is_incomplete = &self.0.state.is_incomplete;
         self.read_stale(|state| (!is_incomplete.load(Relaxed)).then(|| look(state)))
             .ok_or(Error::Stopped)
     }
 
-    /// Looks at the state as it is here now. It may be older than what others were answered, by as much as this member lags.
-    /// While somebody looks, nothing is carried out here. Once the member has [ended](Self::ended) by itself, this is whatever
-    /// its state machine left behind, perhaps half of a restored snapshot.
+    /// Reads this member's state as it is now. It may lack acknowledged commands, by as much as
+    /// this member lags. No command is applied here while `look` runs. Once the member has
+    /// [ended](Self::ended) by itself, the state is whatever its state machine left behind, perhaps
+    /// a half-restored snapshot.
     ///
     /// # Panics
-    /// The state machine calls it while it applies a command or restores a snapshot: it would wait for itself.
+    /// If the state machine calls it while applying a command or restoring a snapshot, which would
+    /// deadlock.
     pub fn read_stale<T>(&self, look: impl FnOnce(&M) -> T) -> T {
         let machine = &self.0.state.machine;
         let is_changing = CHANGES.get() == address(machine);
-        assert!(!is_changing, "a state machine can't look at its member while it changes");
+        assert!(!is_changing, "a state machine cannot read its own member in apply or restore");
         let looking = Looking::begin();
-        // One look within another must not wait for a writer, who waits for the first.
+        // A nested read must not queue behind a writer that waits for the outer read.
         let state = if looking.is_nested { machine.read_recursive() } else { machine.read() };
         look(&state)
     }
@@ -142,12 +147,12 @@ impl<M: StateMachine> Member<M> {
         self.process().config.me
     }
 
-    /// Who leads, as far as this member knows.
+    /// The leader's number, as far as this member knows.
     pub fn leader(&self) -> Option<u64> {
         self.process().number_of(self.0.state.group.replica.status.leader()?)
     }
 
-    /// The index of the last command that the state here shows.
+    /// The index of the last command applied at this member.
     pub fn applied(&self) -> u64 {
         self.0.state.group.replica.status.applied()
     }
@@ -160,39 +165,41 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// Waits until the member has ended: because it was [stopped](Self::stop), or by itself, when its disk failed or its state machine
-    /// panicked or failed, or it was removed from its cluster. Then `stop` says why. A program that serves others waits for this too, and ends.
+    /// Waits until the member has ended: because it was [stopped](Self::stop), its disk failed, its
+    /// state machine panicked or failed, or it was removed from its cluster. `stop` then returns
+    /// the reason. A server should await this alongside its own work, and exit.
     pub async fn ended(&self) {
         self.process().ended.wait().await;
     }
 
-    /// Ends the member, with all its groups. Hands leadership over if it leads, which takes an election timeout at most, and lets go of the directory.
-    /// Blocks until that is done, and until the state machine and the disk have ended what they were doing; whoever still waits for
-    /// an answer hears [`Error::Stopped`]. What was acknowledged is durable already.
+    /// Stops the member with all its groups, and releases the directory. A leader first transfers
+    /// leadership, which takes an election timeout at most. Blocks until that is done and the state
+    /// machine and the disk have finished their current work. Pending calls fail with
+    /// [`Error::Stopped`]. Acknowledged commands are already durable.
     ///
-    /// On a thread of the member's own, such as in its state machine, it only asks for all that, and returns. Not to be called
-    /// while [`read`](Self::read) looks.
+    /// On one of the member's own threads, such as in its state machine, it only requests the stop
+    /// and returns. Do not call it from the closure of [`read`](Self::read).
     ///
     /// # Errors
-    /// It had ended before, by itself: why. Whoever asks hears it.
+    /// The reason, if the member had already ended by itself. Every caller gets it.
     pub fn stop(&self) -> Result<(), FatalError> {
         self.0.owner.stop()
     }
 }
 
 thread_local! {
-    /// How many looks at a state are under way on this thread, one within the other.
+    /// The nesting depth of reads on this thread.
     static LOOKS: Cell<usize> = const { Cell::new(0) };
-    /// The address of the state that changes on this thread, which nobody can look at meanwhile; 0 without one.
+    /// The address of the state that this thread is changing, and so cannot read; 0 if none.
     static CHANGES: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Tells a state from those of other members.
+/// The memory address of a state, which distinguishes it from other members' states.
 fn address<M>(machine: &Arc<RwLock<M>>) -> usize {
     Arc::as_ptr(machine).addr()
 }
 
-/// A change of a state by its state machine, until it is dropped.
+/// A guard that marks this thread as changing a state.
 pub(crate) struct Changing(());
 
 impl Changing {
@@ -208,7 +215,7 @@ impl Drop for Changing {
     }
 }
 
-/// A look at a state, until it is dropped.
+/// A guard that marks this thread as reading a state.
 struct Looking {
     is_nested: bool,
 }
@@ -234,7 +241,7 @@ impl Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        // Why it had ended before is in the log since then.
+        // An earlier failure has already been logged.
         let _ = self.stop();
     }
 }

@@ -16,13 +16,13 @@ use crate::{Error, StateMachine, command::Command, replicated::SharedState};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestId {
     pub(crate) session: u64,
-    /// From 1 on.
+    /// Starts at 1.
     pub(crate) sequence: u64,
 }
 
 impl RequestId {
-    /// The id for the session's next command. Take it once this one is answered or given up: a
-    /// session has one command in flight, and a later one shuts out all earlier ones.
+    /// The id for the session's next command. Use it once this one is answered or abandoned: a
+    /// session has one command in flight, and a later one fences off all earlier ones.
     #[must_use]
     pub fn next(self) -> Self {
         Self { sequence: self.sequence.saturating_add(1), ..self }
@@ -43,7 +43,7 @@ impl FromStr for RequestId {
             let sequence = sequence.parse().ok().filter(|sequence| *sequence > 0)?;
             Some(Self { session: u64::from_str_radix(session, 16).ok()?, sequence })
         };
-        text.split_once('-').and_then(parse).ok_or(Error::Invalid("the text is no request id"))
+        text.split_once('-').and_then(parse).ok_or(Error::Invalid("the text is not a request id"))
     }
 }
 

@@ -94,7 +94,8 @@ impl<M: StateMachine> Member<M> {
         Ok(found)
     }
 
-    /// Waits for as long as the node hashes, and for a request's time-out while it lags.
+    /// Fetches a node's hash. Waits for as long as the node is hashing, and for the request timeout
+    /// while it lags.
     async fn hash_of(&self, node: NodeId, index: u64) -> Result<Option<u64>, Error> {
         let (process, group) = (self.process(), self.0.state.group.replica.group);
         let (clock, timeout) = (&process.host.clock, process.config.call_timeout());

@@ -1,4 +1,4 @@
-//! Who leads, how far the peers are, and handing leadership over.
+//! The leader, the peers' progress, and leadership transfer.
 
 use std::{
     fmt,
@@ -36,17 +36,17 @@ pub struct MemberStatus {
     pub applied: u64,
     /// The index of its newest snapshot; 0 without one.
     pub snapshot: u64,
-    /// How far each member but the leader is, by number. Empty if the leader does not answer.
+    /// The lag of each member except the leader, by number. Empty if the leader does not answer.
     pub peers: Vec<PeerLag>,
 }
 
-/// How far a member is, as the leader sees it.
+/// A member's replication lag, as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerLag {
     /// The member's number.
     pub id: u64,
-    /// How many committed entries it has not acknowledged to this leader.
+    /// The number of committed entries that it has not acknowledged to this leader.
     pub entries: u64,
     /// Whether it has answered since the leader last checked its quorum.
     pub is_active: bool,
@@ -82,8 +82,8 @@ impl<M: StateMachine> Subscription<M> {
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Subscribes to changes of the leader and the members. To hear that this member leads is no
-    /// lock: another may lead already, so fence with a command's index.
+    /// Subscribes to changes of the leader and the members. A view that names this member as leader
+    /// is not a lock: another may lead already, so fence with a command's index.
     pub fn subscribe(&self) -> Subscription<M> {
         let process = Arc::clone(self.process());
         Subscription { member: Arc::downgrade(&self.0), process, seen: None }
@@ -120,7 +120,7 @@ impl<M: StateMachine> Member<M> {
         })
     }
 
-    /// Makes the voter `to` the leader, and waits until it is. Any member takes this call.
+    /// Makes the voter `to` the leader, and waits until it is. Any member accepts this call.
     /// Commands wait meanwhile, for an election timeout at most.
     ///
     /// # Errors

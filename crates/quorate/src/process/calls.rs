@@ -1,4 +1,4 @@
-//! Questions between members outside Raft. One that is lost, or meets an older release, times out.
+//! Requests between members outside Raft. One that is lost or reaches an older release times out.
 
 use std::{
     collections::BTreeMap,
@@ -20,18 +20,18 @@ use crate::{
     replicated::StateHash,
 };
 
-/// A question about one group.
+/// A request about one group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Question {
-    /// How far the leader's peers are.
+    /// Asks the leader for its peers' progress.
     Progress,
-    /// Asks the leader to hand over to this node.
+    /// Asks the leader to transfer leadership to this node.
     Transfer(NodeId),
-    /// The hash of the state at this index.
+    /// Asks for the hash of the state at this index.
     Hash(u64),
 }
 
-/// The questions of this member that wait for replies.
+/// This member's requests that wait for replies.
 #[derive(Debug)]
 pub(super) struct Calls {
     next: AtomicU64,
@@ -45,7 +45,7 @@ impl Calls {
     }
 }
 
-/// Forgets a question whose caller has stopped waiting.
+/// A guard that forgets a request when its caller stops waiting.
 struct Asked<'a>(&'a Calls, (NodeId, u64));
 
 impl Drop for Asked<'_> {
@@ -105,7 +105,7 @@ impl Process {
         true
     }
 
-    /// Takes a peer's message, without blocking.
+    /// Handles a peer's message without blocking.
     pub(crate) fn take_message(self: &Arc<Self>, from: NodeId, message: PeerMessage) {
         match self.host.take_peer_message(from, message) {
             None => {}
@@ -124,7 +124,7 @@ impl Process {
         }
     }
 
-    /// An empty reply says that the question cannot be answered here.
+    /// Serves a request. An empty reply means that it cannot be answered here.
     fn serve(&self, body: &[u8], reply: impl FnOnce(Vec<u8>) + Send + 'static) {
         let question = Decoder::whole(body, |from| {
             Some((from.u8()?, self.group(GroupId(from.u64()?))?, from.u64()?))

@@ -22,7 +22,7 @@ use crate::{
     snapshot::SnapshotStore,
 };
 
-/// A group's replica, and what its apply loop publishes.
+/// A group's replica, and the state that its apply loop publishes.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) replica: Arc<Replica>,
@@ -30,26 +30,26 @@ pub(crate) struct Group {
     pub(crate) waiters: Arc<Waiters>,
     /// Only the first group's are used.
     pub(crate) records: ArcSwap<Records>,
-    /// How many sessions are open.
+    /// The number of open sessions.
     pub(crate) sessions: AtomicUsize,
     pub(crate) hashes: Hashes,
     /// The program waits for a snapshot that holds this index.
     pub(crate) snapshot_wanted: AtomicU64,
     pub(crate) news: Arc<News>,
-    /// The program has given it a state machine, which it can do once.
+    /// Whether the program has given it a state machine, which it can do only once.
     pub(crate) is_claimed: AtomicBool,
-    /// An apply loop runs.
+    /// Whether its apply loop runs.
     pub(crate) is_open: AtomicBool,
-    /// This leader is making a step towards the records.
+    /// Whether this leader has a membership step in flight.
     pub(super) is_changing: AtomicBool,
-    /// When this leader's last tick was applied, or it began to count; `u64::MAX` while one is in
-    /// flight.
+    /// The time at which this leader's last tick was applied or counting began; `u64::MAX` while a
+    /// tick is in flight.
     pub(super) ticked_at: AtomicU64,
 }
 
 impl Group {
-    /// Also returns the snapshot from which its state began, if a leader sent that. `number` is
-    /// random.
+    /// Creates the group. Also returns the snapshot that its state starts from, if a leader sent
+    /// it. `number` is random.
     pub(crate) fn new(
         host: &Arc<Host>,
         (id, membership): (GroupId, Membership),
@@ -126,7 +126,7 @@ pub(crate) struct Waiters {
     me: NodeId,
     first: u64,
     pub(crate) control: Pending<Result<u64, Error>>,
-    /// Those for the state machine's answers, once the group is open.
+    /// The queues for the state machine's answers, once the group is open.
     typed: OnceLock<[Arc<dyn Unanswered>; 2]>,
 }
 

@@ -1,5 +1,5 @@
-//! What a group's leader does by itself: it moves the membership towards the records, one safe
-//! step at a time, and counts the seconds by which sessions expire.
+//! The leader's background work: it moves the membership towards the records, one safe step at a
+//! time, and proposes the ticks by which sessions expire.
 
 use std::{
     collections::BTreeSet,
@@ -26,7 +26,7 @@ const TICK_NS: u64 = 1_000_000_000;
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Change(Membership),
-    /// The leader is to be removed, which its successor does.
+    /// The leader is to be removed, so it hands over to a successor that removes it.
     Transfer(NodeId),
 }
 

@@ -1,4 +1,4 @@
-//! What the groups of one member share, whether threads or a simulator drive it.
+//! The state that a member's groups share, whether threads or a simulator drive it.
 
 mod calls;
 mod group;
@@ -86,7 +86,7 @@ impl Process {
         self.groups.write().insert(group.replica.group, Arc::clone(group));
     }
 
-    /// The timed work. One thread calls it, every 200 ms and after news.
+    /// Does the periodic work. One thread calls it, every 200 ms and when [`News`] wakes it.
     ///
     /// # Errors
     /// This member was removed, or the disk failed.
@@ -122,13 +122,13 @@ impl Process {
         })
     }
 
-    /// Tells all that wait that the member has ended, or is ending.
+    /// Wakes all waiting tasks because the member has ended, or is ending.
     pub(crate) fn announce_end(&self) {
         self.ended.happen();
         self.news.announce();
     }
 
-    /// Waits until `look` finds something. It looks after news, and at each tick.
+    /// Waits until `look` returns `Some`. It is called after each announcement and each tick.
     pub(crate) async fn until<T>(
         &self,
         timeout: Duration,
@@ -165,13 +165,13 @@ impl Process {
         Wait(slot).await
     }
 
-    /// A number from the system's source, or a simulator's.
+    /// A random number from the system, or from a simulator.
     pub(crate) fn draw(&self) -> Result<u64, Error> {
         self.host.vfs.random().map_err(|_| Error::Faulted)
     }
 }
 
-/// What has happened in all groups since the start.
+/// Counters over all groups since the start.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) log_syncs: AtomicU64,

@@ -1,8 +1,8 @@
-//! Which nodes this member knows, and which of them the transport is connected with.
+//! The nodes that this member knows, and those that the transport connects to.
 //!
-//! The records decide, but they may be stale or missing: after a start, and at a member that has
-//! just joined. So the last known nodes are also kept in the directory, and a leaderless member
-//! talks to any node of its cluster that calls.
+//! The records are authoritative, but they may be stale or missing after a start or a join. So the
+//! last known nodes are also stored in the directory, and a member without a leader talks to any
+//! node of its cluster that connects to it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,17 +18,17 @@ use crate::{
     startup::LocalFile,
 };
 
-/// The most nodes that are dialled only because they called.
+/// The most nodes that are dialled only because they connected first.
 const CALLERS_MAX: usize = 16;
 
-/// What the ticking thread remembers of the peers.
+/// The tick thread's state about peers.
 #[derive(Debug, Default)]
 pub(super) struct PeerBook {
-    /// What the transport was told last.
+    /// The peer set last given to the transport.
     told: KnownMembers,
-    /// When each removed node was last in the membership of a group here.
+    /// The last time that each removed node was in the membership of a local group.
     needed_at: BTreeMap<NodeId, Mono>,
-    /// The addresses of nodes that called while there was no leader.
+    /// The addresses of nodes that connected while there was no leader.
     callers: BTreeMap<NodeId, String>,
 }
 
@@ -103,14 +103,14 @@ impl Process {
         Records { cluster_id, members, groups }
     }
 
-    /// A node of this cluster has called from an address that is not known here.
+    /// Notes that a node of this cluster connected from an unknown address.
     pub(crate) fn found_at(&self, node: NodeId, address: String) {
         if self.first.replica.status.leader().is_none() {
             self.peers.lock().note_caller(node, address);
         }
     }
 
-    /// Tells the transport whom to talk to, and keeps that for the next start.
+    /// Updates the transport's peer set, and stores it for the next start.
     ///
     /// # Errors
     /// This member was removed, or the disk failed.

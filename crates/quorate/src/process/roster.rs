@@ -16,10 +16,10 @@ use crate::{
     replicated::{Change, Record, later_node},
 };
 
-/// Tells a roster from a server's, and from a later format.
+/// Distinguishes a roster from a server's, and from a later format.
 const MAGIC: &[u8] = b"quorate-roster 1";
 
-/// What one member knows of its cluster.
+/// One member's view of its cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Roster {
     pub(crate) cluster_id: u64,
@@ -27,7 +27,7 @@ pub(crate) struct Roster {
     pub(crate) applied: u64,
     pub(crate) known: Vec<Record>,
     voters: BTreeSet<NodeId>,
-    /// The nodes whose directories it has met.
+    /// The nodes whose directory ids it has seen.
     pub(crate) started: BTreeSet<NodeId>,
 }
 
@@ -56,14 +56,15 @@ impl Roster {
     }
 }
 
-/// The node that replaces a damaged one. Every request gives the same, so it is replaced once.
+/// The node that replaces a damaged one. Every request derives the same id, so the replacement
+/// happens once.
 pub(crate) fn successor(damaged: NodeId, directory: DirectoryId) -> NodeId {
     later_node(SipHasher13::new_with_keys(damaged.0, directory.0).finish())
 }
 
 impl Process {
     /// The encoded roster. A `damaged` member, which the transport has no connection with, is
-    /// replaced if its directory's id proves who it is.
+    /// replaced if its directory id proves its identity.
     pub(crate) fn roster(&self, damaged: Option<Damaged>) -> Vec<u8> {
         let known = self.known();
         if let Some(Damaged { member, directory, .. }) = damaged

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::FatalError;
 
-/// Something that happens again and again.
+/// A recurring event that tasks can wait for.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     fired: AtomicU64,
@@ -38,7 +38,7 @@ impl Signal {
     }
 }
 
-/// A wait for a [`Signal`]. When it is dropped, nothing of it stays.
+/// A future that waits for a [`Signal`]. Dropping it unregisters its waker.
 pub(crate) struct Next<'a> {
     signal: &'a Signal,
     seen: u64,
@@ -54,7 +54,7 @@ impl Future for Next<'_> {
             return Poll::Ready(());
         }
         let before = waiting.insert(self.number, cx.waker().clone());
-        // In this order: a waker may be the last that holds a task, and with it the member.
+        // Unlock first: a waker may be the last reference to a task, and with it to the member.
         drop(waiting);
         drop(before);
         Poll::Pending
@@ -64,12 +64,12 @@ impl Future for Next<'_> {
 impl Drop for Next<'_> {
     fn drop(&mut self) {
         let waker = self.signal.waiting.lock().remove(&self.number);
-        // The lock is free again, as above.
+        // Dropped after the lock is released, as above.
         drop(waker);
     }
 }
 
-/// Tells waiting tasks and the ticking thread that a leader, a membership or a snapshot is new.
+/// Notifies waiting tasks and the tick thread of a new leader, membership or snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct News {
     /// Also fires at each tick, so that waits time out.

@@ -11,10 +11,10 @@ use siphasher::sip::SipHasher13;
 
 use crate::{FrozenState, snapshot::write_frozen};
 
-/// How many hashes are remembered for the member that asked.
+/// The number of hashes kept for the member that requested them.
 const STATE_HASHES_MAX: usize = 16;
 
-/// How far the hash of one index is.
+/// The progress of the hash at one index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StateHash {
     /// The index is not applied yet, or was passed without a hash.

@@ -1,4 +1,4 @@
-//! A program's state machine as the host drives it, with the library's own replicated state.
+//! Adapts a program's state machine to the host, and adds the library's own replicated state.
 //!
 //! A checkpoint freezes the state between two runs, and a job writes it while later runs are
 //! applied. For an on-disk state machine it syncs that instead, and writes only the library's part.
@@ -38,21 +38,21 @@ use crate::{
     snapshot::{Head, Pace, SnapshotFile},
 };
 
-/// However small the state is, so much of the log may stay, in bytes.
+/// The log may always grow to this many bytes, however small the state is.
 const LOG_BYTES_LEAST: u64 = 64 << 20;
-/// What replaying an entry costs beside its content, in bytes of a snapshot.
+/// The fixed cost of replaying an entry, expressed in snapshot bytes.
 const ENTRY_COST_BYTES: u64 = 1 << 10;
 
-/// What the apply side owns: a program's state machine, and its newest snapshot on the disk.
+/// The apply loop's state: a program's state machine, and its newest snapshot on disk.
 pub struct Replicated<M: StateMachine> {
     state: Arc<SharedState<M>>,
     is_on_disk: bool,
     applied: EntryId,
-    /// What was applied and not answered.
+    /// The answers that are applied but not yet delivered.
     answers: Answers<M::Answer>,
-    /// So many entries make a new snapshot due.
+    /// The number of entries after which a new snapshot is due.
     snapshot_count: u64,
-    /// What was applied since the newest snapshot began, in bytes.
+    /// The bytes applied since the newest snapshot began.
     bytes_since: u64,
     /// The outcome of the job that writes a snapshot.
     writing: Option<Receiver<anyhow::Result<()>>>,
@@ -67,7 +67,7 @@ struct Answers<A> {
     plain: Vec<(u64, A)>,
     once: Vec<(u64, Result<A, Error>)>,
     control: Vec<(u64, Result<u64, Error>)>,
-    /// Subscribers may have something to see.
+    /// Whether subscribers may have a change to see.
     is_news: bool,
 }
 
@@ -78,7 +78,7 @@ impl<M: StateMachine> fmt::Debug for Replicated<M> {
 }
 
 impl<M: StateMachine> Replicated<M> {
-    /// Gives a group its state machine, which becomes the state of the newest snapshot.
+    /// Gives a group its state machine, and restores the newest snapshot into it.
     pub(crate) fn open(group: Arc<Group>, machine: M, snapshot_count: u64) -> anyhow::Result<Self> {
         let on_disk = machine.applied_on_disk();
         let state = Arc::new(SharedState::new(group, machine));
@@ -109,8 +109,8 @@ impl<M: StateMachine> Replicated<M> {
         &self.state
     }
 
-    /// The file keeps the state until an on-disk state machine has it durably, so that an
-    /// interrupted restore is repeated.
+    /// Restores `file`. The file keeps the state until an on-disk state machine has it durably, so
+    /// that an interrupted restore is repeated.
     fn become_file(&mut self, file: &SnapshotFile) -> anyhow::Result<()> {
         self.state.restore(file)?;
         (self.applied, self.bytes_since) = (file.head.applied, 0);
@@ -128,7 +128,8 @@ impl<M: StateMachine> Replicated<M> {
         is_wanted && self.applied.index > kept
     }
 
-    /// A large state waits for more log, which bounds the bytes written for each command.
+    /// Whether a snapshot is due. A large state waits for more log, which bounds the bytes written
+    /// per command.
     fn is_due(&self) -> bool {
         let store = &self.state.group.store;
         let count = self.applied.index.0.saturating_sub(store.applied().index.0);
@@ -146,7 +147,7 @@ impl<M: StateMachine> Replicated<M> {
     }
 }
 
-/// One entry on its way into the state.
+/// The context in which one entry is applied.
 struct Applying<'a, M: StateMachine> {
     state: &'a SharedState<M>,
     machine: &'a mut M,
@@ -204,7 +205,7 @@ impl<M: StateMachine> Applying<'_, M> {
         Ok(())
     }
 
-    /// `None` if the state on disk has the command already.
+    /// Applies a command to the state machine; `None` if the state on disk already has it.
     fn give(&mut self, command: &[u8]) -> anyhow::Result<Option<M::Answer>> {
         let index = self.index;
         self.position.given = index;
@@ -287,7 +288,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         true
     }
 
-    /// A new snapshot, if one is due and none is being written.
+    /// Writes a new snapshot, if one is due and none is being written.
     fn checkpoint(&mut self) -> anyhow::Result<Index> {
         if self.writing.is_none() && self.is_due() {
             let (head, state) = self.capture()?;
@@ -321,7 +322,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         Ok(true)
     }
 
-    /// To replay or to send more of it would take longer than a snapshot.
+    /// Replaying or sending a longer log would take more time than a snapshot.
     fn log_bytes_max(&self) -> u64 {
         LOG_BYTES_LEAST.max(2 * self.state.group.store.state_bytes())
     }

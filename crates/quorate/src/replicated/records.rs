@@ -1,4 +1,4 @@
-//! Who the members are meant to be, and which groups exist: replicated in the first group.
+//! The intended members and the list of groups, replicated in the first group.
 //!
 //! A program names a member by a number that survives its replacement. Raft names it by a node id
 //! that is never reused: a founder's is its number, and every later one is drawn. A record's goal
@@ -14,12 +14,12 @@ use crate::{
     codec::{Decoder, Encoder},
 };
 
-/// How many removed members are remembered, to be told so when they come back.
+/// The number of removed members that are remembered, so that they learn of it if they return.
 const REMOVED_RECORDS_MAX: usize = 256;
 /// The most groups beside the first. Each has a thread.
 const OPENED_GROUPS_MAX: usize = 1024;
 
-/// What a node is meant to be in every group.
+/// A node's intended role in every group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
     Learner = 0,
@@ -67,7 +67,7 @@ pub(crate) enum Change {
     AddGroup(u64, BTreeSet<NodeId>),
 }
 
-/// The id of a later node, from a random number. No witness or store has an id with this top byte.
+/// Derives a non-founder's node id from a random number. No witness or store has this top byte.
 pub(crate) fn later_node(number: u64) -> NodeId {
     NodeId(0x51 << 56 | number >> 8)
 }

@@ -41,7 +41,7 @@ struct Session {
     idle_ticks_max: u64,
 }
 
-/// What becomes of a request.
+/// The decision on a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Admitted<'a> {
     /// It is applied now. Its answer goes to [`Sessions::keep`].
@@ -115,7 +115,7 @@ impl Sessions {
         self.answers.get(&index).map(|answer| Admitted::Repeated(answer)).ok_or(Error::AnswerLost)
     }
 
-    /// Keeps the answer to the request at `index`, at the cost of the oldest answers.
+    /// Caches the answer to the request at `index`, evicting the oldest answers if necessary.
     pub(crate) fn keep(&mut self, index: u64, answer: Vec<u8>) {
         if answer.len() > SESSION_ANSWER_BYTES_MAX {
             return;

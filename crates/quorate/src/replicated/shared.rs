@@ -32,12 +32,12 @@ pub(crate) struct SharedState<M: StateMachine> {
     /// that finds it set has a state that an error or a panic left half changed.
     pub(crate) is_incomplete: AtomicBool,
     pub(crate) pending: Arc<Pending<M::Answer>>,
-    /// Those that wait for a command in a session.
+    /// The pending commands in sessions.
     pub(crate) pending_once: Arc<Pending<Result<M::Answer, Error>>>,
     pub(crate) codec: Option<AnswerCodec<M::Answer>>,
 }
 
-/// How far the log is applied, and the sessions at that point.
+/// The last applied entry, and the sessions at that point.
 #[derive(Debug, Default)]
 pub(super) struct Position {
     pub(super) applied: EntryId,
@@ -76,7 +76,7 @@ impl<M: StateMachine> SharedState<M> {
         Ok((head, state))
     }
 
-    /// Syncs an on-disk state machine, and returns what the library must keep beside it.
+    /// Syncs an on-disk state machine, and returns the library's state to be stored with it.
     pub(super) fn sync(&self) -> anyhow::Result<Head> {
         let machine = self.machine.read();
         let synced = machine.sync_to_disk().map_err(|error| anyhow!(error));
@@ -94,7 +94,7 @@ impl<M: StateMachine> SharedState<M> {
         Head { applied, given, library: library.into(), installed: None }
     }
 
-    /// Becomes the state of `file`. Without a state in it, the state machine must have its own.
+    /// Restores `file`. If it holds no state, the state machine must have its own on disk.
     pub(super) fn restore(&self, file: &SnapshotFile) -> anyhow::Result<()> {
         let Head { applied, given, library, .. } = &file.head;
         let (records, sessions) = decode_library(library)?;

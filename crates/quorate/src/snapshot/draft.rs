@@ -18,7 +18,7 @@ use quorate_vfs::{Open, Vfs, VfsFile};
 use super::file::{HEADER_BYTES, Head, PIECE_BYTES, SnapshotFile, piece_sum};
 use crate::FrozenState;
 
-/// How a file is written.
+/// The pace at which a file is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pace {
     /// As fast as the disk takes it.
@@ -68,7 +68,8 @@ impl Temporary {
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        // It is gone after a rename. One that stays in a data directory goes at the next start.
+        // The name is gone after a rename. Leftovers in a data directory are removed at the next
+        // start.
         let _ = self.0.remove(&self.1);
     }
 }
@@ -80,7 +81,7 @@ pub(crate) struct Draft {
     name: Temporary,
     pace: Pace,
     is_cancelled: Arc<AtomicBool>,
-    /// What is not written yet: less than a piece.
+    /// Buffered bytes, at most one piece.
     piece: Vec<u8>,
     pieces: u64,
     state_bytes: u64,

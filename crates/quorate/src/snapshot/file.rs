@@ -21,7 +21,7 @@ use crate::{
     codec::{Decoder, Encoder, unseal},
 };
 
-/// Where the snapshot stands, and the library's state.
+/// The table of the snapshot's position and the library's state.
 pub(super) const HEAD: Table = Table("head");
 /// The state machine's bytes, by the number of their piece.
 pub(super) const PIECES: Table = Table("pieces");
@@ -38,7 +38,7 @@ const SUM_BYTES: usize = 4;
 const MAGIC: &[u8; 8] = b"QLIBSNAP";
 const VERSION: u8 = 1;
 
-/// What a snapshot holds beside the state machine's bytes.
+/// A snapshot's contents other than the state machine's bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) applied: EntryId,
@@ -64,7 +64,7 @@ impl Head {
     }
 }
 
-/// The checksum of a piece, which fails at any other place.
+/// The checksum of a piece. It covers the piece's number, so a misplaced piece fails it.
 pub(super) fn piece_sum(number: u64, piece: &[u8]) -> [u8; SUM_BYTES] {
     crc32c::crc32c_append(crc32c::crc32c(&number.to_le_bytes()), piece).to_le_bytes()
 }
@@ -73,7 +73,7 @@ pub(super) fn piece_sum(number: u64, piece: &[u8]) -> [u8; SUM_BYTES] {
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     pub(crate) head: Head,
-    /// Otherwise the state is on the state machine's own disk.
+    /// Whether the file holds the state. If not, the state is on the state machine's own disk.
     pub(crate) has_state: bool,
     pub(crate) state_bytes: u64,
     pub(super) file: Box<dyn VfsFile>,
@@ -101,7 +101,7 @@ impl SnapshotFile {
         let mut header = [0; HEADER_BYTES];
         read_at(&*file, path, &mut header, 0)?;
         let Some([version, ..]) = header.strip_prefix(MAGIC) else {
-            return Err(corrupt(path, 0, "it is no snapshot or backup of the library").into());
+            return Err(corrupt(path, 0, "not a snapshot or backup of the library").into());
         };
         ensure!(
             *version <= VERSION,
@@ -121,7 +121,7 @@ impl SnapshotFile {
         let sums = state_bytes.div_ceil(PIECE_BYTES as u64) * SUM_BYTES as u64;
         let offset = state_bytes.saturating_add(HEADER_BYTES as u64 + sums);
         if offset.checked_add(trailer_bytes) != Some(file.size_bytes()?) {
-            return Err(corrupt(path, 0, "the file has another length than its header says").into());
+            return Err(corrupt(path, 0, "the file's length does not match its header").into());
         }
         let mut trailer = vec![0; usize::try_from(trailer_bytes)?];
         read_at(&*file, path, &mut trailer, offset)?;
@@ -179,7 +179,7 @@ impl SnapshotFile {
     }
 }
 
-/// Room for a piece and its checksum.
+/// A buffer for a piece and its checksum.
 fn room() -> Vec<u8> {
     vec![0; PIECE_BYTES + SUM_BYTES]
 }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::codec::Decoder;
 
-/// A file that is made of pairs in key order.
+/// A snapshot file being built from pairs in key order.
 #[derive(Debug)]
 struct Incoming {
     draft: Draft,
@@ -43,11 +43,10 @@ fn entry_id(bytes: &[u8]) -> anyhow::Result<EntryId> {
     Decoder::whole(bytes, |from| {
         Some(EntryId { term: Term(from.u64()?), index: Index(from.u64()?) })
     })
-    .with_context(|| format!("a snapshot's place has {} bytes", bytes.len()))
+    .with_context(|| format!("a snapshot's last entry id is malformed: {} bytes", bytes.len()))
 }
 
-/// What the host takes for the engine that a snapshot is loaded into. The pairs go straight to the
-/// file, and it holds nothing.
+/// The engine that the host loads a snapshot into. It holds nothing: pairs go straight to the file.
 #[derive(Debug)]
 struct Sink {
     store: Arc<SnapshotStore>,
@@ -60,7 +59,7 @@ struct Load<'a>(&'a SnapshotStore, Incoming);
 
 impl Engine for Sink {
     fn commit(&mut self, _: Batch, _: Durability) -> Result<(), Error> {
-        Err(self.store.failed(&anyhow!("a snapshot is only loaded whole")))
+        Err(self.store.failed(&anyhow!("a snapshot can only be loaded as a whole")))
     }
 
     fn view(&self) -> Result<Arc<dyn View>, Error> {

@@ -39,12 +39,13 @@ pub(crate) use self::{
 };
 use crate::FrozenState;
 
-/// A replaced file shrinks in steps of so many bytes, since freeing it at once stalls the log.
+/// A replaced file is truncated in steps of this many bytes, since freeing it at once stalls the
+/// log.
 const FREED_BYTES: u64 = 4 << 20;
 
 type Export = dyn Fn() -> anyhow::Result<(Head, FrozenState)> + Send + Sync;
 
-/// The file of a group's snapshot. It names the node, so a replacement never takes it for its own.
+/// The path of a group's snapshot. It includes the node id, so that a replacement never uses it.
 pub(crate) fn path(data_dir: &Path, node: NodeId, group: GroupId) -> PathBuf {
     data_dir.join("snapshots").join(format!("{:016x}-{}", node.0, group.0))
 }
@@ -57,7 +58,7 @@ fn is_own(name: &str) -> bool {
     name.split_once('-').is_some_and(|(node, group)| is_id(node) && group.parse::<u64>().is_ok())
 }
 
-/// Removes the library's files but the snapshots of these groups. A program's files stay.
+/// Removes the library's files except the snapshots of these groups. A program's files stay.
 pub(crate) fn tidy(host: &Host, groups: &[GroupId]) -> anyhow::Result<()> {
     let (data_dir, vfs) = (&host.config.data_dir, &host.vfs);
     let kept: Vec<_> =
@@ -81,9 +82,9 @@ pub(crate) struct SnapshotStore {
     /// A simulated disk needs no pauses.
     is_paced: bool,
     newest: ArcSwapOption<SnapshotFile>,
-    /// Held while a file takes the place of the newest.
+    /// Held while the newest file is replaced.
     replacing: Mutex<()>,
-    /// Shared by all that write, so that `close` can wait for them.
+    /// Read-locked by every writer, so that `close` can wait for them.
     writers: RwLock<()>,
     is_closed: Arc<AtomicBool>,
     /// Freezes an on-disk state machine.
@@ -155,7 +156,8 @@ impl SnapshotStore {
         self.export.get_or_init(|| Box::new(export));
     }
 
-    /// Writes a snapshot durably. It becomes the newest, unless a later one was installed meanwhile.
+    /// Writes a snapshot durably. It becomes the newest, unless a later one was installed
+    /// meanwhile.
     pub(crate) fn save(
         &self,
         head: Head,
@@ -167,7 +169,7 @@ impl SnapshotStore {
         self.replace(file, name, pace)
     }
 
-    /// Writes a backup durably, in the place of whatever is at `path`.
+    /// Writes a backup durably, replacing any file at `path`.
     pub(crate) fn back_up(
         &self,
         path: &Path,
@@ -207,7 +209,7 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// After an error, closing the file frees the rest.
+    /// Truncates a replaced file in steps. After an error, closing the file frees the rest.
     fn free(&self, old: &SnapshotFile) {
         for step in (1..=old.state_bytes / FREED_BYTES).rev() {
             let began = Instant::now();
@@ -250,13 +252,13 @@ impl StateSource for SnapshotStore {
         }
     }
 
-    /// Groups of programs have no witnesses.
+    /// The library's groups have no witnesses.
     fn witness_tables(&self) -> Vec<Table> {
         vec![HEAD, PIECES]
     }
 }
 
-/// An empty state, or with a reason one that cannot be read.
+/// An empty state or, if it holds an error's text, an unreadable one.
 #[derive(Debug)]
 struct NoState(Option<String>);
 

@@ -1,4 +1,4 @@
-//! How a process without a usable directory learns from the others who it is.
+//! Joining: a process without a usable directory learns its identity from the other members.
 
 use std::{
     collections::BTreeSet,
@@ -24,12 +24,12 @@ use crate::{
 
 /// The pause before the others are asked again.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Notes when a damaged member was last replaced here.
+/// The file whose modification time is when a damaged member was last replaced here.
 const REPLACED_FILE: &str = "replaced";
-/// A disk that is damaged again within this time is not trusted with the state once more.
+/// A member whose disk is damaged again within this time is not replaced automatically.
 const KEEPS_AT_LEAST: Duration = Duration::from_hours(24);
 
-/// Who a process with an empty directory is.
+/// The identity that the cluster gives a process with an empty directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Admitted {
     pub(super) identity: Identity,
@@ -54,7 +54,8 @@ fn ask(
         let begin = |address| {
             let ask = move || {
                 let roster = Roster::decode(&link.inquire(address, damaged)?);
-                roster.with_context(|| format!("{address} is no member of this library's release"))
+                roster
+                    .with_context(|| format!("{address} is not a member with a compatible release"))
             };
             thread::Builder::new().name("inquire".into()).spawn_scoped(scope, ask)
         };
@@ -75,9 +76,9 @@ fn configured_others(config: &Config) -> BTreeSet<String> {
     all.filter(|address| **address != config.address()).cloned().collect()
 }
 
-/// Who a process with an empty directory is; `None` for a founder. A founder asks once, in case it
-/// was replaced or has lost its directory. One that joins asks until its requests would time out,
-/// since the others may hear of it a little later.
+/// Finds the identity of a process with an empty directory; `None` for a founder. A founder asks
+/// once, in case it was replaced or has lost its directory. A joining member retries until its
+/// request timeout, since the others may learn of it a little later.
 pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Option<Admitted>> {
     let (mut addresses, began) = (configured_others(config), Instant::now());
     if let Some(seed) = addresses.iter().find(|address| !config.is_address(address)) {
@@ -110,8 +111,8 @@ pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Opti
     }
 }
 
-/// What these rosters make of a process with an empty directory; `None` if they do not list it, or
-/// as a founder that has never started.
+/// Derives the identity of a process with an empty directory from these rosters; `None` if they do
+/// not list it, or list it as a founder that has never started.
 pub(crate) fn admit(config: &Config, rosters: &[Roster]) -> anyhow::Result<Option<Admitted>> {
     let (me, address, founded) = (config.me, config.address(), config.identity()?.cluster_id);
     let is_ours = |roster: &&Roster| {
@@ -155,7 +156,7 @@ pub(crate) fn admit(config: &Config, rosters: &[Roster]) -> anyhow::Result<Optio
 /// Has the others replace this member, and gives the directory to its successor.
 pub(crate) fn replace_damaged(config: &Config, link: &dyn Link) -> anyhow::Result<Admitted> {
     let (vfs, dir): (Arc<dyn Vfs>, _) = (Arc::new(RealVfs), &config.data_dir);
-    let remains = RecoveredIdentity::find(&vfs, dir).context("it is not known whose they are")?;
+    let remains = RecoveredIdentity::find(&vfs, dir).context("the files' owner is unknown")?;
     let note = dir.join(REPLACED_FILE);
     let replaced_at = fs::metadata(&note).and_then(|found| found.modified());
     ensure!(
@@ -170,7 +171,7 @@ pub(crate) fn replace_damaged(config: &Config, link: &dyn Link) -> anyhow::Resul
     addresses.extend(members.values().flat_map(|member| member.peer_urls.clone()));
     addresses.extend(local.hints.iter().map(|hint| hint.address.clone()));
     addresses.remove(&config.address());
-    ensure!(!addresses.is_empty(), "there are no others");
+    ensure!(!addresses.is_empty(), "no other member is known");
     let damaged = Damaged { cluster_id: *cluster_id, member: *me, directory: *directory };
     let (new, began) = (successor(*me, *directory), Instant::now());
     let admitted = loop {
@@ -189,7 +190,7 @@ pub(crate) fn replace_damaged(config: &Config, link: &dyn Link) -> anyhow::Resul
         }
         ensure!(
             began.elapsed() < config.start_timeout(),
-            "no majority of the others agrees{silent}"
+            "no majority of the members confirmed the replacement{silent}"
         );
         thread::sleep(PAUSE);
     };

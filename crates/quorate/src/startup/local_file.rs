@@ -1,4 +1,4 @@
-//! The file `library` in the data directory: what the host's `identity` does not say.
+//! The file `library` in the data directory, which complements the host's `identity` file.
 
 use std::{io, path::Path};
 
@@ -14,7 +14,7 @@ use crate::{
 const FILE: &str = "library";
 const MAGIC: &[u8; 8] = b"QLIBSELF";
 const VERSION: u8 = 1;
-/// More than the records of all members take; the rest of a longer file is not read.
+/// The most bytes read from the file, which is more than the records of all members need.
 const READ_BYTES: u64 = 1 << 20;
 
 /// The file's content.
@@ -23,7 +23,7 @@ pub(crate) struct LocalFile {
     /// The program's number for this member.
     pub(crate) id: u64,
     pub(crate) name_hash: u64,
-    /// The version of commands that a member which was never met is taken to know.
+    /// The command version assumed for a member that has never connected.
     pub(crate) oldest_version: u8,
     /// The member replaced a damaged one here, so an on-disk state may be ahead of a new log.
     pub(crate) is_successor: bool,

@@ -38,7 +38,7 @@ pub(crate) struct Recovered {
     process: Arc<Process>,
     raft: RaftLoop,
     log: LogLoop,
-    /// The log knows nothing of the first group.
+    /// Whether the log has no record of the first group.
     is_new: bool,
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn is_used(vfs: &dyn Vfs, config: &Config) -> bool {
     vfs.list(&config.data_dir).is_ok_and(|names| names.iter().any(|name| name == "identity"))
 }
 
-/// Recovers a member. `admitted` says who it is, if its cluster has told it.
+/// Recovers a member. `admitted` is its identity, if the cluster has just assigned one.
 pub(crate) fn open(
     config: &Config,
     env: Env,
@@ -154,7 +154,7 @@ pub(crate) fn open(
     Ok(Recovered { process: Arc::new(process), raft, log, is_new })
 }
 
-/// A directory belongs to one member of one cluster.
+/// Checks that the directory belongs to this member of this cluster.
 fn check_owner(
     config: &Config,
     stored: Option<&Identity>,

@@ -1,4 +1,4 @@
-//! Makes a founder's directory of a backup.
+//! Creates a founder's directory from a backup.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -22,7 +22,7 @@ pub(crate) fn restore(config: &Config, backup: &Path) -> anyhow::Result<()> {
     let file =
         vfs.open(backup, Open::Read).with_context(|| format!("open {}", backup.display()))?;
     let file = SnapshotFile::open(file, backup)?;
-    ensure!(file.has_state, "{} is no backup: it holds no state", backup.display());
+    ensure!(file.has_state, "{} is not a backup: it holds no state", backup.display());
     let (sum, last) = (file.verify()?, file.head.applied);
     identity.cluster_id =
         config.cluster_id([identity.cluster_id, last.term.0, last.index.0, sum.into()]);

@@ -1,4 +1,4 @@
-//! The way to the other members: TCP, with or without TLS, or a program's own transport.
+//! The peer transport: TCP, with or without TLS, or a program's own.
 
 mod packets;
 mod sockets;
@@ -15,16 +15,16 @@ pub use self::packets::{PeerInbox, PeerTransport};
 pub use self::tls::TlsFiles;
 use crate::{Config, process::Process};
 
-/// How long a member is waited for when it is asked for its roster.
+/// The timeout of a request for a member's roster.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// A transport through its life. Once connected it holds the process, which holds it, so it must be
-/// closed.
+/// A transport and its life cycle. Once connected, it and the process hold each other, so it must
+/// be closed.
 pub(crate) trait Link: Peers {
     /// Asks the member at `address` for its roster. It needs no process.
     fn inquire(&self, address: &str, damaged: Option<Damaged>) -> anyhow::Result<Vec<u8>>;
 
-    /// Takes this member's address.
+    /// Binds this member's address.
     fn listen(&self, _: &Config) -> anyhow::Result<()> {
         Ok(())
     }
@@ -32,10 +32,10 @@ pub(crate) trait Link: Peers {
     /// Begins to exchange messages.
     fn connect(&self, process: &Arc<Process>) -> anyhow::Result<()>;
 
-    /// Its timed work, at each tick.
+    /// Does its periodic work, at each tick.
     fn tick(&self) {}
 
-    /// Ends all traffic, and lets go of the process and the address.
+    /// Stops all traffic, and releases the process and the address.
     fn close(&self);
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Arc<dyn Link>> {
     #[cfg(feature = "tls")]
     anyhow::ensure!(
         config.tls.is_none(),
-        "TLS is for TCP: a program's transport encrypts by itself"
+        "`Config::tls` applies only to TCP: a custom transport must do its own encryption"
     );
     Ok(packets::Packets::start(config, Arc::clone(transport))?)
 }

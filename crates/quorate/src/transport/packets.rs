@@ -30,14 +30,16 @@ use crate::{
 };
 
 const VERSION: u8 = 1;
-/// How often every peer is greeted, and how long one counts as running after its last packet.
+/// The interval between greetings to each peer. A peer that is silent for three of them counts as
+/// disconnected.
 const GREETING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Carries packets between members, for [`Config::transport`].
 ///
-/// It may lose, repeat, delay and reorder packets, and the library detects changed ones. A packet
-/// is delivered whole, and may be as large as 64 MiB. Keeping the order to each address is much
-/// faster. The transport must keep strangers out: any sender of a packet is trusted as a member.
+/// It may lose, duplicate, delay and reorder packets, and the library detects corrupted ones. A
+/// packet is delivered whole, and may be as large as 64 MiB. Keeping the order to each address is
+/// much faster. The transport must authenticate senders: any sender of a packet is trusted as a
+/// member.
 ///
 /// ```
 /// use std::{collections::HashMap, sync::{Arc, Mutex, mpsc}};
@@ -79,7 +81,7 @@ pub trait PeerTransport: fmt::Debug + Send + Sync + 'static {
     fn stop(&self, address: &str);
 }
 
-/// Takes the packets for one member. It does not keep the member running.
+/// Receives the packets for one member. It does not keep the member running.
 #[derive(Clone, Debug)]
 pub struct PeerInbox(Weak<Packets>);
 
@@ -106,7 +108,7 @@ enum Kind {
     Removed = 5,
 }
 
-/// What every packet begins with.
+/// The header of every packet.
 #[derive(Debug)]
 struct Header {
     kind: Kind,
@@ -149,7 +151,7 @@ pub(super) struct Packets {
     address: String,
     process: RwLock<Option<Arc<Process>>>,
     peers: Mutex<PeerTable>,
-    /// The rosters that are asked for, by address.
+    /// The pending roster requests, by address.
     rosters: Mutex<BTreeMap<String, Option<Vec<u8>>>>,
     roster_arrived: Condvar,
 }
@@ -185,7 +187,7 @@ impl Packets {
         self.process.read().clone()
     }
 
-    /// Only a member learns this one's directory, which would serve to pose as it.
+    /// Sends a packet. Only members get this one's directory id, which would allow impersonation.
     fn post(
         &self,
         process: &Process,
@@ -301,7 +303,7 @@ impl Link for Packets {
         Ok(())
     }
 
-    /// Greetings let members that have nothing to say learn one another's directories.
+    /// Sends greetings, so that idle members still learn one another's directory ids.
     fn tick(&self) {
         let Some(process) = self.process() else { return };
         let mut peers = self.peers.lock();

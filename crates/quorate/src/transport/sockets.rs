@@ -59,7 +59,7 @@ impl Peers for Sockets {
         transport.part_from(removed);
         let urls = members.iter().map(|(node, address)| (*node, self.url(address))).collect();
         if let Err(error) = transport.meet(&urls) {
-            tracing::error!(%error, "some members can't be talked to");
+            tracing::error!(%error, "cannot set up connections to some members");
         }
         true
     }
@@ -107,7 +107,7 @@ impl Link for Sockets {
     fn close(&self) {
         self.listeners.lock().clear();
         let transport = self.transport.write().take();
-        // Its threads may be about to send, so they are waited for without the lock.
+        // Its threads may be about to send, so they are joined without the lock.
         drop(transport);
     }
 }

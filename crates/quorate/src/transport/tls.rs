@@ -11,7 +11,7 @@ use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 pub struct TlsFiles(TlsConfig);
 
 impl TlsFiles {
-    /// This member shows `certificate`, which must be valid for the host in its address, as a
+    /// This member presents `certificate`, which must be valid for the host in its address, as a
     /// server and as a client. It admits every peer whose certificate `authority` has signed, so
     /// use an authority that signs nothing else, or [name](Self::allow_names) the members.
     pub fn new(
@@ -37,7 +37,8 @@ impl TlsFiles {
         Self(TlsConfig { allowed_cns: names.into_iter().map(Into::into).collect(), ..self.0 })
     }
 
-    /// Refuses the certificates in this revocation list, and all while it cannot be read.
+    /// Refuses the certificates in this revocation list, and all certificates while it is
+    /// unreadable.
     #[must_use]
     pub fn revocation_list(self, path: impl Into<PathBuf>) -> Self {
         Self(TlsConfig { crl_file: Some(path.into()), ..self.0 })

@@ -65,7 +65,7 @@ pub(crate) fn started(config: Config) -> Node {
     config.start(Typed(Numbers::default())).unwrap()
 }
 
-/// Why a member does not start, when it asks the others only briefly.
+/// The error of a start that fails, with a short timeout for asking the other members.
 pub(crate) fn refusal(config: Config) -> String {
     let config = config.request_timeout(Duration::from_millis(300));
     config.start(Typed(Numbers::default())).unwrap_err().to_string()

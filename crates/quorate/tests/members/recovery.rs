@@ -88,7 +88,7 @@ async fn a_forced_cluster_keeps_all_groups_and_takes_new_members() {
     let groups = [open(&first).await.unwrap(), open(&third).await.unwrap()];
     has(&first, 4).await;
     has(&groups[0], 2).await;
-    // The setting that was left in place cuts nobody off.
+    // Leaving the setting in place does not remove the new member.
     drop((first, third, groups));
     let members = [cluster.start(1), started(cluster.config(3).force_new_cluster())];
     has(&members[0], 4).await;
@@ -106,7 +106,7 @@ async fn a_start_removes_only_the_librarys_own_leftovers() {
     for name in leftovers {
         fs::write(dir.join(name), "").unwrap();
     }
-    // Without `identity`, it is not known whose they are.
+    // Without `identity`, the files' owner is unknown.
     let (identity, aside) = (cluster.dir(1).join("identity"), cluster.root.path().join("aside"));
     fs::rename(&identity, &aside).unwrap();
     assert!(refusal(cluster.config(1)).contains("`identity` is lost"));

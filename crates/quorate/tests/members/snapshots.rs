@@ -12,7 +12,7 @@ use quorate::{
 
 use super::{cluster::*, *};
 
-/// What a [`Bytes`] keeps through a restart.
+/// The state that a [`Bytes`] keeps across a restart.
 #[derive(Clone, Debug, Default)]
 struct Stored {
     bytes: Vec<u8>,
@@ -21,7 +21,7 @@ struct Stored {
     snapshots: u64,
 }
 
-/// Tells that a snapshot's writer has begun, and holds it back until it hears how to end.
+/// Signals that a snapshot's writer has begun, and blocks it until it is told to succeed or fail.
 type Gate = (Sender<()>, Receiver<bool>);
 
 /// Appends commands to one string of bytes.

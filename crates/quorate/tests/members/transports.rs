@@ -98,7 +98,7 @@ async fn a_programs_transport_carries_commands_snapshots_and_changes_of_members(
     voters(&third, &[1, 2, 3]).await;
     assert_eq!(metric(&third, "quorate_snapshots_installed_total"), 1);
     drop(third);
-    // It misses its removal, and hears of it when it is back.
+    // The member misses its removal, and learns of it when it is back.
     members[0].remove_member(3).await.unwrap();
     let third = started(joiner());
     third.ended().await;
