@@ -22,7 +22,7 @@ impl AccountRecords {
         Ok(Self { chain: view.get(META, CHAIN_KEY)?, keys: view.get(META, KEYS_KEY)? })
     }
 
-    /// Writes those that are set.
+    /// Writes the records that are set.
     pub(crate) fn write(self, batch: &mut Batch) {
         for (key, record) in [(CHAIN_KEY, self.chain), (KEYS_KEY, self.keys)] {
             if let Some(record) = record {

@@ -1,6 +1,7 @@
-//! Alarms: replicated facts about members that make the whole cluster refuse changes, until
-//! somebody clears them by hand (etcd-semantics#alarm-nospace, etcd-semantics#alarm-corrupt).
-//! Space: whatever takes space; corruption: every change, also deletes and compactions.
+//! Alarms: replicated facts about members that make the whole cluster refuse changes until an
+//! operator clears them (etcd-semantics#alarm-nospace, etcd-semantics#alarm-corrupt). NOSPACE
+//! blocks every command that takes space; CORRUPT blocks every change, including deletes and
+//! compactions.
 //!
 //! Source: etcd `server/etcdserver/api/v3alarm/alarms.go`, `server/etcdserver/apply/apply.go`.
 
@@ -17,7 +18,7 @@ use crate::{
     schema::{self, ALARM},
 };
 
-/// What may stand against a change: the kinds of alarm that are raised by anybody, and sites.
+/// The conditions that can block a change: the kinds of alarm raised by any member, and sites.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Raised {
     pub nospace: bool,
@@ -42,8 +43,8 @@ impl Raised {
     }
 }
 
-/// Reads, raises or clears alarms, and gives those that the answer names. An alarm raised twice, or cleared though it
-/// is not raised, changes nothing. Kinds and actions that do not exist do nothing.
+/// Reads, raises or clears alarms, and returns the alarms for the response. Raising an alarm twice,
+/// or clearing one that is not raised, changes nothing. Unknown kinds and actions do nothing.
 pub(crate) fn apply(
     staged: &mut Staged,
     request: pb::AlarmRequest,

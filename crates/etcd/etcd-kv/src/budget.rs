@@ -1,19 +1,19 @@
-//! How much of a long read is done in one go.
+//! The work budget for one slice of a long read.
 //!
-//! A thread that answers many clients must not be held by one of them. So whatever may walk over many keys is done in
-//! slices: each gets a [`Budget`], stops when it is spent, and goes on later where it stopped, over the same view. Who
-//! calls decides what happens in between.
+//! One client must not block a thread that serves many. So any operation that may scan many keys
+//! runs in slices: each gets a [`Budget`] and stops when it is spent, and the next resumes there,
+//! over the same view. The caller decides what runs in between.
 
 /// Bytes of a value that cost as much as one step of a scan.
 pub(crate) const BYTES_PER_STEP: usize = 512;
-/// What finding one pair by its key costs, in steps of a scan.
+/// The cost of a point lookup, in scan steps.
 const LOOKUP_STEPS: usize = 8;
 
-/// What a slice of a long read may still spend, in steps: a step is one version of a key passed by a scan, some 100 to
-/// 200 ns. A pair that is read costs a few, and one more for each 512 bytes.
+/// The steps that a slice of a long read may still spend. A step is one key version visited by a
+/// scan, about 100 to 200 ns. Reading a pair costs a few steps, and one more per 512 bytes.
 ///
-/// Whatever takes a budget does at least one step of work before it looks whether the budget is spent, so that every slice
-/// brings it nearer to its end.
+/// A function that takes a budget does at least one step before it checks the budget, so every
+/// slice makes progress.
 #[derive(Debug)]
 pub struct Budget {
     left: usize,
@@ -25,7 +25,7 @@ impl Budget {
         Self { left: steps }
     }
 
-    /// One that is never spent in practice.
+    /// A budget that is never spent in practice.
     pub const fn unlimited() -> Self {
         Self { left: usize::MAX }
     }
@@ -40,17 +40,17 @@ impl Budget {
         self.left
     }
 
-    /// Takes what so many versions cost that a scan passed.
+    /// Charges for this many versions visited by a scan.
     pub(crate) const fn spend_steps(&mut self, steps: usize) {
         self.left = self.left.saturating_sub(steps);
     }
 
-    /// Takes what a lookup costs that gave this many bytes.
+    /// Charges for a lookup that returned this many bytes.
     pub(crate) const fn spend_lookup(&mut self, bytes: usize) {
         self.left = self.left.saturating_sub(LOOKUP_STEPS + bytes / BYTES_PER_STEP);
     }
 
-    /// Takes what reading this many bytes costs that a scan came by.
+    /// Charges for this many bytes read during a scan.
     pub(crate) const fn spend_bytes(&mut self, bytes: usize) {
         self.left = self.left.saturating_sub(bytes / BYTES_PER_STEP);
     }

@@ -1,4 +1,5 @@
-//! The newest metadata of the keys written last, so that writing a hot key reads nothing.
+//! A cache of the newest metadata of recently written keys, so that writing a hot key needs no
+//! read.
 
 use std::{
     fmt,
@@ -7,23 +8,25 @@ use std::{
 
 use crate::schema::KeyMeta;
 
-/// How many keys it holds. A power of two.
+/// The capacity in keys. A power of two.
 const SLOTS: usize = 1 << 14;
-/// Longer keys are not held, so that the cache stays below `SLOTS` times this.
+/// Longer keys are not cached, so that the cache stays below `SLOTS` times this.
 const KEY_BYTES_MAX: usize = 256;
 
-/// How many places a key may have.
+/// The associativity: slots per set.
 const WAYS: usize = 4;
 
-/// A set-associative cache: the oldest key of a set makes room. Its contents never decide an answer, only whether the index is asked.
+/// A set-associative cache that evicts the oldest key of a set. Its contents never affect a result,
+/// only whether the index is read.
 pub(crate) struct StampCache {
-    /// In each the newest first.
+    /// Each set is ordered newest first.
     sets: Vec<[Option<Slot>; WAYS]>,
 }
 
 struct Slot {
     hash: u64,
-    /// A copy: what a command's key is cut from, a whole message perhaps, would live as long as the slot.
+    /// A copy, because a slice of a command would keep its buffer, perhaps a whole message, alive
+    /// as long as the slot.
     key: Box<[u8]>,
     meta: KeyMeta,
 }
@@ -39,7 +42,8 @@ impl StampCache {
         Self { sets: std::iter::repeat_with(Default::default).take(SLOTS / WAYS).collect() }
     }
 
-    /// The newest change of `key`, [`KeyMeta::ABSENT`] if it is known to have none; `None` if nothing is known.
+    /// The newest change of `key`, [`KeyMeta::ABSENT`] if it is known to have none; `None` if
+    /// nothing is known.
     pub(crate) fn get(&self, key: &[u8]) -> Option<KeyMeta> {
         let (set, hash) = place(key)?;
         self.sets.get(set)?.iter().flatten().find(|slot| slot.has(hash, key)).map(|slot| slot.meta)
@@ -67,7 +71,8 @@ impl fmt::Debug for StampCache {
     }
 }
 
-/// The set and the hash of a key that may be held. No randomness: nobody depends on the spread for more than speed.
+/// The set and the hash of a cacheable key. The hash is not randomized: its distribution affects
+/// only speed.
 fn place(key: &[u8]) -> Option<(usize, u64)> {
     let hash = (key.len() <= KEY_BYTES_MAX)
         .then(|| BuildHasherDefault::<DefaultHasher>::new().hash_one(key))?;

@@ -22,19 +22,21 @@ use crate::{
     schema::{self, IDX, KeyMeta, LEASE_KEY, REV, Rev, State},
 };
 
-/// How much of a range is read in one go for a reply, in steps of a [`Budget`]: about a megabyte.
+/// The slice size when a range is read for a reply, in steps of a [`Budget`]: about a megabyte.
 const REPLY_SLICE_STEPS: usize = 2_000;
 
-/// What is read for a command's reply, and nothing else.
+/// Accounts for the pairs that are read only for a command's reply.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReplyRoom {
     /// Bytes of pairs that were read.
     pub(crate) bytes: usize,
-    /// Those of pairs that this command has deleted or replaced. It is the only one that tells them, so all such replies
-    /// together hold no more than clients have written. They take no room, and are not cut by themselves: nobody else could tell them. Where a
-    /// transaction also reads what stays, and that is cut, its whole reply is.
+    /// Bytes of the pairs that this command has deleted or replaced. Only this reply returns them,
+    /// so all such replies together hold no more than clients have written. They do not count
+    /// against the limit and never truncate a reply by themselves, since no other request could
+    /// return them. If a transaction also reads surviving pairs and those exceed the limit, its
+    /// whole reply is cut.
     gone_bytes: usize,
-    /// 0: nobody waits for the reply, and nothing is read for it.
+    /// 0: no client waits for the reply, and nothing is read for it.
     bytes_max: usize,
     /// There was more to read.
     pub(crate) is_cut: bool,
@@ -45,19 +47,19 @@ impl ReplyRoom {
         Self { bytes_max, ..Self::default() }
     }
 
-    /// Whether something more may be read that stays. Otherwise the reply lacks it.
+    /// Whether another surviving pair may be read. If not, the reply is marked as cut.
     fn has_room(&mut self) -> bool {
         let has_room = self.bytes - self.gone_bytes < self.bytes_max;
         self.is_cut |= !has_room;
         has_room
     }
 
-    /// Whether somebody waits for the reply.
+    /// Whether a client waits for the reply.
     fn is_awaited(&self) -> bool {
         self.bytes_max > 0
     }
 
-    /// Notes a pair that was read, and whether it is gone with this command.
+    /// Counts a pair that was read, and whether this command deletes or replaces it.
     fn tell(&mut self, pair: &KeyValue, is_gone: bool) {
         let bytes = range::pair_bytes(pair);
         self.bytes += bytes;
@@ -65,7 +67,7 @@ impl ReplyRoom {
     }
 }
 
-/// What a store has in memory beside its engine, and every change keeps right.
+/// A store's in-memory state beside its engine, which every change keeps up to date.
 #[derive(Debug)]
 pub(crate) struct Known {
     stamps: StampCache,
@@ -74,7 +76,7 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// Nothing yet, of a store at `revision`.
+    /// Empty caches for a store at `revision`.
     pub(crate) fn new(revision: i64, limits: StoreLimits) -> Self {
         let counts = KeyCounts::new(revision, limits.count_span_steps, limits.count_bytes_max);
         Self { stamps: StampCache::new(), counts: Arc::new(counts), limits }
@@ -111,12 +113,12 @@ impl<'r> Change<'r> {
         }
     }
 
-    /// What was changed, in order.
+    /// The changes made, in order.
     pub(crate) fn into_events(self) -> RevisionEvents {
         self.made
     }
 
-    /// What an operation that comes now reads.
+    /// The view that the next operation reads.
     pub(crate) fn read_view(&self) -> ReadView<'_> {
         ReadView {
             view: &*self.staged,
@@ -131,8 +133,8 @@ impl<'r> Change<'r> {
         if self.made.changes() == 0 { self.begin } else { self.begin + 1 }
     }
 
-    /// Whether a put would be refused for what the store holds: a lease that is not there, or, second, a flag that needs
-    /// the key.
+    /// Checks a put against the stored state: first that its lease exists, then that the key exists
+    /// if a flag needs it.
     pub(crate) fn check_put(&mut self, request: &pb::PutRequest) -> Result<(), ReadError> {
         if request.lease != 0 && lease::get(&*self.staged, request.lease)?.is_none() {
             return Err(RequestError::LeaseNotFound.into());
@@ -144,10 +146,10 @@ impl<'r> Change<'r> {
         Ok(())
     }
 
-    /// Puts. The request has been checked.
+    /// Applies a put. The request has been checked.
     pub(crate) fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
         let old = self.live(&request.key)?;
-        // A value that stays can be told as often as one likes.
+        // A surviving value can be returned any number of times, so it counts against the limit.
         let is_gone = !request.ignore_value;
         let mut may_tell = || if is_gone { self.reply.is_awaited() } else { self.reply.has_room() };
         let is_told = request.prev_kv && may_tell();
@@ -194,7 +196,7 @@ impl<'r> Change<'r> {
         })
     }
 
-    /// Deletes one key, if it is there.
+    /// Deletes one key, if it exists.
     pub(crate) fn delete(&mut self, key: Bytes) -> Result<(), Error> {
         if let Some(old) = self.live(&key)? {
             self.remove(key, old.lease);
@@ -202,7 +204,8 @@ impl<'r> Change<'r> {
         Ok(())
     }
 
-    /// Answers a range inside a transaction, as far as its reply has room. It is refused all the same: members must not differ.
+    /// Serves a range inside a transaction, up to the reply's limit. An invalid range is refused
+    /// whatever the limit is, because members must not diverge.
     pub(crate) fn range(
         &mut self,
         request: &pb::RangeRequest,
@@ -213,7 +216,8 @@ impl<'r> Change<'r> {
         while self.reply.has_room() {
             let mut slice = Budget::new(REPLY_SLICE_STEPS);
             let end = work.advance(&self.read_view(), &mut slice, &mut kvs)?;
-            // A slice may end right behind the last pair: that it was the last one is known after the next.
+            // A slice may end right after the last pair; only the next slice shows that it was the
+            // last.
             self.reply.bytes = std::mem::replace(&mut read, before + work.bytes());
             if let Some(end) = end {
                 self.reply.bytes = read;
@@ -236,7 +240,7 @@ impl<'r> Change<'r> {
         Ok((!newest.tombstone).then_some(newest))
     }
 
-    /// The pairs that are about to be deleted, for the reply.
+    /// Reads the pairs that are about to be deleted, for the reply.
     fn tell_gone(&mut self, range: &IndexRange) -> Result<Vec<KeyValue>, Error> {
         let mut pairs = Vec::new();
         index::scan(&*self.staged, range, i64::MAX, &mut |found| {
@@ -270,7 +274,7 @@ impl<'r> Change<'r> {
         Ok(())
     }
 
-    /// Where the next change stands.
+    /// The main and sub revision of the next change.
     fn next_rev(&self) -> Rev {
         Rev { main: self.begin + 1, sub: u32::try_from(self.made.changes()).unwrap_or(u32::MAX) }
     }

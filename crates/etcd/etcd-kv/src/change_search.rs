@@ -1,8 +1,8 @@
 //! Finds the changes of a key range within one large revision, in slices.
 //!
-//! The index tells between which sub revisions they lie, so a range that the revision does not touch
-//! costs its own size and not the revision's. Where the range has more index entries than the
-//! revision has changes, all of the revision is scanned instead.
+//! The index gives the sub revisions between which they lie, so a range that the revision does not
+//! touch costs its own size and not the revision's. If the range has more index entries than the
+//! revision has changes, the whole revision is scanned instead.
 
 use std::ops::{Bound, ControlFlow, Range};
 
@@ -16,7 +16,7 @@ use crate::{
     schema::{self, IDX, KeyMeta, REV, Rev},
 };
 
-/// What decoding and encoding one change costs, in steps of a [`Budget`].
+/// The cost of decoding and encoding one change, in steps of a [`Budget`].
 const CHANGE_STEPS: usize = 2;
 
 /// A revision that is too large to be read in one step.
@@ -28,7 +28,7 @@ pub struct LargeRevision {
     pub changes: u32,
 }
 
-/// Gets an event, and the budget for what it reads in addition.
+/// A callback that receives an event, and the budget for any further reads.
 pub type TakeEvent<'a> = dyn FnMut(Event, &mut Budget) -> Result<(), ReadError> + 'a;
 
 /// The progress of one search. It holds no view: each slice may read a newer state, as long as the
@@ -36,7 +36,7 @@ pub type TakeEvent<'a> = dyn FnMut(Event, &mut Budget) -> Result<(), ReadError> 
 #[derive(Debug)]
 pub struct ChangeSearch {
     pub(crate) revision: LargeRevision,
-    /// The last index key that was passed, and how many were. `None` once `subs` is settled.
+    /// The last index key visited, and the number visited. `None` once `subs` is final.
     in_index: Option<(Vec<u8>, u32)>,
     /// The sub revisions that are left to scan.
     pub(crate) subs: Range<u32>,
@@ -70,7 +70,8 @@ impl ChangeSearch {
         Self { revision, in_index: Some((Vec::new(), 0)), subs: 0..0 }
     }
 
-    /// Does one slice, and gives `take` the changes of `keys` in order. Whether there are no more.
+    /// Runs one slice, and passes the changes of `keys` to `take` in order. Returns whether the
+    /// search is complete.
     pub(crate) fn advance(
         &mut self,
         read_view: &ReadView<'_>,

@@ -1,7 +1,8 @@
-//! etcd's checks of requests, before anything else looks at them. Pure: only the request decides.
+//! etcd's request validation, which precedes all other processing. Pure: the result depends only on
+//! the request.
 //!
-//! The front door asks them before it proposes or reads; the store asks the same again for every command, so that no
-//! entry of a log, however it got there, can break the key space.
+//! The API layer validates before it proposes or reads. The store validates every command again, so
+//! that no log entry, however it got there, can break the key space.
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/key.go`.
 
@@ -11,7 +12,7 @@ use quorate_etcd_proto::etcdserverpb::{self as pb, range_request, request_op::Re
 
 use crate::{LEASE_TTL_MAX_SECONDS, RequestError};
 
-/// A range.
+/// Validates a range request.
 ///
 /// # Errors
 /// [`RequestError::EmptyKey`], [`RequestError::InvalidSortOption`].
@@ -23,7 +24,8 @@ pub fn range(request: &pb::RangeRequest) -> Result<(), RequestError> {
         .map_err(|_| RequestError::InvalidSortOption)
 }
 
-/// A streamed range: as [`range()`], in no particular order or in key order, without revision filters.
+/// Validates a streamed range: as [`range()`], and it must be unsorted or in key order, without
+/// revision filters.
 ///
 /// # Errors
 /// As [`range()`], and [`RequestError::StreamUnsupported`].
@@ -37,7 +39,8 @@ pub fn range_stream(request: &pb::RangeRequest) -> Result<(), RequestError> {
     if sorted || filtered { Err(RequestError::StreamUnsupported) } else { Ok(()) }
 }
 
-/// Whether a range asks for no order, or for the one that it has anyway (etcd `server/etcdserver/txn/range.go`).
+/// Whether a range asks for no order, or for ascending key order (etcd
+/// `server/etcdserver/txn/range.go`).
 pub fn is_default_ordering(request: &pb::RangeRequest) -> bool {
     use range_request::{SortOrder, SortTarget};
     let by_key = request.sort_target == i32::from(SortTarget::Key);
@@ -45,7 +48,7 @@ pub fn is_default_ordering(request: &pb::RangeRequest) -> bool {
         || (by_key && request.sort_order == i32::from(SortOrder::Ascend))
 }
 
-/// A put.
+/// Validates a put.
 ///
 /// # Errors
 /// [`RequestError::EmptyKey`], [`RequestError::ValueProvided`], [`RequestError::LeaseProvided`].
@@ -60,7 +63,7 @@ pub fn put(request: &pb::PutRequest) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// A delete.
+/// Validates a delete.
 ///
 /// # Errors
 /// [`RequestError::EmptyKey`].
@@ -68,12 +71,13 @@ pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), RequestError
     key(&request.key)
 }
 
-/// How deep transactions may be nested, the outermost counted. It keeps a command within the hundred levels of messages
-/// that the decoder follows; etcd's only bound is the number of operations.
+/// The maximum nesting depth of transactions, counting the outermost. It keeps a command within the
+/// decoder's recursion limit of 100 messages; etcd's only bound is the number of operations.
 pub const TXN_DEPTH_MAX: usize = 40;
 
-/// A transaction: every list of at most `ops_max` operations, nested ones of what is left; no deeper than
-/// [`TXN_DEPTH_MAX`]; every operation by its own check; and no key written twice.
+/// Validates a transaction: every list has at most `ops_max` operations, and nested lists at most
+/// the remainder; nesting is within [`TXN_DEPTH_MAX`]; every operation is valid; and no key is
+/// written twice.
 ///
 /// # Errors
 /// [`RequestError::TooManyOps`], also for too deep a nesting; [`RequestError::DuplicateKey`];
@@ -83,7 +87,7 @@ pub fn txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), RequestError>
     overlap::check(request)
 }
 
-/// A lease grant. An id of 0 asks the server to choose one.
+/// Validates a lease grant. An id of 0 asks the server to choose one.
 ///
 /// # Errors
 /// [`RequestError::LeaseTtlTooLarge`].
@@ -97,10 +101,11 @@ pub fn is_read_only(request: &pb::TxnRequest) -> bool {
     ops(request).all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Whether a read-only transaction may be answered from a state that lags behind: every range says so, and there is one.
+/// Whether a read-only transaction may be served from a stale state: it has at least one range, and
+/// all are serializable.
 ///
-/// etcd takes a transaction of comparisons alone as serializable, too, and may give a stale answer
-/// (etcd-semantics#txn-comparisons-alone); that is refused here.
+/// etcd also treats a transaction with only comparisons as serializable, and may give a stale
+/// answer (etcd-semantics#txn-comparisons-alone); here it is not serializable.
 pub fn is_serializable(request: &pb::TxnRequest) -> bool {
     let serializable = |op: &pb::RequestOp| match &op.request {
         Some(Request::RequestRange(range)) => range.serializable,

@@ -1,9 +1,9 @@
-//! What may stand in the log: one command an entry.
+//! The commands of the log, one per entry.
 //!
-//! A command is one version byte, then a protobuf message that has the field numbers of etcd's `InternalRaftRequest`
-//! and holds exactly one of them. Each is written in the first version that has it, so that members of earlier versions
-//! can apply what they know; a decoder stays for every version ever written, since a log is replayed by later programs.
-//! Format: `docs/formats/kv.md`.
+//! A command is one version byte, then a protobuf message that has the field numbers of etcd's
+//! `InternalRaftRequest` and holds exactly one of them. Each is written in the first version that
+//! has it, so that older members can apply the commands that they know. Every version ever written
+//! keeps its decoder, since later builds replay the log. Format: `docs/formats/kv.md`.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::{
@@ -21,7 +21,7 @@ use crate::{
 /// The newest version that [`Command::encode`] writes and [`Command::decode`] reads.
 pub const COMMAND_VERSION: u8 = 5;
 
-/// The first version: every member of any version can apply what it has.
+/// The first version, whose commands every member can apply.
 pub const COMMAND_VERSION_FIRST: u8 = 1;
 
 /// One change to the key space.
@@ -33,37 +33,40 @@ pub enum Command {
     DeleteRange(pb::DeleteRangeRequest),
     /// Compares, then runs one of two lists of operations.
     Txn(pb::TxnRequest),
-    /// Forgets history below a revision.
+    /// Discards history below a revision.
     Compaction(pb::CompactionRequest),
-    /// Makes a lease. The id has been chosen: 0 is refused.
+    /// Grants a lease. The id is already chosen: 0 is refused.
     LeaseGrant(pb::LeaseGrantRequest),
-    /// Ends a lease and deletes its keys.
+    /// Revokes a lease and deletes its keys.
     LeaseRevoke(pb::LeaseRevokeRequest),
-    /// Notes how much of some leases' time is left.
+    /// Records the remaining TTL of some leases.
     LeaseCheckpoint(pb::LeaseCheckpointRequest),
     /// Reads, raises or clears alarms.
     Alarm(pb::AlarmRequest),
-    /// Notes which data directories members speak from. From version 2 on.
+    /// Records the data directories that members run from. From version 2 on.
     MemberDirectories(MemberDirectories),
-    /// Notes where a member is found, or forgets it.
+    /// Records or removes a member's addresses.
     MemberInfo(MemberInfo),
     /// Changes the key registry of accountable mode, which the caller of the store reads. From
     /// version 4 on.
     Accountable(Bytes),
-    /// Raises the feature level to this one, which is also its version: no leader appends it before every member knows that.
+    /// Raises the feature level to this one, which is also the command's version: no leader appends
+    /// it before every member supports that version.
     RaiseLevel(u8),
     /// Changes the store table. From version 4 on.
     Stores(StoreCommand),
-    /// Changes what a parent knows of its sites, or a site of its parent. From version 4 on.
+    /// Changes a parent's records of its sites, or a site's of its parent. From version 4 on.
     Sites(Box<SiteCommand>),
     /// Changes users and roles.
     Auth(AuthCommand),
-    /// One of the others, and who asks for it. While authentication is on, what [needs a caller](Self::needs_caller) is refused without one.
+    /// Another command with its caller. While authentication is on, a command that [needs a
+    /// caller](Self::needs_caller) is refused without one.
     By(Caller, Box<Self>),
 }
 
-/// The same on the wire. Field numbers as in etcd's `InternalRaftRequest`: 1, 2 and from 100 on are its header, 3 is a
-/// range and never written, 1000 and above are authentication. From 100,000 on they are ours.
+/// The wire form of a command. Field numbers as in etcd's `InternalRaftRequest`: 1, 2 and from 100
+/// on are its header, 3 is a range and never written, 1000 and above are authentication. From
+/// 100,000 on they are Quorate's.
 #[derive(Clone, PartialEq, Message)]
 struct Record {
     #[prost(
@@ -132,12 +135,12 @@ impl Command {
         }
     }
 
-    /// The feature level from which on it may be proposed. Levels are reached one after the other.
+    /// The lowest feature level at which it may be proposed. Levels are raised one at a time.
     pub fn level(&self) -> u8 {
         self.version().saturating_sub(matches!(self, Self::RaiseLevel(_)).into())
     }
 
-    /// Whether a client could have asked for it, and it does not say who did.
+    /// Whether it is a client's kind of command and names no caller.
     pub fn needs_caller(&self) -> bool {
         !matches!(
             self,
@@ -151,7 +154,7 @@ impl Command {
         )
     }
 
-    /// What kind it is, as etcd's metrics name it.
+    /// The command's kind, as etcd's metrics name it.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Put(_) => "Put",
@@ -173,8 +176,8 @@ impl Command {
         }
     }
 
-    /// The version that a member must know to apply an encoded command; of one later than [`COMMAND_VERSION`] nothing else is
-    /// read. `None`: these bytes are no command.
+    /// The version that a member must support to apply an encoded command. If it is later than
+    /// [`COMMAND_VERSION`], the rest is not read. `None`: the bytes are not a command.
     pub fn version_of(bytes: &Bytes) -> Option<u8> {
         match bytes.first() {
             Some(version) if *version > COMMAND_VERSION => Some(*version),
@@ -182,7 +185,8 @@ impl Command {
         }
     }
 
-    /// Whether a witness needs this command, by its bytes: it says who the members are, where, at which feature level or in which mode.
+    /// Whether a witness needs this encoded command: it concerns the members, their addresses, the
+    /// feature level or the mode.
     pub fn is_for_witnesses(bytes: &Bytes) -> bool {
         matches!(
             Self::decode_shared(bytes),
@@ -228,8 +232,8 @@ impl Command {
     /// Reads what [`Command::encode`] of this or any earlier version wrote.
     ///
     /// # Errors
-    /// [`Error::CommandVersion`] for a version that is not known, [`Error::CommandMalformed`] for bytes that are no
-    /// command.
+    /// [`Error::CommandVersion`] for a version that is not known, [`Error::CommandMalformed`] for
+    /// bytes that are no command.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         Self::decode_from(bytes.first().copied(), bytes.get(1..).unwrap_or_default())
     }
@@ -250,7 +254,8 @@ impl Command {
         }
     }
 
-    /// Size of the message behind the version byte, as a client's request is measured against its limit.
+    /// Size of the message behind the version byte, as a client's request is measured against its
+    /// limit.
     ///
     /// The whole request counts, not its value (etcd-semantics#request-bytes).
     pub fn record_len(&self) -> usize {
@@ -274,7 +279,7 @@ impl Command {
         }
     }
 
-    /// A command is in no version before the one that brought it.
+    /// Rejects a command encoded with a version older than the one that introduced it.
     fn check_version(self, version: u8) -> Result<Self, Error> {
         if self.version() <= version {
             return Ok(self);

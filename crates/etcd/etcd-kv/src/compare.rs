@@ -1,7 +1,7 @@
 //! Comparisons of transactions.
 //!
-//! One holds if it holds for every key it names. Without any key, a comparison of values is false
-//! whatever it asks, and any other is made with 0 (etcd-semantics#compare-missing-key,
+//! A comparison holds if it holds for every key that it names. If no key matches, a value
+//! comparison is always false, and any other compares with 0 (etcd-semantics#compare-missing-key,
 //! etcd-semantics#compare-range).
 //!
 //! Source: etcd `server/etcdserver/txn/txn.go`, `applyCompare`.
@@ -34,17 +34,18 @@ pub(crate) fn all_hold(read_view: &ReadView<'_>, compares: &[pb::Compare]) -> Re
     }
 }
 
-/// Comparisons that are being made, slice by slice. Every call must see the same view and the same comparisons.
+/// Evaluates comparisons slice by slice. Every call must see the same view and the same
+/// comparisons.
 #[derive(Debug, Default)]
 pub(crate) struct CompareWork {
-    /// How many held.
+    /// The number of comparisons that have held so far.
     held: usize,
-    /// The next one's keys, once it was begun, and whether there was any.
+    /// The scan of the next comparison, once started, and whether it has found a key.
     scan: Option<(Scan, bool)>,
 }
 
 impl CompareWork {
-    /// Goes on within `budget`. Whether all hold, once that is known.
+    /// Continues within `budget`. Returns whether all hold, once that is known.
     pub(crate) fn advance(
         &mut self,
         read_view: &ReadView<'_>,
@@ -90,7 +91,7 @@ impl CompareWork {
     }
 }
 
-/// How `compare` finds the pair; what it does not say is 0 or empty.
+/// Orders the pair against the target of `compare`; a missing target is 0 or empty.
 fn order(compare: &pb::Compare, meta: &KeyMeta, value: &[u8]) -> Ordering {
     let union = compare.target_union.as_ref();
     match (CompareTarget::try_from(compare.target), union) {

@@ -1,14 +1,18 @@
-//! What a command makes the state machine look at, read and write, told before it is proposed.
+//! Estimates, before a command is proposed, how much the state machine will scan, read and write
+//! for it.
 //!
-//! A command is carried out whole, by every member, while everybody waits. Comparisons and ranges over many keys are what takes
-//! long in it, so what they will pass is counted beforehand: keys, and whatever passes the same keys again also pays for old versions
-//! and deletions that no compaction has removed yet. And a few bytes of it may name large values: to be compared, to be told in the reply, or to be written again
-//! (`ignore_value`). So the bytes of those are counted, too. All is counted over the newest state, in slices, and no further
-//! than to a bound. The count is of the moment: what is decided by it is decided at the door, and never when the command is
-//! carried out. What a transaction reads of its own puts is not in it.
+//! Every member applies a command atomically, and it blocks all others. Comparisons and ranges over
+//! many keys are the slow part, so the keys that they will visit are counted beforehand. An
+//! operation that scans the same keys again also pays for old versions and tombstones that no
+//! compaction has removed yet. A small command may also name large values, to be compared, returned
+//! in the reply, or rewritten (`ignore_value`), so their bytes are counted too. Counting runs over
+//! the newest state, in slices, and stops at a bound. The estimate can become stale, so it is used
+//! only at admission, never when the command is applied. It omits what a transaction reads of its
+//! own puts.
 //!
-//! One deletion of each key takes its time and has to be. So does one look at what is gone: a lock asks for the oldest key of its
-//! prefix, where thousands may have come and gone. Those are only [steps](Cost::steps), for which nothing is refused.
+//! Deleting each key once is unavoidable work. So is one scan over tombstones: a lock asks for the
+//! oldest key of its prefix, where thousands may have been created and deleted. These count only as
+//! [steps](Cost::steps), which never cause a refusal.
 
 use std::ops::{AddAssign, ControlFlow};
 
@@ -24,30 +28,33 @@ use crate::{
     range::RangeWork,
 };
 
-/// What reading a pair costs beside passing its key.
+/// The cost of reading a pair, on top of visiting its key.
 const READ_KEYS: u64 = 8;
-/// Among how many reads before it one is looked for that reads the same.
+/// The number of earlier reads that are searched for an identical one.
 const SAME_READS: usize = 8;
-/// Among how many ranges before it one is looked for that passes the same keys. Behind so many, each counts as if it did.
+/// The number of earlier ranges that are searched for an overlap. Beyond this many, every range
+/// counts as overlapping.
 const PASSED_RANGES: usize = 8;
 
-/// What a command costs beside its own size.
+/// The cost of a command, on top of its own size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// Keys that comparisons, ranges and repeated deletions over many look at, and old versions and deletions that they pass
-    /// again. A key whose value is read counts several times, and 512 bytes that are compared count as a key. Beside those,
-    /// what names one key counts nothing.
+    /// Keys visited by comparisons, ranges and repeated deletions over many keys, plus the old
+    /// versions and tombstones that they visit again. A key whose value is read counts several
+    /// times, and 512 compared bytes count as a key. Otherwise a single-key operation counts
+    /// nothing.
     pub keys: u64,
-    /// Steps of a [`Budget`] for passing each of its ranges once, deletions too. Their bound ends only the count of deletions.
+    /// Steps of a [`Budget`] for scanning each of its ranges once, including deletions. The bound
+    /// on steps stops only the counting of deletions.
     pub steps: u64,
     /// Bytes of the pairs in the reply.
     pub reply_bytes: u64,
     /// Bytes of the pairs that are written again with their old value.
     pub kept_bytes: u64,
-    /// How many those are. Each may have grown when it is written.
+    /// The number of such pairs. Each may have grown by the time it is written.
     pub kept_pairs: u64,
-    /// Whether the reply tells several pairs that the command deletes or replaces. It tells them however large they are when it is
-    /// carried out, so it may become larger than `reply_bytes`.
+    /// Whether the reply returns several pairs that the command deletes or replaces. They are
+    /// returned however large they are when it is applied, so the reply may exceed `reply_bytes`.
     pub tells_gone: bool,
 }
 
@@ -59,7 +66,7 @@ impl Cost {
     }
 }
 
-/// The count of a command's cost, slice by slice.
+/// Computes a command's cost, slice by slice.
 #[derive(Debug)]
 pub struct LongCost {
     reader: Reader,
@@ -70,31 +77,32 @@ pub struct LongCost {
     most: Cost,
 }
 
-/// What a command names. Both branches of a transaction count: which one is taken is not known yet.
+/// The keys that a command names. Both branches of a transaction count, since it is not yet known
+/// which one runs.
 #[derive(Debug, Default)]
 struct Named {
     ranges: Vec<Counted>,
     reads: Vec<Read>,
-    /// What is passed on the way to an operation, the first of it.
+    /// The first few ranges that are scanned before the current operation.
     passed: Vec<(Pass, IndexRange)>,
-    /// Keys whose deleted or replaced pairs are told; a range counts as two.
+    /// Keys whose deleted or replaced pairs are returned; a range counts as two.
     gone: usize,
 }
 
-/// What passes many keys.
+/// The kind of operation that scans many keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pass {
     Look,
     Deletion,
 }
 
-/// Keys that are looked at.
+/// A range of keys that is scanned.
 #[derive(Debug)]
 struct Counted {
     index_range: IndexRange,
-    /// How many pass what lies between, behind the first.
+    /// The number of scans of the range after the first.
     again: u64,
-    /// What each of them counts, for all who look at them.
+    /// The cost per key, summed over all operations that scan it.
     each: u64,
 }
 
@@ -105,7 +113,7 @@ struct Read {
     uses: Uses,
 }
 
-/// How often pairs are read, and for what.
+/// The number of times that pairs are read, by purpose.
 #[derive(Clone, Copy, Debug, Default)]
 struct Uses {
     /// To be in the reply.
@@ -130,7 +138,7 @@ impl AddAssign for Uses {
 }
 
 impl LongCost {
-    /// Goes on within `budget`. Gives the cost, once it is known or is more than the bound.
+    /// Continues within `budget`. Returns the cost once it is known or exceeds the bound.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.
@@ -156,7 +164,7 @@ impl LongCost {
         self.read.as_ref().map_or(0, RangeWork::held_bytes)
     }
 
-    /// Goes on with the keys of one range.
+    /// Continues counting the keys of one range.
     fn count_keys(&mut self, budget: &mut Budget) -> Result<(), ReadError> {
         let Some(counted) = self.named.ranges.last() else { return Ok(()) };
         let revision = self.reader.revision();
@@ -178,7 +186,7 @@ impl LongCost {
         Ok(())
     }
 
-    /// Goes on with the pairs of one read, and keeps none.
+    /// Continues measuring the pairs of one read, without keeping them.
     fn count_bytes(&mut self, budget: &mut Budget) -> Result<(), ReadError> {
         let Some(Read { range, uses }) = self.named.reads.last() else { return Ok(()) };
         let read_view = self.reader.read_view();
@@ -207,7 +215,7 @@ impl LongCost {
 }
 
 impl Reader {
-    /// Begins to count what a command costs, up to `most`.
+    /// Starts computing a command's cost, up to `most`.
     pub fn long_cost(self, command: &Command, most: Cost) -> LongCost {
         let named = Named::by(command);
         let kept_pairs = named.reads.iter().map(|read| read.uses.kept).sum();
@@ -216,7 +224,8 @@ impl Reader {
     }
 }
 
-/// Whether a command may cost more than its own size, one pair in its reply and one that is compared.
+/// Whether a command may cost more than its own size, one pair in its reply and one that is
+/// compared.
 pub fn is_costly(command: &Command) -> bool {
     let Named { ranges, reads, .. } = Named::by(command);
     let mut all = Uses::default();
@@ -261,7 +270,7 @@ impl Named {
                 self.read(all_in(&compare.key, &compare.range_end), Uses::COMPARED);
             }
         }
-        // Only one of the branches is carried out.
+        // Only one of the branches runs.
         let before = self.passed.len();
         self.branch(&request.success);
         let passed = self.passed.split_off(before);
@@ -317,7 +326,7 @@ impl Named {
         }
     }
 
-    /// Whether some of these keys were passed before in the same way. From now on they were.
+    /// Records the scan, and returns whether some of these keys were scanned the same way before.
     fn passes_again(&mut self, pass: Pass, index_range: &IndexRange) -> bool {
         let mut before = self.passed.iter().filter(|(same, _)| *same == pass);
         let is_again = before.any(|(_, passed)| passed.overlaps(index_range));
@@ -329,7 +338,7 @@ impl Named {
     }
 
     fn look(&mut self, counted: Counted) {
-        // Many look at the same keys more often than not.
+        // Consecutive operations usually scan the same range.
         match self.ranges.last_mut().filter(|last| last.index_range == counted.index_range) {
             Some(last) => {
                 last.again += counted.again;
@@ -348,13 +357,13 @@ impl Named {
     }
 }
 
-/// The keys between two, unless that is one.
+/// The index range of `key` and `range_end`; `None` for a single key.
 fn many(key: &[u8], range_end: &[u8]) -> Option<IndexRange> {
     let key_range = KeyRange::new(key, range_end);
     key_range.single().is_none().then(|| IndexRange::new(key_range))
 }
 
-/// The range that gives every pair between two keys.
+/// A range request for every pair between two keys.
 fn all_in(key: &Bytes, range_end: &Bytes) -> pb::RangeRequest {
     let (key, range_end) = (key.clone(), range_end.clone());
     pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() }

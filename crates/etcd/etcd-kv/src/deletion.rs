@@ -1,4 +1,5 @@
-//! Deleting a range, however large, while everybody waits: one pass over the index, and nothing allocated for a key.
+//! Range deletion. It blocks the apply thread however large the range is, so it makes one pass over
+//! the index and allocates nothing per key.
 
 use std::ops::ControlFlow;
 
@@ -11,7 +12,7 @@ use crate::{
     schema::{self, IDX, KeyMeta, LEASE_KEY, REV, Rev},
 };
 
-/// How the field `key` of a `KeyValue` begins: number 1, with a length.
+/// The protobuf tag of the `key` field of a `KeyValue`: number 1, length-delimited.
 const KEY_FIELD: u8 = 0x0a;
 
 /// Deletions of one revision, as they are written.
@@ -22,11 +23,11 @@ pub struct Deletions {
 }
 
 impl Deletions {
-    /// Those of all keys in `range` that are alive, in key order, as the changes from `first` on.
+    /// Deletes all live keys in `range`, in key order, numbering the changes from `first`.
     pub(crate) fn of(view: &dyn View, range: &IndexRange, first: Rev) -> Result<Self, Error> {
         let (mut all, mut rev) = (Self::default(), first);
         let (mut pair, mut index_key, mut value) = (Vec::new(), Vec::new(), Vec::new());
-        // A batch with one table finds it sooner, and this is done for every key.
+        // A batch with one table finds that table faster, and this runs for every key.
         let (mut entries, mut attachments) = (Batch::new(), Batch::new());
         index::scan(view, range, i64::MAX, &mut |found| {
             let (key, lease) = (schema::user_key(found.prefix)?, found.meta()?.lease);
@@ -52,7 +53,7 @@ impl Deletions {
         Ok(all)
     }
 
-    /// How many keys are deleted.
+    /// The number of deleted keys.
     pub fn count(&self) -> usize {
         self.count
     }

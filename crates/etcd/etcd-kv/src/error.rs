@@ -1,13 +1,15 @@
-//! What can go wrong: in a request, in a read, in the store.
+//! The errors of requests, reads and the store.
 
 use quorate_engine as engine;
 
 use crate::auth::AuthError;
 
-/// Why a request is refused. One variant for each error of etcd's API that the key space can give.
+/// The reason for refusing a request. One variant for each error of etcd's API that the key space
+/// can return.
 ///
-/// Every variant is a plain answer: the store's data is as if the request had never come. The texts are etcd's, without
-/// its `etcdserver: ` prefix; codes and exact client texts are the front door's table.
+/// No variant is fatal: the store's data is as if the request had never arrived. The texts are
+/// etcd's, without its `etcdserver: ` prefix; the API layer has the table of codes and exact client
+/// texts.
 ///
 /// Source: etcd `api/v3rpc/rpctypes/error.go`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -19,7 +21,7 @@ pub enum RequestError {
     /// The revision asked for does not exist yet.
     #[error("mvcc: required revision is a future revision")]
     FutureRevision,
-    /// `ignore_value` or `ignore_lease` on a key that does not exist; also an operation that says nothing.
+    /// `ignore_value` or `ignore_lease` on a key that does not exist; also an empty operation.
     #[error("key not found")]
     KeyNotFound,
     /// No lease has this id.
@@ -61,7 +63,7 @@ pub enum RequestError {
     /// A transaction that writes was given to a reader.
     #[error("transaction is not read-only")]
     NotReadOnly,
-    /// The caller may not, or users and roles stay as they are.
+    /// The caller lacks permission, or a change to users and roles is refused.
     #[error(transparent)]
     Auth(#[from] AuthError),
     /// Another cluster owns the keys, or this site can't serve them now.
@@ -70,13 +72,14 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// Whether every replica gives this answer to the same command at the same place of the log: always.
+    /// Whether every replica returns this error for the same command at the same log index. Always
+    /// true.
     pub fn is_deterministic(self) -> bool {
         true
     }
 }
 
-/// Why a read gave nothing.
+/// The error of a read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
@@ -100,7 +103,7 @@ impl From<engine::Error> for ReadError {
     }
 }
 
-/// Why the store can't go on. Fatal: the node that meets one stops.
+/// A fatal error of the store: the node stops.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -112,7 +115,7 @@ pub enum Error {
     Malformed {
         /// Name of the engine's table.
         table: &'static str,
-        /// Which of its values, in the words of `schema`.
+        /// The malformed item, as `schema` names it.
         what: &'static str,
         /// The key, in hexadecimal, cut after 64 bytes.
         key: String,
@@ -130,7 +133,7 @@ pub enum Error {
     /// A command of a version that this one does not know.
     #[error("command version {found} is not supported, the newest known is {supported}")]
     CommandVersion {
-        /// What the command says; 0 for an empty command.
+        /// The command's version; 0 for an empty command.
         found: u8,
         /// The newest that this code reads.
         supported: u8,
@@ -138,7 +141,7 @@ pub enum Error {
     /// A command that does not decode.
     #[error("command does not decode: {what}")]
     CommandMalformed {
-        /// The decoder's word.
+        /// The decoder's message.
         what: String,
     },
     /// The entry does not follow the last applied one.

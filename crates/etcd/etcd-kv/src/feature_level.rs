@@ -1,8 +1,9 @@
 //! The feature level: the newest version of commands that the group has agreed to write.
 //!
-//! It rises only by [`Command::RaiseLevel`](crate::Command::RaiseLevel), so that members can return to an earlier build until an
-//! operator gives that up. It is kept as the version of the schema: every build that is too old for a level refuses such a state, also one
-//! that knows nothing of levels. Schema 1 stands for [`FEATURE_LEVEL_FIRST`].
+//! It rises only by [`Command::RaiseLevel`](crate::Command::RaiseLevel), so members can be
+//! downgraded until an operator raises it. It is stored as the schema version: every build that is
+//! too old for a level refuses such a state, even one that predates levels. Schema 1 stands for
+//! [`FEATURE_LEVEL_FIRST`].
 
 use bytes::{Buf, Bytes};
 use quorate_engine::{Staged, Table, View};
@@ -38,7 +39,8 @@ pub fn stored_feature_level<E>(
     Ok(parse(get(META, SCHEMA_KEY)?).ok())
 }
 
-/// The level that a stored version of the schema stands for; one that this build does not know is an error.
+/// The level that a stored version of the schema stands for; one that this build does not know is
+/// an error.
 pub(crate) fn parse(stored: Option<Bytes>) -> Result<u8, Error> {
     match stored.map(|mut bytes| bytes.try_get_u64()) {
         None | Some(Ok(SCHEMA_VERSION)) => Ok(FEATURE_LEVEL_FIRST),
@@ -49,7 +51,7 @@ pub(crate) fn parse(stored: Option<Bytes>) -> Result<u8, Error> {
     }
 }
 
-/// Notes a level, unless the group has reached it.
+/// Records a level, unless the group has already reached it.
 pub(crate) fn raise(staged: &mut Staged, level: u8) -> Result<(), Error> {
     if level > parse(staged.get(META, SCHEMA_KEY)?)? {
         staged.put(META, SCHEMA_KEY, u64::from(level).to_be_bytes());

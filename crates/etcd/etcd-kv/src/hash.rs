@@ -1,14 +1,16 @@
-//! Hashes that members compare, made slice by slice.
+//! Hashes that members compare, computed slice by slice.
 //!
 //! [`Hash::Kv`] is etcd's `HashKV`: CRC32C over the name of its bucket and then, for each change up
-//! to the revision in order, its key there and its value. What a compaction takes away does not
-//! count, whether it is still here or not: of the changes up to the compacted revision only those
-//! that are still the newest of a live key (etcd-semantics#hash-kv).
+//! to the revision in order, its bucket key and its value. Compacted changes do not count, whether
+//! or not they are purged yet: of the changes up to the compacted revision, only the newest of each
+//! live key counts (etcd-semantics#hash-kv).
 //!
-//! When no key is alive at the revision, etcd leaves its filter out and hashes what its purge has left, deletions at the
-//! compacted revision excepted: what was alive at the compacted revision. The same is done here.
+//! When no key is alive at the revision, etcd skips its filter and hashes what its purge has left,
+//! except deletions at the compacted revision: that is, the keys alive at the compacted revision.
+//! This module does the same.
 //!
-//! [`Hash::Whole`] goes on with revisions, leases with their keys, alarms and members' directories: everything replicated.
+//! [`Hash::Whole`] also covers revisions, leases with their keys, alarms and members' directories:
+//! everything replicated.
 //!
 //! Source: etcd `server/storage/mvcc/hash.go`, `kvstore.go` `hashByRev`, `kvstore_compaction.go`.
 
@@ -28,7 +30,7 @@ use crate::{
 /// The name of etcd's bucket for the history, with which every hash begins.
 const BUCKET: &[u8] = b"key";
 
-/// What is hashed.
+/// The scope of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hash {
     /// The history.
@@ -37,7 +39,7 @@ pub(crate) enum Hash {
     Whole,
 }
 
-/// A hash in the making. Every call must see the same view.
+/// A hash in progress. Every call must see the same view.
 #[derive(Debug)]
 pub(crate) struct HashWork {
     what: Hash,
@@ -51,19 +53,20 @@ pub(crate) struct HashWork {
 enum Stage {
     /// Is any key alive at the revision?
     Alive(Scan),
-    /// The history, from this change on; of what lies up to the compacted revision, what is alive at `keep_at`.
+    /// The history, from this change on. Up to the compacted revision, only changes alive at
+    /// `keep_at` count.
     History {
         next: Rev,
         keep_at: i64,
     },
-    /// A table, behind this key.
+    /// A table, after this key.
     Table(Table, Option<Vec<u8>>),
     Done,
 }
 
 impl HashWork {
-    /// The hash up to `requested`, 0 for the newest revision. A negative one is before everything, so that only the name is
-    /// hashed.
+    /// The hash up to `requested`, 0 for the newest revision. A negative one is before everything,
+    /// so that only the name is hashed.
     pub(crate) fn new(
         read_view: &ReadView<'_>,
         what: Hash,
@@ -78,20 +81,20 @@ impl HashWork {
         Ok(Self::up_to(what, begun(compact_revision, revision)))
     }
 
-    /// The hash up to the compacted revision as it was before that compaction, when `previous` was the compacted revision.
-    /// Right only as long as nothing was purged since.
+    /// The hash up to the compacted revision as it was before that compaction, when `previous` was
+    /// the compacted revision. Correct only if nothing was purged since.
     pub(crate) fn of_compaction(read_view: &ReadView<'_>, previous: i64) -> Self {
         Self::up_to(Hash::Kv, begun(previous, read_view.compact_revision))
     }
 
     fn up_to(what: Hash, hashed: HashKv) -> Self {
-        // With the empty key, which marks a bump of the revision.
+        // Includes the empty key, which marks a revision bump.
         let everything = IndexRange::new(KeyRange::new(b"", b"\0"));
         let stage = Stage::Alive(Scan::new(&everything, hashed.hash_revision));
         Self { what, hashed, stage, passed_bytes: 0 }
     }
 
-    /// Goes on within `budget`. Gives the hash when it is whole.
+    /// Continues within `budget`. Returns the hash once it is complete.
     pub(crate) fn advance(
         &mut self,
         read_view: &ReadView<'_>,
@@ -200,10 +203,11 @@ fn begun(compact_revision: i64, hash_revision: i64) -> HashKv {
     HashKv { hash: crc32c::crc32c(BUCKET), compact_revision, hash_revision }
 }
 
-/// Gets a pair of a table.
+/// A callback that receives a pair of a table.
 type VisitPair<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Error> + 'a;
 
-/// Visits the pairs of a table behind `after`, within the budget. Whether the table has ended.
+/// Visits the pairs of a table after `after`, within the budget. Returns whether the table has
+/// ended.
 fn table(
     view: &dyn View,
     table: Table,

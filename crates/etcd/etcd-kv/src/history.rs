@@ -1,4 +1,4 @@
-//! History in the order in which it was made: events for watches that catch up.
+//! History in revision order: events for watches that catch up.
 
 use std::{
     ops::{Bound, ControlFlow},
@@ -55,7 +55,8 @@ pub(crate) fn event(rev: Rev, tombstone: bool, pair: KeyValue) -> Event {
     Event { r#type: kind.into(), kv: Some(kv), prev_kv: None }
 }
 
-/// Gets the place of a change, whether it is a deletion, and its key and value in `rev`.
+/// A callback that receives a change's revision, whether it is a deletion, and its key and value in
+/// `rev`.
 pub(crate) type VisitChange<'a> =
     dyn FnMut(Rev, bool, &[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'a;
 

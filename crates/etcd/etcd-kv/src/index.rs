@@ -10,10 +10,11 @@ use crate::{
     schema::{self, IDX, KeyMeta},
 };
 
-/// After so many versions of one key that are not wanted, a seek is cheaper than the next step.
+/// After this many unwanted versions of one key, a seek is cheaper than the next step.
 const PASSED_MAX: usize = 8;
 
-/// A key that is alive at the revision of the scan. The key and its metadata are decoded only when asked for.
+/// A key that is alive at the revision of the scan. The key and its metadata are decoded only when
+/// asked for.
 pub(crate) struct Found<'a> {
     pub(crate) prefix: &'a [u8],
     main: i64,
@@ -30,7 +31,8 @@ impl Found<'_> {
     }
 }
 
-/// The `idx` keys that hold the versions of some user keys: from `low`, up to and without `high`.
+/// The `idx` keys that hold the versions of some user keys: from `low` inclusive to `high`
+/// exclusive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IndexRange {
     pub(crate) low: Vec<u8>,
@@ -89,25 +91,25 @@ pub(crate) fn scan(
         .map(drop)
 }
 
-/// Gets a key that is alive, and what the slice may still spend.
+/// A callback that receives a live key and the slice's remaining budget.
 pub(crate) type VisitFound<'a> =
     dyn FnMut(&Found<'_>, &mut Budget) -> Result<ControlFlow<()>, Error> + 'a;
 
-/// Why a scan gives way.
+/// The reason a scan paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// There is no more.
+    /// The range has ended.
     Ended,
     /// The budget is spent.
     Spent,
-    /// The visitor wanted it.
+    /// The visitor stopped it.
     Stopped,
 }
 
 /// A scan over the keys of a range that are alive at a revision, in key order and in slices.
 #[derive(Clone, Debug)]
 pub(crate) struct Scan {
-    /// Where it goes on; `None` behind the end.
+    /// The position at which it resumes; `None` after the end.
     next: Option<Bound<Vec<u8>>>,
     high: Option<Vec<u8>>,
     place: Place,
@@ -120,7 +122,8 @@ impl Scan {
         Self { next, high: index_range.high.clone(), place }
     }
 
-    /// The keys that it has not come to, while it stands behind one that it has decided about, and not at its end.
+    /// The keys not yet reached. `None` unless the scan has resolved its current key and has not
+    /// ended.
     pub(crate) fn rest(&self) -> Option<IndexRange> {
         (self.next.is_some() && self.place.decided).then(|| IndexRange {
             low: schema::behind(self.place.current.clone()),
@@ -128,7 +131,8 @@ impl Scan {
         })
     }
 
-    /// Goes on until the end, the end of `budget`, or the visitor's break. After an error it must not be asked again.
+    /// Continues until the range ends, `budget` is spent, or the visitor breaks. Must not be called
+    /// again after an error.
     pub(crate) fn advance(
         &mut self,
         view: &dyn View,
@@ -171,15 +175,15 @@ enum Next {
     End,
 }
 
-/// A scan's place among the versions of one key.
+/// A scan's position among the versions of one key.
 #[derive(Clone, Debug)]
 struct Place {
     revision: i64,
-    /// Prefix of the key whose versions are passing by.
+    /// Prefix of the key whose versions are being scanned.
     current: Vec<u8>,
-    /// Whether that key's version at the revision has been met.
+    /// Whether that key's version at the revision has been found.
     decided: bool,
-    /// Versions passed without use since the last seek.
+    /// Versions skipped since the last seek.
     passed: usize,
 }
 

@@ -1,11 +1,14 @@
 //! Counting the keys of a range without walking over all of them.
 //!
-//! The index is cut into spans of some hundred entries. Each knows the last revision at which a key of it was created or deleted,
-//! and may know how many are alive since. A count adds up the spans that are right for its revision and walks the others, and the two
-//! ends. What it walks it notes, so the spans are made by those who need them, cost nothing where nobody counts, and are never stored.
+//! The index is divided into spans of a few hundred entries. Each records the last revision at
+//! which one of its keys was created or deleted, and may cache the number of live keys since then.
+//! A count adds up the spans that are valid at its revision, and scans the others and the two ends.
+//! It caches what it scans, so spans are created lazily, cost nothing where no client counts, and
+//! are never stored.
 //!
-//! The writer tells every creation and deletion before any reader can see its revision. So one structure serves readers of all
-//! ages: a span that has changed after a reader's revision is of no use to it, and it can't spoil that span either.
+//! The writer reports every creation and deletion before any reader can see its revision. So one
+//! structure serves readers at all revisions: a reader neither uses nor overwrites a span that
+//! changed after its revision.
 //!
 //! Positions are keys of `idx` that lie between the versions of two user keys.
 
@@ -24,16 +27,16 @@ use crate::{
     read_view::ReadView,
 };
 
-/// What a span takes in memory beside its position, about.
+/// The approximate memory of a span, excluding its position.
 const SPAN_BYTES: usize = 80;
-/// So many spans are added up in one go, while the writer waits for the lock.
+/// The maximum number of spans summed per lock acquisition, since the writer waits for the lock.
 const SPANS_AT_ONCE_MAX: usize = 2_048;
 
 /// The spans of one store, shared by its writer and its readers.
 #[derive(Debug)]
 pub(crate) struct KeyCounts {
     spans: Mutex<CountedSpans>,
-    /// A walk makes a span of so many entries.
+    /// A scan creates a span after this many entries.
     span_steps: usize,
     bytes_max: usize,
 }
@@ -49,38 +52,40 @@ struct CountedSpans {
 struct CountedSpan {
     /// No key of it was created or deleted after this revision.
     since: i64,
-    /// How many are alive from then on.
+    /// The number of live keys from then on.
     keys: Option<i64>,
 }
 
 impl KeyCounts {
-    /// Knows nothing of a store that stands at `revision`.
+    /// Empty counts for a store at `revision`.
     pub(crate) fn new(revision: i64, span_steps: usize, bytes_max: usize) -> Self {
         let by_start = [(Box::default(), CountedSpan { since: revision, keys: None })].into();
         Self { spans: Mutex::new(CountedSpans { by_start, bytes: 0 }), span_steps, bytes_max }
     }
 
-    /// The key of this `idx` entry is created (`more` is 1) or deleted (-1) at `revision`.
+    /// Records that the key of this `idx` entry is created (`more` is 1) or deleted (-1) at
+    /// `revision`.
     pub(crate) fn changed(&self, index_key: &[u8], revision: i64, more: i64) {
         let mut spans = self.spans();
         let (_, span) = spans.around(index_key);
         *span = CountedSpan { since: revision, keys: span.keys.map(|keys| keys + more) };
     }
 
-    /// Every key of `range` is deleted at `revision`, and there was one.
+    /// Records that every key of `range`, at least one, is deleted at `revision`.
     pub(crate) fn emptied(&self, range: &IndexRange, revision: i64) {
         let mut spans = self.spans();
         let (unknown, empty) =
             [None, Some(0)].map(|keys| CountedSpan { since: revision, keys }).into();
         *spans.around(&range.low).1 = unknown;
         let bounds = (Excluded(&range.low[..]), range.high.as_deref().map_or(Unbounded, Excluded));
-        // The last one that begins inside may reach beyond.
+        // The last span that begins inside the range may extend beyond it.
         for (at, (_, span)) in spans.by_start.range_mut::<[u8], _>(bounds).rev().enumerate() {
             *span = if at == 0 { unknown } else { empty };
         }
     }
 
-    /// Takes from the front of `range` what is known at `revision`. Answers how many keys that has, and what must be walked next.
+    /// Removes from the front of `range` the spans whose counts are valid at `revision`. Returns
+    /// their sum, and the range to scan next.
     fn skip(
         &self,
         range: &mut IndexRange,
@@ -105,7 +110,8 @@ impl KeyCounts {
         (sum, walk)
     }
 
-    /// A walk from `low` to `high` has found so many keys at `revision`. A short one is only of use where it is a whole span.
+    /// Caches that a scan from `low` to `high` found `keys` keys at `revision`. A short scan is
+    /// cached only if it covers a whole span.
     fn walked(&self, (low, high): (&[u8], &[u8]), revision: i64, keys: i64, is_long: bool) {
         let mut spans = self.spans();
         let is_span = spans.by_start.contains_key(low) && spans.by_start.contains_key(high);
@@ -147,7 +153,7 @@ impl CountedSpans {
         }
     }
 
-    /// Halves their number. Counts stay right, and walk further at their ends.
+    /// Halves the number of spans. Counts stay correct, but scan more at their ends.
     fn join_pairs(&mut self) {
         let mut spans = std::mem::take(&mut self.by_start).into_iter();
         let joined = std::iter::from_fn(|| {
@@ -169,7 +175,7 @@ pub(crate) struct CountedScan {
     stage: Stage,
     revision: i64,
     visits_max: i64,
-    /// Keys met so far.
+    /// Keys counted so far.
     pub(crate) count: i64,
 }
 
@@ -223,10 +229,10 @@ impl CountedScan {
     }
 }
 
-/// The count of what a scan has not come to, slice by slice. Every call must see the same view.
+/// Counts the keys that a scan has not reached, slice by slice. Every call must see the same view.
 #[derive(Clone, Debug)]
 struct Counting {
-    /// From where the walk under way has begun.
+    /// The remaining range, from the start of the current walk.
     rest: IndexRange,
     revision: i64,
     walk: Option<Walk>,
@@ -245,7 +251,7 @@ impl Counting {
         Self { rest, revision, walk: None }
     }
 
-    /// Goes on within `budget`, and adds to `count`. Must not be asked again once it has ended.
+    /// Continues within `budget`, and adds to `count`. Must not be called again once it has ended.
     fn advance(
         &mut self,
         read_view: &ReadView<'_>,

@@ -19,7 +19,7 @@ enum End<'a> {
 
 impl<'a> KeyRange<'a> {
     /// An empty `range_end` names `key` alone, one zero byte everything from `key` on, anything
-    /// else the keys from `key` up to and without `range_end`, which may be none
+    /// else the keys from `key` inclusive to `range_end` exclusive, which may be none
     /// (etcd-semantics#range-without-end, etcd-semantics#range-backwards).
     pub fn new(key: &'a [u8], range_end: &'a [u8]) -> Self {
         let end = match range_end {
@@ -35,12 +35,12 @@ impl<'a> KeyRange<'a> {
         self.start
     }
 
-    /// The one key it holds, if it was made so.
+    /// The key, if this is a single-key range.
     pub fn single(&self) -> Option<&'a [u8]> {
         (self.end == End::Single).then_some(self.start)
     }
 
-    /// The first key that lies behind it; `None` without an end, and for a single key.
+    /// The exclusive upper bound; `None` for an open range and for a single key.
     pub fn end(&self) -> Option<&'a [u8]> {
         match self.end {
             End::Before(end) => Some(end),

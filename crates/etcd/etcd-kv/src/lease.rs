@@ -1,5 +1,5 @@
-//! Leases as replicated data: which exist, for how long they were granted, and which keys they hold. Time itself, and so
-//! the end of a lease, is the business of whoever proposes the revoke.
+//! Leases as replicated data: which exist, their granted TTL, and their keys. Expiry is tracked by
+//! the leader, which proposes the revoke.
 //!
 //! Source: etcd `server/lease/lessor.go`.
 
@@ -23,7 +23,7 @@ struct Stored {
     remaining_ttl: i64,
 }
 
-/// Makes a lease; the time to live is raised to the minimum (etcd-semantics#lease-ttl).
+/// Grants a lease; the time to live is raised to the minimum (etcd-semantics#lease-ttl).
 pub(crate) fn grant(
     staged: &mut Staged,
     request: pb::LeaseGrantRequest,
@@ -40,7 +40,7 @@ pub(crate) fn grant(
     Ok(LeaseChange::Granted { id, ttl })
 }
 
-/// Takes a lease away, and gives the keys that must go with it, ascending
+/// Removes a lease, and returns the keys that must be deleted with it, ascending
 /// (etcd-semantics#lease-revoke).
 pub(crate) fn take(staged: &mut Staged, id: i64) -> Result<Vec<Bytes>, ReadError> {
     if get(staged, id)?.is_none() {
@@ -51,7 +51,7 @@ pub(crate) fn take(staged: &mut Staged, id: i64) -> Result<Vec<Bytes>, ReadError
     Ok(keys)
 }
 
-/// Notes the remaining time of those leases that exist; others have ended meanwhile and are passed over.
+/// Records the remaining TTL of the leases that exist; those revoked meanwhile are skipped.
 pub(crate) fn checkpoint(
     staged: &mut Staged,
     request: &pb::LeaseCheckpointRequest,
@@ -88,7 +88,8 @@ pub(crate) fn keys(view: &dyn View, id: i64) -> Result<Vec<Bytes>, Error> {
     Ok(keys)
 }
 
-/// Appends the keys of a lease behind the last of `keys`, until `budget` is spent. Whether there are no more.
+/// Appends the keys of a lease after the last of `keys`, until `budget` is spent. Returns whether
+/// there are no more.
 pub(crate) fn more_keys(
     view: &dyn View,
     id: i64,
@@ -108,7 +109,8 @@ pub(crate) fn more_keys(
     Ok(!budget.is_spent())
 }
 
-/// Appends the ids of the leases behind the last of `ids`, until `budget` is spent. Whether there are no more.
+/// Appends the lease ids after the last of `ids`, until `budget` is spent. Returns whether there
+/// are no more.
 pub(crate) fn more_ids(
     view: &dyn View,
     ids: &mut Vec<i64>,
@@ -157,7 +159,7 @@ fn put(staged: &mut Staged, id: i64, record: LeaseRecord) {
     staged.put(LEASE, Bytes::copy_from_slice(&schema::lease_key(id)), stored.encode_to_vec());
 }
 
-/// The lease that a pair of its table holds.
+/// Decodes a row of the lease table.
 pub(crate) fn parse(key: &[u8], value: &[u8]) -> Result<(i64, LeaseRecord), Error> {
     let (id, _) = schema::parse_lease_key(key)?;
     Ok((id, decode(key, value)?))

@@ -1,13 +1,16 @@
-//! etcd's key space as a pure, replicated state machine: revisions, transactions, compaction, leases, watches, users.
+//! etcd's key space as a pure, replicated state machine: revisions, transactions, compaction,
+//! leases, watches, users.
 //!
-//! A [`Store`] takes committed [`Command`]s in log order and answers each with a [`Reply`] that is the same on every
-//! replica. A [`Reader`] is one applied state, for any number of threads. What this crate deliberately does not know:
-//! gRPC, Raft, disks, clocks, randomness. The data lies in an engine behind the port of `quorate-engine`; the format is
-//! in `src/schema.rs` and `docs/formats/kv.md`.
+//! A [`Store`] takes committed [`Command`]s in log order and answers each with a [`Reply`] that is
+//! the same on every replica. A [`Reader`] is one applied state, for any number of threads. This
+//! crate deliberately knows nothing of gRPC, Raft, disks, clocks or randomness. The data lies in an
+//! engine behind the traits of `quorate-engine`; the format is in `src/schema.rs` and
+//! `docs/formats/kv.md`.
 //!
 //! Invariants:
 //! - one command is one atomic change, checked whole before anything is written;
-//! - the applied index is committed with the data, so replaying a log from [`Store::applied`] is exact;
+//! - the applied index is committed with the data, so replaying a log from [`Store::applied`] is
+//!   exact;
 //! - an error of a request is a [`Reply`]'s `Err`; an [`Error`] is fatal and stops the node;
 //! - purging compacted versions never changes an answer.
 
@@ -88,6 +91,6 @@ pub use work::{CommandWork, WorkKind};
 pub const LEASE_TTL_MAX_SECONDS: i64 = 9_000_000_000;
 
 /// Shortest time to live of a lease, in seconds: shorter ones are raised to it, also 0 and negative
-/// ones (etcd-semantics#lease-ttl). It is etcd's minimum for the default election timeout of 1 s; a
-/// front door with a longer one raises the request before it proposes.
+/// ones (etcd-semantics#lease-ttl). It is etcd's minimum for the default election timeout of 1 s;
+/// with a longer timeout, the API layer raises the TTL before it proposes.
 pub const LEASE_TTL_MIN_SECONDS: i64 = 2;

@@ -1,6 +1,6 @@
-//! Reads that take long, in slices: over one pinned state, a [`Budget`] at a time.
+//! Long reads, run in slices over one pinned state, a [`Budget`] at a time.
 //!
-//! The answer is the same whatever the budgets are. One that is dropped half-way leaves nothing behind.
+//! The result does not depend on the budgets. A read that is dropped half-way has no effect.
 
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
@@ -11,7 +11,7 @@ use crate::{
     txn::ReadWork,
 };
 
-/// A range that is read slice by slice, so that other work comes between.
+/// A range that is read slice by slice, so that other work can interleave.
 #[derive(Debug)]
 pub struct LongRange {
     reader: Reader,
@@ -19,8 +19,8 @@ pub struct LongRange {
 }
 
 impl LongRange {
-    /// Goes on within `budget` and adds to `kvs` the next pairs of the answer. Gives the rest of the answer, which is all
-    /// but its pairs, when there are no more.
+    /// Continues within `budget` and appends the next pairs to `kvs`. After the last pair, returns
+    /// the response without its pairs.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.
@@ -32,26 +32,28 @@ impl LongRange {
         Ok(self.work.advance(&self.reader.read_view(), budget, kvs)?)
     }
 
-    /// A second one that gives the pairs that this one has yet to give, while this one only [measures](Self::measured_bytes) them.
-    /// `None` for a sorted range until it has seen all its keys, and for one that is sorted by value.
+    /// Forks a range that yields the remaining pairs, while this one only
+    /// [measures](Self::measured_bytes) them. `None` for a sorted range until it has seen all its
+    /// keys, and for one that is sorted by value.
     pub fn split_off(&mut self) -> Option<Self> {
         let work = self.work.fork()?;
         self.work.measured_bytes = Some(0);
         Some(Self { work, reader: self.reader.clone() })
     }
 
-    /// What the pairs that it has passed since it was [split](Self::split_off) take in an encoded answer.
+    /// The encoded size of the pairs visited since the [split](Self::split_off).
     pub fn measured_bytes(&self) -> usize {
         self.work.measured_bytes.unwrap_or(0)
     }
 
-    /// Bytes of the answer so far, roughly: of the pairs that were given, and of what must be held until the order is known.
+    /// The approximate size of the response so far, in bytes: the pairs returned, and those held
+    /// until the order is known.
     pub fn held_bytes(&self) -> usize {
         self.work.bytes()
     }
 }
 
-/// A transaction that only reads, slice by slice.
+/// A read-only transaction that runs slice by slice.
 #[derive(Debug)]
 pub struct LongTxn {
     reader: Reader,
@@ -59,7 +61,7 @@ pub struct LongTxn {
 }
 
 impl LongTxn {
-    /// Goes on within `budget`. Gives the answer when it is whole.
+    /// Continues within `budget`. Returns the response once it is complete.
     ///
     /// # Errors
     /// Those of a transaction's comparisons and ranges; see [`Reader::txn`].
@@ -67,13 +69,13 @@ impl LongTxn {
         self.work.advance(&self.reader.read_view(), budget)
     }
 
-    /// Bytes of the answer so far, roughly.
+    /// The approximate size of the response so far, in bytes.
     pub fn held_bytes(&self) -> usize {
         self.work.bytes()
     }
 }
 
-/// A hash of the key space that is worked out slice by slice.
+/// A hash of the key space that is computed slice by slice.
 #[derive(Debug)]
 pub struct LongHash {
     reader: Reader,
@@ -81,7 +83,7 @@ pub struct LongHash {
 }
 
 impl LongHash {
-    /// Goes on within `budget`. Gives the hash when it is whole.
+    /// Continues within `budget`. Returns the hash once it is complete.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.
@@ -89,12 +91,12 @@ impl LongHash {
         Ok(self.work.advance(&self.reader.read_view(), budget)?)
     }
 
-    /// About how many of the bytes [in use](crate::Store::size) lie behind it.
+    /// Approximately how many of the bytes [in use](crate::Store::size) are hashed so far.
     pub fn passed_bytes(&self) -> u64 {
         self.work.passed_bytes
     }
 
-    /// The hash, whatever it costs.
+    /// Computes the hash without a budget.
     fn at_once(mut self) -> Result<HashKv, ReadError> {
         loop {
             if let Some(hash) = self.advance(&mut Budget::unlimited())? {
@@ -117,7 +119,8 @@ impl Reader {
     /// Begins a transaction of ranges that may take long; see [`Reader::txn`].
     ///
     /// # Errors
-    /// [`NotReadOnly`](crate::RequestError::NotReadOnly), and those of [`check::txn`](crate::check::txn).
+    /// [`NotReadOnly`](crate::RequestError::NotReadOnly), and those of
+    /// [`check::txn`](crate::check::txn).
     pub fn long_txn(self, request: &pb::TxnRequest) -> Result<LongTxn, ReadError> {
         Ok(LongTxn { work: ReadWork::new(request)?, reader: self })
     }
@@ -140,18 +143,19 @@ impl Reader {
         Ok(LongHash { reader: self, work })
     }
 
-    /// The hash of the history up to `revision`, 0 for the newest. The same on every member, whatever it has purged, and
-    /// the same as etcd's for the same history.
+    /// The hash of the history up to `revision`, 0 for the newest. The same on every member,
+    /// whatever it has purged, and the same as etcd's for the same history.
     ///
     /// # Errors
-    /// [`Compacted`](crate::RequestError::Compacted), [`FutureRevision`](crate::RequestError::FutureRevision).
+    /// [`Compacted`](crate::RequestError::Compacted),
+    /// [`FutureRevision`](crate::RequestError::FutureRevision).
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, ReadError> {
         self.clone().long_hash_kv(revision)?.at_once()
     }
 
-    /// The hash up to the compacted revision as [`Reader::hash_kv`] gave it before that compaction, when
-    /// `previous_compact_revision` was the compacted one. Right only on a reader from before the purge that follows;
-    /// members keep it to compare themselves with.
+    /// The hash up to the compacted revision as [`Reader::hash_kv`] gave it before that compaction,
+    /// when `previous_compact_revision` was the compacted one. Correct only on a reader from before
+    /// the purge that follows; members keep it to compare their states.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.
@@ -160,8 +164,8 @@ impl Reader {
         LongHash { reader: self.clone(), work }.at_once()
     }
 
-    /// A hash of the whole replicated state: history, leases, alarms, revisions. For comparing members that have applied
-    /// the same log; not etcd's number.
+    /// A hash of the whole replicated state: history, leases, alarms, revisions. For comparing
+    /// members that have applied the same log; not etcd's number.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.

@@ -1,7 +1,7 @@
-//! Which data directory each member of the group speaks from, as the group agreed on it. The first that is proposed for a
-//! member stays: whoever comes from another one has lost what the member promised.
+//! The data directory that each member runs from, as agreed by the group. The first one proposed
+//! for a member is kept: a member that returns with another directory has lost its durable state.
 //!
-//! Clients see nothing of it, and no revision counts it.
+//! Clients do not see these records, and they do not bump the revision.
 
 use std::ops::Bound;
 
@@ -19,7 +19,7 @@ pub struct MemberDirectory {
     /// The member's id.
     #[prost(uint64, tag = "1")]
     pub member: u64,
-    /// The number that its directory drew at its first start.
+    /// The random number generated for its directory at its first start.
     #[prost(fixed64, tag = "2")]
     pub directory: u64,
 }
@@ -27,12 +27,12 @@ pub struct MemberDirectory {
 /// The content of [`Command::MemberDirectories`](crate::Command::MemberDirectories).
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MemberDirectories {
-    /// What the proposer knows.
+    /// The directories known to the proposer.
     #[prost(message, repeated, tag = "1")]
     pub members: Vec<MemberDirectory>,
 }
 
-/// Notes the directories of members that had none. Whether there were any.
+/// Records the directories of members that had none. Returns whether there were any.
 pub(crate) fn note(staged: &mut Staged, known: &MemberDirectories) -> Result<bool, Error> {
     let mut any = false;
     for MemberDirectory { member, directory } in &known.members {
@@ -45,7 +45,7 @@ pub(crate) fn note(staged: &mut Staged, known: &MemberDirectories) -> Result<boo
     Ok(any)
 }
 
-/// All that is agreed on, by ascending member.
+/// All recorded directories, by ascending member.
 pub(crate) fn all(view: &dyn View) -> Result<Vec<MemberDirectory>, Error> {
     let mut members = Ok(Vec::new());
     let everything = (Bound::Unbounded, Bound::Unbounded);

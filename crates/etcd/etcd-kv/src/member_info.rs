@@ -1,9 +1,9 @@
-//! Where members are found, by their peers and by clients.
+//! The peer and client addresses of members.
 //!
-//! Who is a member the log says itself, in entries that Raft reads. An address is here before its member is one, so that everybody can
-//! reach it from then on.
+//! Membership itself is in Raft's configuration entries. An address is recorded here before its
+//! member is added, so that all peers can reach the member from the start.
 //!
-//! Clients see nothing of it in the key space, and no revision counts it.
+//! Clients do not see these records in the key space, and they do not bump the revision.
 
 use std::ops::Bound;
 
@@ -16,41 +16,41 @@ use crate::{
     schema::{self, MEMBER_INFO},
 };
 
-/// What the group knows of one member.
+/// The group's record of one member.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct MemberInfo {
     /// The member's id.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Where its peers find it; empty: where the cluster's first configuration says.
+    /// Its peer URLs; empty: those of the initial cluster configuration.
     #[prost(string, repeated, tag = "2")]
     pub peer_urls: Vec<String>,
-    /// What it says of itself, once it has started.
+    /// The attributes that it publishes once it has started.
     #[prost(message, optional, tag = "3")]
     pub attributes: Option<MemberAttributes>,
-    /// It was added to vote: once it has what the leader has, it does.
+    /// It was added as a voter, and is promoted once it has caught up with the leader.
     #[prost(bool, tag = "4")]
     pub votes_when_ready: bool,
-    /// It was removed: everything else is forgotten, and nothing is noted any more.
+    /// It was removed: all other fields are cleared, and later updates are ignored.
     #[prost(bool, tag = "5")]
     pub is_gone: bool,
-    /// It was removed, and a new cluster was forced out of its directory: it is known again from now on.
+    /// It was removed, and a new cluster was forced from its directory: this lifts the removal.
     #[prost(bool, tag = "6")]
     pub is_back: bool,
 }
 
-/// What a member says of itself.
+/// The attributes that a member publishes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct MemberAttributes {
-    /// For people.
+    /// Its human-readable name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Where clients find it.
+    /// Its client URLs.
     #[prost(string, repeated, tag = "2")]
     pub client_urls: Vec<String>,
 }
 
-/// Notes what `said` has; the rest stays. Whether anything changed.
+/// Records the fields that are set in `said`, and keeps the rest. Returns whether anything changed.
 pub(crate) fn note(staged: &mut Staged, said: &MemberInfo) -> Result<bool, Error> {
     let key = Bytes::copy_from_slice(&said.id.to_be_bytes());
     let before = staged.get(MEMBER_INFO, &key)?;
@@ -87,7 +87,7 @@ pub(crate) fn is_gone(staged: &Staged, member: u64) -> Result<bool, Error> {
     Ok(known.is_some_and(|known| known.is_gone))
 }
 
-/// All that is known, by ascending member.
+/// All records, by ascending member.
 pub(crate) fn all(view: &dyn View) -> Result<Vec<MemberInfo>, Error> {
     let mut members = Ok(Vec::new());
     let everything = (Bound::Unbounded, Bound::Unbounded);

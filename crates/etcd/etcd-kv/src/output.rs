@@ -1,4 +1,4 @@
-//! What goes into the store and what comes out of it.
+//! The inputs and outputs of the store.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use quorate_etcd_proto::{etcdserverpb as pb, mvccpb};
 
 use crate::{Deletions, RequestError};
 
-/// How far the log has been applied.
+/// The last applied log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Applied {
     /// Index of the last applied entry; 0 before the first.
@@ -22,16 +22,18 @@ pub struct Committed<'a> {
     pub index: u64,
     /// The term of the leader that appended it.
     pub term: u64,
-    /// An encoded [`Command`](crate::Command); `None` for an entry that is none of the key space's business and only
-    /// moves [`Applied`].
+    /// An encoded [`Command`](crate::Command); `None` for an entry that does not concern the key
+    /// space and only advances [`Applied`].
     pub command: Option<&'a [u8]>,
-    /// How many bytes of pairs may be read for the reply, and one pair more, beside those that the command deletes or replaces.
-    /// With more to read the reply is [`Reply::Cut`]; the change is the same. 0 when nobody waits for it, as at the other members
-    /// and when a log is replayed: it lacks the pairs then.
+    /// The byte limit on pairs read for the reply, which one pair may exceed. Pairs that the
+    /// command deletes or replaces do not count. Beyond it the reply is [`Reply::Cut`]; the change
+    /// is the same. 0 when no client waits, as on other members and during log replay: the reply
+    /// then has no pairs.
     pub reply_bytes_max: usize,
 }
 
-/// The answer to a [`Command`](crate::Command). Headers hold only `revision`; the front door fills in ids and term.
+/// The reply to a [`Command`](crate::Command). Headers hold only `revision`; the API layer fills in
+/// ids and term.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// To a put.
@@ -50,13 +52,13 @@ pub enum Reply {
     LeaseCheckpoint(pb::LeaseCheckpointResponse),
     /// To an alarm request.
     Alarm(pb::AlarmResponse),
-    /// To what is known of members.
+    /// To a change of the member records.
     Members,
     /// To a command about sites.
     Sites(quorate_sites::SiteOutcome),
     /// To a change of users and roles.
     Auth,
-    /// The command was carried out, and its ranges hold more than may be read for its reply.
+    /// The command was applied, but its ranges exceed the reply's size limit.
     Cut,
 }
 
@@ -68,8 +70,8 @@ pub struct RevisionEvents {
     /// Its events, at most one a key. `prev_kv` is not filled. A DELETE's `kv`
     /// has only `key` and `mod_revision` (etcd-semantics#delete-event).
     pub events: Vec<mvccpb::Event>,
-    /// Deletions that are too many to be among the events while everybody waits. Only in an [`ApplyOutput`]: whom such a revision
-    /// concerns reads it from history, where it is whole.
+    /// Deletions that are too many to turn into events on the apply thread. Only in an
+    /// [`ApplyOutput`]: watchers of such a revision read it from history, where it is complete.
     pub unlisted: Deletions,
 }
 
@@ -79,7 +81,7 @@ impl RevisionEvents {
         Self { revision, events, unlisted: Deletions::default() }
     }
 
-    /// How many keys it changes.
+    /// The number of keys that it changes.
     pub fn changes(&self) -> usize {
         self.events.len() + self.unlisted.count()
     }
@@ -91,7 +93,7 @@ impl RevisionEvents {
     }
 }
 
-/// A change of a lease that keepers of time must hear of.
+/// A lease change that the lessor must receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseChange {
     /// The lease exists from now on.
@@ -106,7 +108,7 @@ pub enum LeaseChange {
         /// The lease's id.
         id: i64,
     },
-    /// How much of the lease's time is left, for a leader that takes over.
+    /// The lease's remaining TTL, for a leader that takes over.
     Checkpointed {
         /// The lease's id.
         id: i64,
@@ -115,7 +117,7 @@ pub enum LeaseChange {
     },
 }
 
-/// A lease as it is replicated: time itself is not.
+/// The replicated part of a lease, which excludes its expiry time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseRecord {
     /// Granted time to live in seconds.
@@ -124,7 +126,7 @@ pub struct LeaseRecord {
     pub remaining_ttl: i64,
 }
 
-/// What applying a run of entries did.
+/// The result of applying a run of entries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ApplyOutput {
     /// One for each entry of the run with a command, in order.
@@ -137,21 +139,21 @@ pub struct ApplyOutput {
     pub leases: Vec<LeaseChange>,
     /// The compacted revision, when it moved in this run.
     pub compacted: Option<i64>,
-    /// Whether more is agreed on about members.
+    /// Whether the member records changed.
     pub members_changed: bool,
     /// The index and the content of each [`Command::Accountable`](crate::Command::Accountable).
     pub accountable: Vec<(u64, bytes::Bytes)>,
-    /// Bytes of what the run wrote, and of the pairs in its replies.
+    /// Bytes that the run wrote, plus those of the pairs in its replies.
     pub made_bytes: usize,
 }
 
 /// A hash over the history of the key space, comparable among members and with etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
-    /// CRC32C, as etcd counts it.
+    /// CRC32C, as etcd computes it.
     pub hash: u32,
     /// The compacted revision when it was taken; -1 when nothing was ever compacted.
     pub compact_revision: i64,
-    /// The revision up to which it counts.
+    /// The last revision that it covers.
     pub hash_revision: i64,
 }

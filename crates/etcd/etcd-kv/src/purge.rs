@@ -1,16 +1,17 @@
 //! Removing what compaction made unreachable, in small steps.
 //!
-//! The purge walks history from where it stopped up to the compacted revision. A change that it
-//! meets supersedes the one before it of the same key, which goes; a deletion below the compacted
-//! revision goes itself. So the work is in proportion to what changed, not to what is stored, and
-//! these stay: the newest version of every live key, everything visible at the compacted revision,
-//! and deletions at exactly that revision, which a watch that starts there must still see
-//! (etcd-semantics#compacted-tombstone). The next compaction begins with the revision of the last
-//! one, to fetch those.
+//! The purge scans history from its cursor up to the compacted revision. Each change supersedes the
+//! previous change of the same key, which is removed; a deletion below the compacted revision is
+//! removed too. So the work is proportional to the changes, not to the stored data, and these stay:
+//! the newest version of every live key, everything visible at the compacted revision, and
+//! deletions at exactly that revision, which a watch that starts there must still see
+//! (etcd-semantics#compacted-tombstone). The next purge starts at the previous compacted revision,
+//! to remove those.
 //!
-//! The cursor is this member's own. Answers and hashes do not depend on it.
+//! The cursor is local to this member. Results and hashes do not depend on it.
 //!
-//! Source: etcd `server/storage/mvcc/kvstore_compaction.go`, `key_index.go`; issues 18089 and 19179.
+//! Source: etcd `server/storage/mvcc/kvstore_compaction.go`, `key_index.go`; issues 18089 and
+//! 19179.
 
 use std::ops::ControlFlow;
 
@@ -22,7 +23,7 @@ use crate::{
     schema::{self, IDX, KeyMeta, META, REV, Rev, STATE_KEY, State},
 };
 
-/// What one step removes and where the next begins.
+/// The removals of one step, and the position of the next.
 pub(crate) struct Step {
     pub batch: Batch,
     pub state: State,
@@ -30,7 +31,7 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    /// How many versions of keys it removes.
+    /// The number of key versions that it removes.
     pub(crate) fn versions(&self) -> usize {
         self.batch.writes(REV).count()
     }
@@ -43,7 +44,7 @@ pub(crate) fn is_due(state: &State) -> bool {
             || state.purge_next.main <= state.purge_target)
 }
 
-/// Looks at the next `changes_max` changes, at least one.
+/// Examines the next `changes_max` changes, at least one.
 pub(crate) fn step(view: &dyn View, state: &State, changes_max: usize) -> Result<Step, Error> {
     let mut state = aim(*state);
     let mut batch = Batch::new();
@@ -73,7 +74,8 @@ pub(crate) fn step(view: &dyn View, state: &State, changes_max: usize) -> Result
     Ok(Step { batch, state, more: next.is_some() })
 }
 
-/// Turns to the newest compaction: back to the revision of the last one, whose deletions were spared.
+/// Targets the newest compaction, and rewinds to the revision of the previous one, whose deletions
+/// were kept.
 fn aim(mut state: State) -> State {
     if state.purge_target != state.compact_revision {
         state.purge_next = state.purge_next.min(Rev { main: state.purge_target, sub: 0 });

@@ -1,4 +1,4 @@
-//! Answering a range, with etcd's quirks of limits, sorting and counting.
+//! Range requests, with etcd's quirks of limits, sorting and counting.
 //!
 //! `count` is always the number of keys in the range, whatever limits and filters say
 //! (etcd-semantics#range-count). A limit cuts in key order before anything else when the request
@@ -6,8 +6,9 @@
 //! etcd-semantics#sort-without-order). Values are read last, and only of the pairs that are
 //! returned, unless values decide the order.
 //!
-//! A range is read in slices ([`RangeWork`]). One in key order gives its pairs as it comes by them and keeps none; any other
-//! must have seen every key first, and keeps those: with a limit, no more than twice as many.
+//! A range is read in slices ([`RangeWork`]). A range in key order yields its pairs as it scans and
+//! keeps none. Any other must see every key first, and keeps the keys: with a limit, at most twice
+//! the limit.
 //!
 //! Source: etcd `server/etcdserver/txn/range.go`.
 
@@ -28,7 +29,7 @@ use crate::{
     schema::KeyMeta,
 };
 
-/// Answers a range at once.
+/// Serves a range without a budget.
 pub(crate) fn range(
     read_view: &ReadView<'_>,
     request: &pb::RangeRequest,
@@ -55,7 +56,7 @@ impl Hit {
     }
 }
 
-/// A range that is being answered, slice by slice. Every call must see the same view.
+/// A range in progress, read slice by slice. Every call must see the same view.
 #[derive(Debug)]
 pub(crate) struct RangeWork {
     request: pb::RangeRequest,
@@ -68,25 +69,25 @@ pub(crate) struct RangeWork {
     passed: usize,
     /// Keys that the answer may hold, when they are not in order.
     hits: Vec<Hit>,
-    /// Bytes of those, sorted or not.
+    /// The size of the hits in bytes, sorted or not.
     hits_bytes: usize,
     sorted: Option<Sorted>,
-    /// Once it only measures its pairs: what they take in an encoded answer.
+    /// The encoded size of its pairs, once it only measures them.
     pub(crate) measured_bytes: Option<usize>,
 }
 
-/// What is left to be given out once every key was seen.
+/// The hits that remain to be returned once every key has been seen.
 #[derive(Clone, Debug)]
 struct Sorted {
     hits: Arc<Vec<Hit>>,
-    /// How many of them are given out.
+    /// The number returned so far.
     given: usize,
     /// The pairs that were read, when their values decide the order.
     by_value: Option<Vec<KeyValue>>,
 }
 
 impl RangeWork {
-    /// Begins to answer.
+    /// Starts the range.
     pub(crate) fn new(
         read_view: &ReadView<'_>,
         request: &pb::RangeRequest,
@@ -116,8 +117,8 @@ impl RangeWork {
         })
     }
 
-    /// Goes on within `budget` and adds to `kvs` the next pairs of the answer. Gives the answer without its pairs when
-    /// there are no more.
+    /// Continues within `budget` and appends the next pairs to `kvs`. After the last pair, returns
+    /// the response without its pairs.
     pub(crate) fn advance(
         &mut self,
         read_view: &ReadView<'_>,
@@ -136,7 +137,7 @@ impl RangeWork {
         self.read(read_view, budget, kvs)
     }
 
-    /// A second one that goes on from here, once the order is known and values do not decide it.
+    /// A copy that continues from here, once the order is known and does not depend on values.
     pub(crate) fn fork(&self) -> Option<Self> {
         let is_sorted = self.sorted.is_some() && !sorts_by_value(&self.request);
         (self.in_order || is_sorted).then(|| Self {
@@ -148,13 +149,13 @@ impl RangeWork {
         })
     }
 
-    /// Bytes of the answer so far, given out or not, roughly.
+    /// The approximate size of the response so far, returned or not, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         // Each pair counts its key again.
         self.bytes.max(self.hits_bytes)
     }
 
-    /// Bytes of what it keeps, roughly, when its pairs are taken away as they come.
+    /// The approximate bytes that it holds if the caller drains the pairs as they come.
     pub(crate) fn held_bytes(&self) -> usize {
         if sorts_by_value(&self.request) { self.bytes() } else { self.hits_bytes }
     }
@@ -203,7 +204,7 @@ impl RangeWork {
         })
     }
 
-    /// Puts the keys in their order. An order by value comes when the values are there.
+    /// Sorts the keys. Sorting by value happens once the values are read.
     fn sort(&mut self) -> Sorted {
         let mut hits = std::mem::take(&mut self.hits);
         self.hits_bytes -= keep_first(&self.request, &mut hits, self.limit);
@@ -262,7 +263,7 @@ impl RangeWork {
     }
 }
 
-/// Whether the answer holds keys in the order in which a scan meets them.
+/// Whether the response lists keys in scan order.
 fn is_in_key_order(request: &pb::RangeRequest) -> bool {
     let by_key = request.sort_target() == SortTarget::Key;
     by_key && request.sort_order() != SortOrder::Descend
@@ -275,7 +276,8 @@ fn is_filtered(request: &pb::RangeRequest) -> bool {
         || request.max_create_revision != 0
 }
 
-/// How many keys, in key order, must be looked at: one more than the limit, unless sorting or filters come first.
+/// The number of keys to examine, in key order: one more than the limit, unless sorting or filters
+/// come first.
 fn hits_max(request: &pb::RangeRequest) -> usize {
     if request.limit <= 0 || is_filtered(request) || request.sort_order() != SortOrder::None {
         return usize::MAX;
@@ -296,7 +298,7 @@ fn sorts_by_value(request: &pb::RangeRequest) -> bool {
     request.sort_target() == SortTarget::Value
 }
 
-/// Sorts, and drops what lies behind the limit, unless values decide the order. Gives the bytes of what was dropped.
+/// Sorts and truncates to the limit, unless values decide the order. Returns the bytes dropped.
 fn keep_first(request: &pb::RangeRequest, hits: &mut Vec<Hit>, limit: usize) -> usize {
     if sorts_by_value(request) {
         return 0;
@@ -342,12 +344,12 @@ fn sort_by_value(
     kvs
 }
 
-/// What a pair takes in an answer, roughly.
+/// The approximate size of a pair in a response.
 pub(crate) fn pair_bytes(kv: &KeyValue) -> usize {
     kv.key.len() + kv.value.len() + size_of::<KeyValue>()
 }
 
-/// What the pair of a key takes in an encoded answer, with its tag and length. The index mostly knows.
+/// The encoded size of a pair in a response, with its tag and length. The index usually has it.
 fn encoded_bytes(
     request: &pb::RangeRequest,
     meta: &KeyMeta,
@@ -360,7 +362,7 @@ fn encoded_bytes(
     Ok(1 + prost::length_delimiter_len(bytes) + bytes)
 }
 
-/// The pair of a key that a scan came by.
+/// The pair of a key that a scan found.
 pub(crate) fn found_pair(
     read_view: &ReadView<'_>,
     keys_only: bool,

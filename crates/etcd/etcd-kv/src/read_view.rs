@@ -1,4 +1,4 @@
-//! A view together with the revisions that say what may be read of it.
+//! An engine view with the revisions that bound what may be read.
 
 use bytes::Buf;
 use prost::Message;
@@ -11,15 +11,15 @@ use crate::{
     schema::{self, KeyMeta, REV},
 };
 
-/// What a read sees: the engine's view, the current revision and the compacted one. Inside a
-/// transaction the view holds its own writes as well, and the current revision is its own once it
-/// has written (etcd-semantics#txn-sees-itself).
+/// The state that a read sees: the engine's view, the current revision and the compacted one.
+/// Inside a transaction the view holds its own writes as well, and the current revision is its own
+/// once it has written (etcd-semantics#txn-sees-itself).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadView<'a> {
     pub view: &'a dyn View,
     pub revision: i64,
     pub compact_revision: i64,
-    /// None for the writer: what is replicated never depends on what a member's readers have counted.
+    /// `None` for the writer: replicated results never depend on a member's cached counts.
     pub counts: Option<&'a KeyCounts>,
 }
 
@@ -45,7 +45,7 @@ impl ReadView<'_> {
         }
     }
 
-    /// The pair that `meta` speaks of, with its value.
+    /// Loads the pair that `meta` describes, with its value.
     pub(crate) fn load(&self, meta: KeyMeta) -> Result<KeyValue, Error> {
         let key = meta.rev_key();
         let bytes = self
@@ -66,7 +66,7 @@ pub(crate) fn header(revision: i64) -> pb::ResponseHeader {
     pb::ResponseHeader { revision, ..pb::ResponseHeader::default() }
 }
 
-/// Parts a refusal, which is an answer, from a failure, which is the end.
+/// Separates a refusal, which is a reply, from a store failure, which is fatal.
 pub(crate) fn split<T>(result: Result<T, ReadError>) -> Result<Result<T, RequestError>, Error> {
     match result {
         Ok(value) => Ok(Ok(value)),

@@ -19,10 +19,11 @@ use crate::{
     txn,
 };
 
-/// A view of one applied state. Cheap to clone; holding one pins the space of what was purged since.
+/// A view of one applied state. Cheap to clone; holding one pins the space of what was purged
+/// since.
 ///
-/// Reads are answered whatever alarms are raised, as in etcd 3.7; a caller that wants to refuse them asks
-/// [`Reader::is_corrupt`].
+/// Reads are served whatever alarms are raised, as in etcd 3.7; a caller that wants to refuse them
+/// checks [`Reader::is_corrupt`].
 #[derive(Clone, Debug)]
 pub struct Reader {
     view: Arc<dyn View>,
@@ -53,7 +54,7 @@ impl Reader {
         self.state.compact_revision
     }
 
-    /// The entry after which this state stood.
+    /// The last entry applied to this state.
     pub fn applied(&self) -> Applied {
         self.state.applied
     }
@@ -73,7 +74,8 @@ impl Reader {
         self.raised.has_sites
     }
 
-    /// The tables that a snapshot of this state names. Earlier builds know none for sites.
+    /// The tables that a snapshot of this state lists. Earlier builds do not know the table for
+    /// sites.
     pub fn tables(&self) -> Vec<quorate_engine::Table> {
         let is_used = |table: &_| *table != crate::schema::SITE || self.has_sites();
         crate::TABLES.into_iter().filter(is_used).collect()
@@ -84,10 +86,11 @@ impl Reader {
         &self.auth
     }
 
-    /// What `caller` may do in this state. The reads of a reader do not ask: whoever serves a client does, first.
+    /// The permissions of `caller` in this state. A reader's methods do not check them: the code
+    /// that serves a client must, first.
     ///
     /// # Errors
-    /// With authentication on: there is no caller, or its token is void.
+    /// With authentication on: there is no caller, or its token is invalid.
     pub fn access(&self, caller: Option<&Caller>) -> Result<Access<'_>, ReadError> {
         Ok(Access::new(&self.auth, &*self.view, caller)?)
     }
@@ -95,7 +98,8 @@ impl Reader {
     /// Answers a range. The header holds only `revision`.
     ///
     /// # Errors
-    /// Those of [`check::range`](crate::check::range), [`Compacted`](crate::RequestError::Compacted),
+    /// Those of [`check::range`](crate::check::range),
+    /// [`Compacted`](crate::RequestError::Compacted),
     /// [`FutureRevision`](crate::RequestError::FutureRevision).
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ReadError> {
         range::range(&self.read_view(), request)
@@ -104,15 +108,16 @@ impl Reader {
     /// Answers a transaction of ranges.
     ///
     /// # Errors
-    /// [`NotReadOnly`](crate::RequestError::NotReadOnly) when [`check::is_read_only`](crate::check::is_read_only) says
-    /// no, and those of [`check::txn`](crate::check::txn) and [`Reader::range`].
+    /// [`NotReadOnly`](crate::RequestError::NotReadOnly) when
+    /// [`check::is_read_only`](crate::check::is_read_only) says no, and those of
+    /// [`check::txn`](crate::check::txn) and [`Reader::range`].
     pub fn txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ReadError> {
         txn::read(&self.read_view(), request)
     }
 
-    /// Begins a streamed range over this very state.
+    /// Starts a streamed range over this state.
     ///
-    /// `chunk_bytes` is what a chunk grows towards; its last pair may exceed it.
+    /// `chunk_bytes` is the target size of a chunk; its last pair may exceed it.
     ///
     /// # Errors
     /// As [`Reader::range`], and [`StreamUnsupported`](crate::RequestError::StreamUnsupported).
@@ -124,11 +129,13 @@ impl Reader {
         RangeStream::new(self.clone(), request, chunk_bytes)
     }
 
-    /// The changes from `from_revision` on: whole revisions, at most `revisions_max`, and none after `bytes_max` bytes of
-    /// pairs are reached; but at least one if there is any and `revisions_max` is not 0.
+    /// The changes from `from_revision` on: whole revisions, at most `revisions_max`, and none
+    /// after `bytes_max` bytes of pairs are reached; but at least one if there is any and
+    /// `revisions_max` is not 0.
     ///
     /// # Errors
-    /// [`Compacted`](crate::RequestError::Compacted) when `from_revision` lies below the compacted one.
+    /// [`Compacted`](crate::RequestError::Compacted) when `from_revision` lies below the compacted
+    /// one.
     pub fn events(
         &self,
         from_revision: i64,
@@ -175,7 +182,8 @@ impl Reader {
         Ok(lease::keys(&*self.view, id)?)
     }
 
-    /// One slice of [`Reader::lease_keys`]: appends those behind the last of `keys`. Whether there are no more.
+    /// One slice of [`Reader::lease_keys`]: appends the keys after the last of `keys`. Returns
+    /// whether there are no more.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.
@@ -216,7 +224,8 @@ impl Reader {
         Ok(member::all(&*self.view)?)
     }
 
-    /// Where members are found, by ascending member. Who is one the log says: there may be others among them.
+    /// The members' addresses, by ascending member. The log defines membership: this list may
+    /// include non-members.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.
@@ -248,17 +257,18 @@ impl Reader {
         Ok(crate::AccountRecords::read(&*self.view)?)
     }
 
-    /// The first damage that anybody has met in the state's file.
+    /// The first corruption that any reader or writer has found in the state's file.
     pub fn damage(&self) -> Option<quorate_engine::Error> {
         self.view.damage()
     }
 
-    /// The engine's view under this reader, from which a snapshot streams every table of [`TABLES`](crate::TABLES).
+    /// The engine's view under this reader, from which a snapshot streams every table of
+    /// [`TABLES`](crate::TABLES).
     pub fn view(&self) -> &Arc<dyn View> {
         &self.view
     }
 
-    /// Whether nothing is left that a compaction made unreachable.
+    /// Whether all compacted versions are purged.
     pub(crate) fn is_purged(&self) -> bool {
         !crate::purge::is_due(&self.state)
     }

@@ -18,7 +18,7 @@ use crate::{
     sites, store_table, txn,
 };
 
-/// Applies entry after entry to writes that nobody sees yet.
+/// Applies entries in order to staged writes that readers do not see yet.
 pub(crate) struct Run<'s> {
     staged: Staged,
     known: &'s mut Known,
@@ -26,13 +26,13 @@ pub(crate) struct Run<'s> {
     raised: Raised,
     auth: &'s mut Arc<AuthStore>,
     output: ApplyOutput,
-    /// What is read for the reply to the entry under way.
+    /// Accounts for the reads for the current entry's reply.
     reply: ReplyRoom,
-    /// The same, of all replies before.
+    /// Bytes read for all earlier replies.
     replies_bytes: usize,
 }
 
-/// What a run leaves to be committed and kept.
+/// The result of a run, to be committed.
 pub(crate) struct Finished {
     pub batch: Batch,
     pub state: State,
@@ -85,7 +85,7 @@ impl<'s> Run<'s> {
         self.staged.bytes() + self.replies_bytes
     }
 
-    /// The applied entry travels with the data, so that a log can be replayed exactly from there.
+    /// The applied entry is committed with the data, so that log replay resumes exactly there.
     pub(crate) fn finish(mut self) -> Finished {
         self.output.made_bytes = self.made_bytes();
         self.staged.put(META, STATE_KEY, self.state.encode());
@@ -167,7 +167,7 @@ impl<'s> Run<'s> {
         }
     }
 
-    /// Whether a command is well formed and no alarm stands against it.
+    /// Checks that a command is well formed and that no alarm blocks it.
     fn admit(&self, command: &Command) -> Result<(), RequestError> {
         match command {
             Command::Put(request) => {
@@ -232,7 +232,7 @@ impl<'s> Run<'s> {
         self.raised.nospace
     }
 
-    /// Makes a change, and counts its revision if it did something.
+    /// Makes a change, and bumps the revision if it changed a key.
     pub(crate) fn change_uncaptured<T>(
         &mut self,
         make: impl FnOnce(&mut Change<'_>) -> Result<T, ReadError>,
@@ -258,7 +258,7 @@ impl<'s> Run<'s> {
         })
     }
 
-    /// Compacts logically, at once; the data goes later, in `Store::purge`
+    /// Compacts logically, at once; `Store::purge` removes the data later
     /// (etcd-semantics#compaction-bounds).
     fn compact(
         &mut self,

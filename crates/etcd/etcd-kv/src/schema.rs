@@ -1,4 +1,4 @@
-//! How the key space lies in the engine. Byte-exact in `docs/formats/kv.md`.
+//! The layout of the key space in the engine. Byte-exact in `docs/formats/kv.md`.
 //!
 //! | Table | Key | Value |
 //! |---|---|---|
@@ -15,16 +15,17 @@
 //! | `member_info` | id 8 bytes, big-endian | protobuf [`MemberInfo`](crate::MemberInfo) |
 //! | `site` | see `docs/formats/sites.md` | the records of `quorate-sites` |
 //! | `auth`, `auth_user`, `auth_role` | as in etcd's buckets | byte for byte etcd's |
-//! | `auth_token` | `key`; `from`, `from/` and a user | the secret of simple tokens; the revision before which tokens are void |
+//! | `auth_token` | `key`; `from`, `from/` and a user | the secret of simple tokens; the first revision whose tokens are valid |
 //!
-//! Why two tables for one change: `rev` is history in the order in which it was made (watches, hashes, purging), `idx`
-//! finds the version of a key that was newest at some revision with one seek, since the newest comes first. The index
-//! entry says all about a change but its value, so counting, comparing revisions, listing keys and superseding a key never
-//! touch a value. Escaping keeps the order of keys and makes none a prefix of another: a zero byte becomes `00 FF`, and
-//! `00 00` ends the key.
+//! Each change is written to two tables. `rev` is history in revision order (watches, hashes,
+//! purging); `idx` finds a key's newest version at some revision with one seek, since the newest
+//! comes first. The index entry holds everything about a change except its value, so counting,
+//! comparing revisions, listing keys and superseding a key never touch a value. Escaping keeps the
+//! order of keys and makes none a prefix of another: a zero byte becomes `00 FF`, and `00 00` ends
+//! the key.
 //!
-//! Left out: a table of only the newest versions. It would save a range the step over old versions, at the price of a
-//! third write for every change.
+//! Left out: a table of only the newest versions. It would save a range the step over old versions,
+//! at the price of a third write for every change.
 
 use std::{borrow::Cow, fmt::Write as _, ops::Deref};
 
@@ -64,11 +65,11 @@ pub const TABLES: [Table; 13] = [
     AUTH_TOKEN,
     SITE,
 ];
-/// Those that a witness has: how far it is, and who the members are.
+/// The tables that a witness has: its progress and the member records.
 pub const WITNESS_TABLES: [Table; 3] = [META, MEMBER, MEMBER_INFO];
-/// Those in which applying a command never puts a key that is there already.
+/// The tables in which applying a command never overwrites a key.
 pub const INSERT_ONLY_TABLES: [Table; 2] = [REV, IDX];
-/// Those that are read by [`View::scan_versions`](quorate_engine::View::scan_versions).
+/// The tables that are read by [`View::scan_versions`](quorate_engine::View::scan_versions).
 pub const VERSIONED_TABLES: [Table; 1] = [IDX];
 
 /// The schema that is written until the feature level is raised.
@@ -79,14 +80,15 @@ pub(crate) const STATE_KEY: &[u8] = b"state";
 /// Ends the key of a deletion in `rev`; the same letter that etcd uses.
 pub(crate) const TOMBSTONE_MARK: u8 = b't';
 const TOMBSTONE_FLAG: u8 = 1;
-/// How much of a key an error shows.
+/// The maximum number of key bytes shown in an error.
 const KEY_SHOWN_BYTES_MAX: usize = 64;
 
-/// What an entry of `idx` takes beside the user's key, about: the key's end, the revision, and a [`KeyMeta`].
+/// The approximate size of an `idx` entry without the user key: the terminator, the revision, and a
+/// [`KeyMeta`].
 const INDEX_ENTRY_BYTES: u64 = 18;
 
-/// About what the change with this row of `rev` takes in the engine, its entry of `idx` included. So a walk through the history
-/// tells how much of the state it has passed, with no count of the changes kept anywhere.
+/// The approximate size in the engine of the change in this `rev` row, including its `idx` entry.
+/// It lets a history scan estimate its progress without a stored count of changes.
 pub(crate) fn change_bytes(key: &[u8], value: &[u8]) -> u64 {
     // The user's key is the pair's first field: a tag of one byte, then its length.
     let user_key_bytes = value.get(1..).and_then(|mut rest| decode_varint(&mut rest).ok());
@@ -94,7 +96,7 @@ pub(crate) fn change_bytes(key: &[u8], value: &[u8]) -> u64 {
     row_bytes + user_key_bytes.unwrap_or(0).min(row_bytes) + INDEX_ENTRY_BYTES
 }
 
-/// Where a change stands in history.
+/// The position of a change in history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rev {
     /// The main revision: one for each transaction that changes something.
@@ -103,7 +105,7 @@ pub(crate) struct Rev {
     pub sub: u32,
 }
 
-/// What the index says about one change of a key.
+/// The index's metadata for one change of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyMeta {
     pub rev: Rev,
@@ -111,7 +113,7 @@ pub(crate) struct KeyMeta {
     pub version: i64,
     pub lease: i64,
     pub tombstone: bool,
-    /// The length of the encoded `KeyValue`; 0 where the entry does not say.
+    /// The length of the encoded `KeyValue`; 0 if the entry does not record it.
     pub pair_bytes: usize,
 }
 
@@ -121,9 +123,9 @@ pub(crate) struct State {
     pub applied: Applied,
     pub revision: i64,
     pub compact_revision: i64,
-    /// The compaction that is being purged, or was last.
+    /// The compacted revision that is being purged, or was purged last.
     pub purge_target: i64,
-    /// The first change that the purge has not looked at.
+    /// The first change that the purge has not examined.
     pub purge_next: Rev,
 }
 
@@ -186,7 +188,8 @@ impl State {
 }
 
 impl KeyMeta {
-    /// What a key that never was is taken for: deleted before the first revision. Compares as 0 in everything.
+    /// The metadata of a key that never existed: deleted before the first revision. All its fields
+    /// compare as 0.
     pub(crate) const ABSENT: Self = Self {
         rev: Rev { main: 0, sub: 0 },
         create_revision: 0,
@@ -219,7 +222,7 @@ impl KeyMeta {
         }
     }
 
-    /// Reads the value of an `idx` entry whose key says `main`.
+    /// Decodes the value of an `idx` entry whose key has the revision `main`.
     pub(crate) fn decode(main: i64, mut value: &[u8]) -> Option<Self> {
         let tombstone = is_tombstone(value);
         value = value.get(1..)?;
@@ -246,7 +249,7 @@ impl KeyMeta {
     }
 }
 
-/// Whether the value of an `idx` entry speaks of a deletion.
+/// Whether the value of an `idx` entry describes a deletion.
 pub(crate) fn is_tombstone(value: &[u8]) -> bool {
     value.first().is_some_and(|flags| flags & TOMBSTONE_FLAG != 0)
 }
@@ -278,7 +281,7 @@ pub(crate) fn rev_key(rev: Rev, tombstone: bool) -> RevKey {
     RevKey { marked, tombstone }
 }
 
-/// Takes a key of `rev` apart: where, and whether it is a deletion.
+/// Parses a key of `rev` into its revision and whether it is a deletion.
 pub(crate) fn parse_rev_key(key: &[u8]) -> Result<(Rev, bool), Error> {
     let parse = |mut key: &[u8]| {
         let main = key.try_get_i64().ok()?;
@@ -305,14 +308,14 @@ pub(crate) fn index_prefix(key: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The `idx` key of the version behind `prefix` that was made at `main`, and the seek position for the newest version
-/// at `main`.
+/// The `idx` key of the version of `prefix` written at `main`; also the seek position for the
+/// newest version at `main`.
 pub(crate) fn index_key(mut prefix: Vec<u8>, main: i64) -> Vec<u8> {
     prefix.extend_from_slice(&(!main.cast_unsigned()).to_be_bytes());
     prefix
 }
 
-/// The smallest byte string behind all versions of `prefix`.
+/// The smallest byte string after all versions of `prefix`.
 pub(crate) fn behind(mut prefix: Vec<u8>) -> Vec<u8> {
     if let Some(last) = prefix.last_mut() {
         *last = 1;
@@ -320,13 +323,13 @@ pub(crate) fn behind(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix
 }
 
-/// Takes an `idx` key apart into prefix and main revision.
+/// Parses an `idx` key into prefix and main revision.
 pub(crate) fn parse_index_key(key: &[u8]) -> Result<(&[u8], i64), Error> {
     let (prefix, main) = key.split_last_chunk::<8>().ok_or_else(|| malformed(IDX, "key", key))?;
     Ok((prefix, (!u64::from_be_bytes(*main)).cast_signed()))
 }
 
-/// The user key behind an `idx` prefix.
+/// The user key that an `idx` prefix encodes.
 pub(crate) fn user_key(prefix: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
     let escaped = prefix.strip_suffix(&[0, 0]).ok_or_else(|| malformed(IDX, "key end", prefix))?;
     if !escaped.contains(&0) {

@@ -1,7 +1,7 @@
 //! The key space as the state of `quorate-sites`, and which keys a command names.
 //!
-//! The protocol's rows lie in the table `site`, so revisions, watches, hashes and backups do not
-//! see them. A cluster that has none asks nothing of this module but [`Reader::has_sites`].
+//! The protocol's rows lie in the `site` table, so revisions, watches, hashes and backups do not
+//! see them. A cluster without such rows uses only [`Reader::has_sites`].
 
 use std::{
     cell::RefCell,
@@ -26,7 +26,7 @@ use crate::{
     schema::{self, LEASE_KEY, SITE},
 };
 
-/// A [`Reader`] or a [`Run`], with the first error that the protocol has met in it.
+/// A [`Reader`] or a [`Run`], with the first error that the protocol hit in it.
 struct Port<T> {
     state: T,
     error: RefCell<Option<Error>>,
@@ -174,7 +174,7 @@ fn etcd_range(span: &SiteSpan) -> (Bytes, Bytes) {
 }
 
 impl Reader {
-    /// Looks at this state as `quorate-sites` does.
+    /// Calls `look` with this state as `quorate-sites` sees it.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.

@@ -1,9 +1,9 @@
-//! Checks the rows of a state that comes from an untrusted member, before it replaces the own one.
+//! Validates the rows of a state from an untrusted member, before it replaces the local state.
 //!
-//! It finds what would stop a member later: a row that does not decode, a counter near its end,
-//! and an index that does not match the history. It does not know whether the state is the true
-//! one, and does not read the records of sites. History and index are compared by keyed sums, so
-//! they take no memory.
+//! It detects what would stop a member later: a row that does not decode, a counter near overflow,
+//! and an index that does not match the history. It cannot tell whether the state is authentic, and
+//! does not read the records of sites. History and index are compared by keyed sums, so they take
+//! no memory.
 
 use std::hash::BuildHasher;
 
@@ -17,10 +17,10 @@ use crate::{
 
 /// No revision or version of an honest state is larger, and none that is smaller can overflow.
 const COUNTER_END: i64 = i64::MAX / 4 * 3;
-/// What a row takes in memory beside its key and value, about.
+/// The approximate memory of a row, excluding its key and value.
 const ROW_BYTES: usize = 64;
 
-/// Takes the rows of one state, each once.
+/// Validates the rows of one state, each passed once.
 #[derive(Debug)]
 pub struct StateCheck<H> {
     hasher: H,
@@ -43,7 +43,7 @@ impl<H: BuildHasher> StateCheck<H> {
         self.small_bytes
     }
 
-    /// Takes a row.
+    /// Checks one row.
     ///
     /// # Errors
     /// [`Error::Malformed`].
@@ -80,7 +80,7 @@ impl<H: BuildHasher> StateCheck<H> {
         self.hasher.hash_one((key, rev.main, rev.sub, tombstone))
     }
 
-    /// Checks what needs all rows. Returns the state without its keys, leases and sites.
+    /// Runs the checks that need all rows. Returns the state without its keys, leases and sites.
     ///
     /// # Errors
     /// [`Error::Malformed`], [`Error::SchemaVersion`].

@@ -16,17 +16,17 @@ use crate::{
     schema::{META, SCHEMA_KEY, SCHEMA_VERSION, STATE_KEY, State},
 };
 
-/// Limits of a [`Store`]. No answer depends on them; tests lower them to where they are reached.
+/// Limits of a [`Store`]. No result depends on them; tests lower them so that they are reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreLimits {
-    /// What a run writes, and reads for replies, before its next entry waits for the next run: a small command may do both with
-    /// large values.
+    /// The bytes that a run may write, or read for replies, before its remaining entries are left
+    /// to the next run. A small command may do both with large values.
     pub run_bytes_max: usize,
     /// The deletion of a range with more keys is [unlisted](crate::RevisionEvents::unlisted).
     pub listed_deletions_max: usize,
-    /// For how many entries of the index one number of keys is kept. A count walks about as many.
+    /// The number of index entries per cached key count. A count scans about as many.
     pub count_span_steps: usize,
-    /// Memory for those numbers. Beyond it, each stands for more entries.
+    /// The memory limit for cached counts. Beyond it, each count covers more entries.
     pub count_bytes_max: usize,
 }
 
@@ -52,35 +52,37 @@ pub struct Store {
     raised: Raised,
     auth: Arc<AuthStore>,
     known: Known,
-    /// Whether the schema version stands in the engine.
+    /// Whether the schema version is stored in the engine.
     has_schema: bool,
-    /// How many versions of keys were purged since it was opened.
+    /// The number of key versions purged since the store was opened.
     purged_versions: u64,
-    /// A smaller engine in the making, which gets every commit too.
+    /// A compact copy of the engine in progress, which also receives every commit.
     rewrite: Option<Box<dyn Rewrite>>,
     /// The feature level.
     level: u8,
 }
 
-/// What a step of [`Store::rewrite`] came to.
+/// The outcome of a step of [`Store::rewrite`].
 #[derive(Debug)]
 pub enum Rewritten {
     /// There is more to copy.
     Partly {
-        /// So far, of about [`SizeBytes::in_use`].
+        /// Bytes copied so far, out of about [`SizeBytes::in_use`].
         copied_bytes: u64,
     },
-    /// The store goes on in a new engine. Readers taken before still look at this one, the old.
+    /// The store has switched to a new engine. This is the old one, which earlier readers still
+    /// use.
     Wholly(Box<dyn Engine>),
-    /// The copy can't be made, and is gone. The store goes on as it was.
+    /// The copy failed and was discarded. The store is unchanged.
     Failed(quorate_engine::Error),
 }
 
 impl Store {
-    /// Opens the key space in `engine`, empty or not. Reads a few records, never the world.
+    /// Opens the key space in `engine`, empty or not. Reads a few records, never all the data.
     ///
     /// # Errors
-    /// [`Error::SchemaVersion`] for data of a later version, [`Error::Engine`], [`Error::Malformed`].
+    /// [`Error::SchemaVersion`] for data of a later version, [`Error::Engine`],
+    /// [`Error::Malformed`].
     pub fn open(engine: Box<dyn Engine>) -> Result<Self, Error> {
         let view = engine.view()?;
         let has_schema = check_schema(&*view)?;
@@ -104,7 +106,7 @@ impl Store {
         })
     }
 
-    /// The same with other limits.
+    /// Returns the store with other limits.
     #[must_use]
     pub fn with_limits(self, limits: StoreLimits) -> Self {
         Self { known: Known::new(self.state.revision, limits), ..self }
@@ -126,15 +128,17 @@ impl Store {
         Reader::new(Arc::clone(&self.view), self.state, self.raised, auth, counts)
     }
 
-    /// Applies a run of entries as one engine commit that holds the applied entry as well. A run that comes to much is cut short:
-    /// the entries behind [`Store::applied`] are still to be applied. At least one is.
+    /// Applies a run of entries as one engine commit that holds the applied entry as well. A large
+    /// run is cut short, after at least one entry: those after [`Store::applied`] are still to be
+    /// applied.
     ///
-    /// Replies may be given to clients, and events to watchers, when it returns; with [`Durability::Relaxed`] the log
-    /// must still hold the run until a later durable commit.
+    /// Replies may be given to clients, and events to watchers, when it returns; with
+    /// [`Durability::Relaxed`] the log must still hold the run until a later durable commit.
     ///
     /// # Errors
-    /// Any is fatal; the store must not be used any more. [`Error::Gap`] when an entry does not follow the applied one,
-    /// [`Error::CommandVersion`] and [`Error::CommandMalformed`] for an entry that can't be read.
+    /// Any is fatal; the store must not be used any more. [`Error::Gap`] when an entry does not
+    /// follow the applied one, [`Error::CommandVersion`] and [`Error::CommandMalformed`] for an
+    /// entry that can't be read.
     pub fn apply(
         &mut self,
         run: &[Committed<'_>],
@@ -171,14 +175,16 @@ impl Store {
         }
         let Finished { mut batch, state, raised, output } = applying.finish();
         account(state.applied, &output).write(&mut batch);
-        // A member that starts without a quorum serves its last durable state: it must not let in whom it had shut out.
+        // A member that starts without a quorum serves its last durable state, so an auth change
+        // must be durable: revoked access must not return.
         let is_same = auth_before == (self.auth.is_enabled(), self.auth.revision());
         self.commit(batch, if is_same { durability } else { Durability::Durable })?;
         (self.state, self.raised) = (state, raised);
         Ok(output)
     }
 
-    /// Removes what compaction made unreachable, looking at no more than `keys_max` changes. Says whether there is more.
+    /// Removes what compaction made unreachable, examining at most `keys_max` changes. Returns
+    /// whether there is more.
     ///
     /// Local to this member: answers and hashes are the same before and after.
     ///
@@ -195,18 +201,20 @@ impl Store {
         Ok(step.more)
     }
 
-    /// How many versions of keys [`Store::purge`] has removed since the store was opened or restored.
+    /// The number of key versions that [`Store::purge`] has removed since the store was opened or
+    /// restored.
     pub fn purged_versions(&self) -> u64 {
         self.purged_versions
     }
 
-    /// How many views of the engine are open, the store's own among them.
+    /// The number of open engine views, including the store's own.
     pub fn views_held(&self) -> usize {
         self.engine.views_held()
     }
 
-    /// Copies about `bytes` more of the state into a new engine without free space, and goes on in that one when all is there:
-    /// durably, as after a checkpoint. Anything may be done between two steps; a restore makes it begin anew.
+    /// Copies about `bytes` more of the state into a new engine without free space, and switches to
+    /// it once the copy is complete: durably, as after a checkpoint. Any call is allowed between
+    /// two steps; a restore restarts the copy.
     ///
     /// # Errors
     /// [`Error::Engine`] when the new engine can't take the old one's place. Fatal.
@@ -240,7 +248,7 @@ impl Store {
         }
     }
 
-    /// How the engine's compaction of files stands; `None` if it is not log-structured.
+    /// The status of the engine's file compaction; `None` if it is not log-structured.
     pub fn file_compaction(&self) -> Option<CompactionStatus> {
         self.engine.compaction()
     }
@@ -254,7 +262,7 @@ impl Store {
         Ok(job.or_else(|| self.rewrite.as_mut()?.next_compaction()))
     }
 
-    /// Takes in a step that has run. Readers taken from then on use the new files.
+    /// Installs the result of a finished step. Readers taken from then on use the new files.
     ///
     /// # Errors
     /// [`Error::Engine`]: it failed.
@@ -269,7 +277,8 @@ impl Store {
         self.engine.begin_full_compaction();
     }
 
-    /// Makes everything applied so far durable. After it, the log up to [`Store::applied`] is not needed any more.
+    /// Makes everything applied so far durable. After it, the log up to [`Store::applied`] is not
+    /// needed any more.
     ///
     /// # Errors
     /// [`Error::Engine`].
@@ -277,12 +286,13 @@ impl Store {
         self.commit(Batch::new(), Durability::Durable)
     }
 
-    /// Whether so much is not durable that a checkpoint should begin.
+    /// Whether enough data is not yet durable that a checkpoint should begin.
     pub fn wants_checkpoint(&self) -> bool {
         self.engine.wants_flush()
     }
 
-    /// Begins a [checkpoint](Store::checkpoint) of the state as it is now, for another thread to carry out while this one applies.
+    /// Begins a [checkpoint](Store::checkpoint) of the state as it is now, for another thread to
+    /// carry out while this one applies.
     ///
     /// # Errors
     /// [`Error::Engine`].
@@ -290,7 +300,8 @@ impl Store {
         Ok(self.engine.begin_flush()?)
     }
 
-    /// Whether the checkpoint that was begun is durable. Never waits. Readers taken from then on keep less in memory.
+    /// Whether the checkpoint that was begun is durable. Never waits. Readers taken from then on
+    /// keep less in memory.
     ///
     /// # Errors
     /// [`Error::Engine`]: it failed.
@@ -302,7 +313,7 @@ impl Store {
         Ok(is_done)
     }
 
-    /// How large the engine is.
+    /// The size of the engine.
     ///
     /// # Errors
     /// [`Error::Engine`].
@@ -310,10 +321,11 @@ impl Store {
         Ok(self.engine.size_bytes()?)
     }
 
-    /// Gives its engine to `install`, and goes on with what the one that it gets holds: another state.
+    /// Passes its engine to `install`, and continues with the state in the engine that `install`
+    /// returns.
     ///
-    /// Readers taken before still look at the old engine: whoever drops it while [`Engine::views_held`] says that there are
-    /// some leaves them with errors.
+    /// Earlier readers still use the old engine: they get errors if it is dropped while
+    /// [`Engine::views_held`] reports any.
     ///
     /// # Errors
     /// As [`Store::open`], and those of `install`. Any is fatal.
@@ -327,7 +339,7 @@ impl Store {
         Ok(())
     }
 
-    /// Gives the engine back. Views stay valid.
+    /// Returns the engine. Views stay valid.
     pub fn into_engine(self) -> Box<dyn Engine> {
         self.engine
     }
@@ -351,7 +363,7 @@ impl Store {
     }
 }
 
-/// Whether a schema version stands there; only those known are accepted.
+/// Returns whether a schema version is stored. An unknown one is an error.
 fn check_schema(view: &dyn View) -> Result<bool, Error> {
     let stored = view.get(META, SCHEMA_KEY)?;
     feature_level::parse(stored.clone()).map(|_| stored.is_some())

@@ -15,10 +15,12 @@ use crate::{
 
 const KEY: &[u8] = b"stores";
 
-/// The most stores that are not members. Every store has connections and threads for every other.
+/// The maximum number of stores that are not members. Every store has connections and threads for
+/// every other.
 pub const JOINED_STORES_MAX: usize = 64;
 
-/// The most retired stores whose last start is remembered. The lowest ids are forgotten first.
+/// The maximum number of retired stores whose last start is remembered. The lowest ids are
+/// forgotten first.
 const RETIRED_STARTS_MAX: usize = 256;
 
 /// The stores of a cluster.
@@ -27,20 +29,20 @@ pub struct StoreTable {
     /// The cluster's id when the stores were founded. TiKV's clients see it.
     #[prost(uint64, tag = "1")]
     pub cluster_id: u64,
-    /// A random number that tells these stores from those of another founding, such as the one
-    /// before a restore, which may have the same cluster id.
+    /// A random number that distinguishes these stores from those of another founding, such as the
+    /// one before a restore, which may have the same cluster id.
     #[prost(uint64, tag = "2")]
     pub nonce: u64,
     /// The stores that begin with the first regions. Some may be retired by now.
     #[prost(uint32, repeated, tag = "3")]
     pub founders: Vec<u32>,
-    /// The highest id that was given out. A lower one that is not in `stores` is retired.
+    /// The highest id allocated. A lower one that is not in `stores` is retired.
     #[prost(uint32, tag = "4")]
     pub last_id: u32,
     /// The stores that are not retired, by ascending id. A member has one at most.
     #[prost(message, repeated, tag = "5")]
     pub stores: Vec<StoreRow>,
-    /// Those of them that are not members.
+    /// The stores in `stores` that are not members.
     #[prost(message, repeated, tag = "6")]
     pub joined: Vec<JoinedStore>,
     /// The last start of each store, retired ones too, by ascending id. From feature level 5 on.
@@ -67,7 +69,7 @@ impl StoreStart {
     }
 }
 
-/// The passing of a store to the member that has its files.
+/// The transfer of a store to the member that has its files.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct StoreAdoption {
     /// The store's id.
@@ -87,10 +89,10 @@ pub struct JoinedStore {
     /// Its id; 0 in a command.
     #[prost(uint32, tag = "1")]
     pub id: u32,
-    /// The random number that its directory drew before it joined.
+    /// The random number generated for its directory before it joined.
     #[prost(uint64, tag = "2")]
     pub directory: u64,
-    /// Where the other stores reach it.
+    /// The URL at which the other stores reach it.
     #[prost(string, tag = "3")]
     pub peer_url: String,
 }
@@ -112,7 +114,7 @@ pub struct StoreRow {
 /// A command for the store table.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StoreCommand {
-    /// What it does.
+    /// The change to apply.
     #[prost(oneof = "StoreChange", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub change: Option<StoreChange>,
 }
@@ -120,7 +122,7 @@ pub struct StoreCommand {
 /// A change of the store table.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum StoreChange {
-    /// Makes the table, unless there is one.
+    /// Creates the table, unless it exists.
     #[prost(message, tag = "1")]
     Found(StoreFounding),
     /// Gives this member a store, unless it has one or was removed.
@@ -151,7 +153,7 @@ impl StoreCommand {
     }
 }
 
-/// The beginning of a store table.
+/// The initial contents of a store table.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StoreFounding {
     /// See [`StoreTable::cluster_id`].

@@ -1,7 +1,8 @@
-//! A range in pieces, over one pinned state.
+//! A range streamed in chunks, over one pinned state.
 //!
-//! The first piece has few keys, so that it comes at once; the next ones double until they reach the byte budget. Only
-//! the last has a header, `more` and `count`, since only then the count is known.
+//! The first chunk has few keys, so that it arrives at once; the next ones double until they reach
+//! the byte budget. Only the last has a header, `more` and `count`, since only then the count is
+//! known.
 //!
 //! Source: etcd `server/etcdserver/v3_server.go`, `RangeStream` (3.7).
 
@@ -20,21 +21,23 @@ use crate::{
 
 /// Keys in the first chunk. Source: etcd, as above.
 const CHUNK_KEYS_FIRST: usize = 10;
-/// Keys in any chunk, so that one of tiny pairs does not hold a thread for long.
+/// The maximum number of keys in a chunk, so that a chunk of tiny pairs does not block a thread for
+/// long.
 const CHUNK_KEYS_MAX: usize = 10_000;
 
-/// What one slice of a streamed range came to.
+/// The outcome of one slice of a streamed range.
 #[derive(Debug)]
 pub enum StreamStep {
     /// The next chunk.
     Chunk(pb::RangeResponse),
-    /// The budget is spent before the next chunk is whole.
+    /// The budget was spent before the next chunk was complete.
     Working,
-    /// The last chunk was given before.
+    /// The last chunk was already returned.
     Ended,
 }
 
-/// A streamed range: call [`RangeStream::next_chunk`] until it gives `None`, or [`RangeStream::advance`] until it has ended.
+/// A streamed range: call [`RangeStream::next_chunk`] until it returns `None`, or
+/// [`RangeStream::advance`] until it has ended.
 #[derive(Debug)]
 pub struct RangeStream {
     reader: Reader,
@@ -43,27 +46,27 @@ pub struct RangeStream {
     chunk_keys: usize,
     source: Source,
     chunk: Chunk,
-    /// The first pair of the next chunk: it was met when the last one was full.
+    /// The first pair of the next chunk, read when the previous one was full.
     ahead: Option<KeyValue>,
-    /// Pairs given so far, those of the chunk in the making included.
+    /// Pairs returned so far, including those of the current chunk.
     returned: usize,
-    /// Keys met so far.
+    /// Keys counted so far.
     count: i64,
 }
 
-/// Where the pairs come from.
+/// The source of the pairs.
 #[derive(Debug)]
 enum Source {
     /// A scan in key order.
     Keys(Box<CountedScan>),
-    /// A range by another target: it is sorted as a whole, and so is one chunk (etcd sorts each chunk by itself, and loses
-    /// its place).
+    /// A range sorted by another target: it is sorted as a whole, and so is one chunk (etcd sorts
+    /// each chunk by itself, and loses its position).
     Whole(Box<RangeWork>),
-    /// The last chunk is out.
+    /// The last chunk was returned.
     Ended,
 }
 
-/// A chunk in the making.
+/// The chunk being filled.
 #[derive(Debug, Default)]
 struct Chunk {
     kvs: Vec<KeyValue>,
@@ -109,10 +112,11 @@ impl RangeStream {
         })
     }
 
-    /// The next piece, in key order. Only the last has a header, `more` and `count`.
+    /// The next chunk, in key order. Only the last has a header, `more` and `count`.
     ///
     /// # Errors
-    /// [`ReadError::Store`] only: the state is pinned, so a compaction meanwhile does not disturb it.
+    /// [`ReadError::Store`] only: the state is pinned, so a compaction meanwhile does not disturb
+    /// it.
     pub fn next_chunk(&mut self) -> Result<Option<pb::RangeResponse>, ReadError> {
         loop {
             match self.advance(&mut Budget::unlimited())? {
@@ -123,7 +127,7 @@ impl RangeStream {
         }
     }
 
-    /// Goes on within `budget`, to the end of the next piece at most.
+    /// Continues within `budget`, at most to the end of the next chunk.
     ///
     /// # Errors
     /// As [`RangeStream::next_chunk`].
@@ -145,7 +149,7 @@ impl RangeStream {
         }
     }
 
-    /// Bytes that it holds of the next piece, roughly: of a sorted range, all.
+    /// The approximate bytes held for the next chunk: for a sorted range, all pairs.
     pub fn held_bytes(&self) -> usize {
         match &self.source {
             Source::Whole(work) => work.bytes(),
@@ -174,7 +178,7 @@ impl RangeStream {
         pause
     }
 
-    /// The chunk, which another one follows.
+    /// Takes the current chunk, which is not the last.
     fn cut(&mut self) -> pb::RangeResponse {
         let chunk = std::mem::take(&mut self.chunk);
         if chunk.bytes.saturating_mul(2) <= self.chunk_bytes {

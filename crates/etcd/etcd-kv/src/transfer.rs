@@ -1,12 +1,13 @@
-//! The key space as the rows of etcd's database, out ([`Dump`]) and in ([`Loader`]).
+//! Export ([`Dump`]) and import ([`Loader`]) of the key space as the rows of etcd's database.
 //!
-//! A dump depends on the replicated state alone: what a compaction made unreachable is left out, purged or not. Members are no part
-//! of it, since whoever loads it begins a new cluster.
+//! A dump depends only on the replicated state: compacted versions are left out, purged or not.
+//! Members are left out too, since loading a dump starts a new cluster.
 //!
-//! A lease travels with its whole time to live. An etcd without lease checkpoints never clears a remaining time that it finds, and would
-//! renew the lease by no more than that for ever.
+//! A lease is exported with its whole time to live. An etcd without lease checkpoints never clears
+//! a stored remaining TTL, and would forever renew the lease by no more than that.
 //!
-//! Source: etcd `server/storage/schema`, `server/lease/lessor.go`. Byte for byte: `docs/formats/backup.md`.
+//! Source: etcd `server/storage/schema`, `server/lease/lessor.go`. Byte for byte:
+//! `docs/formats/backup.md`.
 
 use std::{
     collections::VecDeque,
@@ -33,7 +34,7 @@ use crate::{
 
 /// A loader commits when it has gathered this much.
 const LOADER_BYTES_MAX: usize = 4 << 20;
-/// No revision or version that is loaded is higher, so that counting on never overflows.
+/// The highest revision or version that is loaded, so that later increments never overflow.
 pub const LOADED_REVISION_MAX: i64 = 1 << 62;
 
 /// A bucket of etcd's database that holds replicated data.
@@ -82,7 +83,7 @@ impl Bucket {
     }
 }
 
-/// etcd's `leasepb.Lease`, without the remaining time.
+/// etcd's `leasepb.Lease`, without the remaining TTL.
 #[derive(Clone, PartialEq, Message)]
 struct LeaseRow {
     #[prost(int64, tag = "1")]
@@ -91,7 +92,7 @@ struct LeaseRow {
     ttl: i64,
 }
 
-/// A main revision as etcd's database has it.
+/// A main revision as etcd's database encodes it.
 pub fn revision_bytes(main: i64) -> Vec<u8> {
     etcd_key(Rev { main, sub: 0 }, false)
 }
@@ -116,7 +117,7 @@ fn parse_etcd_key(key: &[u8]) -> Result<(Rev, bool), Error> {
     parse(key).ok_or_else(|| schema::malformed(REV, "revision", key))
 }
 
-/// Gets a row: its bucket, key and value.
+/// A callback that receives a row: its bucket, key and value.
 pub type VisitRow<'a> = dyn FnMut(Bucket, &[u8], &[u8]) + 'a;
 
 /// The rows of one state, slice by slice; those of a bucket by ascending key.
@@ -127,7 +128,7 @@ pub struct Dump {
     passed_bytes: u64,
 }
 
-/// Keys of a bucket's table.
+/// A key range in a bucket's table.
 #[derive(Debug)]
 struct Stretch {
     bucket: Bucket,
@@ -140,7 +141,7 @@ impl Dump {
     pub fn new(reader: Reader) -> Self {
         let whole = |bucket| Stretch { bucket, low: Bound::Unbounded, high: Bound::Unbounded };
         let others = Bucket::ALL.into_iter().filter(|bucket| *bucket != Bucket::Lease).map(whole);
-        // etcd orders ids without their sign.
+        // etcd orders ids as unsigned numbers.
         let zero = schema::lease_key(0).to_vec();
         let leases = [
             Stretch { low: Bound::Included(zero.clone()), ..whole(Bucket::Lease) },
@@ -149,15 +150,15 @@ impl Dump {
         Self { reader, left: others.chain(leases).collect(), passed_bytes: 0 }
     }
 
-    /// About how many of the bytes [in use](Store::size) lie behind it.
+    /// Approximately how many of the bytes [in use](Store::size) are dumped so far.
     pub fn passed_bytes(&self) -> u64 {
         self.passed_bytes
     }
 
-    /// Goes on within `budget`. Whether all rows were visited.
+    /// Continues within `budget`. Returns whether all rows were visited.
     ///
     /// # Errors
-    /// [`Error::Engine`], [`Error::Malformed`]. It must not be asked again then.
+    /// [`Error::Engine`], [`Error::Malformed`]. It must not be called again after an error.
     pub fn advance(
         &mut self,
         budget: &mut Budget,
@@ -174,7 +175,7 @@ impl Dump {
         Ok(true)
     }
 
-    /// There are few, and etcd orders them otherwise.
+    /// Sorts the alarms in memory: there are few, and etcd orders them differently.
     fn alarms(&self, visit: &mut VisitRow<'_>) -> Result<(), Error> {
         let alarms = alarm::all(&**self.reader.view())?;
         let mut keys: Vec<_> = alarms.iter().map(Message::encode_to_vec).collect();
@@ -185,7 +186,7 @@ impl Dump {
         Ok(())
     }
 
-    /// The key with which the budget was spent, if it was.
+    /// Returns the key at which the budget ran out, if it did.
     fn scan(
         &mut self,
         Stretch { bucket, low, high }: &Stretch,
@@ -246,7 +247,8 @@ impl Dump {
     }
 }
 
-/// Fills a key space that nobody serves yet. After an error the engine holds a part, and is of no use.
+/// Fills a key space that is not served yet. After an error the engine holds partial data and is
+/// unusable.
 #[derive(Debug)]
 pub struct Loader {
     engine: Box<dyn Engine>,
@@ -256,7 +258,7 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Goes on with what `engine` holds: nothing, or what a loader left.
+    /// Continues from the contents of `engine`: nothing, or what a loader left.
     ///
     /// # Errors
     /// [`Error::Engine`], [`Error::Malformed`].
@@ -266,10 +268,10 @@ impl Loader {
         Ok(Self { engine, staged: Staged::new(view), state: state.unwrap_or_default(), merged: 0 })
     }
 
-    /// Takes a row. Those of a bucket come by ascending key.
+    /// Loads a row. The rows of a bucket must come by ascending key.
     ///
     /// # Errors
-    /// [`Error::Malformed`] for one that no etcd writes; [`Error::Engine`].
+    /// [`Error::Malformed`] for a row that etcd never writes; [`Error::Engine`].
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match bucket {
             Bucket::Key => self.change(key, value)?,
@@ -282,14 +284,16 @@ impl Loader {
         if self.staged.bytes() >= LOADER_BYTES_MAX { self.commit() } else { Ok(()) }
     }
 
-    /// History below `revision` is gone. The current revision is at least this one: its changes may have gone as well.
+    /// Marks history below `revision` as compacted. The current revision becomes at least this one,
+    /// whose changes may have been removed as well.
     pub fn compact(&mut self, revision: i64) {
         self.state.compact_revision = self.state.compact_revision.max(revision);
         self.state.revision = self.state.revision.max(revision);
     }
 
-    /// Skips `revisions` and compacts there, so that whoever saw a later state than this one is told to start over. As in etcd an empty
-    /// pair marks the place, which no client sees and `HashKV` counts.
+    /// Skips `revisions` and compacts there, so that a client that saw a later state than this one
+    /// is forced to start over. As in etcd, an empty pair marks the revision; clients do not see
+    /// it, but `HashKV` counts it.
     ///
     /// # Errors
     /// [`Error::Malformed`] beyond [`LOADED_REVISION_MAX`]; [`Error::Engine`].
@@ -297,13 +301,13 @@ impl Loader {
         let revision = self.state.revision.saturating_add_unsigned(revisions.get());
         self.change(&revision_bytes(revision), &[])?;
         self.compact(revision);
-        // Tokens that were given out after the backup are of revisions that would come again.
+        // Tokens issued after the backup carry auth revisions that would otherwise be reused.
         let mut auth = AuthStore::load(&self.staged)?;
         auth.skip_revisions(&mut self.staged, revisions.get());
         Ok(())
     }
 
-    /// Clears the alarms NOSPACE, and says how many there were.
+    /// Clears the NOSPACE alarms, and returns how many there were.
     ///
     /// # Errors
     /// [`Error::Engine`], [`Error::Malformed`].
@@ -317,7 +321,8 @@ impl Loader {
         Ok(raised.len())
     }
 
-    /// How many changes were left out because the same transaction changed their key again, which etcd lets some do.
+    /// The number of changes left out because the same transaction changed their key again, which
+    /// etcd sometimes allows.
     pub fn merged(&self) -> u64 {
         self.merged
     }
@@ -393,7 +398,7 @@ impl Loader {
         alarm::apply(&mut self.staged, request).map(drop)
     }
 
-    /// Durably, so that the engine may use again what earlier commits have freed.
+    /// Commits durably, so that the engine can reuse the space that earlier commits freed.
     fn commit(&mut self) -> Result<(), Error> {
         let staged = std::mem::replace(&mut self.staged, Staged::new(self.engine.view()?));
         self.engine.commit(staged.into_batch(), Durability::Durable)?;

@@ -22,10 +22,11 @@ use crate::{
     read_view::{self, ReadView},
 };
 
-/// Which branch each transaction takes: first the outer one, then those nested in the branch taken, in order.
+/// The branch that each transaction takes: first the outer one, then those nested in the branch
+/// taken, in order.
 type Path = Vec<bool>;
 
-/// Answers a transaction that only reads, at once.
+/// Serves a read-only transaction without a budget.
 pub(crate) fn read(
     read_view: &ReadView<'_>,
     request: &pb::TxnRequest,
@@ -38,21 +39,21 @@ pub(crate) fn read(
     }
 }
 
-/// A transaction that only reads, slice by slice. Every call must see the same view.
+/// A read-only transaction that runs slice by slice. Every call must see the same view.
 #[derive(Debug)]
 pub(crate) struct ReadWork {
     request: pb::TxnRequest,
     compares: CompareWork,
     succeeded: Option<bool>,
-    /// The range that is being answered, and its pairs so far.
+    /// The range in progress, and its pairs so far.
     range: Option<(RangeWork, Vec<KeyValue>)>,
     responses: Vec<pb::ResponseOp>,
-    /// Bytes of those.
+    /// The size of `responses` in bytes.
     bytes: usize,
 }
 
 impl ReadWork {
-    /// Begins to answer.
+    /// Starts the transaction.
     pub(crate) fn new(request: &pb::TxnRequest) -> Result<Self, RequestError> {
         if !check::is_read_only(request) {
             return Err(RequestError::NotReadOnly);
@@ -68,7 +69,7 @@ impl ReadWork {
         })
     }
 
-    /// Goes on within `budget`. Gives the answer when it is whole.
+    /// Continues within `budget`. Returns the response once it is complete.
     pub(crate) fn advance(
         &mut self,
         read_view: &ReadView<'_>,
@@ -104,7 +105,7 @@ impl ReadWork {
         Ok(Some(pb::TxnResponse { header, succeeded, responses }))
     }
 
-    /// Bytes of the answer so far, roughly.
+    /// The approximate size of the response so far, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.range.as_ref().map_or(0, |(work, _)| work.bytes())
     }
@@ -142,8 +143,8 @@ fn branch(request: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
     if succeeded { &request.success } else { &request.failure }
 }
 
-/// Checks the operations that will run, in order. Everything is held against the state before the transaction, also
-/// the revisions of ranges, whatever it will write.
+/// Checks the operations that will run, in order. All checks, including those of range revisions,
+/// use the state before the transaction, whatever it will write.
 fn check_ops(
     change: &mut Change<'_>,
     request: &pb::TxnRequest,
@@ -164,8 +165,9 @@ fn check_ops(
     Ok(())
 }
 
-/// Inside a transaction a negative revision is taken at its word, and so is compacted, unless nothing ever was and it is
-/// -1; a range on its own takes it for the current one (etcd-semantics#txn-negative-revision).
+/// Inside a transaction a negative revision is taken literally, and so is compacted, unless nothing
+/// ever was and it is -1. A standalone range treats it as the current revision
+/// (etcd-semantics#txn-negative-revision).
 fn check_revision(read_view: &ReadView<'_>, requested: i64) -> Result<(), RequestError> {
     match requested {
         0 => Ok(()),

@@ -1,9 +1,9 @@
-//! What applying a command costs every member, for a cluster in which its proposer may lie.
+//! The cost of applying a command on every member, for a cluster whose proposer may be Byzantine.
 //!
-//! [`crate::Cost`] is an estimate at the front door. These counts depend only on the command's bytes
-//! and on the stored pairs, never on caches or on the layout of files. So members with the same
-//! pairs can refuse a command by them, and stay alike. What is read only for a reply is left out:
-//! the proposer alone reads it.
+//! [`crate::Cost`] is an estimate made at admission. These counts depend only on the command's
+//! bytes and on the stored pairs, never on caches or on the layout of files. So members with the
+//! same pairs can refuse a command by them without diverging. Reads made only for a reply are left
+//! out: only the proposer makes them.
 
 use std::{
     ops::ControlFlow,
@@ -29,12 +29,12 @@ use crate::{
 
 /// Bytes that cost one step when they are written and hashed.
 const WRITTEN_BYTES_PER_STEP: u64 = 128;
-/// What a change of users or alarms costs at least: it is committed alone, and logged.
+/// The minimum cost of a change of users or alarms: it is committed alone, and logged.
 const ADMINISTRATION_STEPS: u64 = 1_000;
-/// Up to so many pairs of a deletion and another operation are checked for overlaps at no charge.
+/// The number of free overlap checks, each between a deletion and another operation.
 const OVERLAPS_FREE: u64 = 1 << 10;
 
-/// What the work of a command depends on.
+/// The inputs that a command's work depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WorkKind {
     /// Only on its own size, and on the keys that it deletes.
@@ -52,16 +52,16 @@ pub struct CommandWork {
     pub steps: u64,
     /// Bytes of the pairs that it writes again with their old value.
     pub kept_bytes: u64,
-    /// It takes more than the given steps beside its largest deletion. The count has stopped there.
+    /// It exceeds the given steps, not counting its largest deletion. Counting stopped there.
     pub is_excessive: bool,
 }
 
 impl Command {
-    /// The comparisons and operations in an encoded command, at every depth. Of a change of users,
-    /// or a command that no client sends, each four bytes count as one; of a malformed one, each
-    /// byte.
+    /// Counts the comparisons and operations in an encoded command, at every depth. In a change of
+    /// users, or a command that no client sends, every four bytes count as one; in a malformed one,
+    /// every byte.
     ///
-    /// Nothing is allocated. Decoding takes some 150 bytes for an operation of two.
+    /// Nothing is allocated. Decoding takes about 150 bytes for a two-byte operation.
     pub fn operations(bytes: &[u8]) -> usize {
         let count = sum_fields(bytes.get(1..).unwrap_or_default(), &|tag, body| match tag {
             // These have no lists.
@@ -104,7 +104,7 @@ fn sum_fields(mut input: &[u8], count: &dyn Fn(u32, &[u8]) -> Option<usize>) -> 
 }
 
 impl Reader {
-    /// What [`Reader::work`] would depend on. It takes as long as reading the command.
+    /// The inputs that [`Reader::work`] would depend on. Takes time linear in the command's size.
     pub fn work_kind(&self, command: &Command) -> WorkKind {
         if let Command::By(caller, inner) = command {
             let has_many = self.auth().has_many_grants(caller);
@@ -130,7 +130,7 @@ impl Reader {
         let inner = if let Command::By(caller, inner) = command {
             let left = AtomicU64::new(steps_max + 1);
             let check = |access: Access<'_>| access.metered(&left).command(inner);
-            // A refusal is the store's to give.
+            // The store reports a refusal when it applies the command.
             let _ = read_view::split::<()>(self.access(Some(caller)).and_then(check))?;
             meter.add(steps_max + 1 - left.load(Relaxed) + self.auth().roles_held(caller));
             inner
@@ -222,8 +222,8 @@ impl Shape {
 struct Meter<'a> {
     read_view: ReadView<'a>,
     steps_max: u64,
-    /// The steps of the largest deletion, or of a change of users. They are never refused: no
-    /// smaller request could do it.
+    /// The steps of the largest deletion, or of a change of users. They are never refused, since no
+    /// smaller request could do the same.
     exempt: u64,
     work: CommandWork,
 }

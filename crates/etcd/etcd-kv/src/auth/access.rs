@@ -1,4 +1,4 @@
-//! What one caller may do in one state.
+//! Permission checks for one caller against one state.
 
 use std::{
     fmt,
@@ -13,24 +13,25 @@ use quorate_etcd_proto::etcdserverpb::{
 use super::{AuthError, AuthStore, Caller, ROOT, User, spans::End, steps::name_steps};
 use crate::{Command, KeyRange, ReadError, lease};
 
-/// What is done to a key.
+/// The kind of access to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
-    /// Learning anything of it, its name included.
+    /// Reading anything about the key, including its name.
     Read,
-    /// Setting or deleting it, or deciding how long it lives.
+    /// Setting or deleting the key, or controlling its lifetime.
     Write,
 }
 
-/// The rights of a caller whose proof holds. Each method gives [`AuthError::PermissionDenied`] for what they do not cover.
+/// The permissions of an authenticated caller. Each method returns [`AuthError::PermissionDenied`]
+/// for an access that they do not cover.
 #[derive(Clone, Copy)]
 pub struct Access<'a> {
     store: &'a AuthStore,
     view: &'a dyn View,
-    /// `None`: a certificate names somebody who is no user, or authentication is off.
+    /// `None`: the certificate names no known user, or authentication is off.
     user: Option<&'a User>,
     is_unlimited: bool,
-    /// The steps that checks may still take, while they are only counted.
+    /// The steps left for checks, when they run only to measure their cost.
     steps_left: Option<&'a AtomicU64>,
 }
 
@@ -59,12 +60,13 @@ impl<'a> Access<'a> {
         Ok(Self { store, view, user, is_unlimited, steps_left: None })
     }
 
-    /// The same, but its checks take their steps from `left`, and deny all when none are left.
+    /// Returns an `Access` whose checks deduct their steps from `left`, and deny everything once it
+    /// reaches zero.
     pub(crate) fn metered(self, left: &'a AtomicU64) -> Self {
         Self { steps_left: Some(left), ..self }
     }
 
-    /// What only the role `root` may do.
+    /// Requires the `root` role.
     pub fn root(&self) -> Result<(), ReadError> {
         match (self.is_unlimited, self.user) {
             (true, _) => Ok(()),
@@ -73,18 +75,19 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// Looking at a user: everybody may at their own.
+    /// Checks read access to a user. Every user may read its own record.
     pub fn user(&self, name: &str) -> Result<(), ReadError> {
         if self.user.is_some_and(|user| user.record.name == name) { Ok(()) } else { self.root() }
     }
 
-    /// Looking at a role: everybody may at those that they have.
+    /// Checks read access to a role. Every user may read the roles that it has.
     pub fn role(&self, name: &str) -> Result<(), ReadError> {
         if self.user.is_some_and(|user| user.has_role(name)) { Ok(()) } else { self.root() }
     }
 
-    /// Every key that `key` and `range_end` could name, whether it exists or not; several roles may share in that. A range that ends
-    /// before it begins counts as its first key.
+    /// Checks every key that `key` and `range_end` could name, whether it exists or not; several
+    /// roles may cover the range together. A range that ends before it begins counts as its first
+    /// key.
     pub fn keys(&self, right: Right, key: &[u8], range_end: &[u8]) -> Result<(), ReadError> {
         let range = KeyRange::new(key, range_end);
         let mut next = key;
@@ -96,7 +99,8 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// Every key that hangs on a lease. Takes one seek for each permitted span with such keys, however many they are.
+    /// Checks every key attached to a lease. Takes one seek per permitted span that has such keys,
+    /// however many keys there are.
     pub fn lease(&self, right: Right, id: i64) -> Result<(), ReadError> {
         if self.is_unlimited || id == 0 {
             return Ok(());
@@ -109,7 +113,7 @@ impl<'a> Access<'a> {
         Ok(())
     }
 
-    /// All that a transaction could do, in both branches and at every depth.
+    /// Checks every operation of a transaction, in both branches and at every depth.
     pub fn txn(&self, txn: &pb::TxnRequest) -> Result<(), ReadError> {
         if self.is_unlimited {
             return Ok(());
@@ -124,7 +128,7 @@ impl<'a> Access<'a> {
         })
     }
 
-    /// A command of the log.
+    /// Checks a log command.
     pub fn command(&self, command: &Command) -> Result<(), ReadError> {
         match command {
             Command::Put(put) => self.put(put),
@@ -147,7 +151,8 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// Whoever hangs a key on a lease could keep its owner from revoking it: so all its keys must be the caller's.
+    /// Attaching a key to a lease could keep the lease's owner from revoking it, so the caller
+    /// needs write access to all keys of the lease.
     fn put(&self, put: &pb::PutRequest) -> Result<(), ReadError> {
         self.write(&put.key, &[], put.prev_kv)?;
         self.lease(Right::Write, put.lease)
@@ -162,7 +167,7 @@ impl<'a> Access<'a> {
         if tells_old { self.keys(Right::Read, key, range_end) } else { Ok(()) }
     }
 
-    /// How far one of the caller's roles permits all keys from `key` on.
+    /// The end of the span, starting at `key`, that one of the caller's roles permits.
     fn reach(&self, right: Right, key: &[u8]) -> Result<&'a End, AuthError> {
         static NEVER: End = End::Never;
         if self.is_unlimited {

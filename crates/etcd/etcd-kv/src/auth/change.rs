@@ -1,4 +1,4 @@
-//! How users and roles change. A change that is refused has written nothing.
+//! Changes to users and roles. A refused change writes nothing.
 
 use std::fmt;
 
@@ -13,27 +13,30 @@ use quorate_etcd_proto::{
 use super::{AuthError, AuthStore, ROOT, User};
 use crate::{Command, KeyRange};
 
-/// Nothing is added to users and roles that take this much: every member holds them in memory.
+/// The size limit for users and roles, which every member holds in memory. Additions beyond it are
+/// refused.
 pub const AUTH_BYTES_MAX: usize = 32 << 20;
-/// What a user, a role or a permission counts beside its encoding.
+/// The overhead counted per user, role or permission, on top of its encoding.
 const RECORD_BYTES: usize = 192;
 
 /// An [`AuthChange`] as a message.
 #[derive(Clone, PartialEq, Message)]
 pub struct AuthCommand {
-    /// Always there in a command that was decoded.
+    /// Always set in a decoded command.
     #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub change: Option<AuthChange>,
 }
 
-/// One change of users and roles. There is no place for a password in it, and it is shown without hashes and keys.
+/// One change to users and roles. It cannot hold a plaintext password, and its `Debug` output omits
+/// hashes and keys.
 #[derive(Clone, PartialEq, prost::Oneof)]
 #[prost(skip_debug)]
 pub enum AuthChange {
     /// Turns authentication on or off.
     #[prost(bool, tag = "1")]
     Enable(bool),
-    /// Offers a secret for simple tokens. The first one stays until authentication is turned off.
+    /// Proposes a secret for simple tokens. The first one is kept until authentication is turned
+    /// off.
     #[prost(bytes = "bytes", tag = "2")]
     TokenKey(Bytes),
     /// Adds a user.
@@ -42,25 +45,25 @@ pub enum AuthChange {
     /// Removes the user of this name.
     #[prost(string, tag = "4")]
     UserDelete(String),
-    /// Gives the user of this name this hash.
+    /// Sets the password hash of the user of this name.
     #[prost(message, tag = "5")]
     UserChangePassword(authpb::User),
     /// Gives a user a role.
     #[prost(message, tag = "6")]
     UserGrantRole(pb::AuthUserGrantRoleRequest),
-    /// Takes one away.
+    /// Revokes a role from a user.
     #[prost(message, tag = "7")]
     UserRevokeRole(pb::AuthUserRevokeRoleRequest),
     /// Adds a role of this name.
     #[prost(string, tag = "8")]
     RoleAdd(String),
-    /// Removes it, also from all users.
+    /// Deletes a role and revokes it from all users.
     #[prost(string, tag = "9")]
     RoleDelete(String),
-    /// Gives a role a permission, in place of one for the same keys.
+    /// Grants a role a permission, replacing any for the same keys.
     #[prost(message, tag = "10")]
     RoleGrantPermission(pb::AuthRoleGrantPermissionRequest),
-    /// Takes the one for exactly these keys away.
+    /// Revokes the permission for exactly these keys.
     #[prost(message, tag = "11")]
     RoleRevokePermission(pb::AuthRoleRevokePermissionRequest),
 }
@@ -71,7 +74,7 @@ impl From<AuthChange> for Command {
     }
 }
 
-/// In the words of `etcdctl`.
+/// Formats the change as an `etcdctl` command.
 impl fmt::Debug for AuthChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let keys =
@@ -100,11 +103,11 @@ impl fmt::Debug for AuthChange {
     }
 }
 
-/// Whether a change takes a revision; as in etcd, turning authentication on takes none.
+/// Whether a change bumps the auth revision. As in etcd, enabling authentication does not.
 type Counts = Result<bool, AuthError>;
 
 impl AuthStore {
-    /// Carries a change out, here and in `staged`.
+    /// Applies a change to this store and to `staged`.
     pub(crate) fn apply(
         &mut self,
         staged: &mut Staged,

@@ -1,12 +1,14 @@
 //! Users, roles and permissions: replicated state, and the rules that follow from it.
 //!
-//! An [`AuthStore`] belongs to one applied state, so a read is judged by the very state that it sees, and a write at its place in the
-//! log. [`AuthChange`] is how it changes, [`Access`] what it allows one [`Caller`]. It knows no cryptography: passwords come as hashes,
-//! and who calls has been found out before.
+//! An [`AuthStore`] belongs to one applied state, so a read is authorized against the state that it
+//! sees, and a write at its position in the log. An [`AuthChange`] changes it, and [`Access`]
+//! checks the permissions of one [`Caller`]. It does no cryptography: passwords arrive as hashes,
+//! and callers are already authenticated.
 //!
 //! Invariants:
 //! - while authentication is on, the user `root` exists and has the role `root`;
-//! - a proof of who calls ends with the password that it was given for, and when authentication is turned off.
+//! - a token becomes invalid when the password that it was issued for changes, and when
+//!   authentication is turned off.
 //!
 //! Source: etcd `server/auth/store.go`, `server/etcdserver/apply/auth.go`.
 
@@ -27,40 +29,41 @@ use spans::Spans;
 /// The user that must exist, and the role that may do everything.
 pub const ROOT: &str = "root";
 
-/// Who asks. Field numbers as in etcd's `RequestHeader`. The default is somebody whose token is no good.
+/// The identity behind a request. Field numbers as in etcd's `RequestHeader`. The default is a
+/// caller with an invalid token.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Caller {
     /// The user's name.
     #[prost(string, tag = "2")]
     pub user: String,
-    /// The revision of the [`AuthStore`] at which the password was looked at.
+    /// The revision of the [`AuthStore`] at which the password was verified.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
 }
 
 impl Caller {
-    /// The revision of a proof that does not rest on a password.
+    /// The revision of a caller that was not authenticated by password.
     const TIMELESS: u64 = u64::MAX;
 
-    /// Somebody who is known without a password: by a certificate, or as the server itself.
+    /// A caller authenticated without a password: by a certificate, or as the server itself.
     pub fn certified(user: &str) -> Self {
         Self { user: user.to_owned(), revision: Self::TIMELESS }
     }
 }
 
-/// Why somebody may not do something, or users and roles stay as they are. The texts are etcd's.
+/// The reason for refusing an access or a change to users and roles. The texts are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum AuthError {
     /// Authentication can't be turned on without the user `root`.
     #[error("root user does not exist")]
     RootUserMissing,
-    /// Nor while that user lacks the role `root`.
+    /// Authentication can't be turned on while the `root` user lacks the `root` role.
     #[error("root user does not have root role")]
     RootRoleMissing,
     /// The name is taken.
     #[error("user name already exists")]
     UserExists,
-    /// The caller did not say who it is, or a new user has no name.
+    /// The request has no credentials, or a new user has no name.
     #[error("user name is empty")]
     UserEmpty,
     /// No user has this name.
@@ -75,40 +78,40 @@ pub enum AuthError {
     /// No role has this name.
     #[error("role name not found")]
     RoleNotFound,
-    /// The user does not have what is to be taken away.
+    /// The user does not have the role to be revoked.
     #[error("role is not granted to the user")]
     RoleNotGranted,
     /// A grant without a permission.
     #[error("permission not given")]
     PermissionNotGiven,
-    /// The role does not have what is to be taken away.
+    /// The role does not have the permission to be revoked.
     #[error("permission is not granted to the role")]
     PermissionNotGranted,
     /// The caller's roles do not allow it.
     #[error("permission denied")]
     PermissionDenied,
-    /// Name and password do not fit.
+    /// The user name or the password is wrong.
     #[error("authentication failed, invalid user ID or password")]
     Failed,
-    /// The user is known by certificate only.
+    /// The user has no password and authenticates by certificate only.
     #[error("auth: authentication failed, password was given for no password user")]
     NoPasswordUser,
-    /// bcrypt would not look at all of it.
+    /// bcrypt would ignore the end of the password.
     #[error("bcrypt: password length exceeds 72 bytes")]
     PasswordTooLong,
-    /// A new password has fewer characters than this, or comes as a hash, which does not tell.
+    /// A new password has fewer characters than this, or arrives as a hash, which hides its length.
     #[error("auth: a password of at least {0} characters is required")]
     PasswordTooShort(u8),
     /// This member has no key to sign a token with.
     #[error("auth: token signing attempted with verify-only key")]
     VerifyOnly,
-    /// There is nothing to log in to.
+    /// A login while authentication is off.
     #[error("authentication is not enabled")]
     NotEnabled,
     /// The token is forged, expired, or older than its user's password.
     #[error("invalid auth token")]
     InvalidToken,
-    /// It would lock `root` out, or a permission names no key.
+    /// The change would lock `root` out, or a permission names no key.
     #[error("invalid auth management")]
     InvalidManagement,
     /// See [`AUTH_BYTES_MAX`].
@@ -121,7 +124,7 @@ pub enum AuthError {
 pub struct AuthStore {
     is_enabled: bool,
     revision: u64,
-    /// Tokens of earlier revisions are void.
+    /// Tokens of earlier revisions are invalid.
     tokens_from: u64,
     token_key: Option<Bytes>,
     users: BTreeMap<Bytes, Arc<User>>,
@@ -131,7 +134,7 @@ pub struct AuthStore {
 #[derive(Clone)]
 struct User {
     record: authpb::User,
-    /// The revision that gave it its password.
+    /// The revision at which its password was set.
     tokens_from: u64,
 }
 
@@ -142,7 +145,7 @@ struct Role {
 }
 
 impl AuthStore {
-    /// Whether callers have to say who they are.
+    /// Whether callers must authenticate.
     pub fn is_enabled(&self) -> bool {
         self.is_enabled
     }
@@ -152,7 +155,8 @@ impl AuthStore {
         self.revision
     }
 
-    /// The secret with which all members sign simple tokens and bind JSON web tokens; `None` until the first is asked for.
+    /// The secret with which all members sign simple tokens and bind JSON web tokens; `None` until
+    /// the first token is requested.
     pub fn token_key(&self) -> Option<&[u8]> {
         self.token_key.as_deref()
     }
@@ -172,7 +176,7 @@ impl AuthStore {
         names(&self.roles)
     }
 
-    /// What a role permits, by key; the role `root` everything, whatever it was granted.
+    /// A role's permissions, sorted by key. The `root` role has all, whatever it was granted.
     pub fn permissions(&self, role: &str) -> Option<Vec<Permission>> {
         let granted = &self.roles.get(role.as_bytes())?.record.key_permission;
         let (key, range_end) = (Bytes::new(), Bytes::from_static(&[0]));
@@ -181,7 +185,7 @@ impl AuthStore {
     }
 }
 
-/// Without hashes and key.
+/// Omits password hashes and the token key.
 impl fmt::Debug for AuthStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AuthStore").field("revision", &self.revision).finish_non_exhaustive()

@@ -1,11 +1,11 @@
-//! Sets of keys as half-open spans: the one place where a permission's `range_end` is given its meaning.
+//! Key sets as half-open spans. Only this module interprets a permission's `range_end`.
 
 use bytes::Bytes;
 use quorate_etcd_proto::authpb::Permission;
 
 use crate::KeyRange;
 
-/// Where a span ends; a later end is the greater one.
+/// The end of a span; a later end compares greater.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum End {
     Before(Bytes),

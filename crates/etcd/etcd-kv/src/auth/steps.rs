@@ -1,14 +1,14 @@
-//! What users and roles add to the [work](crate::CommandWork) of a command.
+//! The cost that users and roles add to the [work](crate::CommandWork) of a command.
 
 use prost::Message;
 
 use super::{AuthStore, Caller};
 use crate::budget::BYTES_PER_STEP;
 
-/// The checks of a caller with up to so many roles and permissions are free.
+/// Checks count as free for a caller with up to this many roles and permissions.
 const GRANTS_FREE: u64 = 64;
 
-/// What finding the role of this name costs.
+/// The cost of looking up the role of this name.
 pub(super) fn name_steps(name: &str) -> u64 {
     1 + (name.len() / BYTES_PER_STEP) as u64
 }
@@ -29,7 +29,8 @@ impl AuthStore {
         self.held_by(caller).len() as u64
     }
 
-    /// The most that one change costs: it copies the lists, and may rewrite nearly all of them.
+    /// An upper bound on the cost of one change: it copies the lists, and may rewrite nearly all of
+    /// them.
     pub(crate) fn copy_steps(&self) -> u64 {
         let users = self.users.values().map(|user| &user.record);
         let users = users.map(|user| 1 + user.roles.len() + user.encoded_len() / 128);

@@ -1,4 +1,5 @@
-//! Users and roles in the engine. Three tables hold the very bytes of etcd's buckets; the fourth, about tokens, is ours alone.
+//! Users and roles in the engine. Three tables match etcd's buckets byte for byte; the fourth, for
+//! tokens, is Quorate's own.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -19,7 +20,8 @@ const TOKEN_KEY: &[u8] = b"key";
 const TOKENS_FROM: &[u8] = b"from";
 
 impl AuthStore {
-    /// Reads all of it. A state that came from a backup has nothing about tokens: all of earlier revisions are void.
+    /// Loads all users and roles. A state restored from a backup has no token records, so all
+    /// tokens of earlier revisions are invalid.
     pub(crate) fn load(view: &dyn View) -> Result<Self, Error> {
         let revision = number(view, AUTH, REVISION)?.unwrap_or(0).max(1);
         let mut store = Self {
@@ -39,14 +41,14 @@ impl AuthStore {
         Ok(store)
     }
 
-    /// Counts on, and makes all tokens of earlier revisions void.
+    /// Advances the revision, and invalidates all tokens of earlier revisions.
     pub(crate) fn skip_revisions(&mut self, staged: &mut Staged, revisions: u64) {
         self.revision = self.revision.saturating_add(revisions);
         self.tokens_from = self.revision;
         self.put_head(staged);
     }
 
-    /// Writes all but users and roles.
+    /// Writes everything except users and roles.
     pub(super) fn put_head(&self, staged: &mut Staged) {
         staged.put(AUTH, ENABLED, vec![u8::from(self.is_enabled)]);
         staged.put(AUTH, REVISION, self.revision.to_be_bytes());

@@ -1,11 +1,12 @@
 //! No key may be written twice in one transaction.
 //!
-//! Puts must not meet puts or deletes in lists that can run together, at any depth. The two
-//! branches of a transaction never run together, so they are free of each other; deletes may
-//! overlap deletes (etcd-semantics#txn-one-put-per-key).
+//! A put must not overlap a put or a delete in lists that can run together, at any depth. The two
+//! branches of a transaction never run together, so they may overlap; deletes may overlap deletes
+//! (etcd-semantics#txn-one-put-per-key).
 //!
-//! Stricter than etcd in one corner: etcd 3.7.2 lets a put stand beside a delete without an end (`range_end` of one zero
-//! byte) that covers its key, and writes the key twice in one revision. Here that is an overlap like any other.
+//! Stricter than etcd in one corner: etcd 3.7.2 lets a put stand beside a delete without an end
+//! (`range_end` of one zero byte) that covers its key, and writes the key twice in one revision.
+//! Here that is an overlap like any other.
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/key.go`, `checkIntervals`.
 
@@ -15,7 +16,7 @@ use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request};
 
 use crate::{RequestError, key_range::KeyRange};
 
-/// What one list of operations writes.
+/// The keys that one list of operations writes.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -54,7 +55,7 @@ fn collect(ops: &[pb::RequestOp]) -> Result<Writes<'_>, RequestError> {
 }
 
 impl Writes<'_> {
-    /// Adds what runs together with the writes so far.
+    /// Merges in writes that run together with those collected so far.
     fn join(&mut self, other: Self) -> Result<(), RequestError> {
         let meet = |puts: &BTreeSet<&[u8]>, deletes: &[KeyRange<'_>]| {
             deletes.iter().any(|key_range| range_meets(key_range, puts))

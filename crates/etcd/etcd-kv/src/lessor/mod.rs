@@ -1,32 +1,39 @@
-//! The time of leases, as the leader keeps it.
+//! Lease expiry, as the leader tracks it.
 //!
-//! Which leases exist and which keys hang on them is replicated state, in the store. When a lease runs out is not: only
-//! the leader counts, on its own monotonic clock, and what it decides becomes real by a revoke in the log. A [`Lessor`]
-//! is that count, and nothing else: it hears of every applied [`LeaseChange`], and while it is *primary* it says which
-//! leases to revoke and which to checkpoint. Time is an argument, in nanoseconds of any monotonic clock.
+//! The set of leases and their keys is replicated state, in the store. Expiry times are not: only
+//! the leader tracks them, on its own monotonic clock, and an expiry takes effect through a revoke
+//! in the log. A [`Lessor`] does only this tracking: it receives every applied [`LeaseChange`], and
+//! while it is *primary* it returns the leases to revoke and to checkpoint. Time is an argument, in
+//! nanoseconds of any monotonic clock.
 //!
 //! ## Why no lease ends early
-//! - A lease's end is set when it is granted or renewed, or at [`Lessor::promote`]: now, plus what is left at the last
-//!   checkpoint or the whole time to live, plus one election timeout. A renewal the former leader has acknowledged cannot
-//!   have lasted longer: it was before the new leader's election. **The caller promotes only when everything of earlier
-//!   terms is applied**: the former leader may have taken a checkpoint back in the last of them.
-//! - What a checkpoint says is valid until the next renewal. So a renewal of a checkpointed lease first takes the
-//!   checkpoint back through the log ([`Renewal::ResetCheckpointFirst`]); only then may it be acknowledged. The same holds
-//!   while a checkpoint is on its way through the log: it would come behind the renewal and deny it. **The caller puts
-//!   what [`Lessor::checkpoints`] named into the log before it lets anybody renew.**
-//! - A checkpoint that is taken back begins the lease's time anew wherever time is kept, so that nothing depends on who
-//!   asked for it.
-//! - A lessor keeps time for one leadership, that of the term in which it was promoted. A leader that lost and won again
-//!   must not end a lease by its former clock: others may have acknowledged renewals meanwhile. **The caller compares
-//!   [`Lessor::primary_term`] with the term in which it leads, before it renews and before it ends a lease.**
-//! - A leader without a quorum may still count. It can't revoke anything, as its revoke doesn't commit; and it must not
-//!   acknowledge renewals: **the caller confirms leadership, as for a linearizable read, before it acknowledges one.**
+//! - A lease's expiry is set when it is granted or renewed, or at [`Lessor::promote`]: now, plus
+//!   the remaining TTL of the last checkpoint or the whole TTL, plus one election timeout. A
+//!   renewal that the former leader acknowledged cannot last longer, since it preceded the new
+//!   leader's election. **The caller promotes only when all entries of earlier terms are applied**:
+//!   the last of them may reset a checkpoint.
+//! - A checkpoint is valid until the next renewal. So a renewal of a checkpointed lease first
+//!   resets the checkpoint through the log ([`Renewal::ResetCheckpointFirst`]); only then may it be
+//!   acknowledged. The same holds while a checkpoint is proposed but not applied: it would follow
+//!   the renewal and undo it. **The caller appends the result of [`Lessor::checkpoints`] to the log
+//!   before it serves another renewal.**
+//! - Resetting a checkpoint restarts the lease's TTL on whichever member is primary, so it does not
+//!   matter which member proposed the reset.
+//! - A lessor tracks expiry for one leadership, that of the term in which it was promoted. A leader
+//!   that lost and won again must not expire a lease by its former deadlines: other leaders may
+//!   have acknowledged renewals meanwhile. **The caller compares [`Lessor::primary_term`] with the
+//!   term in which it leads, before it renews and before it expires a lease.**
+//! - A leader without a quorum may still be primary. It can't revoke anything, as its revoke
+//!   doesn't commit; and it must not acknowledge renewals: **the caller confirms leadership, as for
+//!   a linearizable read, before it acknowledges one.**
 //!
 //! ## After an election
-//! Every lease starts anew, so those that had drifted apart would end together. [`Lessor::promote`] moves them apart:
-//! never more than [`PILE_UP_MAX`] end within one second, and none earlier than without that.
+//! Every lease restarts its TTL, so leases that had drifted apart would expire together.
+//! [`Lessor::promote`] spreads them out: at most [`PILE_UP_MAX`] expire within one second, and none
+//! earlier than it otherwise would.
 //!
-//! Left out: forwarding renewals to the leader (the node's), picking ids (the front door's), and the keys (the store's).
+//! Left out: forwarding renewals to the leader (done by the node), choosing ids (by the API layer),
+//! and the keys (by the store).
 //!
 //! Sources: etcd `server/lease/lessor.go`; its issues 13294, 15247.
 
@@ -41,26 +48,27 @@ use crate::{LEASE_TTL_MAX_SECONDS, LEASE_TTL_MIN_SECONDS, LeaseChange, LeaseReco
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Most leases that end within one second after a promotion: three quarters of what may be revoked in that time.
+/// The maximum number of leases that expire within one second after a promotion: three quarters of
+/// the revoke rate.
 pub const PILE_UP_MAX: usize = 750;
 
-/// Most leases to revoke in one go, each 500 ms.
+/// The maximum number of leases revoked per batch, every 500 ms.
 pub const REVOKE_BATCH_MAX: usize = 500;
 
-/// Most checkpoints in one log entry.
+/// The maximum number of checkpoints in one log entry.
 pub const CHECKPOINT_BATCH_MAX: usize = 1000;
 
-/// How long after it was named an expired lease is named again, if it is still there.
+/// The delay before an expired lease that still exists is returned for revocation again.
 const REVOKE_RETRY_NS: u64 = 3 * SECOND_NS;
 
-/// How often a lease that has longer is checkpointed, in seconds, if nobody says otherwise. Shorter leases never are.
+/// The default interval between checkpoints of a lease, in seconds. Leases with a shorter TTL are
+/// never checkpointed.
 ///
 /// Source: etcd `server/lease/lessor.go` (`defaultLeaseCheckpointInterval`).
 pub const CHECKPOINT_INTERVAL_SECONDS: u32 = 300;
 
-/// The shortest time to live in seconds that makes sense with an election timeout: one and a half
-/// of it, in whole seconds upwards, and not below [`LEASE_TTL_MIN_SECONDS`]. Shorter requests are
-/// raised to it (etcd-semantics#lease-ttl).
+/// The minimum TTL in seconds for an election timeout: 1.5 times the timeout, rounded up, and not
+/// below [`LEASE_TTL_MIN_SECONDS`]. Shorter requests are raised to it (etcd-semantics#lease-ttl).
 pub fn ttl_min_seconds(election_timeout_ms: u64) -> i64 {
     let seconds = (election_timeout_ms.saturating_mul(3) / 2).div_ceil(1000);
     i64::try_from(seconds)
@@ -68,7 +76,7 @@ pub fn ttl_min_seconds(election_timeout_ms: u64) -> i64 {
         .clamp(LEASE_TTL_MIN_SECONDS, LEASE_TTL_MAX_SECONDS)
 }
 
-/// The answer to a renewal.
+/// The outcome of a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
     /// The lease now lasts its whole time to live, in seconds.
@@ -76,50 +84,54 @@ pub enum Renewal {
         /// Seconds, as granted.
         ttl: i64,
     },
-    /// First a checkpoint with remaining time 0 must be applied, then ask again. It must come behind every checkpoint in the
-    /// log that was named before; until it is applied, none is named. Propose it in this leadership and no other.
+    /// A checkpoint with remaining TTL 0 must be applied first; then retry. It must follow every
+    /// earlier checkpoint in the log, and no new one is issued until it is applied. Propose it only
+    /// in this leadership.
     ResetCheckpointFirst,
-    /// The time is over and the revoke under way. Answer as for an unknown lease, best once it is gone.
+    /// The lease has expired and its revoke is in progress. Respond as for an unknown lease,
+    /// preferably once it is gone.
     Expiring,
     /// No lease has this id.
     Unknown,
-    /// This lessor does not count time; the leader does.
+    /// This lessor is not primary; only the leader's is.
     NotPrimary,
 }
 
-/// One lease, and where it stands in the queues.
+/// One lease and its scheduling state.
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     record: LeaseRecord,
-    /// End of its time; `None` while nobody counts.
+    /// The expiry time; `None` unless the lessor is primary.
     expires_at_ns: Option<u64>,
-    /// A checkpoint was named in this leadership and none was applied since.
+    /// A checkpoint was issued in this leadership and none was applied since.
     is_checkpointing: bool,
-    /// How many checkpoints of remaining time 0 were asked for in this leadership and not applied: one named meanwhile would
-    /// come behind them, and undo what they allow to acknowledge. One that never comes keeps the lease from being
-    /// checkpointed until the leadership ends.
+    /// The number of resets (checkpoints with remaining TTL 0) requested in this leadership and not
+    /// yet applied. A checkpoint issued meanwhile would follow them, and undo the renewals that
+    /// they allow. A reset that is never applied keeps the lease from being checkpointed until the
+    /// leadership ends.
     resets_under_way: u32,
 }
 
 impl Lease {
-    /// One whose time nobody counts.
+    /// A lease without an expiry time.
     fn uncounted(record: LeaseRecord) -> Self {
         Self { record, expires_at_ns: None, is_checkpointing: false, resets_under_way: 0 }
     }
 
-    /// Seconds a new leader gives it.
+    /// The seconds that a new leader gives it.
     fn seconds_left(&self) -> i64 {
         if self.record.remaining_ttl > 0 { self.record.remaining_ttl } else { self.record.ttl }
     }
 }
 
-/// Keeps the time of all leases; see the [module](self).
+/// Tracks the expiry of all leases; see the [module](self).
 ///
-/// Invariant: only a primary has ends of time and filled queues, and then each lease has one and is in `revokes`.
+/// Invariant: only a primary has expiry times and non-empty queues, and then each lease has an
+/// expiry time and is in `revokes`.
 #[derive(Debug)]
 pub struct Lessor {
     leases: BTreeMap<i64, Lease>,
-    /// The term of the leadership for which it keeps time.
+    /// The term in which it was promoted, while it is primary.
     primary_term: Option<u64>,
     revokes: Queue,
     checkpoints: Queue,
@@ -139,8 +151,8 @@ impl Default for Lessor {
 }
 
 impl Lessor {
-    /// A lessor that does not count yet, over the leases of a store. A leader notes the time that is left of its leases
-    /// once in `checkpoint_interval_seconds`, at least 1; see [`CHECKPOINT_INTERVAL_SECONDS`].
+    /// A lessor over the leases of a store, not yet primary. A leader checkpoints the remaining
+    /// TTLs every `checkpoint_interval_seconds`, at least 1; see [`CHECKPOINT_INTERVAL_SECONDS`].
     pub fn new(
         leases: impl IntoIterator<Item = (i64, LeaseRecord)>,
         checkpoint_interval_seconds: u32,
@@ -151,14 +163,14 @@ impl Lessor {
         lessor
     }
 
-    /// Replaces all leases, after the store was replaced by a snapshot, and stops counting.
+    /// Replaces all leases, after the store was replaced by a snapshot, and demotes the lessor.
     pub fn load(&mut self, leases: impl IntoIterator<Item = (i64, LeaseRecord)>) {
         self.demote();
         let leases = leases.into_iter();
         self.leases = leases.map(|(id, record)| (id, Lease::uncounted(record))).collect();
     }
 
-    /// Takes in an applied change.
+    /// Records an applied change.
     pub fn apply(&mut self, now_ns: u64, change: &LeaseChange) {
         match *change {
             LeaseChange::Granted { id, ttl } => {
@@ -185,8 +197,8 @@ impl Lessor {
         }
     }
 
-    /// Starts counting, for the leadership of `term` and when everything of earlier terms is applied. `extend_ns` is one
-    /// election timeout.
+    /// Makes the lessor primary for the leadership of `term`. Call it once all entries of earlier
+    /// terms are applied. `extend_ns` is one election timeout.
     pub fn promote(&mut self, now_ns: u64, extend_ns: u64, term: u64) {
         self.demote();
         self.primary_term = Some(term);
@@ -202,7 +214,7 @@ impl Lessor {
         }
     }
 
-    /// Stops counting, at the end of a leadership.
+    /// Stops tracking expiry, at the end of a leadership.
     pub fn demote(&mut self) {
         self.primary_term = None;
         self.revokes.clear();
@@ -210,7 +222,7 @@ impl Lessor {
         self.leases.values_mut().for_each(|lease| *lease = Lease::uncounted(lease.record));
     }
 
-    /// Stops counting, unless it counts for the leadership of `term`. Whether it goes on.
+    /// Demotes the lessor unless it is primary for `term`. Returns whether it stays primary.
     pub fn demote_unless(&mut self, term: Option<u64>) -> bool {
         let goes_on = term.is_some() && self.primary_term == term;
         if !goes_on {
@@ -219,18 +231,18 @@ impl Lessor {
         goes_on
     }
 
-    /// Whether this lessor counts.
+    /// Whether this lessor tracks expiry.
     pub fn is_primary(&self) -> bool {
         self.primary_term.is_some()
     }
 
-    /// The term of the leadership for which this lessor counts, if it does.
+    /// The term for which this lessor is primary, if it is.
     pub fn primary_term(&self) -> Option<u64> {
         self.primary_term
     }
 
-    /// Gives a lease its whole time again. To be acknowledged only after leadership has been confirmed *since the
-    /// request came in*.
+    /// Restores a lease's whole TTL. Acknowledge it only after leadership has been confirmed *since
+    /// the request came in*.
     pub fn renew(&mut self, now_ns: u64, id: i64) -> Renewal {
         if !self.is_primary() {
             return Renewal::NotPrimary;
@@ -248,8 +260,8 @@ impl Lessor {
         Renewal::Renewed { ttl }
     }
 
-    /// Leases whose time is over, the longest overdue first, to be revoked. Each is named once, and again only if it is
-    /// still there some seconds later.
+    /// Returns expired leases to revoke, the longest overdue first. Each is returned once, and
+    /// again only if it still exists some seconds later.
     pub fn expired(&mut self, now_ns: u64, leases_max: usize) -> Vec<i64> {
         let mut ids = Vec::new();
         while ids.len() < leases_max {
@@ -260,8 +272,9 @@ impl Lessor {
         ids
     }
 
-    /// Leases whose checkpoint is due, with the seconds left, upwards; to be proposed in one log entry of at most
-    /// [`CHECKPOINT_BATCH_MAX`]. Each comes again after the interval, as long as it has more than that left.
+    /// Returns the leases whose checkpoint is due, with their remaining seconds, rounded up; to be
+    /// proposed in one log entry of at most [`CHECKPOINT_BATCH_MAX`]. Each is due again after the
+    /// interval, as long as it has more than that left.
     pub fn checkpoints(&mut self, now_ns: u64) -> Vec<(i64, i64)> {
         let interval = i64::from(self.checkpoint_interval_seconds);
         let mut due = Vec::new();
@@ -283,13 +296,15 @@ impl Lessor {
         due
     }
 
-    /// Whole seconds a lease has left, 0 when its time is over. `None` for an unknown lease and while nobody counts.
+    /// Whole seconds a lease has left, 0 when it has expired. `None` for an unknown lease, and
+    /// unless the lessor is primary.
     pub fn remaining(&self, now_ns: u64, id: i64) -> Option<i64> {
         let end = self.leases.get(&id)?.expires_at_ns?;
         i64::try_from(end.saturating_sub(now_ns) / SECOND_NS).ok()
     }
 
-    /// The next time at which [`expired`](Self::expired) or [`checkpoints`](Self::checkpoints) has something.
+    /// The next time at which [`expired`](Self::expired) or [`checkpoints`](Self::checkpoints)
+    /// returns a lease.
     pub fn next_deadline_ns(&self) -> Option<u64> {
         [self.revokes.first(), self.checkpoints.first()].into_iter().flatten().min()
     }
@@ -304,7 +319,7 @@ impl Lessor {
         self.leases.is_empty()
     }
 
-    /// A checkpoint that is taken back gives a lease its whole time, if it had less and is not over.
+    /// Resetting a checkpoint restores a lease's whole TTL, if it had less and has not expired.
     fn take_back(&mut self, id: i64, now_ns: u64, remaining_ttl: i64) {
         let Some(lease) = self.leases.get(&id).filter(|_| remaining_ttl == 0) else { return };
         let whole = after_seconds(now_ns, lease.record.ttl);
@@ -313,7 +328,7 @@ impl Lessor {
         }
     }
 
-    /// Gives a lease its time from now on.
+    /// Starts a lease's TTL from now.
     fn start(&mut self, id: i64, now_ns: u64, extend_ns: u64) {
         if let Some(lease) = self.leases.get(&id) {
             let end = after_seconds(now_ns, lease.seconds_left()).saturating_add(extend_ns);
@@ -321,7 +336,8 @@ impl Lessor {
         }
     }
 
-    /// Sets the end of a lease, and its first checkpoint if it is long and has none planned.
+    /// Sets a lease's expiry, and schedules its first checkpoint if it is long and has none
+    /// scheduled.
     fn set_end(&mut self, id: i64, now_ns: u64, end: u64) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         lease.expires_at_ns = Some(end);
@@ -333,12 +349,13 @@ impl Lessor {
     }
 }
 
-/// The time some seconds from now; the end of time if that is beyond it.
+/// The time `seconds` from now, saturating.
 fn after_seconds(now_ns: u64, seconds: i64) -> u64 {
     now_ns.saturating_add(u64::try_from(seconds).unwrap_or(0).saturating_mul(SECOND_NS))
 }
 
-/// Moves ends back so that no more than [`PILE_UP_MAX`] lie within a second, keeping their order.
+/// Delays expiry times so that no more than [`PILE_UP_MAX`] lie within a second, keeping their
+/// order.
 fn move_apart(mut ends: Vec<(u64, i64)>) -> Vec<(u64, i64)> {
     ends.sort_unstable();
     let mut window: VecDeque<u64> = VecDeque::with_capacity(PILE_UP_MAX);

@@ -1,4 +1,4 @@
-//! Leases by the time at which something is due.
+//! Leases ordered by due time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,21 +12,21 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Sets when a lease is due, in place of what was set before.
+    /// Sets or replaces a lease's due time.
     pub(super) fn set(&mut self, id: i64, due_ns: u64) {
         self.remove(id);
         self.by_time.insert((due_ns, id));
         self.by_lease.insert(id, due_ns);
     }
 
-    /// Takes a lease out.
+    /// Removes a lease.
     pub(super) fn remove(&mut self, id: i64) {
         if let Some(due_ns) = self.by_lease.remove(&id) {
             self.by_time.remove(&(due_ns, id));
         }
     }
 
-    /// Takes out the lease that has been due longest, if one is.
+    /// Removes and returns the longest overdue lease, if any is due.
     pub(super) fn pop_due(&mut self, now_ns: u64) -> Option<i64> {
         let (due_ns, id) = *self.by_time.first()?;
         (due_ns <= now_ns).then(|| self.remove(id))?;
@@ -43,7 +43,7 @@ impl Queue {
         self.by_lease.contains_key(&id)
     }
 
-    /// Takes everything out.
+    /// Removes all leases.
     pub(super) fn clear(&mut self) {
         self.by_time.clear();
         self.by_lease.clear();

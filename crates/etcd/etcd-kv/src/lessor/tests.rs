@@ -1,4 +1,4 @@
-//! etcd's rules for the time of leases, and that none ever ends early.
+//! Tests of etcd's rules for lease expiry, and that no lease expires early.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +119,7 @@ fn long_leases_are_checkpointed_every_five_minutes() {
     assert!(lessor.checkpoints(u64::MAX).is_empty());
 }
 
-/// A checkpoint that is named and not applied yet would come behind a renewal in the log, and deny it.
+/// A checkpoint that is issued but not yet applied would follow a renewal in the log, and undo it.
 #[test]
 fn a_checkpoint_on_its_way_is_taken_back_before_a_renewal() {
     let mut lessor = primary();
@@ -132,8 +132,8 @@ fn a_checkpoint_on_its_way_is_taken_back_before_a_renewal() {
     assert_eq!(lessor.renew(seconds(302), 1), Renewal::Renewed { ttl: 3600 });
 }
 
-/// A checkpoint that is named between the proposal of a reset and its application comes behind it in the log. The renewal was
-/// acknowledged, and denied by what followed.
+/// A checkpoint issued between the proposal of a reset and its application would follow it in the
+/// log, and undo an acknowledged renewal.
 #[test]
 fn no_checkpoint_is_named_while_one_is_being_taken_back() {
     let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 3000 })]);
@@ -229,8 +229,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Two servers, one of which leads, and for each lease the time up to which its client was promised it. The leader applies
-/// the log when it must, the other one when it is elected.
+/// Two servers, one of which leads, and for each lease the expiry that its client was promised. The
+/// leader applies the log when it must, the other one when it is elected.
 struct Pair {
     lessors: [Lessor; 2],
     log: Vec<LeaseChange>,
@@ -268,7 +268,7 @@ impl Pair {
             Step::Grant(..) => {}
             Step::Renew(id) => self.renew(id),
             Step::Checkpoint => {
-                // In the log, and applied by nobody yet.
+                // In the log, but not yet applied by either server.
                 let due = self.lessors[self.leader].checkpoints(self.now_ns).into_iter();
                 let checkpoint =
                     |(id, remaining_ttl)| LeaseChange::Checkpointed { id, remaining_ttl };

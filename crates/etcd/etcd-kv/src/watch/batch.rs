@@ -32,16 +32,16 @@ impl Batch {
     }
 }
 
-/// Responses in the making.
+/// The responses being built in one poll.
 #[derive(Debug)]
 pub(super) struct Responses<'a, H: ?Sized> {
     history: &'a H,
     limits: WatchLimits,
     open: BTreeMap<i64, Batch>,
     done: Vec<WatchMessage>,
-    /// Rough size of all events taken in.
+    /// Approximate size of all events added.
     pub(super) bytes: usize,
-    /// Of the previous values among them, which may be each watcher's own copy.
+    /// The part of `bytes` in previous values, of which each watcher may have its own copy.
     previous_bytes: usize,
 }
 
@@ -62,7 +62,7 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
         }
     }
 
-    /// Adds what `watcher` gets of one revision; `matching` are positions in its events.
+    /// Adds the events of one revision for `watcher`; `matching` are positions in its events.
     ///
     /// # Errors
     /// The history's, while reading previous values.
@@ -103,7 +103,8 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
         self.previous_bytes > self.limits.previous_bytes_max
     }
 
-    /// Adds a finished response behind everything added so far, events of all watchers included.
+    /// Adds a finished response after everything added so far, including the events of all
+    /// watchers.
     pub(super) fn push(
         &mut self,
         response: impl Into<WatchMessage>,
@@ -168,7 +169,8 @@ pub(super) fn previous<H: History + ?Sized>(
     history.key_before(&kv.key, kv.mod_revision)
 }
 
-/// Divides a response into pieces below `bytes_max` (a single event may be above), all but the last marked.
+/// Divides a response into pieces below `bytes_max` (a single event may be above), all but the last
+/// marked.
 fn fragments(mut whole: WatchResponse, bytes_max: usize) -> Vec<WatchResponse> {
     let events = std::mem::take(&mut whole.events);
     let empty = WatchResponse { fragment: true, ..whole };

@@ -1,8 +1,9 @@
 //! Pulling from the hub and turning revisions into responses.
 //!
-//! A poll spends its budget in this order: answers to requests; what was pulled, for watchers in step; history, for
-//! watchers behind, the one furthest back first, so that they meet and move on together; progress. If some are behind,
-//! the first kind gets at most half of the budget, so that a busy stream still lets them catch up.
+//! A poll spends its budget in this order: answers to requests; pulled revisions, for watchers in
+//! step; history, for watchers behind, the one furthest back first, so that they converge and
+//! advance together; progress. If some are behind, watchers in step get at most half of the budget,
+//! so that a busy stream still lets the others catch up.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,16 +21,17 @@ use super::{
 };
 use crate::{ReadError, RevisionEvents};
 
-/// How often a poll reads history from storage. What it finds may concern nobody, so that the budget of bytes alone would be no
-/// bound on the work.
+/// The number of storage reads per poll. A read may match no watcher, so the byte budget alone
+/// would not bound the work.
 const CATCH_UP_READS_MAX: usize = 1;
-/// How much of history a poll reads at least, where there is as much: what concerns nobody costs none of its budget. More than
-/// the budget is not read, as what has no room in it is read again.
+/// The minimum bytes of history that a poll reads, if available: events that match no watcher do
+/// not consume its budget. Above this it reads no more than the budget, since the excess would be
+/// read again.
 const CATCH_UP_BYTES_MIN: usize = 16 << 10;
 
 impl WatchStream {
-    /// Takes from the hub what concerns this stream, within [`WatchLimits::pull_bytes_max`]. Short:
-    /// only counts of references change hands.
+    /// Takes this stream's revisions from the hub, within [`WatchLimits::pull_bytes_max`]. Fast: it
+    /// only updates reference counts.
     pub fn pull(&mut self, hub: &mut WatchHub) {
         self.unregister(hub);
         self.current = hub.revision();
@@ -49,13 +51,14 @@ impl WatchStream {
         }
     }
 
-    /// Makes the next responses, about `budget_bytes` of events at most, though always whole revisions.
+    /// Makes the next responses, about `budget_bytes` of events at most, though always whole
+    /// revisions.
     ///
-    /// `history` must be at least as new as the hub was at the last [`pull`](Self::pull). Reads storage for watchers that
-    /// are behind and for previous values; needs no lock.
+    /// `history` must be at least as new as the hub was at the last [`pull`](Self::pull). Reads
+    /// storage for watchers that are behind and for previous values; needs no lock.
     ///
     /// # Errors
-    /// The history's. The stream has lost its place then and must be closed.
+    /// The history's. The stream has then lost its position and must be closed.
     pub fn poll<H: History + ?Sized>(
         &mut self,
         history: &H,
@@ -65,7 +68,8 @@ impl WatchStream {
         Ok(messages.into_iter().map(WatchMessage::into_response).collect())
     }
 
-    /// As [`poll`](Self::poll), but the events of large revisions stay encoded, so that the work of a poll is bounded.
+    /// As [`poll`](Self::poll), but the events of large revisions stay encoded, so that the work of
+    /// a poll is bounded.
     ///
     /// # Errors
     /// Those of [`poll`](Self::poll).
@@ -80,13 +84,14 @@ impl WatchStream {
         self.catch_up(history, &mut responses, budget_bytes)?;
         let cursor = self.behind.first().map(|(cursor, _)| *cursor);
         self.unfinished.take_if(|kept| Some(kept.revision) != cursor);
-        // The next pull brings what is needed of the ring: nothing counts it while the client takes its time.
+        // The next pull fetches what is needed from the ring again. Memory held here while the
+        // client is slow would not be accounted for.
         self.recent = Vec::new();
         self.report_progress(&mut responses);
         Ok(responses.into_vec(&self.watchers))
     }
 
-    /// Whether another pull and poll would bring something now.
+    /// Whether another pull and poll would yield something now.
     pub fn has_more(&self) -> bool {
         !self.answers.is_empty()
             || !self.feed.is_empty()
@@ -104,14 +109,15 @@ impl WatchStream {
         self.feed.iter().map(|revision| ring::size_bytes(revision)).sum()
     }
 
-    /// Bytes of the revision that is kept until all watchers behind have had it, and of a response to a large one, roughly. It is never [shed](Self::shed).
+    /// Bytes of the revision that is kept until all watchers behind have had it, and of a response
+    /// to a large one, roughly. It is never [shed](Self::shed).
     pub fn unfinished_bytes(&self) -> usize {
         self.unfinished.as_deref().map_or(0, ring::size_bytes)
             + self.gathering.as_ref().map_or(0, |gathering| gathering.bytes)
     }
 
-    /// Gives up what was taken from the hub and not yet delivered: it will be read from history. For a server that can't
-    /// hold so much for so many streams.
+    /// Drops revisions that were pulled but not yet delivered; they will be read from history. Lets
+    /// a server with many streams bound its memory.
     pub fn shed(&mut self) {
         let Some(first) = self.feed.front().map(|revision| revision.revision) else { return };
         self.feed = VecDeque::new();
@@ -129,7 +135,8 @@ impl WatchStream {
         self.put_behind(from);
     }
 
-    /// Every watcher in step that may want something from `from` up to what was pulled reads history.
+    /// Puts behind every watcher in step that may need a revision between `from` and the last one
+    /// pulled.
     fn put_behind(&mut self, from: i64) {
         for (id, watcher) in &mut self.watchers {
             if watcher.position == Position::InStep && watcher.next < self.pulled {
@@ -199,8 +206,9 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Delivers revisions to the watchers behind, up to where they meet the stream and within the budget. Gives the last
-    /// revision that is settled; an empty run settles everything up to `newest`.
+    /// Delivers revisions to the watchers behind, up to where they meet the stream and within the
+    /// budget. Returns the last fully delivered revision; an empty run covers everything up to
+    /// `newest`.
     fn deliver_run<H: History + ?Sized>(
         &mut self,
         responses: &mut Responses<'_, H>,
@@ -221,7 +229,8 @@ impl WatchStream {
         Ok(through)
     }
 
-    /// The next revisions from `cursor` on: from the ring if the last pull brought them, else from storage.
+    /// The next revisions from `cursor` on: from the ring if the last pull brought them, else from
+    /// storage.
     fn history_from<H: History + ?Sized>(
         &mut self,
         cursor: i64,
@@ -240,7 +249,8 @@ impl WatchStream {
         history.events(cursor, CATCH_UP_REVISIONS_MAX, bytes_max, revision_changes_max)
     }
 
-    /// Adds the events of one revision for every watcher in `position` that matches and has not had it. Whether all have it now.
+    /// Adds the events of one revision for every matching watcher in `position` that has not had
+    /// it. Returns whether all have it now.
     fn deliver<H: History + ?Sized>(
         &mut self,
         responses: &mut Responses<'_, H>,
@@ -274,7 +284,8 @@ impl WatchStream {
         Ok(true)
     }
 
-    /// The same where events times watchers are too many for one poll: each watcher looks for its keys, until there is enough.
+    /// As `deliver`, when events times watchers are too many for one poll: each watcher looks up
+    /// its keys, until the poll's limit is reached.
     fn deliver_to_some<H: History + ?Sized>(
         &mut self,
         responses: &mut Responses<'_, H>,
@@ -323,7 +334,7 @@ impl WatchStream {
         }
     }
 
-    /// Ends the watchers whose history is gone.
+    /// Cancels the watchers whose history is compacted.
     fn cancel_compacted<H: History + ?Sized>(
         &mut self,
         compact_revision: i64,

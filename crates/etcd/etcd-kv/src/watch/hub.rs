@@ -1,4 +1,5 @@
-//! The part of watching that all streams share: the ring, the index, and who has something to fetch.
+//! The watch state that all streams share: the ring, the index, and the streams with revisions to
+//! fetch.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +17,7 @@ use crate::RevisionEvents;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(u64);
 
-/// What a hub holds, for metrics.
+/// A hub's statistics, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchStats {
     /// Open streams.
@@ -31,10 +32,10 @@ pub struct WatchStats {
     pub ring_bytes: usize,
 }
 
-/// What the ring had for a stream.
+/// The result of a stream's read from the ring.
 #[derive(Debug)]
 pub(super) enum Taken {
-    /// Nothing that concerns it.
+    /// No revision concerns the stream.
     Nothing,
     /// These revisions; `next` is the first one not covered.
     Run {
@@ -52,8 +53,8 @@ pub(super) enum Taken {
 
 /// Fans published revisions out to streams; see the [module](super) for the contract.
 ///
-/// Invariant: `pending` has an entry for each open stream; it is the first published revision that concerns the stream
-/// and that it has not taken.
+/// Invariant: `pending` has an entry for each open stream; it is the first published revision that
+/// concerns the stream and that it has not taken.
 #[derive(Debug)]
 pub struct WatchHub {
     limits: WatchLimits,
@@ -68,7 +69,7 @@ pub struct WatchHub {
 }
 
 impl WatchHub {
-    /// A hub over a store that stands at `revision`.
+    /// A hub over a store at `revision`.
     pub fn new(revision: i64, limits: WatchLimits) -> Self {
         Self {
             ring: Ring::new(limits.ring_revisions_max, limits.ring_bytes_max),
@@ -102,8 +103,9 @@ impl WatchHub {
         self.pending.remove(&stream.id());
     }
 
-    /// Matches some `keys` of the `revision` that is published next, so that the caller can release its lock between the slices of a
-    /// large one. It must pass all of its keys then. A stream that gains a watcher meanwhile counts as concerned.
+    /// Matches some `keys` of the `revision` that is published next, so that the caller can release
+    /// its lock between the slices of a large one. It must pass all of its keys then. A stream that
+    /// gains a watcher meanwhile counts as concerned.
     pub fn survey(&mut self, revision: i64, keys: &[&[u8]]) {
         self.surveyed.take_if(|(of, _)| *of != revision);
         let (_, streams) = self.surveyed.get_or_insert_with(|| (revision, BTreeSet::new()));
@@ -112,10 +114,10 @@ impl WatchHub {
         });
     }
 
-    /// Takes in newly applied revisions, in order, and names the streams to wake, each once.
+    /// Publishes newly applied revisions, in order, and returns the streams to wake, each once.
     ///
-    /// A stream that already had something to fetch is not named again. Revisions at or below the published one are
-    /// ignored, so a run may be published again.
+    /// A stream that already had something to fetch is not returned again. Revisions at or below
+    /// the published one are ignored, so a run may be published again.
     pub fn publish(&mut self, revisions: &[Arc<RevisionEvents>]) -> Vec<StreamId> {
         let mut woken = Vec::new();
         for revision in revisions.iter().filter(|entry| entry.revision > self.revision) {
@@ -145,8 +147,8 @@ impl WatchHub {
         woken
     }
 
-    /// The store was replaced by a snapshot at `revision`: everything since the last publication is read from history.
-    /// Names the streams to wake: all.
+    /// Records that the store was replaced by a snapshot at `revision`: everything since the last
+    /// publication is read from history. Returns the streams to wake: all.
     pub fn restored(&mut self, revision: i64) -> Vec<StreamId> {
         let from = self.revision + 1;
         self.ring.clear();
@@ -157,7 +159,7 @@ impl WatchHub {
         self.pending.keys().copied().collect()
     }
 
-    /// What this hub holds.
+    /// The hub's current statistics.
     pub fn stats(&self) -> WatchStats {
         WatchStats {
             streams: self.pending.len(),
@@ -177,13 +179,14 @@ impl WatchHub {
         }
     }
 
-    /// Takes back one [`register`](Self::register).
+    /// Undoes one [`register`](Self::register).
     pub(super) fn unregister(&mut self, keys: &KeySet, stream: StreamId) {
         self.interest.remove(keys, stream);
         self.watchers = self.watchers.saturating_sub(1);
     }
 
-    /// Hands a stream what it has not seen, within the limits, and remembers how far that went.
+    /// Returns the revisions that a stream has not seen, within the limits, and advances its
+    /// position.
     pub(super) fn take(&mut self, stream: StreamId) -> Taken {
         let Some(pending) = self.pending.get_mut(&stream) else { return Taken::Nothing };
         let Some(from) = pending.take() else { return Taken::Nothing };

@@ -1,11 +1,13 @@
-//! Ranges of keys, found by a key inside: a search tree over their bounds, in which each node knows how far the ranges below
-//! it reach.
+//! An interval tree of key ranges: a search tree over their bounds, in which each node stores the
+//! largest upper bound in its subtree.
 //!
-//! Cost: with `n` different ranges of which `k` hold the key, a [visit](IntervalTree::visit) looks at `O(k log n)` nodes at
-//! most, and never at more than `n`; an insertion or a removal at `O(log n)`. The tree is balanced by height (Adelson-Velsky
-//! and Landis, 1962), so that no choice of ranges makes it deep.
+//! Cost: with `n` different ranges of which `k` hold the key, a [visit](IntervalTree::visit) looks
+//! at `O(k log n)` nodes at most, and never at more than `n`; an insertion or a removal at
+//! `O(log n)`. The tree is balanced by height (Adelson-Velsky and Landis, 1962), so that no choice
+//! of ranges makes it deep.
 //!
-//! Source: Cormen et al., "Introduction to Algorithms", chapter "Augmenting Data Structures", interval trees.
+//! Source: Cormen et al., "Introduction to Algorithms", chapter "Augmenting Data Structures",
+//! interval trees.
 
 #![allow(
     clippy::unnecessary_box_returns,
@@ -16,7 +18,8 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-/// A range of keys: from the first one up to but not including the second; without a second there is no upper bound.
+/// A range of keys: from the first one up to but not including the second; without a second there
+/// is no upper bound.
 pub(super) type Bounds = (Bytes, Option<Bytes>);
 
 /// Values by the range of keys that they are for.
@@ -27,14 +30,15 @@ pub(super) struct IntervalTree<V> {
 
 type Link<V> = Option<Box<Node<V>>>;
 
-/// Invariants: `height` and `reach` are those of the subtree; the heights of both sides differ by one at most.
+/// Invariants: `height` and `reach` are those of the subtree; the heights of both sides differ by
+/// one at most.
 #[derive(Debug)]
 struct Node<V> {
     bounds: Bounds,
     value: V,
     /// The largest upper bound in this subtree.
     reach: Option<Bytes>,
-    /// Of the longest way down, this node included.
+    /// The height of this subtree, including this node.
     height: u8,
     left: Link<V>,
     right: Link<V>,
@@ -102,12 +106,12 @@ impl<V> Node<V> {
         Self { bounds, value, reach, height: 1, left: None, right: None }
     }
 
-    /// How much higher the left side is.
+    /// The balance factor: left height minus right height.
     fn lean(&self) -> i16 {
         i16::from(height(self.left.as_deref())) - i16::from(height(self.right.as_deref()))
     }
 
-    /// Makes the invariants of this node hold again, those below holding.
+    /// Restores this node's invariants, given that those of its children hold.
     fn renew(&mut self) {
         let below = [self.left.as_deref(), self.right.as_deref()];
         self.height = 1 + below.map(height).into_iter().fold(0, u8::max);
@@ -125,7 +129,7 @@ fn height<V>(node: Option<&Node<V>>) -> u8 {
     node.map_or(0, |node| node.height)
 }
 
-/// No upper bound is above all others.
+/// A missing upper bound is greater than all others.
 fn order_ends(one: Option<&Bytes>, other: Option<&Bytes>) -> Ordering {
     match (one, other) {
         (Some(one), Some(other)) => one.cmp(other),
@@ -154,7 +158,7 @@ fn is_below(key: &[u8], end: Option<&Bytes>) -> bool {
     end.is_none_or(|end| key < end.as_ref())
 }
 
-/// Puts in a node whose range is not there yet.
+/// Inserts a node whose range is not in the tree yet.
 fn insert<V>(link: Link<V>, new: Box<Node<V>>) -> Box<Node<V>> {
     let Some(mut node) = link else { return new };
     if order(&new.bounds, &node.bounds) == Ordering::Less {
@@ -175,7 +179,7 @@ fn remove<V>(link: Link<V>, bounds: &Bounds) -> Link<V> {
     Some(balance(node))
 }
 
-/// Makes one of both sides of a node that goes.
+/// Joins the two subtrees of a removed node.
 fn join<V>(left: Link<V>, right: Link<V>) -> Link<V> {
     let Some(right) = right else { return left };
     let (rest, mut first) = take_first(right);
@@ -183,7 +187,7 @@ fn join<V>(left: Link<V>, right: Link<V>) -> Link<V> {
     Some(balance(first))
 }
 
-/// Takes the smallest out.
+/// Removes the smallest node.
 fn take_first<V>(mut node: Box<Node<V>>) -> (Link<V>, Box<Node<V>>) {
     let Some(left) = node.left.take() else { return (node.right.take(), node) };
     let (rest, first) = take_first(left);
@@ -191,7 +195,7 @@ fn take_first<V>(mut node: Box<Node<V>>) -> (Link<V>, Box<Node<V>>) {
     (Some(balance(node)), first)
 }
 
-/// Turns a node whose sides differ by two until they differ by one at most.
+/// Rotates a node whose subtree heights differ by two until they differ by one at most.
 fn balance<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
     if node.lean() > 1 {
         node.left = node.left.map(|left| if left.lean() < 0 { turn_left(left) } else { left });
@@ -206,7 +210,7 @@ fn balance<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
     node
 }
 
-/// The left side comes up.
+/// Rotates right: the left child becomes the root.
 fn turn_right<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
     let Some(mut up) = node.left.take() else { return node };
     node.left = up.right.take();
@@ -216,7 +220,7 @@ fn turn_right<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
     up
 }
 
-/// The right side comes up.
+/// Rotates left: the right child becomes the root.
 fn turn_left<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
     let Some(mut up) = node.right.take() else { return node };
     node.right = up.left.take();
@@ -232,7 +236,7 @@ mod tests {
 
     use super::*;
 
-    /// Numbers that look drawn, the same in each run.
+    /// Deterministic pseudo-random numbers.
     fn draws(seed: u64) -> impl FnMut(u64) -> u64 {
         let mut state = seed;
         move |below| {
@@ -245,7 +249,7 @@ mod tests {
         Bytes::copy_from_slice(&u16::try_from(number).unwrap().to_be_bytes())
     }
 
-    /// The heights of all nodes, and that everything below them is as their fields say.
+    /// Returns a subtree's height, and asserts the invariants of all its nodes.
     fn check<V>(node: Option<&Node<V>>) -> u8 {
         let Some(node) = node else { return 0 };
         let below = [node.left.as_deref(), node.right.as_deref()];
@@ -290,7 +294,7 @@ mod tests {
         }
     }
 
-    /// A walk through all ranges that begin below the key looked at half of them.
+    /// A scan of all ranges that begin below the key would visit half of them.
     #[test]
     fn a_key_in_few_ranges_looks_at_few() {
         let mut tree = IntervalTree::default();
@@ -303,7 +307,7 @@ mod tests {
         assert_eq!((found, looked_at(tree.root.as_deref(), &key(20_001)) <= 40), (1, true));
     }
 
-    /// How many nodes a visit looks at, those that it turns away from included.
+    /// The number of nodes that a visit examines, including those that it prunes.
     fn looked_at<V>(node: Option<&Node<V>>, key: &[u8]) -> usize {
         let Some(node) = node else { return 0 };
         if !is_below(key, node.reach.as_ref()) {

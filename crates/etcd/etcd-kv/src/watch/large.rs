@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{Budget, ChangeSearch, KeyRange, LargeRevision, ReadError};
 
-/// The response that one watcher is to get of a large revision.
+/// One watcher's response to a large revision, while it is being built.
 #[derive(Debug)]
 pub(super) struct Gathering {
     pub(super) watch_id: i64,
@@ -23,7 +23,7 @@ pub(super) struct Gathering {
     closed: Vec<WatchMessage>,
     open: WatchMessage,
     open_bytes: usize,
-    /// Of all events so far.
+    /// The size of all events so far.
     pub(super) bytes: usize,
 }
 
@@ -65,7 +65,8 @@ fn fragment(watch_id: i64, revision: LargeRevision) -> WatchMessage {
 }
 
 impl WatchStream {
-    /// Does one slice for the watchers whose cursor is at `revision`, or for the one that has begun.
+    /// Does one slice for the watchers whose cursor is at `revision`, or for the one that has
+    /// begun.
     pub(super) fn deliver_large<H: History + ?Sized>(
         &mut self,
         history: &H,
@@ -97,7 +98,7 @@ impl WatchStream {
         self.gathering.as_ref().map(|gathering| gathering.revision)
     }
 
-    /// One step of a gathering. Whether it is complete.
+    /// Runs one step of a gathering. Returns whether it is complete.
     fn gather<H: History + ?Sized>(
         &self,
         history: &H,

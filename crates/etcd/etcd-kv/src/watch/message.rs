@@ -30,7 +30,7 @@ impl WatchMessage {
         &self.encoded
     }
 
-    /// How many events it has.
+    /// The number of events.
     pub fn events(&self) -> usize {
         self.response.events.len() + self.encoded_events
     }
@@ -45,7 +45,7 @@ impl WatchMessage {
         response
     }
 
-    /// What an event adds to a response, in bytes.
+    /// The bytes that an event adds to a response.
     pub(super) fn event_bytes(event: &Event) -> usize {
         encoding::message::encoded_len(EVENTS_FIELD, event)
     }

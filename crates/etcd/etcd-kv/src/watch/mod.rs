@@ -1,45 +1,56 @@
-//! Watches: every change of the keys somebody asked for, once, in order, whole revisions at a time.
+//! Watches: every change of the watched keys, once, in order, whole revisions at a time.
 //!
-//! ## How it flows
-//! Two objects share the work, so that a slow client holds up nobody:
-//! - [`WatchHub`], one per server, behind the caller's lock. After each applied run the writer calls
-//!   [`WatchHub::publish`]: the revisions go into one bounded ring, an index says which streams have a matching
-//!   watcher, and the answer names the streams to wake. Nothing is copied per watcher.
-//! - [`WatchStream`], one per client stream, owned by the task that serves it. [`WatchStream::pull`], under the lock and
-//!   short, takes what the ring has for it; [`WatchStream::poll`], without the lock, turns that into responses and reads
-//!   storage where needed. A stream that is not pulled costs a few bytes in the hub: the first revision it has not seen.
+//! ## Structure
+//! Two objects share the work, so that a slow client delays no other:
+//! - [`WatchHub`], one per server, behind the caller's lock. After each applied run the writer
+//!   calls [`WatchHub::publish`]: the revisions go into one bounded ring, an index finds the
+//!   streams with a matching watcher, and the call returns the streams to wake. Nothing is copied
+//!   per watcher.
+//! - [`WatchStream`], one per client stream, owned by the task that serves it.
+//!   [`WatchStream::pull`], under the lock and short, takes what the ring has for it;
+//!   [`WatchStream::poll`], without the lock, turns that into responses and reads storage where
+//!   needed. A stream that is not pulled costs a few bytes in the hub: the first revision it has
+//!   not seen.
 //!
 //! ## In step and behind
-//! A watcher is *in step* if its stream has been handed everything it asked for up to the stream's cursor; all watchers
-//! in step share that cursor. One that starts in the past is *behind*, with a cursor of its own, and reads history in
-//! batches of at most [`CATCH_UP_REVISIONS_MAX`] revisions until it meets the stream. A stream so slow that the ring has
-//! moved past its cursor puts all its watchers behind. While behind, a watcher whose cursor falls below the compacted
-//! revision is canceled with that revision.
+//! A watcher is *in step* if its stream has been handed everything it asked for up to the stream's
+//! cursor; all watchers in step share that cursor. One that starts in the past is *behind*, with a
+//! cursor of its own, and reads history in batches of at most [`CATCH_UP_REVISIONS_MAX`] revisions
+//! until it meets the stream. A stream so slow that the ring has moved past its cursor puts all its
+//! watchers behind. While behind, a watcher whose cursor falls below the compacted revision is
+//! canceled with that revision.
 //!
-//! A revision with more than [`WatchLimits::revision_changes_max`] changes bypasses the ring. The watchers that it concerns fall
-//! behind and gather their events from history, a slice in each poll.
+//! A revision with more than [`WatchLimits::revision_changes_max`] changes bypasses the ring. The
+//! watchers that it concerns fall behind and gather their events from history, a slice in each
+//! poll.
 //!
 //! ## What a client may rely on
-//! `created` comes before events. Events of one watcher are ordered by revision, none is missing, none comes twice, and
-//! all events of a revision come in one response (or in marked fragments if it asked for them). `header.revision` is at
-//! least the last event's. A progress answer with revision R comes only after every event up to R that the watcher, or
-//! for id -1 every watcher of the stream, is to get.
+//! `created` comes before events. Events of one watcher are ordered by revision, none is missing,
+//! none comes twice, and all events of a revision come in one response (or in marked fragments if
+//! it asked for them). `header.revision` is at least the last event's. A progress answer with
+//! revision R comes only after every event up to R that the watcher, or for id -1 every watcher of
+//! the stream, is to get.
 //!
 //! ## What the caller must do
-//! 1. Make the reader of the new state visible, then publish, then release the replies of that state. So a watch created
-//!    after an acknowledged write never sees that write again, and a woken stream finds a reader new enough.
-//! 2. Keep one wake-up per stream pending, as a semaphore does, so that a wake-up during a poll is not lost.
-//! 3. After [`WatchStream::pull`] and [`WatchStream::poll`], send, and repeat while [`WatchStream::has_more`].
+//! 1. Make the reader of the new state visible, then publish, then release the replies of that
+//!    state. So a watch created after an acknowledged write never sees that write again, and a
+//!    woken stream finds a reader new enough.
+//! 2. Keep one wake-up per stream pending, as a semaphore does, so that a wake-up during a poll is
+//!    not lost.
+//! 3. After [`WatchStream::pull`] and [`WatchStream::poll`], send, and repeat while
+//!    [`WatchStream::has_more`].
 //! 4. Stop reading requests while [`WatchStream::is_congested`].
 //! 5. Give the stream back with [`WatchHub::close`].
 //!
-//! A poll reads history at most once, whatever it finds there, so it is short; [`WatchStream::reads_history`] says
-//! beforehand whether it does. A server with too many slow streams lets them [`shed`](WatchStream::shed) what they took.
+//! A poll reads history at most once, whatever it finds there, so it is short;
+//! [`WatchStream::reads_history`] says beforehand whether it does. A server with too many slow
+//! streams makes them [`shed`](WatchStream::shed) the revisions that they pulled.
 //!
 //! Responses carry only `revision` in the header, and 0 where etcd sends 0.
 //!
-//! Left out: permission checks (the front door refuses with [`WatchStream::refuse`]), the interval between periodic
-//! progress reports (a timer's business; see [`WatchStream::interval_elapsed`]), cluster and member ids.
+//! Left out: permission checks (the API layer refuses with [`WatchStream::refuse`]), the interval
+//! between periodic progress reports (the caller's timer; see [`WatchStream::interval_elapsed`]),
+//! cluster and member ids.
 //!
 //! Sources: etcd `server/storage/mvcc/{watchable_store,watcher,watcher_group}.go`,
 //! `server/etcdserver/api/v3rpc/watch.go`; its issues 15220, 17529, 18089, 20221.
@@ -87,17 +98,21 @@ pub struct WatchLimits {
     pub ring_revisions_max: usize,
     /// Most bytes of events kept in the ring, roughly.
     pub ring_bytes_max: usize,
-    /// Most bytes a stream takes from the ring or from history at once; a single larger revision is taken whole.
+    /// Most bytes a stream takes from the ring or from history at once; a single larger revision is
+    /// taken whole.
     pub pull_bytes_max: usize,
-    /// Size at which a response of several revisions is closed. A single revision is never divided by this limit.
+    /// Size at which a response of several revisions is closed. A single revision is never divided
+    /// by this limit.
     pub response_bytes_max: usize,
     /// Size from which a response is divided for watchers that accept fragments.
     pub fragment_bytes: usize,
-    /// Most events that one poll makes of one revision, and those of one watcher more. The other watchers get it in later polls.
+    /// Most events that one poll produces from one revision; the last watcher may exceed it. The
+    /// other watchers get the revision in later polls.
     pub revision_events_max: usize,
     /// The same for the bytes of previous values that a poll reads.
     pub previous_bytes_max: usize,
-    /// Most changes of a revision that is handled in one step; at least 1. A larger one is read in slices.
+    /// Most changes of a revision that is handled in one step; at least 1. A larger one is read in
+    /// slices.
     pub revision_changes_max: usize,
     /// The [`Budget`] of such a slice.
     pub slice_steps: usize,
@@ -128,16 +143,17 @@ impl Default for WatchLimits {
     }
 }
 
-/// The past as a stream needs it; [`Reader`] is the real one.
+/// The history that a stream reads; [`Reader`] is the production implementation.
 pub trait History {
     /// Newest revision this view holds.
     fn revision(&self) -> i64;
 
-    /// Revision below which history is gone; negative if it is whole.
+    /// Revision below which history is compacted; negative if nothing is.
     fn compact_revision(&self) -> i64;
 
-    /// Consecutive revisions that changed something, from the first at or above `from_revision`, within the limits but
-    /// at least one if there is one. They end before a revision with more than `changes_max` changes, even if that is the first.
+    /// Consecutive revisions that changed something, from the first at or above `from_revision`,
+    /// within the limits but at least one if there is one. They end before a revision with more
+    /// than `changes_max` changes, even if that is the first.
     ///
     /// # Errors
     /// The engine's, or that `from_revision` is compacted.
@@ -159,7 +175,8 @@ pub trait History {
         changes_max: usize,
     ) -> Result<Option<LargeRevision>, ReadError>;
 
-    /// Does one slice of a search, and gives `take` the changes of `keys` in order. Whether there are no more.
+    /// Runs one slice of a search, and passes the changes of `keys` to `take` in order. Returns
+    /// whether the search is complete.
     ///
     /// # Errors
     /// The engine's, those of `take`, or that the revision is compacted.
@@ -171,7 +188,8 @@ pub trait History {
         take: &mut TakeEvent<'_>,
     ) -> Result<bool, ReadError>;
 
-    /// The key as it stood just before `revision`; `None` if it was absent or that state is compacted.
+    /// The key as it stood just before `revision`; `None` if it was absent or that state is
+    /// compacted.
     ///
     /// # Errors
     /// The engine's.

@@ -1,10 +1,12 @@
-//! Which subscribers care about a key: an index over single keys and key ranges.
+//! An index from a key to its subscribers, over single keys and key ranges.
 //!
-//! Single keys sit in an ordered map, so a million of them cost one lookup. Ranges that are prefixes, which nearly all
-//! are, sit in a second map that is asked once for each prefix *length* in use. What remains, ranges with arbitrary
-//! ends, sits in an interval tree: its cost grows with the number of ranges that hold the key, and the logarithm of all.
+//! Single keys sit in an ordered map, so a million of them cost one lookup. Ranges that are
+//! prefixes, which nearly all are, sit in a second map that is asked once for each prefix *length*
+//! in use. What remains, ranges with arbitrary ends, sits in an interval tree: its cost grows with
+//! the number of ranges that hold the key, and the logarithm of all.
 //!
-//! Equal ranges of many subscribers share one entry; a subscriber may hold the same range several times.
+//! Equal ranges of many subscribers share one entry; a subscriber may hold the same range several
+//! times.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,22 +17,24 @@ use bytes::Bytes;
 
 use super::interval_tree::{Bounds, IntervalTree};
 
-/// A copy: a request's key would keep the whole buffer that it came in, for as long as it is watched.
+/// A copy, because a slice of the request would keep its whole buffer alive as long as the key is
+/// watched.
 type WatchedKey = Arc<[u8]>;
 
-/// The keys somebody watches, in etcd's convention for `key` and `range_end`.
+/// A set of watched keys, in etcd's convention for `key` and `range_end`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum KeySet {
     /// One key.
     Single(WatchedKey),
-    /// Every key that begins with these bytes; none of them means every key.
+    /// Every key that begins with these bytes; an empty prefix means every key.
     Prefix(WatchedKey),
     /// Any other range.
     Range(Box<Bounds>),
 }
 
 impl KeySet {
-    /// Reads a request's bounds: no `range_end` is one key, `"\0"` is no upper bound. `None` if nothing lies inside.
+    /// Reads a request's bounds: no `range_end` is one key, `"\0"` is no upper bound. `None` if
+    /// nothing lies inside.
     ///
     /// An empty `key` means the smallest key, as etcd has it for watches.
     pub(super) fn from_request(key: &[u8], range_end: &[u8]) -> Option<Self> {
@@ -48,7 +52,7 @@ impl KeySet {
         }
     }
 
-    /// What stands beside its keys in a list that is sorted by key.
+    /// The values paired with its keys in a list that is sorted by key.
     pub(super) fn among(&self, by_key: &[(&[u8], usize)]) -> impl Iterator<Item = usize> {
         let start = match self {
             Self::Single(start) | Self::Prefix(start) => start,
@@ -83,7 +87,8 @@ fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     Some([head, &[last + 1]].concat())
 }
 
-/// How often each subscriber holds one key set. Most have one holding, for which a map would take 200 bytes.
+/// The number of subscriptions of each subscriber to one key set. Most sets have one subscription,
+/// for which a map would take 200 bytes.
 #[derive(Debug, Default)]
 enum Holders<T> {
     #[default]
@@ -105,7 +110,7 @@ impl<T: Ord + Copy> Holders<T> {
         }
     }
 
-    /// Whether none is left.
+    /// Removes one subscription. Returns whether none is left.
     fn remove(&mut self, subscriber: T) -> bool {
         match self {
             Self::One(only) if *only != subscriber => false,
@@ -131,7 +136,8 @@ impl<T: Ord + Copy> Holders<T> {
 
 /// Subscribers by the keys they care about.
 ///
-/// Invariant: no entry is empty, and `prefix_lengths` counts the keys of `prefixes` by their length.
+/// Invariant: no entry is empty, and `prefix_lengths` counts the keys of `prefixes` by their
+/// length.
 #[derive(Debug)]
 pub(super) struct RangeIndex<T> {
     singles: BTreeMap<WatchedKey, Holders<T>>,
@@ -152,7 +158,7 @@ impl<T> Default for RangeIndex<T> {
 }
 
 impl<T: Ord + Copy> RangeIndex<T> {
-    /// Adds one holding of `keys` by `subscriber`.
+    /// Adds one subscription of `subscriber` to `keys`.
     pub(super) fn insert(&mut self, keys: &KeySet, subscriber: T) {
         let holders = match keys {
             KeySet::Single(key) => Some(self.singles.entry(key.clone()).or_default()),
@@ -169,7 +175,7 @@ impl<T: Ord + Copy> RangeIndex<T> {
         }
     }
 
-    /// Takes back one holding. Unknown holdings are ignored.
+    /// Removes one subscription. Unknown subscriptions are ignored.
     pub(super) fn remove(&mut self, keys: &KeySet, subscriber: T) {
         match keys {
             KeySet::Single(key) => {
@@ -194,13 +200,14 @@ impl<T: Ord + Copy> RangeIndex<T> {
         }
     }
 
-    /// Calls `found` for each subscriber of `key`; one that holds it through several ranges is named several times.
+    /// Calls `found` for each subscriber of `key`, once per matching range.
     pub(super) fn visit(&self, key: &[u8], mut found: impl FnMut(T)) {
         self.visit_sets(key, |holders| holders.visit(&mut found));
         self.ranges.visit(&[key], &mut |holders| holders.visit(&mut found));
     }
 
-    /// The same for any of `keys`. Many subscribers of one set are named once, however many of the keys it has.
+    /// The same for any of `keys`. The subscribers of one set are visited once, however many of the
+    /// keys it has.
     pub(super) fn visit_any<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -234,7 +241,7 @@ impl<T: Ord + Copy> RangeIndex<T> {
     }
 }
 
-/// Counts one holding down; `true` if the whole entry is gone with it.
+/// Removes one subscription; `true` if that removed the whole entry.
 fn drop_holding<K: Ord, T: Ord + Copy>(
     map: &mut BTreeMap<K, Holders<T>>,
     keys: &K,

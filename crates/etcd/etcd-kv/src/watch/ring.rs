@@ -4,7 +4,8 @@ use std::{collections::VecDeque, sync::Arc};
 
 use crate::RevisionEvents;
 
-/// What an event costs beside its bytes, roughly: the message, its buffers' headers.
+/// The approximate overhead of an event on top of its key and value: the message and its buffers'
+/// headers.
 const EVENT_OVERHEAD_BYTES: usize = 160;
 
 /// Rough size of one revision's events in memory.
@@ -32,7 +33,8 @@ impl Ring {
         Self { revisions: VecDeque::new(), bytes: 0, revisions_max, bytes_max }
     }
 
-    /// Adds the next revision and drops the oldest ones beyond the limits, itself if it alone is too large.
+    /// Adds the next revision and drops the oldest ones beyond the limits, itself if it alone is
+    /// too large.
     pub(super) fn push(&mut self, revision: &Arc<RevisionEvents>) {
         if revision.unlisted.count() > 0 {
             return self.clear();
@@ -56,8 +58,8 @@ impl Ring {
         self.bytes = 0;
     }
 
-    /// Revisions from `from` on, as many as the limits allow and at least one; `None` if the window does not hold
-    /// `from`.
+    /// Revisions from `from` on, as many as the limits allow and at least one; `None` if the window
+    /// does not hold `from`.
     pub(super) fn run(
         &self,
         from: i64,

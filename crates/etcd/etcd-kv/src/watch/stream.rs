@@ -33,7 +33,7 @@ const MEMBER_IS_FULL: &str = "etcdserver: too many watchers on the member";
 /// The watchers of one client stream; see the [module](super) for how it is driven.
 ///
 /// Invariants:
-/// - every watcher in step has been handed all it wants below `pulled`, except what lies in `feed`;
+/// - every watcher in step has been sent all its events below `pulled`, except those in `feed`;
 /// - `behind` holds exactly the watchers that are `Position::Behind`, by their cursor;
 /// - a watcher that is not `Position::Ended` is in `matching` and registered with the hub.
 #[derive(Debug)]
@@ -51,9 +51,11 @@ pub struct WatchStream {
     pub(super) feed: VecDeque<Arc<RevisionEvents>>,
     /// Taken from the ring, for watchers behind.
     pub(super) recent: Vec<Arc<RevisionEvents>>,
-    /// A revision that only some of the watchers behind have had. It is large, and not read again for the others.
+    /// A revision that only some of the watchers behind have had. It is large, and not read again
+    /// for the others.
     pub(super) unfinished: Option<Arc<RevisionEvents>>,
-    /// What one of the watchers behind has found so far in a large revision, at which its cursor stays.
+    /// The events that one of the watchers behind has gathered so far from a large revision, at
+    /// which its cursor stays.
     pub(super) gathering: Option<Box<Gathering>>,
     pub(super) behind: BTreeSet<(i64, i64)>,
     /// Watchers that were created before the revision they start at, by that revision.
@@ -66,12 +68,12 @@ pub struct WatchStream {
     pub(super) progress_requested: bool,
     /// Watchers that are due for a periodic report.
     pub(super) reports_due: BTreeSet<i64>,
-    /// Key sets the hub still has to forget.
+    /// Key sets that are still to be unregistered from the hub.
     retired: Vec<KeySet>,
 }
 
 impl WatchStream {
-    /// An empty stream, registered with a hub that stands at `current`.
+    /// An empty stream, registered with a hub at revision `current`.
     pub(super) fn new(id: StreamId, limits: WatchLimits, current: i64) -> Self {
         Self {
             id,
@@ -96,7 +98,7 @@ impl WatchStream {
         }
     }
 
-    /// The name under which the hub wakes this stream.
+    /// The id by which the hub wakes this stream.
     pub fn id(&self) -> StreamId {
         self.id
     }
@@ -112,7 +114,7 @@ impl WatchStream {
         living.map(|watcher| watcher.keys.to_request())
     }
 
-    /// How many of them catch up from history.
+    /// The number of watchers that are catching up from history.
     pub fn watchers_behind(&self) -> usize {
         self.behind.len()
     }
@@ -122,7 +124,8 @@ impl WatchStream {
         self.answers.len() >= self.limits.stream_answers_max
     }
 
-    /// Takes one request. Its answer comes with the next [`poll`](Self::poll). A message without content is ignored.
+    /// Takes one request. Its answer comes with the next [`poll`](Self::poll). A message without
+    /// content is ignored.
     pub fn handle(&mut self, hub: &mut WatchHub, request: &WatchRequest) {
         match &request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(hub, create),
@@ -132,7 +135,7 @@ impl WatchStream {
         }
     }
 
-    /// Adds a watcher, or answers why not: a negative start, an empty range, an id in use.
+    /// Adds a watcher, or queues a refusal: for a negative start, an empty range, or an id in use.
     pub fn create(&mut self, hub: &mut WatchHub, request: &WatchCreateRequest) {
         match self.admit(hub, request) {
             Ok(id) => self.answers.push_back(created(hub, id)),
@@ -140,7 +143,8 @@ impl WatchStream {
         }
     }
 
-    /// Answers a create request with a refusal, such as of a caller without permission. The stream lives on.
+    /// Refuses a create request, for example that of a caller without permission. The stream stays
+    /// open.
     pub fn refuse(&mut self, hub: &WatchHub, reason: &str) {
         let refusal = WatchResponse {
             canceled: true,
@@ -150,7 +154,7 @@ impl WatchStream {
         self.answers.push_back(refusal);
     }
 
-    /// Ends a watcher at the client's wish. An unknown id gets no answer.
+    /// Cancels a watcher at the client's request. An unknown id gets no answer.
     pub fn cancel(&mut self, hub: &mut WatchHub, watch_id: i64) {
         let Some(watcher) = self.watchers.remove(&watch_id) else { return };
         self.retire(watch_id, &watcher);
@@ -159,14 +163,15 @@ impl WatchStream {
         self.answers.push_back(canceled);
     }
 
-    /// Asks for a progress answer for the whole stream. Silently refused while a watcher is behind, starts in the future,
-    /// or if there is none.
+    /// Asks for a progress answer for the whole stream. Silently refused while a watcher is behind,
+    /// starts in the future, or if there is none.
     pub fn request_progress(&mut self, hub: &WatchHub) {
         self.progress_requested |= self.may_report_all(hub.revision());
     }
 
-    /// To be called at each interval of periodic progress: every watcher that asked for reports and had no event since
-    /// the last call gets one with the next [`poll`](Self::poll), if it is in step.
+    /// To be called at each interval of periodic progress: every watcher that asked for reports and
+    /// had no event since the last call gets one with the next [`poll`](Self::poll), if it is in
+    /// step.
     pub fn interval_elapsed(&mut self) {
         for (id, watcher) in self.watchers.iter_mut().filter(|(_, watcher)| watcher.progress_notify)
         {
@@ -177,8 +182,8 @@ impl WatchStream {
         }
     }
 
-    /// Whether every living watcher may be told that it has everything up to `revision`, and there is one. Asked with the hub
-    /// locked, as often as the client likes: looks at no more than a few.
+    /// Whether there is a live watcher, and all may be sent progress up to `revision`. Clients can
+    /// trigger it at any rate and the hub is locked, so it examines only a few watchers.
     pub(super) fn may_report_all(&self, revision: i64) -> bool {
         let has_begun = self.ahead.last().is_none_or(|(start, _)| *start <= revision);
         self.living > 0 && self.behind.is_empty() && has_begun
@@ -227,7 +232,8 @@ impl WatchStream {
         Some(self.next_watch_id - 1)
     }
 
-    /// Takes a watcher out of everything but `watchers`. The hub forgets it with the next [`unregister`](Self::unregister).
+    /// Removes a watcher from everything but `watchers`. The hub drops it with the next
+    /// [`unregister`](Self::unregister).
     pub(super) fn retire(&mut self, id: i64, watcher: &Watcher) {
         self.behind.remove(&(watcher.next, id));
         self.reports_due.remove(&id);
@@ -240,14 +246,14 @@ impl WatchStream {
         }
     }
 
-    /// Takes all watchers out.
+    /// Retires all watchers.
     pub(super) fn retire_all(&mut self) {
         while let Some((id, watcher)) = self.watchers.pop_first() {
             self.retire(id, &watcher);
         }
     }
 
-    /// Lets the hub forget what was retired.
+    /// Unregisters the retired key sets from the hub.
     pub(super) fn unregister(&mut self, hub: &mut WatchHub) {
         self.retired.drain(..).for_each(|keys| hub.unregister(&keys, self.id));
     }

@@ -1,4 +1,4 @@
-//! One watcher: what it asked for and how far it has got.
+//! One watcher: its request and its cursor.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +9,15 @@ use quorate_etcd_proto::{
 
 use super::range_index::KeySet;
 
-/// How a watcher stands to its stream.
+/// A watcher's position relative to its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
     /// Shares the stream's cursor.
     InStep,
     /// Reads history at its own cursor.
     Behind,
-    /// Canceled by the server because of compaction; its id stays taken until the client cancels it, as in etcd.
+    /// Canceled by the server because of compaction; its id stays taken until the client cancels
+    /// it, as in etcd.
     Ended,
 }
 
@@ -26,7 +27,8 @@ pub(super) struct Watcher {
     pub(super) keys: KeySet,
     /// As requested; 0 if the request left it open.
     pub(super) start_revision: i64,
-    /// Smallest revision this watcher still accepts: all below was delivered or is none of its business.
+    /// The smallest revision that this watcher still accepts: all earlier ones were delivered or
+    /// precede its start.
     pub(super) next: i64,
     pub(super) position: Position,
     pub(super) prev_kv: bool,
@@ -40,7 +42,8 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Reads a request made while the hub stands at `current`. `None` if its range is empty.
+    /// Builds a watcher from a request made while the hub is at revision `current`. `None` if its
+    /// range is empty.
     pub(super) fn new(request: &WatchCreateRequest, current: i64) -> Option<Self> {
         let keys = KeySet::from_request(&request.key, &request.range_end)?;
         let start_revision = request.start_revision;
@@ -60,7 +63,8 @@ impl Watcher {
         })
     }
 
-    /// It has had `revision`, which others may get only in a later poll. Moves it among those `behind`, if it is one of them.
+    /// Advances past `revision`, which other watchers may get only in a later poll. Updates its
+    /// entry in `behind`, if it has one.
     pub(super) fn pass(&mut self, id: i64, revision: i64, behind: &mut BTreeSet<(i64, i64)>) {
         if behind.remove(&(self.next, id)) {
             behind.insert((revision + 1, id));
@@ -73,7 +77,8 @@ impl Watcher {
         if event.r#type == i32::from(EventType::Delete) { self.deletes } else { self.puts }
     }
 
-    /// Whether a progress report at `revision` says something true and new: in step, and not before its start.
+    /// Whether a progress report at `revision` says something true and new: in step, and not before
+    /// its start.
     pub(super) fn may_report(&self, revision: i64) -> bool {
         self.position == Position::InStep && revision >= self.start_revision
     }

@@ -1,4 +1,4 @@
-//! Who may do what, as the state machine decides it. Advisories are listed in `docs/advisories.md`.
+//! Authorization, as the state machine decides it. Advisories are listed in `docs/advisories.md`.
 
 use bytes::Bytes;
 use quorate_etcd_kv::{
@@ -24,7 +24,7 @@ fn user(name: &str) -> User {
     User { name: bytes(name), ..User::default() }
 }
 
-/// Authentication is on, and `ann` has these permissions: in `roles` roles by turns.
+/// Authentication is on, and `ann` has these permissions, spread round-robin over `roles` roles.
 fn guarded(permissions: &[(Type, &str, &str)], roles: usize) -> World {
     let holds = |user: &str, role| {
         AuthChange::UserGrantRole(pb::AuthUserGrantRoleRequest { user: user.into(), role })

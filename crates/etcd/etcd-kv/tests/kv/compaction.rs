@@ -1,4 +1,4 @@
-//! Compaction: logical at once, physical in steps that nobody notices.
+//! Compaction: logical at once, then physical in steps that do not change any result.
 
 use quorate_engine::Direction;
 use quorate_etcd_kv::{RequestError, TABLES};

@@ -1,4 +1,4 @@
-//! Counts that skip what earlier ones have walked: never another answer than a walk gives, and much less work.
+//! Cached range counts: always equal to a full scan, with much less work.
 
 use proptest::{collection::vec, prelude::*};
 use quorate_etcd_kv::{Budget, LongRange, Reader, StoreLimits};
@@ -48,7 +48,7 @@ fn more_spans_than_are_added_up_at_once_all_count() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Counts of several ages take turns with each other, with the writer and with the purge.
+    /// Counts at several revisions interleave with each other, with the writer and with the purge.
     #[test]
     fn a_count_is_what_a_walk_finds(
         (count_span_steps, count_bytes_max) in (1..7_usize, 0..3_000_usize),

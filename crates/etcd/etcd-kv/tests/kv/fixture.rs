@@ -1,7 +1,7 @@
 //! A log written by version 1 still replays to the same state.
 //!
-//! `testdata/v1/log.hex` holds one encoded command a line; `testdata/v1/state.txt` what replaying it gave when it was
-//! written. Both stay as they are for ever: a later version adds files of its own.
+//! `testdata/v1/log.hex` holds one encoded command a line; `testdata/v1/state.txt` the state that
+//! its replay gave when it was written. Both never change: a later version adds files of its own.
 
 use std::fmt::Write as _;
 

@@ -122,7 +122,7 @@ fn a_range_delete_returns_the_old_pairs_in_key_order() {
     assert_eq!(world.delete("\0", "\0").deleted, 1);
 }
 
-/// etcd-semantics#watch-prev-kv, the half of the store.
+/// etcd-semantics#watch-prev-kv, the store's part.
 #[test]
 fn previous_values_are_found_until_they_are_compacted() {
     let mut world = World::new();
@@ -228,8 +228,8 @@ fn entries_without_a_command_only_move_the_applied_index() {
     assert_eq!(world.store.applied().index, 2);
 }
 
-/// A transaction of some kilobytes that asked for a large value many times once took gigabytes at every member, and again
-/// whenever one started and replayed it.
+/// A transaction of a few kilobytes that reads a large value many times must not take gigabytes on
+/// every member, or on every replay.
 #[test]
 fn what_nobody_waits_for_changes_the_same_and_is_not_read() {
     let mut world = World::new();
@@ -263,7 +263,7 @@ fn what_nobody_waits_for_changes_the_same_and_is_not_read() {
     );
 }
 
-/// A value may have grown since what a transaction reads was counted.
+/// A value may have grown since the transaction's cost was estimated.
 #[test]
 fn a_reply_holds_no_more_than_it_may_and_the_change_is_the_same() {
     let mut world = World::new();
@@ -282,7 +282,7 @@ fn a_reply_holds_no_more_than_it_may_and_the_change_is_the_same() {
     assert_eq!((cut.revisions.len(), whole.revisions.len()), (1, 1));
 }
 
-/// However large a value is, and however little a request may be since it was put.
+/// This holds however large the value is, even if the request limit was lowered after it was put.
 #[test]
 fn a_reply_has_room_for_one_pair_of_any_size() {
     let mut world = World::new();
@@ -295,7 +295,8 @@ fn a_reply_has_room_for_one_pair_of_any_size() {
     assert!(matches!(output.replies[..], [Ok(Reply::Txn(_))]));
 }
 
-/// A consumer that takes messages by deleting them beside busy producers lost half of them: more had come than it was let in for.
+/// A consumer that dequeues messages by deleting them must get them all, even if producers added
+/// more after it was admitted.
 #[test]
 fn what_a_command_deletes_or_replaces_is_told_however_much_it_is() {
     let mut world = World::new();
@@ -315,7 +316,8 @@ fn what_a_command_deletes_or_replaces_is_told_however_much_it_is() {
     assert!((90_000..120_000).contains(&output.made_bytes), "{}", output.made_bytes);
 }
 
-/// Commands of thirty bytes that keep a large value once were hundreds of megabytes in one run.
+/// Thirty-byte commands that keep a large value must not add up to hundreds of megabytes in one
+/// run.
 #[test]
 fn a_run_ends_when_it_has_made_much() {
     let mut world = World::new();

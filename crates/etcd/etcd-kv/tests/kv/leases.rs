@@ -74,7 +74,7 @@ fn a_grant_raises_short_times_and_refuses_long_ones_and_taken_ids() {
     assert_eq!((ids, world.revision()), (vec![-80, 1, 2, 3], 1));
 }
 
-/// etcd-semantics#lease-checkpoint, the half of the store.
+/// etcd-semantics#lease-checkpoint, the store's part.
 #[test]
 fn a_checkpoint_keeps_the_remaining_time_and_passes_over_ended_leases() {
     let mut world = World::new();

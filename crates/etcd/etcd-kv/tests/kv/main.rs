@@ -1,6 +1,6 @@
 //! The key space as its clients see it, over the engine in memory.
 //!
-//! Tests of etcd's semantics name their rule, which stands in `docs/etcd-semantics.md`.
+//! Tests of etcd's semantics name their rule in `docs/etcd-semantics.md`.
 
 #![allow(
     clippy::unwrap_used,

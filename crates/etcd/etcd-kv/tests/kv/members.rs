@@ -1,10 +1,10 @@
-//! What the group knows of its members, and forgets of those that left.
+//! The group's member records, and their removal.
 
 use quorate_etcd_kv::{Command, MemberAttributes, MemberInfo};
 
 use super::world::World;
 
-/// A member that was removed is known no more, unless a new cluster was forced out of its directory.
+/// A removed member's record stays cleared, unless a new cluster is forced from its directory.
 #[test]
 fn a_removed_member_can_be_known_again() {
     let mut world = World::new();

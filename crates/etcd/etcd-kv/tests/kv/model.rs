@@ -1,4 +1,4 @@
-//! The key space again, as naively as can be: a list of all changes ever made, replayed for every question.
+//! A naive model of the key space: a list of all changes ever made, replayed for every query.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -315,7 +315,7 @@ fn holds(compare: &pb::Compare, kv: &KeyValue) -> bool {
     }
 }
 
-/// Cuts, filters, sorts, cuts again; says whether there is more.
+/// Truncates, filters, sorts and truncates again; returns whether there is more.
 fn select(request: &pb::RangeRequest, kvs: &mut Vec<KeyValue>) -> bool {
     let filters = [
         (request.min_mod_revision, request.max_mod_revision),

@@ -1,7 +1,7 @@
 //! Random histories, against the naive model.
 //!
-//! Whatever is done, in runs of any length, with the store closed and opened and purged at any moment: every reply, every
-//! range at every revision, every event, every hash and every lease is the model's.
+//! For any commands, in runs of any length, with the store reopened and purged at any moment: every
+//! reply, every range at every revision, every event, every hash and every lease matches the model.
 
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::select};
@@ -259,7 +259,7 @@ proptest! {
         let _ = Command::decode(&versioned);
     }
 
-    /// Whatever decodes, however it came to be, is applied or refused, and leaves a store that can be read in full.
+    /// Any command that decodes is applied or refused, and leaves a store that can be read in full.
     #[test]
     fn damaged_commands_never_break_the_store(
         commands in vec((command(), vec((any::<prop::sample::Index>(), any::<u8>()), 0..4)), 1..20),

@@ -1,4 +1,4 @@
-//! Long reads in slices: the same answers whatever a slice may spend, and no slice without an end.
+//! Long reads in slices: results do not depend on the budget, and every slice is bounded.
 
 use bytes::Bytes;
 use quorate_etcd_kv::{Budget, Command, Cost, Reader, StreamStep, is_costly};
@@ -10,7 +10,7 @@ use quorate_etcd_proto::etcdserverpb::{
 
 use crate::world::{World, compare, get, list, op_delete, op_get, op_put, op_txn, put, txn};
 
-/// Keys with old versions, keys that are gone, a compaction half purged, leases, an alarm.
+/// Keys with old versions, deleted keys, a half-purged compaction, leases, an alarm.
 fn world() -> World {
     let mut world = World::new();
     for id in 1..=20 {
@@ -296,8 +296,8 @@ fn what_a_transaction_looks_at_is_counted_up_to_a_bound() {
     }
 }
 
-/// A transaction of 31 KB that compared 50,000 keys which were long deleted, over and over, kept all members for a minute. And a
-/// lock that looks once where many were held before is one of many.
+/// A 31 KB transaction that repeatedly compares 50,000 deleted keys would block all members for a
+/// minute. A lock that scans its prefix's tombstones once is an ordinary request.
 #[test]
 fn what_a_transaction_passes_is_counted_alive_or_not() {
     let mut world = World::new();
@@ -331,7 +331,7 @@ fn what_a_transaction_passes_is_counted_alive_or_not() {
     }
 }
 
-/// Thousands of comparisons with one large value read it as often, and cost nothing.
+/// Thousands of comparisons with one large value read it as often, so they must not count as free.
 #[test]
 fn bytes_that_are_compared_are_counted() {
     let mut world = World::new();
@@ -356,7 +356,7 @@ fn bytes_that_are_compared_are_counted() {
     }
 }
 
-/// Looks at all keys from `key` to `l`.
+/// A comparison over all keys from `key` to `l`.
 fn over(key: &str) -> pb::Compare {
     pb::Compare {
         range_end: Bytes::from("l"),

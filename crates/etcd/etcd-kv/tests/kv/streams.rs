@@ -1,4 +1,4 @@
-//! Ranges in pieces.
+//! Streamed ranges.
 
 use quorate_etcd_kv::{RangeStream, RequestError};
 use quorate_etcd_proto::etcdserverpb as pb;

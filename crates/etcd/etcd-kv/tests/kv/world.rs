@@ -1,4 +1,4 @@
-//! A store to talk to, and short ways to make requests.
+//! A store under test, and helpers that build requests.
 
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ impl World {
         self.store.reader().revision()
     }
 
-    /// Puts and gives the revision.
+    /// Puts and returns the revision.
     pub(crate) fn put(&mut self, key: &str, value: &str) -> i64 {
         let reply = self.try_put(put(key, value)).unwrap();
         reply.header.unwrap().revision
@@ -161,7 +161,7 @@ impl World {
     }
 }
 
-/// A refusal is an answer; anything else a test does not expect.
+/// Returns a refusal; any other error fails the test.
 pub(crate) fn refused<T>(result: Result<T, ReadError>) -> Result<T, RequestError> {
     result.map_err(|error| match error {
         ReadError::Request(error) => error,
@@ -213,7 +213,7 @@ pub(crate) fn txn(
     pb::TxnRequest { compare, success, failure }
 }
 
-/// A comparison; what is compared with stands in `union`.
+/// A comparison whose target is `union`.
 pub(crate) fn compare(key: &str, result: CompareResult, union: TargetUnion) -> Compare {
     let target = match union {
         TargetUnion::Version(_) => CompareTarget::Version,

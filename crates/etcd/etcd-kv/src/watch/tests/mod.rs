@@ -380,7 +380,7 @@ fn a_slow_stream_reads_history_when_the_ring_has_moved_on() {
     assert_eq!(revisions, (2..=2001).collect::<Vec<_>>());
 }
 
-/// All that was asked for was once read for each revision that had room.
+/// A poll must not read a full batch of history for each revision that fits its budget.
 #[test]
 fn a_poll_with_little_room_reads_little() {
     let (mut world, mut stream) = forgetful();
@@ -436,7 +436,7 @@ fn limits_refuse_watchers_and_stop_requests() {
     assert_eq!(story(&world.drain(&mut stream)), ["created 0 @1", refused]);
 }
 
-/// Ten thousand watchers of a prefix and a deletion of as many keys would have taken 20 GB.
+/// In one poll, 10,000 watchers of a prefix and a deletion of as many keys would take 20 GB.
 #[test]
 fn a_large_revision_reaches_many_watchers_in_several_polls() {
     for ring_revisions_max in [0, 9] {

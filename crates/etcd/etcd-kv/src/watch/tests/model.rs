@@ -46,7 +46,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What one watcher asked for and got.
+/// One watcher's request and the events that it received.
 #[derive(Debug)]
 struct Seen {
     request: WatchCreateRequest,
@@ -183,7 +183,7 @@ impl Run {
         }
     }
 
-    /// Checks one response against what its client may expect, and notes it.
+    /// Checks one response against what its client may expect, and records it.
     fn take(&mut self, stream: usize, response: &WatchResponse) {
         let client = &mut self.clients[stream];
         let revision = response.header.unwrap().revision;
@@ -269,7 +269,8 @@ impl World {
         assert_eq!(got, expected, "watcher {id} at {revision}");
     }
 
-    /// The watcher has got the beginning of what it asked for, and what it lacks begins below `compacted`.
+    /// The watcher has got the beginning of what it asked for, and what it lacks begins below
+    /// `compacted`.
     fn check_prefix(&self, id: i64, seen: &Seen, compacted: i64) {
         let expected: Vec<&Event> =
             self.past.since(seen.from).filter(|event| seen.wants(event)).collect();
@@ -282,7 +283,7 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 800, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The rules of watches (`docs/etcd-semantics.md`), in any order
+    /// The rules of watches (`docs/etcd-semantics.md`) hold for any order of steps.
     #[test]
     fn every_watcher_gets_exactly_its_events(steps in prop::collection::vec(step(), 1..120), changes_max in 1..5_usize) {
         let mut run = Run::new(changes_max);

@@ -19,7 +19,7 @@ use crate::{
 pub(super) struct Past {
     revisions: Vec<Arc<RevisionEvents>>,
     compact_revision: i64,
-    /// The most that one read gave, in bytes.
+    /// The largest read so far, in bytes.
     pub(super) most_read_bytes: Cell<usize>,
 }
 
@@ -209,7 +209,7 @@ impl World {
         all
     }
 
-    /// Creates a watcher and gives what came at once.
+    /// Creates a watcher and returns the immediate responses.
     pub(super) fn watch(
         &mut self,
         stream: &mut WatchStream,
@@ -230,8 +230,8 @@ pub(super) fn on(key: &str, end: &str, start_revision: i64) -> WatchCreateReques
     }
 }
 
-/// A response in one word: `created 0`, `canceled 0`, `progress -1 @5`, `events 0 @5: +a +b -c`, with `...` for a
-/// fragment.
+/// A response in short form: `created 0`, `canceled 0`, `progress -1 @5`, `events 0 @5: +a +b -c`,
+/// with `...` for a fragment.
 pub(super) fn short(response: &WatchResponse) -> String {
     let id = response.watch_id;
     let revision = response.header.unwrap().revision;
