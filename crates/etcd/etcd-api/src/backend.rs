@@ -1,8 +1,10 @@
-//! What the front door asks of a server: one trait, implemented by the binary and by the tests' server in memory.
+//! The interface between the API layer and a server: one trait, implemented by the binary and by
+//! the tests' in-memory server.
 //!
-//! The front door translates and checks; the [`Backend`] decides. A write is [`Backend::propose`]d and answered when this
-//! member has applied it. A linearizable read waits for [`Backend::read_barrier`] and then looks at [`Backend::reader`];
-//! a serializable one looks at once. Watches follow [`Watches`].
+//! The API layer translates and validates; the [`Backend`] decides. A write is
+//! [`Backend::propose`]d and answered when this member has applied it. A linearizable read waits
+//! for [`Backend::read_barrier`] and then reads [`Backend::reader`]; a serializable one reads at
+//! once. Watches follow [`Watches`].
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -19,22 +21,25 @@ use quorate_rpc::admission::Permit;
 
 use crate::{admission::open_views::OpenViews, trace::SpanParent, watches::Watches};
 
-/// A running member of a cluster, as its clients' requests see it. Cloning is cheap: clones share one server.
+/// A running member of a cluster, as its clients' requests see it. Cloning is cheap: clones share
+/// one server.
 ///
-/// Every call is made on a runtime thread that serves other clients too: none may block for longer than a read takes.
+/// Every call is made on a runtime thread that serves other clients too: none may block for longer
+/// than a read takes.
 pub trait Backend: Clone + Send + Sync + 'static {
-    /// Who answers; constant for the life of the process.
+    /// The cluster and member ids; constant for the life of the process.
     fn identity(&self) -> Identity;
 
     /// A view of the newest state this member has applied.
     fn reader(&self) -> Reader;
 
-    /// Whether this bug is injected: never, but in a build for the simulator.
+    /// Whether this bug is injected: never, except in a build for the simulator.
     fn makes(&self, _: crate::HandlerBug) -> bool {
         false
     }
 
-    /// The newest Raft term this member knows, for response headers. Cheap: called for every response.
+    /// The newest Raft term this member knows, for response headers. Cheap: called for every
+    /// response.
     fn raft_term(&self) -> u64;
 
     /// Resolves once this member has caught up after its start, and at once from then on. Every
@@ -47,7 +52,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         std::future::ready(Ok(()))
     }
 
-    /// What this member waits for before it serves clients; `None` once it does.
+    /// The reason why this member does not serve clients yet; `None` once it does.
     fn catching_up(&self) -> Option<String> {
         None
     }
@@ -75,40 +80,43 @@ pub trait Backend: Clone + Send + Sync + 'static {
         }
     }
 
-    /// Replicates `command`, once it is let in, and resolves when this member has applied it. Keeps what `admit` gives until the
-    /// proposal is answered, also when nobody waits for the answer any more: that is how long it takes up room. Waiting to be let
-    /// in is part of the request's time (etcd: `ReqTimeout`).
+    /// Replicates `command` once it is admitted, and resolves when this member has applied it.
+    /// Holds the result of `admit` until the proposal is answered, even if the client has gone,
+    /// since it uses resources that long. The wait for admission counts toward the request's
+    /// timeout (etcd: `ReqTimeout`).
     ///
     /// # Errors
-    /// [`ServerError::Request`] is a definite refusal, and so is what `admit` refuses with. Of the others, only
-    /// [`ServerError::TooManyRequests`], [`ServerError::RequestTooLarge`] and [`ServerError::NoLeader`] promise that the
-    /// command was not carried out.
+    /// [`ServerError::Request`] is a definite refusal, and so is an error of `admit`. Of the
+    /// others, only [`ServerError::TooManyRequests`], [`ServerError::RequestTooLarge`] and
+    /// [`ServerError::NoLeader`] guarantee that the command was not applied.
     fn propose(
         &self,
         command: &Command,
         admit: impl Future<Output = Result<Admitted, ServerError>> + Send,
     ) -> impl Future<Output = Result<Reply, ServerError>> + Send;
 
-    /// Resolves once [`Backend::reader`] shows everything that was acknowledged before this call, by any member.
+    /// Resolves once [`Backend::reader`] shows everything that was acknowledged before this call,
+    /// by any member.
     ///
     /// # Errors
-    /// [`ServerError::Timeout`] and its kin, when leadership could not be confirmed in time.
+    /// [`ServerError::Timeout`] and related errors, when leadership could not be confirmed in time.
     fn read_barrier(&self) -> impl Future<Output = Result<(), ServerError>> + Send;
 
     /// The member's state now.
     fn status(&self) -> Status;
 
-    /// The member's view of consensus at one moment, by its core; the front door adds the header. Terms, votes and log are durable
-    /// when it resolves. Needs no leader.
+    /// A snapshot of the consensus core's view; the API layer adds the header. Terms, votes and log
+    /// are durable when it resolves. Needs no leader.
     ///
     /// # Errors
-    /// [`ServerError::Internal`] when there is no core to look at.
+    /// [`ServerError::Internal`] when there is no core to inspect.
     fn raft(&self) -> impl Future<Output = Result<RaftResponse, ServerError>> + Send;
 
-    /// The same of a witness, which is asked over the peer connection.
+    /// The same for a witness, which is asked over the peer connection.
     ///
     /// # Errors
-    /// [`MembersError::NotFound`]: it is no witness of this cluster. [`ServerError::Timeout`]: it did not answer.
+    /// [`MembersError::NotFound`]: it is not a witness of this cluster. [`ServerError::Timeout`]:
+    /// it did not answer.
     fn raft_of_witness(
         &self,
         id: u64,
@@ -120,14 +128,15 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Hands leadership to the member `to`, and resolves when this member knows it as the leader.
     ///
     /// # Errors
-    /// [`ServerError::NotLeader`] unless this member leads; [`ServerError::BadLeaderTransferee`] when `to` is no voter;
-    /// [`ServerError::TransferTimeout`] when it did not take over in time.
+    /// [`ServerError::NotLeader`] unless this member leads; [`ServerError::BadLeaderTransferee`]
+    /// when `to` is no voter; [`ServerError::TransferTimeout`] when it did not take over in time.
     fn move_leader(&self, to: u64) -> impl Future<Output = Result<(), ServerError>> + Send;
 
     /// The same for a client. A server that waits for `to` first checks `caller` again afterwards.
     ///
     /// # Errors
-    /// Those of [`Backend::move_leader`]; [`ServerError::Request`]: `caller` has lost the role `root`.
+    /// Those of [`Backend::move_leader`]; [`ServerError::Request`]: `caller` has lost the role
+    /// `root`.
     fn move_leader_for(
         &self,
         caller: Option<&Caller>,
@@ -137,8 +146,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
         self.move_leader(to)
     }
 
-    /// How long no leader has been known; `None` while there is one. Cheap: asked each second for each stream that
-    /// wants a leader.
+    /// The time since a leader was last known; `None` while there is one. Cheap: called every
+    /// second for each stream that requires a leader.
     fn leaderless_for(&self) -> Option<Duration>;
 
     /// Whether this member votes and has no data.
@@ -149,11 +158,13 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The cluster's members, as last applied here.
     fn members(&self) -> Vec<Member>;
 
-    /// Changes who the members are, or where they are found, and gives the id of the one that it is about. Resolves when it is
-    /// committed; after a [read barrier](Self::read_barrier) this member shows it.
+    /// Changes the membership or a member's addresses, and returns the id of the affected member.
+    /// Resolves when it is committed; after a [read barrier](Self::read_barrier) this member shows
+    /// it.
     ///
     /// # Errors
-    /// [`ServerError::Members`] is a definite refusal. After [`ServerError::Timeout`] and its kin the members tell what became of it.
+    /// [`ServerError::Members`] is a definite refusal. After [`ServerError::Timeout`] and related
+    /// errors, the member list shows the outcome.
     /// [`ServerError::Request`]: `caller` lacks the role `root` in the leader's state.
     fn change_members_for(
         &self,
@@ -175,29 +186,31 @@ pub trait Backend: Clone + Send + Sync + 'static {
         async { self.change_members_for(Some(&Caller::certified(ROOT)), change).await }
     }
 
-    /// Starts the time of these leases anew, together, and tells the full time to live of each in seconds; `None` for a
-    /// lease that is not there. The leader does it; a follower asks the leader.
+    /// Renews these leases in one batch, and returns the full time to live of each in seconds;
+    /// `None` for a lease that does not exist. The leader does it; a follower asks the leader.
     ///
     /// # Errors
-    /// [`ServerError::NoLeader`], [`ServerError::Timeout`] and their kin. Some may have been renewed then.
+    /// [`ServerError::NoLeader`], [`ServerError::Timeout`] and related errors. Some leases may have
+    /// been renewed then.
     fn leases_renew(
         &self,
         ids: Vec<i64>,
     ) -> impl Future<Output = Result<Vec<Option<i64>>, ServerError>> + Send;
 
-    /// How long the lease still has, by the leader's clock; `None` for a lease that is not there.
+    /// The lease's remaining time, by the leader's clock; `None` for a lease that does not exist.
     ///
     /// # Errors
-    /// [`ServerError::LeaderChanged`] when leadership moved meanwhile; [`ServerError::Timeout`] and its kin.
+    /// [`ServerError::LeaderChanged`] when leadership moved meanwhile; [`ServerError::Timeout`] and
+    /// related errors.
     fn lease_time_to_live(
         &self,
         id: i64,
     ) -> impl Future<Output = Result<Option<LeaseTimeToLive>, ServerError>> + Send;
 
-    /// How many leases there are.
+    /// The number of leases.
     fn lease_count(&self) -> usize;
 
-    /// How many keys there are; `None` while they are being counted.
+    /// The number of keys; `None` while they are being counted.
     fn key_count(&self) -> Option<i64> {
         None
     }
@@ -207,30 +220,33 @@ pub trait Backend: Clone + Send + Sync + 'static {
         std::future::ready(())
     }
 
-    /// Resolves once the free space in the file of the state is given back to the system; at once when there is little.
+    /// Resolves once the free space in the file of the state is given back to the system; at once
+    /// when there is little.
     ///
     /// # Errors
-    /// [`ServerError::Internal`] when the smaller file can't be written. The member goes on with the old one.
+    /// [`ServerError::Internal`] when the smaller file can't be written. The member goes on with
+    /// the old one.
     fn defragment(&self) -> impl Future<Output = Result<(), ServerError>> + Send {
         std::future::ready(Ok(()))
     }
 
-    /// Where the member publishes every applied revision.
+    /// The hub to which the member publishes every applied revision.
     fn watches(&self) -> &Arc<Watches>;
 
-    /// Where streams that show an old state are noted, so that the member can take them back.
+    /// The registry of streams that pin an old state, so that the member can revoke them.
     fn views(&self) -> &Arc<OpenViews>;
 
     /// The hash that was kept of a compaction at exactly `revision`, if one was.
     fn compaction_hash(&self, revision: i64) -> Option<HashKv>;
 
-    /// Resolves once this member has physically removed what a compaction at `revision` made unreachable.
+    /// Resolves once this member has physically removed what a compaction at `revision` made
+    /// unreachable.
     ///
     /// # Errors
     /// [`ServerError::Stopped`] when the member stops before.
     fn purged(&self, revision: i64) -> impl Future<Output = Result<(), ServerError>> + Send;
 
-    /// Puts a question of [`examination`](crate::examination) to a peer. `None`: no answer came.
+    /// Sends an [`examination`](crate::examination) query to a peer. `None`: no answer came.
     fn examine_peer(
         &self,
         member: u64,
@@ -240,12 +256,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         async { None }
     }
 
-    /// Asks every member what it runs.
+    /// Asks every member which build it runs.
     fn builds(&self) -> impl Future<Output = Vec<MemberBuild>> + Send {
         async { Vec::new() }
     }
 
-    /// Raises the cluster's feature level to `level`, unless it is there.
+    /// Raises the cluster's feature level to `level`, unless it has reached it.
     ///
     /// # Errors
     /// [`ServerError::LevelRefused`], `caller` lacks the role `root`, and those of a proposal.
@@ -268,7 +284,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn snapshot(&self) -> Result<SnapshotStream, ServerError>;
 }
 
-/// A proposal's leave to be on its way. It gives its room back when it is dropped.
+/// The admission permit of a proposal in flight. Dropping it releases its resources.
 #[derive(Debug)]
 pub struct Admitted {
     pub(crate) _room: Permit,
@@ -284,18 +300,19 @@ impl Admitted {
         self.trace.clone()
     }
 
-    /// How much may be read for the answer ([`Committed::reply_bytes_max`](quorate_etcd_kv::Committed::reply_bytes_max)).
+    /// The byte limit on reads for the reply
+    /// ([`Committed::reply_bytes_max`](quorate_etcd_kv::Committed::reply_bytes_max)).
     pub fn reply_bytes_max(&self) -> usize {
         self.reply_bytes_max
     }
 
-    /// How many bytes of old values it writes again, which are not in the command.
+    /// The bytes of old values that it rewrites, which are not in the command.
     pub fn kept_bytes(&self) -> u64 {
         self.kept_bytes
     }
 }
 
-/// Who answers a request.
+/// The identity of the responding member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster, as clients know it.
@@ -304,10 +321,10 @@ pub struct Identity {
     pub member_id: u64,
 }
 
-/// A change of the members that somebody asks for. etcd has no call for the last one.
+/// A requested membership change. etcd has no call for the last one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembersChange {
-    /// One more, which is found at these peer URLs.
+    /// Adds a member with these peer URLs.
     Add {
         /// `http://host:port` each.
         peer_urls: Vec<String>,
@@ -316,11 +333,11 @@ pub enum MembersChange {
         /// It votes and has no data.
         is_witness: bool,
     },
-    /// One less, for good.
+    /// Removes a member permanently.
     Remove(u64),
-    /// A member is found elsewhere.
+    /// Changes a member's peer URLs.
     Update {
-        /// Which one.
+        /// The member's id.
         id: u64,
         /// `http://host:port` each.
         peer_urls: Vec<String>,
@@ -329,33 +346,34 @@ pub enum MembersChange {
     Demote(u64),
     /// A learner gets a vote.
     Promote(u64),
-    /// One less, and a new one where it was found, in one step: it gets a vote when it is ready, if the old one had one or was to.
+    /// Replaces a member by a new one at the same address, in one step. The new one is promoted
+    /// once it is ready, if the old one was a voter or was to become one.
     Replace(u64),
 }
 
-/// Why the members stay as they are. [`crate::errors`] has etcd's codes and texts.
+/// The reason for refusing a membership change. [`crate::errors`] has etcd's codes and texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MembersError {
     /// There is no member with this id.
     #[error("member not found")]
     NotFound,
-    /// Another member is found at one of these URLs.
+    /// Another member has one of these URLs.
     #[error("peer URLs already exist")]
     UrlExists,
-    /// A URL can't be that of a peer, or there is none.
+    /// A URL is not a valid peer URL, or there is none.
     #[error("given member URLs are invalid")]
     BadUrls,
     /// Only a learner can be promoted.
     #[error("can only promote a learner member")]
     NotLearner,
-    /// The learner does not have what the leader has.
+    /// The learner has not caught up with the leader.
     #[error("can only promote a learner member which is in sync with leader")]
     LearnerNotReady,
-    /// There may be no more of them.
+    /// The cluster has the maximum number of learners.
     #[error("too many learner members in cluster")]
     TooManyLearners,
-    /// Those that would be left, and can be reached, are no majority.
+    /// The reachable members that would remain are not a majority.
     #[error("re-configuration failed due to not enough started members")]
     NotEnoughStarted,
     /// Too few members have been connected to this one for long enough.
@@ -379,17 +397,19 @@ pub struct Status {
     pub applied_index: u64,
     /// Whether this member has no vote.
     pub is_learner: bool,
-    /// Bytes of all keys and values that are kept, with their history: what the quota counts.
+    /// Bytes of all stored keys and values, with their history. The quota counts these.
     pub db_size_bytes: u64,
-    /// Bytes that the state takes on disk. The free ones among them are used again, and no quota counts them.
+    /// Bytes that the state takes on disk. The free ones among them are reused, and do not count
+    /// toward the quota.
     pub file_bytes: u64,
-    /// Faults that an operator should know of, in words. Alarms and a missing leader are added by the front door.
+    /// Descriptions of faults that an operator should know of. The API layer adds alarms and a
+    /// missing leader.
     pub errors: Vec<String>,
-    /// The same of what keeps nothing from being served: `/health` does not speak of it.
+    /// Descriptions of faults that do not prevent serving: `/health` ignores them.
     pub warnings: Vec<String>,
 }
 
-/// What is known of a lease's time.
+/// The remaining and granted TTL of a lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTimeToLive {
     /// Seconds left, rounded as etcd does; at least 0.
@@ -400,8 +420,8 @@ pub struct LeaseTimeToLive {
 
 /// A snapshot being read: etcd's database file, which is whole pages.
 pub struct SnapshotStream {
-    /// Its bytes in order, in chunks, each with the size of the whole; an empty one need not know it. Each is read on a thread that
-    /// serves other clients too, so they are small: some 64 KiB.
+    /// Its bytes in order, in chunks, each with the total size, which an empty chunk need not know.
+    /// Each is read on a thread that serves other clients too, so they are small: about 64 KiB.
     pub chunks: Box<dyn Iterator<Item = Result<(Bytes, u64), ServerError>> + Send>,
 }
 
@@ -411,7 +431,7 @@ impl std::fmt::Debug for SnapshotStream {
     }
 }
 
-/// Why a server could not serve a request.
+/// The reason why a server could not serve a request.
 ///
 /// [`crate::errors`] gives each its gRPC code and etcd's exact text.
 #[derive(Debug, thiserror::Error)]
@@ -441,32 +461,34 @@ pub enum ServerError {
     /// The member is stopping.
     #[error("server stopped")]
     Stopped,
-    /// A transaction would look at more than this many keys while everybody waits; nothing was done.
+    /// A transaction would scan more than this many keys on the apply thread; nothing was done.
     #[error("transaction looks at more than {0} keys")]
     TxnTooHeavy(u64),
-    /// A write would tell more than this many bytes of pairs in its answer, or write as many again that it does not hold; nothing was
-    /// done.
+    /// A write would return more than this many bytes of pairs in its response, or rewrite as many
+    /// bytes of old values; nothing was done.
     #[error("request reads more than {0} bytes")]
     ReadsTooMuch(u64),
-    /// A read would hold more than so many bytes before its answer can be sent.
+    /// A read would hold more than this many bytes before its response can be sent.
     #[error("the read needs more than {0} bytes of memory (--max-read-bytes): ask for fewer keys")]
     ReadTooLarge(usize),
-    /// The write was carried out. What its ranges were to tell has grown since it was let in, and is not told.
+    /// The write was applied, but the result of its ranges has grown since admission and is not
+    /// returned.
     #[error("request was carried out, and its answer is too large")]
     AnswerTooLarge,
-    /// More alarms are raised than a cluster can have; no other one was.
+    /// More alarms are raised than a cluster can have; the new one was not raised.
     #[error("too many alarms are raised")]
     TooManyAlarms,
-    /// The cluster, or this connection, has as many leases as it may; no other was granted.
+    /// The cluster, or this connection, has reached its limit of leases; the new one was not
+    /// granted.
     #[error("too many leases")]
     TooManyLeases,
     /// The encoded request is over the configured size; nothing was done.
     #[error("request is too large")]
     RequestTooLarge,
-    /// The feature level stays as it is, for this reason.
+    /// The feature level was not raised, for this reason.
     #[error("feature level {0} is refused: {1}")]
     LevelRefused(u32, String),
-    /// The member stays, since regions may need its store, which has this id.
+    /// The member was not removed, since regions may need its store, which has this id.
     #[error(
         "store {0} of that member can't be retired: {1}. Drain it first, with `quorate ctl store \
          drain {0}`. If it is lost for good, repeat this with `quorate ctl member remove --force` \
@@ -488,7 +510,7 @@ pub enum ServerError {
     /// The member asked for did not take over leadership in time.
     #[error("request timed out, leader transfer took too long")]
     TransferTimeout,
-    /// This member votes and has no data: another one is to be asked.
+    /// This member is a witness and has no data: the client should ask another one.
     #[error("member is a witness and has no data")]
     Witness,
     /// A learner serves only serializable reads.
@@ -497,28 +519,29 @@ pub enum ServerError {
     /// No member has the id asked for.
     #[error("member not found")]
     MemberNotFound,
-    /// The members stay as they are.
+    /// A membership change was refused.
     #[error(transparent)]
     Members(#[from] MembersError),
-    /// A stream is over: the state that it shows kept too much space. Asking anew shows a newer one.
+    /// A stream was ended because its pinned state retained too much space. A retry gets a newer
+    /// state.
     #[error("the state of this stream kept too much space; ask again")]
     ViewTakenBack,
-    /// A watch stream is over: its caller may not read all that it watches any more.
+    /// A watch stream was ended because its caller may no longer read all that it watches.
     #[error("permissions have changed; watch again")]
     PermissionsChanged,
-    /// The lease of whoever waited for a lock has ended.
+    /// The lease of a client that waited for a lock has expired.
     #[error("mutex: session is expired")]
     SessionExpired,
-    /// Whoever says something does not lead.
+    /// The client that proclaims a value is not the election's leader.
     #[error("election: not leader")]
     NotElected,
-    /// Nobody leads.
+    /// The election has no leader.
     #[error("election: no leader")]
     NobodyElected,
-    /// A request about a leader names none.
+    /// An election request lacks the leader key.
     #[error("\"leader\" field must be provided")]
     NoLeaderKey,
-    /// Not built yet; the text says what.
+    /// Not implemented; the text says what.
     #[error("{0}")]
     Unimplemented(&'static str),
     /// The server failed: a bug or its environment. The text is for the operator.

@@ -1,5 +1,6 @@
-//! Bugs that the simulator injects into request handlers, to show that its checkers detect them. Each is a switch of one line,
-//! which only a [`Backend`](crate::backend::Backend) that was built for it can turn on.
+//! Bugs that the simulator injects into request handlers, to show that its checkers detect them.
+//! Each is a switch of one line, which only a [`Backend`](crate::backend::Backend) that was built
+//! for it can turn on.
 
 /// A bug in a request handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

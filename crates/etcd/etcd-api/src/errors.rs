@@ -1,13 +1,15 @@
 //! etcd's errors: one table from every error to its gRPC code and exact text.
 //!
-//! Go clients find out what went wrong by looking the *text* up, and then by code; Kubernetes compares both. So neither
-//! may differ by a letter. A few codes are etcd's own accidents, kept because clients have learnt them: the errors marked
-//! "wire quirk" leave etcd as `Unknown`, since its server maps them to values meant for the client side.
+//! Go clients identify an error by its *text*, and then by code; Kubernetes compares both. So both
+//! must match etcd's exactly. A few codes are etcd's own accidents, kept because clients depend on
+//! them: the errors marked "wire quirk" leave etcd as `Unknown`, since its server maps them to
+//! values meant for the client side.
 //!
-//! A failure of the server itself is `Internal`, where etcd says `Unknown`: etcd's own Go client takes up a watch again after
-//! `Internal` or `Unavailable`, and gives it up for good after anything else.
+//! A failure of the server itself is `Internal`, where etcd says `Unknown`: etcd's own Go client
+//! resumes a watch after `Internal` or `Unavailable`, and abandons it after anything else.
 //!
-//! Source: etcd `api/v3rpc/rpctypes/error.go` for the texts, `server/etcdserver/api/v3rpc/util.go` for the mapping.
+//! Source: etcd `api/v3rpc/rpctypes/error.go` for the texts, `server/etcdserver/api/v3rpc/util.go`
+//! for the mapping.
 
 use quorate_etcd_kv::{RequestError, auth::AuthError};
 use quorate_sites::SiteRefusal;
@@ -126,7 +128,7 @@ impl From<ServerError> for Status {
     }
 }
 
-/// What a client is told about `error`.
+/// The status that a client gets for `error`.
 pub fn status_of(error: &ServerError) -> Status {
     let unnamed =
         |text: &dyn std::fmt::Display| Status::new(Code::Internal, format!("etcdserver: {text}"));
@@ -158,7 +160,8 @@ pub fn status_of(error: &ServerError) -> Status {
         ServerError::BadLeaderTransferee => EtcdError::BadLeaderTransferee,
         // etcd has no gRPC error of its own for it either.
         ServerError::TransferTimeout => return unnamed(error),
-        // etcd has no witnesses. Clients try reads elsewhere after `Unavailable`, and writes not.
+        // etcd has no witnesses. After `Unavailable`, clients retry reads at another member, but
+        // not writes.
         ServerError::Witness => {
             return Status::new(Code::Unavailable, format!("etcdserver: {error}"));
         }
@@ -179,7 +182,7 @@ pub fn status_of(error: &ServerError) -> Status {
         | ServerError::AnswerTooLarge => {
             return Status::new(Code::ResourceExhausted, format!("etcdserver: {error}"));
         }
-        // Clients of etcd ask again after `Unavailable`.
+        // Clients of etcd retry after `Unavailable`.
         ServerError::ViewTakenBack
         | ServerError::PermissionsChanged
         | ServerError::CatchingUp(_) => {

@@ -25,7 +25,7 @@ pub fn wall_clock_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
 }
 
-/// The answer to one of the two questions; `None`: it is another.
+/// The answer to one of the two questions; `None` for any other.
 pub fn answer_peer(backend: &impl Backend, metrics: &Metrics, question: &[u8]) -> Option<Bytes> {
     match question {
         CLOCK_QUESTION => Some(wall_clock_ms().to_be_bytes().to_vec().into()),

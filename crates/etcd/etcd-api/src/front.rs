@@ -1,4 +1,4 @@
-//! What every request handler needs: the server behind, the settings, the counters.
+//! The context of every request handler: the backend, the settings, the metrics.
 
 use std::{
     collections::VecDeque,
@@ -33,36 +33,40 @@ use crate::{
     trace::{SpanParent, Tracer},
 };
 
-/// What a message may be larger than a request, for everything around the value. Source: etcd `server/embed/config.go`.
+/// The bytes by which a gRPC message may exceed the request limit, for its overhead. Source: etcd
+/// `server/embed/config.go`.
 pub const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 
-/// A write of no more steps costs about as much as a few puts, and waits for no heavier one.
+/// A write of at most this many steps costs about as much as a few puts, and does not queue behind
+/// heavier ones.
 const LIGHT_STEPS_MAX: u64 = 128;
 
-/// How requests are checked and answered. Names and defaults are etcd's.
+/// The settings for validating and serving requests. Names and defaults are etcd's.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The version told to clients, as three numbers. They parse it to learn what a server can do.
+    /// The version reported to clients, as three numbers. They parse it to learn what a server can
+    /// do.
     pub version: String,
     /// The largest request, encoded; gRPC messages may be [`MESSAGE_OVERHEAD_BYTES`] larger.
     pub max_request_bytes: usize,
-    /// The most operations in one list of a transaction.
+    /// The maximum number of operations in one list of a transaction.
     pub max_txn_ops: usize,
-    /// How much is told in metrics and in the log.
+    /// The level of detail in metrics and in the log.
     pub reporting: Reporting,
-    /// Who takes the spans of calls; `None`: nothing is traced.
+    /// The receiver of the calls' spans; `None`: nothing is traced.
     pub tracer: Option<Arc<Tracer>>,
-    /// The store's quota, told in status and metrics.
+    /// The store's quota, reported in status and metrics.
     pub quota_backend_bytes: u64,
-    /// How long a follower waits for a leader's sign of life. Leases and leader-bound streams are measured by it.
+    /// The Raft election timeout. The minimum lease TTL and the timeouts of streams that require a
+    /// leader derive from it.
     pub election_timeout: Duration,
-    /// How often an idle watch that asked for it is told how far it is; at least 100 ms.
+    /// The interval of progress notifications for idle watches that ask for them; at least 100 ms.
     pub watch_progress_notify_interval: Duration,
-    /// How old a state serializable reads may see; zero: any.
+    /// The maximum age of the state that serializable reads may see; zero: unlimited.
     pub serializable_age_max: Duration,
-    /// What is served over plain HTTP, and to whom.
+    /// The plain HTTP endpoints that are served, and their allowed origins and hosts.
     pub http: HttpAccess,
-    /// What is served under `/ui`, wherever the JSON gateway is.
+    /// The console, served under `/ui` wherever the JSON gateway is.
     pub console: Option<Arc<dyn Site>>,
     /// The adviser, unless it is off.
     pub advice: Option<Arc<dyn AdviceService>>,
@@ -70,9 +74,9 @@ pub struct Settings {
     pub tikv: Option<Arc<dyn TikvSide>>,
     /// The layer of sites; without it, consistency levels are refused.
     pub sites: Option<Arc<dyn SiteLayer>>,
-    /// How much clients may take.
+    /// The limits on clients' resource use.
     pub limits: Limits,
-    /// How they prove who they are.
+    /// The authentication settings.
     pub auth: AuthSettings,
 }
 
@@ -100,7 +104,8 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The version up to its minor number, as etcd tells that of a cluster and of a store: `3.7.1` gives `3.7.0`.
+    /// The version up to its minor number, as etcd reports it for a cluster and a store: `3.7.1`
+    /// gives `3.7.0`.
     pub(crate) fn minor_version(&self) -> String {
         format!("{}.0", self.cluster_version())
     }
@@ -122,8 +127,8 @@ impl Settings {
     }
 }
 
-/// One client's way to the server behind: it shares the server, the settings and the counters with all others, and has a
-/// number of its own, by which turns are given to clients.
+/// One client's handle on the server. It shares the backend, the settings and the metrics with all
+/// others, and has a client id of its own for fair scheduling.
 pub struct Front<B> {
     pub(crate) backend: B,
     pub(crate) settings: Arc<Settings>,
@@ -134,7 +139,7 @@ pub struct Front<B> {
     /// The leases that were granted over the connection, and are not known to have ended.
     pub(crate) leases: Arc<Mutex<VecDeque<i64>>>,
     pub(crate) authenticator: Arc<Authenticator>,
-    /// Who calls, if this is the front of one call and it has said so.
+    /// The caller, if this is the front of one call that presented credentials.
     pub(crate) caller: Option<Caller>,
     /// The call's token.
     pub(crate) token: Option<String>,
@@ -146,9 +151,10 @@ pub struct Front<B> {
     /// The consistency levels that the call asks for, if it does.
     pub(crate) wish: Option<Arc<ConsistencyWish>>,
     numbers: Arc<Numbers>,
-    /// `None`: serializable reads see what is here, however old it is.
+    /// `None`: serializable reads see the local state, however old it is.
     freshness: Option<Arc<Freshness>>,
-    /// It serves a probe, which asks whether this member can read what it has: not how old that is, nor how much.
+    /// It serves a probe, which only checks that this member can read its local state, whatever
+    /// that state's age or contents.
     pub(crate) is_for_probe: bool,
 }
 
@@ -158,17 +164,17 @@ impl<B> std::fmt::Debug for Front<B> {
     }
 }
 
-/// What a command costs, and what was taken for it.
+/// A command's cost, and the permits acquired for it.
 #[derive(Debug, Default)]
 struct Weighed {
     cost: Cost,
-    /// Its places among the writes that cost much.
+    /// Its permits among the expensive writes.
     heavy: Vec<Permit>,
-    /// The room of a large answer.
+    /// The memory permit of a large response.
     answer: Option<Permit>,
 }
 
-/// What is numbered.
+/// Counters for lease ids and stream numbers.
 #[derive(Debug)]
 struct Numbers {
     lease_ids: AtomicU64,
@@ -176,7 +182,7 @@ struct Numbers {
 }
 
 impl<B: Backend> Front<B> {
-    /// Puts a front door before `backend`.
+    /// Creates the API layer over `backend`.
     pub fn new(backend: B, settings: Settings, metrics: Arc<Metrics>) -> Self {
         let lease_ids = AtomicU64::new(first_lease_id(backend.identity().member_id));
         let reporting = CallReporting {
@@ -210,13 +216,13 @@ impl<B: Backend> Front<B> {
         }
     }
 
-    /// The same for another client: one connection.
+    /// A front for another client: one connection.
     #[must_use]
     pub fn for_client(&self) -> Self {
         self.on_connection(self.connection.transport.connect(ClientInfo::default()))
     }
 
-    /// The same for the client of `connection`.
+    /// A front for the client of `connection`.
     pub(crate) fn on_connection(&self, connection: Arc<ClientConnection>) -> Self {
         Self { client: connection.id, connection, leases: Arc::default(), ..self.for_caller(None) }
     }
@@ -226,7 +232,7 @@ impl<B: Backend> Front<B> {
         self.trace.as_ref().map(|parent| parent.begin_step(name))
     }
 
-    /// The same for a call of this client, of which it is known who makes it.
+    /// A front for one call of this client, with a known caller.
     #[must_use]
     pub fn for_caller(&self, caller: Option<Caller>) -> Self {
         Self {
@@ -250,13 +256,14 @@ impl<B: Backend> Front<B> {
         }
     }
 
-    /// The same for a probe.
+    /// A front for a probe.
     #[must_use]
     pub(crate) fn for_probe(&self) -> Self {
         Self { freshness: None, is_for_probe: true, ..self.for_client() }
     }
 
-    /// What clients take of each of the [`Limits`] now, by its name. All is nothing when no client asks for anything.
+    /// The clients' current use of each of the [`Limits`], by its name. All are zero when no client
+    /// has a request.
     pub fn loads(&self) -> Vec<(&'static str, Load)> {
         let watches = self.backend.watches();
         let streams = watches.stats().streams;
@@ -266,7 +273,7 @@ impl<B: Backend> Front<B> {
         self.admission.loads(&self.connection.transport).into_iter().chain(watched).collect()
     }
 
-    /// Resolves once requests of clients are answered: the first thing that each does.
+    /// Resolves once this member serves clients. Every request awaits it first.
     ///
     /// # Errors
     /// Those of [`Backend::ready`].
@@ -290,7 +297,8 @@ impl<B: Backend> Front<B> {
         }
     }
 
-    /// Fills in what the key space does not know; its revision stays. A missing header is made.
+    /// Fills in the header fields that the key space does not know, and keeps its revision. A
+    /// missing header is created.
     pub(crate) fn complete(&self, header: &mut Option<ResponseHeader>) {
         *header = Some(match header {
             Some(known) => self.header_at(known.revision),
@@ -298,15 +306,16 @@ impl<B: Backend> Front<B> {
         });
     }
 
-    /// Proposes a command, unless it is too large or would make everybody wait too long, when it is its client's turn. A large
-    /// reply comes with its room.
+    /// Proposes a command when it is its client's turn, unless it is too large or would block the
+    /// apply thread for too long. A large reply comes with its memory permit.
     pub(crate) async fn propose(&self, command: Command) -> Result<Roomy<Reply>, ServerError> {
         let admitting = self.span("front.admit");
         let bytes = command.record_len();
         if bytes > self.settings.max_request_bytes {
             return Err(ServerError::RequestTooLarge);
         }
-        // The state machine decides. But who may not takes no room in the log, and learns nothing by what a command would cost.
+        // The state machine decides. But checking here keeps an unauthorized caller from using log
+        // space, and from learning anything from a command's cost.
         self.permit(|access| access.command(&command)).await?;
         let mut ticket = None;
         if let Some(layer) = self.site_layer()?
@@ -348,7 +357,8 @@ impl<B: Backend> Front<B> {
     ) -> Result<Admitted, ServerError> {
         let weight = PROPOSAL_BYTES + bytes as u64 + cost.kept_bytes;
         let room = self.admission.proposals.acquire(self.client, weight)?.await;
-        // What it reads may have grown a little when it is carried out, or be in it.
+        // The pairs that it reads may have grown a little by the time it is applied, or be written
+        // by the command itself.
         let told = usize::try_from(cost.reply_bytes).unwrap_or(usize::MAX);
         let reply_bytes_max = told.saturating_add(self.settings.max_request_bytes);
         Ok(Admitted {
@@ -360,8 +370,8 @@ impl<B: Backend> Front<B> {
         })
     }
 
-    /// Counts what a command will look at, tell, and write again. One that looks at many keys is let in alone, one with a large
-    /// answer when there is room for that.
+    /// Estimates what a command will scan, return and rewrite. One that scans many keys is admitted
+    /// alone, one with a large response when there is memory for it.
     async fn weigh(&self, command: &Command) -> Result<Weighed, ServerError> {
         if !quorate_etcd_kv::is_costly(command) {
             return Ok(Weighed::default());
@@ -390,13 +400,14 @@ impl<B: Backend> Front<B> {
         }
         let is_large = cost.reply_bytes >= LARGE_BYTES as u64;
         let answer = if is_large || cost.tells_gone {
-            // It may have become large when it is carried out. So it has a room that grows with it.
+            // The response may be large by the time it is applied, so it gets a permit that grows
+            // with it.
             let weight = if is_large { cost.reply_bytes } else { 0 };
             Some(answer_bytes.acquire(self.client, weight)?.await)
         } else {
             None
         };
-        // Only now: the room of an answer may take as long as the slowest reader.
+        // Acquired last: the wait for a response's memory may take as long as the slowest reader.
         if cost.kept_pairs > 0 {
             heavy.push(kept_pairs.acquire(self.client, cost.kept_pairs)?.await);
         }
@@ -407,7 +418,8 @@ impl<B: Backend> Front<B> {
         Ok(Weighed { cost, heavy, answer })
     }
 
-    /// Waits until the newest reader may answer: at once for a serializable read, unless what is here may be too old.
+    /// Waits until the newest reader may serve a read: at once for a serializable one, unless the
+    /// local state may be too old.
     pub(crate) async fn settle(&self, serializable: bool) -> Result<(), ServerError> {
         if self.backend.is_witness() && !self.is_for_probe {
             return Err(ServerError::Witness);
@@ -422,7 +434,7 @@ impl<B: Backend> Front<B> {
         }
     }
 
-    /// A number that tells watch streams apart; it may come again.
+    /// A number that distinguishes watch streams; it may repeat.
     pub(crate) fn next_stream_number(&self) -> u32 {
         self.numbers.streams.fetch_add(1, Relaxed)
     }
@@ -434,18 +446,18 @@ impl<B: Backend> Front<B> {
     }
 }
 
-/// Where a member begins to pick lease ids: its own number, then the time, then room for a count.
+/// The first lease id that a member picks: its member id, then the time, then bits for a counter.
 ///
-/// Two members differ in the first part. One that starts again differs in the second, unless it picked more than 256 ids
-/// per millisecond of its whole life. Source: etcd `pkg/idutil/id.go`.
+/// Two members differ in the first part. A restarted member differs in the second, unless it picked
+/// more than 256 ids per millisecond of its uptime. Source: etcd `pkg/idutil/id.go`.
 fn first_lease_id(member_id: u64) -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
     (member_id << 48) | ((millis << 8) & (u64::MAX >> 16))
 }
 
-/// Proposes a command and gives the reply of its kind, with a complete header, and its room if it is a large one; returns from
-/// the caller with the error else.
+/// Proposes a command and yields the reply of its kind, with a complete header and, if it is large,
+/// its memory permit. On an error it returns from the caller.
 macro_rules! proposed_with_room {
     ($front:expr, $kind:ident, $request:expr) => {{
         let $crate::admission::long_work::Roomy { answer, room } =

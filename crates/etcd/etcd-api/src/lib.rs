@@ -6,13 +6,13 @@
 //!
 //! - [`serve`]: the API as a service on the client port;
 //! - `grpc` and `http`: the dispatch of requests; [`json`]: messages as the gateway spells them;
-//! - [`handle`]: what each request does, message to message;
+//! - [`handle`]: the request handlers, message to message;
 //! - [`auth`]: the caller and its permissions;
 //! - `admission`: [`Limits`], long reads in slices, and [`open_views`] that a server can end;
-//! - [`sites`]: the port to the layer of sites, and consistency levels as metadata;
+//! - [`sites`]: the interface to the layer of sites, and consistency levels as metadata;
 //! - [`watches`]: the hub that all watch streams share;
 //! - [`examination`]: a member's findings and its report of health;
-//! - [`errors`]: the table of codes and texts; [`metrics`] and [`trace`]: what is reported.
+//! - [`errors`]: the table of codes and texts; [`metrics`] and [`trace`]: monitoring.
 
 mod admission;
 pub mod auth;

@@ -23,14 +23,14 @@ use crate::{
     metrics::Metrics,
 };
 
-/// How to serve.
+/// The configuration of the client-facing server.
 #[derive(Clone, Debug)]
 pub struct ServeConfig {
-    /// Where to listen; port 0 picks a free one.
+    /// The addresses to listen on; port 0 picks a free one.
     pub listen: Vec<ListenAddress>,
-    /// Where everything but gRPC is served. With any of these, `listen` serves gRPC only.
+    /// The addresses that serve everything but gRPC. With any of these, `listen` serves gRPC only.
     pub listen_http: Vec<ListenAddress>,
-    /// Where only metrics and health are served.
+    /// The addresses that serve only metrics and health.
     pub listen_metrics: Vec<ListenAddress>,
     /// Number of serving threads; 0 means one for each core.
     pub threads: usize,
@@ -38,9 +38,9 @@ pub struct ServeConfig {
     pub drain: Duration,
     /// For `https://` addresses; `None`: their connections are closed.
     pub tls: Option<Arc<Tls>>,
-    /// How requests are answered.
+    /// The settings for serving requests.
     pub settings: Settings,
-    /// What is counted; shared with the backend.
+    /// The metrics; shared with the backend.
     pub metrics: Arc<Metrics>,
     /// Further APIs on the same addresses. They share the memory budget, the limits of connections,
     /// the list of allowed hosts and the `grpc_server_*` metrics, but not etcd's authentication.
@@ -90,12 +90,13 @@ pub fn serve<B: Backend>(backend: B, config: &ServeConfig) -> Result<Running, Se
     server::serve(&transport, services, &config)
 }
 
-/// The gRPC methods of etcd's API, for a process that is no member and refuses them.
+/// The gRPC methods of etcd's API, for a process that is not a member and refuses them.
 pub fn method_specs() -> Vec<MethodSpec> {
     Method::specs()
 }
 
-/// Serves one connection that came by no listener, on the caller's task, until its client leaves.
+/// Serves one connection that did not come from a listener, on the caller's task, until its client
+/// leaves.
 pub async fn converse<B: Backend>(front: Arc<Front<B>>, stream: impl ClientSocket + 'static) {
     let transport = Arc::clone(&front.connection.transport);
     match server::serve_connection(&transport, vec![front], Box::new(stream)) {

@@ -1,5 +1,6 @@
-//! What etcd's API asks of the layer of sites: whose keys a request names, and at which level it is
-//! served. The protocol is in `quorate-sites`, and its driver implements [`SiteLayer`].
+//! The interface between etcd's API and the layer of sites: which cluster owns a request's keys,
+//! and at which level it is served. The protocol is in `quorate-sites`, and its driver implements
+//! [`SiteLayer`].
 
 use std::{fmt, pin::Pin, sync::Arc};
 
@@ -22,7 +23,7 @@ use crate::{
     grpc::method::Method,
 };
 
-/// What a method of [`SiteLayer`] resolves to.
+/// The future that a method of [`SiteLayer`] returns.
 pub type LayerFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ServerError>> + Send + 'a>>;
 
 /// The layer of sites in one member. Callers' permissions are checked before it is asked.
@@ -30,16 +31,16 @@ pub trait SiteLayer: fmt::Debug + Send + Sync {
     /// Whether this cluster is a parent or a site. Cheap: asked for every request.
     fn is_active(&self) -> bool;
 
-    /// Waits until the newest state may answer a read. Without a `wish`, the read has had what etcd
-    /// gives it, and is linearizable.
+    /// Waits until the newest state may serve a read. Without a `wish`, the read has already passed
+    /// etcd's read barrier, and is linearizable.
     fn admit_read<'a>(
         &'a self,
         spans: Vec<SiteSpan>,
         wish: Option<&'a ConsistencyWish>,
     ) -> LayerFuture<'a, SiteTicket>;
 
-    /// Lets a write be proposed here, or has the parent make it. That bypasses this cluster's log,
-    /// so the layer then checks `caller` again, in a current state.
+    /// Admits a write to be proposed here, or forwards it to the parent. Forwarding bypasses this
+    /// cluster's log, so the layer then checks `caller` again, in a current state.
     fn admit_write<'a>(
         &'a self,
         caller: Option<&'a Caller>,
@@ -48,18 +49,18 @@ pub trait SiteLayer: fmt::Debug + Send + Sync {
         wish: Option<&'a ConsistencyWish>,
     ) -> LayerFuture<'a, WriteRoute>;
 
-    /// Says whether a request that was carried out here may be answered.
+    /// Checks that a request that was executed here may be answered.
     fn confirm<'a>(
         &'a self,
         ticket: SiteTicket,
         wish: Option<&'a ConsistencyWish>,
     ) -> LayerFuture<'a, ()>;
 
-    /// Answers an operator.
+    /// Serves an operator's request.
     fn admin(&self, caller: Option<Caller>, request: AdminRequest) -> LayerFuture<'_, AdminReply>;
 }
 
-/// How a site reaches its parent.
+/// The settings with which a site reaches its parent.
 #[derive(Clone, Debug)]
 pub struct UplinkConfig {
     /// The site's name.
@@ -70,36 +71,36 @@ pub struct UplinkConfig {
     pub tls: Option<Arc<Tls>>,
 }
 
-/// Where a write is made.
+/// The cluster that executes a write.
 #[derive(Debug)]
 pub enum WriteRoute {
     /// In this cluster's log.
     Here(SiteTicket),
-    /// The parent has made it, and the cache shows it.
+    /// The parent has executed it, and the cache shows it.
     Forwarded(Box<Reply>),
 }
 
-/// On what terms a request was admitted.
+/// The terms on which a request was admitted.
 #[derive(Debug)]
 pub struct SiteTicket {
     /// Its keys.
     pub spans: Vec<SiteSpan>,
-    /// Their home then, if it must still be that.
+    /// Their home at admission, if it must stay the same.
     pub home: Option<KeyHome>,
     /// The level that was asked for, of those listed.
     pub level: Consistency,
-    /// What it has got so far.
+    /// The guarantees achieved so far.
     pub receipt: Receipt,
     /// Whether it changes keys.
     pub is_write: bool,
 }
 
-/// The levels that a request's metadata asks for, and what its reply is to say.
+/// The consistency levels that a request's metadata asks for, and the metadata of its reply.
 #[derive(Debug)]
 pub struct ConsistencyWish {
     /// In the order in which they are tried; at least one.
     pub levels: Vec<Consistency>,
-    /// What the session has seen.
+    /// The token of what the session has seen.
     pub session: SessionToken,
     reply: Mutex<HeaderMap>,
 }
@@ -182,7 +183,7 @@ impl<B: Backend> Front<B> {
         Ok(Some(Box::new(layer.admit_read(spans(), self.wish.as_deref()).await?)))
     }
 
-    /// Says whether a request that was carried out may be answered.
+    /// Checks that a request that was executed may be answered.
     pub(crate) async fn confirm(&self, ticket: Option<Box<SiteTicket>>) -> Result<(), ServerError> {
         match ticket.zip(self.settings.sites.as_ref()) {
             Some((ticket, layer)) => layer.confirm(*ticket, self.wish.as_deref()).await,
@@ -191,7 +192,7 @@ impl<B: Backend> Front<B> {
     }
 }
 
-/// Answers an operator, who has the role `root`.
+/// Serves the request of an operator with the `root` role.
 pub(crate) async fn admin<B: Backend>(
     front: &Front<B>,
     request: AdminRequest,

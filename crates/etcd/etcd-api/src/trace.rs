@@ -13,7 +13,7 @@ pub struct TraceSettings {
     pub service_name: String,
     /// OpenTelemetry's `service.instance.id`; empty: the member's name.
     pub instance_id: String,
-    /// How many of a million calls without a `traceparent` are traced.
+    /// Calls without a `traceparent` that are traced, per million.
     pub sampling_rate: u32,
 }
 

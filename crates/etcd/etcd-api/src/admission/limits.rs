@@ -1,4 +1,5 @@
-//! How much of a member clients may take, all named. Each is listed in `docs/limits.md`.
+//! The named limits on a member's resources that clients may use. Each is listed in
+//! `docs/limits.md`.
 
 use std::time::Duration;
 
@@ -11,105 +12,119 @@ use quorate_rpc::{
 /// The limits of everything that clients make a member hold or do. Tests lower them to reach them.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// How much a slice of a long read may do, in steps of [`Budget`](quorate_etcd_kv::Budget): 2,000 are less than a
-    /// millisecond.
+    /// The work of one slice of a long read, in steps of [`Budget`](quorate_etcd_kv::Budget): 2,000
+    /// take less than a millisecond.
     pub slice_steps: usize,
-    /// How many slices are done before the serving threads look at their sockets again.
+    /// The number of slices that run before the serving threads poll their sockets again.
     pub slices_at_once: u64,
-    /// How many long reads (ranges, counts, transactions) are open at a time; more wait in line. Each holds one state.
+    /// Concurrent long reads (ranges, counts, transactions); more are queued. Each pins one state.
     pub long_reads_max: u64,
-    /// How many long reads may wait in line, half of them for one client.
+    /// Queued long reads; one client may have half of them.
     pub long_reads_waiting_max: u64,
-    /// How many states are hashed at a time; more wait in line.
+    /// Concurrent state hashes; more are queued.
     pub hashes_max: u64,
-    /// How many hashes may wait in line, half of them for one client.
+    /// Queued hashes; one client may have half of them.
     pub hashes_waiting_max: u64,
     /// Passwords that are hashed at once, each on a thread of its own.
     pub passwords_max: u64,
-    /// Those that wait for it.
+    /// Passwords that are queued for hashing.
     pub passwords_waiting_max: u64,
-    /// Wrong passwords that one IP address may give for one user at once, and in each minute after that. 0: any number, as in etcd.
+    /// Failed logins per IP address and user: the burst, and the rate per minute after it. 0:
+    /// unlimited, as in etcd.
     pub failed_logins_max: u32,
-    /// How many snapshots are sent to clients at a time; more wait in line. Each holds one state.
+    /// Concurrent snapshots sent to clients; more are queued. Each pins one state.
     pub snapshots_max: u64,
-    /// How many snapshots may wait in line, half of them for one client.
+    /// Queued snapshots; one client may have half of them.
     pub snapshots_waiting_max: u64,
-    /// How many streamed ranges are open at a time; more wait in line. Each holds one state.
+    /// Concurrent streamed ranges; more are queued. Each pins one state.
     pub range_streams_max: u64,
-    /// How many streamed ranges may wait in line, half of them for one client.
+    /// Queued streamed ranges; one client may have half of them.
     pub range_streams_waiting_max: u64,
-    /// How many bytes of large answers (over 256 KiB) to ranges may be made and not yet taken by their clients; more wait
-    /// in line. The answer that is being made may go beyond.
+    /// Bytes of large range responses (over 256 KiB) that are built but not yet read by their
+    /// clients; more are queued. The response being built may exceed it.
     pub answer_bytes_max: u64,
-    /// Bytes of requests whose end has not come yet; one connection may have half of them.
+    /// Bytes of partly received requests; one connection may have half of them.
     pub partial_bytes_max: u64,
     /// Watchers of all clients.
     pub watchers_max: usize,
     /// Watchers of one stream.
     pub stream_watchers_max: usize,
-    /// What all connections hold together, in bytes. Beyond it the one that holds most is closed.
+    /// The memory budget of all connections together, in bytes. Beyond it the connection that holds
+    /// most is closed.
     pub client_bytes_max: usize,
     /// Leases of the cluster; this member proposes no more.
     pub leases_max: usize,
-    /// Living leases that were granted over one connection.
+    /// Live leases that were granted over one connection.
     pub leases_of_client_max: usize,
-    /// How deep transactions may be nested, the outermost counted; never more than [`TXN_DEPTH_MAX`].
+    /// The nesting depth of transactions, counting the outermost; never more than
+    /// [`TXN_DEPTH_MAX`].
     pub txn_depth_max: usize,
     /// Entries that are committed and not applied; beyond them writes are refused.
     pub apply_lag_max: u64,
-    /// Connections at a time; more wait in the system's queue.
+    /// Concurrent connections; more wait in the listen backlog.
     pub connections_max: usize,
-    /// Calls that a connection may take back in one turn; the rest is read after other connections had theirs.
+    /// Calls that a connection may cancel in one turn; the rest of its input is read after other
+    /// connections have had their turn.
     pub pending_resets_max: usize,
-    /// How many calls of a connection may be reset because of what the client did on them, in its whole life. A client that
-    /// goes on writing to calls that have ended is one of many, not an attacker: what it costs is bounded by what it sends.
+    /// Calls that the server may reset because of client errors, over a connection's lifetime.
+    /// Writing to calls that have ended is common and not an attack: its cost is bounded by what
+    /// the client sends.
     pub resets_max: usize,
-    /// How long a TLS handshake may take.
+    /// The timeout of a TLS handshake.
     pub handshake_wait: Duration,
-    /// How long a client may take to say which protocol it speaks, and for the head of a request once it has begun it.
+    /// The timeout for a client to reveal its protocol, and to finish a request head that it has
+    /// begun.
     pub header_wait: Duration,
-    /// How long an HTTP/1.1 connection may take from a response to the end of the next request's head. Clients of the gateway keep
-    /// connections in pools, and lose a request that they send while one is being closed.
+    /// The timeout of an HTTP/1.1 connection from a response to the end of the next request's head.
+    /// Clients of the gateway keep connections in pools, and lose a request that they send while
+    /// one is being closed.
     pub idle_wait: Duration,
-    /// Of a range that is not sorted by value so many bytes are kept. What follows is read twice: to tell its length, and as its client takes it.
+    /// Bytes that are buffered of a range not sorted by value. The rest is read twice: once to
+    /// measure its length, and again as the client reads it.
     pub range_kept_bytes_max: usize,
-    /// What one read may hold before its answer is sent: a transaction of ranges, the keys of a sorted range, all pairs of one sorted by value.
+    /// Bytes that one read may hold before its response is sent: a transaction of ranges, the keys
+    /// of a sorted range, all pairs of one sorted by value.
     pub read_bytes_max: usize,
-    /// How many large answers may wait in line, half of them for one client.
+    /// Queued large responses; one client may have half of them.
     pub answers_waiting_max: u64,
-    /// How many bytes of proposals may be on their way to be applied, [`PROPOSAL_BYTES`] for each and its content; more wait
-    /// in line. A proposal counts until it is answered, also when its client has gone.
+    /// Bytes of proposals in flight, counting [`PROPOSAL_BYTES`] plus the content for each; more
+    /// are queued. A proposal counts until it is answered, even if its client has gone.
     pub proposal_bytes_max: u64,
-    /// How many of those may be one client's while others propose, too.
+    /// The part of those bytes that one client may use while others propose, too.
     pub proposal_bytes_of_client_max: u64,
-    /// How many bytes of proposals may wait in line, half of them of one client.
+    /// Bytes of queued proposals; one client may have half of them.
     pub proposal_bytes_waiting_max: u64,
-    /// How many keys a transaction that changes something may look at, as [`Cost::keys`](quorate_etcd_kv::Cost::keys) counts them.
-    /// Everybody waits while it does.
+    /// Keys that a writing transaction may scan, as [`Cost::keys`](quorate_etcd_kv::Cost::keys)
+    /// counts them. The scan blocks all other writes.
     pub txn_keys_max: u64,
-    /// From how many keys on only one such transaction is on its way at a time; more wait in line.
+    /// From this many keys on, only one such transaction is in flight at a time; more are queued.
     pub heavy_txn_keys: u64,
-    /// How many of those may wait in line, half of them of one client.
+    /// Queued heavy transactions; one client may have half of them.
     pub heavy_txns_waiting_max: u64,
-    /// How many [steps](quorate_etcd_kv::Cost::steps) the writes on their way may take together; more wait in line, and a larger one goes alone.
+    /// The total [steps](quorate_etcd_kv::Cost::steps) of the writes in flight; more are queued,
+    /// and a larger write runs alone.
     pub write_steps_max: u64,
-    /// The same for puts that write an old value again (`ignore_value`), which may have grown to a request's size by then.
+    /// The same for puts that write an old value again (`ignore_value`), which may have grown to a
+    /// request's size by then.
     pub kept_pairs_max: u64,
-    /// How many bytes of pairs the answer to a write may tell, and how many of old values it may write again (`ignore_value`):
-    /// every member, and the one that answers, takes them while everybody waits.
+    /// Bytes of pairs that the response to a write may return, and bytes of old values that it may
+    /// rewrite (`ignore_value`). The responding member reads the former and every member the
+    /// latter, blocking all other writes.
     pub write_reads_bytes_max: u64,
-    /// How many calls one HTTP/2 connection carries at a time; more wait. The whole JSON gateway counts as one, as in etcd.
+    /// Concurrent calls per HTTP/2 connection; more wait. The whole JSON gateway counts as one
+    /// connection, as in etcd.
     pub concurrent_streams_max: u32,
-    /// How many calls of the gateway may wait in line, half of them of one client.
+    /// Queued gateway calls; one client may have half of them.
     pub gateway_calls_waiting_max: u64,
-    /// How many connections one IP address may have; more are closed. 0: any number.
+    /// Connections per IP address; more are closed. 0: unlimited.
     pub connections_of_address_max: usize,
-    /// How long a client may take nothing, or on average less than 1 MiB, of a snapshot, a streamed range or a large answer that is ready for it; and how long it
-    /// may take to send one JSON request.
+    /// The time for which a client may read nothing, or on average less than 1 MiB, of a snapshot,
+    /// a streamed range or a large response that is ready for it; also the timeout for sending one
+    /// JSON request.
     pub stall_max: Duration,
 }
 
-/// What a proposal costs beside its content.
+/// The overhead charged per proposal, on top of its content.
 pub const PROPOSAL_BYTES: u64 = 4 << 10;
 
 impl Default for Limits {
@@ -166,7 +181,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Those that `quorate-rpc` enforces, for all services.
+    /// The limits that `quorate-rpc` enforces, for all services.
     pub fn transport(&self) -> TransportLimits {
         TransportLimits {
             client_bytes_max: self.client_bytes_max,
@@ -194,7 +209,7 @@ pub(crate) struct Admission {
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
     pub(crate) range_streams: FairSemaphore,
-    /// The making of a large answer.
+    /// The permit to build a large response.
     pub(crate) large_answers: FairSemaphore,
     pub(crate) answer_bytes: FairSemaphore,
     pub(crate) proposals: FairSemaphore,
@@ -206,7 +221,7 @@ pub(crate) struct Admission {
 impl Admission {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            // Whoever may ask for slices has been admitted before.
+            // Only work that is already admitted asks for slices, so the queue needs no bound.
             slices: FairSemaphore::new(limits.slices_at_once, u64::MAX),
             long_reads: FairSemaphore::new(limits.long_reads_max, limits.long_reads_waiting_max),
             passwords: FairSemaphore::new(limits.passwords_max, limits.passwords_waiting_max),
@@ -228,13 +243,13 @@ impl Admission {
                 limits.proposal_bytes_waiting_max,
             ),
             heavy_txns: FairSemaphore::new(1, limits.heavy_txns_waiting_max),
-            // Who waits here is on its connection's account.
+            // Waiters here are charged to their connection's memory account.
             write_steps: FairSemaphore::new(limits.write_steps_max, u64::MAX),
             kept_pairs: FairSemaphore::new(limits.kept_pairs_max, u64::MAX),
         }
     }
 
-    /// What each holds, by its name.
+    /// The load of each queue, by its name.
     pub(crate) fn loads(&self, transport: &ClientTransport) -> Vec<(&'static str, Load)> {
         vec![
             ("client_bytes", transport.memory_load()),

@@ -1,16 +1,20 @@
-//! Long work for clients: in slices, in turns, with an end when its client goes.
+//! Long work for clients: run in slices, scheduled fairly, and canceled when the client leaves.
 //!
-//! A serving thread answers many clients. So whatever may take long is done a slice at a time on the thread that asked for
-//! it, and before each slice it waits for its turn: slices are handed out to clients in turn, whatever they ask and however
-//! often, and a few at a time, so that the threads look at their sockets in between and the log and the state machine
-//! have a processor. There is no thread to be left behind: a client that goes drops its request, and with it the work.
+//! A serving thread handles many clients. So long work runs a slice at a time on the thread that
+//! received it, and waits for a turn before each slice. Turns go round-robin to clients, however
+//! many requests each has, and only a few run at a time, so that the threads poll their sockets in
+//! between and the log and the state machine get a processor. No background thread can be orphaned:
+//! a client that leaves drops its request, and with it the work.
 //!
-//! A place in the line is kept only by who is going to be asked again: a turn that was given to a stream whose client takes
-//! nothing would be lost to all others. So a stream [leaves](Turns::leave) the line while its client is sent something.
+//! Only a task that will be polled again may stay in the queue: a turn granted to a stream whose
+//! client has stopped reading would be lost to all others. So a stream [leaves](Turns::leave) the
+//! queue while data is being sent to its client.
 //!
-//! What the first slice ends is answered at once, without a turn. That is nearly everything.
+//! A request that finishes in its first slice, as nearly all do, is answered at once without a
+//! turn.
 //!
-//! Left out: cutting the sorting of many keys into slices, and one large deletion, which the state machine does whole.
+//! Left out: cutting the sorting of many keys into slices, and one large deletion, which the state
+//! machine does whole.
 
 use std::{
     future::Future,
@@ -30,22 +34,22 @@ use crate::{
     front::Front,
 };
 
-/// An answer of this size waits for room, and is made when no other of its kind is.
+/// A response of this size waits for memory, and only one such response is built at a time.
 pub(crate) const LARGE_BYTES: usize = 256 * 1024;
 
 /// Work that is done in slices.
 pub(crate) trait Slices {
-    /// What it comes to.
+    /// The result of the work.
     type Answer;
 
-    /// Does one slice. Gives the answer when it is whole.
+    /// Runs one slice. Returns the result once it is complete.
     fn advance(&mut self, budget: &mut Budget) -> Result<Option<Self::Answer>, ReadError>;
 
-    /// Bytes of the answer that it holds already, roughly.
+    /// The approximate bytes of the result that it already holds.
     fn held_bytes(&self) -> usize;
 }
 
-/// Where the pairs of a range go.
+/// A sink for the pairs of a range.
 pub(crate) trait Pairs: Default {
     /// Takes all of `kvs`.
     fn take(&mut self, kvs: &mut Vec<KeyValue>);
@@ -69,9 +73,9 @@ pub(crate) struct RangeInto<P> {
 /// The pairs of a range that were only measured.
 #[derive(Debug)]
 pub(crate) struct Rest {
-    /// Gives them again.
+    /// Yields them again.
     pub(crate) range: LongRange,
-    /// What they take in an encoded answer.
+    /// Their encoded size in a response.
     pub(crate) bytes: usize,
 }
 
@@ -80,12 +84,12 @@ pub(crate) struct Rest {
 pub(crate) struct RangeParts<P> {
     pub(crate) pairs: P,
     pub(crate) rest: Option<Box<Rest>>,
-    /// All but the pairs.
+    /// The response without the pairs.
     pub(crate) end: RangeResponse,
 }
 
 impl<P: Pairs> RangeInto<P> {
-    /// Pairs beyond `kept_bytes_max` go nowhere, if they can be read again.
+    /// Pairs beyond `kept_bytes_max` are discarded, if they can be read again.
     pub(crate) fn new(range: LongRange, kept_bytes_max: usize) -> Self {
         Self { range, pairs: P::default(), slice: Vec::new(), kept_bytes_max, rest: None }
     }
@@ -152,7 +156,7 @@ impl Slices for LongCost {
     }
 }
 
-/// A list that `more` makes longer, a slice at a time, until it says that it is whole.
+/// A list that `more` extends, a slice at a time, until it reports that the list is complete.
 pub(crate) struct Listing<T, F> {
     items: Vec<T>,
     bytes: usize,
@@ -187,7 +191,7 @@ impl<T: prost::Message, F: FnMut(&mut Vec<T>, &mut Budget) -> Result<bool, ReadE
     }
 }
 
-/// An answer and, if it is large, its room among all the large ones. Who sends it gives the room back.
+/// A response and, if it is large, its memory permit. The sender releases the permit.
 #[derive(Debug)]
 pub(crate) struct Roomy<T> {
     pub(crate) answer: T,
@@ -195,14 +199,14 @@ pub(crate) struct Roomy<T> {
 }
 
 impl<B: Backend> Front<B> {
-    /// What a slice may do.
+    /// The budget of one slice.
     pub(crate) fn slice(&self) -> Budget {
         Budget::new(self.settings.limits.slice_steps)
     }
 
-    /// Does work that is usually short: its first slice at once, the others in turn. Of the long ones only some are open at
-    /// a time, and of those with a large answer one, once there is room for it; one that is not waits without a state, and
-    /// begins anew.
+    /// Runs work that is usually short: its first slice at once, the others in turn. Only a limited
+    /// number of long reads are open at a time, and only one with a large response, once there is
+    /// memory for it. Work that must wait releases its state, and starts over.
     pub(crate) async fn short_or_long<W: Slices>(
         &self,
         begin: impl Fn() -> Result<W, ReadError>,
@@ -212,7 +216,7 @@ impl<B: Backend> Front<B> {
             if let Some(answer) = work.advance(&mut self.slice())? {
                 return Ok(Roomy { answer, room: None });
             }
-            // Boxed, so that the future of every short read is not the larger by it.
+            // Boxed, so that it does not enlarge the future of every short read.
             Box::pin(self.long(work, begin))
         };
         long.await
@@ -241,7 +245,7 @@ impl<B: Backend> Front<B> {
         self.large(work, begin).await
     }
 
-    /// Makes a large answer.
+    /// Builds a large response.
     async fn large<W: Slices>(
         &self,
         mut work: W,
@@ -274,7 +278,7 @@ impl<B: Backend> Front<B> {
         }
     }
 
-    /// Does work that was let in, each slice in turn.
+    /// Runs admitted work, each slice in turn.
     pub(crate) async fn in_turn<W: Slices>(&self, work: &mut W) -> Result<W::Answer, ServerError> {
         loop {
             if let Some(answer) = self.one_slice(work).await? {
@@ -283,7 +287,7 @@ impl<B: Backend> Front<B> {
         }
     }
 
-    /// Waits for a turn, does a slice, and gives way.
+    /// Waits for a turn, runs a slice, and yields.
     async fn one_slice<W: Slices>(&self, work: &mut W) -> Result<Option<W::Answer>, ServerError> {
         let turn = self.admission.slices.acquire(self.client, 1)?.await;
         let answer = work.advance(&mut self.slice())?;
@@ -297,8 +301,8 @@ impl<B: Backend> Front<B> {
     }
 }
 
-/// Gives a turn to the next, once this thread has looked at its sockets. Without a runtime it comes back: the caller is to
-/// give way by itself.
+/// Releases a turn once this thread has polled its sockets. Without a runtime it returns the turn,
+/// and the caller must yield by itself.
 fn pass_on(turn: Permit) -> Option<Permit> {
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return Some(turn) };
     runtime.spawn(async move {
@@ -308,18 +312,18 @@ fn pass_on(turn: Permit) -> Option<Permit> {
     None
 }
 
-/// A stream that is asked only as its client takes what it gave.
+/// A stream that is polled only as its client reads what it produced.
 pub(crate) trait Paced {
-    /// Something of it is being sent. Until its client took that, this stream is not asked, whomever it woke: it must not
-    /// keep what others wait for.
+    /// One of its items is being sent. Until the client has read that, this stream is not polled,
+    /// even if woken, so it must release anything that others wait for.
     fn sending(&mut self) {}
 }
 
-/// A stream's way to its turns.
+/// A stream's handle on the queue of turns.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     asked: Option<Acquire>,
-    /// Without a runtime: give way before the next.
+    /// Without a runtime: yield before the next turn.
     rests: bool,
 }
 
@@ -338,7 +342,7 @@ impl Turns {
             .asked
             .take()
             .map_or_else(|| front.admission.slices.acquire(front.client, 1), Ok::<_, QueueFull>);
-        // That line has no end.
+        // The queue is unbounded, so this does not fail.
         let Ok(mut asked) = asked else { return Poll::Pending };
         match Pin::new(&mut asked).poll(cx) {
             Poll::Ready(permit) => Poll::Ready(Turn(permit)),
@@ -349,14 +353,15 @@ impl Turns {
         }
     }
 
-    /// Leaves the line, and gives a turn back that came meanwhile: whoever is asked no more would keep it for ever.
+    /// Leaves the queue, and releases a turn granted meanwhile: a stream that is no longer polled
+    /// would hold it forever.
     pub(crate) fn leave(&mut self) {
         self.asked = None;
     }
 
-    /// The slice is done.
+    /// Releases the turn after a slice.
     pub(crate) fn pass_on(&mut self, turn: Turn) {
-        // Nobody may ask this stream again, so it must not hold a turn.
+        // This stream may never be polled again, so it must not hold a turn.
         self.rests = pass_on(turn.0).is_some();
     }
 }

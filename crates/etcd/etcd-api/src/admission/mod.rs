@@ -1,4 +1,5 @@
-//! Admission control for etcd's requests: how much clients may take, and in which order.
+//! Admission control for etcd's requests: the resources that clients may use, and the order in
+//! which they are served.
 //!
 //! The memory budget and the fair semaphore are those of [`quorate_rpc::admission`].
 

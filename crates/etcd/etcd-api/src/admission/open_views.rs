@@ -1,9 +1,10 @@
-//! Streams that show an old state to a client for as long as it takes to take them.
+//! Streams that pin an old state for as long as their client takes to read them.
 //!
-//! A state that somebody reads keeps the space of everything that was deleted or overwritten since: the file of the state grows
-//! by it. A client that takes a little now and then, or nothing, would keep it for ever. So each such stream is known here by
-//! what the file was when it began, and a server whose file has grown too large [takes back](OpenViews::take_back) every
-//! stream that is older than the growth. Those that began since keep nothing that made it grow.
+//! A pinned state retains the space of everything deleted or overwritten since, so the state's file
+//! grows. A client that reads slowly or not at all would pin it forever. So each such stream is
+//! registered here with the file's size at its start, and a server whose file has grown too large
+//! [revokes](OpenViews::take_back) every stream that is older than the growth. Streams that began
+//! later retain nothing that made it grow.
 //!
 //! Left out: reads that a server does at its own pace. They end by themselves.
 
@@ -15,17 +16,18 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// A stream whose state can be taken away.
+/// A stream whose pinned state can be revoked.
 pub(crate) trait HoldsView: Send + Sync {
-    /// Lets the state go; the client hears why when it asks for more. Whether it did: there may be none left, and while it is
-    /// being read, which may take as long as the disk does, nobody waits for it. Whoever still wants it back asks again.
+    /// Releases the state; the client gets an error on its next read. Returns whether it did: the
+    /// state may be released already, and the call does not wait for a read in progress, which may
+    /// take as long as the disk does. The caller retries if it still needs the space.
     fn let_go(&self) -> bool;
 
     /// Whether it still has its state. Does not wait either.
     fn holds(&self) -> bool;
 }
 
-/// All streams of a server that show an old state.
+/// All streams of a server that pin an old state.
 #[derive(Default)]
 pub struct OpenViews(Mutex<Open>);
 
@@ -36,19 +38,20 @@ struct Open {
 }
 
 struct OpenView {
-    /// What the file of the state was when the stream began, in bytes.
+    /// The size of the state's file when the stream began, in bytes.
     file_bytes: u64,
     holder: Weak<dyn HoldsView>,
 }
 
 impl OpenViews {
-    /// Takes back every stream that began before the file grew to `file_bytes`, but for those that are being read just now. How
-    /// many there were.
+    /// Revokes every stream that began before the file grew to `file_bytes`, except those being
+    /// read right now. Returns how many were revoked.
     pub fn take_back(&self, file_bytes: u64) -> usize {
         self.holders(file_bytes).iter().filter(|holder| holder.let_go()).count()
     }
 
-    /// The same for the older half of those that still have their state, as far as there are more than `spared`.
+    /// The same for the older half of the streams that still pin a state, not counting `spared` of
+    /// them.
     pub fn take_back_older_half(&self, spared: usize) -> usize {
         let mut holders = self.holders(u64::MAX);
         holders.retain(|holder| holder.holds());
@@ -56,14 +59,15 @@ impl OpenViews {
         holders.iter().filter(|holder| holder.let_go()).count()
     }
 
-    /// Oldest first. They are asked without the lock: whoever is let go may be on its way out of here.
+    /// Oldest first. They are called without the lock, since a revoked stream may be unregistering
+    /// itself.
     fn holders(&self, file_bytes: u64) -> Vec<Arc<dyn HoldsView>> {
         let open = self.0.lock();
         let older = open.streams.values().filter(|view| view.file_bytes < file_bytes);
         older.filter_map(|view| view.holder.upgrade()).collect()
     }
 
-    /// How many there are.
+    /// The number of registered streams.
     pub fn len(&self) -> usize {
         self.0.lock().streams.len()
     }
@@ -73,7 +77,8 @@ impl OpenViews {
         self.len() == 0
     }
 
-    /// Notes a stream that began when the file had this size, until what is given back is dropped.
+    /// Registers a stream that began when the file had this size, until the returned guard is
+    /// dropped.
     pub(crate) fn note(
         self: &Arc<Self>,
         file_bytes: u64,
@@ -93,7 +98,7 @@ impl fmt::Debug for OpenViews {
     }
 }
 
-/// A stream's entry. Dropping it takes it out.
+/// A stream's registration. Dropping it unregisters the stream.
 #[derive(Debug)]
 pub(crate) struct NotedView {
     views: Arc<OpenViews>,

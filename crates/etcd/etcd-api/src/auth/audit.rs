@@ -1,4 +1,5 @@
-//! The audit log: a line of the server's log for each call that changes users, members or alarms, or takes the data away.
+//! The audit log: a line of the server's log for each call that changes users, members or alarms,
+//! or exports the data.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,19 +11,20 @@ use tonic::{Code, Status};
 use super::policy::MethodPolicy;
 use crate::{front::Front, grpc::method::Method};
 
-/// How much of a subject or a name is told.
+/// The maximum logged length of a subject or a name.
 const TOLD_CHARS_MAX: usize = 512;
 
-/// Strangers can be refused as often as they like: not each time is told.
+/// Unauthenticated clients can cause any number of refusals, so their log lines are throttled.
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
     refusals: Mutex<LogThrottle>,
 }
 
-/// What a call is about, once its handler knows.
+/// The subject of a call, once its handler has set it.
 pub(crate) type Subject = OnceLock<String>;
 
-/// A call that is told when it ends, also when its client has gone: what it proposed may be carried out all the same.
+/// A call that is logged when it ends, even if its client has gone: its proposal may still be
+/// applied.
 pub(crate) struct Audited<B> {
     front: Arc<Front<B>>,
     method: Method,
@@ -30,14 +32,14 @@ pub(crate) struct Audited<B> {
 }
 
 impl Method {
-    /// Whether a call may leave a line.
+    /// Whether a call may write an audit line.
     pub(crate) fn is_audited(self) -> bool {
         matches!(self, Self::Alarm | Self::Authenticate) || self.policy() == MethodPolicy::Root
     }
 }
 
 impl<B> Front<B> {
-    /// Says what this call is about to do.
+    /// Records what this call is about to do.
     pub(crate) fn audit(&self, subject: std::fmt::Arguments<'_>) {
         self.subject.get_or_init(|| cut(&subject.to_string()));
     }

@@ -1,4 +1,4 @@
-//! From a request's metadata to its caller, and from there to yes or no.
+//! Authenticates a request's caller from its metadata, and authorizes the call.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{
     grpc::method::Method,
 };
 
-/// What a request shows of its sender.
+/// The credentials that a request presents.
 pub(crate) enum Credentials {
     Token(String),
     /// The common name in the verified certificate of a gRPC client. Requests of the gateway and
@@ -24,7 +24,7 @@ pub(crate) enum Credentials {
 }
 
 impl Credentials {
-    /// A token goes before a certificate.
+    /// A token takes precedence over a certificate.
     pub(crate) fn of(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Option<Self> {
         let Some(token) = headers.get("token").or_else(|| headers.get(http::header::AUTHORIZATION))
         else {
@@ -36,7 +36,7 @@ impl Credentials {
 }
 
 impl<B: Backend> Front<B> {
-    /// The same for one call, with its caller.
+    /// A front for one call, with its caller.
     pub(crate) async fn for_call(&self, method: Method, credentials: Option<Credentials>) -> Self {
         let mut front = self.for_caller(None);
         match credentials.filter(|_| method.policy() != MethodPolicy::Anybody) {
@@ -49,7 +49,7 @@ impl<B: Backend> Front<B> {
                     &token,
                 ) && self.backend.leaderless_for().is_none()
                 {
-                    // Without a quorum the key that is here has to do.
+                    // Without a quorum, the local key is used.
                     let _ = Box::pin(self.backend.read_barrier()).await;
                 }
                 front.caller = Some(self.owner(&self.backend.reader(), &token));
@@ -60,7 +60,7 @@ impl<B: Backend> Front<B> {
         front
     }
 
-    /// Holds the caller to the policy of `method`.
+    /// Checks the caller against the policy of `method`.
     pub(crate) async fn enter(&self, method: Method) -> Result<(), ServerError> {
         match method.policy() {
             MethodPolicy::Anybody | MethodPolicy::ByRequest => Ok(()),
@@ -69,10 +69,11 @@ impl<B: Backend> Front<B> {
         }
     }
 
-    /// The same once more, for a call whose message came later than its headers.
+    /// Repeats that check for a call whose message came later than its headers.
     pub(crate) async fn enter_again(&self, method: Method) -> Result<(), ServerError> {
-        // A token that means what it meant is judged where it is without a wait, so that the
-        // error of a request with several faults does not depend on how its frames arrive.
+        // A token that still resolves to the same caller is checked at the same point as without a
+        // wait, so that the error of a request with several faults does not depend on how its
+        // frames arrive.
         let owner = self.token.as_ref().map(|token| self.owner(&self.backend.reader(), token));
         if owner.is_some() && owner != self.caller {
             self.check_token()?;
@@ -102,7 +103,8 @@ impl<B: Backend> Front<B> {
         Ok(())
     }
 
-    /// The newest state here, if it lets the caller do what `wanted` asks about. Each request on a stream is a use of its token.
+    /// Returns the newest local state, if the caller passes the check `wanted` in it. Each request
+    /// on a stream is a use of its token.
     pub(crate) fn permitted(
         &self,
         wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
@@ -116,7 +118,8 @@ impl<B: Backend> Front<B> {
         Ok(reader)
     }
 
-    /// The same, but nobody is refused because this member has not heard of a grant yet.
+    /// The same, but retries after a read barrier, so that a caller is not refused because this
+    /// member has not yet applied a grant.
     pub(crate) async fn permit(
         &self,
         wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,

@@ -1,6 +1,7 @@
-//! How often one address may give a wrong password for one user: a token bucket, from which only failures take.
+//! Rate limit on failed logins per address and user: a token bucket that only failures drain.
 //!
-//! While a bucket is empty no password is looked at, the right one neither: the answer would tell it from the others.
+//! While a bucket is empty no password is verified, not even the right one: the response would
+//! reveal that it is right.
 
 use std::{
     net::IpAddr,
@@ -12,23 +13,23 @@ use parking_lot::Mutex;
 
 use super::recent::{Digest, Recent};
 
-/// How long an empty bucket takes to fill.
+/// The time that an empty bucket takes to fill.
 const PERIOD: Duration = Duration::from_mins(1);
 
-/// When each bucket is full again.
+/// The time at which each bucket is full again.
 #[derive(Debug, Default)]
 pub(crate) struct Guesses(Mutex<Recent<Instant>>);
 
-/// Who tries a password.
+/// The bucket of one address and user.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Guesser {
     bucket: Digest,
-    /// How long it takes to earn one more try.
+    /// The time to earn one more attempt.
     interval: Duration,
 }
 
 impl Guesser {
-    /// `None` where `failures_max` is 0: anybody may fail as often as they like.
+    /// `None` if `failures_max` is 0: failures are unlimited.
     pub(super) fn new(address: Option<IpAddr>, user: &str, failures_max: u32) -> Option<Self> {
         let interval = PERIOD.checked_div(failures_max)?;
         let bucket = digest(&SHA256, format!("{address:?} {user}").as_bytes());
@@ -37,7 +38,8 @@ impl Guesser {
 }
 
 impl Guesses {
-    /// What `fits` says, or `None` without asking it when the bucket is empty. Tries that overlap may overdraw it, and pay that back.
+    /// Returns the result of `fits`, or `None` without calling it when the bucket is empty.
+    /// Concurrent attempts may overdraw the bucket, which then takes longer to refill.
     pub(super) fn judge(
         &self,
         Guesser { bucket, interval }: Guesser,

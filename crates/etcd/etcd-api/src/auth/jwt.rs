@@ -1,5 +1,6 @@
-//! JSON web tokens with etcd's claims: `username`, `revision`, `exp`. One method and one key, both the operator's: a token chooses neither.
-//! Tokens that are issued here also carry a [`Binding`], in the claims `quorate_binding` and `quorate_index`, which etcd ignores.
+//! JSON web tokens with etcd's claims: `username`, `revision`, `exp`. One method and one key, both
+//! the operator's: a token chooses neither. Tokens that are issued here also carry a [`Binding`],
+//! in the claims `quorate_binding` and `quorate_index`, which etcd ignores.
 //!
 //! Source: RFC 7515 section 7.1, RFC 7518 section 3, RFC 7519 section 4.1.
 
@@ -20,21 +21,21 @@ use serde_json::{Value, json};
 
 use super::tokens::{Binding, Claims};
 
-/// Makes and checks JSON web tokens.
+/// Signs and verifies JSON web tokens.
 pub struct Jwt {
     method: String,
     ttl: Duration,
     keys: Keys,
 }
 
-/// Why keys and method do not make a [`Jwt`].
+/// The reason why keys and method do not make a [`Jwt`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JwtError {
     /// No such method.
     #[error("sign-method must be EdDSA, or one of RS, PS, ES, HS with 256, 384 or 512")]
     Method,
-    /// There is nothing to check a token with.
+    /// There is no key to verify tokens with.
     #[error("priv-key is missing or empty, and there is no pub-key that would do")]
     NoKey,
     /// The private key does not fit the method.
@@ -46,7 +47,7 @@ pub enum JwtError {
     /// The public key can't be used.
     #[error("pub-key holds no PEM public key or certificate for this sign-method")]
     PublicKey,
-    /// They are no pair.
+    /// The public and private keys are not a pair.
     #[error("public and private keys don't match")]
     Mismatch,
 }
@@ -70,11 +71,12 @@ enum PrivateKey {
 }
 
 impl Jwt {
-    /// Takes what the files hold, empty for one that is not given: PEM, but for the secret of an `HS` method. With a public key alone it
-    /// checks tokens that somebody else makes. New tokens last for `ttl`.
+    /// Takes the contents of the key files, empty for one that is not given: PEM, except for the
+    /// secret of an `HS` method. With only a public key it verifies tokens of an outside issuer.
+    /// New tokens last for `ttl`.
     ///
     /// # Errors
-    /// Says which of the three is wrong.
+    /// The method, the public key or the private key is wrong; the error says which.
     pub fn new(
         method: &str,
         public: &[u8],
@@ -130,7 +132,7 @@ impl Jwt {
         }))
     }
 
-    /// Nothing of a token is parsed before its signature holds.
+    /// No part of a token is parsed before its signature is verified.
     pub(super) fn verify(&self, token: &str, now: Duration) -> Option<Claims> {
         let (signed, signature) = token.rsplit_once('.')?;
         self.keys.verifies(signed.as_bytes(), &BASE64.decode(signature).ok()?).then_some(())?;

@@ -1,10 +1,12 @@
-//! Who calls, and whether they may.
+//! Authentication and authorization of callers.
 //!
-//! The rules are replicated state ([`quorate_etcd_kv::auth`]). Here is what that may not have: cryptography, clocks and threads. Every call
-//! passes the `gate`, which finds its caller by token or certificate and holds it to the `policy` of its method. Handlers then ask about
-//! the keys: of the state that they read, or before they propose, and the state machine asks again at the command's place in the log.
-//! A call that waits, for its message, in a queue or for a lock, is checked again afterwards.
-//! Logging in writes nothing to the log, and no password reaches it. Why: `docs/decisions/0021-tokens-are-signed.md`.
+//! The rules are replicated state ([`quorate_etcd_kv::auth`]). This module has what that state may
+//! not: cryptography, clocks and threads. Every call passes the `gate`, which identifies its caller
+//! by token or certificate and checks it against the `policy` of its method. Handlers then check
+//! key permissions, against the state that they read or before they propose, and the state machine
+//! checks again at the command's position in the log. A call that waits, for its message, in a
+//! queue or for a lock, is checked again afterwards. Logging in writes nothing to the log, and no
+//! password reaches it. Why: `docs/decisions/0021-tokens-are-signed.md`.
 
 pub(crate) mod audit;
 pub(crate) mod gate;
@@ -21,18 +23,18 @@ pub use jwt::{Jwt, JwtError};
 pub use passwords::PASSWORD_BYTES_MAX;
 pub use policy::{MethodPolicy, policies};
 
-/// How callers prove who they are. Names and defaults are etcd's.
+/// Authentication settings. Names and defaults are etcd's.
 #[derive(Clone, Debug)]
 pub struct AuthSettings {
     /// With it tokens are JSON web tokens; without, simple ones.
     pub jwt: Option<Arc<Jwt>>,
-    /// How long a simple token lasts at a member where it is not used.
+    /// The lifetime of a simple token at a member where it is not used.
     pub token_ttl: Duration,
-    /// What hashing a new password costs: 2 to this power rounds, from 4 to 31.
+    /// The bcrypt cost of a new password: 2 to this power rounds, from 4 to 31.
     pub bcrypt_cost: u32,
-    /// The fewest characters of a new password. etcd has no such setting.
+    /// The minimum length of a new password, in characters. etcd has no such setting.
     pub password_chars_min: u8,
-    /// Whether a caller without a token is the user that its certificate's common name names.
+    /// Whether a caller without a token is identified by its certificate's common name.
     pub client_cert_auth: bool,
 }
 
@@ -48,7 +50,7 @@ impl Default for AuthSettings {
     }
 }
 
-/// What a member remembers of all its callers.
+/// A member's authentication state, shared by all callers.
 #[derive(Debug, Default)]
 pub(crate) struct Authenticator {
     pub(crate) tokens: tokens::Tokens,
@@ -64,7 +66,7 @@ pub fn mix_entropy_with(mix: fn(&mut [u8])) {
     ENTROPY.get_or_init(|| mix);
 }
 
-/// Bytes that nobody can guess.
+/// Cryptographically secure random bytes.
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], crate::backend::ServerError> {
     let mut bytes = [0; N];
     let failed = |_| crate::backend::ServerError::Internal("the system gives no randomness".into());

@@ -1,4 +1,5 @@
-//! bcrypt, on threads that serve nobody, a few at a time and in turn by connection. A password that was right is known again without it.
+//! Password hashing with bcrypt, off the serving threads, a few at a time and fairly across
+//! connections. A password that was verified is cached, and skips bcrypt.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -22,10 +23,11 @@ use crate::{
     front::Front,
 };
 
-/// The longest password: bcrypt looks at no more.
+/// The maximum password length: bcrypt ignores the rest.
 pub const PASSWORD_BYTES_MAX: usize = 72;
 
-/// The pairs of hash and password that were found to fit, under a key that only this process has.
+/// The pairs of hash and password that were verified, digested under a key that only this process
+/// has.
 #[derive(Debug, Default)]
 pub(crate) struct Passwords {
     key: OnceLock<hmac::Key>,
@@ -55,7 +57,7 @@ impl Passwords {
     }
 }
 
-/// What is stored for a new password. A client may bring a hash instead, in Base64.
+/// The hash to store for a new password. A client may supply a hash instead, in Base64.
 pub(crate) async fn hash<B: Backend>(
     front: &Front<B>,
     password: String,
@@ -79,7 +81,8 @@ pub(crate) async fn hash<B: Backend>(
     Ok(parts.map_err(internal)?.format_for_version(bcrypt::Version::TwoA).into())
 }
 
-/// Whether a password fits a hash. Without a hash it does not, and saying so takes as long: the time tells nobody which users exist.
+/// Whether a password matches a hash. Without a hash it fails in the same time, so that timing does
+/// not reveal which users exist.
 pub(crate) async fn fits<B: Backend>(
     front: &Front<B>,
     user: &str,
@@ -90,7 +93,8 @@ pub(crate) async fn fits<B: Backend>(
     let digest = shared.passwords.digest(hash.as_deref().unwrap_or_default(), &password)?;
     let address = front.connection.info.remote.map(|remote| remote.ip().to_canonical());
     let guesser = Guesser::new(address, user, front.settings.limits.failed_logins_max);
-    // All of it in turn: an answer before that would let whoever fills the line try passwords for nothing.
+    // The whole check runs in turn: an earlier answer would let a client that fills the queue try
+    // passwords at no cost.
     let verdict = aside(front, move || {
         let fits = || {
             let Some(hash) = hash else {
@@ -110,7 +114,7 @@ pub(crate) async fn fits<B: Backend>(
         .inspect_err(|_| front.metrics.hit("failed_logins"))
 }
 
-/// The part of a password that counts; all of it is wiped.
+/// The part of a password that bcrypt uses; the whole password is zeroized.
 pub(crate) fn significant(password: String) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(Zeroizing::new(password).bytes().take(PASSWORD_BYTES_MAX).collect())
 }

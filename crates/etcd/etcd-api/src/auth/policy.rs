@@ -1,17 +1,18 @@
-//! Who may call what while authentication is on: one table. A method that is not in it does not compile.
+//! The table of the access policy of each method while authentication is on. A method that is not
+//! in it does not compile.
 
 use crate::grpc::method::Method;
 
-/// What a method asks of its caller.
+/// The requirement that a method puts on its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MethodPolicy {
-    /// Nothing; a token is not even looked at.
+    /// None; a token is ignored.
     Anybody,
-    /// To be some user.
+    /// The caller must be a user.
     User,
-    /// To have the role `root`.
+    /// The caller must have the `root` role.
     Root,
-    /// That depends on the keys, lease, user or role that the request names: its handler asks.
+    /// It depends on the keys, lease, user or role that the request names: the handler checks.
     ByRequest,
 }
 
@@ -24,7 +25,8 @@ pub fn policies() -> impl Iterator<Item = (String, MethodPolicy)> {
 }
 
 impl Method {
-    /// Source: etcd `server/etcdserver/apply/auth.go`, `server/etcdserver/api/v3rpc/maintenance.go`.
+    /// Source: etcd `server/etcdserver/apply/auth.go`,
+    /// `server/etcdserver/api/v3rpc/maintenance.go`.
     pub(crate) fn policy(self) -> MethodPolicy {
         match self {
             Self::Authenticate

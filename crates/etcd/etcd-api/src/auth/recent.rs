@@ -1,14 +1,15 @@
-//! What was worked out about secrets lately, found by their digest.
+//! A cache of recent results about secrets, keyed by their digest.
 
 use std::collections::HashMap;
 
-/// So many of the entries that were used last are kept for sure, and never more than twice as many.
+/// At least this many of the most recently used entries are kept, and never more than twice as
+/// many.
 const GENERATION_ENTRIES_MAX: usize = 65_536;
 
 /// SHA-256, keyed or not.
 pub(super) type Digest = [u8; 32];
 
-/// Two generations: when the young one is full, the old one goes.
+/// Two generations: when the young one is full, the old one is dropped.
 #[derive(Debug)]
 pub(super) struct Recent<T> {
     young: HashMap<Digest, T>,

@@ -1,11 +1,14 @@
-//! Tokens: a user, the revision at which its password was looked at, an end, and a signature.
+//! Tokens: a user, the revision at which its password was verified, an expiry time, and a
+//! signature.
 //!
-//! A simple token is signed with a key of the cluster, so every member takes it, also after a restart:
-//! `base64url(revision 8 bytes, end 8 bytes, user, HMAC-SHA256 32 bytes)`, a dot, and the index that its maker had applied. As in etcd each
-//! use at a member puts its end off there. Whether the password has changed since is the state's to say.
+//! A simple token is signed with a key of the cluster, so every member accepts it, also after a
+//! restart: `base64url(revision 8 bytes, end 8 bytes, user, HMAC-SHA256 32 bytes)`, a dot, and the
+//! index that its issuer had applied. As in etcd, each use at a member extends its expiry there.
+//! The replicated state decides whether the password has changed since.
 //!
-//! A JSON web token is signed with the operator's key, which outlives a restore, and after a restore
-//! revisions repeat. So it carries a [`Binding`] to the cluster's key, which no backup holds.
+//! A JSON web token is signed with the operator's key, which outlives a restore, and after a
+//! restore revisions repeat. So it carries a [`Binding`] to the cluster's key, which no backup
+//! holds.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -21,11 +24,11 @@ use sha2::{Digest, Sha256};
 
 use super::{AuthSettings, recent::Recent};
 
-/// What a token says.
+/// The claims of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claims {
     pub(super) caller: Caller,
-    /// Since the Unix epoch.
+    /// The expiry time, since the Unix epoch.
     pub(super) end: Duration,
     /// `None` in a simple token, and in a JSON web token of an outside issuer.
     pub(super) binding: Option<Binding>,
@@ -66,7 +69,7 @@ impl Known {
 pub(crate) struct Tokens(Mutex<Recent<Known>>);
 
 impl Tokens {
-    /// Whose token this is; `None` for one that is forged, has expired, or is of another history.
+    /// The caller of a token; `None` for one that is forged, has expired, or is of another history.
     pub(crate) fn caller(
         &self,
         settings: &AuthSettings,
@@ -86,7 +89,7 @@ impl Tokens {
     }
 
     /// Whether the token's issuer had applied more than `reader` shows: the key or the password
-    /// that the token rests on may not be here yet.
+    /// that the token depends on may not be applied here yet.
     pub(crate) fn is_ahead(&self, settings: &AuthSettings, reader: &Reader, token: &str) -> bool {
         let index = if settings.jwt.is_some() {
             let index = |known: &mut Known| Some(known.claims.binding.as_ref()?.index);
@@ -150,7 +153,7 @@ pub(crate) fn issue(
     Ok(format!("{}.{index}", BASE64.encode([&said, tag.as_ref()].concat())))
 }
 
-/// The time by which tokens end. It has to be one that members share.
+/// The clock for token expiry. All members must share it, so it is the wall clock.
 pub(crate) fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
@@ -170,8 +173,8 @@ fn verify_simple(reader: &Reader, token: &str) -> Option<Claims> {
     })
 }
 
-/// `None` without the cluster's key. What a simple token signs begins with a digit, so no tag is
-/// the signature of one.
+/// `None` without the cluster's key. The signed input of a simple token begins with a digit, so no
+/// tag is a valid signature of one.
 fn binding_tag(reader: &Reader, user: &str) -> Option<String> {
     let hash = reader.auth().user(user).map_or(&[][..], |user| &user.password);
     Some(BASE64.encode(hmac::sign(&key(reader)?, &signed("binding", hash))))

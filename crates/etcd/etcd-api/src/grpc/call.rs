@@ -41,7 +41,7 @@ use crate::{
     sites::{self, ConsistencyWish},
 };
 
-/// Answers a call that came by no socket: one of the gateway or of the simulator.
+/// Serves a call that did not come over a socket: one of the gateway or of the simulator.
 pub(crate) async fn serve<B: Backend>(
     front: Arc<Front<B>>,
     request: Request<RequestBody>,
@@ -143,11 +143,11 @@ async fn answer<B: Backend>(
     if let Some(audited) = audited {
         audited.end(answer.as_ref().err());
     }
-    // A stream may keep its request for as long as it lasts.
+    // A stream may keep its request for its whole lifetime.
     Ok(answer?.keeping_request(&mut call))
 }
 
-/// A call whose message is not read yet.
+/// A call whose message has not been read yet.
 struct EtcdCall<'c, 't, B> {
     front: Arc<Front<B>>,
     method: Method,
@@ -158,7 +158,8 @@ struct EtcdCall<'c, 't, B> {
 }
 
 impl<B: Backend> EtcdCall<'_, '_, B> {
-    /// The hot methods first; the others share one boxed future, so that they do not make every call's larger.
+    /// The hot methods first; the others share one boxed future, so that they do not make every
+    /// call's larger.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run(self) -> Result<CallReply, Status> {
         if self.front.backend.is_witness() && self.method.needs_data() {
@@ -348,8 +349,8 @@ impl<B: Backend> EtcdCall<'_, '_, B> {
         })
     }
 
-    /// The call's only message. A client can hold it back for as long as it likes, so its caller is
-    /// checked again if it was not there at once.
+    /// The call's only message. A client can delay it indefinitely, so the caller is checked again
+    /// if the message was not there at once.
     async fn message<M: Message + Default + 'static>(self) -> Result<M, Status> {
         let (Self { front, method, call, mut timed, .. }, mut has_waited) = (self, false);
         let message = {
@@ -382,7 +383,7 @@ impl<B: Backend> EtcdCall<'_, '_, B> {
         self.call.messages()
     }
 
-    /// A guard over the leader, if the call asked for one.
+    /// A guard against loss of the leader, if the call requires a leader.
     fn guard(&self) -> Option<LeaderGuard<B>> {
         self.needs_leader.then(|| LeaderGuard::new(&self.front))
     }
@@ -402,7 +403,7 @@ fn done<M: Message + 'static>(answer: &M) -> CallReply {
     CallReply::framed(framed(answer))
 }
 
-/// The same, of one that may be large.
+/// The same for a response that may be large.
 fn done_roomy<B: Backend, M: Message + 'static>(
     front: &Front<B>,
     Roomy { answer, room }: Roomy<M>,

@@ -1,7 +1,8 @@
-//! One message of a gigabyte, of which a few megabytes are in memory.
+//! Sends one range response of up to gigabytes with only a few megabytes in memory.
 //!
-//! gRPC wants a message's length first. So the range was measured in the index; here it is read, from the same state, as its client
-//! takes it. Until the end it keeps the room that its first part took, which bounds how many states are held so.
+//! gRPC needs a message's length first. So the range was measured in the index; here it is read,
+//! from the same state, as the client consumes it. It holds the memory permit of its first part
+//! until the end, which bounds the number of states pinned this way.
 
 use std::{
     pin::Pin,
@@ -61,9 +62,9 @@ pub(super) fn reply<B: Backend>(
 struct Pieces<B> {
     front: Arc<Front<B>>,
     made: Segments,
-    /// `None` once all is made.
+    /// `None` once everything is encoded.
     range: Option<LongRange>,
-    /// In line only while nothing is made, so never while the client keeps it waiting.
+    /// Queued only while no encoded data is pending, so never while it waits for the client.
     turns: Turns,
     _room: Option<Permit>,
 }

@@ -1,7 +1,8 @@
 //! gRPC calls without a connection, for the simulator.
 //!
-//! A call takes the same way as one from a socket: it waits until the member serves, its caller is held to the policy of its
-//! method, and its messages are read when they come. It needs no runtime.
+//! A call takes the same path as one from a socket: it waits until the member serves, its caller is
+//! checked against the policy of its method, and its messages are read when they come. It needs no
+//! runtime.
 
 use std::{convert::Infallible, sync::Arc};
 
@@ -35,7 +36,7 @@ pub async fn call<B: Backend, M: Message>(
     Ok(Replies { body: response.into_body(), received: BytesMut::new() })
 }
 
-/// The messages that a call is answered with.
+/// The response messages of a call.
 pub struct Replies {
     body: ReplyBody,
     received: BytesMut,
@@ -51,7 +52,7 @@ impl Replies {
     /// The next message; `None` after the last one of a call that succeeded.
     ///
     /// # Errors
-    /// The status with which the call ends; a message that is no `M`.
+    /// The status with which the call ends; a message that does not decode as `M`.
     pub async fn message<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
         loop {
             if let Some(message) = self.take_complete() {

@@ -1,7 +1,7 @@
-//! Calls that want a leader: those whose metadata says `hasleader: true`.
+//! Calls that require a leader: those whose metadata says `hasleader: true`.
 //!
-//! Without a leader they are refused, and a stream that loses it ends after three election timeouts, so that its client
-//! looks for another member.
+//! Without a leader they are refused, and a stream that loses it ends after three election
+//! timeouts, so that its client looks for another member.
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/interceptor.go`.
 
@@ -19,7 +19,7 @@ use tonic::Status;
 
 use crate::{backend::Backend, errors::EtcdError, front::Front};
 
-/// How many election timeouts a stream lives without a leader.
+/// The number of election timeouts that a stream survives without a leader.
 const LEADERLESS_ELECTIONS_MAX: u32 = 3;
 
 /// Whether a call's metadata asks for a leader.
@@ -27,7 +27,7 @@ pub(crate) fn is_required(metadata: &HeaderMap) -> bool {
     metadata.get("hasleader").is_some_and(|value| value == "true")
 }
 
-/// Watches over a stream that asked for a leader.
+/// Ends a stream that requires a leader when the leader is lost.
 #[derive(Debug)]
 pub(crate) struct LeaderGuard<B> {
     front: Arc<Front<B>>,
@@ -36,7 +36,7 @@ pub(crate) struct LeaderGuard<B> {
 }
 
 impl<B: Backend> LeaderGuard<B> {
-    /// A guard that looks once in each election timeout.
+    /// A guard that checks once per election timeout.
     pub(crate) fn new(front: &Arc<Front<B>>) -> Self {
         let interval = front.settings.election_timeout;
         let timer = Box::pin(tokio::time::sleep(interval));

@@ -56,7 +56,8 @@ impl Method {
         matches!(self, Self::HealthCheck | Self::HealthList | Self::HealthWatch)
     }
 
-    /// Whether it is about keys, or what hangs on them. Users do: a witness can't tell who has the role `root`.
+    /// Whether it needs the key space's data. Auth methods do: a witness cannot tell which users
+    /// have the `root` role.
     pub(crate) fn needs_data(self) -> bool {
         let (service, ..) = self.names();
         let is_of_data = matches!(

@@ -1,4 +1,4 @@
-//! Replies that are sent as the client takes them: large messages and streams.
+//! Replies that are sent as the client reads them: large messages and streams.
 
 use std::{
     pin::Pin,
@@ -24,14 +24,14 @@ use crate::{
     handle::stall::{StallGuard, StallPolicy},
 };
 
-/// A reply with one large message. Its room is released as the client takes it, and taken away
-/// from a client that stalls.
+/// A reply with one large message. Its memory permit is released as the client reads it, and
+/// revoked if the client stalls.
 pub(super) fn large(message: Segments, mut room: Permit, policy: StallPolicy) -> CallReply {
     room.set_weight(message.len() as u64);
     CallReply::pieces(StallGuard::new(LargePieces { message, room }, policy))
 }
 
-/// What is left of a large message.
+/// The unsent part of a large message.
 #[derive(Debug)]
 struct LargePieces {
     message: Segments,

@@ -1,4 +1,5 @@
-//! What the request sampler is told of a call: its size, its first key, and whether it writes.
+//! The description of a call for the request sampler: its size, its first key, and whether it
+//! writes.
 
 use std::any::Any;
 
@@ -15,8 +16,8 @@ use quorate_rpc::{
 use super::method::Method;
 use crate::front::Front;
 
-/// Begins to time a call. Streams and calls that wait for other clients have no latency to speak
-/// of, and are left out.
+/// Starts timing a call. Streams and calls that wait for other clients have no meaningful latency,
+/// and are left out.
 pub(super) fn begin<'a, B>(
     front: &'a Front<B>,
     method: Method,
@@ -41,7 +42,7 @@ pub(super) fn begin<'a, B>(
     Some(timed)
 }
 
-/// Notes the key of a decoded request, if it has one.
+/// Records the key of a decoded request, if it has one.
 pub(super) fn describe<M: Any>(timed: &mut TimedRequest<'_>, request: &M) {
     let request: &dyn Any = request;
     let key = if let Some(range) = request.downcast_ref::<RangeRequest>() {

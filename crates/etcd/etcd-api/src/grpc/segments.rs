@@ -1,7 +1,8 @@
 //! Encodes etcd's replies into [`Segments`] without copying large values.
 //!
-//! A value of a megabyte that a thousand watches get is one piece of memory that a thousand answers point to. What is small is
-//! copied together, since a piece of its own costs more than a copy. The bytes are exactly those of `prost`.
+//! A one-megabyte value sent to a thousand watches is one buffer that a thousand responses share.
+//! Small fields are copied together, since a segment of their own costs more than a copy. The bytes
+//! are exactly those of `prost`.
 
 use std::any::Any;
 
@@ -19,7 +20,7 @@ use quorate_rpc::{
 
 use crate::admission::long_work::Pairs;
 
-/// About what the answer to a range takes beside its pairs.
+/// The approximate size of a range response without its pairs.
 const RANGE_FRAME_BYTES: usize = 64;
 
 impl Pairs for Segments {
@@ -34,16 +35,17 @@ pub(super) trait PushEtcd {
     /// Appends a message with its prefix.
     fn push_framed<M: Message + 'static>(&mut self, message: &M);
 
-    /// Appends pairs as a range's answer has them.
+    /// Appends pairs as a range response encodes them.
     fn push_pairs(&mut self, kvs: &[KeyValue]);
 
-    /// What `push_pairs` gathered, as a whole answer with its prefix: `end` is all but the pairs.
+    /// Turns the pairs that `push_pairs` gathered into a whole response with its prefix. `end` is
+    /// the response without the pairs.
     fn into_range(self, end: &RangeResponse) -> Self;
 
     /// Puts prefix and header before what `push_pairs` gathered. Pairs of `more_bytes` follow.
     fn begin_range(&mut self, end: &RangeResponse, more_bytes: usize);
 
-    /// Appends what follows the last pair.
+    /// Appends the fields that follow the last pair.
     fn end_range(&mut self, end: &RangeResponse);
 }
 
@@ -92,7 +94,7 @@ impl PushEtcd for Segments {
         let head = RangeResponse { header: end.header, ..RangeResponse::default() };
         let mut front = Vec::with_capacity(PREFIX_BYTES + head.encoded_len());
         put_prefix(&mut front, end.encoded_len() + self.len() + more_bytes);
-        // A buffer that grows has room for everything.
+        // Encoding into a growable buffer cannot fail.
         let _ = head.encode(&mut front);
         self.prepend(front);
     }

@@ -1,4 +1,5 @@
-//! Counts a transaction's operations on the wire, before it is decoded: two bytes there become some two hundred in memory.
+//! Counts a transaction's operations on the wire, before it is decoded: two bytes there become some
+//! two hundred in memory.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use quorate_etcd_kv::check::TXN_DEPTH_MAX;
@@ -7,7 +8,8 @@ use tonic::Status;
 
 use crate::{errors::EtcdError, front::Front};
 
-/// Comparisons and operations of a transaction and all that are nested in it, unless `--max-txn-ops` lets one alone have more.
+/// The limit on comparisons and operations in a transaction, including nested ones, unless
+/// `--max-txn-ops` allows a single transaction more.
 const OPERATIONS_MAX: usize = 65_536;
 
 /// The fields of `TxnRequest`: comparisons, then the two lists of operations.
@@ -16,13 +18,13 @@ const FAILURE: u32 = 3;
 /// The field of `RequestOp` that is a transaction.
 const REQUEST_TXN: u32 = 4;
 
-/// Why a transaction is not decoded.
+/// The reason for not decoding a transaction.
 enum Refusal {
     TooLarge,
     Malformed,
 }
 
-/// What the lists of this encoded transaction take once it is decoded.
+/// The memory that the lists of this encoded transaction take once decoded.
 pub(super) fn decoded_bytes<B>(front: &Front<B>, txn: &[u8]) -> Result<usize, Status> {
     let most = OPERATIONS_MAX.max(front.settings.max_txn_ops.saturating_mul(3));
     let mut left = most;

@@ -22,10 +22,10 @@ pub trait AdviceService: Debug + Send + Sync {
     fn call(self: Arc<Self>, request: AdviceRequest, may_change: bool) -> SiteAnswer;
 }
 
-/// Tells a member's health, or its adviser's reports.
+/// Returns a member's health, or its adviser's reports.
 ///
-/// Health needs no leader. A member that is catching up cannot tell who is a user, so it gives
-/// only the codes, which `/metrics` tells anybody.
+/// Health needs no leader. A member that is catching up cannot authenticate users, so it returns
+/// only the codes, which `/metrics` exposes without authentication.
 pub(crate) async fn read<B: Backend>(
     front: &Front<B>,
     credentials: Option<Credentials>,
@@ -62,7 +62,7 @@ pub fn health_response(health: &ProcessHealth) -> Result<AdviceResponse, Status>
     Ok(AdviceResponse { header: None, answer })
 }
 
-/// Asks a peer, whose client URLs the caller may not reach.
+/// Forwards the query to a peer, whose client URLs the caller may be unable to reach.
 async fn relay<B: Backend>(front: &Front<B>, member: u64) -> Result<AdviceResponse, Status> {
     let peers = front.metrics.peers();
     if !peers.iter().any(|(id, peer)| *id == member && peer.active.get() > 0) {
@@ -74,7 +74,7 @@ async fn relay<B: Backend>(front: &Front<B>, member: u64) -> Result<AdviceRespon
     let health = health.filter(|health| health.member == member);
     let silent = || Status::failed_precondition("it hangs, or is an older release");
     let health = health.ok_or_else(silent)?;
-    // A witness has no users, so it cannot tell who may see the others.
+    // A witness has no users, so it cannot authorize access to other members' details.
     health_response(&if front.backend.is_witness() { health.codes_only() } else { health })
 }
 

@@ -1,4 +1,4 @@
-//! Users, roles and logging in. Changes go through the log; what only looks is a linearizable read.
+//! Users, roles and logging in. Changes go through the log; queries are linearizable reads.
 
 use bytes::Bytes;
 use quorate_etcd_kv::auth::{AuthChange, AuthError, Caller, ROOT};
@@ -41,7 +41,7 @@ pub(crate) async fn new_user<B: Backend>(
     Ok(AuthChange::UserAdd(User { name, password, options, roles: Vec::new() }))
 }
 
-/// The change that gives a user another password. As in etcd, nobody can log in after an empty one.
+/// The change that sets a user's password. As in etcd, an empty password disables logins.
 pub(crate) async fn new_password<B: Backend>(
     front: &Front<B>,
     request: pb::AuthUserChangePasswordRequest,
@@ -58,10 +58,11 @@ pub(crate) async fn new_password<B: Backend>(
     }))
 }
 
-/// Gives a token for a password. One that is changed meanwhile makes the token void: it has the revision of the hash that was compared.
+/// Issues a token for a password. A concurrent password change invalidates the token, which carries
+/// the revision of the hash that was compared.
 ///
 /// # Errors
-/// The password does not fit; too many wait to have theirs checked; those of a read.
+/// The password is wrong; too many password checks are queued; those of a read.
 pub async fn authenticate<B: Backend>(
     front: &Front<B>,
     request: pb::AuthenticateRequest,
@@ -71,7 +72,7 @@ pub async fn authenticate<B: Backend>(
     let (hash, revision) = stored_hash(front, &request.name)?;
     let mut user = request.name;
     if hash.is_none() {
-        // What a stranger made up does not wait in line at its full length.
+        // Truncate an unknown name, so that an unauthenticated client cannot queue long strings.
         user = user.chars().take(UNKNOWN_NAME_CHARS_MAX).collect();
     }
     if !passwords::fits(front, &user, password, hash).await? {
@@ -88,10 +89,10 @@ pub async fn authenticate<B: Backend>(
     Ok(pb::AuthenticateResponse { header: Some(front.header()), token })
 }
 
-/// How much is kept, for the audit log, of a name that no user has.
+/// The length to which an unknown user name is truncated for the audit log.
 const UNKNOWN_NAME_CHARS_MAX: usize = 64;
 
-/// The hash of a user's password if there is such a user, and as of which revision.
+/// The hash of a user's password if the user exists, and the auth revision at which it was read.
 fn stored_hash<B: Backend>(
     front: &Front<B>,
     name: &str,

@@ -1,4 +1,4 @@
-//! Cluster requests: the members, and changing who they are. Their headers have no revision, as in etcd.
+//! Cluster requests: listing and changing the members. Their headers have no revision, as in etcd.
 
 use quorate_duties::{SubsystemRegistry, UnsafeStep};
 use quorate_etcd_kv::StoreTable;
@@ -15,7 +15,8 @@ use crate::{
     metrics::Counter,
 };
 
-/// The metadata that, with the value `true`, has a member removed although regions need its store.
+/// The metadata key that, with the value `true`, forces a member's removal although regions need
+/// its store.
 pub const FORCE_METADATA: &str = "quorate-force";
 
 /// The subsystem that answers for the regions. A member has it only while it has a store.
@@ -36,7 +37,7 @@ pub async fn member_list<B: Backend>(
     Ok(MemberListResponse { header: Some(header(front)), members: front.backend.members() })
 }
 
-/// Adds one, and tells it.
+/// Adds a member and returns it.
 ///
 /// # Errors
 /// Those of [`Backend::change_members_for`].
@@ -47,12 +48,12 @@ pub async fn member_add<B: Backend>(
     let MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness } = request;
     let added = MembersChange::Add { peer_urls: peer_urls.clone(), is_learner, is_witness };
     let (id, members) = change(front, added).await?;
-    // One that is to vote is a learner at first. Whoever asked is told what it asked for.
+    // A new voter starts as a learner. The response shows the role that the client asked for.
     let member = Member { id, peer_ur_ls: peer_urls, is_learner, ..Member::default() };
     Ok(MemberAddResponse { header: Some(header(front)), member: Some(member), members })
 }
 
-/// Removes one for good.
+/// Removes a member permanently.
 ///
 /// # Errors
 /// [`ServerError::StoreNeeded`], and those of [`Backend::change_members_for`].
@@ -85,8 +86,8 @@ pub(crate) async fn member_remove_as<B: Backend>(
     Ok(MemberRemoveResponse { header: Some(header(front)), members })
 }
 
-/// Refuses to let `member` go with its directory if a subsystem needs it. Every removal and
-/// replacement asks this, be it an operator's, the adviser's or a damaged member's own.
+/// Refuses the loss of `member` and its directory if a subsystem needs it. Every removal and
+/// replacement calls this, whether by an operator, the adviser or a damaged member itself.
 ///
 /// # Errors
 /// [`ServerError::StoreNeeded`] for a member with a store; etcd's own for the last member.
@@ -124,7 +125,7 @@ pub fn check_member_loss(
     Err(ServerError::StoreNeeded(row.id, reason))
 }
 
-/// Notes where one is found from now on.
+/// Updates a member's peer URLs.
 ///
 /// # Errors
 /// Those of [`Backend::change_members_for`].
@@ -137,7 +138,7 @@ pub async fn member_update<B: Backend>(
     Ok(MemberUpdateResponse { header: Some(header(front)), members })
 }
 
-/// Gives a learner a vote.
+/// Promotes a learner to a voter.
 ///
 /// # Errors
 /// Those of [`Backend::change_members_for`].
@@ -154,7 +155,7 @@ pub async fn member_promote<B: Backend>(
     Ok(MemberPromoteResponse { header: Some(header(front)), members })
 }
 
-/// Changes the members: the id of the one that it is about, and all of them afterwards.
+/// Changes the membership. Returns the id of the affected member, and all members afterwards.
 async fn change<B: Backend>(
     front: &Front<B>,
     change: MembersChange,
@@ -175,7 +176,7 @@ async fn make<B: Backend>(
     change: MembersChange,
 ) -> Result<(u64, Vec<Member>), ServerError> {
     let id = front.backend.change_members_for(front.caller.as_ref(), change).await?;
-    // A member that removed itself can't ask anybody any more, and shows what it has.
+    // A member that removed itself can no longer reach a quorum, and returns its local list.
     let _ = front.backend.read_barrier().await;
     Ok((id, front.backend.members()))
 }

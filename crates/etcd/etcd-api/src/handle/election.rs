@@ -1,4 +1,5 @@
-//! Elections on the server: whoever's turn it is in a [`line`] leads, and says something that others can see.
+//! Server-side elections: the client at the head of a [`line`] is the leader, and publishes a value
+//! that others can read.
 
 use std::{
     pin::Pin,
@@ -27,10 +28,12 @@ use crate::{
     front::Front,
 };
 
-/// Waits to lead, and leads until it resigns or its lease ends. Whoever stops waiting gives its place up.
+/// Waits to become the leader, which lasts until the client resigns or its lease ends. A client
+/// that stops waiting leaves the queue.
 ///
 /// # Errors
-/// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended while it waited.
+/// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended
+/// while it waited.
 pub async fn campaign<B: Backend>(
     front: &Arc<Front<B>>,
     request: CampaignRequest,
@@ -44,7 +47,7 @@ pub async fn campaign<B: Backend>(
     Ok(CampaignResponse { header: held.header, leader: Some(leader) })
 }
 
-/// Says something else while it leads.
+/// Lets the leader publish a new value.
 ///
 /// # Errors
 /// Those of a transaction; [`ServerError::NotElected`].
@@ -72,7 +75,7 @@ async fn say<B: Backend>(
     if answer.succeeded { Ok(answer.header) } else { Err(ServerError::NotElected) }
 }
 
-/// Who leads, and what it says.
+/// Returns the leader's key and value.
 ///
 /// # Errors
 /// Those of a range; [`ServerError::NobodyElected`].
@@ -85,7 +88,7 @@ pub async fn leader<B: Backend>(
     Ok(LeaderResponse { header: found.header, kv: Some(kv) })
 }
 
-/// Gives leadership up; whoever does not lead any more has done so.
+/// Gives up leadership; it succeeds if the client is no longer the leader.
 ///
 /// # Errors
 /// Those of a transaction.
@@ -97,14 +100,14 @@ pub async fn resign<B: Backend>(
     Ok(ResignResponse { header: line::leave(front, &key, rev).await? })
 }
 
-/// Who leads now, and whoever does from then on, with what they say. Not all of that: a client that is slow sees the latest.
+/// Streams the current leader and later ones, with their values. A slow client skips to the latest.
 pub fn observe<B: Backend>(front: &Arc<Front<B>>, request: &LeaderRequest) -> ObservedLeaders<B> {
     let line = Line::new(&request.name);
     let (front, seen) = (Arc::clone(front), None);
     ObservedLeaders { next: Box::pin(next(front, line, seen)) }
 }
 
-/// Those who lead, one after the other.
+/// The stream of an election's successive leaders.
 pub struct ObservedLeaders<B: Backend> {
     next: Pin<Box<dyn Future<Output = Result<Seen<B>, ServerError>> + Send>>,
 }
@@ -115,7 +118,7 @@ impl<B: Backend> std::fmt::Debug for ObservedLeaders<B> {
     }
 }
 
-/// What was seen last, with what is needed to see more.
+/// The last observed leader, with the state needed to observe the next.
 struct Seen<B: Backend> {
     front: Arc<Front<B>>,
     line: Line,
@@ -123,7 +126,7 @@ struct Seen<B: Backend> {
     pair: KeyValue,
 }
 
-/// Waits until the leader, or what it says, is another one than what was seen.
+/// Waits until the leader or its value differs from `seen`.
 async fn next<B: Backend>(
     front: Arc<Front<B>>,
     line: Line,
@@ -145,7 +148,7 @@ async fn next<B: Backend>(
         let mut events = line.events(&front, since + 1);
         loop {
             let event = events.next().await?;
-            // Those who only wait change nothing, unless nobody leads.
+            // Keys of waiting candidates change nothing, unless there is no leader.
             let says_leader = |seen: &KeyValue| {
                 let of = event.kv.as_ref().map(|pair| &pair.key);
                 event.r#type() == EventType::Delete || of == Some(&seen.key)

@@ -1,7 +1,8 @@
-//! How old the state may be that a serializable read sees.
+//! The staleness bound of serializable reads.
 //!
-//! Whoever was confirmed at some moment to see all that was acknowledged before, sees no older state later. So the age of what is here is
-//! bounded by this process's own clock alone: no other one's, and no delay of the network, enters into it.
+//! Once a read barrier confirms that this member has every write acknowledged before some moment,
+//! later reads see no older state. So the age of the local state is bounded by this process's own
+//! clock alone: no other clock and no network delay enters into it.
 
 use std::time::Duration;
 
@@ -10,11 +11,11 @@ use tokio::time::Instant;
 
 use crate::backend::ServerError;
 
-/// A bound for the age of what serializable reads see.
+/// A bound on the age of the state that serializable reads see.
 #[derive(Debug)]
 pub(crate) struct Freshness {
     age_max: Duration,
-    /// All that was acknowledged before is visible here.
+    /// Every write acknowledged before this time is visible locally.
     confirmed_at: Mutex<Option<Instant>>,
 }
 
@@ -23,7 +24,8 @@ impl Freshness {
         Self { age_max, confirmed_at: Mutex::new(None) }
     }
 
-    /// Waits until what is here is young enough; `confirm` resolves once it was confirmed since it began.
+    /// Waits until the local state is fresh enough. `confirm` resolves once the state is confirmed
+    /// as of a time after the call began.
     pub(crate) async fn settle(
         &self,
         is_serializable: bool,
@@ -61,7 +63,7 @@ mod tests {
         settle(true).await.unwrap();
         settle(true).await.unwrap();
         assert_eq!(asked.get(), 1);
-        // It was confirmed for the moment at which it was asked, not for that of the answer.
+        // Freshness counts from the time of the request, not from that of the answer.
         tokio::time::advance(Duration::from_secs(9)).await;
         settle(true).await.unwrap();
         assert_eq!(asked.get(), 2);

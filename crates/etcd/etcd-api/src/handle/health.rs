@@ -1,6 +1,6 @@
-//! gRPC's health protocol. The server as a whole, service `""`, is `NOT_SERVING` while it catches up
-//! after its start, and `SERVING` from then on. Whether the cluster has a leader is told by `/health`
-//! and `/readyz`, as in etcd.
+//! gRPC's health protocol. The server as a whole, service `""`, is `NOT_SERVING` while it catches
+//! up after its start, and `SERVING` from then on. `/health` and `/readyz` report whether the
+//! cluster has a leader, as in etcd.
 //!
 //! Source: <https://github.com/grpc/grpc/blob/master/doc/health-checking.md>; etcd
 //! `server/etcdserver/api/v3rpc/health.go`.
@@ -24,7 +24,7 @@ use crate::{
     front::Front,
 };
 
-/// How often a health watch looks whether the member has caught up.
+/// The interval at which a health watch checks whether the member has caught up.
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a service serves; `None` for one that is not known.
@@ -40,7 +40,7 @@ pub fn list<B: Backend>(front: &Front<B>, _: &HealthListRequest) -> HealthListRe
     HealthListResponse { statuses: [(String::new(), of_server(&front.backend))].into() }
 }
 
-/// Tells whether a service serves, now and when the member has caught up.
+/// Streams a service's status: now, and again when the member has caught up.
 pub fn watch<B: Backend>(front: &Front<B>, request: &HealthCheckRequest) -> HealthChanges<B> {
     let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
     let first = check(front, request).unwrap_or(unknown);

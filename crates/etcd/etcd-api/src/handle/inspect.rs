@@ -1,4 +1,5 @@
-//! Quorate's own requests beside etcd's: what a member's Raft side knows, and how well it reaches the others.
+//! Quorate's own requests beside etcd's: a member's Raft state, and the quality of its links to
+//! peers.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::{
     metrics::{Gauge, PeerMetrics},
 };
 
-/// Tells what the member's core knows at one moment. Answers without a leader, too.
+/// Returns a snapshot of the member's consensus state. Works without a leader, too.
 ///
 /// # Errors
 /// Those of [`Backend::raft`] and [`Backend::raft_of_witness`].
@@ -28,7 +29,7 @@ pub async fn raft<B: Backend>(
     Ok(RaftResponse { header: Some(front.header()), ..picture })
 }
 
-/// Tells what this member sees of the ways to the others, as of its last look.
+/// Returns this member's latest measurements of its links to peers.
 pub fn network<B: Backend>(front: &Front<B>, _: NetworkRequest) -> NetworkResponse {
     let whole = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or(0);
     let link = |(peer, seen): (u64, Arc<PeerMetrics>)| PeerLink {

@@ -22,8 +22,8 @@ use crate::{
 /// Answers a range; a linearizable one after a read barrier.
 ///
 /// # Errors
-/// Those of [`check::range`], of a read barrier and of the read; [`ServerError::TooManyRequests`] when too many long reads
-/// wait.
+/// Those of [`check::range`], of a read barrier and of the read; [`ServerError::TooManyRequests`]
+/// when too many long reads wait.
 pub async fn range<B: Backend>(
     front: &Front<B>,
     request: RangeRequest,
@@ -32,7 +32,7 @@ pub async fn range<B: Backend>(
     Ok(RangeResponse { kvs, ..end })
 }
 
-/// The same, with the pairs put where they are wanted as they come.
+/// The same, with the pairs written to the sink `P` as they are read.
 pub(crate) async fn range_into<B: Backend, P: Pairs>(
     front: &Front<B>,
     request: RangeRequest,
@@ -80,7 +80,7 @@ pub async fn delete_range<B: Backend>(
     Ok(delete_range_with_room(front, request).await?.answer)
 }
 
-/// The same, with the room that a large answer takes.
+/// The same, with the memory permit of a large response.
 pub(crate) async fn delete_range_with_room<B: Backend>(
     front: &Front<B>,
     request: DeleteRangeRequest,
@@ -100,7 +100,7 @@ pub async fn txn<B: Backend>(
     Ok(txn_with_room(front, request).await?.answer)
 }
 
-/// The same, with the room that a large answer takes.
+/// The same, with the memory permit of a large response.
 pub(crate) async fn txn_with_room<B: Backend>(
     front: &Front<B>,
     request: TxnRequest,
@@ -120,7 +120,8 @@ pub(crate) async fn txn_with_room<B: Backend>(
     Ok(proposed_with_room!(front, Txn, request))
 }
 
-/// Forgets history below a revision. A physical one is answered once this member has removed it.
+/// Discards history below a revision. A physical compaction is answered once this member has
+/// removed the data.
 ///
 /// # Errors
 /// Those of a proposal.

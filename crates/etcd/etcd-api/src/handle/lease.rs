@@ -1,4 +1,4 @@
-//! Lease requests. Leases live in the replicated state; their time lives with the leader.
+//! Lease requests. Leases are replicated state; the leader tracks their expiry.
 
 use std::{
     collections::VecDeque,
@@ -28,13 +28,13 @@ use crate::{
     front::{Front, proposed},
 };
 
-/// The time to live told for a lease that is not there.
+/// The time to live reported for a lease that does not exist.
 const TTL_UNKNOWN: i64 = -1;
 
-/// From so many leases of a connection on, each grant looks whether some of them have ended.
+/// Once a connection has this many leases, each grant checks whether some of them have ended.
 const LEASES_UNCHECKED_MAX: usize = 256;
 
-/// Makes a lease. Picks an id for 0 and raises a time to live that an election could outlast.
+/// Grants a lease. Picks an id for 0 and raises a time to live that an election could outlast.
 ///
 /// # Errors
 /// Those of [`check::lease_grant`] and of a proposal; [`ServerError::TooManyLeases`].
@@ -55,13 +55,14 @@ pub async fn grant<B: Backend>(
     Ok(granted)
 }
 
-/// Refuses one more lease where the cluster, or this connection, has all that it may. Grants that are on their way do not count yet.
+/// Refuses a grant if the cluster, or this connection, has reached its limit of leases. Grants in
+/// flight do not count yet.
 fn check_lease_count<B: Backend>(front: &Front<B>) -> Result<(), ServerError> {
     let limits = &front.settings.limits;
     let mut own = front.leases.lock();
     let looks = match own.len() {
         count if count >= limits.leases_of_client_max => count.min(LEASES_UNCHECKED_MAX),
-        // More than the one that is added, so that the list stays near what lives.
+        // Check more than the one being added, so that the list stays close to the live leases.
         LEASES_UNCHECKED_MAX.. => 2,
         _ => 0,
     };
@@ -80,7 +81,7 @@ fn check_lease_count<B: Backend>(front: &Front<B>) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// Ends a lease and deletes its keys.
+/// Revokes a lease and deletes its keys.
 ///
 /// # Errors
 /// Those of a proposal.
@@ -91,9 +92,10 @@ pub async fn revoke<B: Backend>(
     Ok(proposed!(front, LeaseRevoke, request))
 }
 
-/// Starts the time of leases anew, together; a `ttl` of 0 says that a lease is gone.
+/// Renews leases in one batch; a `ttl` of 0 means that a lease is gone.
 ///
-/// The header is taken before the renewal, so that its revision is never one at which a lease was already revoked.
+/// The header is taken before the renewal, so that its revision is never one at which a lease was
+/// already revoked.
 ///
 /// # Errors
 /// Those of [`Backend::leases_renew`].
@@ -118,7 +120,7 @@ fn may_renew(access: Access<'_>, ids: &[i64]) -> Result<(), ReadError> {
     ids.iter().try_for_each(|id| access.lease(Right::Write, *id))
 }
 
-/// Tells how long a lease still has; -1 if there is none.
+/// Returns a lease's remaining time; -1 if it does not exist.
 ///
 /// # Errors
 /// Those of [`Backend::lease_time_to_live`].
@@ -129,7 +131,7 @@ pub async fn time_to_live<B: Backend>(
     Ok(time_to_live_with_room(front, request).await?.answer)
 }
 
-/// The same, with the room that many keys take. They are read from this member's state.
+/// The same, with the memory permit for many keys. They are read from this member's state.
 pub(crate) async fn time_to_live_with_room<B: Backend>(
     front: &Front<B>,
     request: LeaseTimeToLiveRequest,
@@ -164,7 +166,7 @@ pub(crate) async fn time_to_live_with_room<B: Backend>(
     Ok(Roomy { answer, room: keys.room })
 }
 
-/// Lists all leases. Linearizable, where etcd lists what the member happens to know.
+/// Lists all leases. Linearizable, whereas etcd lists the member's local state.
 ///
 /// # Errors
 /// Those of a read barrier and of the read.
@@ -189,25 +191,26 @@ pub(crate) async fn leases<B: Backend>(
     Ok(Roomy { answer: LeaseLeasesResponse { header: Some(front.header()), leases }, room })
 }
 
-/// Leases that one client has renewed together: what one answer of the leader holds.
+/// The maximum batch of one client's renewals: as many as one response of the leader holds.
 const RENEWALS_AT_ONCE_MAX: usize = 4096;
 
 /// Renewals under way.
 type Renewals =
     Pin<Box<dyn Future<Output = Result<Vec<LeaseKeepAliveResponse>, ServerError>> + Send>>;
 
-/// Answers a client's renewals in their order. What waits is renewed together: a client with many leases asks for all of
-/// them at once, and each confirmation of leadership takes a round trip.
+/// Answers a client's renewals in order. Pending requests are batched: a client with many leases
+/// renews all of them at once, and each confirmation of leadership takes a round trip.
 pub struct KeepAlives<B, R, E> {
     front: Arc<Front<B>>,
     requests: R,
     renewals: Option<Renewals>,
-    /// Requests that were read, from one on that may be refused: those before it are renewed first.
+    /// Requests that were read but deferred, starting at one that may be refused: those before it
+    /// are renewed first.
     deferred: Vec<i64>,
     answers: VecDeque<LeaseKeepAliveResponse>,
-    /// For the renewals that were asked for last.
+    /// The memory charge for the latest batch of renewals.
     charge: Charge,
-    /// How the requests ended; told once all before are answered.
+    /// The end of the request stream; reported once all earlier requests are answered.
     end: Option<Result<(), E>>,
 }
 
@@ -240,7 +243,7 @@ impl<B, R, E> KeepAlives<B, R, E>
 where
     R: Stream<Item = Result<LeaseKeepAliveRequest, E>> + Unpin,
 {
-    /// The leases whose requests are there.
+    /// The lease ids of the requests that have arrived.
     fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Vec<i64> {
         if !self.deferred.is_empty() {
             return std::mem::take(&mut self.deferred);
@@ -258,7 +261,7 @@ where
     }
 }
 
-/// What it waits for is nobody else's.
+/// It holds nothing that other clients wait for.
 impl<B: Backend, R, E> Paced for KeepAlives<B, R, E> {}
 
 impl<B, R, E> Stream for KeepAlives<B, R, E>

@@ -1,8 +1,10 @@
-//! Waiting lines: who stands in one has a key under its name, which lives as long as a lease, and it is the turn of the oldest key.
+//! Wait queues: each waiter has a leased key under the queue's name, and the oldest key is the
+//! holder.
 //!
-//! Locks and elections are such lines, on the server as in etcd's Go clients, so both may stand in one. The key's create revision tells
-//! who came first, and is a fencing token: whoever holds the line later has a greater one, so what is protected can refuse those who only
-//! believe that it is their turn. Source: etcd `client/v3/concurrency`.
+//! Locks and elections are such queues, on the server as in etcd's Go clients, so both kinds of
+//! waiter can share one. The key's create revision orders the waiters, and is a fencing token: a
+//! later holder has a greater one, so a protected resource can reject a stale holder. Source: etcd
+//! `client/v3/concurrency`.
 
 use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
@@ -29,43 +31,44 @@ use crate::{
     front::Front,
 };
 
-/// How long a lease lasts that is made for whoever has none (etcd: a session's), in seconds.
+/// The TTL of the lease granted to a waiter that has none (etcd: a session's), in seconds.
 const LEASE_SECONDS: i64 = 60;
-/// How often whoever waits looks whether there is a leader.
+/// The interval at which a waiter checks that there is a leader.
 const LEADER_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A line.
+/// The wait queue of one lock or election: the keys under its prefix, ordered by create revision.
 #[derive(Clone, Debug)]
 pub(super) struct Line {
-    /// What all of its keys begin with.
+    /// The prefix of all its keys.
     prefix: Bytes,
 }
 
-/// A place in a line.
+/// A waiter's key in a queue.
 pub(super) struct Place {
     key: Bytes,
-    /// Since which revision.
+    /// The key's create revision.
     revision: i64,
-    /// At which revision it was written last, by whoever has it now.
+    /// The revision of its last write, by the call that owns it now.
     written: i64,
 }
 
-/// A place whose turn it is.
+/// A waiter that has reached the head of the queue.
 pub(super) struct Held {
     pub(super) key: Bytes,
-    /// Greater than that of all before.
+    /// Greater than that of all earlier holders.
     pub(super) revision: i64,
     pub(super) header: Option<ResponseHeader>,
 }
 
 impl Line {
-    /// The line of that name.
+    /// The queue of that name.
     pub(super) fn new(name: &[u8]) -> Self {
         Self { prefix: [name, b"/"].concat().into() }
     }
 
-    /// Takes the last place for a lease, or the one that it has: whoever stood there before has it no more, and takes nothing away when it
-    /// gives up. If the call ends while the write is under way, a task removes the key afterwards.
+    /// Enqueues a key for a lease, or takes over the lease's existing key. The earlier call then
+    /// loses the key, and does not delete it when it gives up. If the call ends while the write is
+    /// under way, a task removes the key afterwards.
     pub(super) async fn join<B: Backend>(
         &self,
         front: &Arc<Front<B>>,
@@ -102,18 +105,19 @@ impl Line {
         Ok(Place { key, revision, written })
     }
 
-    /// Waits until nobody stands before that place, and keeps it.
+    /// Waits until this waiter is at the head of the queue, and keeps its key.
     ///
     /// # Errors
-    /// Its lease has ended meanwhile, or another call with the same lease has taken it over; this member has lost the others, who may go on
-    /// with the line.
+    /// Its lease has ended meanwhile, or another call with the same lease has taken it over; this
+    /// member is cut off from the others, which may advance the queue.
     pub(super) async fn wait<B: Backend>(
         &self,
         front: &Arc<Front<B>>,
         place: Place,
     ) -> Result<Held, ServerError> {
         let Place { key, revision, written } = place;
-        // A place that was there before and has its turn may be held: nobody gives that up.
+        // A key that existed before and is at the head may be held by an earlier call: never delete
+        // it.
         let mut leaving = (revision == written).then(|| Leaving::new(front, &key, written));
         while let Some((last, since)) = self.last_before(front, revision).await? {
             leaving.get_or_insert_with(|| Leaving::new(front, &key, written));
@@ -125,7 +129,7 @@ impl Line {
         if own.kvs.first().is_none_or(|pair| pair.mod_revision != written) {
             return Err(ServerError::SessionExpired);
         }
-        // The range has checked the right to read. Holding the place is a write.
+        // The range has checked the right to read. Holding the key is a write.
         front.permitted(|access| access.keys(Right::Write, &key, &[]))?;
         if let Some(leaving) = leaving {
             leaving.stay();
@@ -133,7 +137,7 @@ impl Line {
         Ok(Held { key, revision, header: own.header })
     }
 
-    /// Who stands right before whoever came at `revision`, and as of when.
+    /// The key directly ahead of the waiter created at `revision`, and the revision of this read.
     async fn last_before<B: Backend>(
         &self,
         front: &Front<B>,
@@ -146,7 +150,7 @@ impl Line {
         Ok(found.kvs.into_iter().next().map(|last| (last.key, since)))
     }
 
-    /// Whose turn it is.
+    /// Reads the head of the queue.
     pub(super) async fn first<B: Backend>(
         &self,
         front: &Front<B>,
@@ -154,12 +158,12 @@ impl Line {
         kv::range(front, self.one(SortOrder::Ascend)).await
     }
 
-    /// What happens in it from a revision on.
+    /// The queue's events from a revision on.
     pub(super) fn events<B: Backend>(&self, front: &Arc<Front<B>>, from: i64) -> Events<B> {
         Events::of(front, self.prefix.clone(), self.end(), from)
     }
 
-    /// The key that was made first, or last.
+    /// A request for the oldest key, or the newest.
     fn one(&self, order: SortOrder) -> RangeRequest {
         RangeRequest {
             key: self.prefix.clone(),
@@ -171,7 +175,7 @@ impl Line {
         }
     }
 
-    /// The first key behind all that begin so: the slash counted up.
+    /// The exclusive end of the prefix: its slash incremented.
     fn end(&self) -> Bytes {
         let name = self.prefix.strip_suffix(b"/").unwrap_or_default();
         [name, b"0"].concat().into()
@@ -189,7 +193,7 @@ pub(super) async fn lease_or_new<B: Backend>(
     Ok(lease::grant(front, LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }).await?.id)
 }
 
-/// Whether a key was made at `revision`; 0: it is not there.
+/// A comparison that a key was created at `revision`; 0: that it does not exist.
 pub(super) fn created_at(key: &Bytes, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),
@@ -229,7 +233,7 @@ impl<B: Backend> Events<B> {
         Self { session, waiting: Vec::new().into_iter() }
     }
 
-    /// The next one. Nothing is lost when nobody waits for it any more.
+    /// The next event. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Event, ServerError> {
         loop {
             if let Some(event) = self.waiting.next() {
@@ -238,7 +242,7 @@ impl<B: Backend> Events<B> {
             let answer = poll_fn(|cx| Pin::new(&mut self.session).poll_next(cx)).await;
             let answer = answer.unwrap_or(Err(ServerError::Stopped))?;
             if answer.canceled {
-                // Its history is gone: whoever asks looks again.
+                // Its history is compacted: the client must retry.
                 return Err(ServerError::LeaderChanged);
             }
             self.waiting = answer.events.into_iter();
@@ -246,7 +250,8 @@ impl<B: Backend> Events<B> {
     }
 }
 
-/// The next event, for as long as this member is not cut off from the others for long: they may know it already.
+/// The next event. Fails if this member has had no leader for long, since the others may have
+/// applied the event already.
 async fn next_with_leader<B: Backend>(
     front: &Front<B>,
     events: &mut Events<B>,
@@ -264,8 +269,8 @@ async fn next_with_leader<B: Backend>(
 
 type KeyWrite = Pin<Box<dyn Future<Output = Result<Place, ServerError>> + Send>>;
 
-/// The write of a waiter's key. A proposal can't be withdrawn, so when the call is dropped, as at its
-/// deadline, a task awaits the write and gives the place up.
+/// The write of a waiter's key. A proposal can't be withdrawn, so when the call is dropped, as at
+/// its deadline, a task awaits the write and deletes the key.
 struct Joining<'a, B: Backend> {
     front: &'a Arc<Front<B>>,
     line: &'a Line,
@@ -280,7 +285,7 @@ impl<B: Backend> Drop for Joining<'_, B> {
         let (front, line) = (Arc::clone(self.front), self.line.clone());
         runtime.spawn(async move {
             let Ok(Place { key, revision, written }) = write.await else { return };
-            // An older key at the head of the line may be held by an earlier call.
+            // An older key at the head of the queue may be held by an earlier call.
             if revision == written
                 || matches!(line.last_before(&front, revision).await, Ok(Some(_)))
             {
@@ -290,12 +295,13 @@ impl<B: Backend> Drop for Joining<'_, B> {
     }
 }
 
-/// Gives a place up unless it is kept: whoever stood there may have left, and the others shall not wait for its lease. Whoever has taken the
-/// place over meanwhile has written it anew, and keeps it.
+/// Deletes a waiter's key on drop unless it is kept: the client may have left, and the others
+/// should not wait for its lease to expire. A call that has taken the key over meanwhile has
+/// rewritten it, and keeps it.
 struct Leaving<B: Backend> {
     front: Arc<Front<B>>,
     key: Bytes,
-    /// Zero: it is kept.
+    /// Zero: the key is kept.
     written: i64,
 }
 
@@ -311,7 +317,7 @@ impl<B: Backend> Leaving<B> {
 
 impl<B: Backend> Drop for Leaving<B> {
     fn drop(&mut self) {
-        // Without a runtime the lease has to end it.
+        // Without a runtime, the key stays until its lease expires.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         if self.written > 0 {
             let (front, key) = (Arc::clone(&self.front), self.key.clone());
@@ -329,7 +335,7 @@ impl<B: Backend> Drop for Leaving<B> {
     }
 }
 
-/// Gives up the place that was taken at `revision`, if it is still there.
+/// Deletes the key that was created at `revision`, if it still exists.
 pub(super) async fn leave<B: Backend>(
     front: &Front<B>,
     key: &Bytes,

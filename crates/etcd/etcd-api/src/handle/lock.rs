@@ -1,4 +1,4 @@
-//! Locks on the server, for clients without a library for them: a name, and whose turn it is ([`line`]).
+//! Server-side locks, for clients without a lock library: a named wait queue ([`line`]).
 
 use std::sync::Arc;
 
@@ -17,10 +17,12 @@ use crate::{
     front::Front,
 };
 
-/// Waits for a lock, and holds it until its key is deleted or its lease ends. Whoever stops waiting gives its place up.
+/// Waits for a lock, and holds it until its key is deleted or its lease ends. A client that stops
+/// waiting leaves the queue.
 ///
 /// # Errors
-/// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended while it waited.
+/// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended
+/// while it waited.
 pub async fn lock<B: Backend>(
     front: &Arc<Front<B>>,
     request: LockRequest,
@@ -32,7 +34,7 @@ pub async fn lock<B: Backend>(
     Ok(LockResponse { header: held.header, key: held.key, create_revision: held.revision })
 }
 
-/// Gives a lock back.
+/// Releases a lock.
 ///
 /// # Errors
 /// Those of a deletion.

@@ -1,4 +1,5 @@
-//! Maintenance requests: status, alarms, hashes, defragmentation, handing leadership over, downgrades.
+//! Maintenance requests: status, alarms, hashes, defragmentation, handing leadership over,
+//! downgrades.
 
 use std::time::Instant;
 
@@ -16,11 +17,12 @@ use crate::{
     front::{Front, proposed},
 };
 
-/// How many alarms may be raised when a client raises one more. A cluster has two a member at most; but clients may raise some for
-/// members that don't exist, and each one is in every answer about alarms.
+/// The limit on raised alarms when a client raises another. A cluster has at most two per member;
+/// but clients may raise alarms for members that don't exist, and each one is in every alarm
+/// response.
 const ALARMS_MAX: usize = 1_000;
 
-/// Tells the member's state. Answers without a leader, too.
+/// Returns the member's status. Works without a leader, too.
 ///
 /// # Errors
 /// [`ServerError::Internal`] when the alarms can't be read.
@@ -46,7 +48,7 @@ pub fn status<B: Backend>(
         raft_term: status.raft_term,
         raft_applied_index: status.applied_index,
         errors,
-        // What is free in the file is used again: it counts for nothing.
+        // Free space in the file is reused, so it does not count.
         db_size_in_use: signed(status.db_size_bytes),
         is_learner: status.is_learner,
         storage_version: front.settings.minor_version(),
@@ -55,7 +57,7 @@ pub fn status<B: Backend>(
     })
 }
 
-/// Reads, raises or clears alarms. Goes through the log, so that a reading is as new as any before it.
+/// Reads, raises or clears alarms. Goes through the log, so that reads are linearizable.
 ///
 /// # Errors
 /// Those of a proposal; [`ServerError::TooManyAlarms`].
@@ -79,7 +81,8 @@ pub async fn alarm<B: Backend>(
     Ok(proposed!(front, Alarm, request))
 }
 
-/// Gives the free space in this member's file back to the system. As in etcd the answer has no header.
+/// Gives the free space in this member's file back to the system. As in etcd the answer has no
+/// header.
 ///
 /// # Errors
 /// Those of [`Backend::defragment`].
@@ -93,10 +96,11 @@ pub async fn defragment<B: Backend>(
     Ok(DefragmentResponse { header: None })
 }
 
-/// Answers as etcd does while no downgrade is under way, but takes no target: no etcd can start on these files, or talk to these members.
+/// Answers as etcd does while no downgrade is under way, but accepts no target version: no etcd can
+/// start on these files, or talk to these members.
 ///
 /// # Errors
-/// For all but cancelling.
+/// For every action but cancel.
 pub fn downgrade<B: Backend>(
     front: &Front<B>,
     request: &DowngradeRequest,
@@ -124,7 +128,8 @@ fn refused_target(version: &str) -> EtcdError {
     }
 }
 
-/// Hands leadership to the member that is named. As in etcd only the leader does it, and the answer has no header.
+/// Hands leadership to the member that is named. As in etcd only the leader does it, and the answer
+/// has no header.
 ///
 /// # Errors
 /// Those of [`Backend::move_leader_for`].
@@ -145,7 +150,8 @@ pub async fn move_leader<B: Backend>(
 /// Hashes the whole replicated state of this member, as it is.
 ///
 /// # Errors
-/// [`ServerError::Internal`] when the state can't be read; [`ServerError::TooManyRequests`] when too many wait.
+/// [`ServerError::Internal`] when the state can't be read; [`ServerError::TooManyRequests`] when
+/// too many wait.
 pub async fn hash<B: Backend>(
     front: &Front<B>,
     _: HashRequest,
@@ -161,8 +167,8 @@ pub async fn hash<B: Backend>(
     Ok(HashResponse { header: Some(front.header_at(revision)), hash })
 }
 
-/// Hashes the history of this member up to a revision; the same as etcd's over the same history. At the revision of a recent
-/// compaction it is what it was before that compaction.
+/// Hashes the history of this member up to a revision; the same as etcd's over the same history. At
+/// the revision of a recent compaction it returns the hash from before that compaction.
 ///
 /// # Errors
 /// Those of [`Reader::hash_kv`](quorate_etcd_kv::Reader::hash_kv), and as [`hash`].
@@ -195,7 +201,7 @@ fn alarm_text(alarm: &AlarmMember) -> String {
     format!("memberID:{} alarm:{kind} ", alarm.member_id)
 }
 
-/// etcd tells sizes as signed numbers.
+/// etcd reports sizes as signed numbers.
 fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }

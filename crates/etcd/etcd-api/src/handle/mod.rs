@@ -1,7 +1,7 @@
-//! What each request does: functions from a message to a message, or to a stream of them.
+//! The request handlers: functions from a message to a message, or to a stream of them.
 //!
-//! They know the [`Backend`](crate::backend::Backend) and etcd's rules, and neither gRPC nor sockets. So the same code
-//! answers gRPC, the JSON gateway and the simulator.
+//! They know the [`Backend`](crate::backend::Backend) and etcd's rules, and neither gRPC nor
+//! sockets. So the same code answers gRPC, the JSON gateway and the simulator.
 
 pub mod advice;
 pub mod auth;

@@ -1,4 +1,4 @@
-//! Ranges as a stream of pieces: the server holds one piece at a time, however large the whole is.
+//! Ranges as a stream of chunks: the server holds one chunk at a time, however large the range is.
 
 use std::{
     pin::Pin,
@@ -24,13 +24,16 @@ use crate::{
     front::Front,
 };
 
-/// What a piece grows towards. Large enough that its framing costs nothing, small enough for many streams at once.
+/// The target size of a chunk. Large enough that framing is negligible, small enough for many
+/// streams at once.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Begins a streamed range. All pieces show one state; only the last has a header, `more` and `count`.
+/// Starts a streamed range. All chunks show one state; only the last has a header, `more` and
+/// `count`.
 ///
 /// # Errors
-/// Those of [`check::range_stream`], of a read barrier and of the read; [`ServerError::TooManyRequests`] when too many wait.
+/// Those of [`check::range_stream`], of a read barrier and of the read;
+/// [`ServerError::TooManyRequests`] when too many wait.
 pub async fn range_stream<B: Backend>(
     front: &Arc<Front<B>>,
     request: RangeRequest,
@@ -67,15 +70,15 @@ fn refuse_unsupported(request: &RangeRequest) -> Result<(), ServerError> {
     }
 }
 
-/// The pieces of one range, read as the client takes them.
+/// The chunks of one range, read as the client consumes them.
 #[derive(Debug)]
 pub struct RangeChunks<B> {
     front: Arc<Front<B>>,
     pieces: RangeStream,
-    /// The key and range end, which the caller must be permitted to read at each piece.
+    /// The key and range end, which the caller must be permitted to read at each chunk.
     keys: (Bytes, Bytes),
     turns: Turns,
-    /// For the piece in the making. A range with a sort target is one piece.
+    /// The memory charge for the current chunk. A range with a sort target is one chunk.
     charge: Charge,
     _open: Permit,
 }

@@ -1,5 +1,5 @@
-//! gRPC's reflection protocol: tools such as `grpcurl` learn the API from the server. It tells nothing but the public
-//! protocol definitions.
+//! gRPC's reflection protocol: tools such as `grpcurl` learn the API from the server. It exposes
+//! only the public protocol definitions.
 //!
 //! Source: <https://github.com/grpc/grpc/blob/master/doc/server-reflection.md>.
 
@@ -85,7 +85,7 @@ fn declares(file: &File, symbol: &str) -> bool {
         .any(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// A file, and behind it all that it needs, each once.
+/// A file followed by its transitive imports, each once.
 fn with_imports(file: &'static File) -> MessageResponse {
     let (mut file_descriptor_proto, mut wanted) = (Vec::new(), vec![file]);
     while let Some(file) = wanted.pop() {

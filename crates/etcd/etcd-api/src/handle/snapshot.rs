@@ -1,11 +1,14 @@
 //! A snapshot of the state as a stream: pieces of 32 KiB, then the SHA-256 of them all.
 //!
-//! Both the stream and what is inside are etcd's, so its tools save, check and restore it (`docs/formats/backup.md`).
+//! Both the stream and what is inside are etcd's, so its tools save, check and restore it
+//! (`docs/formats/backup.md`).
 //!
-//! The state is read as the client takes it, on the thread that serves it and in turn with all other long work: a snapshot
-//! that nobody takes costs one chunk, and one whose client goes ends.
+//! The state is read as the client consumes it, on the serving thread and in turn with all other
+//! long work: a snapshot whose client does not read costs one chunk, and one whose client leaves
+//! ends.
 //!
-//! Sources: etcd `server/etcdserver/api/v3rpc/maintenance.go`; `hasChecksum` in `client/v3/snapshot/v3_snapshot.go`.
+//! Sources: etcd `server/etcdserver/api/v3rpc/maintenance.go`; `hasChecksum` in
+//! `client/v3/snapshot/v3_snapshot.go`.
 
 use std::{
     collections::VecDeque,
@@ -66,7 +69,7 @@ pub async fn snapshot<B: Backend>(
     Ok(StallGuard::with_view(pieces, front.stall_policy(), (front.backend.views(), file_bytes)))
 }
 
-/// The pieces of a snapshot, read as the client takes them.
+/// The pieces of a snapshot, read as the client consumes them.
 #[derive(Debug)]
 pub struct SnapshotPieces<B> {
     front: Arc<Front<B>>,
@@ -112,17 +115,17 @@ struct Cutter {
     size_bytes: u64,
     sent_bytes: u64,
     hash: Sha256,
-    /// Read, and less than a piece.
+    /// Bytes read that do not yet fill a piece.
     rest: BytesMut,
     /// `None` when it was read to its end, or failed.
     source: Option<SnapshotStream>,
-    /// Cut, and not yet taken.
+    /// Pieces that are cut and not yet sent.
     ready: VecDeque<Item>,
 }
 
 impl Cutter {
-    /// Reads the next chunk of the source. An error ends the stream without a hash, so that no client takes a part for the
-    /// whole.
+    /// Reads the next chunk of the source. An error ends the stream without a hash, so that no
+    /// client takes a part for the whole.
     fn read(&mut self) {
         match self.source.as_mut().and_then(|source| source.chunks.next()) {
             Some(Ok((chunk, size_bytes))) => {
@@ -145,7 +148,7 @@ impl Cutter {
         }
     }
 
-    /// The last piece, if it has anything, and the hash.
+    /// Queues the last piece, unless it is empty, and the hash.
     fn seal(&mut self) {
         let rest = self.rest.split().freeze();
         let last = self.piece(rest);

@@ -1,10 +1,11 @@
-//! A stream that is taken away from a client that takes nothing, or next to nothing.
+//! Cancels a response stream when its client stops reading, or reads too slowly.
 //!
-//! A streamed answer holds a state, which keeps the space of everything that was deleted since. Nobody asks such a stream
-//! for anything while its client's window is closed, so it can't look at a clock by itself: a task beside does, and takes
-//! the source out of it. What is left is an error for whoever asks again.
+//! A streamed response pins a state, which retains the space of everything deleted since. The
+//! stream is not polled while its client's flow-control window is closed, so it can't check a clock
+//! by itself: a separate task does, and drops the stream's source. The next poll returns an error.
 //!
-//! A client that keeps up `TAKEN_BYTES_MIN` is left alone, until the server needs the space: see [`OpenViews`].
+//! A client that keeps up `TAKEN_BYTES_MIN` is not canceled, until the server needs the space: see
+//! [`OpenViews`].
 
 use std::{
     pin::Pin,
@@ -28,15 +29,16 @@ use crate::{
     metrics::Metrics,
 };
 
-/// What a client is told that was too slow.
+/// The error text for a client that was too slow.
 const STALLED: &str = "the client took too little of the stream for too long";
 
-/// What a connection has to take of all its guarded streams, on average, from one look to the next. One that drips would keep its place for ever.
+/// The bytes that a connection must read from all its guarded streams, on average, between two
+/// checks. A client that trickles would otherwise hold its permit forever.
 const TAKEN_BYTES_MIN: usize = 1 << 20;
-/// Looks that are closer than this ask for less, in proportion.
+/// Checks at shorter intervals than this require proportionally fewer bytes.
 const TAKEN_PERIOD_MILLIS: u128 = 30_000;
 
-/// How often a guard looks, and where it counts what it has taken away.
+/// A guard's check interval, and the counters that it uses.
 #[derive(Default)]
 pub(crate) struct StallPolicy {
     stall_max: Duration,
@@ -65,21 +67,22 @@ pub struct StallGuard<S> {
 
 #[derive(Debug)]
 struct State<S> {
-    /// `None` once it was taken away.
+    /// `None` once the stream was canceled.
     source: Option<S>,
-    /// How often it gave something, or a piece of that went to the client.
+    /// The number of items yielded, plus the pieces of them sent to the client.
     given: u64,
-    /// What its connection has taken.
+    /// The bytes that its connection has read.
     taken_bytes: Arc<AtomicU64>,
-    /// What that has to be at the next look, and how much more at each after it.
+    /// The value that `taken_bytes` must reach by the next check, and the increase for each later
+    /// one.
     due_bytes: u64,
     step_bytes: u64,
-    /// What it gave last was taken, and it was asked for more: whoever is slow, it is not the client. It may have been
-    /// asked before that, too, which says nothing of the client.
+    /// Its last item was read, and it was polled for more: any delay is not the client's. A poll
+    /// before that item was read says nothing about the client.
     asked: bool,
-    /// Why it was taken away, until the client has heard it.
+    /// The reason for the cancellation, until the client has received it.
     end: Option<ServerError>,
-    /// Who waits for the source.
+    /// The task that waits for the source.
     waker: Option<Waker>,
 }
 
@@ -118,7 +121,7 @@ impl<S: Send + 'static> StallGuard<S> {
         Self { state, watch: watch.map(|task| task.abort_handle()), noted: None }
     }
 
-    /// The same for a source with a state that was taken when the file of the state had this size.
+    /// The same for a source that pins a state, taken when the state's file had this size.
     pub(crate) fn with_view(
         source: S,
         patience: StallPolicy,
@@ -132,13 +135,14 @@ impl<S: Send + 'static> StallGuard<S> {
 }
 
 impl<S> State<S> {
-    /// The client has something to take.
+    /// Records that the client has an item to read.
     fn gave(&mut self) {
         self.given += 1;
         self.asked = false;
     }
 
-    /// Takes the source away when nothing was asked since the last look, which saw `seen`, or too little in all.
+    /// Removes the source if the client has read nothing since the last check, which saw `seen`, or
+    /// too little overall.
     fn take_if_stalled(&mut self, seen: &mut u64) -> Option<S> {
         let before = std::mem::replace(seen, self.given);
         if self.asked {
@@ -164,7 +168,7 @@ impl<S: Send> HoldsView for Mutex<State<S>> {
         let waker = state.waker.take();
         drop(state);
         drop(source);
-        // It may wait for a turn that its source has left.
+        // The task may be waiting for a turn that its source no longer queues for.
         waker.into_iter().for_each(Waker::wake);
         true
     }
@@ -223,7 +227,7 @@ mod tests {
 
     use super::*;
 
-    /// Gives numbers while it lives, one at each second call.
+    /// Yields numbers while it lives, one on every second poll.
     struct Numbers {
         _held: Arc<()>,
         gives: bool,
@@ -244,7 +248,7 @@ mod tests {
 
     impl Paced for Numbers {}
 
-    /// It may be waiting for its turn, which nobody gives it any more.
+    /// It may be waiting for a turn that will never be granted.
     #[test]
     fn whose_state_is_taken_back_hears_of_it_at_once() {
         let (held, views) = (Arc::new(()), Arc::default());
@@ -282,7 +286,7 @@ mod tests {
     #[test]
     fn a_source_goes_when_its_client_takes_nothing_and_not_before() {
         let held = Arc::new(());
-        // Without a runtime nobody looks but this test.
+        // Without a runtime, only this test runs the checks.
         let mut stream = StallGuard::new(
             Numbers { _held: Arc::clone(&held), gives: false },
             StallPolicy::default(),
@@ -306,7 +310,7 @@ mod tests {
         assert!(matches!(poll(&mut stream), Poll::Ready(None)));
     }
 
-    /// What it gave is sent only after it was asked for more in vain.
+    /// Its item is sent only after a further poll has returned pending.
     #[test]
     fn to_be_asked_before_the_client_took_anything_counts_for_nothing() {
         let held = Arc::new(());

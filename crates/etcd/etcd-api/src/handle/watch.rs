@@ -1,11 +1,13 @@
 //! Watch streams: a client's requests in, events out.
 //!
-//! What a watch is to get is decided by [`WatchStream`] in `quorate-etcd-kv`. This is the loop around it: read the client's
-//! requests, wait for a wake-up or the progress timer, pull, poll, hand over. It is a [`Stream`] that is polled only while
-//! the client takes what it is sent, so a slow client costs its cursor and one batch, and holds up nobody.
+//! [`WatchStream`] in `quorate-etcd-kv` decides which events a watch gets. This is the loop around
+//! it: read the client's requests, wait for a wake-up or the progress timer, pull, poll, send. It
+//! is a [`Stream`] that is polled only while the client reads, so a slow client costs its cursor
+//! and one batch, and delays no other.
 //!
-//! A client that ends its half of the stream keeps its watches, as in etcd. One that loses the permission to read what it watches
-//! does not: its stream ends, and etcd's clients ask anew for each watch.
+//! A client that closes its half of the stream keeps its watches, as in etcd. One that loses the
+//! permission to read what it watches does not: its stream ends, and etcd's clients recreate each
+//! watch.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -39,16 +41,16 @@ use crate::{
     watches::shares::Share,
 };
 
-/// About how many bytes of events are made ready at a time.
+/// The approximate bytes of events prepared at a time.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// The shortest interval of periodic progress. Source: etcd `server/etcdserver/api/v3rpc/watch.go`.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Requests read in one go, before the client is given what they led to.
+/// The maximum number of requests read before their responses are sent.
 const REQUESTS_AT_ONCE_MAX: usize = 64;
 
-/// What a stream is charged beside its call, and a watcher beside its keys.
+/// The memory charged per stream on top of its call, and per watcher on top of its keys.
 const STREAM_BYTES: usize = 4 << 10;
 const WATCHER_BYTES: usize = 512;
 
@@ -67,17 +69,17 @@ pub struct WatchSession<B: Backend, R> {
     /// Taken only by `drop`.
     stream: Option<WatchStream>,
     slot: Arc<WakeSlot>,
-    /// Made, and not yet taken by the client.
+    /// Responses that are prepared and not yet sent.
     ready: VecDeque<WatchMessage>,
-    /// What this client holds with all its streams.
+    /// The bytes that this client holds across all its streams.
     share: Arc<Share>,
-    /// The bytes of those, roughly, and of what the stream took and did not deliver yet.
+    /// The approximate bytes of `ready`, plus those that the stream pulled and has not delivered.
     held_bytes: usize,
-    /// How many of its watchers are counted as catching up.
+    /// The number of its watchers that are counted as catching up.
     behind: usize,
     turns: Turns,
-    /// A wake-up was taken out of the slot and nothing was pulled since. The hub names a stream once until it pulls, so a
-    /// wake-up that is forgotten here would leave the stream silent.
+    /// A wake-up was taken out of the slot and nothing was pulled since. The hub wakes a stream
+    /// only once until it pulls, so a wake-up lost here would leave the stream silent.
     woken: bool,
     /// Runs from the first watch that asks for progress on.
     progress: Option<Pin<Box<Sleep>>>,
@@ -85,9 +87,11 @@ pub struct WatchSession<B: Backend, R> {
     /// The revision of users and roles by which all of its watches were last permitted.
     permitted_at: u64,
     watched: WatchedBytes,
-    /// For its watchers and the responses that are ready, without the values that those share.
+    /// The memory charge for its watchers and the ready responses, without the values that those
+    /// share.
     charge: Charge,
-    /// For the pairs of those responses while they are more than a batch, and for a revision that the stream keeps.
+    /// The charges for the pairs of those responses while they exceed a batch, and for a revision
+    /// that the stream keeps.
     pair_charges: Vec<Charge>,
 }
 
@@ -128,7 +132,8 @@ impl<B: Backend, R> WatchSession<B, R> {
 /// See [`WatchSession::into_messages`].
 pub(crate) struct WatchMessages<B: Backend, R>(WatchSession<B, R>);
 
-/// Why the caller may not watch this, in the words that Go has for a status: clients compare them.
+/// The reason why the caller may not create this watch, formatted as Go formats a status: clients
+/// compare the text.
 fn refusal<B: Backend>(front: &Front<B>, create: &WatchCreateRequest) -> Option<String> {
     let key: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
     let error = front.permitted(|access| access.keys(Right::Read, key, &create.range_end)).err()?;
@@ -201,7 +206,7 @@ where
     R: Stream<Item = Result<WatchRequest, E>> + Unpin,
     E: From<ServerError>,
 {
-    /// Reads the requests that are there. Whether there was any.
+    /// Reads the requests that have arrived. Returns whether there were any.
     fn read_requests(&mut self, cx: &mut Context<'_>) -> Result<bool, E> {
         let mut any = false;
         for _ in 0..REQUESTS_AT_ONCE_MAX {
@@ -252,14 +257,14 @@ where
         self.charge.set(STREAM_BYTES + watchers * WATCHER_BYTES + self.watched.all + ready);
     }
 
-    /// Lets the watches know of each interval that has passed. Whether one has.
+    /// Notifies the watchers when a progress interval has elapsed. Returns whether one has.
     fn progress_due(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(timer) = &mut self.progress else { return false };
         if timer.as_mut().poll(cx).is_pending() {
             return false;
         }
         timer.as_mut().reset(tokio::time::Instant::now() + self.interval);
-        // The timer must be asked once more, to wake this stream again.
+        // Poll the timer once more, so that it wakes this stream again.
         let _ = timer.as_mut().poll(cx);
         if let Some(stream) = &mut self.stream {
             stream.interval_elapsed();
@@ -267,8 +272,8 @@ where
         true
     }
 
-    /// Makes the next responses. The reader is taken after the pull, so it is never older than what was pulled. When this
-    /// client holds too much, it delivers a revision and keeps nothing else.
+    /// Makes the next responses. The reader is taken after the pull, so it is never older than what
+    /// was pulled. When this client holds too much, it delivers a revision and keeps nothing else.
     fn make_ready(&mut self) -> Result<(), ServerError> {
         let Some(stream) = &mut self.stream else { return Ok(()) };
         let watches = self.front.backend.watches();
@@ -409,7 +414,8 @@ where
         if let Some(response) = self.next_ready() {
             return Poll::Ready(Some(Ok(response)));
         }
-        // Nothing to say yet. What came meanwhile must wake this stream again: the slot may have been emptied above.
+        // Nothing to send yet. Events that came meanwhile must wake this stream again: the slot may
+        // have been emptied above.
         self.woken = self.slot.take(cx);
         if self.woken || self.has_more() {
             yield_to_io(cx);

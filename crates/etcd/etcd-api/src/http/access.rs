@@ -1,4 +1,5 @@
-//! Which web pages may use the HTTP endpoints: origins (CORS), and host names against DNS rebinding.
+//! Access control for web pages that use the HTTP endpoints: origins (CORS), and host names against
+//! DNS rebinding.
 
 use http::{
     HeaderMap, HeaderValue,
@@ -10,12 +11,13 @@ use http::{
     uri::Authority,
 };
 
-/// What is served over plain HTTP, and to whom. A list that is empty or holds `*` allows all.
+/// The plain HTTP endpoints that are served, and their allowed origins and hosts. A list that is
+/// empty or holds `*` allows all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpAccess {
     /// Whether the JSON gateway is served (etcd: `--enable-grpc-gateway`).
     pub has_gateway: bool,
-    /// The origins whose pages may ask (etcd: `--cors`).
+    /// The origins whose pages may send requests (etcd: `--cors`).
     pub origins: Vec<String>,
     /// The host names under which requests without TLS are answered (etcd: `--host-whitelist`).
     pub hosts: Vec<String>,
@@ -46,7 +48,7 @@ impl HttpAccess {
         (!is_allowed).then_some(origin)
     }
 
-    /// Tells a browser that its page may read the response, if it may.
+    /// Adds the CORS headers that let a page read the response, if its origin is allowed.
     pub(super) fn add_cors_headers(&self, request: &Parts, response: &mut HeaderMap) {
         let origin = if allows_all(&self.origins) {
             Some(HeaderValue::from_static("*"))

@@ -1,4 +1,4 @@
-//! `/health`: may clients be sent here?
+//! `/health`: whether clients may be sent to this member.
 
 use http::{Response, StatusCode};
 use quorate_etcd_proto::etcdserverpb::{AlarmType, RangeRequest};
@@ -12,13 +12,14 @@ use crate::{
     handle::kv,
 };
 
-/// Catching up first, then alarms, the leader, then what the member says of itself, then a read. `exclude=NAME` ignores an alarm; `serializable=true` asks only this member.
+/// Checks catch-up first, then alarms, the leader, the member's own errors, then a read.
+/// `exclude=NAME` ignores an alarm; `serializable=true` checks only this member.
 pub(super) async fn health<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Response<ReplyBody> {
     match fault(front, query).await {
         None => {
             front.metrics.health_successes.increment();
             let mut healthy = answer(StatusCode::OK, TEXT, r#"{"health":"true","reason":""}"#);
-            // Of etcd's words only errors forbid to look for another type.
+            // etcd sets `nosniff` only on error responses.
             healthy.headers_mut().remove(NOSNIFF);
             healthy
         }
@@ -30,7 +31,7 @@ pub(super) async fn health<B: Backend>(front: &Front<B>, query: &Query<'_>) -> R
     }
 }
 
-/// Why clients should go elsewhere.
+/// The reason why the member is unhealthy, if it is.
 async fn fault<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Option<String> {
     if let Some(reason) = front.backend.catching_up() {
         return Some(format!("CATCHING UP: {reason}"));
@@ -48,7 +49,7 @@ async fn fault<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Option<String
     if !serializable && front.backend.leaderless_for().is_some() {
         return Some("RAFT NO LEADER".to_owned());
     }
-    // What the member says of itself: a read would wait for what never comes.
+    // Check the member's own errors first: with one, a read would never complete.
     if !serializable && let Some(error) = front.backend.status().errors.into_iter().next() {
         return Some(error);
     }
@@ -62,7 +63,7 @@ pub(super) fn alarms<B: Backend>(front: &Front<B>) -> Result<Vec<AlarmType>, Ser
     Ok(alarms.into_iter().map(|alarm| kind(alarm.alarm)).collect())
 }
 
-/// Reads a key, to see that it can be done.
+/// Reads a key, to check that reads work.
 pub(super) async fn read<B: Backend>(
     front: &Front<B>,
     serializable: bool,
@@ -90,7 +91,7 @@ fn range_error(error: &ServerError) -> String {
     format!("RANGE ERROR:{}", status_of(error).message())
 }
 
-/// A text as the inside of a JSON string.
+/// Escapes a text for use inside a JSON string.
 fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {

@@ -1,6 +1,8 @@
-//! The HTTP endpoints beside gRPC on the client port: health, probes, version, metrics, the JSON gateway, the console.
+//! The HTTP endpoints beside gRPC on the client port: health, probes, version, metrics, the JSON
+//! gateway, the console.
 //!
-//! They answer on HTTP/1.1 and HTTP/2 alike, with the very bodies of etcd: load balancers, kubelets and scripts match them.
+//! They answer on HTTP/1.1 and HTTP/2 alike, with exactly etcd's bodies: load balancers, kubelets
+//! and scripts match them.
 //!
 //! Left out: Go's part of `/debug/vars`, and compressed pages of metrics.
 //!
@@ -30,18 +32,19 @@ use self::query::Query;
 pub use self::site::{Site, SiteAnswer, SiteVisitor};
 use crate::{backend::Backend, front::Front, metrics};
 
-/// The content type of everything that is words.
+/// The content type of plain text.
 const TEXT: &str = "text/plain; charset=utf-8";
 /// The content type of a page.
 const HTML: &str = "text/html; charset=utf-8";
-/// Says that a content type is meant.
+/// The header that disables content type sniffing.
 const NOSNIFF: &str = "x-content-type-options";
 /// The content type of JSON.
 const JSON: &str = "application/json";
 /// The content type of Prometheus' plain format.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 
-/// etcd's answer to a client of the gateway who may think that its certificate makes it a user (CVE-2018-16886).
+/// etcd's answer to a client of the gateway who may think that its certificate makes it a user
+/// (CVE-2018-16886).
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
 
 /// Answers a request that is not gRPC.
@@ -85,7 +88,7 @@ pub(crate) fn refuse_foreign<B>(front: &Front<B>, request: &Parts) -> Option<Res
     foreign_host(front, request).or_else(|| foreign_origin(front, request))
 }
 
-/// The answer to a request that may not be made in this way.
+/// The refusal of a request that is not allowed on this listener, or with this host or origin.
 fn refusal<B: Backend>(
     front: &Front<B>,
     request: &Parts,
@@ -123,7 +126,8 @@ fn foreign_host<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBo
 }
 
 fn foreign_origin<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
-    // Browsers post forms and open websockets without asking first: hiding the response would not undo the write.
+    // Browsers post forms and open websockets without a preflight: hiding the response would not
+    // undo the write.
     let origin = front.settings.http.foreign_origin(request)?;
     Some(gateway::refusal(&Status::permission_denied(format!(
         "origin {origin:?} is not in --cors"
@@ -166,7 +170,7 @@ async fn route<B: Backend>(front: &Front<B>, request: &Parts) -> Response<ReplyB
     }
 }
 
-/// Sends a client to the path that it meant.
+/// Redirects a client to the cleaned path.
 fn redirect(path: &str, query: Option<&str>) -> Response<ReplyBody> {
     let place = query.map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
     let shown = place.replace('&', "&amp;").replace('"', "&#34;").replace('<', "&lt;");
@@ -178,14 +182,14 @@ fn redirect(path: &str, query: Option<&str>) -> Response<ReplyBody> {
     response
 }
 
-/// The versions, digits and dots only: clients take them apart.
+/// The versions, digits and dots only: clients parse them.
 fn version<B: Backend>(front: &Front<B>) -> String {
     let minor = front.settings.minor_version();
     let server = &front.settings.version;
     format!(r#"{{"etcdserver":"{server}","etcdcluster":"{minor}","storage":"{minor}"}}"#)
 }
 
-/// Where Raft stands, under etcd's names.
+/// The Raft status, under etcd's names.
 fn variables<B: Backend>(front: &Front<B>) -> String {
     let status = front.backend.status();
     let raft = serde_json::json!({

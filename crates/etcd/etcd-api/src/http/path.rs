@@ -1,6 +1,7 @@
-//! Paths with too many slashes and dots.
+//! Path normalization.
 
-/// The path that is meant, if this one is not it already: no empty part, no `.` or `..`, the slash at the end kept.
+/// The normalized path, if it differs from this one: no empty segment, no `.` or `..`, the trailing
+/// slash kept.
 ///
 /// Source: Go `net/http`, `cleanPath`, whose mux answers other paths with a redirect.
 pub(super) fn cleaned(path: &str) -> Option<String> {

@@ -14,7 +14,7 @@ use crate::{
     metrics::Counter,
 };
 
-/// One thing to look at.
+/// One named check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Check {
     /// No member has found its data corrupt.
@@ -27,9 +27,9 @@ pub(super) enum Check {
     NonLearner,
 }
 
-/// What keeps a member from being restarted.
+/// The liveness checks: a member that fails them gets restarted.
 const LIVEZ: &[Check] = &[Check::SerializableRead];
-/// What lets a member have clients.
+/// The readiness checks: a member that passes them gets clients.
 const READYZ: &[Check] =
     &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
@@ -43,7 +43,8 @@ impl Check {
         }
     }
 
-    /// A member that is catching up is alive, and not ready: a restart would only begin that anew.
+    /// A member that is catching up is alive but not ready: a restart would only restart the
+    /// catch-up.
     async fn look<B: Backend>(self, front: &Front<B>, is_liveness: bool) -> Result<(), String> {
         let told = |error| status_of(&error).message().to_owned();
         if !is_liveness
@@ -82,7 +83,8 @@ pub(super) fn find(path: &str) -> Option<&'static [Check]> {
     checks.iter().find(|check| check.name() == name).map(std::slice::from_ref)
 }
 
-/// Runs the checks that the query does not exclude. A failure tells all of them, success only if asked.
+/// Runs the checks that the query does not exclude. A failure lists all results; success does so
+/// only on request.
 pub(super) async fn run<B: Backend>(
     front: &Front<B>,
     path: &str,

@@ -1,11 +1,12 @@
 //! The query part of a URL, as far as the probes need it.
 
-/// Names and values, in order. Probes ask for words of letters and underscores, so percent escapes stay as they are.
+/// Names and values, in order. Probes ask for words of letters and underscores, so percent escapes
+/// stay as they are.
 #[derive(Debug)]
 pub(super) struct Query<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Query<'a> {
-    /// Takes a query apart; `verbose` alone counts as `verbose=`.
+    /// Parses a query; `verbose` alone counts as `verbose=`.
     pub(super) fn parse(query: &'a str) -> Self {
         let pairs = query.split('&').filter(|pair| !pair.is_empty());
         Self(pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).collect())

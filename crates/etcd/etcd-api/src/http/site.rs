@@ -1,7 +1,9 @@
-//! `/ui`: the door to the console. Who may call is decided here, as for gRPC; what the files and calls are, a [`Site`] knows.
+//! `/ui`: the console's endpoint. This module authorizes callers, as for gRPC; a [`Site`] provides
+//! the files and calls.
 //!
-//! No other web page can make a call: it needs a header that a browser sends across origins only after a preflight, and no
-//! answer under `/ui` has CORS headers. Only a token makes a user, never a cookie or a certificate.
+//! No other web page can make a call: it needs a header that a browser sends across origins only
+//! after a preflight, and no answer under `/ui` has CORS headers. Only a token identifies a user,
+//! never a cookie or a certificate.
 
 use std::{
     fmt::{Debug, Display},
@@ -29,27 +31,27 @@ use crate::{
 
 /// The header that every call has.
 const CALL_HEADER: &str = "x-quorate-console";
-/// How long the body of a call may take to arrive.
+/// The timeout for the body of a call to arrive.
 const CALL_BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The JSON that answers a call.
 pub type SiteAnswer = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 
-/// Files for anybody, and calls for users.
+/// Public files, and calls for authenticated users.
 pub trait Site: Debug + Send + Sync {
     /// Answers a request for `/ui/NAME`.
     fn file(&self, name: &str, request: &Parts) -> Response<Bytes>;
 
-    /// Answers `POST /ui/api` for somebody whom the API would tell a member's status.
+    /// Answers `POST /ui/api` for a caller that may read a member's status.
     fn call(self: Arc<Self>, visitor: SiteVisitor, body: Vec<u8>) -> SiteAnswer;
 }
 
-/// Who makes a call.
+/// The caller of a console call.
 #[derive(Clone, Debug)]
 pub struct SiteVisitor {
     /// `None`: authentication is off.
     pub user: Option<String>,
-    /// Whether the API would let them do what needs the role `root`.
+    /// Whether the caller may do what needs the `root` role.
     pub is_root: bool,
     /// For [`Backend::confirm_root`], which precedes work that needs that role.
     pub caller: Option<Caller>,
@@ -95,8 +97,8 @@ async fn call<B: Backend>(
     }
     let turn = front.admission.gateway_calls.acquire(front.client, 1);
     let _place = turn.map_err(ServerError::from)?.await;
-    // Before the body, so that a stranger's is not read; after it and after the answer, since both
-    // may take long.
+    // Check before the body, so that an unauthorized body is not read; and again after it and after
+    // the answer, since both may take long.
     admit(front, head).await?;
     let mut charge = front.connection.account.charge(0);
     let body = read(body, front.settings.message_bytes_max(), &mut charge).await?;
@@ -114,7 +116,7 @@ async fn admit<B: Backend>(front: &Front<B>, head: &Parts) -> Result<SiteVisitor
     if let Some(reason) = front.backend.catching_up() {
         return Err(ServerError::CatchingUp(reason));
     }
-    // It has neither keys nor the means to tell who may see the others.
+    // A witness has no keys, and cannot authorize access to other members' details.
     if front.backend.is_witness() {
         return Err(ServerError::Witness);
     }

@@ -1,7 +1,8 @@
 //! Protobuf's JSON mapping, between encoded messages and text.
 //!
-//! It is driven by [`quorate_etcd_proto::schema`], so there is no code for any one message, and no tree is built in either
-//! direction. 64-bit numbers are strings, bytes are base64, enumerations go by name, and what is not set is left out.
+//! It is driven by [`quorate_etcd_proto::schema`], so there is no code for any one message, and no
+//! tree is built in either direction. 64-bit numbers are strings, bytes are base64, enumerations go
+//! by name, and what is not set is left out.
 //!
 //! The printer also writes etcdctl's JSON ([`JsonDialect::Go`]).
 //!

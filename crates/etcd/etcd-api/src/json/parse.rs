@@ -16,20 +16,20 @@ const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
 const STANDARD: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
 const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, LENIENT);
 
-/// How many characters of a bad value an error shows.
+/// The maximum number of characters of a bad value shown in an error.
 const SHOWN_MAX: usize = 64;
-/// Below this, 2^53, a whole number in floating point is the one that was written.
+/// Below 2^53, a floating-point number represents every integer exactly.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Encodes the object at the start of `json` as a `message`.
 ///
 /// # Errors
-/// What is wrong, with line and column. More than 128 levels of nesting are wrong.
+/// The parse error, with line and column. More than 128 levels of nesting are an error.
 pub(crate) fn parse(message: &'static MessageType, json: &[u8]) -> serde_json::Result<Vec<u8>> {
     serde_json::Deserializer::from_slice(json).deserialize_map(Object(message))
 }
 
-/// Reads an object and gives it encoded.
+/// Parses an object and returns it encoded.
 struct Object(&'static MessageType);
 
 impl<'de> Visitor<'de> for Object {

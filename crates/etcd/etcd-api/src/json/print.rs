@@ -1,6 +1,8 @@
-//! From an encoded message to JSON, piece by piece: of a large message no more than one value is held.
+//! From an encoded message to JSON, piece by piece: of a large message no more than one value is
+//! held.
 //!
-//! The message must be encoded as this server encodes: no unknown fields, and the elements of a list in a row.
+//! The message must be encoded as this server encodes: no unknown fields, and the elements of a
+//! list in a row.
 
 use std::ops::Range;
 
@@ -9,7 +11,7 @@ use prost::encoding::{WireType, decode_varint};
 use quorate_etcd_proto::schema::{Field, FieldKind, MessageType};
 use serde_json::Value;
 
-/// Which JSON is printed. All dialects leave out default values and write bytes in base64.
+/// The JSON dialect to print. All dialects leave out default values and write bytes in base64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonDialect {
     /// Protobuf's mapping with the declared names, as etcd's gateway writes it: `range_end`.
@@ -24,7 +26,7 @@ pub enum JsonDialect {
 /// Go keeps a `oneof` in a field of its own. This is the only response message that has one.
 const GO_ONEOF_MESSAGE: &str = "etcdserverpb.ResponseOp";
 
-/// Bytes are not what their type of message says.
+/// The bytes do not match their message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("byte {offset} is not part of a {message}")]
 pub struct PrintError {
@@ -51,7 +53,7 @@ pub fn print(
 #[derive(Debug)]
 pub(crate) struct Printer {
     dialect: JsonDialect,
-    /// How many bytes were taken.
+    /// The number of bytes consumed.
     offset: usize,
     /// The objects that are begun, the innermost last.
     open: Vec<OpenObject>,
@@ -60,7 +62,7 @@ pub(crate) struct Printer {
 #[derive(Debug)]
 struct OpenObject {
     message: &'static MessageType,
-    /// The offset behind its last byte.
+    /// The offset after its last byte.
     end: usize,
     /// The field that was printed last.
     last: Option<&'static Field>,
@@ -84,7 +86,8 @@ impl Printer {
         self.open.is_empty()
     }
 
-    /// Prints what is complete at the start of `input`, and tells how many bytes that took. The rest is to be fed again.
+    /// Prints the complete values at the start of `input`, and returns the number of bytes
+    /// consumed. The caller must feed the rest again.
     pub(crate) fn feed(&mut self, mut input: &[u8], out: &mut String) -> Result<usize, PrintError> {
         let began = self.offset;
         loop {
@@ -98,7 +101,8 @@ impl Printer {
         }
     }
 
-    /// Prints one value, or begins one object, and gives what follows. `None`: not all of it is there.
+    /// Prints one value, or opens one object, and returns the remaining input. `None`: the input is
+    /// incomplete.
     fn field<'a>(
         &mut self,
         input: &'a [u8],
@@ -151,7 +155,7 @@ impl OpenObject {
         Self { message, end: offsets.end, last: None, closing }
     }
 
-    /// Prints all that stands between the last value and one of `field`.
+    /// Prints the separators and the name between the last value and a value of `field`.
     fn begin_value(&mut self, field: &'static Field, dialect: JsonDialect, out: &mut String) {
         if let Some(last) = self.last {
             if last.number == field.number && field.is_repeated {

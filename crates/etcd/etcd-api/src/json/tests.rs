@@ -14,7 +14,7 @@ fn described(name: &str) -> &'static MessageType {
     schema::message(&format!("etcdserverpb.{name}")).unwrap()
 }
 
-/// What becomes of `json` when it is decoded as an `M` and printed.
+/// Decodes `json` as an `M` and prints it again.
 fn again<M: Message + Default>(name: &str, json: &str) -> String {
     let message = M::decode(&*parse(described(name), json.as_bytes()).unwrap()).unwrap();
     print(described(name), &message.encode_to_vec(), JsonDialect::Declared).unwrap()

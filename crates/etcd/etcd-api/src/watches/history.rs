@@ -1,8 +1,8 @@
-//! History as many watches read it: once for all of them.
+//! A cache of history reads, shared by all watches.
 //!
-//! A thousand watches of one key get the same events, the same value before them, and, when they have fallen behind
-//! together, the same part of history. What one of them has read of storage is kept for the others for a while, within
-//! a bound of bytes, so that all point to one copy.
+//! A thousand watches of one key get the same events, the same previous values, and, when they have
+//! fallen behind together, the same part of history. What one of them reads from storage is cached
+//! for the others, within a byte limit, so that all share one copy.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,7 +19,7 @@ use quorate_etcd_proto::mvccpb::KeyValue;
 
 type Run = Vec<Arc<RevisionEvents>>;
 
-/// What was read last.
+/// The most recent reads.
 #[derive(Debug)]
 pub(crate) struct HistoryCache {
     bytes_max: usize,
@@ -37,10 +37,10 @@ struct Kept {
     bytes: usize,
 }
 
-/// The first revision, and how many revisions, bytes and changes of one revision were asked for.
+/// The first revision, and the requested limits on revisions, bytes and changes per revision.
 type RunKey = (i64, usize, usize, usize);
 
-/// What an entry is found by.
+/// The key of a cache entry.
 #[derive(Debug)]
 enum Name {
     Before(i64, Bytes),
@@ -60,7 +60,8 @@ impl HistoryCache {
         self.kept.lock().before.get(&revision)?.get(key).cloned()
     }
 
-    /// Whether something of that size is kept at all: nothing is not, and neither is what is too large by itself.
+    /// Whether an entry of this size is cached: empty ones are not, nor those larger than the
+    /// cache.
     fn has_room(&self, bytes: usize) -> bool {
         bytes > 0 && bytes <= self.bytes_max
     }
@@ -70,7 +71,7 @@ impl HistoryCache {
             return;
         }
         let mut kept = self.kept.lock();
-        // Another one may have read the same meanwhile.
+        // Another stream may have read the same meanwhile.
         if kept.runs.insert(key, run.clone()).is_none() {
             kept.note(bytes, Name::Run(key), self.bytes_max);
         }
@@ -88,7 +89,7 @@ impl HistoryCache {
         }
     }
 
-    /// Forgets everything: the state was replaced.
+    /// Clears the cache, after the state was replaced.
     pub(crate) fn clear(&self) {
         *self.kept.lock() = Kept::default();
     }
@@ -100,7 +101,7 @@ impl HistoryCache {
 }
 
 impl Kept {
-    /// One more was put in: as many of the others stay as there is room for.
+    /// Accounts for a new entry, and evicts the oldest ones beyond the limit.
     fn note(&mut self, bytes: usize, name: Name, bytes_max: usize) {
         self.bytes += bytes;
         self.order.push_back((bytes, name));
@@ -125,7 +126,7 @@ impl Kept {
     }
 }
 
-/// What is kept beside the bytes of a pair, roughly.
+/// The approximate overhead of a cached pair.
 const OVERHEAD_BYTES: usize = 160;
 
 /// A reader's history, through the cache.
@@ -152,8 +153,8 @@ impl History for CachedHistory<'_> {
         changes_max: usize,
     ) -> Result<Run, ReadError> {
         let key = (from_revision, revisions_max, bytes_max, changes_max);
-        // A run that goes beyond this reader would tell of a state that its caller does not see yet; one that is compacted
-        // meanwhile must be refused.
+        // A run that goes beyond this reader would reveal a state that its caller does not see yet;
+        // one that was compacted meanwhile must be refused.
         let known = self.cache.run(key).filter(|run| {
             run.last().is_some_and(|last| last.revision <= self.reader.revision())
                 && from_revision >= self.reader.compact_revision()
@@ -259,7 +260,7 @@ mod tests {
         assert_eq!(cache.bytes(), 0);
     }
 
-    /// Each was once looked for among all: 29,000 of them, under the lock that all watches wait for.
+    /// A lookup must not scan all entries, up to 29,000, under the lock that all watches wait for.
     #[test]
     fn what_is_kept_is_found_by_its_name() {
         let (reader, cache) = (store(20).reader(), HistoryCache::new(1 << 20));

@@ -1,10 +1,11 @@
 //! The hub of all watches, shared by the thread that applies and the threads that serve clients.
 //!
-//! `quorate-etcd-kv` knows what each watch is to get; it knows no threads. Here a lock goes around its [`WatchHub`], and each
-//! open stream gets a slot in which one wake-up can wait, so that none is lost while the stream is busy.
+//! `quorate-etcd-kv` decides which events each watch gets; it knows no threads. Here a lock goes
+//! around its [`WatchHub`], and each open stream gets a slot in which one wake-up can wait, so that
+//! none is lost while the stream is busy.
 //!
-//! The applying thread makes the new reader visible first, then calls [`Watches::publish`], then answers the writes of
-//! that state. Nothing here waits for a client.
+//! The applying thread makes the new reader visible first, then calls [`Watches::publish`], then
+//! answers the writes of that state. Nothing here waits for a client.
 
 mod history;
 pub(crate) mod shares;
@@ -35,13 +36,15 @@ pub struct Watches {
     shares: Shares,
 }
 
-/// How much of storage is kept for watches that read the same: the value before an event, a part of history.
+/// The size of the cache shared by watches that read the same previous values or the same part of
+/// history.
 const HISTORY_BYTES_MAX: usize = 8 << 20;
 
-/// What all streams may have taken and not yet sent before those that hold most take no more than one revision at a time.
+/// The limit on the unsent bytes of all streams. Beyond it, those that hold most take only one
+/// revision at a time.
 const HELD_BYTES_MAX: u64 = 64 << 20;
 
-/// How many keys of one revision are matched against the watchers while the hub stays locked.
+/// The number of keys of one revision that are matched against the watchers per lock of the hub.
 const SURVEY_KEYS_MAX: usize = 32 << 10;
 
 /// Finds the streams that a large revision concerns. Serving threads get the hub between slices.
@@ -58,7 +61,7 @@ fn survey(hub: &mut MutexGuard<'_, WatchHub>, revision: &RevisionEvents) {
 }
 
 impl Watches {
-    /// A hub over a store that stands at `revision`.
+    /// A hub over a store at `revision`.
     pub fn new(revision: i64, limits: WatchLimits) -> Self {
         Self {
             shares: Shares::new(HELD_BYTES_MAX, limits.pull_bytes_max as u64),
@@ -68,31 +71,32 @@ impl Watches {
         }
     }
 
-    /// The same, with other bounds on what is kept of history and on what all streams hold, in bytes.
+    /// The same, with other byte limits on the history cache and on the unsent data of all streams.
     #[must_use]
     pub fn holding(self, history_bytes_max: usize, held_bytes_max: u64) -> Self {
         let history = HistoryCache::new(history_bytes_max);
         Self { history, shares: self.shares.bounded(held_bytes_max), ..self }
     }
 
-    /// What all streams have taken and not yet sent, in bytes, roughly.
+    /// The approximate bytes that all streams have pulled and not yet sent.
     pub fn held_bytes(&self) -> u64 {
         self.shares.held_bytes()
     }
 
-    /// What clients hold.
+    /// The per-client accounting of unsent bytes.
     pub(crate) fn shares(&self) -> &Shares {
         &self.shares
     }
 
-    /// History as `reader` shows it, through what is kept for all.
+    /// History as `reader` shows it, through the shared cache.
     pub(crate) fn history<'a>(&'a self, reader: &'a Reader) -> CachedHistory<'a> {
         CachedHistory { reader, cache: &self.history }
     }
 
-    /// Takes in newly applied revisions, in order, and wakes the streams they concern.
+    /// Publishes newly applied revisions, in order, and wakes the streams they concern.
     ///
-    /// The reader of the new state must be visible already, and the replies of that state not yet released.
+    /// The reader of the new state must be visible already, and the replies of that state not yet
+    /// released.
     pub fn publish(&self, revisions: &[Arc<RevisionEvents>]) {
         for run in revisions.split_inclusive(|revision| revision.changes() > SURVEY_KEYS_MAX) {
             let mut hub = self.hub.lock();
@@ -111,14 +115,15 @@ impl Watches {
         }
     }
 
-    /// Tells every stream that the store was replaced by a snapshot at `revision`. Its reader must be visible already.
+    /// Notifies every stream that the store was replaced by a snapshot at `revision`. Its reader
+    /// must be visible already.
     pub fn restored(&self, revision: i64) {
         self.history.clear();
         let woken = self.hub.lock().restored(revision);
         self.wake(&woken);
     }
 
-    /// What the hub holds.
+    /// The hub's statistics.
     pub fn stats(&self) -> WatchStats {
         self.hub.lock().stats()
     }
@@ -137,7 +142,7 @@ impl Watches {
         self.hub.lock().close(stream);
     }
 
-    /// Does something short with the hub.
+    /// Runs a short action with the hub locked.
     pub(crate) fn with_hub<T>(&self, act: impl FnOnce(&mut WatchHub) -> T) -> T {
         act(&mut self.hub.lock())
     }
@@ -157,7 +162,7 @@ impl fmt::Debug for Watches {
     }
 }
 
-/// A wake-up that waits for its stream, as a semaphore of one does.
+/// Holds one pending wake-up for a stream, like a binary semaphore.
 #[derive(Debug, Default)]
 pub(crate) struct WakeSlot(Mutex<WakeState>);
 
@@ -168,7 +173,7 @@ struct WakeState {
 }
 
 impl WakeSlot {
-    /// Leaves a wake-up.
+    /// Stores a wake-up.
     fn wake(&self) {
         let mut state = self.0.lock();
         state.pending = true;
@@ -178,7 +183,7 @@ impl WakeSlot {
         }
     }
 
-    /// Takes the waiting wake-up, or asks to be woken by the next.
+    /// Takes the pending wake-up, or registers the waker for the next.
     pub(crate) fn take(&self, cx: &Context<'_>) -> bool {
         let mut state = self.0.lock();
         if std::mem::take(&mut state.pending) {

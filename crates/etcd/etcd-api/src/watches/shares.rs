@@ -1,9 +1,9 @@
-//! How much clients hold of watches: what their streams have taken and not yet sent.
+//! Per-client accounting of the watch data that streams have pulled and not yet sent.
 //!
-//! Who holds much must hold less; who holds little is not to suffer for it. So fullness belongs to a client. It is full when
-//! it holds its [share](Shares::is_full), and of what it holds beyond that nothing counts against others. When all together
-//! hold as much as they may, whoever would still hold less than an equal part goes on all the same: that adds as much again
-//! at most.
+//! A client that holds much must be throttled without affecting those that hold little. So fullness
+//! is per client: it is full when it holds its [share](Shares::is_full), and its excess does not
+//! count against others. When the total limit is reached, a client that would still hold less than
+//! an equal part continues anyway, which at most doubles the total.
 
 use std::{
     collections::BTreeMap,
@@ -16,24 +16,24 @@ use std::{
 use parking_lot::Mutex;
 use quorate_rpc::admission::ClientId;
 
-/// Which part of all room one client may have.
+/// One client may hold the total limit divided by this.
 const PART_OF_CLIENT: u64 = 4;
 
-/// What all clients hold, in bytes, roughly.
+/// The approximate bytes that all clients hold.
 #[derive(Debug)]
 pub(crate) struct Shares {
     bytes_max: u64,
-    /// What a stream takes at a time.
+    /// The bytes that a stream pulls at a time.
     taken_bytes: u64,
     held_bytes: AtomicU64,
-    /// The same, but of each client no more than it may hold.
+    /// As `held_bytes`, but with each client capped at its share.
     counted_bytes: AtomicU64,
-    /// How many clients hold anything.
+    /// The number of clients that hold anything.
     holders: AtomicU64,
     clients: Mutex<BTreeMap<ClientId, (Arc<Share>, usize)>>,
 }
 
-/// What one client holds, in bytes.
+/// The bytes that one client holds.
 #[derive(Debug, Default)]
 pub(crate) struct Share(AtomicU64);
 
@@ -49,12 +49,12 @@ impl Shares {
         }
     }
 
-    /// The same with another bound, for nobody yet.
+    /// Empty accounting with another limit.
     pub(crate) fn bounded(&self, bytes_max: u64) -> Self {
         Self::new(bytes_max, self.taken_bytes)
     }
 
-    /// The share of a client, which opens a stream.
+    /// Registers a client's new stream, and returns the client's share.
     pub(crate) fn open(&self, client: ClientId) -> Arc<Share> {
         let mut clients = self.clients.lock();
         let (share, streams) = clients.entry(client).or_default();
@@ -62,7 +62,7 @@ impl Shares {
         Arc::clone(share)
     }
 
-    /// A stream of a client is closed.
+    /// Unregisters a client's stream.
     pub(crate) fn close(&self, client: ClientId) {
         let mut clients = self.clients.lock();
         if let Some((_, streams)) = clients.get_mut(&client) {
@@ -73,7 +73,7 @@ impl Shares {
         }
     }
 
-    /// What all hold.
+    /// The bytes that all clients hold.
     pub(crate) fn held_bytes(&self) -> u64 {
         self.held_bytes.load(Relaxed)
     }
@@ -87,7 +87,7 @@ impl Shares {
                 && own + self.taken_bytes > equal_part)
     }
 
-    /// What a stream of a client holds changes.
+    /// Updates the bytes that one of a client's streams holds.
     pub(crate) fn hold(&self, share: &Share, before: usize, now: usize) {
         let (before, now) = (before as u64, now as u64);
         if now >= before {

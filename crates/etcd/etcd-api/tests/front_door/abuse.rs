@@ -1,4 +1,5 @@
-//! Clients that try to make a member hold much. They talk through pipes, on a clock that moves only when nothing else does.
+//! Clients that try to exhaust a member's memory. They talk through pipes, on a paused clock that
+//! advances only when all tasks are idle.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,14 +36,14 @@ struct Member {
     server: Memory,
 }
 
-/// One that reads nothing unasked.
+/// A client that reads only when the test asks it to.
 struct Client {
     pipe: DuplexStream,
     served: JoinHandle<()>,
 }
 
 impl Member {
-    /// It has 100 KB at the keys `a` to `d`, and answers no write.
+    /// A member with 100 KB at the keys `a` to `d`, which answers no write.
     fn new(limits: Limits) -> Self {
         let (server, metrics) = (Memory::new(WatchLimits::default()), Arc::default());
         for key in ["a", "b", "c", "d"] {
@@ -80,7 +81,8 @@ impl Member {
 }
 
 impl Client {
-    /// Says as much as is taken, and waits until the member has nothing to do. Whether all was taken.
+    /// Writes as much as the member accepts, and waits until the member is idle. Returns whether
+    /// all was written.
     async fn say(&mut self, said: &[u8]) -> bool {
         let written = timeout(MOMENT, self.pipe.write_all(said)).await;
         settle().await;
@@ -117,7 +119,8 @@ fn framed(request: &impl Message) -> Vec<u8> {
     message(0, &request.encode_to_vec())
 }
 
-/// A connection with `room` for each answer and `count` calls. Only watches and calls without a body stay open.
+/// A connection with a window of `room` for each response, and `count` calls. Only watches and
+/// calls without a body stay open.
 fn calls(room: u32, count: u32, path: &str, body: &[u8]) -> Vec<u8> {
     // It has seen the member's settings, and may use its windows.
     let mut said = [greeting(room), frame(4, 1, 0, &[])].concat();

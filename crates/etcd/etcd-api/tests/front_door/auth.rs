@@ -1,4 +1,5 @@
-//! Every method, by every kind of caller, with authentication on and off; and what only streams can show.
+//! Every method, by every kind of caller, with authentication on and off; and the cases that only
+//! streams have.
 
 use std::sync::Arc;
 
@@ -29,10 +30,10 @@ use tonic::{
 
 use crate::server::{Home, Memory, assert_refused};
 
-/// The one key there is. It hangs on [`LEASE`], and holds the lock and the election `k`.
+/// The only key. It is attached to [`LEASE`], and holds the lock and the election `k`.
 pub(crate) const KEY: &str = "k/7";
 const LEASE: i64 = 7;
-/// Each has a role of its name, and its name as password. `stranger` may do all with other keys.
+/// Each has a role of its name, and its name as password. `stranger` has full access to other keys.
 const USERS: [(&str, Type, &str, &str); 5] = [
     (ROOT, Type::Read, "z", ""),
     ("owner", Type::Readwrite, "k", "l"),
@@ -88,7 +89,8 @@ fn watch() -> pb::WatchRequest {
     pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-/// A request about [`KEY`], and who beside root may make it. A string alone is a message with that as its first field.
+/// A request about [`KEY`], and the users other than root that may make it. A string alone is a
+/// message with that as its first field.
 fn by_request(name: &str) -> (Vec<u8>, &'static str) {
     let first = |text: &str| text.to_owned().encode_to_vec();
     let leader = Some(LeaderKey { name: "k".into(), key: KEY.into(), rev: 2, lease: LEASE });
@@ -99,7 +101,7 @@ fn by_request(name: &str) -> (Vec<u8>, &'static str) {
         "Txn" => (pb::TxnRequest { compare, ..Default::default() }.encode_to_vec(), "owner reader"),
         "Watch" => (watch().encode_to_vec(), "owner reader"),
         "LeaseRevoke" | "LeaseKeepAlive" => (LEASE.encode_to_vec(), "owner writer"),
-        // CVE-2023-32082: names of keys are told only to who may read them.
+        // CVE-2023-32082: key names are returned only to callers that may read them.
         "LeaseTimeToLive" => {
             (pb::LeaseTimeToLiveRequest { id: LEASE, keys: true }.encode_to_vec(), "owner reader")
         }
@@ -113,7 +115,8 @@ fn by_request(name: &str) -> (Vec<u8>, &'static str) {
     }
 }
 
-/// The text of the error that a call ends with before its first answer, or that a watch is refused with.
+/// The text of the error that a call ends with before its first answer, or that a watch is refused
+/// with.
 pub(crate) async fn refusal(
     home: &Home,
     path: &str,
@@ -227,7 +230,7 @@ fn a_full_line_does_not_tell_a_right_password_from_a_wrong_one() {
             )
         };
         guess("owner").await.unwrap();
-        // With the only thread taken, whoever comes first keeps the turn.
+        // With the only thread busy, the first request keeps the turn.
         let (release, held) = std::sync::mpsc::channel::<()>();
         tokio::task::spawn_blocking(move || held.recv());
         let behind = async {

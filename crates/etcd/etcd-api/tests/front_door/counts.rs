@@ -1,4 +1,4 @@
-//! How many leases and connections there may be, and long lists of leases and their keys.
+//! The limits on leases and connections, and long lists of leases and their keys.
 
 use std::{
     io::{Read, Write},

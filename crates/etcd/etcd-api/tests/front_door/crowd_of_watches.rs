@@ -1,4 +1,5 @@
-//! Many watch streams whose clients are slow: what they share, what they hold, and that they lose nothing. Polled by hand.
+//! Many watch streams whose clients are slow: what they share, what they hold, and that they lose
+//! nothing. Polled by hand.
 
 use std::{
     collections::BTreeMap,
@@ -47,7 +48,7 @@ fn sessions(front: &Arc<Front<Memory>>) -> Vec<Session> {
 /// The next response, if there is one.
 fn take(session: &mut Session) -> Option<WatchResponse> {
     let cx = &mut Context::from_waker(Waker::noop());
-    // A stream that gives way is to be asked again.
+    // A stream that yields must be polled again.
     (0..10).find_map(|_| match Pin::new(&mut *session).poll_next(cx) {
         Poll::Ready(response) => Some(response.unwrap().unwrap()),
         Poll::Pending => None,
@@ -76,7 +77,8 @@ fn a_value_and_the_one_before_are_in_memory_once_for_all_watches() {
     assert_eq!(copies.len(), 2);
 }
 
-/// A client with 64 watchers of a large key that takes nothing once put the watches of all others into small steps.
+/// A client that has 64 watchers of a large key and reads nothing must not throttle the watches of
+/// all others.
 #[test]
 fn a_client_that_holds_much_slows_nobody_else() {
     const PUTS: usize = 20;
@@ -105,7 +107,8 @@ fn a_client_that_holds_much_slows_nobody_else() {
     assert_eq!(load(&front, "watch_bytes"), Load::default());
 }
 
-/// Every client takes one response and then nothing, while the key goes on changing; in the end they take all.
+/// Every client reads one response and then stalls, while the key keeps changing; in the end they
+/// read everything.
 #[test]
 fn slow_streams_hold_a_bounded_amount_together_and_lose_nothing() {
     const HELD_MAX: u64 = 20 * VALUE_BYTES as u64;

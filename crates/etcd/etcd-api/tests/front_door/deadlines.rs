@@ -67,7 +67,7 @@ async fn key_that_is_written_after_the_deadline_is_removed() {
     }
 }
 
-/// Resolves once the key of lease 7 in the line `L` has been written and deleted.
+/// Resolves once the key of lease 7 in the queue `L` has been written and deleted.
 async fn deletion_of_waiter(home: &Home) {
     let mut client = WatchClient::new(home.channel().await);
     let mut events = client.watch(tokio_stream::once(watch("L/7", 1))).await.unwrap().into_inner();

@@ -1,5 +1,5 @@
-//! Long work: in turns, in line, and to its end when its client goes. Handlers are asked directly and polled by hand, so
-//! that nothing here depends on time.
+//! Long work: fair scheduling, queueing, and cancellation when its client leaves. Handlers are
+//! called directly and polled by hand, so that nothing here depends on time.
 
 use std::{
     future::Future,
@@ -217,7 +217,7 @@ fn put() -> PutRequest {
     PutRequest { key: "p".into(), ..PutRequest::default() }
 }
 
-/// A client that takes its puts back has them in flight all the same, and another one has its share.
+/// Puts that a client cancels still count as in flight, and another client keeps its share.
 #[test]
 fn a_proposal_counts_until_it_is_answered_and_each_client_has_its_share() {
     let limits = Limits {
@@ -280,7 +280,7 @@ fn a_transaction_is_weighed_before_it_is_proposed() {
     assert_idle(&front);
 }
 
-/// Sixteen requests of three kilobytes that told a large value many times once took a gigabyte.
+/// Sixteen 3 KB requests that each return a large value many times must not take a gigabyte.
 #[test]
 fn what_a_write_tells_and_keeps_is_weighed_before_it_is_proposed() {
     let limits =
@@ -317,7 +317,7 @@ fn what_a_write_tells_and_keeps_is_weighed_before_it_is_proposed() {
     assert_idle(&front);
 }
 
-/// What a write tells may have grown since it was let in.
+/// The pairs that a write returns may have grown since it was admitted.
 #[test]
 fn an_answer_that_has_grown_too_large_is_not_told() {
     let (front, server) = with_server(limits());
@@ -345,7 +345,7 @@ fn an_answer_that_has_grown_too_large_is_not_told() {
     assert_idle(&front);
 }
 
-/// Large answers are made one at a time, and no further than there is room.
+/// Large responses are built one at a time, and only within the memory limit.
 #[test]
 fn large_answers_wait_for_room() {
     let limits = Limits { answer_bytes_max: 300 << 10, ..limits() };
@@ -377,7 +377,8 @@ fn large_answers_wait_for_room() {
     assert_idle(&front);
 }
 
-/// Makes ten writes at once that are not answered. Gives how many are proposed; a put of another client is, behind them.
+/// Starts ten concurrent writes that are not answered. Returns how many are proposed, and checks
+/// that another client's later put is.
 fn proposed_of_ten(front: &Arc<Front<Memory>>, server: &Memory, write: Request) -> u64 {
     let txn =
         TxnRequest { success: vec![RequestOp { request: Some(write) }], ..TxnRequest::default() };

@@ -1,4 +1,4 @@
-//! What clients do with HTTP/2 that its libraries do not expect.
+//! Client behaviour that HTTP/2 libraries do not expect.
 
 use std::io::Write;
 
@@ -20,7 +20,7 @@ fn range() -> Vec<u8> {
     RangeRequest { key: "a".into(), ..RangeRequest::default() }.encode_to_vec()
 }
 
-/// Sends one call with one message and tells how it ended.
+/// Sends one call with one message and returns how it ended.
 fn unary(home: &Home, headers: &[u8], message: &[u8]) -> End {
     let mut connection = Connection::open(home.address);
     connection.send(&frame(HEADERS, END_HEADERS, 1, headers));
@@ -52,8 +52,8 @@ fn a_compressed_request_is_answered() {
     assert_eq!(unary(&home, &snappy, &compressed), End::Bytes(0));
 }
 
-/// A client with 20,000 leases writes as many small frames at once, here on two calls in turn: a library that counts the
-/// unread ones must not take it for an attacker.
+/// A client with 20,000 leases writes as many small frames at once, here on two calls in turn: a
+/// library that counts the unread ones must not take it for an attacker.
 #[test]
 fn renewals_in_very_many_frames_are_all_answered() {
     const CALLS: [u32; 2] = [1, 3];

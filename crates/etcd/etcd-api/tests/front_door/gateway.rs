@@ -1,4 +1,5 @@
-//! The JSON gateway, byte by byte over HTTP/1.1. `interop/python/gateway.py` compares its answers with etcd's.
+//! The JSON gateway, byte by byte over HTTP/1.1. `interop/python/gateway.py` compares its answers
+//! with etcd's.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -21,7 +22,7 @@ pub(crate) const UPGRADE: &str = "GET /v3/watch HTTP/1.1\r\nconnection: upgrade\
 
 struct Client {
     stream: BufReader<TcpStream>,
-    /// Of the last response.
+    /// The head of the last response.
     head: String,
 }
 

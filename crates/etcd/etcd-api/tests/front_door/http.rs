@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 
 use crate::server::{Home, Memory};
 
-/// Sends a request and gives the status and the body.
+/// Sends a request and returns the status and the body.
 pub(crate) fn ask(address: SocketAddr, method: &str, target: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     let head = format!("{method} {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
@@ -30,7 +30,7 @@ pub(crate) fn ask(address: SocketAddr, method: &str, target: &str) -> (u16, Stri
     (status, body.to_owned())
 }
 
-/// Whoever watches a cluster may be let in where nobody needs a certificate.
+/// Monitoring may be given an address that requires no certificate.
 #[tokio::test]
 async fn an_address_for_metrics_tells_nothing_else() {
     let any_port = ListenAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)));
@@ -102,7 +102,7 @@ fn other_paths_and_methods_are_refused() {
     assert_eq!(code("GET", "*"), 400);
 }
 
-/// Sends a request and gives its answer as it came.
+/// Sends a request and returns the raw response.
 fn answer(address: SocketAddr, head: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(format!("{head}\r\nhost: x\r\nconnection: close\r\n\r\n").as_bytes()).unwrap();

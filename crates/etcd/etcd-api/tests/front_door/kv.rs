@@ -209,7 +209,8 @@ async fn a_streamed_range_neither_sorts_nor_filters() {
     assert_refused(client.range_stream(filtered).await, Code::Unimplemented, text);
 }
 
-/// Clients with a password ask for a token first, and go on without one when they are told this.
+/// Clients with a password ask for a token first, and continue without one when they get this
+/// error.
 #[tokio::test]
 async fn a_password_is_no_use_and_no_hindrance() {
     let home = Home::open();

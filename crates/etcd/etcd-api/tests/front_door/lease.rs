@@ -116,7 +116,8 @@ impl<I: Iterator + Unpin> Stream for AllThere<I> {
     }
 }
 
-/// A client with many leases asks for all of them at once: what waits is one question to the leader.
+/// A client with many leases renews all of them at once: the pending renewals make one request to
+/// the leader.
 #[tokio::test]
 async fn renewals_that_wait_are_made_together() {
     let home = Home::open();

@@ -1,6 +1,7 @@
-//! Real clients over loopback against the front door, with a server in memory behind it.
+//! Real clients over loopback against the API layer, with an in-memory backend.
 //!
-//! The server applies at once what is proposed; everything in front of it is what ships: sockets, threads, gRPC, HTTP.
+//! The server applies at once what is proposed; everything in front of it is what ships: sockets,
+//! threads, gRPC, HTTP.
 
 #![allow(
     clippy::unwrap_used,

@@ -83,7 +83,7 @@ async fn an_alarm_refuses_writes_until_it_is_cleared() {
     kv.put(put()).await.unwrap();
 }
 
-/// Anybody may raise them, for any number, and all are read for each one more.
+/// Clients may raise alarms for any member id, and each new one reads them all.
 #[tokio::test]
 async fn alarms_are_bounded() {
     let (_home, mut client) = open().await;

@@ -25,7 +25,7 @@ pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8>
     out
 }
 
-/// A header field as a literal that nobody remembers.
+/// A header field as an HPACK literal without indexing.
 pub(crate) fn field(name: &str, value: &str) -> Vec<u8> {
     let mut out = vec![0];
     for text in [name, value] {
@@ -53,7 +53,7 @@ pub(crate) fn call(path: &str, authority: &str, more: &[(&str, &str)]) -> Vec<u8
     out
 }
 
-/// The first words of a client that has room for `bytes` of each answer.
+/// The preface of a client with a window of `bytes` for each response.
 pub(crate) fn greeting(bytes: u32) -> Vec<u8> {
     let window = [&[0, 4], &bytes.to_be_bytes()[..]].concat();
     [
@@ -72,30 +72,30 @@ pub(crate) fn message(flag: u8, bytes: &[u8]) -> Vec<u8> {
     out
 }
 
-/// What became of a call.
+/// The outcome of a call.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// It has ended in order, after so many bytes of messages.
+    /// It ended normally, after this many bytes of messages.
     Bytes(usize),
     Reset(u32),
-    /// The connection was given up, with this text.
+    /// The server sent GOAWAY, with this text.
     GoAway(String),
     Closed,
 }
 
-/// A connection that has said its preface.
+/// A connection that has sent its preface.
 pub(crate) struct Connection(TcpStream);
 
 impl Connection {
-    /// With room for all that may come.
+    /// With the largest window.
     pub(crate) fn open(address: SocketAddr) -> Self {
         Self::with_room(address, 0x7fff_ffff)
     }
 
-    /// With room for `bytes` of each answer.
+    /// With a window of `bytes` for each response.
     pub(crate) fn with_room(address: SocketAddr, bytes: u32) -> Self {
         let mut stream = TcpStream::connect(address).unwrap();
-        // Only a server that never answers is waited for so long.
+        // Only a server that never answers reaches this timeout.
         stream.set_read_timeout(Some(Duration::from_mins(1))).unwrap();
         stream.write_all(&greeting(bytes)).unwrap();
         Self(stream)

@@ -1,4 +1,4 @@
-//! A server in memory, and a front door before it.
+//! An in-memory backend, and the API layer in front of it.
 
 use std::{
     collections::HashSet,
@@ -32,7 +32,7 @@ use tonic::{Code, Status, transport::Channel};
 
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0xa1 };
 pub(crate) const TERM: u64 = 7;
-/// What the server's snapshot holds: more than one piece, and not a whole number of them.
+/// The size of the server's snapshot: more than one piece, and not a whole number of them.
 pub(crate) const SNAPSHOT_BYTES: usize = 100_352;
 
 struct Inner {
@@ -42,24 +42,24 @@ struct Inner {
     watches: Arc<Watches>,
     views: Arc<OpenViews>,
     leaderless_since: Mutex<Option<Instant>>,
-    /// Applied as soon as somebody has taken a reader.
+    /// Applied as soon as the next reader is taken.
     after_next_read: Mutex<Option<Command>>,
     applied_after_read: Notify,
     is_catching_up: AtomicBool,
-    /// Applied between the weighing of a proposal and itself.
+    /// Applied between a proposal's cost estimate and its application.
     before_next_write: Mutex<Option<Command>>,
     /// Proposals that are never answered, once there may be any.
     proposals_kept: Mutex<Option<Vec<Admitted>>>,
     /// Proposals wait while this is locked for writing.
     proposal_gate: tokio::sync::RwLock<()>,
     started: Instant,
-    /// How often leases were renewed, one or many.
+    /// The number of renewal batches.
     renewals: AtomicU64,
     /// The threads on which linearizable reads were asked for.
     reading_threads: Mutex<HashSet<ThreadId>>,
 }
 
-/// One member that agrees with itself.
+/// A single-member backend that applies proposals at once.
 #[derive(Clone)]
 pub(crate) struct Memory(Arc<Inner>);
 
@@ -102,7 +102,7 @@ impl Memory {
         *self.0.leaderless_since.lock().unwrap() = (!present).then(Instant::now);
     }
 
-    /// From now on proposals are kept without an answer; or all that were kept are answered, as far as anybody cares.
+    /// Starts holding proposals without an answer, or releases all that were held.
     pub(crate) fn keep_proposals(&self, keep: bool) {
         *self.0.proposals_kept.lock().unwrap() = keep.then(Vec::new);
     }
@@ -117,7 +117,8 @@ impl Memory {
         kept.as_mut().map(|kept| kept.push(admitted)).is_some()
     }
 
-    /// Applies `command` as soon as the next reader was taken: a change in the middle of whatever reads next.
+    /// Applies `command` as soon as the next reader was taken: a change in the middle of whatever
+    /// reads next.
     pub(crate) fn apply_after_next_read(&self, command: Command) {
         *self.0.after_next_read.lock().unwrap() = Some(command);
     }
@@ -131,17 +132,17 @@ impl Memory {
         self.0.is_catching_up.store(is_catching_up, Relaxed);
     }
 
-    /// Applies `command` when the next proposal was let in, before it.
+    /// Applies `command` after the next proposal is admitted, and before it is applied.
     pub(crate) fn apply_before_next_write(&self, command: Command) {
         *self.0.before_next_write.lock().unwrap() = Some(command);
     }
 
-    /// How often leases were renewed, one or many.
+    /// The number of renewal batches.
     pub(crate) fn renewals(&self) -> u64 {
         self.0.renewals.load(Relaxed)
     }
 
-    /// On how many threads linearizable reads were asked for.
+    /// The number of threads on which linearizable reads were requested.
     pub(crate) fn reading_threads(&self) -> usize {
         self.0.reading_threads.lock().unwrap().len()
     }
@@ -313,7 +314,7 @@ impl Backend for Memory {
     }
 }
 
-/// A front door before a server in memory.
+/// The API layer over an in-memory backend.
 pub(crate) struct Home {
     pub(crate) server: Memory,
     pub(crate) address: SocketAddr,

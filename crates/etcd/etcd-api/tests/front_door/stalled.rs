@@ -1,4 +1,4 @@
-//! Clients that take nothing of what they asked for, or take it back: nobody else waits for them.
+//! Clients that stop reading or cancel their request must not delay other clients.
 
 use std::{
     future::Future,
@@ -74,7 +74,7 @@ fn ask(connection: &mut Connection, path: &str, flags: u8, request: &[u8]) {
     connection.send(&[head, frame(DATA, flags, 1, &message(0, request))].concat());
 }
 
-/// Another client's count ends while a client has no room for any of its answer.
+/// Asserts that another client's count finishes while a client has a zero window for its response.
 fn assert_others_go_on(address: SocketAddr, path: &str, flags: u8, request: &[u8]) {
     let mut stalled = Connection::with_room(address, 0);
     ask(&mut stalled, path, flags, request);
@@ -155,8 +155,8 @@ async fn a_range_that_is_read_twice_is_the_same_answer_and_keeps_no_turn() {
     let mut client = KvClient::new(home.channel().await);
     for (limit, sort_order) in [(0, 0), (2000, 0), (13, 1), (0, 2)] {
         let request = RangeRequest { limit, sort_order, ..all.clone() };
-        // Both readings have to be of one state, the one that the header names. This comes between
-        // them, unless a check of the caller has looked at the state first.
+        // Both passes must read one state, the one that the header names. This put comes between
+        // them, unless a check of the caller has read the state first.
         let later = PutRequest {
             key: "k1500".into(),
             value: format!("{limit}").into(),

@@ -20,7 +20,7 @@ fn lock_with(lease: i64) -> LockRequest {
     LockRequest { name: "l".into(), lease }
 }
 
-/// How many stand in the line `l`.
+/// The number of waiters in the queue `l`.
 async fn places(kv: &mut KvClient<Channel>) -> i64 {
     let all = RangeRequest { key: "l/".into(), range_end: "l0".into(), ..RangeRequest::default() };
     kv.range(all).await.unwrap().into_inner().count
@@ -44,7 +44,7 @@ async fn a_lock_has_one_holder_at_a_time_each_with_a_greater_token() {
     assert_eq!((&*first.key, first.create_revision), (&b"l/1"[..], first.header.unwrap().revision));
     let again = client.lock(lock_with(1)).await.unwrap().into_inner();
     assert_eq!(again.create_revision, first.create_revision, "it holds it already");
-    // Whoever asks again and gives up takes nothing from whoever holds it: itself.
+    // A holder that locks again and cancels must not lose its lock.
     for _ in 0..20 {
         let mut client = LockClient::new(home.channel().await);
         let repeated = tokio::time::timeout(Duration::from_micros(300), client.lock(lock_with(1)));
@@ -98,7 +98,7 @@ async fn whoever_is_elected_is_seen_until_it_resigns() {
     two.await.unwrap().unwrap();
     assert_eq!(next().await, "two");
     assert_refused(client.proclaim(proclaimed).await, Code::Unknown, "election: not leader");
-    // Nobody leads for a moment.
+    // For a moment there is no leader.
     let two = client.leader(name()).await.unwrap().into_inner().kv.unwrap();
     let leader = LeaderKey { name: "e".into(), key: two.key, rev: two.create_revision, lease: 0 };
     client.resign(ResignRequest { leader: Some(leader) }).await.unwrap();

@@ -96,7 +96,7 @@ async fn every_method_checks_its_caller_when_the_message_arrives() {
 #[tokio::test]
 async fn late_message_with_a_bad_token_is_validated_first() {
     let home = home();
-    // The read is the look at the token; the command changes nothing.
+    // The read is the check of the token; the command changes nothing.
     home.server.apply_after_next_read(by_root(AuthChange::Enable(true)));
     let mut client = tonic::client::Grpc::new(home.channel().await);
     client.ready().await.unwrap();

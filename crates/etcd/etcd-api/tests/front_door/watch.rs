@@ -278,7 +278,7 @@ async fn a_stream_that_is_gone_is_forgotten() {
     stream.create(prefix_a()).await;
     assert_eq!((stats().streams, stats().watchers), (1, 1));
     drop(stream);
-    // The server hears of it when the connection's reset arrives; another call on the way waits for nothing else.
+    // The server notices when the connection's reset arrives; the loop waits only for that.
     while stats().streams > 0 {
         tokio::task::yield_now().await;
     }
@@ -327,8 +327,8 @@ async fn an_open_watch_does_not_keep_the_server_from_stopping() {
     assert_eq!((stats.streams, stats.watchers), (0, 0));
 }
 
-/// A change lands between the pull and the end of a poll that has nothing to say: its wake-up must not be forgotten, since the hub
-/// names a stream only once until it pulls.
+/// A change lands between the pull and the end of a poll that yields nothing: its wake-up must not
+/// be lost, since the hub wakes a stream only once until it pulls.
 #[tokio::test]
 async fn a_change_in_the_middle_of_a_fruitless_poll_is_told() {
     let home = Home::open();

@@ -1,7 +1,7 @@
 //! From the response of a gRPC call to JSON.
 //!
-//! The call is asked for more only when the client has taken what there was, so a large answer keeps its room, and a client
-//! that takes nothing loses it, as over gRPC.
+//! The call is polled for more only when the client has read the previous output. So, as over gRPC,
+//! a large response keeps its memory permit, and a client that stops reading loses it.
 
 use bytes::{Buf, BytesMut};
 use futures_util::{Stream, stream};
@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use crate::json::{JsonDialect, Printer};
 
-/// A unary answer that is longer goes out in pieces.
+/// A longer unary response is sent in pieces.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// A line of a stream is printed in slices of this size, with other clients served in between.
@@ -27,16 +27,16 @@ const SLICE_BYTES: usize = 256 << 10;
 pub(super) struct Answers {
     message: &'static MessageType,
     is_stream: bool,
-    /// `None`: nothing more comes.
+    /// `None` once the body has ended.
     body: Option<ReplyBody>,
-    /// How the call failed, until that is told.
+    /// The call's error, until it is reported.
     failure: Option<Status>,
     unprinted: BytesMut,
-    /// Of the message that is begun.
+    /// The printer of the current message.
     printer: Option<Printer>,
-    /// Among the calls of the gateway.
+    /// Its permit among the concurrent calls of the gateway.
     _place: Permit,
-    /// For what is not printed yet, and the text that went out last.
+    /// The memory charge for the unprinted bytes, and for the text that was sent last.
     charge: Charge,
 }
 
@@ -62,12 +62,13 @@ impl Answers {
         }
     }
 
-    /// Whether all is told.
+    /// Whether the response is complete.
     pub(super) fn has_ended(&self) -> bool {
         self.body.is_none()
     }
 
-    /// Of a stream the next line, whole: clients parse each HTTP chunk by itself. Of a unary call the next piece.
+    /// For a stream, the next whole line: clients parse each HTTP chunk by itself. For a unary
+    /// call, the next piece.
     pub(super) async fn next(&mut self) -> Option<Result<String, Status>> {
         let mut text = String::new();
         let mut slice_end = SLICE_BYTES;
@@ -111,7 +112,7 @@ impl Answers {
         }
     }
 
-    /// Prints what there is of one message. Tells whether `text` is ready to go out.
+    /// Prints the available part of one message. Returns whether `text` is ready to send.
     fn print(&mut self, text: &mut String) -> Result<bool, Status> {
         if self.printer.is_none() {
             self.printer = self.begin_message(text);
@@ -153,12 +154,12 @@ fn failure(headers: &HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
 }
 
-/// An error as a unary call tells it.
+/// An error in the format of a unary call.
 pub(super) fn error_json(status: &Status) -> String {
     json!({"code": status.code() as i32, "message": status.message()}).to_string()
 }
 
-/// An error as a stream tells it.
+/// An error in the format of a stream.
 pub(super) fn error_line(status: &Status) -> String {
     format!("{{\"error\":{}}}\n", error_json(status))
 }

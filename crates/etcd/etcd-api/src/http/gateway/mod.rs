@@ -1,12 +1,14 @@
 //! etcd's JSON gateway: `POST /v3/...`, and the same over websockets.
 //!
-//! It is a transcoder in front of [`call::serve`]: JSON becomes the body of a gRPC call, and the call's answer becomes JSON.
-//! So permissions, limits and metrics are those of gRPC, and nothing here knows any one method.
+//! It is a transcoder in front of [`call::serve`]: JSON becomes the body of a gRPC call, and the
+//! call's answer becomes JSON. So permissions, limits and metrics are those of gRPC, and nothing
+//! here knows any one method.
 //!
-//! The call is a fresh request with the token, the timeout and the leader requirement, and nothing else of the original: the gateway
-//! never acts in the name of a certificate (CVE-2018-16886).
+//! The call is a fresh request with the token, the timeout and the leader requirement, and nothing
+//! else of the original: the gateway never acts in the name of a certificate (CVE-2018-16886).
 //!
-//! Source: etcd `server/embed/serve.go`; grpc-gateway `runtime/handler.go`. See `docs/decisions/0022-the-gateway-transcodes.md`.
+//! Source: etcd `server/embed/serve.go`; grpc-gateway `runtime/handler.go`. See
+//! `docs/decisions/0022-the-gateway-transcodes.md`.
 
 mod answers;
 mod requests;
@@ -108,7 +110,8 @@ impl JsonCall {
     /// Reads the first request from `json` and makes the call.
     ///
     /// # Errors
-    /// That request is malformed, too large or too slow. What the call itself has against it is among the answers.
+    /// That request is malformed, too large or too slow. Errors of the call itself are among the
+    /// answers.
     async fn start<B: Backend>(
         mut self,
         front: &Arc<Front<B>>,
@@ -164,7 +167,7 @@ fn chunked(
     answer(status, JSON, "").map(|_| ReplyBody::Stream(Box::pin(StreamBody::new(frames))))
 }
 
-/// A response that tells an error as the gateway does.
+/// An error response in the gateway's format.
 pub(super) fn refusal(status: &Status) -> Response<ReplyBody> {
     let mut response = answer(http_status(status.code()), JSON, error_json(status));
     if status.code() == Code::Unauthenticated

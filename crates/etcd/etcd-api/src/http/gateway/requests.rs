@@ -22,7 +22,7 @@ use crate::{
     json,
 };
 
-/// Bytes as they come.
+/// A stream of body chunks.
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
 /// The largest document: base64 and the names of fields make it larger than its message.
@@ -49,9 +49,9 @@ impl Body for CallBody {
 pub(super) struct Requests {
     message: &'static MessageType,
     body: stream::Fuse<Pieces>,
-    /// What is left of the last piece.
+    /// The unread part of the last piece.
     unread: Bytes,
-    /// For that piece.
+    /// The memory charge for that piece.
     charge: Charge,
     bytes_max: usize,
     patience: Duration,
@@ -88,7 +88,8 @@ impl Requests {
         Ok(Box::pin(stream::iter([Ok(read.await?)])))
     }
 
-    /// All requests, once the first is there. A later one that is bad ends the requests and not the answers, as in etcd.
+    /// All requests, once the first has arrived. A later malformed one ends the requests but not
+    /// the responses, as in etcd.
     pub(super) async fn all(mut self) -> Result<Pieces, Status> {
         let first = self.next().await?;
         let later = stream::unfold(self, |mut requests| async move {
@@ -133,7 +134,8 @@ impl Requests {
         }
     }
 
-    /// HTTP/1.1 notices that a client has left, and takes another request, only behind the end of a body.
+    /// HTTP/1.1 detects a closed connection, and accepts another request, only after the end of a
+    /// body.
     async fn discard_rest(&mut self) -> Result<(), Status> {
         let mut discarded = 0;
         while self.read_piece().await? {
@@ -153,7 +155,8 @@ impl Requests {
         Ok(true)
     }
 
-    /// Room for what is kept until more of the body comes. Nobody waits for it: what is not read fills the window of the connection.
+    /// A permit for the bytes buffered until more of the body arrives. It never waits, since unread
+    /// data would fill the connection's window.
     fn room(&self, bytes: usize) -> Result<Permit, Status> {
         let full = || Status::resource_exhausted("too many unfinished requests at a time");
         self.rooms.try_acquire_in_share(self.client, bytes as u64).ok_or_else(full)
@@ -186,7 +189,8 @@ fn framed(message: &[u8]) -> Bytes {
     [&[0][..], &length.to_be_bytes(), message].concat().into()
 }
 
-/// Finds the end of an object without parsing it. Whatever is no object ends at once, for the parser to refuse.
+/// Finds the end of an object without parsing it. Input that is not an object ends at once, for the
+/// parser to refuse.
 #[derive(Default)]
 struct Nesting {
     depth: usize,

@@ -1,6 +1,7 @@
-//! Which method a path of the gateway calls.
+//! The mapping from gateway paths to methods.
 //!
-//! Source: the `google.api.http` options in etcd's `rpc.proto`, `v3lock.proto` and `v3election.proto`. `RangeStream` has none.
+//! Source: the `google.api.http` options in etcd's `rpc.proto`, `v3lock.proto` and
+//! `v3election.proto`. `RangeStream` has none.
 
 use crate::grpc::method::Method;
 

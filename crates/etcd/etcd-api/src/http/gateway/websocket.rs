@@ -1,7 +1,8 @@
-//! The gateway over a websocket, for clients that can't write a request while they read its response.
+//! The gateway over a websocket, for clients that can't write a request while they read its
+//! response.
 //!
-//! One socket is one call. Each message of the client holds requests; each answer is one text message. A browser, which can
-//! set no header, names its token as subprotocols: `Bearer, TOKEN`.
+//! One socket is one call. Each message of the client holds requests; each answer is one text
+//! message. A browser, which can set no header, names its token as subprotocols: `Bearer, TOKEN`.
 //!
 //! Source: RFC 6455; `tmc/grpc-websocket-proxy`, which etcd uses.
 
@@ -46,15 +47,15 @@ use super::{
 };
 use crate::{backend::Backend, front::Front};
 
-/// What a client's key is hashed with. Source: RFC 6455, 1.3.
+/// The suffix that is hashed with a client's key. Source: RFC 6455, 1.3.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// What stands before the payload of a client's ping or pong. Source: RFC 6455, 5.2.
+/// The header size of a client's ping or pong. Source: RFC 6455, 5.2.
 const CONTROL_HEAD_BYTES: usize = 6;
 
 type Socket = WebSocketStream<Join<Charged, WriteHalf<TokioIo<Upgraded>>>>;
 
-/// Charges what is read: the library keeps it until its message is whole.
+/// A reader that charges the bytes read: the library buffers them until their message is complete.
 struct Charged {
     reader: ReadHalf<TokioIo<Upgraded>>,
     charge: Charge,
@@ -74,7 +75,8 @@ impl AsyncRead for Charged {
 }
 
 impl Charged {
-    /// A message is whole. One with requests stays charged until the next, since the call may not take it.
+    /// Accounts for a complete message. One with requests stays charged until the next, since the
+    /// call may not consume it.
     fn received(&mut self, message: &Message) {
         let bytes = message.as_payload().len();
         let others = self.charge.bytes().saturating_sub(CONTROL_HEAD_BYTES + bytes);
@@ -87,7 +89,8 @@ pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
     headers.get(UPGRADE).is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
-/// Answers the opening handshake. If it is good, the response has an [`UpgradeTask`] among its extensions.
+/// Answers the opening handshake. If it is good, the response has an [`UpgradeTask`] among its
+/// extensions.
 pub(super) fn accept<B: Backend>(
     front: &Arc<Front<B>>,
     mut call: JsonCall,
@@ -124,7 +127,7 @@ pub(super) fn accept<B: Backend>(
     response
 }
 
-/// What shows a client that its handshake was understood.
+/// The `Sec-WebSocket-Accept` value for a client's handshake.
 fn proof(head: &Parts) -> Option<HeaderValue> {
     if head.method != Method::GET || head.headers.get(SEC_WEBSOCKET_VERSION)? != "13" {
         return None;
@@ -133,7 +136,7 @@ fn proof(head: &Parts) -> Option<HeaderValue> {
     STANDARD.encode(hash.finalize()).try_into().ok()
 }
 
-/// A websocket that was agreed on. Its connection's task serves it, so that it goes on counting as a connection.
+/// An accepted websocket. Its connection's task serves it, so that it still counts as a connection.
 struct WebSocket {
     upgrade: OnUpgrade,
     call: JsonCall,
@@ -160,7 +163,8 @@ impl WebSocket {
     }
 }
 
-/// Makes the call and sends its answers to `lines`. Never returns: whoever takes them knows when they are out.
+/// Makes the call and sends its answers to `lines`. Never returns: the receiver knows when they are
+/// all sent.
 async fn run<B: Backend>(
     call: JsonCall,
     front: &Arc<Front<B>>,
@@ -188,7 +192,8 @@ async fn carry(
 ) -> Result<(), SocketError> {
     let mut unsent = socket.get_ref().reader().charge.account().charge(0);
     loop {
-        // A call that takes no more requests has no room; the socket is read all the same, for pings and its end.
+        // A call that takes no more requests has closed the channel; the socket is still read, for
+        // pings and the close.
         let receive = async { (requests.reserve().await, socket.next().await) };
         tokio::select! {
             (room, message) = receive => {
@@ -200,7 +205,7 @@ async fn carry(
             }
             line = answers.recv() => {
                 let Some(mut line) = line else { return Ok(()) };
-                // The call pays for a line only until it is taken from `answers`.
+                // The call is charged for a line only until it is taken from `answers`.
                 unsent.set(line.len());
                 line.truncate(line.trim_end().len());
                 poll_fn(|cx| Pin::new(&mut *socket).poll_ready(cx)).await?;
