@@ -15,7 +15,7 @@ use tonic::Status;
 
 use crate::{grpc::Segments, server::Http2Body};
 
-/// Why the body of a request broke off.
+/// The error that ended a request's body.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct RequestBodyError(String);
@@ -70,9 +70,9 @@ impl fmt::Debug for RequestBody {
 /// A body made by a stream of messages.
 pub type StreamBody = Pin<Box<dyn Body<Data = Bytes, Error = Infallible> + Send>>;
 
-/// What is still to be sent of a response.
+/// The unsent part of a response.
 pub enum ReplyBody {
-    /// Nothing: the headers say it all.
+    /// No body: the response is only headers.
     Empty,
     /// One gRPC message, then the trailers of success.
     Message(Segments),
@@ -85,7 +85,7 @@ pub enum ReplyBody {
 }
 
 impl ReplyBody {
-    /// What is left of a body that was made whole. A stream accounts for itself.
+    /// The unsent bytes of a fully buffered body. A stream accounts for itself.
     pub fn made_bytes(&self) -> usize {
         match self {
             Self::Message(message) => message.len(),
@@ -145,7 +145,7 @@ impl Body for ReplyBody {
     }
 }
 
-/// Trailers that say all went well.
+/// The trailers of a successful call.
 pub(crate) fn success() -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));

@@ -1,4 +1,4 @@
-//! What a service knows of a client's connection.
+//! A client's connection, as services see it.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -9,7 +9,7 @@ use crate::{
     admission::{ClientId, MemoryAccount},
 };
 
-/// What a listening address serves.
+/// The kind of traffic that a listening address serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ListenerRole {
     /// gRPC and HTTP.
@@ -23,7 +23,7 @@ pub enum ListenerRole {
     Metrics,
 }
 
-/// How a client is connected. The default describes an in-process client.
+/// The properties of a client's connection. The default describes an in-process client.
 #[derive(Clone, Debug, Default)]
 pub struct ClientInfo {
     /// The role of the address that the client dialed.

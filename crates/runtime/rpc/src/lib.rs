@@ -3,7 +3,8 @@
 //! This crate owns everything between a listening socket and a decoded request. It knows no API.
 //!
 //! - [`server`]: listeners, TLS, serving threads, HTTP/1.1 and HTTP/2, routing;
-//! - [`grpc`]: framing, compression, deadlines, and the [`GrpcCall`](grpc::GrpcCall) that a service gets;
+//! - [`grpc`]: framing, compression, deadlines, and the [`GrpcCall`](grpc::GrpcCall) that a service
+//!   gets;
 //! - [`admission`]: the memory budget of all connections, and a semaphore that is fair to clients;
 //! - [`metrics`], [`trace`] and [`sampling`]: counts, spans and samples of calls.
 //!

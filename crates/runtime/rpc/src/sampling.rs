@@ -19,11 +19,11 @@ use parking_lot::Mutex;
 
 use crate::ClientConnection;
 
-/// The most samples between two drains.
+/// The maximum number of samples between two drains.
 const REQUEST_SAMPLES_MAX: usize = 512;
-/// How many of the slowest requests are kept between two drains.
+/// The number of slowest requests kept between two drains.
 const SLOW_REQUESTS_MAX: usize = 8;
-/// How much of a key, and of a user's name, is kept.
+/// The bytes kept of a key, and of a user's name.
 pub const SAMPLED_BYTES_MAX: usize = 128;
 
 /// The API of a request.
@@ -50,13 +50,13 @@ pub struct RequestSample {
     pub remote: Option<SocketAddr>,
     /// Whether it may change something.
     pub is_write: bool,
-    /// Whether it was refused, or given up by its client.
+    /// Whether it was refused, or canceled by its client.
     pub has_failed: bool,
     /// The size of the request and its response together.
     pub bytes: usize,
     /// The time from its arrival to its response.
     pub took: Duration,
-    /// How many requests it stands for.
+    /// The number of requests that it stands for.
     pub weight: u32,
 }
 
@@ -143,7 +143,7 @@ fn nanoseconds(time: Duration) -> u64 {
 }
 
 /// A request under way, which is offered to the sampler when it is dropped. Unless it
-/// [`succeed`](Self::succeed)ed, it has failed or was given up by its client.
+/// [`succeed`](Self::succeed)ed, it has failed or was canceled by its client.
 #[derive(Debug)]
 pub struct TimedRequest<'a> {
     connection: &'a ClientConnection,
@@ -179,7 +179,7 @@ impl ClientConnection {
 }
 
 impl TimedRequest<'_> {
-    /// The request was answered with so many bytes.
+    /// Marks the request as answered with this many bytes.
     pub fn succeed(mut self, response_bytes: usize) {
         self.has_failed = false;
         self.bytes = self.bytes.saturating_add(response_bytes);

@@ -56,7 +56,7 @@ pub trait Service: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// What a [`Service`] serves. No two services may claim the same method or prefix.
+/// The paths and limits of a [`Service`]. No two services may claim the same method or prefix.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceSpec {
     /// Its gRPC methods. Calls of unlisted methods are answered with `UNIMPLEMENTED`.

@@ -22,9 +22,9 @@ pub struct TransportLimits {
     pub client_bytes_max: usize,
     /// Bytes of requests that have arrived in part; one connection may have half of them.
     pub partial_bytes_max: u64,
-    /// Open connections; more wait in the system's queue.
+    /// Open connections; more wait in the listen backlog.
     pub connections_max: usize,
-    /// Connections of one IP address; more are closed. 0: any number.
+    /// Connections of one IP address; more are closed. 0: unlimited.
     pub connections_of_address_max: usize,
     /// Open calls of one HTTP/2 connection; more wait.
     pub concurrent_streams_max: u32,
@@ -57,7 +57,7 @@ impl Default for TransportLimits {
     }
 }
 
-/// What is recorded of calls beside their counts.
+/// The reporting of calls, beyond their counts.
 #[derive(Clone, Debug)]
 pub struct CallReporting {
     /// Whether each method has a histogram of its calls' durations.
@@ -74,7 +74,8 @@ impl Default for CallReporting {
     }
 }
 
-/// It needs no runtime, so a simulator can make calls without sockets.
+/// The limits, budgets and metrics of all connections. It needs no runtime, so a simulator can make
+/// calls without sockets.
 #[derive(Debug)]
 pub struct ClientTransport {
     pub(crate) limits: TransportLimits,

@@ -1,7 +1,7 @@
 //! A semaphore that is fair between clients, not between requests.
 //!
-//! Waiting clients are served round-robin, one permit each, and each client's requests in order.
-//! A client with one request therefore waits for at most one permit of each other client. No request
+//! Waiting clients are served round-robin, one permit each, and each client's requests in order. A
+//! client with one request therefore waits for at most one permit of each other client. No request
 //! overtakes the client that is next, so light requests cannot starve a heavy one.
 //!
 //! Dropping a request removes it from the queue; dropping a permit releases it. A permit's weight
@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 /// Identifies a connection.
 pub type ClientId = u64;
 
-/// After so many requests of one client in a row it counts as alone.
+/// After this many consecutive requests, a client counts as alone.
 const ALONE_AFTER: u32 = 1_000;
 
 /// The queue of a [`FairSemaphore`] is full.
@@ -38,9 +38,9 @@ pub struct FairSemaphore(Arc<Shared>);
 
 struct Shared {
     capacity: u64,
-    /// What a client that is not alone may have.
+    /// The weight that one client may hold while others are active.
     share: u64,
-    /// The most weight that waits; half of it may be one client's.
+    /// The maximum total weight of waiters; one client may have half of it.
     waiting_max: u64,
     state: Mutex<State>,
 }
@@ -53,9 +53,9 @@ struct State {
     next_ticket: u64,
     waiters: BTreeMap<u64, Waiter>,
     queues: BTreeMap<ClientId, ClientQueue>,
-    /// Whose turn is next.
+    /// The round-robin order of the waiting clients.
     turns: VecDeque<ClientId>,
-    /// The client that asked last, and how often in a row.
+    /// The client that asked last, and its number of consecutive requests.
     last: (ClientId, u32),
 }
 
@@ -67,14 +67,14 @@ struct ClientQueue {
     weight: u64,
 }
 
-/// A request that waits, or was granted and has not looked yet.
+/// A request that waits, or was granted and has not been polled since.
 struct Waiter {
     weight: u64,
     granted: bool,
     waker: Option<Waker>,
 }
 
-/// What a semaphore holds, for metrics and tests.
+/// A semaphore's current use, for metrics and tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// The weight of all permits.
@@ -84,8 +84,8 @@ pub struct Load {
 }
 
 impl FairSemaphore {
-    /// Permits of this weight in all. One request always goes on, whatever its weight. At most `waiting_max` of weight waits,
-    /// and half of that of one client.
+    /// A semaphore with a total weight of `capacity`. A single request is always granted, whatever
+    /// its weight. At most `waiting_max` of weight may wait, and half of that per client.
     pub fn new(capacity: u64, waiting_max: u64) -> Self {
         Self::shared(capacity, capacity, waiting_max)
     }
@@ -113,7 +113,7 @@ impl FairSemaphore {
         }
         state.next_ticket += 1;
         state.waiters.insert(ticket, Waiter { weight, granted, waker: None });
-        // Those who wait may do so only for their own shares.
+        // The queued requests may be blocked only by their own shares, so this one may fit.
         let woken = if granted { Vec::new() } else { self.0.grant(&mut state) };
         drop(state);
         woken.into_iter().for_each(Waker::wake);
@@ -131,8 +131,8 @@ impl FairSemaphore {
         })
     }
 
-    /// A permit at once or never, where holders need not give theirs back: a client keeps to its share also when it is alone, and its first
-    /// permit is given whatever others hold.
+    /// A permit without waiting, for holders that need not release theirs: a client is limited to
+    /// its share even when it is alone, and its first permit is granted whatever others hold.
     pub fn try_acquire_in_share(&self, client: ClientId, weight: u64) -> Option<Permit> {
         let mut state = self.0.state.lock();
         let own = state.used_by.get(&client).copied().unwrap_or(0);
@@ -143,13 +143,13 @@ impl FairSemaphore {
         })
     }
 
-    /// What it holds.
+    /// Its current use.
     pub fn load(&self) -> Load {
         let state = self.0.state.lock();
         Load { used: state.used, waiting: state.waiting }
     }
 
-    /// Takes weight back and grants the requests that now fit.
+    /// Releases weight and grants the requests that now fit.
     fn release(&self, client: ClientId, weight: u64) {
         let mut state = self.0.state.lock();
         state.give_back(client, weight);
@@ -184,7 +184,7 @@ impl State {
         }
     }
 
-    /// Takes the first ticket out of a client's queue.
+    /// Removes a ticket from a client's queue.
     fn leave(&mut self, client: ClientId, ticket: u64, weight: u64) {
         self.waiting = self.waiting.saturating_sub(weight);
         let Some(queue) = self.queues.get_mut(&client) else { return };
@@ -197,11 +197,11 @@ impl State {
     }
 }
 
-/// Whether a client's next request may go on.
+/// Whether a client's next request can be granted.
 #[derive(PartialEq, Eq)]
 enum Capacity {
     Free,
-    /// It has its share.
+    /// The client has used up its share.
     ShareUsed,
     /// Everything is used.
     Exhausted,
@@ -248,7 +248,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Grants in turn as long as there is room. Returns the wakers of the granted requests.
+    /// Grants round-robin while there is capacity. Returns the wakers of the granted requests.
     fn grant(&self, state: &mut State) -> Vec<Waker> {
         let (mut woken, mut passed) = (Vec::new(), 0);
         while passed < state.turns.len() {
@@ -299,7 +299,7 @@ pub struct Acquire {
 impl Future for Acquire {
     type Output = Permit;
 
-    /// Must not be polled again once it gave the permit.
+    /// Must not be polled again once it has returned the permit.
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Permit> {
         let mut state = self.semaphore.0.state.lock();
         let Some(waiter) = state.waiters.get_mut(&self.ticket) else { return Poll::Pending };
@@ -323,7 +323,7 @@ impl Drop for Acquire {
             return self.semaphore.release(self.client, waiter.weight);
         }
         state.leave(self.client, self.ticket, waiter.weight);
-        // It may have stood before others that fit.
+        // It may have blocked other requests that fit.
         let woken = self.semaphore.0.grant(&mut state);
         drop(state);
         woken.into_iter().for_each(Waker::wake);
@@ -339,7 +339,7 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Changes its weight, without waiting, also beyond what the semaphore has.
+    /// Changes its weight without waiting, even beyond the semaphore's capacity.
     pub fn set_weight(&mut self, weight: u64) {
         let before = mem::replace(&mut self.weight, weight);
         if weight < before {
@@ -368,7 +368,8 @@ mod tests {
         }
     }
 
-    /// Asks for each client in this order, then gives permits back one by one; who got them, in order.
+    /// Queues a request for each client in this order, then releases permits one by one. Returns
+    /// the clients in the order served.
     fn served(capacity: u64, clients: &[ClientId]) -> Vec<ClientId> {
         let semaphore = FairSemaphore::new(capacity, 100);
         let mut waiting: Vec<_> =

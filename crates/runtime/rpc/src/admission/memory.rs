@@ -23,24 +23,25 @@ use tokio::sync::Notify;
 
 use super::{ClientId, Load};
 
-/// A request or an answer of up to this size is paid for by the charge of its call.
+/// A request or a response of up to this size is covered by the charge of its call.
 pub(crate) const SMALL_BYTES: usize = 1 << 10;
-/// What an account may hold more than the sum knows.
+/// The granularity of updates to the sum: an account may hold this much more than the sum includes.
 const STEP_BYTES: usize = 16 << 10;
-/// From this size on a value is not copied into each answer, and counts once in the sum.
+/// From this size on a value is not copied into each response, and counts once in the sum.
 pub const SHARED_BYTES_MIN: usize = 4 << 10;
 
 /// The accounts of all connections.
 #[derive(Debug, Default)]
 pub struct MemoryBudget {
     bytes_max: usize,
-    /// Below zero for a moment, when one thread takes off what another has not added yet.
+    /// Briefly negative when one thread subtracts what another has not added yet.
     bytes: AtomicIsize,
     accounts: Mutex<BTreeMap<ClientId, Weak<MemoryAccount>>>,
-    /// By how much the sum may grow, while evicted accounts keep it over the budget, before the others can have passed that.
+    /// While evicted accounts keep the sum over the budget: how much it may grow before the
+    /// remaining accounts can exceed the budget.
     slack_bytes: AtomicIsize,
     evictor: Mutex<()>,
-    /// How many accounts hold each shared piece.
+    /// The number of accounts that hold each shared piece.
     shared: Mutex<Holders>,
 }
 
@@ -48,24 +49,24 @@ pub struct MemoryBudget {
 #[derive(Debug, Default)]
 struct Holders(BTreeMap<(usize, usize), usize>);
 
-/// What one connection holds.
+/// The memory that one connection holds.
 #[derive(Debug)]
 pub struct MemoryAccount {
     budget: Arc<MemoryBudget>,
     client: ClientId,
     own_bytes: AtomicUsize,
     shared_bytes: AtomicUsize,
-    /// How many charges hold each shared piece.
+    /// The number of charges that hold each shared piece.
     shared: Mutex<Holders>,
     is_evicted: AtomicBool,
-    /// What it held then.
+    /// The bytes that it held when it was evicted.
     evicted_bytes: AtomicUsize,
     eviction: Notify,
-    /// What it has taken of all its large answers, which share its link.
+    /// The bytes that the client has read of all its large responses, which share its link.
     pub taken_bytes: Arc<AtomicU64>,
 }
 
-/// Bytes on an account, until it is dropped.
+/// Bytes charged to an account until this guard is dropped.
 #[derive(Debug)]
 pub struct Charge {
     account: Arc<MemoryAccount>,
@@ -97,7 +98,7 @@ impl MemoryBudget {
         account
     }
 
-    /// What all hold.
+    /// The bytes that all accounts hold.
     pub fn load(&self) -> Load {
         Load { used: self.held_bytes() as u64, waiting: 0 }
     }
@@ -106,7 +107,7 @@ impl MemoryBudget {
         usize::try_from(self.bytes.load(Relaxed)).unwrap_or(0)
     }
 
-    /// One part of the sum has another size.
+    /// Updates the sum for one part whose size has changed.
     fn shift(&self, from: usize, to: usize) {
         if from == to {
             return;
@@ -120,7 +121,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Evicts the largest until a tenth of the budget is free, counting those that are on their way out as gone.
+    /// Evicts the largest accounts until a tenth of the budget is free, counting those already
+    /// evicted as gone.
     fn evict(&self) {
         let Some(_alone) = self.evictor.try_lock() else { return };
         let accounts: Vec<_> = self.accounts.lock().values().filter_map(Weak::upgrade).collect();
@@ -143,12 +145,12 @@ impl MemoryBudget {
 }
 
 impl Holders {
-    /// Whether it is the first.
+    /// Adds a holder. Returns whether it is the first.
     fn add(&mut self, piece: &Bytes) -> bool {
         *self.0.entry(identity(piece)).and_modify(|it| *it += 1).or_insert(1) == 1
     }
 
-    /// Whether it was the last.
+    /// Removes a holder. Returns whether it was the last.
     fn remove(&mut self, piece: &Bytes) -> bool {
         let Entry::Occupied(mut count) = self.0.entry(identity(piece)) else { return false };
         *count.get_mut() -= 1;
@@ -172,7 +174,7 @@ impl MemoryAccount {
         charge
     }
 
-    /// Charges a piece of an answer, which other answers may have too.
+    /// Charges a piece of a response, which other responses may share.
     pub fn charge_piece(self: &Arc<Self>, piece: &Bytes) -> Charge {
         if piece.len() < SHARED_BYTES_MIN {
             return self.charge(piece.len());
@@ -186,12 +188,13 @@ impl MemoryAccount {
         Charge { account: Arc::clone(self), bytes: 0, shared: Some(Box::new(piece.clone())) }
     }
 
-    /// Whether its connection is to be closed. Nothing more is to be made for it.
+    /// Whether its connection is to be closed. Nothing more should be allocated for it.
     pub fn is_evicted(&self) -> bool {
         self.is_evicted.load(Relaxed)
     }
 
-    /// Resolves when it is, for the one task that serves the connection: with the bytes that it held.
+    /// Resolves on eviction, with the bytes that it held. Only for the task that serves the
+    /// connection.
     pub(crate) async fn evicted(&self) -> usize {
         self.eviction.notified().await;
         self.evicted_bytes.load(Relaxed)
@@ -206,7 +209,7 @@ impl Drop for MemoryAccount {
     fn drop(&mut self) {
         self.budget.accounts.lock().remove(&self.client);
         if self.is_evicted() {
-            // It may have freed less than was counted on: others may still hold what it shared.
+            // It may have freed less than expected: others may still hold what it shared.
             self.budget.slack_bytes.store(0, Relaxed);
         }
     }

@@ -1,4 +1,4 @@
-//! One gRPC call: what its handler gets, and what the server does around the handler.
+//! One gRPC call: its handler's input, and the server's bookkeeping around the handler.
 
 use std::{sync::Arc, time::Instant};
 
@@ -48,8 +48,8 @@ impl GrpcCall {
         &self.reader.connection
     }
 
-    /// Has `check` run whenever a message of this call is complete. Its error takes the place of
-    /// that message, so a permission that ends also ends the streams that were opened with it.
+    /// Runs `check` whenever a message of this call is complete. Its error replaces that message,
+    /// so revoking a permission also ends the streams that were opened with it.
     pub fn check_each_message(
         &mut self,
         check: impl Fn() -> Result<(), Status> + Send + Sync + 'static,
@@ -65,7 +65,7 @@ impl GrpcCall {
         self.checked_message(|_| Ok(0))
     }
 
-    /// The same for a message that can grow much when it is decoded. `check` gets the encoded
+    /// The same for a message that can grow a lot when it is decoded. `check` gets the encoded
     /// message, and refuses it or returns the additional bytes to charge.
     ///
     /// # Errors

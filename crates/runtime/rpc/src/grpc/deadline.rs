@@ -25,10 +25,10 @@ use crate::{ReplyBody, StreamBody};
 
 /// The name of the header.
 pub const TIMEOUT: &str = "grpc-timeout";
-/// The protocol allows no longer number.
+/// The protocol's limit on the number of digits.
 const DIGITS_MAX: usize = 8;
 
-/// When a call ends, if its client has set a timeout.
+/// The time at which a call ends, if its client has set a timeout.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Deadline(Option<Instant>);
 
@@ -56,7 +56,8 @@ impl Deadline {
     }
 
     /// The response with `body`. A streamed one ends at the deadline, and has it among its
-    /// extensions for the transport, which does not poll a body while the client's window is closed.
+    /// extensions for the transport, which does not poll a body while the client's window is
+    /// closed.
     pub(crate) fn response(self, body: ReplyBody) -> Response<ReplyBody> {
         match body {
             ReplyBody::Stream(body) if self.0.is_some() => {
@@ -128,7 +129,7 @@ impl Timer {
 
 /// A streamed body that ends with `DeadlineExceeded`.
 struct LimitedBody {
-    /// `None` once the trailers are out.
+    /// `None` once the trailers are sent.
     body: Option<StreamBody>,
     timer: Timer,
 }

@@ -1,8 +1,8 @@
 //! From the bytes of a request's body to its messages.
 //!
-//! A message is a flag byte, four bytes of length, and protobuf. The length is checked before a byte of the message is
-//! kept, and nothing is reserved that has not come. A message that came in one piece is decoded where it lies; only one
-//! that spans pieces is copied together.
+//! A message is a flag byte, four bytes of length, and protobuf. The length is checked before any
+//! of the message is buffered, and no memory is reserved for bytes that have not arrived. A message
+//! that came in one piece is decoded in place; only one that spans pieces is copied together.
 
 use std::{
     marker::PhantomData,
@@ -69,7 +69,7 @@ impl Deframer {
             self.partial.split_to(end).freeze()
         };
         if self.partial.len() < end {
-            // Or a few bytes would keep the buffer of a large message.
+            // Otherwise a few bytes would keep the buffer of a large message alive.
             self.partial = BytesMut::from(&*self.partial);
         }
         message.advance(PREFIX_BYTES);
@@ -88,7 +88,8 @@ impl Deframer {
     }
 }
 
-/// Reads a prefix: whether the message is compressed, and its length. The texts are those of Go's server.
+/// Reads a prefix: whether the message is compressed, and its length. The texts are those of Go's
+/// server.
 fn read_prefix(prefix: [u8; PREFIX_BYTES], max: usize) -> Result<(bool, usize), Status> {
     let [flag, length @ ..] = prefix;
     if flag > 1 {
@@ -122,9 +123,9 @@ pub(super) struct MessageReader {
     body: RequestBody,
     deframer: Deframer,
     ended: bool,
-    /// For a message that has arrived in part.
+    /// The permit for a message that has arrived in part.
     partial: Option<Permit>,
-    /// For what the deframer holds.
+    /// The charge for the deframer's buffer.
     charge: Option<Charge>,
 }
 
@@ -182,7 +183,7 @@ impl MessageReader {
         let buffer_bytes = self.close();
         let first = first.unwrap_or_else(|| Err(Status::internal("grpc: the call has no message")));
         let decoded = first.and_then(|encoded| {
-            // Its `bytes` fields keep the buffer that they came in.
+            // Its `bytes` fields keep alive the buffer that they came in.
             let bytes = check(&encoded)? + encoded.len().max(buffer_bytes);
             Ok((decode(encoded)?, charge_large(&self.connection.account, bytes)))
         });

@@ -1,8 +1,9 @@
-//! How a client's messages are compressed.
+//! Decompression of a client's messages.
 //!
 //! Only gzip is supported. Responses are not compressed, which every client accepts.
 //!
-//! Source: <https://github.com/grpc/grpc/blob/master/doc/compression.md>; the texts are those of Go's server.
+//! Source: <https://github.com/grpc/grpc/blob/master/doc/compression.md>; the texts are those of
+//! Go's server.
 
 use std::io::Read;
 
@@ -14,13 +15,13 @@ use tonic::{Code, Status};
 /// The encoding of a call's compressed messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// None is compressed.
+    /// No message is compressed.
     Identity,
     Gzip,
 }
 
 impl Encoding {
-    /// What a call says of itself.
+    /// The encoding that a call's headers declare.
     ///
     /// # Errors
     /// `UNIMPLEMENTED` for every other encoding, whether a message uses it or not.
@@ -37,11 +38,11 @@ impl Encoding {
         }
     }
 
-    /// A message that says it is compressed, as it was before. It may have `message_bytes_max` bytes then, and no more are
-    /// made.
+    /// Decompresses a message that is flagged as compressed. Output stops at `message_bytes_max`
+    /// bytes.
     ///
     /// # Errors
-    /// `INTERNAL` for what is not compressed so, `RESOURCE_EXHAUSTED` for what is too large.
+    /// `INTERNAL` if it is not in this encoding, `RESOURCE_EXHAUSTED` if it is too large.
     pub(super) fn decompress(
         self,
         message: &[u8],

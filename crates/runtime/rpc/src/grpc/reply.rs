@@ -29,7 +29,7 @@ const FRAME_BYTES: usize = 32 * 1024;
 /// The successful result of a handler.
 pub struct CallReply {
     content: Content,
-    /// For the request, while a stream keeps it.
+    /// The charge for the request, while a stream keeps it.
     charge: Option<Charge>,
     pub(super) metadata: Option<Box<HeaderMap>>,
 }
@@ -53,7 +53,7 @@ impl CallReply {
         Self { content: Content::Message(message), charge: None, metadata: None }
     }
 
-    /// One message, with its prefix, whose pieces are made as the client takes them.
+    /// One message, with its prefix, whose pieces are produced as the client reads them.
     pub fn pieces<S, E>(pieces: S) -> Self
     where
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin + 'static,
@@ -66,7 +66,8 @@ impl CallReply {
         }
     }
 
-    /// A stream of messages, polled only while the client has room for more. An error ends it.
+    /// A stream of messages, polled only while the client's window has room for more. An error ends
+    /// it.
     pub fn stream<S, M>(messages: S) -> Self
     where
         S: Stream<Item = Result<M, Status>> + Send + 'static,
@@ -139,7 +140,7 @@ pub trait ReplySource: Send + 'static {
         Poll::Pending
     }
 
-    /// A frame is being sent. The source is not polled until the client has taken it, so it must
+    /// A frame is being sent. The source is not polled until the client has read it, so it must
     /// release whatever other clients wait for.
     fn sending(&mut self) {}
 
@@ -220,11 +221,11 @@ struct Streamed {
     connection: Arc<ClientConnection>,
     /// Encoded, and not yet sent.
     unsent: Segments,
-    /// For what is left of that after its first piece.
+    /// The charges for the rest of `unsent` after its first piece.
     charges: Vec<Charge>,
     /// The result for the trailers, once the source has ended.
     ended: Option<Result<(), Status>>,
-    /// The trailers are out.
+    /// The trailers are sent.
     finished: bool,
     begun: Instant,
 }
@@ -301,7 +302,7 @@ impl Body for Streamed {
             } else if this.charges.is_empty() {
                 this.charges = this.unsent.charge(&this.connection.account);
             }
-            // Coalescing may have ended by asking for one message too many.
+            // Coalescing may have ended with one poll too many.
             this.source.sending();
             return Poll::Ready(Some(Ok(Frame::data(piece))));
         }

@@ -63,7 +63,7 @@ impl Segments {
     pub fn push_message(&mut self, message: &impl Message) {
         let length = message.encoded_len();
         if length >= SHARED_BYTES_MIN {
-            // An exact allocation, which the messages before it do not have to be moved into.
+            // An exact allocation, so that the earlier messages need not be moved into it.
             self.cut();
         }
         self.reserve(PREFIX_BYTES + length);
@@ -74,7 +74,7 @@ impl Segments {
     /// Appends a copy of a message's fields.
     pub fn push_copied(&mut self, message: &impl Message) {
         self.copy(|tail| {
-            // A growing buffer has room for everything.
+            // Encoding into a growable buffer cannot fail.
             let _ = message.encode(tail);
         });
     }
@@ -94,7 +94,7 @@ impl Segments {
         self.copy(|tail| put_prefix(tail, length));
     }
 
-    /// Appends bytes without copying them. That pays from [`SHARED_BYTES_MIN`] on.
+    /// Appends bytes without copying them. That pays off from [`SHARED_BYTES_MIN`] on.
     pub fn push_shared(&mut self, value: &Bytes) {
         self.cut();
         self.bytes += value.len();

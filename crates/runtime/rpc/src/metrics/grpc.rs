@@ -11,7 +11,7 @@ use tonic::Code;
 use super::{Counter, Histogram, text::MetricsPage};
 use crate::grpc::MethodSpec;
 
-/// gRPC's codes, by number, in the words of the Go metrics.
+/// gRPC's codes, by number, as the Go metrics name them.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -118,7 +118,7 @@ impl GrpcMetrics {
         methods.iter().enumerate().map(find_or_add).collect()
     }
 
-    /// How many calls have ended in an error, other than by their client's cancellation.
+    /// The number of calls that have ended in an error, other than by their client's cancellation.
     pub fn failed(&self) -> u64 {
         let methods = self.0.lock();
         methods.iter().flat_map(|it| it.counts.handled.iter().skip(2)).map(Counter::get).sum()
@@ -139,7 +139,8 @@ impl GrpcMetrics {
         }
     }
 
-    /// Writes all counts. Methods that were never called have zeros; a code appears once it occurred.
+    /// Writes all counts. Methods that were never called have zeros; a code appears once it
+    /// occurred.
     pub fn write(&self, page: &mut MetricsPage) {
         let methods = self.0.lock().clone();
         let plain: [(&str, &str, Read); 3] = [

@@ -1,16 +1,18 @@
-//! A family whose series are told apart by labels, and begin when they are first fed.
+//! A metric family whose series are distinguished by labels, and are created on first use.
 
 use std::sync::OnceLock;
 
 use super::text::{Metric, MetricsPage};
 
-/// How many series a family may have. What would begin one more is not counted: clients choose some of the labels.
+/// The maximum number of series in a family, since clients choose some of the labels. An update
+/// that would create one more is dropped.
 const SERIES_MAX: usize = 128;
 
-/// The values of its labels, and what is counted under them.
+/// A series: the values of its labels, and its metric.
 type Series<M, const N: usize> = Box<([String; N], M)>;
 
-/// The series of one family with `N` labels. One that has begun is found without a lock and without an allocation.
+/// The series of one family with `N` labels. An existing series is found without a lock and without
+/// an allocation.
 #[derive(Debug)]
 pub struct Labelled<M, const N: usize> {
     names: [&'static str; N],
@@ -20,17 +22,17 @@ pub struct Labelled<M, const N: usize> {
 }
 
 impl<M, const N: usize> Labelled<M, N> {
-    /// A family with these label names, whose series begin as `make` returns them.
+    /// A family with these label names, whose series `make` creates.
     pub fn new(names: [&'static str; N], make: fn() -> M) -> Self {
         Self { names, make, series: (0..SERIES_MAX).map(|_| OnceLock::new()).collect() }
     }
 
-    /// The series that have begun, each with the values of its labels.
+    /// The existing series, each with the values of its labels.
     pub fn series(&self) -> impl Iterator<Item = &([String; N], M)> {
         self.series.iter().map_while(OnceLock::get).map(|series| &**series)
     }
 
-    /// Feeds the series whose labels have these values.
+    /// Updates the series whose labels have these values.
     pub fn feed(&self, values: [&str; N], feed: impl FnOnce(&M)) {
         let begin = || Box::new((values.map(str::to_owned), (self.make)()));
         let mut all = self.series.iter().map(|slot| &**slot.get_or_init(begin));

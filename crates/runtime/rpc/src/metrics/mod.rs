@@ -1,4 +1,4 @@
-//! Counters, gauges and histograms, Prometheus' text format, and what the server itself counts.
+//! Counters, gauges and histograms, Prometheus' text format, and the server's own metrics.
 
 mod grpc;
 mod labelled;
@@ -15,7 +15,7 @@ pub use self::{
 };
 use crate::sampling::RequestSampler;
 
-/// What the server counts. The owner of `/metrics` keeps a clone of each part and names it.
+/// The server's own metrics. The owner of `/metrics` keeps a clone of each part and names it.
 #[derive(Clone, Debug)]
 pub struct TransportMetrics {
     /// Bytes received from clients.

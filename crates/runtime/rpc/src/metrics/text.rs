@@ -7,9 +7,9 @@ use std::{
 
 use super::{Counter, Gauge, Histogram};
 
-/// What can stand on a page.
+/// A metric that can be written to a page.
 pub trait Metric {
-    /// Its type, in Prometheus' word.
+    /// Its Prometheus type.
     const KIND: &'static str;
 
     /// Writes its samples.

@@ -1,4 +1,4 @@
-//! The three kinds of metric, each fed without a lock.
+//! The three kinds of metric, each updated without a lock.
 
 use std::{
     sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
@@ -20,7 +20,7 @@ impl Counter {
         self.0.fetch_add(count, Relaxed);
     }
 
-    /// Takes over a sum that is kept elsewhere.
+    /// Raises the counter to a sum that is kept elsewhere.
     pub fn raise_to(&self, sum: u64) {
         self.0.fetch_max(sum, Relaxed);
     }
@@ -36,7 +36,7 @@ impl Counter {
 pub struct Gauge(AtomicI64);
 
 impl Gauge {
-    /// Replaces it.
+    /// Sets the value.
     pub fn set(&self, value: i64) {
         self.0.store(value, Relaxed);
     }
@@ -46,30 +46,31 @@ impl Gauge {
         self.0.fetch_add(difference, Relaxed);
     }
 
-    /// One of those that add up to it has gone from one count to another.
+    /// Applies the change of one of its summands from `from` to `to`.
     pub fn shift(&self, from: usize, to: usize) {
         if from != to {
             self.add((to as u64).wrapping_sub(from as u64).cast_signed());
         }
     }
 
-    /// What it is now.
+    /// The current value.
     pub fn get(&self) -> i64 {
         self.0.load(Relaxed)
     }
 }
 
-/// How often different durations, or sizes, occurred.
+/// A distribution of durations or sizes.
 #[derive(Debug)]
 pub struct Histogram {
-    /// Upper bounds, ascending, and how many durations fell under each but over the one before.
+    /// Upper bounds, ascending, each with the number of observations between it and the one before.
     buckets: Vec<(f64, AtomicU64)>,
-    /// How many of the first buckets `/metrics` leaves out.
+    /// The number of leading buckets that `/metrics` leaves out.
     unlisted: usize,
-    /// How many of them in a row make one bucket, except in `fine_buckets`.
+    /// The number of consecutive entries that make one bucket, except in `fine_buckets`.
     parts: usize,
     over: AtomicU64,
-    /// The bits of a floating-point number: times to live soon add up to more nanoseconds than an integer holds.
+    /// The bits of a floating-point number: times to live soon add up to more nanoseconds than an
+    /// integer holds.
     sum: AtomicU64,
     units_per_second: f64,
 }
@@ -107,12 +108,12 @@ impl Histogram {
         Self { units_per_second: 1000.0, ..self }
     }
 
-    /// Takes in one duration.
+    /// Records one duration.
     pub fn observe(&self, duration: Duration) {
         self.add(duration.as_secs_f64() * self.units_per_second);
     }
 
-    /// Takes in one size, where the bounds are sizes.
+    /// Records one size, where the bounds are sizes.
     pub fn observe_size(&self, size: u64) {
         self.add(u32::try_from(size).unwrap_or(u32::MAX).into());
     }
@@ -139,7 +140,8 @@ impl Histogram {
         (buckets, sum + self.over.load(Relaxed))
     }
 
-    /// Upper bounds, each with the number of durations between it and the one before. The last is infinite.
+    /// Upper bounds, each with the number of durations between it and the one before. The last is
+    /// infinite.
     pub fn buckets(&self) -> impl Iterator<Item = (f64, u64)> {
         self.bounded().chain([(f64::INFINITY, self.over.load(Relaxed))])
     }
@@ -152,13 +154,13 @@ impl Histogram {
         })
     }
 
-    /// The same as [`buckets`](Self::buckets), as finely as it counts.
+    /// The same as [`buckets`](Self::buckets), at full resolution.
     pub fn fine_buckets(&self) -> impl Iterator<Item = (f64, u64)> {
         let bounded = self.buckets.iter().map(|(bound, count)| (*bound, count.load(Relaxed)));
         bounded.chain([(f64::INFINITY, self.over.load(Relaxed))])
     }
 
-    /// All durations together.
+    /// The sum of all observations.
     pub fn sum(&self) -> f64 {
         f64::from_bits(self.sum.load(Relaxed))
     }

@@ -1,7 +1,7 @@
 //! One connection: find its protocol, then serve its requests until it ends.
 //!
-//! Pings are answered however often they come, unless they come in heaps: gRPC clients ping as often as they are told to, and a server
-//! that answers `too_many_pings` would lose them.
+//! Pings are answered however often they come, unless they come in bursts: gRPC clients ping as
+//! often as they are configured to, and a server that answers `too_many_pings` would lose them.
 
 use std::{convert::Infallible, fmt::Display, pin::pin, sync::Arc};
 
@@ -30,12 +30,12 @@ use super::{
 };
 use crate::{ClientInfo, ClientTransport, RequestBody, UpgradeTask};
 
-/// What an HTTP/1.1 client may send before it is read: all of a request's head.
+/// The read buffer of an HTTP/1.1 connection, which must hold a request's whole head.
 const HTTP1_BUFFER_BYTES: usize = 256 * 1024;
-/// Headers in it.
+/// The maximum number of headers in a request.
 const HTTP1_HEADERS_MAX: usize = 1000;
 
-/// What all connections of a thread share.
+/// The state that all connections of a thread share.
 pub(super) struct Server {
     pub(super) transport: Arc<ClientTransport>,
     router: Router,
@@ -77,7 +77,8 @@ impl Server {
                 let connection = self.transport.connect(info);
                 let dispatcher = self.router.connect(&connection, &self.unanswered);
                 tokio::select! {
-                    // The client must see a lost connection, not ended calls: only then it resumes its streams.
+                    // The client must see a lost connection, not ended calls: only then it resumes
+                    // its streams.
                     biased;
                     held_bytes = connection.account.evicted() => {
                         metrics.hit("client_bytes");

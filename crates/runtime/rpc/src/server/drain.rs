@@ -1,13 +1,15 @@
-//! How long a thread that is to stop goes on serving.
+//! The drain phase of a stopping thread.
 //!
-//! Streams never end by themselves, and their clients resume them at another member, so they are cut soon. The client of a write that
-//! is cut can't know what became of it, so calls that await their answer are waited for.
+//! Streams never end by themselves, and their clients resume them at another member, so they are
+//! cut soon. The client of a write that is cut can't know its outcome, so the drain waits for calls
+//! that await their response.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 
-/// How many periods unanswered calls are waited for. By default that is 7 s, after which a request has timed out.
+/// The number of periods for which the drain waits for unanswered calls. By default that is 7 s,
+/// after which a request has timed out.
 const DRAIN_PERIODS_MAX: u32 = 14;
 
 /// Counts the calls of one thread whose answer has not begun: each holds a clone.
@@ -15,12 +17,13 @@ const DRAIN_PERIODS_MAX: u32 = 14;
 pub(super) struct Unanswered(Arc<()>);
 
 impl Unanswered {
-    /// Waits until connections have `ended`, or a period has begun and ended without unanswered calls. Whether they have ended.
+    /// Waits until connections have `ended`, or a period has begun and ended without unanswered
+    /// calls. Returns whether they have ended.
     pub(super) async fn drain(&self, period: Duration, ended: impl Future<Output = ()>) -> bool {
         let mut ended = pin!(ended);
         let is_idle = || Arc::strong_count(&self.0) == 1;
         for _ in 0..DRAIN_PERIODS_MAX {
-            // The last answer needs its time to be sent.
+            // The last response needs time to be sent.
             let was_idle = is_idle();
             if timeout(period, &mut ended).await.is_ok() {
                 return true;

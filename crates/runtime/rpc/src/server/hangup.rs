@@ -1,7 +1,8 @@
 //! Notices that an HTTP/1.1 client has left.
 //!
-//! hyper does not look at a socket while bytes lie behind the request that it answers. If that is a watch or waits for a lock,
-//! it would outlive its client. So the socket is read beside hyper, a little ahead of it.
+//! hyper does not poll a socket while unread bytes follow the request that it is answering. If that
+//! request is a watch or waits for a lock, it would outlive its client. So the socket is read
+//! beside hyper, a little ahead of it.
 
 use std::{io, time::Duration};
 
@@ -12,13 +13,13 @@ use tokio::{
 
 use super::tls::ClientSocket;
 
-/// How far ahead the socket is read.
+/// The size of the read-ahead buffer.
 const AHEAD_BYTES: usize = 16 << 10;
-/// How long a client that has closed its side is still sent what is ready for it.
+/// The time for which pending output is still sent to a client that has closed its side.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// The connection to speak on, and what must be polled beside it. That resolves when the client has left, or when what it sent
-/// was not wanted for `idle_wait`.
+/// Returns the connection to serve, and a future that must be polled beside it. The future resolves
+/// when the client has left, or when its input has not been read for `idle_wait`.
 pub(super) fn watched<T>(
     stream: T,
     idle_wait: Duration,

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::metrics::{Counter, TransportMetrics};
 
-/// A stream that gives `first` before what comes from the socket.
+/// A stream that yields `first` before the socket's data.
 pub(super) struct CountedIo<T> {
     stream: T,
     first: Bytes,

@@ -1,4 +1,4 @@
-//! Listening addresses, and the loop that accepts.
+//! Listening addresses, and the accept loop.
 
 use std::{
     fmt, fs,
@@ -29,32 +29,32 @@ use super::{
 };
 use crate::ListenerRole;
 
-/// Connections that the system keeps until they are accepted.
+/// The listen backlog.
 const BACKLOG: i32 = 4096;
 
-/// How long to wait when the system has no room for another connection.
+/// The pause after an accept fails for lack of system resources.
 const NO_ROOM_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time between two lines of the log about connections that could not be accepted.
 const QUIET_FOR: Duration = Duration::from_secs(10);
 
-/// After how much silence the system asks whether a client still lives.
+/// The idle time before TCP keepalive probes begin.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
-/// Where clients are served.
+/// An address at which clients are served.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListenAddress {
-    /// An address of the network.
+    /// A TCP address.
     Tcp(SocketAddr),
     /// The same, under TLS.
     Tls(SocketAddr),
-    /// A socket in the file system.
+    /// A Unix socket.
     Unix(PathBuf),
     /// The same, under TLS.
     UnixTls(PathBuf),
 }
 
-/// A text is no address to listen on.
+/// A text is not a valid listen address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not http://IP:PORT, https://IP:PORT, IP:PORT, unix://PATH or unixs://PATH")]
 pub struct ParseAddressError(String);
@@ -94,7 +94,7 @@ impl ListenAddress {
         matches!((self, other), (Self::Tcp(plain), Self::Tls(secure)) if plain == secure && plain.port() != 0)
     }
 
-    /// Takes a socket out of the file system again.
+    /// Removes a Unix socket's file.
     pub(super) fn remove_file(&self) {
         if let Self::Unix(path) | Self::UnixTls(path) = self
             && let Err(error) = fs::remove_file(path)
@@ -123,7 +123,7 @@ enum Bound {
 pub(super) enum Security {
     Plain,
     Tls,
-    /// Each as it likes.
+    /// Each client chooses.
     Either,
 }
 
@@ -136,7 +136,7 @@ pub(super) struct Accepted {
     pub(super) slot: ConnectionSlot,
 }
 
-/// The connection itself, in the form that can change runtimes.
+/// The socket itself, in the form that can move between runtimes.
 #[derive(Debug)]
 pub(super) enum AcceptedStream {
     /// With its client's address.
@@ -145,7 +145,8 @@ pub(super) enum AcceptedStream {
 }
 
 impl Listener {
-    /// Listens on all `addresses`; once on what is named twice, or both with TLS and without.
+    /// Listens on all `addresses`. One that is named twice, or both with TLS and without, is bound
+    /// once.
     pub(super) fn bind_all(addresses: &[ListenAddress]) -> Result<Vec<Self>, ServeError> {
         let mut listeners: Vec<Self> = Vec::new();
         for address in addresses {
@@ -175,7 +176,7 @@ impl Listener {
         Ok(Self { socket, address, security })
     }
 
-    /// Where it listens, with the port that was picked.
+    /// The bound address, with the port that was picked.
     pub(super) fn address(&self) -> ListenAddress {
         self.address.clone()
     }
@@ -251,7 +252,7 @@ fn bind_tcp(
     Ok((Bound::Tcp(listener), kind(bound)))
 }
 
-/// A socket that a process left behind is replaced; one that is being served is not.
+/// A stale socket file is replaced; one that is being served is not.
 fn bind_unix(path: &Path) -> IoResult<Bound> {
     let left_behind = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket())
         && StdUnixStream::connect(path).is_err();
@@ -288,7 +289,7 @@ impl Accepting {
     }
 }
 
-/// The serving threads, in turn.
+/// The queues of the serving threads, used round-robin.
 #[derive(Clone, Debug)]
 struct WorkerQueues {
     threads: Arc<[mpsc::Sender<Accepted>]>,
@@ -323,7 +324,7 @@ pub(super) async fn accept_all(
         });
     }
     stopped(&mut stop).await;
-    // What the system has accepted already would be reset with the port.
+    // Take the connections that the kernel has already accepted: closing the port would reset them.
     tokio::task::yield_now().await;
     accepting.shutdown().await;
 }

@@ -1,13 +1,14 @@
 //! Sockets and threads: from a listening address to requests.
 //!
-//! Each serving thread has a runtime of its own and its own connections: nothing moves between threads but the results of
-//! the services. That costs about a third less per request than a work-stealing runtime on two cores. Connections
-//! are handed out in turn.
+//! Each serving thread has a runtime of its own and its own connections: nothing moves between
+//! threads but the results of the services. That costs about a third less per request than a
+//! work-stealing runtime on two cores. Connections are assigned round-robin.
 //!
-//! One port carries HTTP/2 (gRPC) and HTTP/1.1; the first bytes tell which. What is neither is closed, and what says
-//! nothing is closed after ten seconds.
+//! One port carries HTTP/2 (gRPC) and HTTP/1.1, detected by the first bytes. A connection that
+//! speaks neither is closed, and a silent one is closed after ten seconds.
 //!
-//! At `https://` and `unixs://` addresses all of that goes under TLS. A port that is named both with and without serves both.
+//! At `https://` and `unixs://` addresses all of that goes under TLS. A port that is named both
+//! with and without serves both.
 
 mod connection;
 mod drain;
@@ -42,24 +43,26 @@ pub use self::{
 };
 use crate::{ClientInfo, ClientTransport, ListenerRole, Service};
 
-/// The target of the log lines that say which `:authority` clients name, in the words of Go's `GODEBUG=http2debug=2`.
+/// The target of the log lines that show clients' `:authority`, worded as by Go's
+/// `GODEBUG=http2debug=2`.
 pub const HTTP2_DEBUG: &str = "http2debug";
 
 /// Connections that wait for a serving thread, for each thread.
 const HANDOVER_MAX: usize = 256;
 
-/// Where and on how many threads to serve.
+/// The addresses and the number of threads to serve on.
 #[derive(Clone, Debug)]
 pub struct ListenConfig {
-    /// Where to listen; port 0 picks a free one.
+    /// The addresses to listen on; port 0 picks a free one.
     pub listen: Vec<ListenAddress>,
-    /// Where everything but gRPC is served. With any of these, `listen` serves gRPC only.
+    /// The addresses that serve everything but gRPC. With any of these, `listen` serves gRPC only.
     pub listen_http: Vec<ListenAddress>,
-    /// Where only metrics and health are served.
+    /// The addresses that serve only metrics and health.
     pub listen_metrics: Vec<ListenAddress>,
     /// Number of serving threads; 0 means one for each core.
     pub threads: usize,
-    /// How long streams may go on after [`Running::stop`]. Calls that await their answer get up to fourteen times as long.
+    /// The time for which streams may continue after [`Running::stop`]. Calls that await their
+    /// response get up to fourteen times as long.
     pub drain: Duration,
     /// For `https://` addresses; `None`: their connections are closed.
     pub tls: Option<Arc<Tls>>,
@@ -78,7 +81,7 @@ impl Default for ListenConfig {
     }
 }
 
-/// Why serving did not start.
+/// The reason why serving did not start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServeError {
@@ -87,7 +90,7 @@ pub enum ServeError {
     Listen {
         /// The address as given.
         address: ListenAddress,
-        /// Why the system refused.
+        /// The system's error.
         #[source]
         source: IoError,
     },
@@ -103,7 +106,7 @@ pub enum ServeError {
 #[derive(Debug)]
 pub struct Running {
     addresses: Vec<ListenAddress>,
-    /// Ends the accepting.
+    /// Stops the accept loop.
     closing: watch::Sender<bool>,
     acceptor: Option<JoinHandle<()>>,
     stopping: watch::Sender<bool>,
@@ -111,20 +114,21 @@ pub struct Running {
 }
 
 impl Running {
-    /// Where clients can come, with the ports that were picked.
+    /// The bound addresses, with the ports that were picked.
     pub fn addresses(&self) -> &[ListenAddress] {
         &self.addresses
     }
 
-    /// Takes no more connections or calls, gives open calls [`ListenConfig::drain`] to end, then closes everything and
-    /// returns.
+    /// Stops accepting connections and calls, gives open calls [`ListenConfig::drain`] to end, then
+    /// closes everything and returns.
     pub fn stop(mut self) {
         let join = |thread: JoinHandle<()>| {
             if thread.join().is_err() {
                 tracing::error!("a serving thread panicked");
             }
         };
-        // Ports first: a client that is sent away dials again at once, and only a refusal tells it that nothing was received.
+        // Close the ports first: a disconnected client redials at once, and only a refused
+        // connection assures it that nothing was received.
         self.closing.send_replace(true);
         self.acceptor.take().into_iter().for_each(join);
         self.stopping.send_replace(true);
@@ -179,7 +183,7 @@ pub fn serve(
     Ok(running)
 }
 
-/// Tries whether all addresses of these lists can be listened on; nothing is left open.
+/// Checks that all addresses of these lists can be listened on; nothing is left open.
 ///
 /// # Errors
 /// [`ServeError::Listen`] names the first that can't.
@@ -191,7 +195,7 @@ pub fn try_addresses(lists: &[&[ListenAddress]]) -> Result<(), ServeError> {
     Ok(())
 }
 
-/// Serves one connection that came by no listener. The future ends when its client leaves.
+/// Serves one connection that did not come from a listener. The future ends when its client leaves.
 ///
 /// # Errors
 /// [`ServeError::PathClaimedTwice`].

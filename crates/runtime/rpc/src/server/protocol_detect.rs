@@ -5,19 +5,19 @@ use std::io::Result as IoResult;
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// What an HTTP/2 client says first. Source: RFC 9113, 3.4.
+/// The HTTP/2 client preface. Source: RFC 9113, 3.4.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// How a client speaks.
+/// The protocol that a client speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protocol {
     Http1,
     Http2,
-    /// Neither, or the client left before it said enough.
+    /// Neither, or the client left before it sent enough.
     Unknown,
 }
 
-/// Reads until the protocol is known. Gives what was read along, to be read again.
+/// Reads until the protocol is known. Also returns the bytes read, to be replayed.
 pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> IoResult<(Protocol, Bytes)> {
     let mut read = BytesMut::with_capacity(PREFACE.len());
     loop {

@@ -1,4 +1,4 @@
-//! How many connections there may be: in all, and from one IP address (CVE-2020-7219).
+//! Limits on the number of connections: in total, and per IP address (CVE-2020-7219).
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -17,7 +17,7 @@ pub(super) struct ConnectionSlots {
     free: Arc<Semaphore>,
     /// Invariant: no count is 0.
     by_address: Mutex<BTreeMap<IpAddr, usize>>,
-    /// 0: any number.
+    /// 0: unlimited.
     of_address_max: usize,
     refused: Arc<Counter>,
 }
@@ -44,7 +44,7 @@ impl ConnectionSlots {
 }
 
 impl ConnectionSlot {
-    /// Counts it as one of those of `address`; false if that has all that it may have.
+    /// Counts the slot against `address`; false if that address has reached its limit.
     pub(super) fn assign(&mut self, address: IpAddr) -> bool {
         let mut counts = self.slots.by_address.lock();
         let count = counts.entry(address).or_default();

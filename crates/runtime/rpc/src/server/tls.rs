@@ -1,4 +1,4 @@
-//! Connections under TLS: what passes before the first request.
+//! TLS handshakes, which precede a connection's first request.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::{
     metrics::{Counter, TransportMetrics},
 };
 
-/// The first byte of a client under TLS: a record of the handshake. Source: RFC 8446, 5.1.
+/// The first byte that a TLS client sends: the type of a handshake record. Source: RFC 8446, 5.1.
 const HANDSHAKE_RECORD: u8 = 22;
 
 /// A connection of any kind.
@@ -32,7 +32,7 @@ pub(super) struct Handshaker {
     tls: Option<Arc<Tls>>,
     metrics: TransportMetrics,
     failures: Mutex<LogThrottle>,
-    /// How long a client may take to show who it is, and to agree on keys.
+    /// The timeout of a handshake.
     wait: Duration,
 }
 
@@ -41,7 +41,7 @@ impl Handshaker {
         Self { tls, metrics, failures: Mutex::default(), wait }
     }
 
-    /// Whether a client is to be served under TLS. Where it may choose, its first byte tells.
+    /// Whether a client is to be served under TLS. Where it may choose, its first byte decides.
     pub(super) async fn speaks_tls(
         &self,
         stream: &TcpStream,
@@ -62,7 +62,7 @@ impl Handshaker {
     /// The same connection under TLS.
     ///
     /// # Errors
-    /// Its client does not get in; the log says so once in a while.
+    /// The handshake failed or timed out; the log line is throttled.
     pub(super) async fn accept(
         &self,
         socket: Box<dyn ClientSocket>,

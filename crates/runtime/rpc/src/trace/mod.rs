@@ -1,9 +1,12 @@
-//! Traces of single calls: which calls are sampled, their spans, and the queue in which spans wait to be exported.
+//! Traces of single calls: which calls are sampled, their spans, and the queue in which spans wait
+//! to be exported.
 //!
-//! A sampled call carries a [`SpanParent`]. Any other call allocates nothing here and reads no clock.
-//! Spans hold no keys, values or names of users. Streams are not traced. This module does not know how spans leave the process.
+//! A sampled call carries a [`SpanParent`]. Any other call allocates nothing here and reads no
+//! clock. Spans hold no keys, values or names of users. Streams are not traced. This module does
+//! not know how spans leave the process.
 //!
-//! Sources: W3C Trace Context, section 3.2; etcd `server/embed/config_tracing.go` for the rule of sampling.
+//! Sources: W3C Trace Context, section 3.2; etcd `server/embed/config_tracing.go` for the rule of
+//! sampling.
 
 #[cfg(test)]
 mod tests;
@@ -42,7 +45,7 @@ pub struct EndedSpan {
     pub name: &'static str,
     /// When it began and ended.
     pub time: Range<SystemTime>,
-    /// What it stands for, and how that ended.
+    /// Its kind and its result.
     pub outcome: SpanOutcome,
 }
 
@@ -66,7 +69,8 @@ pub struct Tracer {
 }
 
 impl Tracer {
-    /// `sampling_rate` is out of [`SAMPLING_RATE_MAX`]. `dropped` counts spans that find the queue full.
+    /// `sampling_rate` is out of [`SAMPLING_RATE_MAX`]. `dropped` counts spans that find the queue
+    /// full.
     pub fn new(sampling_rate: u32, dropped: Arc<Counter>) -> Self {
         Self { sampling_rate, waiting: Mutex::default(), dropped }
     }
@@ -90,7 +94,7 @@ impl Tracer {
         Some((Box::new(span), steps))
     }
 
-    /// A caller's decision holds, either way; without one the rate decides.
+    /// A caller's sampling decision is followed, either way; without one the rate decides.
     fn sample(self: &Arc<Self>, metadata: &HeaderMap) -> Option<SpanParent> {
         let (trace_id, id) = match TraceParent::of(metadata) {
             Some(told) if told.is_sampled => (told.trace_id, Some(told.span_id)),
@@ -114,18 +118,20 @@ impl Tracer {
     }
 }
 
-/// A place in a trace under which spans are recorded.
+/// A position in a trace under which spans are recorded.
 #[derive(Clone, Debug)]
 pub struct SpanParent {
     tracer: Arc<Tracer>,
     trace_id: u128,
     id: Option<u64>,
-    /// The start of the call on both clocks. The wall clock is read only there, so setting it distorts no span.
+    /// The start of the call on both clocks. The wall clock is read only there, so setting it
+    /// distorts no span.
     zero: (Instant, SystemTime),
 }
 
 impl SpanParent {
-    /// Records a step that began at `begun`, and gives the place under it. One without an end is unfinished, and ends now.
+    /// Records a step that began at `begun`, and returns it as a parent. A step without an end is
+    /// unfinished, and ends now.
     #[expect(clippy::return_self_not_must_use, reason = "most steps have none under them")]
     pub fn step(&self, name: &'static str, begun: Instant, ended: Option<Instant>) -> Self {
         let outcome = ended.map_or(SpanOutcome::Unfinished, |_| SpanOutcome::Step);
@@ -155,7 +161,8 @@ impl SpanParent {
     }
 }
 
-/// A span that ends when it is dropped. It is held in a box, to keep the futures of unsampled calls small.
+/// A span that ends when it is dropped. It is held in a box, to keep the futures of unsampled calls
+/// small.
 #[derive(Debug)]
 pub struct OpenSpan {
     parent: SpanParent,

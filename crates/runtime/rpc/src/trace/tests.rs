@@ -1,4 +1,4 @@
-//! Which calls are sampled, and how many spans wait.
+//! Tests of call sampling and of the span queue's limit.
 
 use super::*;
 

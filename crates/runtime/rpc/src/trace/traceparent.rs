@@ -1,11 +1,12 @@
-//! The header `traceparent`: version, trace, span and flags in lower-case hexadecimal, with dashes between.
+//! The header `traceparent`: version, trace, span and flags in lower-case hexadecimal, with dashes
+//! between.
 
 use http::HeaderMap;
 
 /// The version that no header may have.
 const VERSION_INVALID: u128 = 0xff;
 
-/// What a caller says of its own span.
+/// The caller's own span, as its header describes it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TraceParent {
     pub(super) trace_id: u128,

@@ -1,7 +1,8 @@
 //! The body of a call, as the handlers read it.
 //!
-//! What lies unread in the library is on no account, and each frame there keeps the buffer that it was read with. So a call's task
-//! [takes out](Inbox::collect) whatever its handler leaves. The client gets its window back only when the handler reads.
+//! Data that lies unread in `h2` is charged to no account, and each frame there keeps its read
+//! buffer alive. So a call's task [drains](Inbox::collect) whatever its handler leaves. The client
+//! gets its window back only when the handler reads.
 
 use std::{
     mem,
@@ -17,12 +18,12 @@ use parking_lot::Mutex;
 
 use crate::admission::{Charge, MemoryAccount, SMALL_BYTES};
 
-/// What a client sends on a call.
+/// The request body of a call.
 #[derive(Debug)]
 pub(crate) struct Http2Body {
-    /// What came with the headers.
+    /// The data that came with the headers.
     first: Option<Bytes>,
-    /// `None`: that was all.
+    /// `None`: `first` is the whole body.
     rest: Option<Arc<Mutex<Inbox>>>,
 }
 
@@ -35,11 +36,11 @@ pub(super) struct Inbox {
 }
 
 impl Http2Body {
-    /// What has come already is charged to `call`.
+    /// Data that has already arrived is charged to `call`.
     pub(super) fn new(mut stream: RecvStream, call: &mut Charge) -> Self {
         let first = match stream.poll_data(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Some(Ok(first))) => Some(release(&mut stream, first)),
-            // The library tells an error, or the end, again.
+            // `h2` reports an error, or the end, again on the next poll.
             Poll::Ready(_) | Poll::Pending => None,
         };
         call.add(first.as_ref().map_or(0, Bytes::len).saturating_sub(SMALL_BYTES));
@@ -47,7 +48,8 @@ impl Http2Body {
         Self { first, rest: (!is_whole).then(|| Inbox::new(stream, call.account())) }
     }
 
-    /// Where the rest gathers. Its call keeps it when the handler wants no more: the library would store trailers that nobody can take out.
+    /// The buffer for the rest of the body. The call keeps it after the handler drops the body:
+    /// otherwise `h2` would store trailers that nothing can remove.
     pub(super) fn inbox(&self) -> Option<Arc<Mutex<Inbox>>> {
         self.rest.clone()
     }
@@ -58,7 +60,8 @@ impl Inbox {
         Arc::new(Mutex::new(Self { stream, unread: BytesMut::new(), charge: account.charge(0) }))
     }
 
-    /// Takes what has come out of the library, and asks to be woken by more. Keeps it only while a handler has the body.
+    /// Drains received data from `h2`, and registers for a wake-up on more. Keeps the data only
+    /// while a handler has the body.
     pub(super) fn collect(shared: &Arc<Mutex<Self>>, cx: &mut Context<'_>) {
         let inbox = &mut *shared.lock();
         while let Poll::Ready(Some(Ok(data))) = inbox.stream.poll_data(cx) {
@@ -67,7 +70,7 @@ impl Inbox {
         if Arc::strong_count(shared) == 1 {
             inbox.discard();
         }
-        // Nobody reads trailers, and a call may stay open long after them.
+        // Discard trailers: no handler reads them, and a call may stay open long after them.
         drop(inbox.stream.poll_trailers(cx));
         inbox.charge.set(inbox.unread.capacity());
     }
@@ -89,14 +92,14 @@ impl Inbox {
     }
 }
 
-/// The library gives the window back only for what is still with it.
+/// `h2` releases the window only for data that it still holds.
 impl Drop for Inbox {
     fn drop(&mut self) {
         self.discard();
     }
 }
 
-/// Lets the client send as much again.
+/// Releases the flow-control window for `data`.
 fn release(stream: &mut RecvStream, data: Bytes) -> Bytes {
     // Fails only for more than was received.
     let _ = stream.flow_control().release_capacity(data.len());

@@ -1,7 +1,8 @@
-//! One write to the socket for all the answers of a turn.
+//! Write coalescing: one write to the socket for all the responses of a turn.
 //!
-//! The library writes and flushes after every frame of more than 256 bytes, which is a system call and a packet for each small answer.
-//! So what it writes is copied here, and its flushes do nothing until the connection's driver [releases](Coalescing::release) them.
+//! `h2` writes and flushes after every frame of more than 256 bytes, which is a system call and a
+//! packet for each small response. So its output is copied here, and its flushes do nothing until
+//! the connection's driver [releases](Coalescing::release) them.
 
 use std::{
     io::{ErrorKind, IoSlice, Result as IoResult},
@@ -16,7 +17,7 @@ use std::{
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The most that is gathered. A larger write goes to the socket without a copy.
+/// The size limit of the buffer. A larger write goes to the socket without a copy.
 const GATHERED_BYTES_MAX: usize = 16 << 10;
 
 /// The driver's end.
@@ -32,14 +33,15 @@ impl Coalescing {
         self.holds.store(true, Relaxed);
     }
 
-    /// Flushes count again. Whether one was held back: then the library must be polled again, and flushes as it does in every poll.
+    /// Enables flushes again. Returns whether one was held back: then `h2` must be polled again,
+    /// and flushes as it does in every poll.
     pub(super) fn release(&self) -> bool {
         self.holds.store(false, Relaxed);
         self.owes_flush.swap(false, Relaxed)
     }
 }
 
-/// The library's end.
+/// The end that `h2` writes to.
 pub(super) struct Coalesced<T> {
     stream: T,
     /// Takes no memory while the connection is idle.

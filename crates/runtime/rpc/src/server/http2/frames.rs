@@ -20,16 +20,16 @@ use tokio::{
 use super::rewriter::Rewriter;
 use crate::metrics::TransportMetrics;
 
-/// How much is read at once.
+/// The size of one read.
 const READ_BYTES: usize = 16 * 1024;
 
-/// How much a connection reads before the calls on it, and other connections, have their turn. The library would read as
-/// long as something comes, and hold all of it.
+/// The bytes that a connection reads before its calls, and other connections, get their turn. `h2`
+/// would read as long as data comes, and buffer all of it.
 const TURN_BYTES: usize = 64 * 1024;
 /// The same in frames, each of which can begin a call.
 const TURN_FRAMES: usize = 128;
 
-/// What a connection has read, and may still read before others have their turn.
+/// A connection's byte counters, and its remaining read quota in this turn.
 #[derive(Debug, Default)]
 pub(super) struct ReadQuota {
     heard_bytes: AtomicU64,
@@ -40,13 +40,13 @@ pub(super) struct ReadQuota {
 }
 
 impl ReadQuota {
-    /// A new turn begins.
+    /// Starts a new turn.
     pub(super) fn begin(&self) {
         self.left_bytes.store(TURN_BYTES, Relaxed);
         self.left_frames.store(TURN_FRAMES, Relaxed);
     }
 
-    /// Whether reading was broken off: there must be another turn, though nothing new may come.
+    /// Whether the quota stopped reading: another turn is needed, even if no new data arrives.
     pub(super) fn is_used_up(&self) -> bool {
         self.left_bytes.load(Relaxed) == 0 || self.left_frames.load(Relaxed) == 0
     }
@@ -56,12 +56,12 @@ impl ReadQuota {
         self.heard_bytes.load(Relaxed)
     }
 
-    /// Whether the socket took nothing when it was last written to.
+    /// Whether the last write to the socket would have blocked.
     pub(super) fn is_write_blocked(&self) -> bool {
         self.is_write_blocked.load(Relaxed)
     }
 
-    /// What the socket took since this was last asked.
+    /// The bytes written to the socket since the last call.
     pub(super) fn take_written_bytes(&self) -> usize {
         self.written_bytes.swap(0, Relaxed)
     }
@@ -90,24 +90,25 @@ impl ReadQuota {
 
 /// A stream whose reader sees rewritten frames.
 ///
-/// Reading fails with [`ErrorKind::TimedOut`] when the client leaves its preface or a header block unfinished for too
-/// long, however slowly it goes on.
+/// Reading fails with [`ErrorKind::TimedOut`] when the client leaves its preface or a header block
+/// unfinished for too long, even if it keeps trickling bytes.
 pub(super) struct Frames<T> {
     stream: T,
     rewriter: Rewriter,
-    /// Read, and not looked at. Empty while the connection is idle.
+    /// Read, and not yet rewritten. Empty while the connection is idle.
     input: BytesMut,
-    /// Rewritten, and not taken. The same.
+    /// Rewritten, and not yet consumed. Empty while the connection is idle.
     output: BytesMut,
     patience: Duration,
     deadline: Option<Pin<Box<Sleep>>>,
     turn: Arc<ReadQuota>,
-    /// Where turns are counted that a reset has ended.
+    /// The metrics that count turns ended by a reset.
     metrics: Option<TransportMetrics>,
 }
 
 impl<T> Frames<T> {
-    /// Rewrites what `stream` gives. The client may take `patience` to finish what it has begun.
+    /// Rewrites the input of `stream`. The client has `patience` to finish a preface or a header
+    /// block.
     pub(super) fn new(stream: T, header_bytes_max: usize, patience: Duration) -> Self {
         Self {
             stream,
@@ -121,19 +122,19 @@ impl<T> Frames<T> {
         }
     }
 
-    /// The same, with turns that end after so many resets.
+    /// The same, with turns that end after `resets_max` resets.
     pub(super) fn resetting(mut self, resets_max: usize, metrics: TransportMetrics) -> Self {
         self.metrics = Some(metrics);
         self.rewriter.reset_weight = TURN_FRAMES.div_ceil(resets_max.max(1));
         self
     }
 
-    /// How much was read, and may be. Whoever drives the connection begins each turn, the first one too.
+    /// The read quota. The connection's driver starts each turn, including the first.
     pub(super) fn turn(&self) -> Arc<ReadQuota> {
         Arc::clone(&self.turn)
     }
 
-    /// The client is silent: is it late?
+    /// Fails if the client has left a preface or a header block unfinished for too long.
     fn check_deadline(&mut self, cx: &mut Context<'_>) -> IoResult<()> {
         if !self.rewriter.is_owed() {
             self.deadline = None;
@@ -149,7 +150,7 @@ impl<T> Frames<T> {
 }
 
 impl<T: AsyncRead + Unpin> Frames<T> {
-    /// Reads and rewrites until there is something to give. `false` at the end of the stream.
+    /// Reads and rewrites until there is output. `false` at the end of the stream.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<IoResult<bool>> {
         while !self.turn.is_used_up() {
             let frames_max = self.turn.left_frames.load(Relaxed);
@@ -259,7 +260,7 @@ mod tests {
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
 
-    /// A connection whose client has said `said`, and its client.
+    /// A connection whose client has sent `said`, and its client.
     async fn after(said: &[u8]) -> (Frames<DuplexStream>, DuplexStream) {
         let (mut client, server) = duplex(1 << 20);
         client.write_all(said).await.unwrap();
@@ -268,7 +269,7 @@ mod tests {
         (frames, client)
     }
 
-    /// Reads to the end; gives the time it took, in seconds, and why it ended.
+    /// Reads to the end; returns the time it took, in seconds, and why it ended.
     async fn read(frames: &mut Frames<DuplexStream>) -> (u64, Option<ErrorKind>) {
         let begin = Instant::now();
         let mut sink = Vec::new();

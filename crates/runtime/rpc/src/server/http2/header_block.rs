@@ -1,25 +1,26 @@
-//! Header blocks in HPACK: where a client says whom it believes to talk to.
+//! HPACK header blocks: replacing an invalid `:authority`.
 //!
-//! Go clients put into `:authority` what is no authority by the letter of RFC 3986: a socket's
-//! path, `#initially=[HOST]`. The library resets such calls. So such a value is replaced before the
-//! library sees it, by one of the *same decoded length*: what either side counts of the dynamic
-//! table stays the same, and a later block that names the entry by its index gets the replacement.
-//! A valid authority stays, since `--host-whitelist` is checked against it.
+//! Go clients put values into `:authority` that RFC 3986 does not allow: a socket's path,
+//! `#initially=[HOST]`. `h2` resets such calls. So such a value is replaced before `h2` sees it, by
+//! one of the *same decoded length*: both sides still agree on the size of the dynamic table, and a
+//! later block that names the entry by its index gets the replacement. A valid authority stays,
+//! since `--host-whitelist` is checked against it.
 //!
-//! A block is walked, not decoded: no table is kept, and only an authority is copied. What can't be
-//! walked is left to the library, which knows what to say.
+//! A block is scanned, not decoded: no table is kept, and only an authority is copied. A block that
+//! can't be scanned is passed to `h2`, which reports the error.
 //!
-//! Source: RFC 7541, 5 (representations), 6 (fields), appendix B (the code, which is canonical: lengths are enough to
-//! count symbols).
+//! Source: RFC 7541, 5 (representations), 6 (fields), appendix B (the code, which is canonical:
+//! lengths are enough to count symbols).
 
 /// `:authority` in the static table.
 const AUTHORITY_INDEX: usize = 1;
-/// The same where a name is spelled out.
+/// `:authority` as a literal name.
 const AUTHORITY: &[u8] = b":authority";
-/// Stands for a letter of an authority.
+/// The character that a replaced authority consists of.
 const STAND_IN: u8 = b'a';
 
-/// How many symbols have a code of 5, 6, ... 30 bits. The last one of 30 is missing: it ends no string.
+/// The number of symbols with a code of 5, 6, ... 30 bits. The last one of 30, EOS, is left out: no
+/// string may contain it.
 const CODES: [u32; 26] =
     [10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19, 29, 0, 3];
 /// The symbols of up to 13 bits in the order of their codes: all that an authority may hold.
@@ -28,7 +29,7 @@ const SYMBOLS: &[u8] =
 /// The shortest code.
 const CODE_BITS_MIN: u32 = 5;
 
-/// The block with a harmless `:authority`; `None` if it spells out no invalid one.
+/// The block with its invalid `:authority` replaced; `None` if it has no invalid literal one.
 pub(super) fn without_authority(block: &[u8]) -> Option<Vec<u8>> {
     let mut rest = block;
     let mut replaced: Option<Vec<u8>> = None;
@@ -55,7 +56,7 @@ pub(super) fn without_authority(block: &[u8]) -> Option<Vec<u8>> {
     replaced
 }
 
-/// The first `:authority` that a block spells out, for whoever debugs a client or a proxy.
+/// The first literal `:authority` of a block, for debugging a client or a proxy.
 pub(super) fn authority(mut block: &[u8]) -> Option<String> {
     loop {
         if let Field::Authority(value) = walk_field(*block.first()?, &mut block)? {
@@ -67,20 +68,20 @@ pub(super) fn authority(mut block: &[u8]) -> Option<String> {
 
 /// A field of a block.
 enum Field<'a> {
-    /// An `:authority` whose value is spelled out.
+    /// An `:authority` with a literal value.
     Authority(Value<'a>),
     Other,
 }
 
 /// The value of an `:authority`, as it lies in the block.
 struct Value<'a> {
-    /// Length and letters.
+    /// The size of its length prefix and its content.
     encoded_bytes: usize,
     huffman: bool,
     letters: &'a [u8],
 }
 
-/// Steps over one field. `None` says that the block is bad.
+/// Skips one field. `None` if the block is malformed.
 fn walk_field<'a>(first: u8, rest: &mut &'a [u8]) -> Option<Field<'a>> {
     let index_bits = match first {
         0x80.. => 7,
@@ -138,7 +139,7 @@ fn integer(bits: u32, rest: &mut &[u8]) -> Option<usize> {
     None
 }
 
-/// A string: whether its letters are in the Huffman code, and they.
+/// Reads a string: whether it is Huffman-coded, and its bytes.
 fn string<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
     let huffman = rest.first()? & 0x80 != 0;
     let len = integer(7, rest)?;
@@ -153,7 +154,7 @@ fn take(rest: &mut &[u8]) -> Option<u8> {
     Some(*first)
 }
 
-/// The length of a plain string.
+/// Writes the length of a plain string.
 fn put_len(len: usize, out: &mut Vec<u8>) {
     let byte = |value: usize| u8::try_from(value & 0x7f).unwrap_or(0);
     if len < 0x7f {
@@ -169,7 +170,8 @@ fn put_len(len: usize, out: &mut Vec<u8>) {
     out.push(byte(more));
 }
 
-/// The symbols that these bits are, a rare one as `?`; `None` if they are no code, or end in more than a byte of padding.
+/// Decodes a Huffman string, with `?` for a rare symbol. `None` if the code is invalid, or ends in
+/// more than a byte of padding.
 fn decode(letters: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     let mut code = Code::default();
@@ -192,12 +194,12 @@ struct Code {
     value: u32,
     /// The first code of this length.
     first: u32,
-    /// How many symbols have shorter codes.
+    /// The number of symbols with shorter codes.
     shorter: u32,
 }
 
 impl Code {
-    /// Takes one more bit. Whether that makes a symbol; `None` when it never will.
+    /// Appends one bit. Returns whether that completes a symbol; `None` if no code begins this way.
     fn is_complete_with(&mut self, bit: u8) -> Option<bool> {
         self.bits += 1;
         self.value = (self.value << 1) | u32::from(bit);
@@ -219,7 +221,7 @@ impl Code {
 mod tests {
     use super::*;
 
-    /// `:method: POST`, then an authority as a literal that is to be remembered, then `te: trailers` without.
+    /// `:method: POST`, then an authority as a literal with indexing, then `te: trailers` without.
     fn block(authority: &[u8]) -> Vec<u8> {
         let mut block = vec![0x83, 0x41];
         block.extend(authority);
@@ -251,7 +253,7 @@ mod tests {
         assert_eq!(without_authority(&block(&plain(&long))), Some(block(&plain(&[b'a'; 5000]))));
     }
 
-    /// RFC 7541, C.4.1: `www.example.com` in the code.
+    /// RFC 7541, C.4.1: `www.example.com`, Huffman-coded.
     #[test]
     fn letters_in_the_code_are_counted() {
         let coded = b"\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";

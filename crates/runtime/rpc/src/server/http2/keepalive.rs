@@ -1,4 +1,4 @@
-//! Asks a silent client whether it still lives.
+//! Keepalive pings to a silent client.
 
 use std::{
     pin::Pin,
@@ -12,22 +12,23 @@ use tokio::time::{Instant, Sleep};
 
 use super::frames::ReadQuota;
 
-/// How often a client is asked. Source: etcd's `--grpc-keepalive-interval` and `--grpc-keepalive-timeout`.
+/// The interval between pings. Source: etcd's `--grpc-keepalive-interval` and
+/// `--grpc-keepalive-timeout`.
 const INTERVAL: Duration = Duration::from_hours(2);
-/// How long it may take to answer, or to say anything else.
+/// The time that a client has to answer a ping, or to send anything else.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The questions to one client.
+/// The keepalive state of one client.
 pub(super) struct KeepAlive {
     ping_pong: Option<PingPong>,
     turn: Arc<ReadQuota>,
     timer: Pin<Box<Sleep>>,
-    /// Bytes that were heard when it was asked; `None` when no question is open.
+    /// The bytes received when the ping was sent; `None` when no ping is outstanding.
     asked_at: Option<u64>,
 }
 
 impl KeepAlive {
-    /// Asks over `ping_pong`; `turn` tells whether anything was heard.
+    /// Pings over `ping_pong`; `turn` shows whether anything was received.
     pub(super) fn new(ping_pong: Option<PingPong>, turn: Arc<ReadQuota>) -> Self {
         Self { ping_pong, turn, timer: Box::pin(tokio::time::sleep(INTERVAL)), asked_at: None }
     }
@@ -48,7 +49,7 @@ impl KeepAlive {
             self.timer.as_mut().reset(Instant::now() + wait);
         }
         if let Some(ping_pong) = &mut self.ping_pong {
-            // An answer counts as something heard; it is taken, so that the next question can be sent.
+            // A pong counts as received bytes; it is consumed so that the next ping can be sent.
             let _ = ping_pong.poll_pong(cx);
         }
         Poll::Pending

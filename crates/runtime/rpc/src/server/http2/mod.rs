@@ -1,10 +1,11 @@
-//! HTTP/2, over the library `h2` itself: connections, and the calls on them.
+//! HTTP/2, directly on the `h2` library: connections, and the calls on them.
 //!
-//! hyper's wrapper around the same library hides the settings that honest clients need, so it serves HTTP/1.1 only. See
-//! `docs/decisions/0012-http2-without-a-wrapper.md`.
+//! hyper's wrapper around the same library hides the settings that legitimate clients need, so it
+//! serves HTTP/1.1 only. See `docs/decisions/0012-http2-without-a-wrapper.md`.
 //!
-//! A connection is driven by one task and each call by another, on the same thread. The connection reads a bounded amount,
-//! then the calls have their turn: what they do not read is bounded by the windows, and charged to the connection's account.
+//! A connection is driven by one task and each call by another, on the same thread. The connection
+//! reads a bounded amount, then the calls have their turn: what they do not read is bounded by the
+//! windows, and charged to the connection's account.
 
 mod body;
 mod coalesce;
@@ -43,25 +44,29 @@ use crate::{
     admission::{Charge, yield_to_io},
 };
 
-/// What a client may send on one call before it is read.
+/// The flow-control window of one call.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// The same for all calls of a connection.
+/// The flow-control window of a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// What is kept to be sent on one call.
+/// The send buffer of one call.
 const SEND_BUFFER_BYTES: usize = 256 * 1024;
-/// How many calls a client may take back before they were looked at: more than fit into one turn.
+/// The number of calls that a client may reset before they are accepted: more than fit into one
+/// turn.
 const RESET_PENDING_MAX: usize = 8192;
-/// What an open call is charged beside its headers: its task, its state in the library, a small request and a small answer.
+/// The charge for an open call, on top of its headers: its task, its state in `h2`, a small request
+/// and a small response.
 const CALL_BYTES: usize = 8 << 10;
-/// What a header takes beside its name and value.
+/// The overhead of a header, on top of its name and value.
 const HEADER_BYTES: usize = 128;
-/// The charges of the calls that may begin while the socket takes nothing; then the client is not read until it reads. Answers that are
-/// only headers need no window, and would pile up in the library. Each byte written takes one off: a busy socket may never take all.
+/// The limit on the charges of calls that begin while the socket is not writable; beyond it the
+/// client is not read until it reads. Headers-only responses need no window, and would pile up in
+/// `h2`. Each byte written deducts one, since a busy socket may never drain completely.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
-/// Frames of less than 256 bytes that lie unread on a connection take from this what they lack: about 32,000 of them may.
-/// What one turn reads is a fifth of that, and calls leave nothing lying.
+/// Each unread frame of less than 256 bytes on a connection takes its shortfall from this budget,
+/// which allows about 32,000 of them. One turn reads a fifth of that, and calls leave nothing
+/// unread.
 const SMALL_FRAMES_BUDGET_BYTES: usize = 8 << 20;
-/// The most headers of a call.
+/// The maximum size of a call's headers.
 const HEADER_LIST_BYTES: u32 = 64 * 1024;
 
 /// The settings of connections within `limits`.
@@ -94,7 +99,7 @@ pub(super) fn limit_of(error: &H2Error) -> Option<&'static str> {
 /// Serves a connection until the client leaves or `stop`; then open calls are finished first.
 ///
 /// # Errors
-/// What the library or the socket has against the client.
+/// A protocol error from `h2`, or an error of the socket.
 pub(super) async fn serve<T>(
     stream: T,
     settings: &Builder,

@@ -1,4 +1,4 @@
-//! The task of one call: it waits for the answer and sends it as the client takes it.
+//! The task of one call: it waits for the response and sends it as the client reads it.
 
 use std::{
     future::poll_fn,
@@ -22,12 +22,14 @@ use crate::{
     server::router::Dispatched,
 };
 
-/// What the library needs to queue a frame, and its call if that has ended.
+/// The memory that `h2` needs to queue a frame, and to keep its call if that has ended.
 const FRAME_COST_BYTES: usize = 512;
-/// Ends a call that its client has not reset. A dropped stream would say `CANCEL`, after which etcd's client resumes no watch.
+/// The reset reason for a call that its client has not reset. A dropped stream would send `CANCEL`,
+/// after which etcd's client resumes no watch.
 const GIVEN_UP: Reason = Reason::INTERNAL_ERROR;
 
-/// Bytes that stay on their account until the library has written them, which may be long after their call's task has ended.
+/// Bytes that stay charged until `h2` has written them, which may be long after their call's task
+/// has ended.
 #[derive(Debug, Default)]
 pub(super) struct Piece {
     bytes: Bytes,
@@ -48,14 +50,14 @@ impl Buf for Piece {
     }
 }
 
-/// What a call holds beside its handler.
+/// The resources of a call, other than its handler.
 pub(super) struct OpenCall {
     pub(super) charge: Charge,
     pub(super) inbox: Option<Arc<Mutex<Inbox>>>,
 }
 
 impl OpenCall {
-    /// Carries the answer to its client. A client that takes the call back ends it.
+    /// Sends the response to its client. A reset by the client ends the call.
     pub(super) async fn carry(self, request: Dispatched, mut reply: SendResponse<Piece>) {
         let answered = {
             let mut answer = pin!(request.response());
@@ -73,7 +75,7 @@ impl OpenCall {
         }
     }
 
-    /// Sends a response: its head, then its body as the client takes it.
+    /// Sends a response: its head, then its body as the client reads it.
     async fn send(
         mut self,
         response: Response<ReplyBody>,
@@ -120,10 +122,10 @@ impl OpenCall {
         charge
     }
 
-    /// Waits until the stream has room for a part of a piece. All of it is then the library's to keep, so no more is made
-    /// until that has gone.
+    /// Waits until the stream has capacity for a part of a piece. `h2` then buffers the whole
+    /// piece, so no more is produced until that is sent.
     async fn room(&self, stream: &mut SendStream<Piece>) -> Result<(), H2Error> {
-        // A claim on one byte holds nothing of the connection's window back from other calls.
+        // Reserving one byte keeps none of the connection's window from other calls.
         stream.reserve_capacity(1);
         self.wait(|cx| {
             while stream.capacity() == 0 {
@@ -134,8 +136,8 @@ impl OpenCall {
         .await
     }
 
-    /// Waits for `poll`, and meanwhile collects what the client sends. An eviction ends it at once: thousands of calls may make their
-    /// answers before their connection's task has its turn.
+    /// Waits for `poll`, and meanwhile collects what the client sends. An eviction ends it at once:
+    /// thousands of calls may build their responses before their connection's task runs.
     fn wait<T>(
         &self,
         mut poll: impl FnMut(&mut Context<'_>) -> Poll<Result<T, H2Error>>,

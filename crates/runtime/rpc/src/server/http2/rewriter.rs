@@ -1,12 +1,13 @@
-//! What is changed of a client's frames before the library sees them.
+//! Rewrites a client's frames before `h2` sees them.
 //!
-//! - `:authority` becomes harmless: see [`super::header_block`].
-//! - DATA frames of one call that follow each other become one, and empty ones that end nothing are left out. The library
-//!   keeps each frame apart, at some hundred bytes, and closes a connection with too many of them unread; Go's clients
-//!   write a frame for each message. The bytes, and so the windows, stay as they are.
+//! - An invalid `:authority` is replaced: see [`super::header_block`].
+//! - Consecutive DATA frames of one call are merged, and empty ones that do not end the stream are
+//!   dropped. `h2` stores each frame separately, at a few hundred bytes, and closes a connection
+//!   with too many of them unread; Go's clients write a frame for each message. The bytes, and so
+//!   the windows, stay as they are.
 //! - A header block in several frames is put together, within a limit.
 //!
-//! Everything else passes as it comes, also what is wrong: the library knows what to say to it.
+//! Everything else passes unchanged, including malformed frames: `h2` reports those.
 //!
 //! Source: RFC 9113, 4.1 (frames), 6.1 (DATA), 6.2 (HEADERS), 6.10 (CONTINUATION).
 
@@ -18,14 +19,14 @@ use tracing::Level;
 use super::header_block;
 use crate::server::HTTP2_DEBUG;
 
-/// What an HTTP/2 client says first.
+/// The size of the HTTP/2 client preface.
 const PREFACE_BYTES: usize = 24;
 /// A frame's length, type, flags and stream.
 const HEAD_BYTES: usize = 9;
-/// The most that a frame may carry: what we tell clients in our settings.
+/// The maximum payload of a frame, as advertised in the server's settings.
 pub(super) const FRAME_BYTES_MAX: usize = 16_384;
 
-/// Pings that may be read at once. A client has one or two open, however often it asks.
+/// Pings that may be read at once. A client has one or two outstanding, however often it pings.
 const PINGS_AT_ONCE_MAX: usize = 32;
 
 const DATA: u8 = 0;
@@ -39,16 +40,16 @@ const END_STREAM: u8 = 0x1;
 const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
-/// What [`PRIORITY`] puts before a block.
+/// The size of the fields that [`PRIORITY`] puts before a block.
 const PRIORITY_BYTES: usize = 5;
 
-/// Why a connection can't go on.
+/// A violation that closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
     /// Another frame came before a header block was complete.
     #[error("a header block was interrupted")]
     Interrupted,
-    /// A header block is larger than everything in it may be together.
+    /// A header block is larger than the limit on all its headers together.
     #[error("a header block of more than {0} bytes")]
     BlockTooLarge(usize),
     /// The client does not wait for the answers to its pings.
@@ -57,7 +58,7 @@ pub(super) enum FrameError {
 }
 
 impl FrameError {
-    /// As which error of the socket it passes through the library.
+    /// The kind of I/O error as which it passes through `h2`.
     pub(super) fn kind(self) -> ErrorKind {
         match self {
             Self::Interrupted => ErrorKind::InvalidData,
@@ -70,7 +71,8 @@ impl FrameError {
 #[derive(Debug)]
 pub(super) struct Rewriter {
     header_bytes_max: usize,
-    /// As how many frames a reset counts: a client that takes its calls back waits for no answer, so only short turns slow it down.
+    /// The number of frames that a reset counts as: a client that resets its calls waits for no
+    /// response, so only short turns slow it down.
     pub(super) reset_weight: usize,
     /// Whether the last frame that was begun is a reset.
     pub(super) is_at_reset: bool,
@@ -86,13 +88,13 @@ enum State {
     Preface(usize),
     /// A frame begins.
     Frame,
-    /// So much of a frame passes as it is.
+    /// This many bytes of the preface remain.
     Pass(usize),
-    /// A header block that goes on in the next frame.
+    /// A header block that continues in the next frame.
     Block { head: Head, block: BytesMut },
 }
 
-/// The head of a frame.
+/// This many bytes of a frame pass unchanged.
 #[derive(Clone, Copy, Debug)]
 struct Head {
     len: usize,
@@ -101,7 +103,7 @@ struct Head {
     stream: u32,
 }
 
-/// A DATA frame at the end of the output that takes more.
+/// A DATA frame at the end of the output that can be extended.
 #[derive(Clone, Copy, Debug)]
 struct Open {
     at: usize,
@@ -109,7 +111,8 @@ struct Open {
 }
 
 impl Rewriter {
-    /// A rewriter for a connection from its first byte on. Header blocks may have `header_bytes_max` bytes.
+    /// A rewriter for a connection from its first byte on. Header blocks may have
+    /// `header_bytes_max` bytes.
     pub(super) fn new(header_bytes_max: usize) -> Self {
         Self {
             header_bytes_max,
@@ -121,13 +124,14 @@ impl Rewriter {
         }
     }
 
-    /// Whether the client has begun something that it has to finish in time: its preface, or a header block.
+    /// Whether the client has begun something that it has to finish in time: its preface, or a
+    /// header block.
     pub(super) fn is_owed(&self) -> bool {
         !self.settings_seen || self.headers_begun || matches!(self.state, State::Block { .. })
     }
 
-    /// Moves what can be moved from `input` to `output`, but at most about `frames_max` frames. What stays then, if
-    /// anything does, is the beginning of a frame. Gives the number of frames that were begun.
+    /// Moves as much as possible from `input` to `output`, but at most about `frames_max` frames.
+    /// Any remaining input starts at a frame. Returns the number of frames that were begun.
     ///
     /// # Errors
     /// See [`FrameError`].
@@ -157,7 +161,7 @@ impl Rewriter {
                     if !self.frame(head, input, output, &mut open)? {
                         break;
                     }
-                    // What became part of the frame before costs next to nothing.
+                    // A frame that was merged into the previous one costs almost nothing.
                     let joined = at.is_some() && at == open.map(|open| open.at);
                     self.is_at_reset = head.kind == RST_STREAM;
                     frames +=
@@ -172,7 +176,7 @@ impl Rewriter {
         Ok(frames)
     }
 
-    /// Takes a frame, or its beginning. `false`: more of it must come first.
+    /// Consumes a frame, or its beginning. `false`: more of it must arrive first.
     fn frame(
         &mut self,
         head: Head,
@@ -209,7 +213,7 @@ impl Rewriter {
         Ok(true)
     }
 
-    /// Takes a frame with a header block, or with more of one.
+    /// Consumes a frame with a header block or its continuation.
     fn headers(
         &mut self,
         head: Head,
@@ -267,7 +271,7 @@ impl Head {
     }
 }
 
-/// Puts a whole DATA frame behind the one before, or after it.
+/// Merges a whole DATA frame into the previous one, or appends it.
 fn data(head: Head, frame: &[u8], output: &mut BytesMut, open: &mut Option<Open>) {
     let payload = frame.get(HEAD_BYTES..).unwrap_or_default();
     let ends = head.flags & END_STREAM != 0;
@@ -290,7 +294,8 @@ fn data(head: Head, frame: &[u8], output: &mut BytesMut, open: &mut Option<Open>
     *open = (!ends).then_some(one);
 }
 
-/// What a HEADERS frame carries without its padding: a priority, if the flag says so, and fields. `None` if it is not right.
+/// The payload of a HEADERS frame without its padding: a priority, if the flag says so, and fields.
+/// `None` if it is malformed.
 fn unpadded(head: Head, payload: &[u8]) -> Option<&[u8]> {
     let block = if head.flags & PADDED == 0 {
         payload
@@ -302,7 +307,8 @@ fn unpadded(head: Head, payload: &[u8]) -> Option<&[u8]> {
     (block.len() >= least).then_some(block)
 }
 
-/// Writes a header block in as many frames as it needs. `block` begins with the priority, if there is one.
+/// Writes a header block in as many frames as it needs. `block` begins with the priority, if there
+/// is one.
 fn put_block(head: Head, block: &[u8], output: &mut BytesMut) {
     let start = if head.flags & PRIORITY != 0 { PRIORITY_BYTES } else { 0 };
     let (priority, fields) = block.split_at_checked(start).unwrap_or((block, &[]));
@@ -346,7 +352,7 @@ mod tests {
         [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[])].concat()
     }
 
-    /// What comes out after a preface, when it goes in in pieces.
+    /// The output for `frames` after a preface, fed in pieces.
     fn rewritten(frames: &[Vec<u8>], piece: usize) -> Result<Vec<u8>, FrameError> {
         let mut rewriter = Rewriter::new(MAX);
         let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
@@ -358,7 +364,7 @@ mod tests {
         Ok(output.split_off(preface().len()).to_vec())
     }
 
-    /// A block of `len` bytes with a field that spells no authority.
+    /// A block of `len` bytes with a field that is not an authority.
     fn long_field(len: usize) -> Vec<u8> {
         let mut out = vec![0x00, 1, b'x', 0x7f];
         let mut more = len - 0x7f;
@@ -448,7 +454,7 @@ mod tests {
             (frames, output.split().len())
         };
         assert_eq!(passed(2), (2, PREFACE_BYTES + HEAD_BYTES + HEAD_BYTES));
-        // Its payload, two more, and the head of the one that takes all the others up.
+        // Its payload, two more, and the head of the frame that absorbs all the others.
         assert_eq!(passed(3), (3, 8 + 2 * ping.len() + data.len()));
         assert_eq!(passed(9), (2, 49 + HEAD_BYTES + ping.len()));
     }
