@@ -1,13 +1,13 @@
-//! etcd's protocol: messages as plain values, and behind the feature `grpc` the clients that send them. Beside it, in [`inspect`], the
-//! one service of our own.
+//! etcd's protocol: messages as plain values, and behind the `grpc` feature the clients that send
+//! them. Also Quorate's own services, in [`inspect`].
 //!
-//! The messages know no socket and no runtime, so the pure crates use them as they are; tonic comes in only with `grpc`.
-//! Everything under `generated` is written by `xtask/codegen` from `proto/` and committed; a normal build needs no
-//! protobuf compiler.
+//! The messages know no socket and no runtime, so the pure crates use them as they are; tonic comes
+//! in only with `grpc`. Everything under `generated` is written by `xtask/codegen` from `proto/`
+//! and committed; a normal build needs no protobuf compiler.
 
 pub mod schema;
 
-/// Modules of generated code, which is read as it was written.
+/// Declares modules of generated code, which is exempt from lints.
 macro_rules! generated {
     ($($(#[$about:meta])* $name:ident = $file:literal;)*) => {$(
         $(#[$about])*
@@ -40,7 +40,7 @@ generated! {
     health = "grpc.health.v1.rs";
     /// gRPC's reflection protocol.
     reflection = "grpc.reflection.v1.rs";
-    /// What members tell of their Raft side.
+    /// Quorate's own messages, such as members' Raft status.
     inspect = "quorate.rs";
     /// gRPC clients of etcd's API.
     #[cfg(feature = "grpc")]

@@ -1,4 +1,5 @@
-//! The protocol definitions as data: what JSON transcoding and gRPC reflection need to know of messages and services.
+//! The protocol definitions as data: the descriptions of messages and services that JSON
+//! transcoding and gRPC reflection need.
 
 use std::fmt;
 
@@ -32,9 +33,9 @@ pub struct File {
 pub struct Rpc {
     /// `/package.Service/Method`.
     pub path: &'static str,
-    /// What it takes.
+    /// Its request type.
     pub request: &'static MessageType,
-    /// What it gives.
+    /// Its response type.
     pub response: &'static MessageType,
 }
 
@@ -66,7 +67,7 @@ pub struct Field {
     pub kind: FieldKind,
     /// Whether it is a list.
     pub is_repeated: bool,
-    /// Which `oneof` of its message it belongs to.
+    /// The index of the `oneof` that it belongs to in its message.
     pub oneof: Option<u8>,
 }
 

@@ -1,14 +1,15 @@
-//! A directory of backups, each of which was restored once before it got its name.
+//! A directory of backups, each verified by a restore before it gets its name.
 //!
 //! | Name | What |
 //! |---|---|
-//! | `SERIES-SECONDS-REVISION.db` | a backup, taken so many seconds after 1970 |
+//! | `SERIES-SECONDS-REVISION.db` | a backup, taken at this Unix time |
 //! | `SERIES-SECONDS-REVISION.db.age` | the same, encrypted |
 //! | `.SERIES.part` | one that is being written or verified |
 //! | `.SERIES.verify/` | the state that it is restored into |
 //!
-//! An old backup goes only when a new one is durable, and only one of the same series. A name's time
-//! is above all earlier ones, so names sort in the order of taking whatever the clock does.
+//! An old backup is removed only when a new one is durable, and only one of the same series. A
+//! name's time is above all earlier ones, so names sort in the order of taking whatever the clock
+//! does.
 
 use std::{
     fmt,
@@ -38,11 +39,12 @@ use crate::backup::{
 pub struct BackupDir {
     /// The disk.
     pub vfs: Arc<dyn Vfs>,
-    /// Made if it is missing. Several series may share it.
+    /// Created if it is missing. Several series may share it.
     pub dir: PathBuf,
-    /// The number of the member's data directory: a member that starts over without its data must not age out the backups that hold it.
+    /// The number of the member's data directory: a member that starts over without its data must
+    /// not age out the backups that hold it.
     pub series: u64,
-    /// How many are kept.
+    /// The number of backups to keep.
     pub keep: NonZeroUsize,
 }
 
@@ -57,21 +59,23 @@ pub trait BackupCipher {
         fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<Box<dyn Vfs>>;
 
-    /// Where a backup is restored to verify it, so that no plaintext is in the backups' directory.
+    /// The directory in which a backup is restored to verify it, so that no plaintext is in the
+    /// backups' directory.
     fn scratch_dir(&self) -> &Path;
 }
 
-/// The state that a backup shows. Another thread can take it away while the backup's disk hangs: it keeps the space of all that was deleted since.
+/// The state that a backup is taken of. Another thread can release it while the backup's disk
+/// hangs, since it retains the space of everything deleted since.
 #[derive(Debug)]
 pub struct BackupSource {
-    /// `None`: read to its end, or given up.
+    /// `None`: read to its end, or abandoned.
     export: Mutex<Option<Export>>,
     has_moved: AtomicBool,
     revision: i64,
     summary: Summary,
 }
 
-/// What a backup and the state that it shows must agree on.
+/// The values on which a backup and its source state must agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Summary {
     history: HashKv,
@@ -103,13 +107,14 @@ impl BackupSource {
         })
     }
 
-    /// Lets the state go if nothing of it was asked for since the last call; its backup fails then. Whether it did.
+    /// Releases the state if none of it was read since the last call; its backup then fails.
+    /// Returns whether it did.
     pub fn give_up_if_stalled(&self) -> bool {
         !self.has_moved.swap(false, Relaxed)
             && self.export.try_lock().is_ok_and(|mut export| export.take().is_some())
     }
 
-    /// Whether the state is let go: read to its end, or given up.
+    /// Whether the state is released: read to its end, or abandoned.
     pub fn is_released(&self) -> bool {
         self.export.try_lock().is_ok_and(|export| export.is_none())
     }
@@ -126,15 +131,16 @@ impl BackupSource {
 }
 
 impl BackupDir {
-    /// When the newest was taken, in seconds since 1970.
+    /// The time of the newest backup, in seconds since 1970.
     ///
     /// # Errors
-    /// The directory can't be made or listed.
+    /// The directory can't be created or listed.
     pub fn newest_seconds(&self) -> Result<Option<u64>> {
         Ok(self.list()?.last().map(|(seconds, _)| *seconds))
     }
 
-    /// Takes a backup of `source`, verifies it, and removes those that are too many. Its path and size.
+    /// Takes a backup of `source`, verifies it, and removes the excess old ones. Returns its path
+    /// and size.
     ///
     /// # Errors
     /// It does not restore to the same data; those of the disk.
@@ -160,7 +166,7 @@ impl BackupDir {
         let path = dir.join(format!("{series:016x}-{seconds}-{}.{suffix}", source.revision));
         let draft = dir.join(format!(".{series:016x}.part"));
         let size_bytes = self.write_verified(cipher, source, &draft).inspect_err(|_| {
-            // The disk may be full. What stays, the next one writes over.
+            // The disk may be full. The next backup overwrites any leftover.
             let _ = vfs.remove(&draft);
         })?;
         let named = vfs.rename(&draft, &path).and_then(|()| vfs.sync_dir(dir));

@@ -1,4 +1,5 @@
-//! etcd's database in a file: a backup, or `member/snap/db`. A [backup of the first releases](crate::backup::stream_backup) passes for one.
+//! etcd's database in a file: a backup, or `member/snap/db`. A [backup of the first
+//! releases](crate::backup::stream_backup) is accepted as one.
 
 use std::{
     collections::BTreeSet,
@@ -25,14 +26,14 @@ use crate::backup::{
     stream_backup::StreamBackup,
 };
 
-/// A database is a multiple of this, so that the rest tells whether a hash follows it.
+/// A database's size is a multiple of this, so the remainder shows whether a hash follows it.
 pub(crate) const SECTOR_BYTES: u64 = 512;
 const HASH_BYTES: u64 = 32;
-/// How much is read at a time to hash a file.
+/// The size of one read when a file is hashed.
 const HASHED_BYTES: u64 = 1 << 20;
-/// No database names more members.
+/// The maximum number of members in a database.
 const DATABASE_MEMBERS_MAX: usize = 1024;
-/// No index or term of etcd's is higher, so that counting on never overflows.
+/// The highest index or term accepted from etcd, so that later increments never overflow.
 pub(crate) const POSITION_MAX: u64 = 1 << 56;
 
 /// An open database, which is only read.
@@ -49,7 +50,7 @@ enum Content {
     Stream(StreamBackup),
 }
 
-/// What it says beside its data.
+/// A database's metadata.
 #[derive(Debug, Default)]
 pub(crate) struct Head {
     pub(crate) applied: Applied,
@@ -60,27 +61,27 @@ pub(crate) struct Head {
     has_meta: bool,
 }
 
-/// What `etcdutl snapshot status` tells, with its numbers and names.
+/// The output of `etcdutl snapshot status`, with its numbers and names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DatabaseStatus {
     /// CRC32C of all buckets' names, keys and values.
     pub hash: u32,
-    /// That of the last change.
+    /// The revision of the last change.
     pub revision: i64,
     /// Keys that are alive.
     pub total_key: usize,
     /// Bytes of its pages.
     pub total_size: u64,
-    /// Of its schema; empty before etcd 3.6.
+    /// The version of its schema; empty before etcd 3.6.
     pub version: String,
 }
 
 impl Database {
-    /// Opens a backup, and checks the hash behind it.
+    /// Opens a backup, and checks its trailing hash.
     ///
     /// # Errors
-    /// It has no hash, or another one; those of [`Database::open`].
+    /// The hash is missing or does not match; those of [`Database::open`].
     pub fn open_backup(vfs: &dyn Vfs, path: &Path) -> Result<Self, Error> {
         if !Self::check_hash(vfs, path)? {
             return Err(Error::HashMissing(path.to_owned()));
@@ -88,10 +89,10 @@ impl Database {
         Self::open(vfs, path)
     }
 
-    /// Checks the hash behind a database. Whether there is one.
+    /// Checks a database's trailing hash. Returns whether there is one.
     ///
     /// # Errors
-    /// The file is of an unknown version; the hash is another one; those of the disk.
+    /// The file is of an unknown version; the hash does not match; those of the disk.
     pub fn check_hash(vfs: &dyn Vfs, path: &Path) -> Result<bool, Error> {
         let read = || {
             let file = vfs.open(path, Open::Read)?;
@@ -108,7 +109,8 @@ impl Database {
         }
     }
 
-    /// Opens a database, whatever is behind it. Nothing vouches for its keys and values: bbolt has no checksums for them.
+    /// Opens a database, ignoring any trailing hash. Its keys and values are unverified: bbolt has
+    /// no checksums for them.
     ///
     /// # Errors
     /// It is not etcd's, or of a later version; those of the disk.
@@ -138,7 +140,7 @@ impl Database {
         self.head.applied
     }
 
-    /// What it says of its cluster.
+    /// The cluster that it comes from.
     pub fn provenance(&self) -> Provenance {
         let members = self.head.members.iter().cloned().map(Into::into).collect();
         Provenance { members, version: self.head.version.clone() }
@@ -147,7 +149,7 @@ impl Database {
     /// Reads all of it. Holds 32 bytes for each key that is alive.
     ///
     /// # Errors
-    /// It is damaged: where.
+    /// It is damaged; the error says where.
     pub fn status(&self) -> Result<DatabaseStatus, Error> {
         let file = match &self.content {
             Content::Bolt(file) => file,
@@ -179,7 +181,7 @@ impl Database {
         Ok(DatabaseStatus { hash, revision, total_key: alive.len(), total_size, version })
     }
 
-    /// Puts its data into an empty engine.
+    /// Loads its data into an empty engine.
     ///
     /// # Errors
     /// It is damaged, or holds data that would be lost; those of the engine.
@@ -262,7 +264,7 @@ impl Head {
         match key {
             schema::CONSISTENT_INDEX => self.applied.index = position()?,
             schema::TERM => self.applied.term = position()?,
-            // One that is only scheduled was answered already.
+            // A compaction that is only scheduled was already acknowledged.
             schema::SCHEDULED_COMPACTION | schema::FINISHED_COMPACTION => {
                 self.compacted = self.compacted.max(Some(parse_revision(value)?.0));
             }
@@ -273,7 +275,7 @@ impl Head {
     }
 }
 
-/// The hash behind a database, and that of the database.
+/// A database's trailing hash, and the hash of its content.
 fn hashes(file: &dyn VfsFile) -> Result<Option<(Output<Sha256>, Output<Sha256>)>> {
     let size_bytes = file.size_bytes()?;
     if size_bytes % SECTOR_BYTES != HASH_BYTES {

@@ -1,11 +1,11 @@
-//! Why a backup, restore or import fails. The texts are written for operators.
+//! The errors of backups, restores and imports. The texts are written for operators.
 
 use std::{io, path::PathBuf};
 
 use quorate_host::DataDirError;
 use quorate_node::LogError;
 
-/// What to do when etcd's log holds an entry that only etcd can apply.
+/// The advice for an etcd log that holds an entry that only etcd can apply.
 const REMEDY: &str =
     "start etcd once more, without clients, put and delete one key, and stop it with SIGTERM";
 
@@ -14,7 +14,7 @@ pub(crate) type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a backup, restore or import fails.
+/// The error of a backup, restore or import.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -40,7 +40,7 @@ pub enum Error {
     VerificationFailed {
         /// The revision and hashes of the member's state.
         expected: String,
-        /// Those of the restored state.
+        /// The revision and hashes of the restored state.
         found: String,
     },
     /// The backup was abandoned because the disk hung.
@@ -72,13 +72,13 @@ pub enum Error {
     Unapplied {
         /// The entry's index.
         index: u64,
-        /// What the entry does.
+        /// A description of what the entry does.
         why: String,
     },
     /// An operation failed; its source says why.
     #[error("{action}")]
     Failed {
-        /// What was attempted, with the file.
+        /// The attempted operation, with the file.
         action: String,
         /// The cause.
         source: Cause,

@@ -1,8 +1,10 @@
-//! etcd's write-ahead log, read for what its database has not applied: etcd commits the database every 100 ms, and answers before.
+//! etcd's write-ahead log, read for the entries that its database has not applied: etcd commits the
+//! database every 100 ms, and responds before that.
 //!
-//! A segment is frames: 8 bytes of length and padding, then a protobuf record with a CRC32C that runs on through all segments. Zeros
-//! follow the last. As in etcd, a bad record of the last segment with a sector of zeros in it is a write that a crash has torn, and the
-//! end; any other is damage.
+//! A segment is a sequence of frames: 8 bytes of length and padding, then a protobuf record with a
+//! CRC32C that is chained through all segments. Zeros follow the last. As in etcd, a bad record of
+//! the last segment with a sector of zeros in it is a torn write, and ends the log; any other bad
+//! record is corruption.
 //!
 //! Source: etcd `server/storage/wal/{wal,decoder}.go`.
 
@@ -15,9 +17,9 @@ use quorate_vfs::{Open, Vfs, VfsFile};
 
 use crate::backup::database::POSITION_MAX;
 
-/// No record is larger, nor all entries together that the database lacks.
+/// The size limit of one record, and of all unapplied entries together.
 const UNAPPLIED_BYTES_MAX: usize = 512 << 20;
-/// All changes of members in a log together; one takes about 200 bytes.
+/// The size limit of all membership changes in a log; one takes about 200 bytes.
 const CONF_CHANGE_BYTES_MAX: usize = 64 << 20;
 const SECTOR_BYTES: usize = 512;
 
@@ -91,7 +93,7 @@ pub(crate) struct ConfState {
     pub(crate) learners: Vec<u64>,
 }
 
-/// What a log holds beyond a database.
+/// The contents of a log beyond its database.
 #[derive(Debug, Default)]
 pub(crate) struct EtcdLog {
     pub(crate) owner: Metadata,
@@ -104,10 +106,11 @@ pub(crate) struct EtcdLog {
     conf_change_bytes: usize,
     /// The first and last index of its newest entries without a gap.
     contiguous: Option<(u64, u64)>,
-    /// The entries behind the applied one, without a gap.
+    /// The entries after the applied one, without a gap.
     pub(crate) unapplied: Vec<EtcdEntry>,
     unapplied_bytes: usize,
-    /// The database's last entry. Its term is the log's where the database has none, as before etcd 3.5.
+    /// The database's last entry. Its term is the log's where the database has none, as before etcd
+    /// 3.5.
     pub(crate) applied: Applied,
     /// The term that the log last gave for that entry.
     applied_term: u64,
@@ -141,7 +144,7 @@ impl EtcdLog {
         if applied.term == 0 {
             log.applied.term = log.applied_term;
         }
-        // What a leader's snapshot has replaced stays in the files.
+        // Entries that a leader's snapshot has replaced stay in the files.
         if log.unapplied.first().is_some_and(|first| first.term < log.applied.term) {
             log.unapplied.clear();
         }
@@ -214,7 +217,7 @@ impl EtcdLog {
 
     fn checked(&mut self, bytes: &[u8]) -> Option<Record> {
         let record = Record::decode(bytes).ok()?;
-        // The oldest segment goes on from one that is gone.
+        // The oldest segment continues the CRC of one that was removed.
         let is_first = record.kind == CRC && self.crc == 0;
         self.crc =
             if is_first { record.crc } else { crc32c::crc32c_append(self.crc, &record.data) };
@@ -265,7 +268,7 @@ impl EtcdLog {
         Ok(())
     }
 
-    /// An entry replaces those at its index and behind it.
+    /// An entry replaces those at its index and after it.
     fn append(&mut self, entry: EtcdEntry) -> Result<()> {
         self.reach(entry.index, entry.term);
         self.track_members(&entry)?;
@@ -302,7 +305,7 @@ mod tests {
     use super::*;
     use crate::backup::tests::assert_refused;
 
-    /// Zeros that nobody touches take no memory.
+    /// Untouched zero pages take no memory.
     #[test]
     fn a_log_too_far_ahead_of_its_database_is_refused() {
         let half =

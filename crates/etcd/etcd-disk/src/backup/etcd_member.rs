@@ -1,7 +1,8 @@
-//! A stopped member of etcd: its database, and what its log holds beyond it.
+//! A stopped member of etcd: its database, and the log entries beyond it.
 //!
-//! All of that log is applied, whether the member knew it to be committed or not: etcd does not sync its commit index, and an entry that
-//! nobody acknowledged may take effect all the same. An entry that might come out otherwise than in etcd is an error, never skipped.
+//! All of that log is applied, whether the member knew it to be committed or not: etcd does not
+//! sync its commit index, and an unacknowledged entry may take effect anyway. An entry whose result
+//! might differ from etcd's is an error, never skipped.
 
 use std::path::Path;
 
@@ -29,10 +30,12 @@ pub struct EtcdMember {
 }
 
 impl EtcdMember {
-    /// Opens a database, `member/snap/db`, and the directory of its log, `member/wal`. No etcd may run on them.
+    /// Opens a database, `member/snap/db`, and the directory of its log, `member/wal`. No etcd may
+    /// run on them.
     ///
     /// # Errors
-    /// One is missing or damaged; they don't belong together; they don't tell who the members are.
+    /// One is missing or damaged; they don't belong together; the membership can't be derived from
+    /// them.
     pub fn open(vfs: &dyn Vfs, database: &Path, log: &Path) -> Result<Self, Error> {
         let snap_dir = database.parent().unwrap_or(database);
         let mut database = Database::open(vfs, database)?;
@@ -44,15 +47,16 @@ impl EtcdMember {
         Ok(Self { database, log })
     }
 
-    /// Looks at the log before anything is written.
+    /// Checks the log before anything is written.
     ///
     /// # Errors
-    /// It holds what only etcd can apply.
+    /// It holds an entry that only etcd can apply.
     pub fn check_log(&self) -> Result<(), Error> {
         self.log.unapplied.iter().try_for_each(|entry| self.command(entry).map(drop))
     }
 
-    /// Its last entry. Of a stopped cluster, the member with the highest term, and then index, has all that was acknowledged.
+    /// Its last entry. Of a stopped cluster, the member with the highest term, and then index, has
+    /// all that was acknowledged.
     pub fn last(&self) -> Applied {
         self.log.last()
     }
@@ -62,12 +66,13 @@ impl EtcdMember {
         self.database.size_bytes()
     }
 
-    /// What it says of its cluster.
+    /// The cluster that it comes from.
     pub fn provenance(&self) -> Provenance {
         self.database.provenance()
     }
 
-    /// Whether no other member can have more: there is none, or `etcdutl` has restored it and it never ran.
+    /// Whether no other member can have more entries: there is none, or `etcdutl` has restored it
+    /// and it never ran.
     pub fn is_complete(&self) -> bool {
         self.database.head.members.len() == 1 || self.is_restored()
     }
@@ -80,7 +85,7 @@ impl EtcdMember {
     /// The member that takes its place: with its id and term, among the voters of its cluster.
     ///
     /// # Errors
-    /// It is no voter; an id, a name or a URL can't be used.
+    /// It is not a voter; an id, a name or a URL can't be used.
     pub fn successor(&self) -> Result<NewMember, Error> {
         let config = |MemberRow { id, name, peer_urls, .. }: &MemberRow| {
             let id = NodeId(*id);
@@ -105,10 +110,10 @@ impl EtcdMember {
         Ok(NewMember { identity, term: self.log.term, bump_revisions: 0 })
     }
 
-    /// Puts its data into an empty engine.
+    /// Loads its data into an empty engine.
     ///
     /// # Errors
-    /// Those of [`Database::load`]; the log holds what only etcd can apply.
+    /// Those of [`Database::load`]; the log holds an entry that only etcd can apply.
     pub fn load(&self, engine: Box<dyn Engine>) -> Result<Store, Error> {
         let mut store = self.database.load(engine)?;
         for entry @ &EtcdEntry { index, term, .. } in &self.log.unapplied {
@@ -139,7 +144,8 @@ impl EtcdMember {
     }
 }
 
-/// The command in an `InternalRaftRequest`, whose field numbers commands share; none if it changes nothing that is imported.
+/// The command in an `InternalRaftRequest`, whose field numbers commands share; none if it changes
+/// nothing that is imported.
 fn command(mut request: &[u8]) -> Result<Option<Vec<u8>>> {
     while !request.is_empty() {
         let field = request;
@@ -151,7 +157,8 @@ fn command(mut request: &[u8]) -> Result<Option<Vec<u8>>> {
             1 | 100 => {}
             // Keys, compactions, leases and alarms.
             4..=10 => return Ok(Some([&[COMMAND_VERSION_FIRST], field].concat())),
-            // The v2 store, a range, a lease's remaining time; logging in, reading users and roles; versions and members' attributes.
+            // The v2 store, a range, a lease's remaining time; logging in, reading users and roles;
+            // versions and members' attributes.
             2 | 3 | 11 | 1012 | 1013 | 1102 | 1106 | 1107 | 1202 | 1300..=1302 => break,
             1000..1300 => bail!("it changes users, roles or authentication"),
             _ => bail!("its field {number} is not known"),

@@ -140,7 +140,7 @@ pub(crate) fn derive(
     let entries =
         entries.with_context(|| format!("its log lacks entries after {base}: {REMEDY}"))?;
     let changes = decode(&entries)?;
-    // etcd rejects learners beyond a limit that is a flag. One that it accepted has left a trace.
+    // etcd rejects learners beyond a limit that a flag sets. One that it accepted has left a trace.
     let is_traced = |id| {
         bucket.iter().any(|row| row.id == id)
             || changes.iter().any(|it| it.member == id && it.kind != ADD_LEARNER)

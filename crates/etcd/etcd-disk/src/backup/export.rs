@@ -1,4 +1,5 @@
-//! A state as etcd's database, in chunks: it is read once to measure the file, and once to write it.
+//! Exports a state as etcd's database, in chunks: it is read once to measure the file, and once to
+//! write it.
 
 use std::{
     collections::BTreeMap,
@@ -22,26 +23,29 @@ use crate::backup::{
     schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
 };
 
-/// What is read for one chunk, in steps of a [`Budget`]: some 64 KiB, and one pair. A thread that serves clients may be the reader.
+/// The budget for one chunk, in steps of a [`Budget`]: about 64 KiB, and one pair. The reader may
+/// be a thread that serves clients.
 const EXPORT_SLICE_STEPS: usize = 128;
-/// A file is synced whenever it has grown by this much, so that no sync of a log on the same disk waits for more.
+/// A file is synced whenever it has grown by this much, so that no sync of a log on the same disk
+/// waits for more.
 const EXPORT_SYNC_BYTES: u64 = 8 << 20;
 
-/// What a backup says of the cluster that it comes from.
+/// A backup's record of the cluster that it comes from.
 #[derive(Clone, Debug, Default)]
 pub struct Provenance {
     /// Its members. A restore replaces them.
     pub members: Vec<Member>,
-    /// The version of etcd that it stands in for; the newest known, if this is none or a later one.
+    /// The version of etcd that it claims; the newest known one, if this is invalid or later.
     pub version: String,
 }
 
-/// The database of one state, without the hash behind it. Chunks are empty as long as it measures; none follows an error.
+/// The database of one state, without the trailing hash. Chunks are empty during the measuring
+/// pass; none follows an error.
 #[derive(Debug)]
 pub struct Export {
     reader: Reader,
     cluster_rows: Rows,
-    /// `None` behind the end.
+    /// `None` after the end.
     pass: Option<(Dump, BoltWriter)>,
     layout: Option<Layout>,
 }
@@ -58,12 +62,12 @@ impl Export {
         export
     }
 
-    /// The size of the database; 0 as long as it measures.
+    /// The size of the database; 0 during the measuring pass.
     pub fn size_bytes(&self) -> u64 {
         self.layout.map_or(0, Layout::size_bytes)
     }
 
-    /// Goes on until the size of the database is known, and says it. The state has `in_use_bytes`.
+    /// Runs the measuring pass, and returns the size of the database. The state has `in_use_bytes`.
     ///
     /// # Errors
     /// The state can't be read.
@@ -76,7 +80,8 @@ impl Export {
         Ok(self.size_bytes())
     }
 
-    /// Writes all of it and its hash to `path`, and says the file's size. The content is durable then, the name is not.
+    /// Writes all of it and its hash to `path`, and returns the file's size. The content is then
+    /// durable, the name is not.
     ///
     /// # Errors
     /// The state can't be read; those of the disk.

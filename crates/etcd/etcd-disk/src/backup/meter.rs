@@ -1,4 +1,5 @@
-//! How far the long works have come that read a state and no file, for whoever shows it; and the hashes, which are such works.
+//! Progress reports for long operations that read a state and no file; and the hashes, which are
+//! such operations.
 
 use quorate_etcd_kv::{
     Budget, Error, HashKv, ReadError, Reader, Store,
@@ -6,13 +7,13 @@ use quorate_etcd_kv::{
 };
 use sha2::{Digest, Sha256};
 
-/// What is read between two reports, in steps of a [`Budget`]: some 256 KiB, or 512 changes.
+/// The budget between two reports, in steps of a [`Budget`]: about 256 KiB, or 512 changes.
 const METERED_SLICE_STEPS: usize = 512;
 
-/// Hears of a [`Stage`] when it begins, and then after each slice of its work.
+/// A progress callback, called when a [`Stage`] begins and after each slice of its work.
 pub type Meter<'a> = &'a mut dyn FnMut(Reached);
 
-/// One pass of a long work.
+/// One pass of a long operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The state is copied, to apply a log to the copy. In bytes.
@@ -29,19 +30,20 @@ pub enum Stage {
     Defragment,
 }
 
-/// How far a stage has come.
+/// The progress of a stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reached {
-    /// Which one.
+    /// The stage.
     pub stage: Stage,
-    /// So far, in the stage's unit.
+    /// The work done so far, in the stage's unit.
     pub done: u64,
-    /// Where `done` will end, about. Bytes are those of the keys and values that the state has in use.
+    /// The approximate final value of `done`. Bytes are those of the keys and values that the state
+    /// has in use.
     pub total: u64,
 }
 
 impl Stage {
-    /// Tells that it begins, and gives what tells how much of `total` is done.
+    /// Reports the stage's start, and returns a function that reports how much of `total` is done.
     pub(crate) fn begin(self, total: u64, meter: Meter<'_>) -> impl FnMut(u64) {
         let mut tell = move |done| meter(Reached { stage: self, done, total });
         tell(0);
@@ -65,7 +67,8 @@ pub fn hash_kv(store: &Store, revision: i64, meter: Meter<'_>) -> Result<HashKv,
     }
 }
 
-/// A number that two states share if a backup carries the same data of both. `tell` hears how many bytes of the state are passed.
+/// A number that two states share if a backup carries the same data of both. `tell` receives the
+/// bytes of the state read so far.
 pub(crate) fn fingerprint(reader: &Reader, mut tell: impl FnMut(u64)) -> Result<u64, Error> {
     let mut hash = Sha256::new();
     hash.update(reader.revision().to_be_bytes());

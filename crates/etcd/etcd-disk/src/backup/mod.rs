@@ -1,7 +1,8 @@
 //! Backups in etcd's format, restoring them, and moving between etcd and Quorate.
 //!
-//! A backup is what etcd calls a snapshot: a bbolt database with etcd's buckets, then its SHA-256 (`docs/formats/backup.md`). Backups of
-//! the first releases hold a snapshot stream instead, and are read as well.
+//! A backup is what etcd calls a snapshot: a bbolt database with etcd's buckets, then its SHA-256
+//! (`docs/formats/backup.md`). Backups of the first releases hold a snapshot stream instead, and
+//! are read as well.
 //!
 //! | From | To | By |
 //! |---|---|---|
@@ -11,9 +12,9 @@
 //! | Quorate's data directory | a state | [`StoppedMember`] |
 //! | a state | a new member's data directory | [`restore`] |
 //!
-//! Files may be hostile: what is wrong with them is an error that says where.
+//! Files may be hostile: every defect is an error that names its position.
 //!
-//! What this crate does not know: sockets, flags, threads and clocks. Files are those of a `Vfs`.
+//! This module knows nothing of sockets, flags, threads or clocks. Files are those of a `Vfs`.
 
 mod backup_dir;
 mod bolt;

@@ -1,8 +1,8 @@
-//! A state becomes the data directory of a member of a new cluster.
+//! Restores a state as the data directory of a member of a new cluster.
 //!
-//! Raft takes members that begin at the same entry to have the same state. So the id of a cluster of several depends on the data: a
-//! member that was restored from another backup, or from none, is a stranger to the others, where in etcd it would answer otherwise for
-//! ever.
+//! Raft assumes that members that begin at the same entry have the same state. So the id of a
+//! multi-member cluster depends on the data: the others reject a member that was restored from
+//! another backup, or from none, whereas in etcd it would diverge forever.
 
 use std::{num::NonZeroU64, path::Path, sync::Arc};
 
@@ -19,28 +19,30 @@ use crate::backup::{
     meter::fingerprint,
 };
 
-/// Who a restored directory is to be.
+/// The member that a restored directory becomes.
 #[derive(Clone, Debug)]
 pub struct NewMember {
     /// The member, and all that begin with it.
     pub identity: Identity,
-    /// The term that it goes on from if it is alone, and so keeps the cluster's id: some clients distrust a term that falls.
+    /// The term that it continues from if it is alone, and so keeps the cluster's id: some clients
+    /// distrust a term that decreases.
     pub term: u64,
-    /// How many revisions are skipped, with all history before them compacted; 0 keeps both.
+    /// The number of revisions to skip, with all history before them compacted; 0 keeps both.
     pub bump_revisions: u64,
 }
 
-/// What a restore has made.
+/// The result of a restore.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// Whose the directory is.
+    /// The identity of the directory's member.
     pub identity: Identity,
-    /// What the member will answer to `HashKV`.
+    /// The member's future response to `HashKV`.
     pub hash: HashKv,
 }
 
-/// Makes `data_dir` the directory of `member`, with what `load` puts into an empty engine. After a crash or an error no member starts on a
-/// part of it, and the same call can be made again.
+/// Makes `data_dir` the directory of `member`, with the data that `load` puts into an empty engine.
+/// After a crash or an error no member starts on the partial directory, and the same call can be
+/// made again.
 ///
 /// # Errors
 /// The directory holds a member; those of `load` and of the disk.
@@ -58,7 +60,7 @@ pub fn restore<E: Into<Cause>>(
     if let Some(revisions) = NonZeroU64::new(bump_revisions) {
         loader.bump(revisions).during(|| format!("bump the revision by {revisions}"))?;
     }
-    // They speak of other members' files and quotas, so nobody here would take them back.
+    // Space alarms refer to other members' files and quotas, so no member here would clear them.
     if loader.clear_space_alarms()? > 0 {
         tracing::info!(
             "the alarm NOSPACE is left behind: a member that is out of quota raises it anew"

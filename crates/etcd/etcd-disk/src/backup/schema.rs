@@ -1,4 +1,5 @@
-//! The buckets of etcd's database that speak of the cluster. Those with its data are [`quorate_etcd_kv::transfer`]'s.
+//! The buckets of etcd's database that describe the cluster. Those with its data are
+//! [`quorate_etcd_kv::transfer`]'s.
 //!
 //! Source: etcd `server/storage/schema/bucket.go`, `server/etcdserver/api/membership/member.go`.
 
@@ -18,9 +19,9 @@ pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
 pub(crate) const TERM: &[u8] = b"term";
 
-/// The first version of etcd whose database says its version.
+/// The first version of etcd whose database records its version.
 pub(crate) const VERSIONED_SINCE: (u32, u32) = (3, 6);
-/// The newest whose database is known.
+/// The newest version whose database is known.
 pub(crate) const VERSION_NEWEST: (u32, u32) = (3, 7);
 
 /// A value of [`MEMBERS`], as JSON.

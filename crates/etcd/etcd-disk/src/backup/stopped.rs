@@ -1,7 +1,8 @@
-//! A stopped member of Quorate: its state, and what its log holds beyond it.
+//! A stopped member of Quorate: its state, and the log entries beyond it.
 //!
-//! All of that log counts, as when a new cluster is forced: a member that was killed can't tell how much of it was acknowledged. It is
-//! applied to a copy, since the member's cluster may still decide otherwise.
+//! All of that log counts, as when a new cluster is forced: a member that was killed can't tell how
+//! much of it was acknowledged. It is applied to a copy, since the member's cluster may still
+//! discard those entries.
 
 use std::{
     collections::BTreeSet,
@@ -23,7 +24,7 @@ use crate::backup::{
     error::{During, Error, Result},
 };
 
-/// How much is copied, or read from the log, at a time.
+/// The bytes that are copied, or read from the log, at a time.
 pub(crate) const COPIED_BYTES_MAX: usize = 4 << 20;
 
 /// A data directory that is open as its server would open it, and locked.
@@ -37,7 +38,8 @@ pub struct StoppedMember {
 }
 
 impl StoppedMember {
-    /// Opens `data_dir` without changing it: what recovery writes stays in memory. So the release that wrote it can still start on it.
+    /// Opens `data_dir` without changing it: what recovery writes stays in memory. So the release
+    /// that wrote it can still start on it.
     ///
     /// # Errors
     /// As [`StoppedMember::open`].
@@ -48,7 +50,7 @@ impl StoppedMember {
     /// Opens `data_dir`.
     ///
     /// # Errors
-    /// It is no member's, a witness's, in use, or damaged.
+    /// It holds no member, holds a witness, is in use, or is damaged.
     pub fn open(vfs: &Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
         let shown = data_dir.display();
         if Bootstrap::is_unfinished(&**vfs, data_dir)? {
@@ -58,7 +60,7 @@ impl StoppedMember {
         if me.is_witness() {
             return Err(Error::Witness(data_dir.to_owned()));
         }
-        // Opening makes what is missing, and a server would not see any more that it was.
+        // Opening would create missing files, which would hide their loss from a server.
         for part in ["state/state", "wal/marks"] {
             vfs.open(&data_dir.join(part), Open::Read).during(|| format!("open {shown}/{part}"))?;
         }
@@ -75,7 +77,7 @@ impl StoppedMember {
             let membership = last_membership(&mut log, &entries)?;
             return Ok(Self { log, store, last: entries.last(), membership });
         }
-        // A crash came before the log heard of a snapshot.
+        // A crash came before the log recorded an installed snapshot.
         let is_ahead = installed.is_some_and(|head| head.index == index.0)
             && entries.hard_state.commit < index;
         if !is_ahead {
@@ -105,10 +107,10 @@ impl StoppedMember {
         absent.filter(|it| !it.is_witness()).map(|it| it.0).collect()
     }
 
-    /// Rewrites the state without its free space. Its size before and after, in bytes.
+    /// Rewrites the state without its free space. Returns its size before and after, in bytes.
     ///
     /// # Errors
-    /// Those of the disk. The old file or the new one is whole.
+    /// Those of the disk. The old file or the new one is intact.
     pub fn defragment(mut self, meter: Meter<'_>) -> Result<(u64, u64)> {
         let SizeBytes { total: before, in_use, .. } = self.store.size()?;
         let mut tell = Stage::Defragment.begin(in_use, meter);
@@ -118,7 +120,7 @@ impl StoppedMember {
                 step();
                 self.store.end_file_compaction()?;
             }
-            // Compaction sets damaged ranges aside, and goes on.
+            // Compaction sets damaged ranges aside and continues, so check for damage.
             if let Some(damage) = self.store.reader().damage() {
                 return Err(damage.into());
             }
@@ -134,7 +136,8 @@ impl StoppedMember {
         }
     }
 
-    /// The state after the log's last entry: the member's own, or, if that lacks entries, a copy in the empty engine `scratch`.
+    /// The state after the log's last entry: the member's own, or, if that lacks entries, a copy in
+    /// the empty engine `scratch`.
     ///
     /// # Errors
     /// An entry can't be applied; those of the disk.

@@ -22,7 +22,8 @@ use crate::backup::{DatabaseStatus, database::SECTOR_BYTES, stopped::COPIED_BYTE
 const CHANGES: &str = "rev";
 /// The tables that are restored.
 const KEPT: [&str; 6] = ["meta", CHANGES, "idx", "lease", "lease_key", "alarm"];
-/// The data directories of the old cluster. A restored member with the same id would be refused for its new one.
+/// The data directories of the old cluster. A restored member with the same id would be refused for
+/// its new one.
 const DIRECTORIES: &str = "member";
 /// The key of a change: main revision 8 bytes, sub revision 4. That of a deletion has one more.
 const CHANGE_KEY_BYTES: usize = 12;
@@ -44,7 +45,7 @@ impl StreamBackup {
         Ok(found.map(|_| Self { file, path: path.to_owned(), size_bytes }))
     }
 
-    /// Without the hash.
+    /// Its size without the hash.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.size_bytes
     }
@@ -57,7 +58,8 @@ impl StreamBackup {
         Ok(Applied { index: head.index, term: head.term })
     }
 
-    /// The hash is of the tables that are restored, so it differs from that of etcd's database with the same data.
+    /// The hash is of the tables that are restored, so it differs from that of etcd's database with
+    /// the same data.
     pub(crate) fn status(&self) -> Result<DatabaseStatus> {
         let (mut hash, mut revision, mut alive) = (0, 0, BTreeSet::new());
         self.walk(|table, key, value| {
@@ -80,7 +82,7 @@ impl StreamBackup {
         Ok(DatabaseStatus { hash, revision, total_key, total_size, version: String::new() })
     }
 
-    /// Puts its data into an empty engine.
+    /// Loads its data into an empty engine.
     pub(crate) fn load(&self, mut engine: Box<dyn Engine>) -> Result<Store> {
         let (mut batch, mut bytes) = (Batch::new(), 0);
         self.walk(|table, key, value| {

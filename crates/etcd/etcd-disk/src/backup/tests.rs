@@ -1,4 +1,4 @@
-//! A key space with a little of everything, and what the tests do with it.
+//! A sample key space with a little of everything, and shared test helpers.
 
 mod etcd_logs;
 mod etcd_members;

@@ -1,7 +1,7 @@
 //! The key space in the log-structured engine.
 //!
 //! It adds to [`Lsm`] what a member needs of its engine: the exact size of the live data, on which
-//! the quota rests; the note of the installed snapshot; and memory that grows with the state.
+//! the quota is based; the record of the installed snapshot; and memory that grows with the state.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use quorate_vfs::VfsLock;
 /// The memtable takes this fraction of the live data, so that a large state has large files and few
 /// edits of its long manifest.
 const MEMTABLE_SHARE: u64 = 128;
-/// How many times larger than configured the memtable may become.
+/// The maximum factor by which the memtable may exceed its configured size.
 const MEMTABLE_GROWTH_MAX: usize = 8;
 /// The cache takes this fraction of the live data, which holds the indexes and filters.
 const CACHE_SHARE: u64 = 32;
-/// How many times larger than configured the cache may become.
+/// The maximum factor by which the cache may exceed its configured size.
 const CACHE_GROWTH_MAX: usize = 12;
 /// Table files that are kept open.
 const OPEN_FILES: usize = 128;
@@ -51,7 +51,7 @@ struct Draft(Option<StateDir>);
 impl Drop for Draft {
     fn drop(&mut self) {
         if let Some(dir) = &self.0 {
-            // What stays is removed by the next attempt, or at the next start.
+            // Leftovers are removed by the next attempt, or at the next start.
             let _ = dir.remove_tables();
         }
     }
@@ -181,8 +181,8 @@ impl Engine for LsmState {
         self.lsm.views_held()
     }
 
-    /// `total` has the files that only views keep, and is never below `in_use`, as etcd's clients
-    /// expect.
+    /// `total` includes the files that only views keep, and is never below `in_use`, as etcd's
+    /// clients expect.
     fn size_bytes(&self) -> Result<SizeBytes, Error> {
         let SizeBytes { total, pinned, .. } = self.lsm.size_bytes()?;
         let total = total + self.compaction().map_or(0, |status| status.retained_bytes);

@@ -1,8 +1,8 @@
-//! Copies the key space from redb into table files while the member goes on.
+//! Copies the key space from redb into table files while the member keeps serving.
 //!
 //! Pairs are copied in key order, each step from the newest commit. A write to a key that the copy
 //! has yet to reach is left to that step; any other write goes to both engines. A table is copied
-//! up to the key that was its last in the beginning, so the copy ends however fast keys come.
+//! up to the key that was its last in the beginning, so the copy ends however fast keys are added.
 //!
 //! The durability order: all table files and their manifest, then the marker.
 
@@ -16,7 +16,7 @@ use quorate_storage::{INSTALLED_KEY, LIVE_BYTES_KEY, OWN_TABLE, StateDir};
 
 use crate::state::lsm_state::LsmState;
 
-/// A migration under way. Dropped, it leaves nothing behind.
+/// A migration under way. Dropping it removes its files.
 #[derive(Debug)]
 pub(crate) struct Migration {
     engine: LsmState,

@@ -1,9 +1,9 @@
 //! etcd's key space on disk: in redb below feature level 4, in the log-structured engine from then
 //! on.
 //!
-//! [`open`] gives the engine that a state directory holds. A state leaves redb by [`migrate`], or
+//! [`open`] returns the engine that a state directory holds. A state leaves redb by [`migrate`], or
 //! by a snapshot that is installed into [`engine_for_snapshot`]. Both end with one rename, before
-//! which the old state is whole and after which the new one is. There is no way back.
+//! which the old state is intact and after which the new one is. There is no way back.
 //!
 //! This crate runs no jobs and reads no clock: the server decides when each step happens.
 //! `docs/formats/state.md` describes the files.
@@ -30,7 +30,7 @@ pub fn open(dir: &StateDir) -> Result<Box<dyn Engine>, Error> {
     Ok(Box::new(dir.open_redb()?))
 }
 
-/// Whether `store` is in redb, at a feature level that has given up the way back.
+/// Whether `store` is in redb, at a feature level that rules out a downgrade.
 pub fn must_migrate(store: &Store) -> bool {
     store.feature_level() >= FEATURE_LEVEL_STORES && store.file_compaction().is_none()
 }
@@ -38,7 +38,7 @@ pub fn must_migrate(store: &Store) -> bool {
 /// Begins to copy `old`, the redb engine of `dir`, into table files; for [`Store::rewrite_into`].
 ///
 /// # Errors
-/// The disk failed. `old` goes on.
+/// The disk failed. `old` stays usable.
 pub fn migrate(dir: &StateDir, old: &dyn Engine) -> Result<Box<dyn Rewrite>, Error> {
     Ok(Box::new(Migration::begin(dir, &*old.view()?)?))
 }

@@ -1,7 +1,8 @@
-//! Reads a file that nobody vouches for.
+//! Reads an untrusted bbolt file.
 //!
-//! A walk takes each page once, and each byte of a leaf once, so its time is in proportion to the file whatever the pages point at. It
-//! holds a leaf of the buckets, a leaf of pairs, the children of the branches above them, and a bit for each page.
+//! A walk visits each page once, and each byte of a leaf once, so its time is proportional to the
+//! file whatever the pages point at. It holds a leaf of the buckets, a leaf of pairs, the children
+//! of the branches above them, and a bit for each page.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Buf;
@@ -11,16 +12,16 @@ use super::{
     BRANCH, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META_BYTES, VERSION, checksum,
 };
 
-/// No node is larger. bbolt leaves up to four pairs in one, however large they are.
+/// The maximum size of a node. bbolt leaves up to four pairs in one, however large they are.
 const NODE_BYTES_MAX: u64 = 512 << 20;
-/// No tree is deeper.
+/// The maximum depth of a tree.
 const TREE_DEPTH_MAX: usize = 32;
-/// No file has more pages: 1 TiB of the usual ones.
+/// The maximum number of pages in a file: 1 TiB at the usual page size.
 const FILE_PAGES_MAX: u64 = 1 << 28;
 /// The page sizes of the machines that etcd runs on.
 const PAGE_SIZES: [u64; 5] = [4096, 8192, 16_384, 32_768, 65_536];
 
-/// What a walk meets, in the order of names and keys.
+/// An item that a walk visits, in the order of names and keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Item<'a> {
     Bucket(&'a [u8]),
@@ -42,13 +43,13 @@ struct Meta {
 }
 
 impl BoltFile {
-    /// Takes the newer of the meta pages that are whole.
+    /// Opens the file at the newer of its intact meta pages.
     pub(crate) fn open(file: Box<dyn VfsFile>) -> Result<Self> {
         let size_bytes = file.size_bytes()?;
         let mut metas = Vec::new();
         for offset in [0].into_iter().chain(PAGE_SIZES) {
             let mut page = [0; HEADER_BYTES + META_BYTES + 8];
-            // Behind the second one, a value may look like one.
+            // After the second meta page, a value may look like one.
             let is_due = metas.iter().all(|meta: &Meta| meta.page_bytes == offset);
             if is_due && offset + page.len() as u64 <= size_bytes {
                 file.read_exact_at(&mut page, offset)?;
@@ -71,7 +72,8 @@ impl BoltFile {
         Ok(Self { file, meta })
     }
 
-    /// Refuses a file whose first meta page names a later version of bbolt's format, whatever its checksums say.
+    /// Refuses a file whose first meta page names a later version of bbolt's format, whatever its
+    /// checksums say.
     pub(crate) fn check_version(file: &dyn VfsFile) -> Result<()> {
         let mut fields = [0; 8];
         if file.size_bytes()? >= (HEADER_BYTES + fields.len()) as u64 {
@@ -123,7 +125,7 @@ impl Meta {
     }
 }
 
-/// What the next element of a tree is held to.
+/// The flags and key order that the next element of a tree must satisfy.
 struct Order {
     flags: u32,
     last: Vec<u8>,
@@ -256,7 +258,8 @@ mod tests {
     use super::*;
     use crate::backup::tests::assert_refused;
 
-    /// Walks a file that says to have `pages`, and has a leaf of `further_pages` more at the end of a chain of branches.
+    /// Walks a file that claims to have `pages`, and has a leaf of `further_pages` more at the end
+    /// of a chain of branches.
     fn walk(pages: u64, levels: u64, further_pages: u32) -> Result<()> {
         let mut content = vec![0; HEADER_BYTES];
         content.extend([MAGIC, VERSION, 4096, 0].map(u32::to_le_bytes).concat());

@@ -1,7 +1,8 @@
-//! Writes a file from front to back, children before their parents. It holds one open node for each level of each tree.
+//! Writes a file from front to back, children before their parents. It holds one open node for each
+//! level of each tree.
 //!
-//! The meta pages come first and say where the file ends. So the same pairs are given twice: to a writer that only measures, and to one
-//! that begins with its [`Layout`].
+//! The meta pages come first and record where the file ends. So the same pairs are written twice:
+//! to a writer that only measures, and to one that begins with its [`Layout`].
 
 use std::collections::BTreeMap;
 
@@ -12,12 +13,12 @@ use super::{
 };
 
 const PAGE_BYTES: usize = 4096;
-/// Behind the meta pages; it is empty.
+/// The page after the meta pages; the freelist is empty.
 const FREELIST_PAGE: u64 = 2;
-/// A leaf grows by further pages until it holds this many times what it leaves unused.
+/// A leaf grows by overflow pages until it holds this many times what it leaves unused.
 const USED_PER_UNUSED: usize = 8;
 
-/// What the meta pages say.
+/// The contents of the meta pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     root: u64,
@@ -88,7 +89,7 @@ struct Pages {
 }
 
 impl Pages {
-    /// Adds a node; its first page.
+    /// Adds a node, and returns its first page.
     fn push(&mut self, kind: u16, elements: usize, [table, data]: [&[u8]; 2]) -> u64 {
         let (page, bytes) = (self.next, HEADER_BYTES + table.len() + data.len());
         let pages = bytes.div_ceil(PAGE_BYTES);
@@ -165,7 +166,8 @@ impl Tree {
         child
     }
 
-    /// No branch has a single child: bbolt panics when it deletes below one. Those that stay open get one more at the end.
+    /// No branch has a single child: bbolt panics when it deletes below one. Those that stay open
+    /// get one more at the end.
     fn adopt(&mut self, pages: &mut Pages, mut child: Child) {
         for level in &mut self.levels {
             let bytes = level
@@ -182,7 +184,7 @@ impl Tree {
         self.levels.push(vec![child]);
     }
 
-    /// The root's page.
+    /// Closes all nodes, and returns the root's page.
     fn finish(mut self, pages: &mut Pages) -> u64 {
         let mut child = self.close_leaf(pages);
         for mut level in self.levels {

@@ -1,4 +1,5 @@
-//! What etcd's log holds beyond its database is applied or refused. Logs of a real etcd are read in `interop/moving.py`.
+//! Entries of etcd's log beyond its database are applied or refused. Logs of a real etcd are read
+//! in `interop/moving.py`.
 
 use prost::Message;
 
@@ -34,7 +35,7 @@ fn member(segment: &[u8], members: u64) -> Result<EtcdMember, crate::backup::Err
     EtcdMember::open(&vfs, Path::new(FILE), Path::new("wal"))
 }
 
-/// The keys that were put behind the sample.
+/// The keys that were put after the sample.
 fn gained(segment: &[u8]) -> Vec<bytes::Bytes> {
     let store = member(segment, 1).unwrap().load(Box::new(MemoryEngine::new())).unwrap();
     let revisions = store.reader().events(10, 9, usize::MAX).unwrap();
@@ -82,7 +83,7 @@ fn one_of_several_may_lack_writes() {
     assert_eq!([1, 3].map(is_complete), [true, false]);
 }
 
-/// Or a stale member with one unapplied entry passes for the newest of its cluster.
+/// Otherwise a stale member with one unapplied entry would look like the newest of its cluster.
 #[test]
 fn a_database_without_a_term_has_that_of_its_log() {
     let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();

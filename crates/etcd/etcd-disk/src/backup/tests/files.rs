@@ -1,4 +1,4 @@
-//! What is written is read again, and nothing that is read does harm.
+//! Files round-trip, and hostile files do no harm.
 
 use prost::Message;
 use quorate_etcd_kv::transfer::revision_bytes;

@@ -1,4 +1,5 @@
-//! Backups on a disk that fails. Restores are cut short where a server can be started on them: in `quorate-etcd-server`.
+//! Backups on a disk that fails. Restores are cut short where a server can be started on them: in
+//! `quorate-etcd-server`.
 
 use std::{path::PathBuf, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! What long works tell of themselves is fit for a time left: it rises in several steps, and ends near the total that it named.
+//! The progress of long operations can estimate the time left: it rises in several steps, and ends
+//! near the announced total.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Backups of salted chunks, as 42a2478 and 05d95e1 saved them. One of unsalted chunks is a fixture of `quorate-etcd-server`.
+//! Backups of salted chunks, as 42a2478 and 05d95e1 saved them. One of unsalted chunks is a fixture
+//! of `quorate-etcd-server`.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use super::*;
 
 const CHUNK_HEADER_BYTES: usize = 40;
 
-/// One chunk whose stream is of version 1, and zeroes behind it.
+/// One chunk whose stream is of version 1, and zeroes after it.
 fn stream(store: &Store, tables: &[Table]) -> MemoryVfs {
     let (view, head) = (Arc::clone(store.reader().view()), SnapshotHead::default());
     let mut writer = SnapshotWriter::new(view, tables.to_vec(), head, (1 << 20, 77));
