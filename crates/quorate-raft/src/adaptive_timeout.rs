@@ -36,26 +36,26 @@ const EPOCH_TIMEOUTS: u64 = 10;
 pub(crate) const FORGOTTEN: u64 = 16;
 /// The silence recorded after a live leader was deposed, in election timeouts.
 const FALSE_ALARM_TIMEOUTS: u64 = 4;
-/// How long `Event::Gone` is ignored after a false one, in election timeouts.
+/// The time for which `Event::Gone` is ignored after a false report, in election timeouts.
 const DOUBT_TIMEOUTS: u64 = 600;
 /// After the leader has gone, the first candidate waits the heartbeat interval divided by this, so
 /// that the others notice too.
 const HEAD_START: u64 = 16;
 
-/// What a member has seen of silent leaders.
+/// A member's observations of leader silences.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AdaptiveTimeout {
-    /// The longest silence of a leader that was alive, as far as it is remembered, in nanoseconds.
-    /// Zero: none was seen yet.
+    /// The longest remembered silence of a live leader, in nanoseconds. Zero if there is no sample
+    /// yet.
     pub(crate) silence_ns: u64,
-    /// The longest since the present epoch began.
+    /// The longest silence in the current epoch.
     pub(crate) newest_ns: u64,
     pub(crate) epoch_end: Mono,
-    /// How many epochs have ended, up to [`FORGOTTEN`].
+    /// The number of epochs that have ended, up to [`FORGOTTEN`].
     pub(crate) epochs: u64,
-    /// How many other members campaign before this one.
+    /// The number of members that campaign before this one.
     pub(crate) turn: u8,
-    /// How many campaigns have failed since it last heard a leader.
+    /// The number of failed campaigns since a leader was last heard.
     pub(crate) asked: u32,
     /// This process was paused since then, and has already extended its wait for that.
     pub(crate) slept: bool,
@@ -68,7 +68,7 @@ pub(crate) struct AdaptiveTimeout {
 }
 
 impl AdaptiveTimeout {
-    /// How long a leader may be silent, in nanoseconds.
+    /// The longest tolerated silence of a leader, in nanoseconds.
     fn timeout_ns(&self, config: &Config) -> u64 {
         let most_ns = config.election_timeout_ns;
         if self.silence_ns == 0 {
@@ -97,7 +97,7 @@ impl AdaptiveTimeout {
 }
 
 impl Core {
-    /// How long a leader may be silent before a follower campaigns, in nanoseconds.
+    /// The leader silence after which a follower campaigns, in nanoseconds.
     pub(crate) fn timeout_ns(&self) -> u64 {
         let config = &self.config;
         match self.tuned_timeout_ns() {
@@ -109,18 +109,19 @@ impl Core {
         }
     }
 
-    /// How long a leader counts as alive, in nanoseconds. Vote requests are refused meanwhile.
+    /// The time for which a leader counts as alive, in nanoseconds. Vote requests are refused
+    /// meanwhile.
     pub(crate) fn trust_ns(&self) -> u64 {
         let Config { adaptive_timeout, heartbeat_interval_ns, .. } = self.config;
         // The first candidate must not be too early for the others, which may have heard one more
-        // heartbeat. A leader that is judged by the tuned timeout sends them more often.
+        // heartbeat. A leader that is subject to the tuned timeout sends them more often.
         if let Some(timeout_ns) = self.tuned_timeout_ns() {
             return timeout_ns - heartbeat_interval_ns / 4;
         }
         self.timeout_ns() - if adaptive_timeout { heartbeat_interval_ns } else { 0 }
     }
 
-    /// How long to wait now, in nanoseconds.
+    /// Draws the next election wait, in nanoseconds.
     pub(crate) fn next_wait_ns(&mut self) -> u64 {
         let Config { adaptive_timeout, heartbeat_interval_ns, election_timeout_ns, .. } =
             self.config;
@@ -132,7 +133,7 @@ impl Core {
                 timeout_ns.saturating_add(self.turn_ns()).saturating_add(late_ns)
             }
             State::Follower => self.random.timeout(timeout_ns),
-            // Others may not have missed the leader yet, or answers take longer than that.
+            // Back off: the others may not have timed out yet, or their replies may be slow.
             State::PreCandidate(_) => {
                 let least_ns =
                     heartbeat_interval_ns.saturating_mul(1 << self.adaptive.asked.min(16));
@@ -142,7 +143,7 @@ impl Core {
         }
     }
 
-    /// How much later than the first this member asks, in nanoseconds.
+    /// This member's campaign delay relative to the first turn, in nanoseconds.
     fn turn_ns(&self) -> u64 {
         self.config.heartbeat_interval_ns.saturating_mul(u64::from(self.adaptive.turn))
     }
@@ -173,8 +174,8 @@ impl Core {
         }
     }
 
-    /// This member has given its vote: the winner has to make it durable that it leads, and its
-    /// followers that they follow.
+    /// Restarts the wait after granting a vote. The winner and its followers need time for their
+    /// disk writes.
     pub(crate) fn wait_for_winner(&mut self, now: Mono) {
         self.wait_on(now);
         if self.config.adaptive_timeout {
@@ -203,8 +204,8 @@ impl Core {
         }
     }
 
-    /// Others have elected a new leader, or are about to, though the old one may live: this member,
-    /// or the one that it follows.
+    /// Records that a new leader is elected, or about to be, while the old one may be alive. The
+    /// old leader is this member or the one that it follows.
     pub(crate) fn note_deposed(&mut self, now: Mono) {
         if !self.config.adaptive_timeout {
             return;

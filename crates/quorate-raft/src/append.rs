@@ -1,15 +1,18 @@
 //! `AppendEntries` and heartbeats, follower side (Raft paper 5.3, figure 2).
 //!
-//! What the log already holds is never touched: only from the first entry that differs on is the tail replaced, and never at or
-//! below the commit index, since the gate before refuses a message that contradicts a committed entry. An entry at or below the
-//! start of the log is committed and so matches, although its term may be forgotten.
+//! Entries that already match are never touched. The tail is replaced only from the first
+//! conflicting entry, and never at or below the commit index, since validation rejects a message
+//! that contradicts a committed entry. An entry at or below the start of the log is committed and
+//! so matches, although its term may be forgotten.
 //!
-//! Order of durability: "my log matches up to here" leaves only after everything up to there is on disk.
+//! Order of durability: an acknowledgement is sent only after all entries that it covers are on
+//! disk.
 //!
-//! A heartbeat tells a commit index only as far as the follower has acknowledged to this very leader. A log that ends before it has
-//! lost something that was durable: the leader is told, forgets what it knew of this member, and sends the entries again. etcd/raft
-//! panics there ("Was the raft log corrupted, truncated, or lost?"). Not seen: a loss that the next leader finds, which knows of no
-//! acknowledgement, and a forgotten vote.
+//! A heartbeat's commit index never exceeds what the follower has acknowledged to this leader. A
+//! log that ends before it has therefore lost durable entries. The follower reports this, and the
+//! leader resets its progress and resends the entries. etcd/raft panics in this case ("Was the raft
+//! log corrupted, truncated, or lost?"). Two losses go undetected: one that only the next leader
+//! meets, since it knows of no acknowledgement, and a lost vote.
 
 use crate::machine::{Core, StepContext};
 use crate::{
@@ -22,7 +25,7 @@ use crate::{
 pub(crate) struct Batch<'a> {
     pub(crate) prev: EntryId,
     pub(crate) entries: &'a [EntryMeta],
-    /// What those of kind `Membership` hold.
+    /// The contents of the entries of kind `Membership`.
     pub(crate) memberships: &'a [Membership],
     pub(crate) commit: Index,
     pub(crate) round: u64,
@@ -97,7 +100,8 @@ impl Core {
         Verdict::Ok
     }
 
-    /// Answers "matches and is durable up to `index`", or further: what is committed here matches every later leader's log.
+    /// Acknowledges that the log matches and is durable up to `index`, or further: entries
+    /// committed here match every later leader's log.
     pub(crate) fn send_matched(
         &self,
         to: NodeId,
@@ -115,7 +119,7 @@ impl Core {
         ctx.send(to, after, message);
     }
 
-    /// How many of the batch's entries, from its start, the log holds.
+    /// The number of leading entries of the batch that the log already holds.
     fn held_of(&self, batch: Batch<'_>) -> usize {
         if batch.prev.index == self.log.last().index || self.config.has(Mutant::OldAppendTruncates)
         {
@@ -158,7 +162,7 @@ impl Core {
         self.respect_lease(lease_ns, ctx.now);
     }
 
-    /// Goes by what the entries from `first` on say of the membership, and no more by what was replaced.
+    /// Adopts the membership changes from `first` on, in place of any that were truncated.
     fn take_memberships(&mut self, batch: Batch<'_>, first: Index) {
         let indices = (batch.prev.index.0 + 1..).map(Index);
         let changes = indices.zip(batch.entries).filter(|(_, it)| it.kind == EntryKind::Membership);

@@ -1,15 +1,18 @@
-//! What is committed (Raft paper 5.3, 5.4.2), and what of it may be applied here.
+//! Advancing the commit index (Raft paper 5.3, 5.4.2) and emitting committed entries.
 //!
-//! A leader counts copies that are *durable*, its own only when its own write is done, and commits by counting only entries of
-//! its own term; everything before follows (figure 8). Followers are told. A commit index may run ahead of a member's own
-//! disk; commits are given out only as far as both reach, so that no state machine is ever ahead of the log beneath it.
+//! A leader counts only *durable* replicas, including its own. It commits by counting only entries
+//! of its own term; earlier entries are committed with them (figure 8). Followers learn the commit
+//! index from the leader. The commit index may run ahead of a member's own disk, but entries are
+//! emitted only when both committed and locally durable, so a state machine is never ahead of its
+//! log.
 
 use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::{EntryRange, Index, Mono, Mutant};
 
 impl Core {
-    /// A leader counts again, and commits unless another one may hold a lease. Says whether the commit index moved.
+    /// Recomputes a leader's commit index, unless an earlier leader may hold a lease. Returns
+    /// whether it moved.
     pub(crate) fn advance_commit(&mut self, now: Mono) -> bool {
         let is_held = self.is_held(now);
         let (id, durable) = (self.config.id, self.durability.durable());
@@ -47,12 +50,12 @@ impl Core {
         true
     }
 
-    /// A follower learns how far the log is committed; never beyond its own end.
+    /// Adopts the leader's commit index, capped at the end of the local log.
     pub(crate) fn follow_commit(&mut self, told: Index) {
         self.commit = self.commit.max(told.min(self.log.last().index));
     }
 
-    /// Gives out what is newly committed and durable.
+    /// Emits the entries that have become both committed and durable.
     pub(crate) fn emit_commits(&mut self, ctx: &mut StepContext<'_>) {
         let durable = self.durability.durable();
         let upto = if self.config.has(Mutant::EmittedBeforeDurable) {

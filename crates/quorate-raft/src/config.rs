@@ -1,49 +1,55 @@
-//! What an operator may set, and the bounds that nobody may cross.
+//! Configuration and hard limits.
 
-/// The greatest term this core accepts or reaches. Far beyond any real election count; keeps all arithmetic exact.
+/// The greatest term this core accepts or reaches. Far beyond any real election count; keeps all
+/// arithmetic exact.
 pub const TERM_MAX: u64 = 1 << 62;
-/// How far one message may raise a member's term. A sender that is further ahead raises it step by step, with each of its
-/// messages: a member that comes back after any number of elections catches up, and no single frame can use up the terms.
-/// At a million messages a second, all terms last for 50 days of nothing else.
+/// The most that one message may raise a member's term. A sender that is further ahead raises it by
+/// this much per message. A member thus catches up after any number of elections, and no single
+/// frame can exhaust the terms: at a million messages a second that takes 50 days.
 pub const TERM_JUMP_MAX: u64 = 1 << 20;
 /// The greatest log index this core accepts or reaches.
 pub const INDEX_MAX: u64 = 1 << 62;
 /// The most voters in one configuration.
 pub const VOTERS_MAX: usize = 31;
-/// The longest lease, in milliseconds: nobody who is elected waits longer before it commits.
+/// The longest lease, in milliseconds. It bounds a new leader's wait before its first commit.
 pub const LEASE_MS_MAX: u32 = 60_000;
 /// The longest election timeout, in nanoseconds (about 36 years).
 pub const ELECTION_TIMEOUT_NS_MAX: u64 = 1 << 60;
 
-/// The settings of one member. All members of a group should agree on the times.
+/// The settings of one member. All members of a group should use the same timing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Which member this is. Never 0.
+    /// This member's id. Never 0.
     pub id: crate::NodeId,
-    /// How often a leader sends heartbeats, in nanoseconds.
+    /// The interval between a leader's heartbeats, in nanoseconds.
     pub heartbeat_interval_ns: u64,
-    /// How long a follower waits for a heartbeat, at least, in nanoseconds. Each wait is random in `[T, 2T)` (Raft paper 5.2).
+    /// The minimum election timeout `T`, in nanoseconds. Each wait is random in `[T, 2T)` (Raft
+    /// paper 5.2).
     pub election_timeout_ns: u64,
-    /// Whether a member waits for less than that while leaders are seldom silent: four heartbeats at least. Members ask for votes in turn
-    /// then, not after random times.
+    /// Whether the election timeout shrinks, to no less than four heartbeats, while leaders are
+    /// seldom silent. Members then campaign in turn instead of after random waits.
     pub adaptive_timeout: bool,
-    /// Whether a group in which nothing happens falls silent. It needs a driver that knows of quiet members: see [`View::is_quiet`](crate::View::is_quiet).
+    /// Whether an idle group goes quiet (hibernates). The driver must support quiet members: see
+    /// [`View::is_quiet`](crate::View::is_quiet).
     pub quiesces: bool,
-    /// The most content of one `AppendEntries`, in bytes; a single larger entry travels alone.
+    /// The maximum payload of one `AppendEntries`, in bytes. A single larger entry is sent alone.
     pub append_bytes_max: u64,
-    /// The most entries of one `AppendEntries`.
+    /// The maximum number of entries in one `AppendEntries`.
     pub append_entries_max: u64,
-    /// How many `AppendEntries` to one peer may be unanswered.
+    /// The maximum number of unacknowledged `AppendEntries` per peer.
     pub inflight_appends_max: usize,
-    /// How much content to one peer may be unanswered, in bytes; the message that crosses the bound is still sent.
+    /// The maximum unacknowledged payload per peer, in bytes. The message that crosses the limit is
+    /// still sent.
     pub inflight_bytes_max: u64,
-    /// How much content a leader may hold appended and uncommitted, in bytes; one larger proposal is taken when there is none.
+    /// The maximum size of a leader's uncommitted entries, in bytes. One larger proposal is
+    /// accepted when nothing is uncommitted.
     pub uncommitted_bytes_max: u64,
-    /// How many entries a leader may hold appended and uncommitted.
+    /// The maximum number of a leader's uncommitted entries.
     pub uncommitted_entries_max: u64,
-    /// How many linearizable reads may be in flight at one member; more are dropped at once.
+    /// The maximum number of linearizable reads in flight at one member. Further reads are dropped
+    /// at once.
     pub reads_max: usize,
-    /// A historical bug to bring back. Only in builds that judge the judges.
+    /// A known bug to inject. Exists only in builds that test the checkers.
     #[cfg(feature = "mutants")]
     pub mutant: Option<crate::Mutant>,
 }
@@ -70,20 +76,20 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Whether this historical bug is switched on. Never, in a build without the feature `mutants`.
+    /// Whether this mutant is enabled.
     #[cfg(feature = "mutants")]
     pub(crate) fn has(&self, mutant: crate::Mutant) -> bool {
         self.mutant == Some(mutant)
     }
 
-    /// Whether this historical bug is switched on: never.
+    /// Always `false` without the feature `mutants`.
     #[cfg(not(feature = "mutants"))]
     #[allow(clippy::unused_self, reason = "the same call as in a build with mutants")]
     pub(crate) const fn has(&self, _: crate::Mutant) -> bool {
         false
     }
 
-    /// What is wrong with it, if anything.
+    /// The first invalid setting, if any.
     pub(crate) fn problem(&self) -> Option<&'static str> {
         let rules = [
             (self.id.0 != 0, "id is zero"),

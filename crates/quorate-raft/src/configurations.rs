@@ -1,6 +1,8 @@
-//! The memberships in the log (Raft paper 6): a member goes by the newest one that its log holds, committed or not.
+//! The memberships in the log (Raft paper 6). A member uses the newest one in its log, committed or
+//! not.
 //!
-//! Whatever cuts the log cuts them: a replaced tail takes its changes back, and the start of the log has the membership there.
+//! They follow the log: truncation reverts the changes in the dropped tail, and compaction folds
+//! them into the base membership.
 
 use std::collections::VecDeque;
 
@@ -10,61 +12,62 @@ use crate::{Index, Membership};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Configurations {
     pub(crate) base: Membership,
-    /// Each at the index of its entry; indices rise.
+    /// The changes, each with the index of its entry, in ascending order.
     pub(crate) changes: VecDeque<(Index, Membership)>,
 }
 
 impl Configurations {
-    /// Those of an empty log.
+    /// The memberships of an empty log.
     pub(crate) fn new(base: Membership) -> Self {
         Self { base, changes: VecDeque::new() }
     }
 
-    /// The one that counts.
+    /// The membership in effect.
     pub(crate) fn newest(&self) -> &Membership {
         self.changes.back().map_or(&self.base, |(_, membership)| membership)
     }
 
-    /// Where the newest entry that changed it is; `None` if the log holds none.
+    /// The index of the newest change; `None` if the log holds none.
     pub(crate) fn changed_at(&self) -> Option<Index> {
         self.changes.back().map(|(index, _)| *index)
     }
 
-    /// The one that a state machine has which has applied `index`, and nothing behind it.
+    /// The membership of a state machine whose applied index is `index`.
     pub(crate) fn at(&self, index: Index) -> &Membership {
         let earlier = self.changes.iter().rev().find(|(at, _)| *at <= index);
         earlier.map_or(&self.base, |(_, membership)| membership)
     }
 
-    /// The longest lease that somebody may hold where the log is committed up to `commit`, in nanoseconds: of the membership there, and of
-    /// all behind it. Who committed that one had waited for earlier leases, and goes by it itself.
+    /// The longest lease that a member may hold when the commit index is `commit`, in nanoseconds:
+    /// the maximum over the membership at `commit` and all later ones. The leader that committed
+    /// that membership had waited out earlier leases, and uses it itself.
     pub(crate) fn lease_ns(&self, commit: Index) -> u64 {
         let open = self.changes.iter().rev().take_while(|(at, _)| *at > commit);
         let all = open.map(|(_, membership)| membership).chain([self.at(commit)]);
         all.map(Membership::lease_ns).max().unwrap_or(0)
     }
 
-    /// The log got an entry that changes it.
+    /// Records an appended membership change.
     pub(crate) fn push(&mut self, index: Index, membership: Membership) {
         debug_assert!(self.changed_at() < Some(index), "entries come in order");
         self.changes.push_back((index, membership));
     }
 
-    /// The log lost its tail from `first` on.
+    /// Drops the changes from `first` on.
     pub(crate) fn truncate_from(&mut self, first: Index) {
         while self.changed_at() >= Some(first) {
             self.changes.pop_back();
         }
     }
 
-    /// The log lost its head up to `upto`.
+    /// Folds the changes up to `upto` into the base.
     pub(crate) fn compact(&mut self, upto: Index) {
         while let Some((_, membership)) = self.changes.pop_front_if(|(index, _)| *index <= upto) {
             self.base = membership;
         }
     }
 
-    /// Whether the indices rise and lie behind `compacted`, up to `last`.
+    /// Whether the indices ascend and lie in `(compacted, last]`.
     pub(crate) fn is_consistent(&self, compacted: Index, last: Index) -> bool {
         let indices = self.changes.iter().map(|(index, _)| *index);
         let rises = indices.clone().zip(indices.clone().skip(1)).all(|(one, next)| one < next);

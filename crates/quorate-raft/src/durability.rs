@@ -1,12 +1,14 @@
-//! What of the log and of the hard state is on disk, and which token will say so.
+//! Tracks which entries and hard state are durable, and which tokens cover the rest.
 //!
-//! One step issues at most one token. Tokens are done in order, so a token stands for everything issued before it too.
+//! One step issues at most one token. Tokens complete in order, so a token also covers all earlier
+//! writes.
 //!
 //! Invariants
 //! - tokens in `pending` rise and lie in `(done, issued]`.
-//! - each pending write names the index up to which the log *as it is now* is durable once the write is. A truncation
-//!   lowers those numbers, so that a late completion never speaks for entries that were replaced meanwhile (the ABA case in
-//!   etcd raft's `async_storage_writes_append_aba_race`).
+//! - each pending write names the index up to which the log *as it is now* is durable once the
+//!   write is. A truncation lowers those numbers, so that a late completion never covers entries
+//!   that were replaced meanwhile (the ABA case in etcd raft's
+//!   `async_storage_writes_append_aba_race`).
 
 use std::collections::VecDeque;
 
@@ -19,7 +21,7 @@ pub(crate) struct Pending {
     pub(crate) since: Mono,
 }
 
-/// The ledger of writes.
+/// The state of completed and pending writes.
 #[derive(Clone, Debug)]
 pub(crate) struct Durability {
     pub(crate) issued: IoToken,
@@ -31,7 +33,7 @@ pub(crate) struct Durability {
 }
 
 impl Durability {
-    /// Everything up to `durable` is on disk and nothing is in flight.
+    /// Starts with a log that is durable up to `durable` and no pending writes.
     pub(crate) fn new(durable: Index) -> Self {
         let none = IoToken(0);
         Self {
@@ -60,12 +62,12 @@ impl Durability {
         self.issued
     }
 
-    /// This step's write has term or vote in it.
+    /// Marks this step's write as containing the term or vote.
     pub(crate) fn stage_hard_state(&mut self, now: Mono) {
         self.hard_state = self.stage(now);
     }
 
-    /// This step's write makes the log durable up to `upto`.
+    /// Marks this step's write as making the log durable up to `upto`.
     pub(crate) fn stage_entries(&mut self, now: Mono, upto: Index) {
         self.stage(now);
         if let Some(pending) = self.pending.back_mut() {
@@ -73,7 +75,7 @@ impl Durability {
         }
     }
 
-    /// The log from `first` on was replaced: what was or will be written there counts no more.
+    /// Discounts completed and pending writes from `first` on, because those entries were replaced.
     pub(crate) fn forget_from(&mut self, first: Index) {
         let end = first.previous();
         self.durable = self.durable.min(end);
@@ -82,12 +84,13 @@ impl Durability {
         }
     }
 
-    /// The step is over: returns the token of its write, if it has one.
+    /// Ends the step and returns the token of its write, if any.
     pub(crate) fn take_staged(&mut self) -> Option<IoToken> {
         std::mem::take(&mut self.staged).then_some(self.issued)
     }
 
-    /// Everything up to `token` is on disk. Says whether that is news; `None` if the token was never issued.
+    /// Marks all writes up to `token` as durable. Returns whether that changed anything, or `None`
+    /// if the token was never issued.
     pub(crate) fn complete(&mut self, token: IoToken) -> Option<bool> {
         if token > self.issued {
             return None;
@@ -103,12 +106,12 @@ impl Durability {
         Some(true)
     }
 
-    /// What a message that speaks in the present term waits for.
+    /// The token that any message of the current term must wait for.
     pub(crate) fn after_hard_state(&self) -> Option<IoToken> {
         (self.hard_state > self.done).then_some(self.hard_state)
     }
 
-    /// What a message that says "my log is durable up to `index`" waits for.
+    /// The token that an acknowledgement of `index` must wait for.
     pub(crate) fn after_entry(&self, index: Index) -> Option<IoToken> {
         let entries = if index <= self.durable {
             None
@@ -118,7 +121,7 @@ impl Durability {
         entries.max(self.after_hard_state())
     }
 
-    /// Since when the oldest write has been in flight.
+    /// The start time of the oldest pending write.
     pub(crate) fn oldest_since(&self) -> Option<Mono> {
         self.pending.front().map(|pending| pending.since)
     }
@@ -133,7 +136,7 @@ impl Durability {
         rises && bounded && within && self.hard_state <= self.issued
     }
 
-    /// Whether every entry up to `last` is durable or on its way.
+    /// Whether every entry up to `last` is durable or in a pending write.
     pub(crate) fn covers(&self, last: Index) -> bool {
         self.durable >= last || self.pending.iter().any(|pending| pending.upto >= last)
     }
@@ -150,7 +153,8 @@ mod tests {
         ledger.take_staged().unwrap()
     }
 
-    /// Term A writes 5, term B replaces it, term A' replaces that: the first completion must not speak for the third entry.
+    /// Term A writes 5, term B replaces it, term A' replaces that: the first completion must not
+    /// cover the third entry.
     #[test]
     fn late_completion_does_not_speak_for_replaced_entries() {
         let mut ledger = Durability::new(Index(4));

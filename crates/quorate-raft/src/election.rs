@@ -1,16 +1,20 @@
-//! Elections (Raft paper 5.2, 5.4.1), with pre-vote (thesis 9.6), check-quorum (thesis 6.2) and leader stickiness (thesis 4.2.3).
+//! Elections (Raft paper 5.2, 5.4.1), with pre-vote (thesis 9.6), check-quorum (thesis 6.2) and
+//! leader stickiness (thesis 4.2.3).
 //!
-//! A member that hears of no leader asks first whether it would win, in a pre-vote that changes nobody's term; only then does
-//! it start a term. A member that hears from its leader refuses both: a node that comes back from a partition disturbs nobody.
-//! The exception is a transfer of leadership, which the leader itself asked for. A leader steps down when it has not heard from
-//! a quorum, itself included, for an election timeout, so that a leader cut off from its followers does not hold out for ever.
+//! A member that hears from no leader first runs a pre-vote, which changes no member's term, and
+//! starts a new term only if it would win. A member that hears from its leader refuses both votes
+//! and pre-votes, so a node that returns from a partition disrupts nothing. The exception is a
+//! leadership transfer, which the leader itself requested. A leader steps down when it has not
+//! heard from a quorum, itself included, for an election timeout, so an isolated leader does not
+//! stay leader indefinitely.
 //!
-//! Order of durability: a term and the vote in it are saved before the request or the answer that speaks of them may leave. A
-//! candidate counts its own vote at once: every other vote answers a request that has waited for it, and a lone voter's first
-//! entry goes into the same atomic write.
+//! Order of durability: the term and vote are saved before any request or reply that carries them
+//! is sent. A candidate counts its own vote at once: every other vote replies to a request that
+//! waited for that write, and a lone voter's first entry goes into the same atomic write.
 //!
-//! Faulted members neither vote nor campaign, witnesses vote only, and learners don't campaign; they vote when they are asked, by whoever knows more than they. When who asks: [`timing`](crate::timing) and
-//! [`adaptive_timeout`](crate::adaptive_timeout).
+//! Faulted members neither vote nor campaign. Witnesses only vote. Learners do not campaign, but
+//! vote when asked, since the candidate may know a newer membership. [`timing`](crate::timing) and
+//! [`adaptive_timeout`](crate::adaptive_timeout) decide when a member campaigns.
 
 use crate::config::{TERM_JUMP_MAX, TERM_MAX};
 use crate::lease::Lease;
@@ -22,7 +26,7 @@ use crate::{
     EntryId, Index, Message, Mono, Mutant, NodeId, Notice, Origin, Reject, Role, Term, Verdict,
 };
 
-/// The part a member plays, with what only that part knows.
+/// A member's role, with the state specific to it.
 #[derive(Clone, Debug)]
 pub(crate) enum State {
     Follower,
@@ -42,14 +46,14 @@ impl State {
     }
 }
 
-/// The answers to one campaign so far.
+/// The votes received in one campaign.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ballot {
     pub(crate) votes: Vec<(NodeId, bool)>,
 }
 
 impl Ballot {
-    /// Notes an answer. A vote once granted stays granted, whatever late answers of an older campaign say.
+    /// Records a vote. A granted vote stays granted, despite late replies to an older campaign.
     fn note(&mut self, node: NodeId, granted: bool) {
         match self.votes.iter_mut().find(|(voter, _)| *voter == node) {
             Some((_, vote)) => *vote |= granted,
@@ -62,20 +66,20 @@ impl Ballot {
     }
 }
 
-/// What only a leader knows.
+/// The state that only a leader keeps.
 #[derive(Clone, Debug)]
 pub(crate) struct Leadership {
     /// Every other member, in order of ids.
     pub(crate) peers: Vec<Progress>,
     /// Index of the first entry of its term.
     pub(crate) term_start: Index,
-    /// Content of all entries behind the commit index.
+    /// The total size of the entries after the commit index.
     pub(crate) uncommitted_bytes: u64,
     pub(crate) heartbeat_due: Mono,
     pub(crate) quorum_due: Mono,
     pub(crate) transfer: Option<Transfer>,
     pub(crate) lease: Lease,
-    /// Where the log ended at the last heartbeats, the latest one first.
+    /// The last log index at each of the recent heartbeats, newest first.
     pub(crate) ends: [Index; BEATS],
 }
 
@@ -85,15 +89,18 @@ impl Leadership {
         commit.next() >= self.term_start
     }
 
-    /// The members with data that vote, beside the leader.
+    /// The voters other than the leader that are not witnesses.
     fn with_data<'a>(&'a self, quorum: &'a Quorum) -> impl Iterator<Item = &'a Progress> {
         let has_data = |peer: &&Progress| !peer.node.is_witness() && quorum.contains(peer.node);
         self.peers.iter().filter(has_data)
     }
 
-    /// The last entry that witnesses may have. Nothing that may never be committed: whoever could lead instead would not have it, and not
-    /// their votes. Otherwise what all others have that keep up, and the leader, whose log is `durable` up to there, or `None` if it has no vote any
-    /// more: were witnesses the only voters to have an entry, nobody could ever be elected. They are never a majority, so somebody has it.
+    /// The last index that may be sent to witnesses. A witness must not get an entry that may never
+    /// be committed: the other potential leaders would lack it and so lose the witness's vote.
+    /// Otherwise the limit is the lowest index held by the data voters that keep up and by the
+    /// leader, whose log is durable up to `durable` (`None` if it is no longer a voter). If only
+    /// witnesses held an entry, no member could be elected. Witnesses are never a majority, so some
+    /// data voter holds it.
     pub(crate) fn witness_end(
         &self,
         quorum: &Quorum,
@@ -109,7 +116,7 @@ impl Leadership {
         kept.unwrap_or(commit)
     }
 
-    /// Whether nothing can be committed without witnesses. `id` is the leader's.
+    /// Whether a quorum requires witnesses. `id` is the leader's.
     pub(crate) fn needs_witnesses(&self, quorum: &Quorum, id: NodeId) -> bool {
         let has_data = |node| {
             node == id || self.with_data(quorum).any(|peer| peer.node == node && peer.keeps_up())
@@ -125,7 +132,7 @@ impl Leadership {
         self.peers.iter().find(|peer| peer.node == node)
     }
 
-    /// How far a peer's log is known to be durable and equal to ours.
+    /// A peer's match index; 0 for an unknown peer.
     pub(crate) fn match_of(&self, node: NodeId) -> Index {
         self.peer(node).map_or(Index(0), |peer| peer.match_index)
     }
@@ -136,8 +143,9 @@ impl Leadership {
 }
 
 impl Core {
-    /// Whether this member has a vote, or had one before a change that may never be committed without it: then it may hold more of the
-    /// log than those who vote now (thesis 4.2.2). Its own vote does not count.
+    /// Whether this member is a voter, or was one before an uncommitted change that may not commit
+    /// without it. In that case its log may be longer than the current voters' (thesis 4.2.2), but
+    /// its own vote does not count.
     pub(crate) fn may_be_needed(&self) -> bool {
         let id = self.config.id;
         let open = self.configurations.changed_at().filter(|at| *at > self.commit);
@@ -145,13 +153,14 @@ impl Core {
         self.quorum.contains(id) || open.is_some_and(votes_before)
     }
 
-    /// Whether this member may ask for votes at all.
+    /// Whether this member is eligible to campaign.
     pub(crate) fn may_campaign(&self) -> bool {
         let is_able = self.fault.is_none() || self.config.has(Mutant::FaultedCampaigns);
         is_able && !self.config.id.is_witness() && self.may_be_needed()
     }
 
-    /// Whether a leader was heard within the shortest election timeout. A leader itself is alive: it counts its quorum.
+    /// Whether a leader was heard within the minimum election timeout. A leader counts itself as
+    /// alive, since it runs check-quorum.
     fn is_leader_alive(&self, now: Mono) -> bool {
         match self.leader {
             None => false,
@@ -160,7 +169,8 @@ impl Core {
         }
     }
 
-    /// Follows from now on, in `term`, which is not lower than before. A vote in the same term is kept.
+    /// Becomes a follower in `term`, which is not below the current term. A vote in the same term
+    /// is kept.
     pub(crate) fn become_follower(
         &mut self,
         term: Term,
@@ -187,8 +197,9 @@ impl Core {
         }
     }
 
-    /// Follows `from` in a later term, but for a term that is too far ahead: then only part of the way, in a term without a
-    /// leader. Whether it got there, and the message may be taken in. Raising one's term is always safe (Raft paper 5.1).
+    /// Adopts the higher term claimed by `from`. If that term is too far ahead, advances only part
+    /// of the way, to a term without a leader. Returns whether the claimed term was reached, so
+    /// that the message may be processed. Raising the term is always safe (Raft paper 5.1).
     pub(crate) fn follow_term(
         &mut self,
         from: NodeId,
@@ -206,7 +217,7 @@ impl Core {
         false
     }
 
-    /// A leader of this term was heard.
+    /// Records a message from the leader of the current term.
     pub(crate) fn follow(&mut self, leader: NodeId, ctx: &mut StepContext<'_>) {
         let waits_anew = self.note_heard(leader, ctx.now);
         if self.leader != Some(leader) || self.state.role() != Role::Follower {
@@ -216,14 +227,14 @@ impl Core {
         if waits_anew { self.arm(ctx.now) } else { self.wait_on(ctx.now) }
     }
 
-    /// Asks whether an election would be won (thesis 9.6).
+    /// Starts a pre-vote (thesis 9.6).
     pub(crate) fn pre_campaign(&mut self, ctx: &mut StepContext<'_>) {
         self.leave_leader(State::PreCandidate(Ballot::default()), ctx);
         self.adaptive.asked = self.adaptive.asked.saturating_add(1);
         self.ask_for_votes(self.term.next(), true, false, ctx);
     }
 
-    /// Starts a term and asks for votes in it.
+    /// Starts a new term and requests votes.
     pub(crate) fn campaign(&mut self, transfer: bool, ctx: &mut StepContext<'_>) {
         if self.term.0 >= TERM_MAX {
             return self.leave_leader(State::Follower, ctx);
@@ -237,7 +248,7 @@ impl Core {
         self.ask_for_votes(self.term, false, transfer, ctx);
     }
 
-    /// Follows nobody any more, and is a candidate of some kind.
+    /// Forgets the leader and enters `state`.
     fn leave_leader(&mut self, state: State, ctx: &mut StepContext<'_>) {
         self.drop_reads(ctx);
         self.leader = None;
@@ -245,7 +256,7 @@ impl Core {
         self.arm(ctx.now);
     }
 
-    /// Votes for itself; if that decides, nobody is asked.
+    /// Votes for itself, and requests the other votes unless its own is a quorum.
     fn ask_for_votes(
         &mut self,
         term: Term,
@@ -291,7 +302,7 @@ impl Core {
         let ballot = &*ballot;
         match (self.quorum.tally(|voter| ballot.vote_of(voter)), self.state.role()) {
             (Tally::Pending, _) => {}
-            // It goes on waiting: it may be the one that is to ask next.
+            // Keep the running wait: this member may be the next to campaign.
             (Tally::Lost, _) => self.state = State::Follower,
             (Tally::Won, Role::PreCandidate) => self.campaign(false, ctx),
             (Tally::Won, Role::Candidate | Role::Follower | Role::Leader) => {
@@ -300,7 +311,8 @@ impl Core {
         }
     }
 
-    /// Leads from now on. The first entry of the term is its own, so that everything before it can be committed (5.4.2, 8).
+    /// Becomes leader and appends a no-op, so that entries of earlier terms can be committed
+    /// (5.4.2, 8).
     fn become_leader(&mut self, ctx: &mut StepContext<'_>) {
         let id = self.config.id;
         let last = self.log.last().index;
@@ -322,7 +334,7 @@ impl Core {
             quorum_due: ctx.now.after(self.config.election_timeout_ns),
             transfer: None,
             lease: Lease::default(),
-            // Whoever has less at the first heartbeat lags.
+            // A peer whose log is shorter at the first heartbeat counts as lagging.
             ends: [last; BEATS],
         };
         self.state = State::Leader(lead);
@@ -353,7 +365,8 @@ impl Core {
             self.hear_candidate(from, ctx);
         }
         let held_back = !transfer && self.leader != Some(from) && self.is_leader_alive(ctx.now);
-        // Whether this member has a vote is the candidate's to know: its log may be further (thesis 4.1).
+        // The candidate decides whether this member is a voter: its log may hold a newer membership
+        // (thesis 4.1).
         if term > self.term && held_back {
             return Ok(Verdict::Stale);
         }
@@ -389,10 +402,12 @@ impl Core {
         term == self.term && (free || self.vote == Some(candidate))
     }
 
-    /// Asks for votes soon, if nobody leads and the asker, who was refused, would vote for this member: because its log is behind, or
-    /// because both are candidates of one term. Otherwise a vote that is split, or that the wrong member asked for first, costs
-    /// everybody another election timeout. Of two candidates only the better one hurries; between equal logs the id decides. Whoever
-    /// asks for a pre-vote only may still vote for a candidate, which goes on waiting for that.
+    /// Shortens the election wait if there is no live leader and the refused rival would vote for
+    /// this member: because the rival's log is behind, or because both are candidates in the same
+    /// term. Otherwise a split vote, or a stale member that campaigns first, costs another election
+    /// timeout. Of two candidates only the better one hurries; the id breaks ties between equal
+    /// logs. The sender of a pre-vote may still vote for a candidate, so a candidate keeps waiting
+    /// in that case.
     fn overtake(&mut self, rival: EntryId, from: NodeId, pre_vote: bool, now: Mono) {
         let (own, id) = (self.log.last(), self.config.id);
         let is_better = own > rival || (own == rival && id > from && self.vote == Some(id));
@@ -416,7 +431,8 @@ impl Core {
         }
     }
 
-    /// An answer to `RequestVote` or a pre-vote. Answers that belong to no present campaign start nothing.
+    /// Handles a vote or pre-vote reply. Replies that do not belong to the current campaign are not
+    /// counted.
     pub(crate) fn on_vote(
         &mut self,
         from: NodeId,
@@ -444,8 +460,9 @@ impl Core {
         Verdict::Ok
     }
 
-    /// Whether a leader has not heard from a quorum since it last looked; looks once per election timeout (thesis 6.2). Then it also
-    /// lets go of those that left and are silent, or would need the whole state.
+    /// Check-quorum, run once per election timeout (thesis 6.2). Returns whether no quorum was
+    /// heard since the last check. Also stops tracking removed members that are silent or would
+    /// need a snapshot.
     pub(crate) fn is_quorum_lost(&mut self, now: Mono) -> bool {
         let id = self.config.id;
         let State::Leader(lead) = &mut self.state else { return false };

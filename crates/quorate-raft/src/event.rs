@@ -1,75 +1,82 @@
-//! What the core is told.
+//! The core's inputs, and its verdicts on them.
 
 use crate::{
     EntryMeta, EntryRange, Index, IoToken, Membership, Message, NodeId, ReadContext, SnapshotMeta,
     Term,
 };
 
-/// One thing that happened to a member of a group.
+/// One input to a member of a group.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
-    /// Time has passed; given no later than [`Core::next_deadline`](crate::Core::next_deadline). A [quiet](crate::View::is_quiet) member,
-    /// which has none, takes part again.
+    /// A timer event, due at [`Core::next_deadline`](crate::Core::next_deadline) at the latest. It
+    /// also wakes a [quiet](crate::View::is_quiet) member, which has no deadline.
     Wake,
-    /// A peer's message. An `AppendEntries` carries what the core must know of its entries; the driver keeps their content.
+    /// A peer's message. An `AppendEntries` carries only the metadata of its entries; the driver
+    /// keeps their content.
     Message {
         /// The sender, as the transport knows it.
         from: NodeId,
         /// The message, with the metadata of its entries.
         message: &'a Message<&'a [EntryMeta]>,
-        /// What its entries of kind `Membership` hold, in their order. Nearly always none.
+        /// The contents of its entries of kind `Membership`, in order. Almost always empty.
         memberships: &'a [Membership],
     },
-    /// Entries to append, in this order. A leader takes as many as its window allows (all or none) and answers
-    /// [`Verdict::Proposed`]; the content is the driver's.
+    /// Entries to append, in this order. A leader accepts all of them or none, as its limits on
+    /// uncommitted entries allow, and returns [`Verdict::Proposed`]. The driver keeps the content.
     Propose {
         /// Size of each entry's content.
         sizes: &'a [u32],
     },
-    /// Change who is a member: the voters and learners of `membership` from now on. A leader answers [`Verdict::Proposed`] with the first
-    /// entry of the change; it is over when [`View::membership`](crate::View::membership) is that and committed.
+    /// Changes the voters and learners to those of `membership`. A leader returns
+    /// [`Verdict::Proposed`] with the first entry of the change. The change is complete when
+    /// [`View::membership`](crate::View::membership) equals the target and is committed.
     ChangeMembership {
-        /// All of them, without `voters_outgoing`.
+        /// The complete target membership, without `voters_outgoing`.
         membership: &'a Membership,
     },
-    /// A linearizable read. Answered by a grant, or dropped, in the effects of this or a later step.
+    /// A linearizable read. It is granted or dropped in the effects of this or a later step.
     Read {
-        /// The driver's number of the read; unique among those in flight.
+        /// The driver's id for the read; unique among those in flight.
         context: ReadContext,
     },
-    /// Everything up to this token is durable.
+    /// All writes up to this token are durable.
     IoDone {
         /// The newest durable token.
         token: IoToken,
     },
     /// The disk failed; the member abstains from votes and leadership.
     Fault(Fault),
-    /// The disk was repaired: the node takes part again.
+    /// The disk was repaired; the member votes and campaigns again.
     Repaired,
     /// Messages to this peer are being lost.
     Unreachable {
-        /// The peer that does not hear us.
+        /// The unreachable peer.
         node: NodeId,
     },
-    /// The process of this peer has ended: its connections are closed, and nobody listens where it did. If it led, and
-    /// [`Config::adaptive_timeout`](crate::Config::adaptive_timeout) is set, its successor is looked for at once. It may be wrong: then the others refuse.
+    /// This peer's process has ended: its connections are closed and its address has no listener.
+    /// If it was the leader and [`Config::adaptive_timeout`](crate::Config::adaptive_timeout) is
+    /// set, an election starts at once. A false report is harmless: the other members refuse their
+    /// votes.
     Gone {
         /// The peer.
         node: NodeId,
     },
-    /// Nothing of this peer's node was heard for an election timeout. [Quiet](crate::View::is_quiet) members rely on being told, and others may be.
+    /// This peer's node has been silent for an election timeout. The driver must report this to
+    /// [quiet](crate::View::is_quiet) members, and may report it to others.
     Silent {
         /// The peer.
         node: NodeId,
     },
-    /// A snapshot that [`Effects::snapshots`](crate::Effects::snapshots) asked for was sent whole, or was not.
+    /// The result of sending a snapshot that [`Effects::snapshots`](crate::Effects::snapshots)
+    /// requested.
     SnapshotSent {
         /// The receiver; must be a member.
         to: NodeId,
         /// The snapshot that was sent; `None` if it failed.
         snapshot: Option<&'a SnapshotMeta>,
     },
-    /// A leader's snapshot has arrived whole and is checked and durable beside the state, but not yet installed.
+    /// A leader's snapshot is completely received, verified and durable beside the state, but not
+    /// yet installed.
     SnapshotReceived {
         /// The sender, as the transport knows it.
         from: NodeId,
@@ -78,13 +85,14 @@ pub enum Event<'a> {
         /// Its last entry, and the membership there.
         snapshot: &'a SnapshotMeta,
     },
-    /// The driver dropped the log up to this index, which is applied and durable in the state machine. Not with every heartbeat: a peer that
-    /// lacks the head of the log is asked there, and its answer counts only while the log begins where it did.
+    /// The driver compacted the log up to this index, which is applied and durable in the state
+    /// machine. Do not compact at every heartbeat: a lagging peer is probed at the start of the
+    /// log, and its reply counts only while that start is unchanged.
     Compacted {
         /// The last index dropped.
         upto: Index,
     },
-    /// Hand leadership to this voter (thesis 3.10).
+    /// Transfers leadership to this voter (thesis 3.10).
     TransferLeader {
         /// The receiver; must be a member.
         to: NodeId,
@@ -95,38 +103,40 @@ pub enum Event<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
-    /// A sync failed: what was written since the last good one may be lost. Final for the process.
+    /// A sync failed: what was written since the last good one may be lost. The process cannot
+    /// recover from this.
     SyncFailed,
     /// Stored entries fail their checksum.
     Corrupt(EntryRange),
     /// No space is left.
     DiskFull,
-    /// The disk has not answered for this long, in nanoseconds.
+    /// The disk has stalled.
     SlowDisk {
-        /// Since when, in nanoseconds.
+        /// The duration of the stall, in nanoseconds.
         stalled_for_ns: u64,
     },
 }
 
-/// What became of an event.
+/// The outcome of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Taken in.
+    /// The event was processed.
     Ok,
-    /// Out of date, and without effect.
+    /// The event was out of date and had no effect.
     Stale,
-    /// Proposed entries got these indices, in this term.
+    /// The proposed entries were appended.
     Proposed {
         /// Their indices, in the order proposed.
         range: EntryRange,
-        /// The leader's term, which each of them has. A committed entry of another term at one of these indices says that it is lost.
+        /// The leader's term, which is also the entries' term. If an entry of another term is
+        /// committed at one of these indices, the proposal there was lost.
         term: Term,
     },
-    /// Refused; nothing changed.
+    /// The event was rejected; the state is unchanged.
     Rejected(Reject),
 }
 
-/// Why an event was refused.
+/// The reason for rejecting an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Reject {
@@ -136,26 +146,27 @@ pub enum Reject {
         None => "no leader is known".to_owned(),
     })]
     NotLeader {
-        /// The leader of this term, if known: ask there.
+        /// The leader of this term, if known: retry there.
         leader: Option<NodeId>,
     },
     /// Too many entries or bytes are appended and not committed.
     #[error("too many uncommitted entries")]
     WindowFull,
-    /// Leadership is being handed over.
+    /// A leadership transfer is in progress.
     #[error("leadership is being transferred")]
     Transferring,
-    /// The membership is being changed: ask again.
+    /// A membership change is in progress; retry later.
     #[error("another change of the membership is under way")]
     Changing,
-    /// The sender or the target is in no configuration this node knows, or can't play this part.
+    /// The sender or the target is in no configuration this node knows, or is not eligible for this
+    /// role.
     #[error("node {0} is not a member that can do this")]
     UnknownPeer(NodeId),
     /// The message contradicts the protocol or itself.
     #[error("malformed message: {0}")]
     Malformed(&'static str),
-    /// The sender's log has another entry than this member knows to be committed: one of the two has lost what it had
-    /// promised (Raft paper 5.4.3), or they are not of one group.
+    /// The sender's log conflicts with an entry that this member knows to be committed. Either one
+    /// of the two lost durable state (Raft paper 5.4.3), or they belong to different groups.
     #[error(
         "entry {index} is committed here with term {committed}, and the leader has one of term {offered} there"
     )]
@@ -167,7 +178,8 @@ pub enum Reject {
         /// The term of the sender's entry at `index`.
         offered: Term,
     },
-    /// The disk of this member is faulted ([`Event::Fault`]): it takes no entries and gives no vote.
+    /// The disk of this member is faulted ([`Event::Fault`]): it accepts no entries and grants no
+    /// vote.
     #[error("the disk of this member is faulted")]
     Faulted,
 }

@@ -1,14 +1,16 @@
-//! What an explorer of all states needs of a member, and nobody else: built only with the feature `explore`.
+//! Support for the explorer, a bounded model checker. Built only with the feature `explore`.
 //!
-//! An explorer must know when two members are the same for all that can still happen. Two things stand in the way, and both are
-//! taken out here without a change of behaviour:
-//! - *Time and chance.* No timer is left running: each is far off until the explorer makes it due, at a moment of its choice.
-//!   That allows more than a clock does (timers fire in any order, a leader seems silent at any time), never less.
-//! - *Numbers that only grow.* Tokens are only compared with each other, so all are lowered by the newest one that is done.
+//! The explorer must recognise members whose future behaviour is identical. Two kinds of state
+//! prevent that, and both are normalised here without changing behaviour:
+//! - *Time and randomness.* Every timer is postponed until the explorer chooses to fire it. That
+//!   allows a superset of what a clock does: timers fire in any order, and a leader can seem silent
+//!   at any time.
+//! - *Counters.* Tokens are only compared with each other, so the newest completed token is
+//!   subtracted from all of them.
 //!
-//! What is left is written out as words, with members renamed as the explorer likes, so that two groups that differ only in
-//! who is who look the same. Left out of the words: the configuration, which is the same all through an exploration, and leases, which
-//! need clocks.
+//! The remaining state is serialised as `u64` words, with members renamed as the explorer chooses,
+//! so that symmetric groups look the same. The words omit the configuration, which is constant
+//! during an exploration, and leases, which need clocks.
 
 use std::collections::BTreeSet;
 
@@ -23,35 +25,36 @@ use crate::random::Random;
 use crate::read::{Reads, give_up_ns};
 use crate::{Fault, IoToken, Membership, Mono, NodeId};
 
-/// The one moment at which everything happens in an exploration.
+/// The fixed time of every step in an exploration.
 #[doc(hidden)]
 pub const NOW: Mono = Mono(1 << 61);
 
-/// A timer that an explorer makes due.
+/// A timer that the explorer can fire.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Timer {
-    /// Nobody led for long enough.
+    /// The election timeout expires.
     Election,
-    /// The leader has not been heard for the shortest election timeout; due by itself, it wakes nobody.
+    /// The leader has been silent for the minimum election timeout. This alone wakes no member.
     Silence,
-    /// A heartbeat.
+    /// A heartbeat is due.
     Heartbeat,
-    /// A leader counts its quorum.
+    /// The leader's quorum check is due.
     Quorum,
-    /// The disk has kept a write for too long.
+    /// A disk write has stalled.
     Stall,
-    /// Reads have waited for too long.
+    /// Pending reads time out.
     Reads,
 }
 
-/// Gives a member another name.
+/// Maps a member's id to another.
 type Rename<'a> = &'a dyn Fn(NodeId) -> NodeId;
 
 #[doc(hidden)]
 impl Core {
-    /// Puts all timers far off [`NOW`], forgets the random stream, and lowers all tokens by the newest done one, which is
-    /// returned: whoever holds tokens of this member lowers them too.
+    /// Postpones all timers beyond [`NOW`], resets the random generator, and subtracts the newest
+    /// completed token from all tokens. Returns that token, which the caller must subtract from the
+    /// tokens it holds for this member.
     pub fn explore_normalize(&mut self) -> u64 {
         self.random = Random::new(0);
         self.leader_seen = NOW;
@@ -88,7 +91,7 @@ impl Core {
         }
     }
 
-    /// Writes out all that decides what this member can still do, members renamed.
+    /// Serialises all state that determines this member's future behaviour, with members renamed.
     pub fn explore_words(&self, rename: Rename<'_>, out: &mut Vec<u64>) {
         let name = |node: Option<NodeId>| node.map_or(0, |node| rename(node).0);
         out.extend([rename(self.config.id).0, self.term.0, name(self.vote), name(self.leader)]);
@@ -131,7 +134,7 @@ fn ballot_words(kind: u64, ballot: &Ballot, rename: Rename<'_>, out: &mut Vec<u6
 fn leader_words(lead: &Leadership, rename: Rename<'_>, out: &mut Vec<u64>) {
     let transfer = lead.transfer.map_or(0, |transfer| rename(transfer.to).0);
     out.extend([3, lead.term_start.0, lead.uncommitted_bytes, transfer]);
-    // Who keeps up decides what a witness may have, and nothing else.
+    // Whether a peer keeps up affects only what is sent to witnesses.
     let has_witnesses = lead.has_witnesses();
     out.extend(lead.ends.iter().filter(|_| has_witnesses).map(|end| end.0));
     let mut peers: Vec<&Progress> = lead.peers.iter().collect();
@@ -159,7 +162,7 @@ impl Configurations {
         let base = std::iter::once((0, &self.base));
         for (index, membership) in base.chain(self.changes.iter().map(|(at, it)| (at.0, it))) {
             let Membership { voters, voters_outgoing, learners, lease_ms: _ } = membership;
-            // Of 64 members each is a bit.
+            // One bit per member, for up to 64 members.
             let bits = |part: &BTreeSet<NodeId>| {
                 part.iter().fold(0, |bits, node| bits | 1 << (rename(*node).0 % 64))
             };
@@ -180,7 +183,8 @@ impl Log {
 }
 
 impl Durability {
-    /// Lowers all tokens by the newest done one, which is returned, and lets every write in flight begin `now`.
+    /// Subtracts the newest completed token from all tokens and returns it. Sets the start of every
+    /// pending write to `now`.
     pub(crate) fn lower_tokens(&mut self, now: Mono) -> u64 {
         let shift = self.done.0;
         let lower = |token: IoToken| IoToken(token.0.saturating_sub(shift));
@@ -194,14 +198,14 @@ impl Durability {
         shift
     }
 
-    /// Lets every write in flight have begun at `since`.
+    /// Sets the start of every pending write to `since`.
     pub(crate) fn set_since(&mut self, since: Mono) {
         for pending in &mut self.pending {
             pending.since = since;
         }
     }
 
-    /// Writes out the ledger.
+    /// Writes out the tokens and pending writes.
     pub(crate) fn words(&self, out: &mut Vec<u64>) {
         out.extend([self.issued.0, self.done.0, self.durable.0, self.hard_state.0]);
         out.push(self.pending.len() as u64);
@@ -210,7 +214,7 @@ impl Durability {
 }
 
 impl Reads {
-    /// Lets every read have come in at `since`.
+    /// Sets the arrival time of every read to `since`.
     pub(crate) fn set_since(&mut self, since: Mono) {
         for read in &mut self.queue {
             read.since = since;
@@ -228,7 +232,7 @@ impl Reads {
 }
 
 impl Inflights {
-    /// Writes out what is in flight.
+    /// Writes out the appends in flight.
     pub(crate) fn words(&self, out: &mut Vec<u64>) {
         out.push(self.appends.len() as u64);
         out.extend(self.appends.iter().flat_map(|append| [append.last.0, append.bytes]));

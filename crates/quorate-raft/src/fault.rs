@@ -1,11 +1,12 @@
 //! Disk faults, as events (protocol-aware recovery, FAST'18; fsync failures, ATC'20).
 //!
-//! A member whose disk is faulted must not promise anything that needs the disk: it gives no vote, does not campaign, and does
-//! not lead. It still follows: it hears its leader, and serves reads of what it has. Unless the disk is only slow it takes no
-//! entries either, so it acknowledges nothing that may not be there. A leader hands over and steps down.
+//! A member with a faulted disk must not promise anything that needs the disk: it does not vote,
+//! campaign or lead. It still follows its leader and serves reads from the data it has. Unless the
+//! disk is merely slow, it also accepts no entries, so it never acknowledges data that may be
+//! missing. A faulted leader hands over leadership and steps down.
 //!
-//! After a failed sync nobody knows what the disk holds (the kernel may have dropped the dirty pages): that fault is final, and
-//! the member must be started again from what can be read back.
+//! After a failed sync the disk's contents are unknown (the kernel may have dropped the dirty
+//! pages). That fault is final: the member must restart from what can be read back.
 
 use crate::machine::{Core, StepContext};
 use crate::{Fault, Notice, Reject, Verdict};
@@ -18,12 +19,12 @@ impl Core {
         if self.fault.replace(fault).is_none() {
             ctx.notice(Notice::Faulted);
             self.hand_over(ctx);
-            // Whoever follows is to look for another leader.
+            // Wake quiet followers so that they elect another leader.
             self.rouse_all(ctx);
             let leader = self.leader.filter(|leader| *leader != self.config.id);
             self.become_follower(self.term, leader, ctx);
         }
-        // With the one fault it may have fallen silent, with another it needs its leader.
+        // It may have gone quiet under the earlier fault, and may need its leader for this one.
         self.rouse(ctx.now);
         Verdict::Ok
     }

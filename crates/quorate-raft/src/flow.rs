@@ -1,44 +1,47 @@
-//! How much may be in flight: to one peer, and uncommitted in all.
+//! Flow control: limits on the data in flight to each peer, and on uncommitted entries.
 //!
-//! A link carries no more for more being on its way than what fits between an append and its answer: the rest waits in queues, where it takes
-//! memory and holds up whatever comes behind it. So each peer has a [`Window`], which follows what its answers tell: the fastest that they
-//! came, times the time that one takes when nothing is before it, and twice that, so that it grows where the peer can do more. That time has
-//! the way in it and the peer's disk, also that an append may come in the middle of a sync. Where the window is always full, now and then the
-//! queue runs empty for one append, or nobody would know. The entries that are not sent yet travel together, the more of them the longer they
-//! wait.
+//! Sending more than the bandwidth-delay product adds no throughput: the excess sits in queues,
+//! where it takes memory and delays later messages. So each peer has a [`Window`], estimated from
+//! its acknowledgements: the highest delivery rate, times the unloaded round-trip time, doubled so
+//! that the window grows if the peer can do more. The round trip includes the network and the
+//! peer's disk, where an append may arrive in the middle of a sync. If the window is always full,
+//! the queue is drained periodically for one append, to measure the unloaded round trip. Unsent
+//! entries are batched; the longer they wait, the larger the batch.
 //!
-//! After Cardwell and others, "BBR: Congestion-Based Congestion Control", ACM Queue 14.5, 2016. That of the seed, after TCP Reno, waits for losses, which a
-//! sender above TCP never sees. Left out: one window for all groups that talk to one peer.
+//! Based on Cardwell and others, "BBR: Congestion-Based Congestion Control", ACM Queue 14.5, 2016.
+//! A scheme like TCP Reno would wait for losses, which a sender above TCP never sees. Left out: one
+//! window shared by all groups that send to the same peer.
 
 use std::collections::VecDeque;
 
 use crate::{Core, Index, Mono, Reject};
 
-/// No peer has a smaller window, in bytes: a disk that takes milliseconds for a sync would have nothing to do meanwhile.
+/// The minimum window, in bytes. With less, a disk that takes milliseconds per sync would run out
+/// of work.
 const WINDOW_BYTES_MIN: u64 = 256 << 10;
-/// An append is no smaller for the window's sake, in bytes.
+/// The window never limits an append to less than this, in bytes.
 const APPEND_BYTES_MIN: u64 = 64 << 10;
-/// Less than this, answered in one go, says nothing of how fast a link is, in bytes.
+/// The minimum acknowledged size that gives a usable rate sample, in bytes.
 const SAMPLE_BYTES_MIN: u64 = 32 << 10;
-/// How long a rate counts, at least, in nanoseconds; twice as long at most.
+/// The length of an epoch, in nanoseconds. A rate sample is kept for one to two epochs.
 const EPOCH_NS: u64 = 10_000_000_000;
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// An append without an answer.
+/// An unacknowledged append.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InFlight {
     /// The last entry in it.
     pub(crate) last: Index,
-    /// Its content.
+    /// Its payload size.
     pub(crate) bytes: u64,
     pub(crate) sent_at: Mono,
-    /// How much the peer had answered in all when it was sent.
+    /// The total bytes that the peer had acknowledged when it was sent.
     pub(crate) answered_bytes: u64,
-    /// Nothing else was on its way then.
+    /// No other append was in flight when it was sent.
     pub(crate) is_alone: bool,
 }
 
-/// The unanswered appends to one peer, bounded by count and by bytes.
+/// The unacknowledged appends to one peer, bounded by count and by bytes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inflights {
     pub(crate) appends: VecDeque<InFlight>,
@@ -46,29 +49,29 @@ pub(crate) struct Inflights {
     pub(crate) window: Window,
 }
 
-/// How much may be on its way to one peer.
+/// The adaptive limit on the bytes in flight to one peer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Window {
-    /// How much the peer has answered in all.
+    /// The total bytes that the peer has acknowledged.
     pub(crate) answered_bytes: u64,
-    /// The fastest that answers came, in bytes per second: in the last epoch, and in this.
+    /// The highest delivery rates of the previous and the current epoch, in bytes per second.
     pub(crate) rates: [u64; 2],
-    /// How long an answer takes when nothing else is on its way, in nanoseconds. Zero: not known.
+    /// The unloaded round-trip time, in nanoseconds. Zero if unknown.
     pub(crate) answer_ns: u64,
     pub(crate) epoch_end: Mono,
-    /// Something had to wait for it in this epoch.
+    /// The window blocked an append in this epoch.
     pub(crate) was_full: bool,
-    /// The queue is to run empty: until an append is answered that found it so.
+    /// The queue is being drained, until an append sent into an empty queue is acknowledged.
     pub(crate) drains: bool,
 }
 
 impl Window {
-    /// How long an answer takes when nothing else is on its way, in nanoseconds. `None`: not known.
+    /// The unloaded round-trip time, in nanoseconds, if known.
     pub(crate) fn answer_ns(&self) -> Option<u64> {
         (self.answer_ns > 0).then_some(self.answer_ns)
     }
 
-    /// How much may be on its way, in bytes; `bytes_max` at most.
+    /// The limit on bytes in flight, capped at `bytes_max`.
     pub(crate) fn limit_bytes(&self, bytes_max: u64) -> u64 {
         if self.drains {
             return 1;
@@ -79,17 +82,18 @@ impl Window {
         limit.max(WINDOW_BYTES_MIN).min(bytes_max)
     }
 
-    /// The most that one append may hold, in bytes: several fit, or the link would rest between them.
+    /// The size limit of one append, in bytes. Several must fit in the window, or the link would
+    /// idle between them.
     pub(crate) fn append_bytes(&self, bytes_max: u64, inflight_bytes_max: u64) -> u64 {
         (self.limit_bytes(inflight_bytes_max) / 8).max(APPEND_BYTES_MIN).min(bytes_max)
     }
 
-    /// Something has to wait.
+    /// Records that the window blocked an append.
     pub(crate) fn note_full(&mut self) {
         self.was_full |= !self.drains;
     }
 
-    /// The peer has answered an append and all before it.
+    /// Records the acknowledgement of `append` and all earlier ones.
     fn answered(&mut self, append: InFlight, now: Mono) {
         let took_ns = now.since(append.sent_at);
         if took_ns == 0 {
@@ -111,7 +115,8 @@ impl Window {
         }
     }
 
-    /// What is older than an epoch counts no more; but a link that was never full may still be as fast as it was.
+    /// Expires the previous epoch's rate, unless the window was never full: then the link may still
+    /// be as fast as it was.
     fn end_epoch(&mut self, now: Mono) {
         self.epoch_end = now.after(EPOCH_NS);
         let [last, this] = self.rates;
@@ -121,14 +126,14 @@ impl Window {
 }
 
 impl Inflights {
-    /// Notes an append that ends at `last` and has `bytes` of content.
+    /// Records an append that ends at `last` and has `bytes` of content.
     pub(crate) fn add(&mut self, last: Index, bytes: u64, now: Mono) {
         let (answered_bytes, is_alone) = (self.window.answered_bytes, self.appends.is_empty());
         self.appends.push_back(InFlight { last, bytes, sent_at: now, answered_bytes, is_alone });
         self.bytes += bytes;
     }
 
-    /// Everything up to `index` was answered.
+    /// Frees the appends acknowledged up to `index`.
     pub(crate) fn free_to(&mut self, index: Index, now: Mono) {
         let mut newest = None;
         while let Some(append) = self.appends.front().filter(|append| append.last <= index).copied()
@@ -143,7 +148,7 @@ impl Inflights {
         }
     }
 
-    /// Nothing is in flight any more.
+    /// Forgets all appends in flight.
     pub(crate) fn clear(&mut self) {
         self.appends.clear();
         self.bytes = 0;
@@ -162,7 +167,7 @@ impl Inflights {
         self.appends.len()
     }
 
-    /// Whether the sum is right and indices rise.
+    /// Whether the byte total is correct and the indices ascend.
     pub(crate) fn is_consistent(&self, appends_max: usize) -> bool {
         let sum: u64 = self.appends.iter().map(|append| append.bytes).sum();
         let rises = self
@@ -175,7 +180,8 @@ impl Inflights {
 }
 
 impl Core {
-    /// Whether a leader may append `sizes` now. One proposal is always taken when nothing is uncommitted, however large.
+    /// Checks whether a leader may append `sizes` now. One proposal is always accepted when nothing
+    /// is uncommitted, however large.
     pub(crate) fn check_window(
         &self,
         sizes: &[u32],
@@ -225,14 +231,14 @@ mod tests {
         assert!(inflights.is_consistent(8));
     }
 
-    /// A link with a rate and a delay, and a peer that syncs what it has got, all at once.
+    /// A link with a rate and a delay, and a peer that syncs everything received in one batch.
     struct Link {
         bytes_per_ms: u64,
         delay_ns: u64,
         sync_ns: u64,
         free_at: u64,
         arriving: VecDeque<(u64, Index)>,
-        /// When the sync under way ends, and what it covers.
+        /// The end time of the running sync, and the last index it covers.
         syncing: Option<(u64, Index)>,
         sent: u64,
         in_flight_max: u64,
@@ -254,7 +260,7 @@ mod tests {
             }
         }
 
-        /// What the peer's answers cover by now.
+        /// The index that the peer has acknowledged by `now`.
         fn answered(&mut self, now: u64) -> Option<Index> {
             let done = self.syncing.take_if(|(ends, _)| *ends <= now);
             if self.syncing.is_none() {
@@ -267,7 +273,8 @@ mod tests {
             done.map(|(_, index)| index)
         }
 
-        /// Sends as much as the window allows, from `from` to `until`, in steps of a tenth of a millisecond. Gives the bytes answered.
+        /// Sends as much as the window allows, from `from` to `until`, in steps of a tenth of a
+        /// millisecond. Returns the bytes acknowledged.
         fn run(&mut self, inflights: &mut Inflights, from: u64, until: u64) -> u64 {
             let before = inflights.window.answered_bytes;
             for now in (from..until).step_by(100_000) {
@@ -289,7 +296,7 @@ mod tests {
         }
     }
 
-    /// 50 Mb/s and 100 ms: what fits on the way is 625,000 bytes.
+    /// 50 Mb/s and 100 ms: the bandwidth-delay product is 625,000 bytes.
     #[test]
     fn a_long_link_is_full_and_its_queue_is_short() {
         let (mut link, mut inflights) = (Link::new(6_250, 100 * MS, MS), Inflights::default());
@@ -299,7 +306,7 @@ mod tests {
         assert!(link.in_flight_max < 2_000_000, "{} bytes in flight", link.in_flight_max);
     }
 
-    /// What comes in the middle of a sync waits for two of them.
+    /// An append that arrives during a sync waits for two syncs.
     #[test]
     fn a_disk_that_syncs_slowly_gets_enough_for_each_sync() {
         for sync_ms in [1, 3, 10, 30] {

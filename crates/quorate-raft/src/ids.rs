@@ -1,4 +1,4 @@
-//! The numbers of the protocol, each a type of its own.
+//! Newtypes for the protocol's ids and numbers.
 
 use std::fmt;
 
@@ -34,32 +34,33 @@ number! {
     Index
 }
 number! {
-    /// Nanoseconds on a monotonic clock that the driver owns. Only differences mean anything.
+    /// Nanoseconds on a monotonic clock that the driver owns. Only differences are meaningful.
     Mono
 }
 number! {
-    /// Names one durable effect. Tokens of one core only grow, and a token that is done says that all earlier ones are.
+    /// Identifies one durable write. A core's tokens only increase, and a completed token implies
+    /// that all earlier ones are complete.
     IoToken
 }
 number! {
-    /// Names one linearizable read on its way through the core; the driver's own number.
+    /// The driver's id for one linearizable read.
     ReadContext
 }
 
-/// The first half of every witness's id: "qwit".
+/// The upper 32 bits of every witness's id: "qwit".
 const WITNESS: u64 = 0x7177_6974;
 
 impl NodeId {
-    /// The id of a witness. It votes and takes entries, but has no content of theirs: it gives its vote to whoever knows enough, and never
-    /// leads.
+    /// The id of a witness. A witness votes and stores entries without their content. It votes for
+    /// a candidate whose log is up to date, and never leads.
     ///
-    /// It is one for as long as its id lives: nothing can make a member with data of what its log lacks. So the id says it, and no
-    /// configuration could say otherwise.
+    /// A witness can never become a data member, because its log lacks the content. The role is
+    /// therefore encoded in the id, where no configuration can contradict it.
     pub fn witness(number: u32) -> Self {
         Self(WITNESS << 32 | u64::from(number))
     }
 
-    /// Whether it is a witness's.
+    /// Whether this is a witness's id.
     pub fn is_witness(self) -> bool {
         self.0 >> 32 == WITNESS
     }
@@ -100,15 +101,16 @@ impl Mono {
     }
 }
 
-/// What identifies an entry: two logs that hold the same id agree on everything up to it (Raft paper 5.3, log matching).
+/// The identity of an entry. Two logs that hold the same id agree on everything up to it (Raft
+/// paper 5.3, log matching).
 ///
-/// The order is the one of "up-to-date" (5.4.1): by term, then by index.
+/// Ids are ordered by the "up-to-date" rule (5.4.1): by term, then by index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct EntryId {
-    /// The term of the leader that made the entry.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// Its place in the log.
+    /// Its position in the log.
     pub index: Index,
 }
 
@@ -128,17 +130,17 @@ pub struct EntryRange {
 }
 
 impl EntryRange {
-    /// The range that starts at `first`, which is at least 1, and holds nothing.
+    /// The empty range at `first`, which must be at least 1.
     pub fn empty_at(first: Index) -> Self {
         Self { first, last: first.previous() }
     }
 
-    /// How many entries it names.
+    /// The number of entries in the range.
     pub fn len(self) -> u64 {
         (self.last.0 + 1).saturating_sub(self.first.0)
     }
 
-    /// Whether it names none.
+    /// Whether the range is empty.
     pub fn is_empty(self) -> bool {
         self.last < self.first
     }
@@ -150,7 +152,7 @@ impl fmt::Display for EntryRange {
     }
 }
 
-/// What an entry is for. The core looks at nothing else of its content.
+/// The kind of an entry. The core does not otherwise inspect its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum EntryKind {
@@ -162,11 +164,11 @@ pub enum EntryKind {
     Membership,
 }
 
-/// All that the core knows of an entry.
+/// An entry's metadata, which is all that the core knows of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct EntryMeta {
-    /// The term of the leader that made it.
+    /// The term of the leader that created it.
     pub term: Term,
     /// Whether it is a command, a no-op or a change of membership.
     pub kind: EntryKind,

@@ -1,15 +1,17 @@
-//! What must hold of one member after every step. Tests, simulations, explorations and replays call this after each one; a running
-//! server does so now and then (`quorate-flight`).
+//! Invariants of one member, which hold after every step. Tests, simulations, explorations and
+//! replays check them after each step; a running server does so periodically (`quorate-flight`).
 //!
-//! The five properties of the Raft paper (figure 3) speak of all members at once. Each has a part that a single member can
-//! check, and that is here, beside the agreement of the core's own fields:
-//! - *Election safety*: in one term a member votes for one candidate and knows one leader; a leader voted for itself.
+//! The five properties of the Raft paper (figure 3) concern the whole group. This module checks the
+//! part of each that is local to one member, and the consistency of the core's own fields:
+//! - *Election safety*: in one term a member votes for one candidate and knows one leader; a leader
+//!   voted for itself.
 //! - *Leader append-only*: a leader's log only grows.
-//! - *Log matching*: terms in the log never fall, and none is above the member's own.
-//! - *Leader completeness*: what is committed stays in the log, and the commit index never falls.
-//! - *State machine safety*: commits are given out once, in order, and only of what is committed.
+//! - *Log matching*: terms in the log never decrease, and none is above the member's own.
+//! - *Leader completeness*: what is committed stays in the log, and the commit index never
+//!   decreases.
+//! - *State machine safety*: only committed entries are emitted, once and in order.
 //!
-//! Left out: everything that needs two members; the harness of the tests has those.
+//! Left out: properties that involve two members. The test harness checks those.
 
 use crate::election::{Leadership, State};
 use crate::machine::Core;
@@ -29,10 +31,10 @@ fn all(rules: &[(bool, &'static str)]) -> Result<(), Broken> {
 }
 
 impl Core {
-    /// Checks the state between two steps. Takes time in proportion to the log.
+    /// Checks the state between two steps. Takes time linear in the log's length.
     ///
     /// # Errors
-    /// [`Broken`] says which invariant does not hold: a defect of this crate.
+    /// [`Broken`] names the violated invariant, which is a bug in this crate.
     pub fn check(&self) -> Result<(), Broken> {
         self.check_fields()?;
         self.check_role()?;
@@ -124,7 +126,7 @@ impl Core {
     }
 }
 
-/// What a later state of the same member, without a restart between, is held against.
+/// An earlier state of a member, for checking a later state with no restart in between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Past {
     role: Role,
@@ -138,7 +140,7 @@ pub struct Past {
 }
 
 impl Past {
-    /// Remembers a member as it is.
+    /// Captures the member's current state.
     pub fn of(core: &Core) -> Self {
         Self {
             role: core.state.role(),
@@ -152,10 +154,10 @@ impl Past {
         }
     }
 
-    /// Checks what may never happen between then and now.
+    /// Checks the invariants that relate the captured state to the current one.
     ///
     /// # Errors
-    /// [`Broken`] says which invariant does not hold: a defect of this crate.
+    /// [`Broken`] names the violated invariant, which is a bug in this crate.
     pub fn check(&self, core: &Core) -> Result<(), Broken> {
         let same_term = core.term == self.term;
         let leads_on = same_term && self.role == Role::Leader && core.state.role() == Role::Leader;

@@ -1,25 +1,31 @@
-//! Leases: a leader answers reads alone, and the log is the lease (`LeaseGuard`, arXiv 2512.15659).
+//! Read leases: a leader serves reads without a quorum, and the log is the lease (`LeaseGuard`,
+//! arXiv 2512.15659).
 //!
-//! Where the membership names a [lease](crate::Membership::lease_ms), whoever is elected commits nothing until its log has not taken anything
-//! of another member's for so long. It holds every committed entry (leader completeness), and got each of them after it was made. So a
-//! leader that made an entry which is committed by now is, for a little less than a lease from then on, the only one that commits anything:
-//! it answers reads at once, by its own commit index.
+//! If the membership sets a [lease](crate::Membership::lease_ms), a new leader commits nothing
+//! until one lease duration after it last received an entry from another member. It holds every
+//! committed entry (leader completeness), and received each after that entry was created. So once a
+//! leader's entry is committed, no other member can commit for slightly less than a lease after the
+//! entry's creation. During that time the leader serves reads at once, at its own commit index.
 //!
-//! - It takes no message. It takes time where a leader dies: whoever is elected sooner than a lease lasts waits for what is left of it, as it is
-//!   where timeouts [follow the network](crate::adaptive_timeout), and after a start; also a leader that dies and is back at once, which can't know that
-//!   the lease was its own.
-//! - Of clocks only the speed matters: a leader counts on seven eighths of a lease, so one clock may run an eighth faster than another. None may
-//!   stand still or jump.
-//! - Where nothing is written and reads follow one another, an empty entry renews the lease.
-//! - A leader that hands over gives up its lease for the rest of its term; if it had committed something in it, no earlier one is left, and its
-//!   successor commits at once.
-//! - While the membership changes, reads take the way that they take [without a lease](crate::read).
+//! - Leases cost no messages, but can delay failover: a leader elected before the lease expires
+//!   waits for the remainder. This happens with [adaptive timeouts](crate::adaptive_timeout) and
+//!   after a start. It includes a leader that restarts at once, since it cannot know that the lease
+//!   was its own.
+//! - Only clock rates matter. A leader relies on seven eighths of a lease, so one clock may run an
+//!   eighth faster than another. No clock may stop or jump.
+//! - If reads keep arriving but nothing is written, a no-op entry renews the lease.
+//! - A leader that transfers leadership gives up its lease for the rest of its term. If it has
+//!   committed an entry in that term, no earlier lease remains, and its successor commits at once.
+//! - During a membership change, reads use [`ReadIndex`](crate::read).
 //!
-//! A membership without a lease costs nothing. While a change is not committed, the longest lease counts that it and those before it name.
+//! A membership without a lease costs nothing. While a change is uncommitted, the longest lease of
+//! the new and the earlier memberships applies.
 //!
-//! While it waits out the lease that it inherited, a new leader reads if its log had nothing open when it was elected: by
-//! [asking a quorum](crate::read) until its first entry is durable on one, and alone from then on. Every later leader holds that entry and waits for
-//! it, and an earlier one can commit nothing more. Left out: reads that open entries have nothing to do with (`LeaseGuard`'s "limbo region");
+//! While it waits out an inherited lease, a new leader serves reads if its log had no uncommitted
+//! entries at its election. It [confirms them with a quorum](crate::read) until its first entry is
+//! durable on a quorum, and serves them locally from then on. Every later leader holds that entry
+//! and waits for its lease, and an earlier leader can commit nothing more. Left out: serving reads
+//! that the uncommitted entries do not affect (`LeaseGuard`'s "limbo region"); see
 //! `docs/decisions/0028-an-inherited-lease-needs-no-common-clock.md`.
 
 use std::collections::VecDeque;
@@ -28,30 +34,31 @@ use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::{Index, Membership, Mono, Mutant, Origin};
 
-/// A leader's own.
+/// A leader's lease state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lease {
-    /// Entries that it made and that no quorum holds, with the moment of each: one in an eighth of a lease.
+    /// The leader's entries that no quorum holds yet, with their creation times. At most one is
+    /// sampled per eighth of a lease.
     pub(crate) made: VecDeque<(Index, Mono)>,
-    /// When the newest of those that a quorum holds was made.
+    /// The creation time of the newest sampled entry that a quorum holds.
     pub(crate) since: Option<Mono>,
-    /// Somebody was told to take over.
+    /// The leader has sent `TimeoutNow` to a successor.
     pub(crate) is_given_up: bool,
-    /// When the last read came in.
+    /// The arrival time of the last read.
     pub(crate) read_at: Option<Mono>,
 }
 
 impl Lease {
-    /// The leader made an entry.
+    /// Records the creation of an entry.
     fn note(&mut self, index: Index, now: Mono, lease_ns: u64) {
-        // What is older would be no lease any more.
+        // Older entries would give a lease that has already expired.
         while self.made.pop_front_if(|(_, at)| at.after(lease_ns) <= now).is_some() {}
         if self.made.back().is_none_or(|(_, at)| at.after(lease_ns / 8) <= now) {
             self.made.push_back((index, now));
         }
     }
 
-    /// A quorum holds its leader's log up to `reached`, durably.
+    /// Records that the leader's log is durable on a quorum up to `reached`.
     pub(crate) fn follow_quorum(&mut self, reached: Index) {
         while let Some((_, at)) = self.made.pop_front_if(|(index, _)| *index <= reached) {
             self.since = Some(at);
@@ -60,14 +67,14 @@ impl Lease {
 }
 
 impl Membership {
-    /// For how long whoever is elected commits nothing, in nanoseconds.
+    /// The time for which a new leader delays commits, in nanoseconds.
     pub(crate) fn lease_ns(&self) -> u64 {
         u64::from(self.lease_ms) * 1_000_000
     }
 }
 
 impl Core {
-    /// Whether this member leads and nobody else can have committed anything.
+    /// Whether this member is the leader and no other member can have committed anything.
     pub(crate) fn holds_lease(&self, now: Mono) -> bool {
         let State::Leader(lead) = &self.state else { return false };
         let lease_ns = self.configurations.newest().lease_ns();
@@ -79,7 +86,7 @@ impl Core {
             && lead.lease.since.is_some_and(lasts)
     }
 
-    /// This leader made entries up to `index`.
+    /// Records that this leader created entries up to `index`.
     pub(crate) fn note_made(&mut self, index: Index, now: Mono) {
         let lease_ns = self.configurations.newest().lease_ns();
         if let State::Leader(lead) = &mut self.state
@@ -89,7 +96,8 @@ impl Core {
         }
     }
 
-    /// A read came in. If it is not the first one in a lease's time, the lease is to last, also if nothing is written.
+    /// Records a read. If it is not the first within one lease duration, keeps the lease alive even
+    /// without writes.
     pub(crate) fn renew_lease(&mut self, ctx: &mut StepContext<'_>) {
         let lease_ns = self.configurations.newest().lease_ns();
         let State::Leader(lead) = &mut self.state else { return };
@@ -104,7 +112,9 @@ impl Core {
         }
     }
 
-    /// The log took what another member made, which may hold a lease: by a membership that is in it now, or was before, of `before_ns`.
+    /// Delays commits after receiving entries from another member, which may hold a lease. The
+    /// lease comes from a membership now in the log, or from an earlier one with a lease of
+    /// `before_ns`.
     pub(crate) fn respect_lease(&mut self, before_ns: u64, now: Mono) {
         let mut lease_ns = self.configurations.lease_ns(self.commit).max(before_ns);
         if self.config.has(Mutant::OnlyNewestLeaseCounts) {
@@ -115,24 +125,25 @@ impl Core {
         }
     }
 
-    /// Whether another member may still answer reads without this one's commits.
+    /// Whether another member may still serve lease reads that would miss this member's commits.
     pub(crate) fn is_held(&self, now: Mono) -> bool {
         self.held_until > now && !self.config.has(Mutant::CommitsDuringLease)
     }
 
-    /// The leader that says so gave up its lease. Where it had committed something in its term, nobody else holds one.
+    /// Handles a transfer, in which the old leader gave up its lease. If that leader had committed
+    /// an entry in its term, no other lease remains.
     pub(crate) fn take_over_lease(&mut self) {
         if self.log.term_at(self.commit) == Some(self.term) {
             self.held_until = Mono(0);
         }
     }
 
-    /// When a leader may commit again, if it had to wait.
+    /// The time at which a waiting leader may commit again.
     pub(crate) fn held_due(&self) -> Option<Mono> {
         (self.held_until > Mono(0)).then_some(self.held_until)
     }
 
-    /// A leader looks whether it may commit again.
+    /// Resumes committing if the inherited lease has expired.
     pub(crate) fn end_hold(&mut self, ctx: &mut StepContext<'_>) {
         if self.held_due().is_some_and(|due| due <= ctx.now) {
             self.held_until = Mono(0);

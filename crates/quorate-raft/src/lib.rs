@@ -1,21 +1,24 @@
 //! The Raft protocol as a pure function: events in, effects out.
 //!
-//! [`Core`] is one member of one group. It decides who leads, what is in the log, what is committed, and when a read may be
-//! served; it does nothing itself. The driver gives it an [`Event`] and the time, and gets [`Effects`]: what to write, what to
-//! send, what to apply. It knows no clock, disk, socket, thread or randomness of its own, so the same seed and the same events
-//! give the same effects, in a server, in a test and in a simulation.
+//! [`Core`] is one member of one group. It elects leaders, replicates and commits the log, and
+//! decides when a read may be served, but performs no I/O. The driver gives it an [`Event`] and the
+//! time, and gets [`Effects`]: what to write, what to send, what to apply. It has no clock, disk,
+//! socket, thread or randomness of its own, so the same seed and the same events give the same
+//! effects, in a server, in a test and in a simulation.
 //!
-//! It never sees the content of entries. It knows indices, terms and sizes, and names ranges ([`EntryRange`]); the driver
-//! keeps the bytes, and uses the same ones for the disk, the wire and the state machine.
+//! It never sees the content of entries. It knows indices, terms and sizes, and refers to entries
+//! by range ([`EntryRange`]); the driver keeps the bytes, and uses the same buffers for the disk,
+//! the wire and the state machine.
 //!
 //! # The driver's loop
 //!
-//! 1. [`Core::recover`] with what the disk gave back.
-//! 2. [`Core::step`] for every message, proposal, read and completed write, and [`Event::Wake`] at [`Core::next_deadline`].
-//! 3. The duties at [`Effects`], in their order. Above all: a message with a token in [`Send::after`] leaves only after that
-//!    write is durable, and tokens are reported in order.
+//! 1. [`Core::recover`] with the state read from disk.
+//! 2. [`Core::step`] for every message, proposal, read and completed write, and [`Event::Wake`] at
+//!    [`Core::next_deadline`].
+//! 3. The duties listed at [`Effects`], in order. Above all, a message with a token in
+//!    [`Send::after`] is sent only after that write is durable, and tokens are reported in order.
 //!
-//! One member alone, which needs no messages:
+//! A single-member group, which needs no messages:
 //!
 //! ```
 //! use quorate_raft::*;
@@ -41,31 +44,31 @@
 //! # Ok::<(), RecoverError>(())
 //! ```
 //!
-//! # Where what is decided
+//! # Module map
 //!
 //! | Topic | File | Source |
 //! |---|---|---|
-//! | which messages are taken in at all | `validate` | figure 2, figure 3 |
-//! | who leads | `election`, `timing`, `adaptive_timeout` | paper 5.2, 5.4.1; thesis 4.2.3, 6.2, 9.6 |
-//! | the log, at a leader and at a follower | `replication`, `progress`, `flow`; `append`, `log` | paper 5.3; thesis 10.2.1 |
+//! | message validation | `validate` | figure 2, figure 3 |
+//! | leader election | `election`, `timing`, `adaptive_timeout` | paper 5.2, 5.4.1; thesis 4.2.3, 6.2, 9.6 |
+//! | log replication | `replication`, `progress`, `flow`; `append`, `log` | paper 5.3; thesis 10.2.1 |
 //! | settings that change at run time | `tuning` | |
-//! | when a group falls silent, and what wakes it | `quiesce` | |
-//! | what is committed | `commit`, `quorum` | paper 5.4.2, 6 |
-//! | what is durable | `durability` | figure 2 |
-//! | who is a member | `reconfigure`, `configurations`, `membership` | paper 6; thesis 4 |
+//! | hibernation of idle groups | `quiesce` | |
+//! | commit index, quorums | `commit`, `quorum` | paper 5.4.2, 6 |
+//! | pending and durable writes | `durability` | figure 2 |
+//! | membership changes | `reconfigure`, `configurations`, `membership` | paper 6; thesis 4 |
 //! | linearizable reads | `read` | thesis 6.4 |
 //! | snapshots, restart | `snapshot`, `recover` | paper 7 |
-//! | handing leadership over, disk faults | `transfer`, `fault` | thesis 3.10 |
-//! | what a recorder writes down of a member (feature `record`) | `record` | |
-//! | what must always hold | `invariants` | figure 3 |
-//! | bugs of others, to be brought back for the judges (feature `mutants`) | `mutant` | |
+//! | leadership transfer, disk faults | `transfer`, `fault` | thesis 3.10 |
+//! | serialisation for the flight recorder (feature `record`) | `record` | |
+//! | invariants | `invariants` | figure 3 |
+//! | known bugs, injected to test the checkers (feature `mutants`) | `mutant` | |
 //!
-//! "Paper" is Ongaro and Ousterhout, "In search of an understandable consensus algorithm", extended version, 2014; "thesis" is
-//! Ongaro, "Consensus: bridging theory and practice", 2014.
+//! "Paper" is Ongaro and Ousterhout, "In search of an understandable consensus algorithm", extended
+//! version, 2014; "thesis" is Ongaro, "Consensus: bridging theory and practice", 2014.
 //!
 //! # Left out
 //!
-//! What entries say, and all that takes a clock, a disk or a network.
+//! The content of entries, and everything that needs a clock, a disk or a network.
 
 mod adaptive_timeout;
 mod append;

@@ -1,12 +1,12 @@
-//! What the core knows of the log: where it starts, which term each index has, and how large each entry is.
+//! The log's metadata: its start, and the term and size of each entry.
 //!
-//! It holds no content. Terms are kept as runs, since a term rarely changes; a log of a million entries of one term costs one
-//! run and four bytes an entry.
+//! It holds no content. Terms are kept as runs, since a term rarely changes; a log of a million
+//! entries of one term costs one run and four bytes an entry.
 //!
 //! Invariants
 //! - `sizes` has exactly one element for each index in `(compacted.index, last.index]`.
-//! - `runs` is empty exactly when the log is; its first run starts at `compacted.index + 1`; starts and terms both rise strictly;
-//!   no run's term is below that of `compacted`.
+//! - `runs` is empty exactly when the log is; its first run starts at `compacted.index + 1`; starts
+//!   and terms both rise strictly; no run's term is below that of `compacted`.
 //! - `last` is `compacted` when the log is empty, else the index and term of its end.
 
 use std::collections::VecDeque;
@@ -30,7 +30,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// The empty log behind `compacted`.
+    /// An empty log that starts after `compacted`.
     pub(crate) fn new(compacted: EntryId) -> Self {
         Self { compacted, last: compacted, runs: VecDeque::new(), sizes: VecDeque::new() }
     }
@@ -71,7 +71,7 @@ impl Log {
         self.runs.iter().map(|run| EntryId { term: run.term, index: run.first })
     }
 
-    /// Adds entries of one term, no lower than the last one's, and says where they are.
+    /// Appends entries of one term, not below the last entry's, and returns their range.
     pub(crate) fn append(
         &mut self,
         term: Term,
@@ -106,7 +106,8 @@ impl Log {
         self.last = EntryId { term, index: end };
     }
 
-    /// Drops the head up to `upto`, which becomes `compacted`. Says whether it could.
+    /// Drops the head up to `upto`, which becomes `compacted`. Returns whether anything was
+    /// dropped.
     pub(crate) fn compact(&mut self, upto: Index) -> bool {
         if upto <= self.compacted.index {
             return false;
@@ -125,7 +126,7 @@ impl Log {
         true
     }
 
-    /// Drops everything; the log is empty behind `compacted`.
+    /// Drops everything; the log restarts empty after `compacted`.
     pub(crate) fn restore(&mut self, compacted: EntryId) {
         self.runs.clear();
         self.sizes.clear();
@@ -133,7 +134,8 @@ impl Log {
         self.last = compacted;
     }
 
-    /// The longest range from `first` on within both bounds, but at least one entry if there is any; and its size in bytes.
+    /// The longest range from `first` on within both bounds, but at least one entry if there is
+    /// any; and its size in bytes.
     pub(crate) fn cut(&self, first: Index, entries_max: u64, bytes_max: u64) -> (EntryRange, u64) {
         let mut range = EntryRange::empty_at(first);
         let mut bytes = 0_u64;
@@ -151,7 +153,7 @@ impl Log {
         (range, bytes)
     }
 
-    /// Size of what lies in `(after, upto]`, in bytes.
+    /// The total size of the entries in `(after, upto]`, in bytes.
     pub(crate) fn bytes_between(&self, after: Index, upto: Index) -> u64 {
         let after = after.max(self.compacted.index);
         let upto = upto.min(self.last.index);
@@ -162,10 +164,12 @@ impl Log {
         self.sizes.range(span).map(|size| u64::from(*size)).sum()
     }
 
-    /// The greatest id held that is no later than `limit` in index and in term; `None` if even `compacted` is later.
+    /// The greatest id held that is no later than `limit` in index and in term; `None` if even
+    /// `compacted` is later.
     ///
-    /// Both sides of log repair use it: the follower to answer with a hint, the leader to find where to go on from one. Each
-    /// exchange skips all of a term that the other does not have (Raft paper 5.3, end).
+    /// Both sides of log repair use it: the follower to compute its conflict hint, the leader to
+    /// find where to resume. Each exchange skips a whole term that the other side lacks (Raft paper
+    /// 5.3, end).
     pub(crate) fn floor(&self, limit: EntryId) -> Option<EntryId> {
         let end = limit.index.min(self.last.index);
         let mut index = end;
@@ -179,7 +183,7 @@ impl Log {
             .then_some(self.compacted)
     }
 
-    /// Whether the fields agree with each other; the head of the module says how.
+    /// Whether the invariants in the module documentation hold.
     pub(crate) fn is_consistent(&self) -> bool {
         let count = self.last.index.0.checked_sub(self.compacted.index.0);
         let starts = self.runs.front().is_none_or(|run| {
@@ -197,7 +201,8 @@ impl Log {
         count == Some(self.sizes.len() as u64) && starts && rises && ends
     }
 
-    /// Where the size of `index` is. Indices are within memory, so the conversion can't lose.
+    /// The position of `index` in `sizes`. The entries fit in memory, so the conversion is
+    /// lossless.
     fn offset(&self, index: Index) -> usize {
         usize::try_from(index.0.saturating_sub(self.compacted.index.0 + 1)).unwrap_or(usize::MAX)
     }
@@ -209,7 +214,7 @@ mod tests {
 
     use super::*;
 
-    /// The same log, every entry written out.
+    /// A reference model of the log that stores every entry.
     #[derive(Clone, Debug, Default)]
     struct Naive {
         compacted: EntryId,

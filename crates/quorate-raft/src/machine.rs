@@ -1,18 +1,22 @@
-//! The core: its fields, its one function, and what every step ends with.
+//! The core: its fields, `step`, and the work that ends every step.
 //!
-//! A step goes through four gates, in this order:
-//! 1. an event that contradicts the protocol, or itself, is refused before anything changes ([`validate`](crate::validate));
-//! 2. the topic that the event belongs to decides: election, append, replication, read, snapshot, transfer, fault;
-//! 3. commits are given out as far as they are known *and* durable here ([`commit`](crate::commit));
-//! 4. what the step changed of term, vote and log becomes one atomic write with one token ([`durability`](crate::durability)).
+//! A step has four phases:
+//! 1. an event that contradicts the protocol, or itself, is rejected before anything changes
+//!    ([`validate`](crate::validate));
+//! 2. the event's module handles it: election, append, replication, read, snapshot, transfer or
+//!    fault;
+//! 3. entries that are both committed *and* locally durable are emitted
+//!    ([`commit`](crate::commit));
+//! 4. the step's changes to term, vote and log become one atomic write with one token
+//!    ([`durability`](crate::durability)).
 //!
-//! Fields and invariants (all of them are in code in [`invariants`](crate::invariants)):
-//! - `emitted <= commit <= log.last`; neither ever falls.
+//! Fields and invariants (all checked in [`invariants`](crate::invariants)):
+//! - `emitted <= commit <= log.last`; neither ever decreases.
 //! - `vote` belongs to `term`; both are staged for writing in the step that changes them.
 //! - `leader`, if known, leads `term`; it is this member exactly when the state is `Leader`.
 //! - a faulted member neither campaigns nor leads.
 //!
-//! Left out: the content of entries but for memberships.
+//! Left out: the content of entries except for memberships.
 
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::configurations::Configurations;
@@ -34,36 +38,37 @@ use crate::{
 pub struct Core {
     pub(crate) config: Config,
     pub(crate) configurations: Configurations,
-    /// The voters of the newest of them, ready for counting.
+    /// The voters of the newest membership, prepared for counting.
     pub(crate) quorum: Quorum,
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
     pub(crate) log: Log,
     pub(crate) durability: Durability,
     pub(crate) commit: Index,
-    /// How far commits were given out.
+    /// The last committed index emitted to the driver.
     pub(crate) emitted: Index,
     pub(crate) state: State,
     pub(crate) leader: Option<NodeId>,
-    /// When the leader was last heard. Means nothing without a leader.
+    /// The time at which the leader was last heard. Meaningless without a leader.
     pub(crate) leader_seen: Mono,
-    /// The election is due `wait_ns` after this, unless something puts it off.
+    /// The election is due `wait_ns` after this, unless it is postponed.
     pub(crate) armed: Mono,
     pub(crate) wait_ns: u64,
     pub(crate) adaptive: AdaptiveTimeout,
     /// `None` unless a [tuning](crate::tuning) is in force.
     pub(crate) tuned: Option<Box<Tuned>>,
     pub(crate) fault: Option<Fault>,
-    /// Nothing happens in its group: it has no deadline.
+    /// The group is hibernating, so this member has no deadline.
     pub(crate) is_quiet: bool,
     pub(crate) reads: Reads,
-    /// A leader commits nothing before this: another one may hold a lease. Zero: nobody can.
+    /// As leader, this member commits nothing before this time, because another member may hold a
+    /// lease. Zero if no lease is outstanding.
     pub(crate) held_until: Mono,
     pub(crate) random: Random,
     pub(crate) staged: Staged,
 }
 
-/// What the current step will make durable, beside what [`Durability`] counts.
+/// The content of the current step's write; [`Durability`] tracks its token.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Staged {
     pub(crate) hard_state: bool,
@@ -71,7 +76,7 @@ pub(crate) struct Staged {
     pub(crate) install: Option<SnapshotMeta>,
 }
 
-/// The current step: its moment, and where its effects go.
+/// The current step's time and output buffers.
 pub(crate) struct StepContext<'a> {
     pub(crate) now: Mono,
     pub(crate) out: &'a mut Effects,
@@ -93,10 +98,12 @@ impl StepContext<'_> {
 }
 
 impl Core {
-    /// Takes in one event and adds what follows from it to `out`, which may hold the effects of earlier steps.
+    /// Processes one event and appends its effects to `out`, which may hold the effects of earlier
+    /// steps.
     ///
-    /// Total: no event panics or blocks, whatever it holds. After [`Verdict::Rejected`] the state is as before. The caller owes
-    /// the duties listed at [`Effects`], in their order, and the next [`Event::Wake`] at [`Core::next_deadline`].
+    /// No event causes a panic or blocks, whatever it contains. After [`Verdict::Rejected`] the
+    /// state is unchanged. The caller must perform the duties listed at [`Effects`], in order, and
+    /// deliver the next [`Event::Wake`] at [`Core::next_deadline`].
     pub fn step(&mut self, now: Mono, event: Event<'_>, out: &mut Effects) -> Verdict {
         let before = self.standing();
         let mut ctx = StepContext { now, out };
@@ -134,12 +141,12 @@ impl Core {
         }
     }
 
-    /// What [`Notice::RoleChanged`] reports.
+    /// The values that [`Notice::RoleChanged`] reports.
     fn standing(&self) -> (Role, Term, Option<NodeId>) {
         (self.state.role(), self.term, self.leader)
     }
 
-    /// Makes one write of all that the step changed.
+    /// Combines the step's changes into one write.
     fn flush(&mut self, ctx: &mut StepContext<'_>) {
         let Some(token) = self.durability.take_staged() else { return };
         let Staged { hard_state, append, install } = std::mem::take(&mut self.staged);
@@ -150,13 +157,13 @@ impl Core {
         });
     }
 
-    /// Term or vote changed: they are saved before anything is said in their name.
+    /// Stages a changed term or vote. Messages that depend on them wait for the write.
     pub(crate) fn stage_hard_state(&mut self, ctx: &StepContext<'_>) {
         self.staged.hard_state = true;
         self.durability.stage_hard_state(ctx.now);
     }
 
-    /// The log grew by `range`: it is saved in this step's write.
+    /// Stages the appended `range` for this step's write.
     pub(crate) fn stage_append(
         &mut self,
         range: EntryRange,
@@ -169,12 +176,13 @@ impl Core {
         self.durability.stage_entries(ctx.now, range.last);
     }
 
-    /// Sends a message that speaks in the present term: not before that term is durable.
+    /// Sends a message of the current term once that term is durable.
     pub(crate) fn send(&self, to: NodeId, message: Message<EntryRange>, ctx: &mut StepContext<'_>) {
         ctx.send(to, self.durability.after_hard_state(), message);
     }
 
-    /// A leader's own knowledge and, apart from it, what it needs to talk to its peers.
+    /// Borrows the leader's state and, separately, what it needs to send to its peers. `None`
+    /// unless this member leads.
     pub(crate) fn leading(&mut self) -> Option<(&mut Leadership, Replicator<'_>)> {
         let State::Leader(lead) = &mut self.state else { return None };
         let replicator = Replicator {
@@ -208,7 +216,7 @@ impl Core {
         }
     }
 
-    /// The driver dropped the head of the log.
+    /// Handles the driver's compaction of the log.
     fn on_compacted(&mut self, upto: Index) -> Result<Verdict, Reject> {
         if upto > self.emitted.min(self.durability.durable()) {
             return Err(Reject::Malformed("compaction beyond what was committed and is durable"));

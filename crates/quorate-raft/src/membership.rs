@@ -1,25 +1,27 @@
-//! Who is a member.
+//! The membership of a group.
 //!
-//! It is the one thing of an entry's content that the core knows: an entry that changes the membership holds it whole, in the form that is
-//! defined here.
+//! It is the only entry content that the core interprets. A membership entry holds the whole new
+//! membership, in the encoding defined here.
 
 use std::collections::BTreeSet;
 
 use crate::{EntryId, NodeId};
 
-/// The members of a group: voters, during a change the voters of before as well, and learners.
+/// The members of a group: voters, outgoing voters during a change, and learners.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Membership {
-    /// Those whose majority decides.
+    /// The members whose majority is a quorum.
     pub voters: BTreeSet<NodeId>,
-    /// Joint consensus (6): the voters of before, whose majority is needed too. Empty outside a change.
+    /// The previous voters during joint consensus (6), whose majority is also required. Empty
+    /// outside a change.
     pub voters_outgoing: BTreeSet<NodeId>,
-    /// Those that receive the log and decide nothing.
+    /// The members that receive the log but do not count towards a quorum.
     pub learners: BTreeSet<NodeId>,
-    /// For how long a leader may answer reads alone after it made an entry that is committed, less an eighth, and so for how long any later one
-    /// waits before it commits: in milliseconds, at most [`LEASE_MS_MAX`](crate::LEASE_MS_MAX); 0: there are no leases. Less than the election timeout, or an election takes longer. It
-    /// rests on clocks that run equally fast, but for an eighth.
+    /// The read lease in milliseconds, at most [`LEASE_MS_MAX`](crate::LEASE_MS_MAX); 0 disables
+    /// leases. A leader serves reads without a quorum for seven eighths of this time after creating
+    /// an entry that is committed, and any later leader waits this long before it commits. Keep it
+    /// below the election timeout, or failover takes longer. Assumes clock drift below 12.5 %.
     pub lease_ms: u32,
 }
 
@@ -46,8 +48,8 @@ impl Membership {
         u32::try_from(8 * words).unwrap_or(u32::MAX)
     }
 
-    /// The content of an entry that changes the membership to this one: for voters, voters of before and learners each their number, then
-    /// their ids; then the lease, if there is one; all as little-endian words of 8 bytes.
+    /// Encodes the content of a membership entry, as little-endian 8-byte words: a count and the
+    /// ids for each of voters, outgoing voters and learners; then the lease, if there is one.
     pub fn to_bytes(&self) -> Vec<u8> {
         let parts = [&self.voters, &self.voters_outgoing, &self.learners];
         let words = parts.into_iter().flat_map(|part| {
@@ -57,7 +59,7 @@ impl Membership {
         words.chain(lease).flat_map(u64::to_le_bytes).collect()
     }
 
-    /// What [`Self::to_bytes`] made; `None` if it made nothing like it.
+    /// Decodes the output of [`Self::to_bytes`]; `None` for any other input.
     pub fn from_bytes(content: &[u8]) -> Option<Self> {
         let (words, []) = content.as_chunks() else { return None };
         let mut words = words.iter().map(|word| u64::from_le_bytes(*word));
@@ -72,13 +74,13 @@ impl Membership {
         (read.to_bytes() == content).then_some(read)
     }
 
-    /// Whether `node` is a member in any part.
+    /// Whether `node` is a voter, an outgoing voter or a learner.
     pub fn contains(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.learners.contains(&node)
     }
 }
 
-/// What a snapshot stands for.
+/// A snapshot's position in the log and its membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct SnapshotMeta {

@@ -1,8 +1,9 @@
-//! What members say to each other. Names are the Raft paper's.
+//! The messages between members, named as in the Raft paper.
 
 use crate::{EntryId, Index, NodeId, ReadContext, SnapshotMeta, Term};
 
-/// A message, generic over how it names its entries: a range on the way out, metadata on the way in, content on the wire.
+/// A message, generic over the representation of its entries: a range when sent, metadata when
+/// received, content on the wire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Message<E> {
@@ -14,16 +15,17 @@ pub enum Message<E> {
         pre_vote: bool,
         /// The end of the candidate's log.
         last: EntryId,
-        /// Leadership is being handed over: a live leader does not stand in the way (thesis 4.2.3).
+        /// The campaign follows a leadership transfer, so leader stickiness does not apply (thesis
+        /// 4.2.3).
         transfer: bool,
     },
-    /// The reply to `RequestVote`. A granted vote leaves only after term and vote are durable.
+    /// The reply to `RequestVote`. A granted vote is sent only after term and vote are durable.
     RequestVoteReply {
         /// The voter's term, or, for a granted pre-vote, the term asked about.
         term: Term,
         /// Reply to a pre-vote.
         pre_vote: bool,
-        /// Whether the voter gives its vote, or, in a pre-vote, would.
+        /// Whether the voter grants its vote, or, in a pre-vote, would.
         granted: bool,
     },
     /// `AppendEntries` (5.3).
@@ -48,17 +50,19 @@ pub enum Message<E> {
         /// Whether the logs agree, and up to where.
         outcome: AppendOutcome,
     },
-    /// The leader lives. Apart from entries, so that it never queues behind them.
+    /// The leader's heartbeat. It is separate from `AppendEntries` so that it never queues behind
+    /// entries.
     Heartbeat {
         /// The leader's term.
         term: Term,
-        /// The leader's commit index, no further than the follower is known to match.
+        /// The leader's commit index, capped at the follower's match index.
         commit: Index,
         /// The read round this counts for.
         round: u64,
-        /// How many others are to ask for votes before the receiver, should the leader fall silent.
+        /// The number of members that campaign before the receiver if the leader falls silent.
         turn: u8,
-        /// It is the last one for now: whoever has everything does not answer, and waits for nothing.
+        /// The last heartbeat before the group goes quiet. A follower that is caught up does not
+        /// reply, and stops its election timer.
         quiesce: bool,
     },
     /// The reply to `Heartbeat`.
@@ -68,7 +72,7 @@ pub enum Message<E> {
         /// The read round of the request.
         round: u64,
     },
-    /// `InstallSnapshot` (7) is announced; the driver streams the content beside it.
+    /// Announces `InstallSnapshot` (7). The driver streams the content separately.
     InstallSnapshot {
         /// The leader's term.
         term: Term,
@@ -79,16 +83,16 @@ pub enum Message<E> {
     ReadIndex {
         /// The follower's term.
         term: Term,
-        /// The follower's number for the read.
+        /// The follower's id for the read.
         context: ReadContext,
     },
     /// The reply to `ReadIndex`.
     ReadIndexReply {
         /// The leader's term.
         term: Term,
-        /// The follower's number for the read.
+        /// The follower's id for the read.
         context: ReadContext,
-        /// The index; `None`: it can't be granted, ask again.
+        /// The read index, or `None` if the read cannot be granted and should be retried.
         index: Option<Index>,
     },
     /// Start an election at once (thesis 3.10).
@@ -115,7 +119,7 @@ impl<E> Message<E> {
         }
     }
 
-    /// The same message with its entries named in another way.
+    /// Converts the message's entries to another representation.
     pub fn map_entries<F>(self, map: impl FnOnce(E) -> F) -> Message<F> {
         match self {
             Self::AppendEntries { term, prev, entries, commit, round } => {
@@ -144,7 +148,7 @@ impl<E> Message<E> {
     }
 }
 
-/// What a follower answers to `AppendEntries`.
+/// A follower's result for an `AppendEntries`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum AppendOutcome {
@@ -152,25 +156,27 @@ pub enum AppendOutcome {
     Matched(Index),
     /// They do not agree at `prev` (5.3, with the conflict hint).
     Rejected {
-        /// The `prev.index` that was refused.
+        /// The `prev.index` that was rejected.
         prev: Index,
-        /// The greatest id in the follower's log, at or before `prev`, whose term is not greater than `prev`'s.
+        /// The greatest id in the follower's log, at or before `prev`, whose term is not greater
+        /// than `prev`'s.
         hint: EntryId,
     },
-    /// The follower had acknowledged more in this term than its log holds: it lost that. Its acknowledgements count no more.
+    /// The follower lost entries that it had acknowledged in this term. Its earlier
+    /// acknowledgements no longer count.
     Lost {
-        /// Where its log ends.
+        /// The last entry of its log.
         last: EntryId,
     },
 }
 
-/// What must be durable before a member speaks in a term (Raft paper figure 2).
+/// The state that must be durable before a member sends a message in a term (Raft paper figure 2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The latest term this member has seen.
     pub term: Term,
-    /// Whom it voted for in that term.
+    /// The candidate that it voted for in that term.
     pub vote: Option<NodeId>,
-    /// A commit index that was true once: a hint for a quick start, never required.
+    /// A past commit index. It is a hint that speeds up restart, and is never required.
     pub commit: Index,
 }

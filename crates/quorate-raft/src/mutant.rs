@@ -1,9 +1,11 @@
-//! Bugs that others have had, brought back one at a time, so that the judges of the simulator can be judged.
+//! Known Raft bugs, injected one at a time to test that the simulator's checkers detect them.
 //!
-//! Each is a switch of one line beside the code that does it right, chosen by `Config::mutant`, which only builds with the feature
-//! `mutants` have. Ids are those of `quorate-sim mutants`: they never change their meaning.
+//! Each is a one-line switch beside the correct code, selected by `Config::mutant`, which exists
+//! only with the feature `mutants`. The ids are those of `quorate-sim mutants`, and never change
+//! their meaning.
 
-/// Declares [`Mutant`]: the name and id of each bug, what is wrong, and who had it or which rule it breaks.
+/// Declares [`Mutant`]: each bug's name, id, description, and the project that had it or the rule
+/// that it breaks.
 macro_rules! mutants {
     ($($(#[$only:meta])? $name:ident = $id:literal: $title:literal, $source:literal;)*) => {
         /// A historical bug that can be switched on in a core.
@@ -17,17 +19,17 @@ macro_rules! mutants {
         }
 
         impl Mutant {
-            /// Every one, in order of ids.
+            /// All mutants, in order of ids.
             pub const ALL: &[Self] = &[$($(#[$only])? Self::$name),*];
 
-            /// What is wrong, without a full stop.
+            /// A description of the bug, without a full stop.
             pub const fn title(self) -> &'static str {
                 match self {
                     $($(#[$only])? Self::$name => $title,)*
                 }
             }
 
-            /// Who had it, or which rule of the paper it breaks.
+            /// The project that had the bug, or the rule of the paper that it breaks.
             pub const fn source(self) -> &'static str {
                 match self {
                     $($(#[$only])? Self::$name => $source,)*
@@ -103,12 +105,12 @@ mutants! {
 }
 
 impl Mutant {
-    /// Its number in scripts and in the simulator's command line.
+    /// Its id in scripts and on the simulator's command line.
     pub const fn id(self) -> u16 {
         self as u16
     }
 
-    /// The one of this number.
+    /// The mutant with this id.
     pub fn from_id(id: u16) -> Option<Self> {
         Self::ALL.iter().copied().find(|mutant| mutant.id() == id)
     }

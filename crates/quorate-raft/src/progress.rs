@@ -1,21 +1,21 @@
-//! What a leader knows of one peer's log, and how it talks to it (names as in etcd raft's `tracker`).
+//! A leader's replication progress for one peer (names as in etcd raft's `tracker`).
 //!
-//! - *Probe*: not known where the logs agree; one append at a time, from `next_index`.
-//! - *Replicate*: known; appends are sent ahead of their answers, within the window.
-//! - *Snapshot*: what the peer lacks is no longer in the log; nothing is sent but heartbeats.
+//! - *Probe*: the match point is unknown; one append at a time, from `next_index`.
+//! - *Replicate*: the match point is known; appends are pipelined, within the window.
+//! - *Snapshot*: the entries that the peer lacks were compacted; only heartbeats are sent.
 //!
-//! Invariants: `match_index < next_index`; `match_index` never falls in a term, unless the peer says that it lost what it had
-//! acknowledged; the window is empty outside *Replicate*.
+//! Invariants: `match_index < next_index`; `match_index` never decreases in a term, unless the peer
+//! reports that it lost acknowledged entries; the window is empty outside *Replicate*.
 
 use crate::flow::Inflights;
 use crate::{EntryId, Index, Mono, NodeId};
 
-/// How a leader talks to one peer.
+/// The replication state of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProgressState {
     /// Looking for the point where the logs agree.
     Probe,
-    /// Appends are sent ahead of their answers.
+    /// Appends are pipelined: sent without waiting for replies.
     Replicate,
     /// Waiting for a snapshot to be sent and installed.
     Snapshot,
@@ -30,33 +30,35 @@ pub(crate) struct Progress {
     pub(crate) match_index: Index,
     /// The next index to send.
     pub(crate) next_index: Index,
-    /// *Probe* only: an append is in flight, the next waits for its answer or for that to a heartbeat.
+    /// *Probe* only: an append is in flight, and the next waits for its reply or a heartbeat reply.
     pub(crate) paused: bool,
-    /// An append was in flight when the last heartbeat left, and none was answered since: the answer to a heartbeat has it sent again.
+    /// An append was in flight when the last heartbeat was sent, and none has been acknowledged
+    /// since. The next heartbeat reply triggers a retry.
     pub(crate) retry_due: bool,
     pub(crate) inflights: Inflights,
     /// Heard from since the last quorum check.
     pub(crate) recent_active: bool,
-    /// The greatest commit index the peer was told.
+    /// The greatest commit index sent to the peer.
     pub(crate) commit_sent: Index,
-    /// The greatest read round the peer answered.
+    /// The greatest read round the peer acknowledged.
     pub(crate) round_acked: u64,
-    /// How many others are to ask for votes before it.
+    /// The number of members that campaign before this peer.
     pub(crate) turn: u8,
-    /// It has answered something since the last heartbeat.
+    /// The peer has replied since the last heartbeat.
     pub(crate) has_answered: bool,
-    /// At how many heartbeats, up to the last one, it had not answered or lagged behind.
+    /// The number of consecutive heartbeats at which the peer had not replied or was lagging.
     pub(crate) missed: u8,
 }
 
-/// A member that misses so many heartbeats does not keep up, as far as witnesses are concerned.
+/// After this many missed heartbeats a peer no longer keeps up, for the purposes of witness
+/// replication.
 const MISSED_MAX: u8 = 3;
 
-/// Of so many heartbeats a leader knows where its log ended.
+/// The number of recent heartbeats for which a leader remembers its last log index.
 pub(crate) const BEATS: usize = 8;
 
 impl Progress {
-    /// A peer of which a new leader, whose own log ends just before `next_index`, knows nothing.
+    /// A new leader's initial progress for a peer. The leader's log ends just before `next_index`.
     pub(crate) fn new(node: NodeId, next_index: Index) -> Self {
         Self {
             node,
@@ -71,18 +73,20 @@ impl Progress {
             round_acked: 0,
             turn: 0,
             has_answered: false,
-            // Nothing was heard yet: one heartbeat is enough.
+            // The peer has not been heard yet, so one missed heartbeat suffices.
             missed: MISSED_MAX - 1,
         }
     }
 
-    /// Whether it has what it was sent, but for what is on its way. A witness, which is sent less, only has to answer.
+    /// Whether the peer holds everything sent to it, except what is in flight. A witness is sent
+    /// less, and only has to reply.
     pub(crate) fn keeps_up(&self) -> bool {
         self.missed < MISSED_MAX
     }
 
-    /// It is time for a heartbeat. `ends` are where the log ended at the last ones: a member has what was there when it last answered, or a
-    /// little earlier, however long answers take.
+    /// Updates `missed` at a heartbeat. `ends` holds the last log index at recent heartbeats. The
+    /// peer is compared with the log of one round trip ago, or a little earlier, so a slow link
+    /// does not count as lag.
     pub(crate) fn count_beat(&mut self, ends: &[Index; BEATS], interval_ns: u64) {
         let answer_ns = self.inflights.window.answer_ns().unwrap_or(0);
         let beats = usize::try_from(answer_ns / interval_ns.max(1)).unwrap_or(BEATS);
@@ -92,14 +96,15 @@ impl Progress {
         self.missed = if is_well { 0 } else { self.missed.saturating_add(1) };
     }
 
-    /// The peer answered something that was sent in this read round, or later.
+    /// Records a reply to a message sent in this read round or later.
     pub(crate) fn heard(&mut self, round: u64) {
         self.recent_active = true;
         self.has_answered = true;
         self.round_acked = self.round_acked.max(round);
     }
 
-    /// The peer says that its log matches and is durable up to `index`. `compacted` is the last index that our log dropped.
+    /// Handles an acknowledgement that the peer's log matches and is durable up to `index`.
+    /// `compacted` is the last index compacted from the leader's log.
     pub(crate) fn matched(&mut self, index: Index, compacted: Index, now: Mono) {
         if index < self.match_index {
             return;
@@ -108,8 +113,9 @@ impl Progress {
         self.retry_due = false;
         match self.state {
             ProgressState::Replicate => self.inflights.free_to(index, now),
-            // It may hold more than it has answered for: it is asked at the start of our log before it gets the whole state. Once: many
-            // older answers may still be on their way.
+            // The peer may hold more than it has acknowledged, so probe at the start of the log
+            // before sending a snapshot. Probe only once: many older replies may still be in
+            // flight.
             ProgressState::Probe if index < compacted => {
                 if self.next_index <= compacted {
                     self.paused = false;
@@ -123,7 +129,8 @@ impl Progress {
         self.next_index = self.next_index.max(index.next());
     }
 
-    /// The peer refused an append at `prev`. `resume` finds where in our log to go on. Says whether that is news.
+    /// Handles a rejected append at `prev`. `resume` finds the index to continue from. Returns
+    /// `false` if the rejection is stale.
     pub(crate) fn rejected(&mut self, prev: Index, resume: impl FnOnce() -> Index) -> bool {
         let stale = match self.state {
             ProgressState::Snapshot => true,
@@ -138,8 +145,9 @@ impl Progress {
         true
     }
 
-    /// The peer's log ends at `last`. If that is before what it had acknowledged, nothing is known of it any more; answers up to where
-    /// it had. `resume` finds where in our log to go on.
+    /// Handles a report that the peer's log ends at `last`. If that is below the match index,
+    /// resets the progress and returns the old match index. `resume` finds the index to continue
+    /// from.
     pub(crate) fn lost(&mut self, last: Index, resume: impl FnOnce() -> Index) -> Option<Index> {
         let acknowledged = self.match_index;
         if last >= acknowledged {
@@ -151,7 +159,7 @@ impl Progress {
         Some(acknowledged)
     }
 
-    /// Messages may have been lost: start again from what is known.
+    /// Restarts probing after the match index, because messages may have been lost.
     pub(crate) fn become_probe(&mut self) {
         self.state = ProgressState::Probe;
         self.commit_sent = self.commit_sent.min(self.match_index);
@@ -161,15 +169,17 @@ impl Progress {
         self.next_index = self.match_index.next();
     }
 
-    /// Messages to the peer were lost, and perhaps its answers: with the next one it is asked where its log is. `compacted` is the
-    /// last index that our log dropped. The peer may hold it although it is not known to; only if it does not, it needs a snapshot.
+    /// Pauses after messages to the peer, and perhaps its replies, were lost; its next reply
+    /// triggers a probe. `compacted` is the last index compacted from the leader's log. The peer
+    /// may hold that entry without the leader knowing, and needs a snapshot only if it does not.
     pub(crate) fn ask_again(&mut self, compacted: Index) {
         self.become_probe();
         self.paused = true;
         self.next_index = self.next_index.max(compacted.next());
     }
 
-    /// A snapshot that ends at `last` was sent (`None`: was not). Its answer, or that to a heartbeat, lets us go on.
+    /// Records that a snapshot ending at `last` was sent (`None` if sending failed). Replication
+    /// resumes at the reply to it or to a heartbeat.
     pub(crate) fn snapshot_sent(&mut self, last: Option<EntryId>, compacted: Index) {
         self.ask_again(compacted);
         if let Some(last) = last {
@@ -177,7 +187,7 @@ impl Progress {
         }
     }
 
-    /// What the peer lacks is not in the log any more.
+    /// Enters *Snapshot*: the entries that the peer lacks were compacted.
     pub(crate) fn become_snapshot(&mut self) {
         self.become_probe();
         self.state = ProgressState::Snapshot;
@@ -206,7 +216,7 @@ mod tests {
         progress
     }
 
-    /// etcd-io/raft#149: an old refusal must not rewind below what is known.
+    /// etcd-io/raft#149: a stale rejection must not rewind below the match index.
     #[test]
     fn stale_refusal_does_not_rewind() {
         let mut progress = replicating(5, 9);
@@ -247,7 +257,8 @@ mod tests {
         assert_eq!(progress.lost(Index(3), || Index(4)), None);
     }
 
-    /// Its answers were lost, and the log was cut behind what is known of it: it once got the whole state.
+    /// The peer's replies were lost and the log was compacted past its match index. It must be
+    /// probed before it is sent a snapshot.
     #[test]
     fn whoever_may_hold_the_logs_start_is_asked() {
         let mut progress = replicating(5, 30);
@@ -257,7 +268,7 @@ mod tests {
         assert_eq!(progress.state, ProgressState::Replicate);
     }
 
-    /// Each answer to an append from before once had the same megabyte sent again.
+    /// Late replies to earlier appends must not each resend the same megabyte.
     #[test]
     fn older_answers_do_not_repeat_the_question() {
         let mut progress = replicating(5, 30);
@@ -266,7 +277,7 @@ mod tests {
             progress.matched(Index(index), Index(20), Mono(0));
             assert!(progress.paused);
         }
-        // The log was cut further: what it was asked can't be sent again.
+        // The log was compacted further, so the earlier probe cannot be repeated.
         progress.matched(Index(20), Index(25), Mono(0));
         assert_eq!((progress.paused, progress.next_index), (false, Index(26)));
     }

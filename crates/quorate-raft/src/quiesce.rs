@@ -1,38 +1,45 @@
-//! Quiet groups: where nothing happens, nobody says anything and nobody has a deadline.
+//! Quiet (hibernating) groups: the members of an idle group send no messages and have no deadlines.
 //!
-//! A leader whose followers have everything, and know that it is committed, says with one last heartbeat that it falls silent; a follower
-//! that agrees does not answer, and waits for nothing. One that is not so far answers as always, which wakes the leader. Whatever a
-//! member is told or asked for wakes it. A leader that wakes sends heartbeats, the first one no sooner than they usually follow each other, so everybody
-//! wakes with it.
+//! When its followers hold the whole log and know that it is committed, the leader sends a last
+//! heartbeat with `quiesce` set. A follower that is caught up does not reply, and stops its timer.
+//! One that is behind replies as usual, which wakes the leader. Any message or request wakes a
+//! member. A woken leader resumes heartbeats, the first no sooner than one interval after the last,
+//! and so wakes the whole group.
 //!
-//! Meanwhile somebody has to look whether the leader is still there: the driver, once for all groups that two nodes have in common.
-//! What it owes a quiet member ([`View::is_quiet`](crate::View::is_quiet)):
-//! - [`Event::Silent`](crate::Event::Silent) when the leader's node, or at a leader that of a peer, was not heard for an election timeout;
-//! - [`Event::Unreachable`](crate::Event::Unreachable) or [`Event::Gone`](crate::Event::Gone) when its process may be another one;
-//! - [`Event::Wake`](crate::Event::Wake) at a leader when the node of a peer is heard again, and at a follower that has something for its leader.
+//! Meanwhile the driver monitors the leader, once for all groups that two nodes share. It must give
+//! a quiet member ([`View::is_quiet`](crate::View::is_quiet)) these events:
+//! - [`Event::Silent`](crate::Event::Silent) when the leader's node, or at a leader a peer's node,
+//!   has been silent for an election timeout;
+//! - [`Event::Unreachable`](crate::Event::Unreachable) or [`Event::Gone`](crate::Event::Gone) when
+//!   that node's process may have restarted;
+//! - [`Event::Wake`](crate::Event::Wake) at a leader when the node of a peer is heard again, and at
+//!   a follower that has something for its leader.
 //!
-//! A quiet follower takes its leader for alive. Whoever asks it for votes wakes it, and is refused for an election timeout more, as if
-//! the leader had just been heard; it lets the leader know, which wakes everybody. So a leader that is no longer one, though its node lives, is
-//! replaced in the end. Who left the group and has nothing that others lack wakes nobody.
+//! A quiet follower assumes that its leader is alive. A vote request wakes it, and it refuses votes
+//! for one more election timeout, as if it had just heard the leader. It also notifies the leader,
+//! which wakes the group. So a member that has stopped leading while its node is alive is
+//! eventually replaced. A removed member whose log holds nothing new wakes no member.
 //!
-//! Who has no leader and can't be one, such as a learner, asks for votes that it does not count: that wakes whoever leads.
+//! A member that has no leader and cannot campaign, such as a learner, sends pre-votes and ignores
+//! the replies. That wakes the leader.
 //!
-//! Whoever has not answered for long is left behind: one broken node must not keep all of its groups awake. It asks for votes when it
-//! is back, which wakes the leader.
+//! A peer that has not replied for a long time is left behind, so that one failed node does not
+//! keep all of its groups awake. When it returns it requests votes, which wakes the leader.
 //!
-//! None of this decides who may win or what is committed. Sources: `CockroachDB`'s quiescence; `TiKV`'s hibernating regions.
+//! None of this affects election safety or commits. Sources: `CockroachDB`'s quiescence; `TiKV`'s
+//! hibernating regions.
 
 use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::progress::{Progress, ProgressState};
 use crate::{EntryId, Fault, Message, Mono, Mutant, NodeId, Verdict};
 
-/// Whoever has not answered so many heartbeats is left behind.
+/// A peer that has missed this many heartbeats is left behind.
 const LEFT_BEHIND_BEATS: u8 = 50;
 
 impl Core {
-    /// Whether this leader falls silent with the heartbeat that is due: nothing was appended for several of them, and everybody who
-    /// answers has all there is.
+    /// Whether this leader goes quiet with the heartbeat that is due: nothing was appended for
+    /// several heartbeats, and every responsive peer is caught up.
     pub(crate) fn may_fall_silent(&self) -> bool {
         let State::Leader(lead) = &self.state else { return false };
         let last = self.log.last().index;
@@ -63,8 +70,9 @@ impl Core {
             && self.quorum.is_met(has_all)
     }
 
-    /// Everything here is committed, durable and given out, and nobody waits for anything. Nobody else can do much for a broken disk, but
-    /// for entries that it lost.
+    /// Whether the whole log is committed, durable and emitted, and no write or read is pending.
+    /// Corruption is the only disk fault that counts, since peers can resend lost entries but
+    /// cannot help with the others.
     pub(crate) fn is_at_rest(&self) -> bool {
         let last = self.log.last().index;
         self.emitted == last
@@ -73,19 +81,21 @@ impl Core {
             && !matches!(self.fault, Some(Fault::Corrupt(_)))
     }
 
-    /// Whether a member without a leader has to look for one although it can't lead itself: its leader may be quiet.
+    /// Whether a leaderless member must look for a leader even if it cannot campaign, because the
+    /// leader may be quiet.
     pub(crate) fn must_look_for_leader(&self) -> bool {
         let is_member = self.configurations.newest().contains(self.config.id);
         self.config.quiesces && is_member && !self.config.has(Mutant::LearnerLooksForNobody)
     }
 
-    /// Takes part again, as if everybody had been heard just now.
+    /// Wakes this member and restarts its timers, as if its peers had just been heard.
     pub(crate) fn rouse(&mut self, now: Mono) {
         if !std::mem::take(&mut self.is_quiet) {
             return;
         }
         if let State::Leader(lead) = &mut self.state {
-            // Whoever does not agree may say so at once, and again and again.
+            // Keep the heartbeat interval: a peer that refuses to go quiet may reply at once, every
+            // time.
             lead.heartbeat_due = lead.heartbeat_due.max(now);
             lead.quorum_due = now.after(self.config.election_timeout_ns);
             for peer in &mut lead.peers {
@@ -96,7 +106,7 @@ impl Core {
         }
     }
 
-    /// Everybody in the group takes part again.
+    /// Wakes the whole group.
     pub(crate) fn rouse_all(&mut self, ctx: &mut StepContext<'_>) {
         if self.is_quiet {
             self.rouse(ctx.now);
@@ -107,7 +117,8 @@ impl Core {
         }
     }
 
-    /// Whether this member relies on another one to be there: on its leader, or as a leader on who was there when the group fell silent.
+    /// Whether this member relies on `node` being alive: a follower on its leader, a leader on the
+    /// peers that were active when the group went quiet.
     fn relies_on(&self, node: NodeId) -> bool {
         match &self.state {
             State::Leader(lead) => lead.peer(node).is_some_and(|peer| peer.recent_active),
@@ -117,20 +128,21 @@ impl Core {
         }
     }
 
-    /// The connection to a peer, or its process, is gone: it has to be heard again.
+    /// Wakes this member if it relies on `node`, whose connection or process is gone.
     pub(crate) fn rouse_without(&mut self, node: NodeId, now: Mono) {
         if self.relies_on(node) {
             self.rouse(now);
         }
     }
 
-    /// Somebody asks for votes, whose log ends at `last`. Whether this member need not hear it: it is quiet, and whoever asks left the group, and
-    /// has nothing that others lack.
+    /// Whether to ignore a vote request from a candidate whose log ends at `last`: this member is
+    /// quiet, and the candidate was removed and holds no newer entries.
     pub(crate) fn sleeps_through(&self, from: NodeId, last: EntryId) -> bool {
         self.is_quiet && !self.configurations.newest().contains(from) && last <= self.log.last()
     }
 
-    /// Somebody asks for votes. A quiet follower asks whether its leader is there: its heartbeats tell everybody.
+    /// Wakes on a vote request. A quiet follower also pings its leader, whose heartbeats then wake
+    /// the group.
     pub(crate) fn hear_candidate(&mut self, from: NodeId, ctx: &mut StepContext<'_>) {
         let leader = self.leader.filter(|leader| *leader != from && *leader != self.config.id);
         if let Some(leader) = leader.filter(|_| self.is_quiet) {
@@ -139,7 +151,8 @@ impl Core {
         self.rouse(ctx.now);
     }
 
-    /// Whether a message answers what a leader said before it fell silent: it says nothing new, unless its sender was taken for gone.
+    /// Whether a message replies to a heartbeat from before the leader went quiet. Such a reply is
+    /// ignored, unless its sender was presumed gone.
     pub(crate) fn is_late<E>(&self, from: NodeId, message: &Message<E>) -> bool {
         let Message::HeartbeatReply { term, round } = *message else { return false };
         let is_known = match &self.state {
@@ -149,8 +162,8 @@ impl Core {
         self.is_quiet && is_known && term == self.term && round < self.reads.asked()
     }
 
-    /// The node of a peer has been silent for an election timeout: a follower that relied on it has waited long enough, and a leader has to see
-    /// who is left.
+    /// Handles a peer's node being silent for an election timeout. A follower of that node times
+    /// out, and a leader wakes to check its quorum.
     pub(crate) fn on_silent(&mut self, node: NodeId, ctx: &mut StepContext<'_>) -> Verdict {
         if !self.relies_on(node) || self.config.has(Mutant::SilentNodeIgnored) {
             return Verdict::Stale;
@@ -165,7 +178,7 @@ impl Core {
         self.arm(ctx.now);
         self.wait_ns = self.wait_ns.saturating_sub(self.timeout_ns());
         if !was_quiet && due < self.election_due() {
-            // Somebody who asked for votes had woken it, and it has waited since.
+            // A vote request had already woken it, so keep the earlier deadline.
             (self.armed, self.wait_ns) = (ctx.now, due.since(ctx.now));
         }
         Verdict::Ok

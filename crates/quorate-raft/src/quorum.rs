@@ -1,17 +1,18 @@
-//! Majorities, alone and joint (Raft paper 6). Arithmetic only: it knows no log, no role and no message.
+//! Majorities, alone and joint (Raft paper 6). Arithmetic only: it knows no log, no role and no
+//! message.
 //!
-//! In a joint configuration every decision needs a majority of each half, never of their union. An empty half decides nothing
-//! and stands in no way.
+//! In a joint configuration every decision needs a majority of each half, never of their union. An
+//! empty half is ignored.
 
 use crate::config::VOTERS_MAX;
 use crate::{Index, Membership, NodeId};
 
-/// What the votes so far amount to.
+/// The result of counting the votes so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tally {
-    /// A quorum is for it.
+    /// A quorum has granted its votes.
     Won,
-    /// No quorum can be for it any more.
+    /// A quorum is no longer possible.
     Lost,
     /// Not decided.
     Pending,
@@ -43,7 +44,7 @@ impl Quorum {
         self.is_met(|voter| voter == node)
     }
 
-    /// Whether those for whom `holds` is true are a quorum.
+    /// Whether the voters for which `holds` is true are a quorum.
     pub(crate) fn is_met(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         self.tally(|voter| Some(holds(voter))) == Tally::Won
     }
@@ -68,7 +69,7 @@ impl Quorum {
     }
 }
 
-/// How many of `count` are a majority.
+/// The size of a majority of `count` voters.
 pub(crate) fn majority(count: usize) -> usize {
     count / 2 + 1
 }
@@ -126,7 +127,7 @@ mod tests {
         })
     }
 
-    /// By definition: more than half of each half that has anybody.
+    /// By definition: more than half of each non-empty half.
     fn is_quorum(half: &BTreeSet<u64>, set: &BTreeSet<u64>) -> bool {
         half.is_empty() || 2 * half.intersection(set).count() > half.len()
     }

@@ -4,7 +4,7 @@
 
 use quorate_random::SplitMix64;
 
-/// A stream of numbers that its seed determines.
+/// A deterministic generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(pub(crate) SplitMix64);
 
@@ -18,7 +18,8 @@ impl Random {
         self.0.draw()
     }
 
-    /// A wait in `[least_ns, 2 * least_ns)` (Raft paper 5.2: randomised, so that split votes are rare).
+    /// A wait in `[least_ns, 2 * least_ns)` (Raft paper 5.2: randomised, so that split votes are
+    /// rare).
     pub(crate) fn timeout(&mut self, least_ns: u64) -> u64 {
         least_ns.saturating_add(self.next() % least_ns.max(1))
     }

@@ -1,25 +1,30 @@
-//! Linearizable reads without a log entry (thesis 6.4): `ReadIndex`, at the leader and, through it, anywhere.
+//! Linearizable reads without a log entry (thesis 6.4): `ReadIndex`, at the leader and, through it,
+//! at followers.
 //!
-//! The leader notes its commit index and then makes sure that it still leads: a quorum answers something that was sent after the
-//! read came in. One such *round* serves all reads that wait for it. A few rounds may be in flight at a time; reads that come
-//! in meanwhile wait together for the next. No round begins while the commit index of a new leader may lag behind what its predecessor
-//! committed: until it has committed an entry of its own term, unless everything before that was known to be committed. Then there is nothing else
-//! that could have been (leader completeness), and reads go on although writes may have to wait, as where leaders hold [leases](crate::lease). A round
-//! that is lost is carried again by every later heartbeat and append.
+//! The leader records its commit index and then confirms that it still leads: a quorum must reply
+//! to a message sent after the read arrived. One such *round* serves all reads that wait for it. A
+//! few rounds may be in flight; reads that arrive meanwhile are batched into the next. A new
+//! leader's commit index may lag behind its predecessor's, so it starts no round until it has
+//! committed an entry of its own term. The exception is a leader whose earlier entries are all
+//! known to be committed. Then no other entry can have been committed (leader completeness), and
+//! reads proceed even while writes wait, as they do for a [lease](crate::lease). Every later
+//! heartbeat and append carries the round number, which repairs a lost round.
 //!
-//! A follower, or a learner, asks its leader, in the same way: few requests in flight, many reads in each. Its requests carry
-//! numbers that it never uses twice, from a random start, not the driver's: so a late answer to an older request, even to one of
-//! before a restart, never serves a newer read with an older index (etcd-io/raft#397).
+//! A follower or learner batches reads in the same way, into a few requests to its leader. Request
+//! ids are the core's own, start at a random value and are never reused. So a late reply to an
+//! older request, even from before a restart, never serves a newer read with an older index
+//! (etcd-io/raft#397).
 //!
-//! An answer counts for every read that came in before its request left, however many requests left since. On a slow link an
-//! answer may take two round trips, longer than an election timeout: a follower that has waited so long takes the request for
-//! lost and may send another one, but the answer to the first still counts.
+//! A reply serves every read that arrived before its request was sent, however many requests were
+//! sent since. On a slow link a reply may take two round trips, longer than an election timeout.
+//! After that timeout a follower presumes the request lost and may send another, but the reply to
+//! the first still counts.
 //!
-//! A read that can't be answered is reported, never kept: when the leader changes or steps down, and after
-//! [`READ_ELECTIONS_MAX`] election timeouts.
+//! A read that cannot be served is reported as dropped: when the leader changes or steps down, and
+//! after [`READ_ELECTIONS_MAX`] election timeouts.
 //!
-//! Invariants: rounds in the queue never fall, and none is above `asked + 1`; `answered <= asked`.
-//! A leader that holds a [lease](crate::lease) answers at once.
+//! Invariants: rounds in the queue never decrease, and none is above `asked + 1`;
+//! `answered <= asked`. A leader that holds a [lease](crate::lease) serves reads at once.
 
 use std::collections::VecDeque;
 
@@ -27,18 +32,18 @@ use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::{Index, Message, Mono, Mutant, NodeId, ReadContext, ReadGrant, Role, Verdict};
 
-/// How many rounds, or requests to a leader, may be in flight. One would make a read wait for nearly two rounds when many come
-/// in; each more costs a message per peer.
+/// The maximum number of rounds, or requests to a leader, in flight. With one, a read under load
+/// would wait nearly two rounds; each further round costs a message per peer.
 pub(crate) const ROUNDS_MAX: u64 = 4;
 
-/// After how many election timeouts a read is given up. The answer to a follower takes two round trips; settings under which
-/// that is longer can't keep a leader.
+/// The number of election timeouts after which a read is dropped. A follower's read takes two round
+/// trips; settings under which that is longer cannot keep a leader.
 pub(crate) const READ_ELECTIONS_MAX: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Read {
     pub(crate) context: ReadContext,
-    /// The member that asked, if it is another one.
+    /// The member that forwarded the read, if it is not local.
     pub(crate) from: Option<NodeId>,
     pub(crate) round: u64,
     /// Leader only: known once the round has begun.
@@ -50,9 +55,10 @@ pub(crate) struct Read {
 #[derive(Clone, Debug)]
 pub(crate) struct Reads {
     pub(crate) queue: VecDeque<Read>,
-    /// The newest round begun, or request sent. Never falls.
+    /// The newest round begun, or request sent. Never decreases.
     pub(crate) asked: u64,
-    /// No round up to here is in flight: it was answered, given up, or, at a follower, taken for lost.
+    /// No round up to this one is in flight: each was answered, dropped or, at a follower, presumed
+    /// lost.
     pub(crate) answered: u64,
     pub(crate) salt: u64,
 }
@@ -67,18 +73,19 @@ impl Reads {
         self.asked
     }
 
-    /// Begins a round for nobody, where nobody waits.
+    /// Advances the round number while no read is waiting.
     pub(crate) fn skip_round(&mut self) {
         self.asked += 1;
         self.answered = self.asked;
     }
 
-    /// Whether nobody waits.
+    /// Whether no read is waiting.
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// When the oldest read is given up, or, at a follower, the oldest request in flight is taken for lost.
+    /// The time at which the oldest read is dropped or, at a follower, the oldest request in flight
+    /// is presumed lost.
     pub(crate) fn due(&self, timeout_ns: u64, follows: bool) -> Option<Mono> {
         let oldest = self.queue.front()?;
         let given_up = oldest.since.after(give_up_ns(timeout_ns));
@@ -93,8 +100,9 @@ impl Reads {
         self.queue.get(first).filter(|read| read.round <= self.asked)
     }
 
-    /// Requests that have waited for `age_ns` make room for others. Their reads stay: an answer may still come. Whether they are to be
-    /// asked for again, since no request that would serve them is under way or about to leave.
+    /// Presumes requests older than `age_ns` lost, to make room for others. Their reads stay
+    /// queued, since a reply may still come. Returns whether to send a new request, because none
+    /// that would serve those reads is in flight or about to be sent.
     fn take_for_lost(&mut self, now: Mono, age_ns: u64) -> bool {
         let answered = self.answered;
         while let Some(read) =
@@ -106,7 +114,8 @@ impl Reads {
         self.answered > answered && self.answered == self.asked && none_follows
     }
 
-    /// The number of a further request for reads whose own were lost. It takes no room: nobody waits to see whether it is lost, too.
+    /// The id of a retry for reads whose requests were lost. The retry does not count as in flight,
+    /// so its own loss is not tracked.
     fn ask_again(&mut self) -> ReadContext {
         self.asked += 1;
         self.answered = self.asked;
@@ -118,7 +127,7 @@ impl Reads {
         self.queue.push_back(Read { context, from, round, index: Index(0), since });
     }
 
-    /// Begins a round at `index` for the reads that wait for one. Says whether there was anything to begin.
+    /// Begins a round at `index` for the reads that wait for one. Returns whether a round began.
     fn begin(&mut self, index: Index) -> bool {
         let next = self.asked + 1;
         let waiting = self.queue.back().is_some_and(|read| read.round == next);
@@ -132,14 +141,15 @@ impl Reads {
         true
     }
 
-    /// The oldest read, if it is of a round up to `round`.
+    /// Pops the oldest read if its round is at most `round`.
     fn pop_upto(&mut self, round: u64) -> Option<Read> {
         let read = self.queue.front().filter(|read| read.round <= round).copied()?;
         self.queue.pop_front();
         Some(read)
     }
 
-    /// The oldest read, if it has waited for `age_ns`. A round that nobody waits for any more counts as answered.
+    /// Pops the oldest read if it has waited for `age_ns`. A round with no reads left counts as
+    /// answered.
     fn pop_older(&mut self, now: Mono, age_ns: u64) -> Option<Read> {
         let read = self.queue.front().filter(|read| read.since.after(age_ns) <= now).copied()?;
         self.queue.pop_front();
@@ -149,12 +159,12 @@ impl Reads {
         Some(read)
     }
 
-    /// The request's number on the wire.
+    /// The newest request's id on the wire.
     fn number(&self) -> ReadContext {
         ReadContext(self.salt.wrapping_add(self.asked))
     }
 
-    /// Which request a number on the wire belongs to, if any that was sent.
+    /// Maps an id on the wire to its request, if that request was sent.
     fn request_of(&self, number: ReadContext) -> Option<u64> {
         let request = number.0.wrapping_sub(self.salt);
         (request > 0 && request <= self.asked).then_some(request)
@@ -171,7 +181,7 @@ impl Reads {
 }
 
 impl Core {
-    /// A read of this member's driver.
+    /// Handles a read from the local driver.
     pub(crate) fn on_read(&mut self, context: ReadContext, ctx: &mut StepContext<'_>) -> Verdict {
         if self.leader.is_none() || self.reads.queue.len() >= self.config.reads_max {
             ctx.out.reads_dropped.push(context);
@@ -193,7 +203,7 @@ impl Core {
         self.renew_lease(ctx);
     }
 
-    /// A read that another member asks for.
+    /// Handles a `ReadIndex` request from another member.
     pub(crate) fn on_read_index(
         &mut self,
         from: NodeId,
@@ -229,7 +239,8 @@ impl Core {
         verdict
     }
 
-    /// Begins a round, or asks the leader, if reads wait for it and not too much is in flight.
+    /// Begins a round, or sends a request to the leader, if reads are waiting and the in-flight
+    /// limit allows.
     pub(crate) fn ask_round(&mut self, ctx: &mut StepContext<'_>) {
         match (&self.state, self.leader) {
             (State::Leader(lead), _) => {
@@ -261,7 +272,7 @@ impl Core {
         }
     }
 
-    /// A leader looks which rounds a quorum, itself included, has answered.
+    /// Grants the reads of the rounds that a quorum, including the leader, has acknowledged.
     pub(crate) fn confirm_reads(&mut self, ctx: &mut StepContext<'_>) {
         let (id, asked) = (self.config.id, self.reads.asked);
         let State::Leader(lead) = &self.state else { return };
@@ -285,7 +296,7 @@ impl Core {
         self.ask_round(ctx);
     }
 
-    /// Reads that waited for too long are given up, and a follower's requests that did are taken for lost.
+    /// Drops reads that timed out, and retries a follower's requests that are presumed lost.
     pub(crate) fn expire_reads(&mut self, ctx: &mut StepContext<'_>) {
         if self.config.has(Mutant::ReadsNotExpired) {
             return;
@@ -309,7 +320,8 @@ impl Core {
         self.ask_round(ctx);
     }
 
-    /// Whoever could have answered is the leader no more. Other members find that out themselves.
+    /// Drops all reads after a leader change. Forwarded reads get no reply: their members detect
+    /// the change themselves.
     pub(crate) fn drop_reads(&mut self, ctx: &mut StepContext<'_>) {
         let told = !self.config.has(Mutant::ReadsNotDropped);
         let own = self.reads.queue.drain(..).filter(|read| read.from.is_none() && told);
@@ -329,7 +341,7 @@ impl Core {
     }
 }
 
-/// How long a read may wait, given the election timeout; both in nanoseconds.
+/// The read timeout for a given election timeout, both in nanoseconds.
 pub(crate) fn give_up_ns(timeout_ns: u64) -> u64 {
     timeout_ns.saturating_mul(READ_ELECTIONS_MAX)
 }

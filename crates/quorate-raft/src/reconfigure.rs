@@ -1,16 +1,20 @@
-//! Changing who is a member (Raft paper 6; thesis 4).
+//! Membership changes (Raft paper 6; thesis 4).
 //!
-//! A change is an entry of the log that holds the whole new membership, and every member goes by it from the moment that its log has it.
-//! One that changes voters passes through a joint configuration: as long as that is the newest, every decision needs a majority of the
-//! voters of before and one of those of after. Whoever leads when it is committed appends the second entry, which leaves it; so no
-//! change stays half done, whatever happens to the leader that began it.
+//! A change is a log entry that holds the whole new membership, and takes effect at a member as
+//! soon as it is appended there. A change of voters passes through a joint configuration, in which
+//! every decision needs a majority of both the old and the new voters. When the joint entry
+//! commits, the current leader appends a second entry that leaves it. So a change completes even if
+//! the leader that began it fails.
 //!
-//! One change at a time. A new leader may begin one before it has committed anything: that it could cross one of an earlier leader (the
-//! erratum of the thesis, 2015) is a danger of changes without a joint configuration; here both need a majority of the same voters of
-//! before. A leader that is no voter any more leads until the change is committed, without its own copy counting,
-//! and then hands over. Whoever left is served until it falls silent: so it learns that it left, and can answer whom it owes one.
+//! Only one change runs at a time. A new leader may begin one before it has committed anything. The
+//! conflict with an earlier leader's change (the 2015 erratum of the thesis) arises only without
+//! joint configurations; here both changes need a majority of the same old voters. A leader that is
+//! removed keeps leading, without counting its own replica, until the change commits, and then
+//! hands over. The leader keeps replicating to a removed member until it falls silent, so that it
+//! learns of its removal and can send its outstanding replies.
 //!
-//! Left out: whether a change is wise. A driver brings new members up to date as learners first, and looks who is alive.
+//! Left out: whether a change is safe for availability. The driver first catches new members up as
+//! learners, and checks which members are alive.
 
 use std::collections::BTreeSet;
 
@@ -22,10 +26,10 @@ use crate::recover::membership_problem;
 use crate::{Index, Membership, Mutant, Origin, Reject, Verdict};
 
 impl Core {
-    /// A leader begins to change the membership to `target`.
+    /// Begins changing the membership to `target`, at the leader.
     ///
     /// A voter becomes a learner only if `target` is the joint configuration itself. Earlier
-    /// releases can't read that entry, so it must not come about by accident.
+    /// releases can't read that entry, so it must not be written by accident.
     pub(crate) fn on_change_membership(
         &mut self,
         target: &Membership,
@@ -58,7 +62,7 @@ impl Core {
         Ok(self.append_membership(next, ctx))
     }
 
-    /// Whether the newest membership is not committed, or one that has to be left.
+    /// Whether the newest membership is uncommitted or joint.
     fn is_changing(&self) -> bool {
         let is_open = self.configurations.changed_at() > Some(self.commit);
         let is_joint = !self.configurations.newest().voters_outgoing.is_empty();
@@ -74,7 +78,7 @@ impl Core {
         if let Some((lead, _)) = self.leading() {
             lead.uncommitted_bytes += u64::from(bytes);
             if lead.peers.is_empty() {
-                // Nobody could be heard before.
+                // There was no peer to hear from until now.
                 lead.quorum_due = quorum_due;
             }
         }
@@ -83,12 +87,12 @@ impl Core {
         Verdict::Proposed { range, term }
     }
 
-    /// The log holds another newest membership than before, or may.
+    /// Updates the quorum and the peers after the newest membership may have changed.
     pub(crate) fn go_by_newest(&mut self) {
         let newest = self.configurations.newest();
         self.quorum = Quorum::of(newest);
         let State::Leader(lead) = &mut self.state else { return };
-        // Whoever left stays until it is silent.
+        // Removed members stay tracked until they are silent.
         for node in newest.members() {
             if node != self.config.id && lead.peer(node).is_none() {
                 lead.peers.push(Progress::new(node, self.log.last().index.next()));
@@ -98,9 +102,9 @@ impl Core {
         lead.transfer = lead.transfer.filter(|transfer| self.quorum.contains(transfer.to));
     }
 
-    /// The commit index of a leader moved: a change may go on, or be over.
+    /// Continues or completes a membership change after the leader's commit index moved.
     pub(crate) fn finish_change(&mut self, before: Index, ctx: &mut StepContext<'_>) {
-        // The log may begin behind the change, and in a joint configuration.
+        // The change may be compacted, so that the log starts in a joint configuration.
         let changed_at = self.configurations.changed_at().unwrap_or_default();
         if !matches!(self.state, State::Leader(_)) || changed_at > self.commit {
             return;

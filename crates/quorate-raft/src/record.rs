@@ -1,16 +1,17 @@
-//! What a flight recorder needs of a member, and nobody else: built only with the feature `record`.
+//! Serialisation for the flight recorder. Built only with the feature `record`.
 //!
-//! A core is a function of its state and its events, so a state and the events behind it tell all that happened. Both are
-//! written here as plain words (`u64`), to which a recorder gives bytes:
-//! - [`image`] is a core between two steps, whole: all that decides its behaviour, its random stream too ([`parts`]);
+//! A core is a function of its state and its events, so one state and the events after it reproduce
+//! a run. Both are written as words (`u64`), which the recorder encodes as bytes:
+//! - [`image`] is a core's complete state between two steps, including its random generator
+//!   ([`parts`]);
 //! - [`event`] is one [`Event`](crate::Event);
-//! - [`digest`] is what a step gave out, one way: for telling whether a later run does the same.
+//! - [`digest`] is a step's output, write-only, for checking that a replay behaves the same.
 //!
-//! The content of entries never crosses a core, so no record of one holds any of it.
+//! A core never sees the content of entries, so no recording contains any.
 //!
-//! Reading is for recordings from anywhere: whatever the words are, they make a core whose invariants hold, or a
-//! [`RecordError`]. Left out: bytes, checksums, files, and the switch of a historical bug, so that a recording of a core that has
-//! one is played by a core that has none.
+//! Recordings are untrusted input: any words decode to a core whose invariants hold, or to a
+//! [`RecordError`]. Left out: byte encoding, checksums, files, and the mutant switch, so a
+//! recording of a core with an injected bug replays on a core without it.
 
 pub(crate) mod digest;
 pub(crate) mod event;
@@ -21,26 +22,27 @@ use crate::{
     Broken, EntryId, Fault, HardState, Index, IoToken, Membership, Mono, NodeId, SnapshotMeta, Term,
 };
 
-/// The most entries of a log whose image is taken: more would take too long, and too much memory to read.
+/// The maximum number of log entries in an image. More would take too much time, and too much
+/// memory to read.
 pub const IMAGE_ENTRIES_MAX: u64 = 1 << 22;
-/// The most entries, or sizes, of an event that is recorded.
+/// The maximum number of entries, or sizes, in a recorded event.
 pub const EVENT_ENTRIES_MAX: usize = 1 << 18;
-/// The most members, pending writes, reads and the like that a record may list.
+/// The maximum length of a list in a record: members, pending writes, reads and so on.
 pub(crate) const LIST_MAX: u64 = 1 << 20;
 
-/// Takes words, one after the other.
+/// A destination for a sequence of words.
 pub trait Sink {
-    /// Takes the next one.
+    /// Writes one word.
     fn put(&mut self, word: u64);
 
-    /// Takes several.
+    /// Writes several words.
     fn put_all<const COUNT: usize>(&mut self, words: [u64; COUNT]) {
         for word in words {
             self.put(word);
         }
     }
 
-    /// Takes a word that may be missing.
+    /// Writes an optional word.
     fn put_option(&mut self, word: Option<u64>) {
         match word {
             None => self.put(0),
@@ -55,33 +57,34 @@ impl Sink for Vec<u64> {
     }
 }
 
-/// Words that are no record.
+/// An error in decoding a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
     /// The words end in the middle of a value.
     #[error("the record ends in the middle")]
     Ended,
-    /// One of them means nothing where it stands.
+    /// A word is invalid at its position.
     #[error("{value} is no {what}")]
     Value {
-        /// Name of the value that should be there.
+        /// Name of the expected value.
         what: &'static str,
         /// The word found in its place.
         value: u64,
     },
-    /// The core's settings contradict themselves.
+    /// The core's settings are invalid.
     #[error("bad configuration: {0}")]
     Config(&'static str),
-    /// No group can have these members.
+    /// The membership is invalid.
     #[error("bad membership: {0}")]
     Membership(&'static str),
-    /// The core that it was taken of was broken, or is no core at all.
+    /// The decoded core violates an invariant: the recorded core was broken, or the words are not
+    /// an image.
     #[error(transparent)]
     Broken(#[from] Broken),
 }
 
-/// Puts the same items that follow each other as one: how many, and what `put` makes of one.
+/// Run-length encodes `items`: for each run, its length and what `put` writes for one item.
 pub(crate) fn put_runs<S: Sink, T: PartialEq>(
     items: impl Iterator<Item = T>,
     out: &mut S,
@@ -132,7 +135,7 @@ pub(crate) fn put_fault(fault: Fault, out: &mut impl Sink) {
     }
 }
 
-/// Words being read.
+/// A decoder over a stream of words.
 pub(crate) struct Reader<'a>(pub(crate) &'a mut dyn Iterator<Item = u64>);
 
 impl Reader<'_> {
@@ -201,7 +204,7 @@ impl Reader<'_> {
         Ok(EntryId { term: self.term()?, index: self.index()? })
     }
 
-    /// A list of so many items.
+    /// A list of `count` items.
     pub(crate) fn list<T, L: FromIterator<T>>(
         &mut self,
         count: u64,
@@ -210,7 +213,7 @@ impl Reader<'_> {
         (0..count).map(|_| item(self)).collect()
     }
 
-    /// What [`put_runs`] put: `total` items in all, each run given to `take`.
+    /// Decodes the output of [`put_runs`]: `total` items in all, with each run passed to `take`.
     pub(crate) fn runs(
         &mut self,
         total: u64,

@@ -1,8 +1,9 @@
-//! Restart: what the disk gave back becomes a follower, or an error that names the invariant the disk broke.
+//! Restart: builds a follower from the state on disk, or returns an error that names the violated
+//! invariant.
 //!
-//! A member remembers its term, its vote and its log (Raft paper figure 2, "persistent state"). It does not remember its role,
-//! its leader or what its peers hold: every one of those is learnt again. Whether the *content* of entries is sound is the
-//! driver's to check before it calls here.
+//! A member persists its term, its vote and its log (Raft paper figure 2, "persistent state"). Its
+//! role, its leader and its peers' progress are volatile and are learnt again. The driver must
+//! verify the *content* of entries before recovery.
 
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::config::{INDEX_MAX, LEASE_MS_MAX, TERM_MAX, VOTERS_MAX};
@@ -19,33 +20,34 @@ use crate::{
     SnapshotMeta, Term,
 };
 
-/// What a member knew when it stopped, as its disk tells it.
+/// A member's persistent state, as read from disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// Term and vote; the default for a fresh member.
     pub hard_state: HardState,
-    /// Where the log starts: the last entry that is only in the state machine. For a fresh group index 0, term 0 and the
-    /// first membership.
+    /// The start of the log: the last entry that is only in the state machine. For a fresh group
+    /// index 0, term 0 and the first membership.
     pub snapshot: SnapshotMeta,
-    /// The log behind `snapshot`, without gaps.
+    /// The log after `snapshot`, without gaps.
     pub entries: Vec<EntryMeta>,
-    /// What those of kind `Membership` hold, in their order.
+    /// The contents of the entries of kind `Membership`, in order.
     pub memberships: Vec<Membership>,
-    /// The last entry that the state machine has applied, durably. Commits are given out from here on.
+    /// The last entry that the state machine has durably applied. Committed entries are emitted
+    /// from the next one on.
     pub applied: EntryId,
 }
 
-/// Which invariant does not hold of what the disk gave back, or of the settings.
+/// An invariant that the recovered state or the settings violate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoverError {
-    /// The settings contradict themselves.
+    /// The settings are invalid.
     #[error("bad configuration: {0}")]
     Config(&'static str),
-    /// The membership is not one that a group can have.
+    /// The membership is invalid.
     #[error("bad membership: {0}")]
     Membership(&'static str),
-    /// A term or index beyond all bounds.
+    /// A term or index exceeds its limit.
     #[error("{what} {value} is beyond the greatest one, {max}")]
     OutOfRange {
         /// Name of the value.
@@ -55,7 +57,7 @@ pub enum RecoverError {
         /// The greatest value allowed.
         max: u64,
     },
-    /// Terms in a log never fall.
+    /// Terms in the log decrease.
     #[error("the entry at {index} has term {term}, below term {before} of the one before it")]
     TermFalls {
         /// The entry's index.
@@ -65,7 +67,8 @@ pub enum RecoverError {
         /// The term before it.
         before: Term,
     },
-    /// A member has seen the term of each of its entries (figure 2: `currentTerm` is the latest term seen).
+    /// The log holds an entry of a later term than the saved one (figure 2: `currentTerm` is the
+    /// latest term seen).
     #[error("the log ends at {last}, beyond the saved term {term}")]
     TermBehindLog {
         /// The saved term.
@@ -73,13 +76,13 @@ pub enum RecoverError {
         /// The end of the log.
         last: EntryId,
     },
-    /// Nobody votes before the first election.
+    /// A vote is saved for term 0, before the first election.
     #[error("a vote for node {0} is saved, but no term")]
     VoteWithoutTerm(NodeId),
     /// The content of an entry that changes the membership is missing.
     #[error("the entry at {0} changes the membership, and can't be read")]
     MembershipEntry(Index),
-    /// Committed entries are never lost (leader completeness rests on it).
+    /// Committed entries are missing from the log, which violates leader completeness.
     #[error("the log ends at {last}, but it was committed up to {commit}")]
     CommitBeyondLog {
         /// The saved commit index.
@@ -87,7 +90,7 @@ pub enum RecoverError {
         /// The end of the log.
         last: EntryId,
     },
-    /// The state machine holds only what the log held.
+    /// The state machine has applied entries beyond the end of the log.
     #[error("the log ends at {last}, but it was applied up to {applied}")]
     AppliedBeyondLog {
         /// The applied index.
@@ -95,8 +98,8 @@ pub enum RecoverError {
         /// The end of the log.
         last: EntryId,
     },
-    /// State and log speak of the same entries: what was applied is committed, and what is committed is never another entry
-    /// (state machine safety, figure 3).
+    /// The last applied entry differs from the log's entry at its index, although a committed entry
+    /// never changes (state machine safety, figure 3).
     #[error("the state machine has applied {applied}, but the log's entry there has term {found}")]
     AppliedDiffers {
         /// The last entry applied.
@@ -104,7 +107,7 @@ pub enum RecoverError {
         /// The term of the log's entry at its index.
         found: Term,
     },
-    /// What the log has dropped is in the state machine.
+    /// The log was compacted beyond the applied index.
     #[error("the log starts behind {compacted}, but it is applied only up to {applied}")]
     AppliedBehindLog {
         /// The applied index.
@@ -115,15 +118,17 @@ pub enum RecoverError {
 }
 
 impl Core {
-    /// Makes a member from what its disk gave back; a fresh member is one whose disk gave back only the first membership.
+    /// Creates a member from the state read from disk. For a fresh member, that is only the initial
+    /// membership.
     ///
-    /// `seed` drives all its random choices: it should differ between members and between starts, or elections may split
-    /// for long. A lone voter is due at once; everybody else first waits for a leader: for two heartbeats at least, and as much
-    /// longer as is random in any wait. Whoever leads meanwhile keeps the others from granting it even a pre-vote.
+    /// `seed` drives all its random choices. It should differ between members and between starts,
+    /// or votes may split repeatedly. A lone voter is due at once. Any other member first waits for
+    /// a leader, for two heartbeats plus the random part of an election wait. If a leader is alive,
+    /// its followers refuse even this member's pre-vote.
     ///
     /// # Errors
-    /// [`RecoverError`] names the first invariant that does not hold. Such a member must not start: it could break promises it
-    /// made before.
+    /// [`RecoverError`] names the first invariant that does not hold. Such a member must not start:
+    /// it could contradict its earlier votes and acknowledgements.
     pub fn recover(
         config: Config,
         recovered: Recovered,
@@ -187,7 +192,7 @@ impl Core {
     }
 }
 
-/// What is wrong with a membership, if anything.
+/// The first rule that a membership violates, if any.
 pub(crate) fn membership_problem(membership: &Membership) -> Option<&'static str> {
     let Membership { voters, voters_outgoing, learners, lease_ms } = membership;
     let witnesses = voters.iter().filter(|node| node.is_witness()).count();
@@ -195,7 +200,7 @@ pub(crate) fn membership_problem(membership: &Membership) -> Option<&'static str
         (!voters.is_empty(), "there is no voter"),
         (voters.len().max(voters_outgoing.len()) <= VOTERS_MAX, "there are too many voters"),
         (2 * witnesses <= voters.len(), "too few of the voters have data"),
-        // A voter of before may be one: it is being demoted.
+        // An outgoing voter may be a learner: it is being demoted.
         (learners.is_disjoint(voters), "a voter is a learner too"),
         (!membership.contains(NodeId(0)), "node 0 is a member"),
         (*lease_ms <= LEASE_MS_MAX, "the lease is too long"),
@@ -232,7 +237,7 @@ fn read_log(compacted: EntryId, entries: &[EntryMeta]) -> Result<Log, RecoverErr
     Ok(log)
 }
 
-/// The memberships at the entries that hold them.
+/// Pairs the memberships with the indices of their entries.
 fn read_memberships(recovered: Recovered) -> Result<Configurations, RecoverError> {
     let Recovered { snapshot, entries, memberships, .. } = recovered;
     let mut configurations = Configurations::new(snapshot.membership.clone());
@@ -270,7 +275,8 @@ fn check_positions(log: &Log, recovered: &Recovered) -> Result<(), RecoverError>
     }
 }
 
-/// A member that starts did not hear a leader fall silent: it waits only so long that one that lives can be heard.
+/// The first election wait. A starting member has not seen a leader fall silent, so it waits only
+/// long enough to hear a live one.
 fn first_wait_ns(config: &Config, random: &mut Random) -> u64 {
     let least_ns = config.heartbeat_interval_ns.saturating_mul(2).min(config.election_timeout_ns);
     random.timeout(config.election_timeout_ns) - config.election_timeout_ns + least_ns

@@ -1,17 +1,22 @@
 //! `AppendEntries` and heartbeats, leader side (Raft paper 5.3; pipelining as in thesis 10.2.1).
 //!
-//! Every peer has a [`Progress`]. To a peer in *Replicate* appends are sent ahead of their answers, as the window allows: one
-//! message for all that was proposed together. They leave before the leader's own write is done (thesis 10.2.1). In *Probe* one
-//! is sent at a time, until an answer tells where the logs agree.
+//! Every peer has a [`Progress`]. In *Replicate*, appends are pipelined as the window allows, with
+//! one message for entries that were proposed together. They are sent before the leader's own write
+//! completes (thesis 10.2.1). In *Probe*, one append is sent at a time, until a reply shows where
+//! the logs match.
 //!
-//! Heartbeats are messages of their own, which carry no entries and so never wait behind them. Their answers also make up for what was
-//! lost: a peer that had an append in flight when the heartbeat left, and has answered none of them since, is asked again.
+//! Heartbeats are separate messages that carry no entries, so they never queue behind entries.
+//! Their replies also repair losses: if a peer had an append in flight when the heartbeat was sent
+//! and has acknowledged none since, it is probed again.
 //!
-//! A witness has no content to give away, and gives its vote to nobody who has less than it. So it gets only what all others have that
-//! keep up, and the leader's own disk: whichever of them leads next has its vote. It gets that with the heartbeats, but at once where its copy is needed.
+//! A witness has no content to pass on, and does not vote for a candidate whose log is behind its
+//! own. So it receives only entries that are durable at the leader and at all data voters that keep
+//! up; any of those can then get its vote. It receives them with the heartbeats, or at once if its
+//! replica is needed for a quorum.
 //!
-//! A commit index travels with the next append. A peer with little in flight might wait long for one, and its clients with
-//! it, so it is told at once, by a heartbeat. A busy one is told at its next answer at the latest.
+//! The commit index is piggybacked on the next append. A peer with few appends in flight, and its
+//! clients, might wait long for one, so it gets a heartbeat at once. A busy peer learns the index
+//! after its next reply at the latest.
 
 use crate::election::State;
 use crate::log::Log;
@@ -22,10 +27,11 @@ use crate::{
     Origin, Reject, Term, Verdict,
 };
 
-/// With so many unanswered appends a peer is busy. One may well be the last for a while.
+/// A peer with this many unacknowledged appends is busy. A single append may be the last for a
+/// while.
 const BUSY_APPENDS: usize = 2;
 
-/// What a leader needs at hand to talk to any peer.
+/// The leader's state that is needed to send to any peer.
 pub(crate) struct Replicator<'a> {
     pub(crate) config: &'a Config,
     pub(crate) tuning: Option<&'a crate::Tuning>,
@@ -34,18 +40,18 @@ pub(crate) struct Replicator<'a> {
     pub(crate) commit: Index,
     pub(crate) round: u64,
     pub(crate) after: Option<IoToken>,
-    /// Witnesses get nothing behind this.
+    /// The last index that may be sent to witnesses.
     pub(crate) witness_end: Index,
 }
 
 impl Replicator<'_> {
-    /// The last entry that a peer may have.
+    /// The last index that may be sent to `peer`.
     fn end_for(&self, peer: &Progress) -> Index {
         let is_bounded = peer.node.is_witness() && !self.config.has(Mutant::WitnessKnowsMost);
         if is_bounded { self.witness_end } else { self.log.last().index }
     }
 
-    /// Sends what the peer lacks and may be sent now.
+    /// Sends the entries that the peer lacks, as far as flow control allows.
     pub(crate) fn replicate(&self, peer: &mut Progress, ctx: &mut StepContext<'_>) {
         match peer.state {
             ProgressState::Snapshot => {}
@@ -102,7 +108,8 @@ impl Replicator<'_> {
         }
     }
 
-    /// Sends an append of `range`. If the entry before it is not in the log any more, the peer needs a snapshot, and it is `false`.
+    /// Sends an append of `range`. Returns `false` if the preceding entry was compacted, so that
+    /// the peer needs a snapshot.
     fn send_range(
         &self,
         peer: &mut Progress,
@@ -124,7 +131,7 @@ impl Replicator<'_> {
         true
     }
 
-    /// Sends a heartbeat. What is committed is told only as far as the peer is known to hold it.
+    /// Sends a heartbeat, with the commit index capped at the peer's match index.
     pub(crate) fn heartbeat(&self, peer: &mut Progress, quiesce: bool, ctx: &mut StepContext<'_>) {
         let mut commit = self.commit.min(peer.match_index);
         if self.config.has(Mutant::HeartbeatCommitsUnmatched) {
@@ -138,7 +145,7 @@ impl Replicator<'_> {
         ctx.send(peer.node, self.after, message);
     }
 
-    /// Tells the commit index to a peer that is not so busy that the next append will tell it soon.
+    /// Sends the commit index to a peer, unless it is busy and the next append will carry it soon.
     fn tell_commit(&self, peer: &mut Progress, ctx: &mut StepContext<'_>) {
         let idle = peer.state == ProgressState::Replicate && peer.inflights.len() < BUSY_APPENDS;
         if idle && self.commit.min(peer.match_index) > peer.commit_sent {
@@ -146,7 +153,7 @@ impl Replicator<'_> {
         }
     }
 
-    /// The peer lives, but has answered no append since the last interval: asks again where it is.
+    /// Probes a live peer that has acknowledged no append since the last heartbeat.
     fn retry(&self, peer: &mut Progress, ctx: &mut StepContext<'_>) {
         if !std::mem::take(&mut peer.retry_due) || self.config.has(Mutant::LostAppendsNotRetried) {
             return;
@@ -154,9 +161,10 @@ impl Replicator<'_> {
         peer.paused = false;
         match peer.state {
             ProgressState::Snapshot => {}
-            // Without entries: those of the append that was not answered may still be on their way over a slow link.
+            // Send no entries: the unacknowledged append may still be in flight on a slow link.
             ProgressState::Probe => {
-                // Our log may have been cut since. The peer may hold all that was.
+                // The log may have been compacted since, and the peer may hold all compacted
+                // entries.
                 peer.next_index = peer.next_index.max(self.log.compacted().index.next());
                 peer.paused = self.send_range(peer, EntryRange::empty_at(peer.next_index), ctx);
             }
@@ -166,7 +174,8 @@ impl Replicator<'_> {
         }
     }
 
-    /// Where to go on after a peer refused and gave `hint`: behind the greatest entry that both may hold.
+    /// The index to resume from after a rejection with `hint`: after the greatest entry that both
+    /// logs may hold.
     fn resume(&self, hint: EntryId) -> Index {
         self.log.floor(hint).map_or(self.log.compacted().index, |id| id.index.next())
     }
@@ -207,7 +216,7 @@ impl Core {
         }
     }
 
-    /// Counts durable copies again, and does what follows from a new commit index.
+    /// Recounts durable replicas, and acts on a new commit index.
     pub(crate) fn maybe_commit(&mut self, ctx: &mut StepContext<'_>) {
         let before = self.commit;
         if !self.advance_commit(ctx.now) {
@@ -319,7 +328,7 @@ impl Core {
         }
         let Some((lead, replicator)) = self.leading() else { return };
         for peer in &mut lead.peers {
-            // Whoever is left behind would take what it has for everything.
+            // A peer that is left behind must not conclude that it is caught up.
             let has_all = peer.match_index == replicator.log.last().index;
             replicator.heartbeat(peer, quiesce && has_all, ctx);
         }
@@ -327,7 +336,7 @@ impl Core {
         self.is_quiet = quiesce;
     }
 
-    /// A member's process has ended: if this one leads, it may need witnesses from now on.
+    /// Marks a peer whose process has ended as not keeping up. The leader may now need witnesses.
     pub(crate) fn miss(&mut self, node: NodeId, ctx: &mut StepContext<'_>) {
         let State::Leader(lead) = &mut self.state else { return };
         if let Some(peer) = lead.peer_mut(node) {
@@ -336,7 +345,7 @@ impl Core {
         }
     }
 
-    /// Sends witnesses what they lack, if their copies are needed.
+    /// Replicates to witnesses if a quorum needs them.
     pub(crate) fn ask_witnesses(&mut self, ctx: &mut StepContext<'_>) {
         let id = self.config.id;
         if !matches!(&self.state, State::Leader(lead) if lead.needs_witnesses(&self.quorum, id)) {
@@ -348,7 +357,8 @@ impl Core {
         }
     }
 
-    /// Messages to a peer are being lost: what is in flight to it is forgotten; its next answer, whichever, goes on.
+    /// Handles an unreachable peer: forgets the appends in flight, and resumes at its next reply of
+    /// any kind.
     pub(crate) fn on_unreachable(
         &mut self,
         node: NodeId,

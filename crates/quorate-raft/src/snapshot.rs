@@ -1,11 +1,14 @@
-//! Snapshots (Raft paper 7): what the core decides about them. Making, sending, checking and storing them is the driver's.
+//! The core's part in snapshots (Raft paper 7). The driver creates, sends, verifies and stores
+//! them.
 //!
-//! A leader names a peer whose next entry the log holds no more; the driver sends a snapshot beside the core's messages, of
-//! which `InstallSnapshot` is the announcement, and reports how it went. A receiver's driver asks by giving that message: the
-//! answer `Stale` says not to bother. When all has arrived, the core decides whether it becomes the state.
+//! A leader reports a peer whose next entry was compacted. The driver streams a snapshot to it,
+//! announced by `InstallSnapshot`, and reports the result. The receiver's driver passes the
+//! announcement to its core; the verdict `Stale` means that the snapshot is not needed. Once the
+//! snapshot has arrived, the core decides whether to install it.
 //!
-//! Order of durability: the snapshot is durable beside the state before the core hears of it; the switch, with term and vote,
-//! is one atomic write; "I match up to its end" leaves only after that.
+//! Order of durability: the snapshot is durable beside the state before the core learns of it. The
+//! installation, with term and vote, is one atomic write. The acknowledgement is sent only after
+//! that write.
 
 use crate::configurations::Configurations;
 use crate::machine::{Core, StepContext};
@@ -13,7 +16,8 @@ use crate::progress::ProgressState;
 use crate::{Index, Mutant, NodeId, Reject, SnapshotMeta, Term, Verdict};
 
 impl Core {
-    /// The announcement: it counts as a heartbeat, and asks whether the snapshot would be of use.
+    /// Handles the announcement, which counts as a heartbeat. Returns `Stale` if the snapshot is
+    /// not needed.
     pub(crate) fn on_install_snapshot(
         &mut self,
         from: NodeId,
@@ -69,10 +73,11 @@ impl Core {
         Ok(Verdict::Ok)
     }
 
-    /// The log did not hold the snapshot's end: nothing of it stays.
+    /// Installs a snapshot whose last entry is not in the log, and discards the whole log.
     ///
-    /// Term and vote are written along, but they are as they were, or staged by who changed them: what speaks in this term does not
-    /// wait until the snapshot is loaded, which may take longer than an election timeout.
+    /// The write includes the term and vote, but they are unchanged or were staged by the code that
+    /// changed them. Messages of this term therefore do not wait for the snapshot to load, which
+    /// may take longer than an election timeout.
     fn install(&mut self, snapshot: &SnapshotMeta, ctx: &mut StepContext<'_>) {
         let last = snapshot.last;
         let lease_ns = self.configurations.lease_ns(self.commit);
@@ -87,7 +92,8 @@ impl Core {
         self.staged.install = Some(snapshot.clone());
     }
 
-    /// A snapshot was sent whole, or failed: the peer's next answer goes on, at the latest that to the next heartbeat.
+    /// Handles the result of sending a snapshot. Replication resumes at the peer's next reply, at
+    /// the latest to the next heartbeat.
     pub(crate) fn on_snapshot_sent(
         &mut self,
         to: NodeId,

@@ -1,17 +1,20 @@
-//! Time: when the core wants to be woken, and what it does then.
+//! Timers: the core's next deadline, and the work that is due at it.
 //!
-//! There is one timer. A leader wakes for heartbeats, to count its quorum, to look at its own disk, to give up a transfer, and to commit what it held back;
-//! everybody else to start an election; anybody to give up reads that nobody answered. A moment that has passed is due; being
-//! woken early does nothing, and being woken late does once what was missed.
+//! There is one timer. A leader wakes to send heartbeats, check its quorum, detect a stalled disk,
+//! abort a transfer, and commit after an inherited lease. Other members wake to start an election.
+//! Any member wakes to expire reads. A deadline in the past is due. Waking early does nothing, and
+//! waking late does the missed work once.
 //!
-//! A group with several members always has a deadline, unless it is [quiet](crate::quiesce); a lone voter without peers has none.
+//! A group with several members always has a deadline, unless it is [quiet](crate::quiesce); a lone
+//! voter without peers has none.
 
 use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::{Mono, Mutant, Notice, Verdict};
 
 impl Core {
-    /// When [`Event::Wake`](crate::Event::Wake) is due; `None` while only other events can change anything.
+    /// The time at which [`Event::Wake`](crate::Event::Wake) is due; `None` while only other events
+    /// can change anything.
     pub fn next_deadline(&self) -> Option<Mono> {
         if self.is_quiet {
             return None;
@@ -48,7 +51,8 @@ impl Core {
         Verdict::Ok
     }
 
-    /// Waits anew for a leader: for another random time (5.2), or until it is this member's turn.
+    /// Restarts the election timer with a new wait: a random one (5.2), or until this member's
+    /// turn.
     pub(crate) fn arm(&mut self, now: Mono) {
         self.armed = now;
         self.wait_ns = self.next_wait_ns();
@@ -57,7 +61,7 @@ impl Core {
         }
     }
 
-    /// Somebody leads, or may soon: the wait begins again.
+    /// Restarts the current wait, because there is a leader or soon may be.
     pub(crate) fn wait_on(&mut self, now: Mono) {
         if self.wait_ns < self.timeout_ns() {
             return self.arm(now);
@@ -65,8 +69,9 @@ impl Core {
         self.armed = now;
     }
 
-    /// Waits for half an election timeout to a whole one at most: meanwhile whoever is about to win has made two writes durable, and is
-    /// heard. Random as well, for there may be others in a hurry.
+    /// Shortens the wait to between a half and a whole election timeout. That leaves a likely
+    /// winner time for two durable writes and a first message. The wait is random because other
+    /// members may also be hurrying.
     pub(crate) fn hurry(&mut self, now: Mono) {
         if self.config.has(Mutant::SameElectionTimeouts) {
             return;
@@ -81,14 +86,15 @@ impl Core {
         self.armed.after(self.wait_ns)
     }
 
-    /// When this member's disk has kept a write for too long; `None` if nothing is in flight, or nobody could do better.
+    /// The time at which the oldest pending write counts as stalled. `None` if no write is pending,
+    /// or no other voter could take over.
     pub(crate) fn stall_due(&self) -> Option<Mono> {
         let since = self.durability.oldest_since()?;
         (!self.quorum.is_lone(self.config.id))
             .then_some(since.after(self.config.election_timeout_ns))
     }
 
-    /// Whether the disk hangs: such a member could not make a vote or an entry durable in time.
+    /// Whether the disk has stalled, so that a vote or an entry could not be made durable in time.
     pub(crate) fn is_stalled(&self, now: Mono) -> bool {
         self.stall_due().is_some_and(|due| due <= now)
     }
@@ -109,7 +115,7 @@ impl Core {
         self.end_hold(ctx);
     }
 
-    /// No leader was heard of for long enough.
+    /// Handles the election timeout.
     fn wake_election(&mut self, ctx: &mut StepContext<'_>) {
         if self.doubts_itself(ctx.now) {
             return;

@@ -1,24 +1,25 @@
-//! Handing leadership over (thesis 3.10): bring the target up to date, then tell it to start an election at once.
+//! Leadership transfer (thesis 3.10): the leader brings the target up to date, then sends it
+//! `TimeoutNow`.
 //!
-//! Proposals are refused meanwhile, or the target might never catch up. A transfer that takes longer than an election timeout
-//! is given up. The target skips the pre-vote, and its requests say that a live leader does not stand in the way. Nothing of
-//! this is needed for safety: the target wins, or does not, like any candidate.
+//! Proposals are rejected meanwhile, or the target might never catch up. A transfer is aborted
+//! after an election timeout. The target skips the pre-vote, and its vote requests override leader
+//! stickiness. Safety does not depend on any of this: the target wins or loses like any candidate.
 
 use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::progress::Progress;
 use crate::{Message, Mono, Mutant, NodeId, Reject, Role, Verdict};
 
-/// A transfer that has begun.
+/// A transfer in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Transfer {
     pub(crate) to: NodeId,
-    /// When it is given up.
+    /// The time at which it is aborted.
     pub(crate) due: Mono,
 }
 
 impl Core {
-    /// Begins to hand leadership to a voter; a transfer to somebody else that has begun is given up for it.
+    /// Starts a transfer to a voter, replacing any transfer to another member.
     pub(crate) fn on_transfer(
         &mut self,
         to: NodeId,
@@ -49,7 +50,8 @@ impl Core {
         }
     }
 
-    /// If `peer` is to lead next and has the whole log, tells it to begin. Repeated at each of its answers, as it may be lost.
+    /// Sends `TimeoutNow` if `peer` is the transfer's target and has the whole log. It is resent at
+    /// each of the peer's replies, since it may be lost.
     pub(crate) fn send_timeout_now(&mut self, peer: NodeId, ctx: &mut StepContext<'_>) {
         let (last, term) = (self.log.last().index, self.term);
         let Some((lead, _)) = self.leading() else { return };
@@ -60,7 +62,8 @@ impl Core {
         }
     }
 
-    /// A leader that must step down asks the voter that holds most to take over, so that nobody waits for a timeout.
+    /// Asks the most up-to-date voter to take over from a leader that must step down, which saves
+    /// an election timeout.
     pub(crate) fn hand_over(&mut self, ctx: &mut StepContext<'_>) {
         let State::Leader(lead) = &self.state else { return };
         let may_lead =
@@ -71,7 +74,7 @@ impl Core {
         }
     }
 
-    /// The leader wants this member to lead.
+    /// Handles `TimeoutNow` by campaigning at once.
     pub(crate) fn on_timeout_now(&mut self, from: NodeId, ctx: &mut StepContext<'_>) -> Verdict {
         if !self.may_campaign() || self.is_stalled(ctx.now) || self.state.role() == Role::Leader {
             return Verdict::Stale;

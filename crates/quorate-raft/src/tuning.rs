@@ -1,13 +1,13 @@
 //! Settings that may change while a member runs ([`Core::tune`]).
 //!
-//! They decide when messages leave, how large they are, and when a follower misses its leader. They
+//! They decide when messages are sent, how large they are, and when a follower times out. They
 //! never decide a vote, a quorum or a commit, and read leases do not depend on them. Every value is
 //! clamped to a range that ends at what [`Config`] allows, so any value is safe.
 //!
 //! A shorter heartbeat interval adds plain heartbeats between the configured ones, which alone
-//! count missed answers and retry appends. Peers need not know of it. A follower uses the timeout
+//! count missed replies and retry appends. Peers need not know of it. A follower uses the timeout
 //! margin only while its leader is heard at least twice in a configured interval, so a leader that
-//! is not tuned is judged by the usual [rule](crate::adaptive_timeout).
+//! is not tuned is subject to the usual [rule](crate::adaptive_timeout).
 
 use crate::election::State;
 use crate::machine::{Core, StepContext};
@@ -26,12 +26,12 @@ const INFLIGHT_BYTES_MIN: u64 = 256 << 10;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tuning {
-    /// How often a leader sends heartbeats, in nanoseconds: from a tenth of the configured interval
-    /// to all of it.
+    /// The heartbeat interval, in nanoseconds: from a tenth of the configured interval to all of
+    /// it.
     pub heartbeat_interval_ns: Option<u64>,
-    /// How long a follower waits, in percent of the longest recent silence of a live leader: 110 to
-    /// 400. It waits at least two configured heartbeat intervals and at most the election timeout.
-    /// Needs [`Config::adaptive_timeout`].
+    /// A follower's timeout, as 110 to 400 percent of the longest recent silence of a live leader.
+    /// It is at least two configured heartbeat intervals and at most the election timeout. Needs
+    /// [`Config::adaptive_timeout`].
     pub timeout_margin_percent: Option<u64>,
     /// A follower waits the whole election timeout for a silent leader, unless the margin applies.
     /// It keeps the turns of [`Config::adaptive_timeout`], and still does not wait for a leader
@@ -93,7 +93,7 @@ impl Core {
         let fresh = Tuned { tuning, beat_at: now, cadence_ns: self.config.heartbeat_interval_ns };
         let kept = self.tuned.take().map_or(fresh, |tuned| Tuned { tuning, ..*tuned });
         self.tuned = (tuning != Tuning::default()).then(|| Box::new(kept));
-        // The wait keeps its start, or frequent changes would put an election off for ever.
+        // The wait keeps its start, or frequent changes would postpone an election indefinitely.
         let after_ns = self.timeout_ns();
         if after_ns != before_ns && matches!(self.state, State::Follower) && self.leader.is_some() {
             self.wait_ns = self.wait_ns.saturating_sub(before_ns).saturating_add(after_ns);

@@ -1,9 +1,11 @@
-//! The gate for messages: who may say what, what contradicts itself or what this member knows, and whose term counts.
+//! Message validation: checks the sender, the message's consistency with itself and with this
+//! member's state, and its term.
 //!
-//! Nothing changes before a message has passed. Peers are other processes and may be broken: whatever they send is either taken
-//! in or refused by name. A message of a lower term is out of date; those a leader sends are answered, so that a leader that
-//! was replaced learns it (figure 2). One of a higher term makes this member follow in that term first; one too far ahead
-//! only raises its term by as much as a single message may.
+//! No state changes before a message has passed. Peers may be faulty, so every message is either
+//! processed or rejected with a reason. A message of a lower term is stale; if a leader sent it,
+//! the reply informs that leader that it was deposed (figure 2). A message of a higher term first
+//! makes this member a follower in that term. A term that is too far ahead raises this member's
+//! term only by the limit for one message.
 
 use crate::append::Batch;
 use crate::config::{INDEX_MAX, TERM_MAX};
@@ -59,7 +61,7 @@ impl Core {
         Ok(self.take_message(from, message, memberships, ctx))
     }
 
-    /// A message of this very term.
+    /// Handles a message of the current term.
     fn take_message(
         &mut self,
         from: NodeId,
@@ -92,20 +94,21 @@ impl Core {
         }
     }
 
-    /// A leader of a lower term learns from the answer that it is one no more.
+    /// Replies to a leader of a lower term, so that it steps down.
     fn answer_outdated(&self, from: NodeId, message: &Incoming<'_>, ctx: &mut StepContext<'_>) {
         if is_of_leader(message) {
             self.send(from, Message::HeartbeatReply { term: self.term, round: 0 }, ctx);
         }
     }
 
-    /// Whoever speaks may know of a later membership than this member's log holds, and be in that (thesis 4.1).
+    /// Accepts senders outside the known membership: they may belong to a newer one than this
+    /// member's log holds (thesis 4.1).
     fn check_sender(&self, from: NodeId) -> Result<(), Reject> {
         let may_speak = from != NodeId(0) && from != self.config.id;
         if may_speak { Ok(()) } else { Err(Reject::UnknownPeer(from)) }
     }
 
-    /// What contradicts this member's own knowledge, in a message of its term or a later one.
+    /// Rejects a message of the current or a later term that contradicts this member's state.
     fn check_knowledge(&self, from: NodeId, message: &Incoming<'_>) -> Result<(), Reject> {
         if is_of_leader(message) {
             self.check_leader(from, message.term())?;
@@ -148,7 +151,7 @@ impl Core {
         conflicts.next().map_or(Ok(()), Err)
     }
 
-    /// An answer speaks only of what this leader sent.
+    /// Rejects a reply that refers to something this leader never sent.
     fn check_answer(
         &self,
         term: Term,
@@ -169,7 +172,7 @@ impl Core {
         }
     }
 
-    /// The gate for a snapshot that has arrived.
+    /// Validates a received snapshot.
     pub(crate) fn check_snapshot(
         &self,
         from: NodeId,
@@ -203,7 +206,7 @@ fn is_of_leader<E>(message: &Message<E>) -> bool {
     }
 }
 
-/// What contradicts itself.
+/// Rejects a message that contradicts itself.
 fn check_shape(message: &Incoming<'_>, memberships: &[Membership]) -> Result<(), Reject> {
     if !matches!(message, Message::RequestVoteReply { granted: false, .. })
         || message.term().0 > TERM_MAX

@@ -1,55 +1,57 @@
-//! What a member shows of itself: for status, metrics, tests and the driver's decisions. Reading it changes nothing.
+//! A read-only view of a member, for status, metrics, tests and the driver's decisions.
 
 use crate::election::State;
 use crate::machine::Core;
 use crate::progress::{Progress, ProgressState};
 use crate::{EntryId, Fault, Index, Membership, NodeId, Role, Term};
 
-/// One member at one moment.
+/// A member's current state.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     /// Id of this member.
     pub id: NodeId,
-    /// The part it plays.
+    /// Its role.
     pub role: Role,
     /// The latest term it has seen.
     pub term: Term,
-    /// Whom it voted for in that term.
+    /// The candidate that it voted for in that term.
     pub vote: Option<NodeId>,
-    /// Who leads that term, as far as it knows; itself, if it does.
+    /// The leader of that term, if known. It may be this member.
     pub leader: Option<NodeId>,
-    /// How far it knows the log to be committed.
+    /// Its commit index.
     pub commit: Index,
-    /// How far it has given out commits. Never ahead of `commit`.
+    /// The last committed index emitted to the driver. Never ahead of `commit`.
     pub emitted: Index,
     /// The end of its log.
     pub last: EntryId,
     /// The entry just before its log.
     pub compacted: EntryId,
-    /// How far its log is durable.
+    /// The index up to which its log is durable.
     pub durable: Index,
-    /// The members of the group, as the newest entry says that changed them.
+    /// The newest membership in its log, committed or not.
     pub membership: &'a Membership,
-    /// That entry, if the log holds it. The change is committed when it is.
+    /// The index of that membership's entry, if the log still holds it. The change is committed
+    /// when that entry is.
     pub membership_index: Option<Index>,
     /// Its disk fault, if it has one.
     pub fault: Option<Fault>,
-    /// Nothing happens in its group: it says nothing, has no deadline, and relies on its driver to be told where the leader's node falls silent
-    /// ([`Event::Silent`](crate::Event::Silent)), or its process may be another one.
+    /// Whether the group is hibernating. A quiet member sends nothing and has no deadline. It
+    /// relies on the driver to report when the leader's node falls silent
+    /// ([`Event::Silent`](crate::Event::Silent)) or its process may have restarted.
     pub is_quiet: bool,
-    /// Whom it hands leadership to, if it does.
+    /// The target of a leadership transfer in progress.
     pub transferee: Option<NodeId>,
     peers: &'a [Progress],
 }
 
-/// What a leader knows of one peer.
+/// A leader's replication progress for one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerView {
     /// Id of the peer.
     pub node: NodeId,
-    /// How the leader talks to it.
+    /// Its replication state.
     pub state: ProgressState,
-    /// How far its log is known to be durable and equal to the leader's.
+    /// The index up to which its log is known to be durable and equal to the leader's.
     pub match_index: Index,
     /// The next index to send.
     pub next_index: Index,
@@ -58,7 +60,7 @@ pub struct PeerView {
 }
 
 impl<'a> View<'a> {
-    /// What a leader knows of its peers, in order of their ids; nothing, if the member does not lead.
+    /// The progress of a leader's peers, in order of ids. Empty unless this member leads.
     pub fn peers(&self) -> impl ExactSizeIterator<Item = PeerView> + use<'a> {
         self.peers.iter().map(|peer| PeerView {
             node: peer.node,
@@ -71,22 +73,24 @@ impl<'a> View<'a> {
 }
 
 impl Core {
-    /// The first entry of each term in the log, in order. With [`View::compacted`] and [`View::last`] it tells the term of every entry.
+    /// The first entry of each term in the log, in order. With [`View::compacted`] and
+    /// [`View::last`] it determines the term of every entry.
     pub fn log_terms(&self) -> impl DoubleEndedIterator<Item = EntryId> + ExactSizeIterator {
         self.log.terms()
     }
 
-    /// How much content the entries behind `from` up to `upto` have, in bytes. Takes time in proportion to their number.
+    /// The total size of the entries after `from` up to `upto`, in bytes. Takes time linear in
+    /// their number.
     pub fn log_bytes(&self, from: Index, upto: Index) -> u64 {
         self.log.bytes_between(from, upto)
     }
 
-    /// Who was a member when everything up to `index` was applied, and nothing else. Known from the start of the log on.
+    /// The membership at applied index `index`. Known from the start of the log on.
     pub fn membership_at(&self, index: Index) -> &Membership {
         self.configurations.at(index)
     }
 
-    /// What this member knows now.
+    /// A view of this member's current state.
     pub fn view(&self) -> View<'_> {
         let lead = match &self.state {
             State::Leader(lead) => Some(lead),

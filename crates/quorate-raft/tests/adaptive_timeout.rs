@@ -1,4 +1,4 @@
-//! How long a leader is waited for, where that may follow what is seen.
+//! The adaptive election timeout.
 
 use quorate_raft::{EntryId, Event, Index, Message, NodeId, Role, Term, Verdict};
 
@@ -8,7 +8,8 @@ const MS: u64 = 1_000_000;
 const LEADER: NodeId = NodeId(2);
 
 impl Solo {
-    /// The leader of term 1 is heard after `silence_ms`; `turn` others are to ask for votes before this member.
+    /// The leader of term 1 is heard after `silence_ms`; `turn` members campaign before this
+    /// member.
     fn heartbeat(&mut self, silence_ms: u64, turn: u8) {
         self.now = self.now.after(silence_ms * MS);
         self.hear(
@@ -17,7 +18,7 @@ impl Solo {
         );
     }
 
-    /// For how long the leader may be silent now, in milliseconds.
+    /// The time until the election timeout, in milliseconds.
     fn waits_ms(&self) -> u64 {
         self.core.next_deadline().unwrap().since(self.now) / MS
     }
@@ -74,7 +75,7 @@ fn false_report_of_a_gone_leader_disables_further_reports() {
     assert_eq!(solo.give(Event::Gone { node: LEADER }), Verdict::Ok);
 }
 
-/// Its own process stood still: what it has not read yet may be from the leader.
+/// After a pause of its own process, a leader's message may still be unread.
 #[test]
 fn paused_follower_waits_one_more_heartbeat_once() {
     let mut solo = Solo::adaptive();

@@ -1,4 +1,5 @@
-//! Facts about a single member that figure 2 does not name: what it refuses, where it is generous, and joint quorums.
+//! Facts about a single member that figure 2 does not name: what it rejects, what it tolerates, and
+//! joint quorums.
 
 use quorate_raft::{
     Append, AppendOutcome, Config, EntryId, Event, Index, Io, IoToken, Message, NodeId, Notice,
@@ -70,7 +71,7 @@ fn a_second_leader_in_a_term_is_refused() {
     assert!(malformed(leader.append(1, id(0, 0), &[], 0)));
 }
 
-/// openraft cecb5de8: the log that an acknowledgement of an earlier term spoke of may be gone.
+/// openraft cecb5de8: the log that an acknowledgement of an earlier term covered may be gone.
 #[test]
 fn an_acknowledgement_of_an_earlier_term_counts_for_nothing() {
     let mut solo = Solo::new(3, 4, &[1, 2]);
@@ -83,7 +84,8 @@ fn an_acknowledgement_of_an_earlier_term_counts_for_nothing() {
     assert_eq!(solo.core.view().peers().next().unwrap().match_index, Index(0));
 }
 
-/// CCF#5674, "Smart Casual Verification": a refusal moves neither match nor commit, whatever it hints.
+/// CCF#5674, "Smart Casual Verification": a rejection moves neither match nor commit, whatever it
+/// hints.
 #[test]
 fn a_refusal_is_never_an_acknowledgement() {
     let mut solo = Solo::new(3, 1, &[1, 1]);
@@ -105,7 +107,7 @@ fn answers_to_what_was_never_sent_are_refused() {
     assert_eq!(solo.matched(1, 1), Verdict::Rejected(Reject::UnknownPeer(NodeId(1))));
 }
 
-/// openraft#1220: who adopts a candidate's term has not voted for it.
+/// openraft#1220: adopting a candidate's term is not a vote for it.
 #[test]
 fn a_higher_term_is_not_a_vote() {
     let mut solo = Solo::new(3, 1, &[1, 1]);
@@ -116,7 +118,7 @@ fn a_higher_term_is_not_a_vote() {
     assert_eq!(solo.core.view().vote, Some(NodeId(3)));
 }
 
-/// One proposal is one message a follower, unless it is larger than a message may be.
+/// One proposal is one message per follower, unless it exceeds the message size limit.
 #[test]
 fn a_batch_travels_as_one_message() {
     let mut solo = Solo::new(3, 0, &[]);
@@ -150,7 +152,7 @@ fn a_lone_voter_needs_no_timer() {
     assert_eq!((solo.core.view().role, solo.core.view().commit), (Role::Leader, Index(1)));
 }
 
-/// A restarted member follows until it is told better, even if it led (openraft#1246, L18).
+/// A restarted member starts as a follower, even if it led (openraft#1246, L18).
 #[test]
 fn a_restarted_leader_does_not_lead() {
     let solo = Solo::start(recovered(3, 7, Some(1), &[7]));
@@ -164,7 +166,7 @@ fn a_read_without_a_leader_is_dropped_at_once() {
     assert_eq!(solo.out.reads_dropped, [ReadContext(5)]);
 }
 
-/// In the middle of a change of membership (Raft paper 6): members 1 to 3 come, members 1, 4 and 5 go.
+/// A joint configuration (Raft paper 6): members 1 to 3 are incoming, members 1, 4 and 5 outgoing.
 fn joint() -> Solo {
     let mut membership = initial(3).membership;
     membership.voters_outgoing = [1, 4, 5].map(NodeId).into();
@@ -196,7 +198,8 @@ fn lead_joint() -> Solo {
     solo
 }
 
-/// Raft paper 6: "Agreement (for elections and entry commitment) requires separate majorities from both".
+/// Raft paper 6: "Agreement (for elections and entry commitment) requires separate majorities from
+/// both".
 #[test]
 fn a_joint_configuration_elects_and_commits_by_both_halves() {
     let mut solo = lead_joint();
@@ -225,7 +228,8 @@ fn a_joint_configuration_loses_its_quorum_by_one_half() {
     panic!("it leads on without the outgoing half");
 }
 
-/// One frame must not use up the terms: whatever a message is, it raises the term by a bounded amount, and says by whom.
+/// One frame must not exhaust the terms: any message raises the term by a bounded amount, and the
+/// notice names its sender.
 #[test]
 fn no_message_raises_the_term_by_more_than_a_jump() {
     let far = Term(TERM_MAX);
@@ -251,7 +255,7 @@ fn no_message_raises_the_term_by_more_than_a_jump() {
     }
 }
 
-/// A pre-vote raises nobody's term, however far ahead it is.
+/// A pre-vote raises no member's term, however far ahead it is.
 #[test]
 fn a_pre_vote_in_a_far_term_changes_nothing() {
     let mut solo = Solo::new(3, 2, &[1]);
@@ -263,7 +267,7 @@ fn a_pre_vote_in_a_far_term_changes_nothing() {
     assert_eq!((solo.core.view().term, &solo.out.io[..]), (Term(2), &[][..]));
 }
 
-/// Whoever is really so far ahead is followed in the end, and leads or is led.
+/// The others eventually catch up with a member that really is so far ahead.
 #[test]
 fn members_whose_terms_are_many_jumps_apart_come_together() {
     let mut cluster = Cluster::new(&Config::default(), 3, 0, 1);
@@ -272,7 +276,8 @@ fn members_whose_terms_are_many_jumps_apart_come_together() {
     assert!(cluster.view(NodeId(1)).term > Term(4 * TERM_JUMP_MAX));
 }
 
-/// Of two candidates the better one asks again soon. Who only asks for a pre-vote may still vote for it: it goes on waiting for that.
+/// Of two candidates the better one retries soon. The sender of a pre-vote may still vote for it,
+/// so it keeps waiting in that case.
 #[test]
 fn a_candidate_hurries_when_a_worse_one_stands_beside_it() {
     let mut solo = Solo::new(5, 3, &[2, 3]);
@@ -296,7 +301,7 @@ fn a_candidate_hurries_when_a_worse_one_stands_beside_it() {
     assert!(solo.core.next_deadline() < due.min(Some(soon)));
 }
 
-/// What its predecessor may have committed is all there, and known to be: only its own first entry is open.
+/// All earlier entries are known to be committed; only the leader's own no-op is not.
 #[test]
 fn a_new_leader_answers_reads_before_it_commits_anything_if_nothing_was_open() {
     let answers = |commit: u64| {

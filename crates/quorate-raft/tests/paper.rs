@@ -1,7 +1,9 @@
-//! One test for each sentence of figure 2 of the Raft paper (Ongaro, Ousterhout: "In search of an understandable consensus
-//! algorithm", extended version), and of figure 13. The section in the comment is the one the figure names.
+//! One test for each sentence of figure 2 of the Raft paper (Ongaro, Ousterhout: "In search of an
+//! understandable consensus algorithm", extended version), and of figure 13. The section in the
+//! comment is the one the figure names.
 //!
-//! Where this core does more than the paper (pre-vote, hints, heartbeats apart), the test still says the paper's sentence.
+//! Where this core does more than the paper (pre-vote, hints, separate heartbeats), the test still
+//! checks the paper's sentence.
 
 use std::collections::BTreeSet;
 
@@ -64,8 +66,8 @@ fn a_fresh_member_starts_at_zero() {
     assert_eq!((view.term, view.vote, view.commit, view.last), (Term(0), None, Index(0), id(0, 0)));
 }
 
-/// State: "nextIndex [...] initialized to leader last log index + 1", "matchIndex [...] initialized to 0"; both "reinitialized
-/// after election".
+/// State: "nextIndex [...] initialized to leader last log index + 1", "matchIndex [...] initialized
+/// to 0"; both "reinitialized after election".
 #[test]
 fn a_new_leader_knows_nothing_of_its_peers() {
     let mut solo = Solo::new(3, 2, &[1, 2]);
@@ -87,7 +89,8 @@ fn an_append_of_a_lower_term_is_refused() {
     assert_eq!((solo.core.view().last, solo.core.view().leader), (id(1, 1), None));
 }
 
-/// AppendEntries 2: "Reply false if log doesn't contain an entry at prevLogIndex whose term matches prevLogTerm" (5.3).
+/// AppendEntries 2: "Reply false if log doesn't contain an entry at prevLogIndex whose term matches
+/// prevLogTerm" (5.3).
 #[test]
 fn an_append_behind_an_entry_that_is_missing_or_differs_is_refused() {
     let mut solo = Solo::new(3, 3, &[1, 2]);
@@ -100,8 +103,8 @@ fn an_append_behind_an_entry_that_is_missing_or_differs_is_refused() {
     assert_eq!(solo.core.view().last, id(2, 2));
 }
 
-/// AppendEntries 3: "If an existing entry conflicts with a new one (same index but different terms), delete the existing entry
-/// and all that follow it" (5.3).
+/// AppendEntries 3: "If an existing entry conflicts with a new one (same index but different
+/// terms), delete the existing entry and all that follow it" (5.3).
 #[test]
 fn a_conflicting_entry_goes_with_all_that_follow() {
     let mut solo = Solo::new(3, 3, &[1, 2, 2, 2]);
@@ -121,7 +124,8 @@ fn entries_already_there_are_neither_written_again_nor_cut_off() {
     assert_eq!(solo.appended(), Some(range(5, 5)));
 }
 
-/// AppendEntries 5: "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)".
+/// AppendEntries 5: "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of
+/// last new entry)".
 #[test]
 fn a_follower_commits_no_further_than_the_last_new_entry() {
     let mut solo = Solo::new(3, 2, &[1, 1, 1]);
@@ -151,7 +155,8 @@ fn one_vote_a_term_first_come_first_served() {
     assert_eq!(solo.sent(2).0, vote(1, true));
 }
 
-/// RequestVote 2: "[...] and candidate's log is at least as up-to-date as receiver's log, grant vote" (5.4).
+/// RequestVote 2: "[...] and candidate's log is at least as up-to-date as receiver's log, grant
+/// vote" (5.4).
 #[test]
 fn a_vote_needs_a_log_that_is_up_to_date() {
     for (last, granted) in
@@ -163,7 +168,8 @@ fn a_vote_needs_a_log_that_is_up_to_date() {
     }
 }
 
-/// All servers: "If commitIndex > lastApplied: increment lastApplied, apply log[lastApplied] to state machine" (5.3).
+/// All servers: "If commitIndex > lastApplied: increment lastApplied, apply log[lastApplied] to
+/// state machine" (5.3).
 #[test]
 fn commits_are_given_out_in_order_and_once() {
     let mut solo = Solo::new(3, 1, &[1, 1, 1]);
@@ -175,7 +181,8 @@ fn commits_are_given_out_in_order_and_once() {
     assert_eq!(solo.out.commit, None);
 }
 
-/// All servers: "If RPC request or response contains term T > currentTerm: set currentTerm = T, convert to follower" (5.1).
+/// All servers: "If RPC request or response contains term T > currentTerm: set currentTerm = T,
+/// convert to follower" (5.1).
 #[test]
 fn a_higher_term_makes_a_follower() {
     let messages = [
@@ -218,8 +225,8 @@ fn a_follower_answers_candidates_and_leaders() {
     assert_eq!(solo.sent(2).0, Message::HeartbeatReply { term: Term(1), round: 3 });
 }
 
-/// Followers: "If election timeout elapses without receiving AppendEntries RPC from current leader or granting vote to
-/// candidate: convert to candidate" (5.2).
+/// Followers: "If election timeout elapses without receiving AppendEntries RPC from current leader
+/// or granting vote to candidate: convert to candidate" (5.2).
 #[test]
 fn a_leader_or_a_vote_puts_the_election_off() {
     let mut solo = Solo::new(3, 0, &[]);
@@ -238,8 +245,8 @@ fn a_leader_or_a_vote_puts_the_election_off() {
     assert_eq!(solo.core.view().role, Role::PreCandidate);
 }
 
-/// 5.2: "election timeouts are chosen randomly from a fixed interval"; here [T, 2T). A member that starts heard no leader fall silent:
-/// it waits for two heartbeats, and as much longer as is random.
+/// 5.2: "election timeouts are chosen randomly from a fixed interval"; here [T, 2T). A starting
+/// member has not seen a leader fall silent, so it waits for two heartbeats plus the random part.
 #[test]
 fn election_timeouts_differ_between_members() {
     let config = crate::solo::config(1);
@@ -263,8 +270,8 @@ fn election_timeouts_differ_between_members() {
     assert!(first.len().min(next.len()) > 45);
 }
 
-/// Candidates: "On conversion to candidate, start election: increment currentTerm, vote for self, reset election timer, send
-/// RequestVote RPCs to all other servers" (5.2).
+/// Candidates: "On conversion to candidate, start election: increment currentTerm, vote for self,
+/// reset election timer, send RequestVote RPCs to all other servers" (5.2).
 #[test]
 fn a_candidate_starts_an_election() {
     let mut solo = Solo::new(5, 3, &[2, 3]);
@@ -322,8 +329,9 @@ fn a_candidate_without_an_answer_stands_again() {
     assert_eq!((solo.core.view().role, solo.core.view().term), (Role::Candidate, Term(2)));
 }
 
-/// Leaders: "Upon election: send initial empty AppendEntries RPCs (heartbeat) to each server; repeat during idle periods to
-/// prevent election timeouts" (5.2). The first one carries the term's first entry (8).
+/// Leaders: "Upon election: send initial empty AppendEntries RPCs (heartbeat) to each server;
+/// repeat during idle periods to prevent election timeouts" (5.2). The first one carries the term's
+/// first entry (8).
 #[test]
 fn a_leader_speaks_at_once_and_again_and_again() {
     let mut solo = Solo::new(3, 0, &[]);
@@ -345,7 +353,8 @@ fn a_leader_speaks_at_once_and_again_and_again() {
     }
 }
 
-/// Leaders: "If command received from client: append entry to local log, respond after entry applied to state machine" (5.3).
+/// Leaders: "If command received from client: append entry to local log, respond after entry
+/// applied to state machine" (5.3).
 #[test]
 fn a_command_is_appended_and_given_out_when_committed() {
     let mut solo = Solo::new(3, 0, &[]);
@@ -360,7 +369,8 @@ fn a_command_is_appended_and_given_out_when_committed() {
     assert_eq!(follower.propose(1), Verdict::Rejected(Reject::NotLeader { leader: None }));
 }
 
-/// Leaders: "If last log index >= nextIndex for a follower: send AppendEntries RPC with log entries starting at nextIndex" (5.3).
+/// Leaders: "If last log index >= nextIndex for a follower: send AppendEntries RPC with log entries
+/// starting at nextIndex" (5.3).
 #[test]
 fn a_follower_is_sent_what_it_lacks() {
     let mut solo = Solo::new(3, 0, &[]);
@@ -389,8 +399,8 @@ fn success_moves_match_and_next() {
     assert_eq!((peer.match_index, peer.next_index), (Index(4), Index(5)));
 }
 
-/// Leaders: "If AppendEntries fails because of log inconsistency: decrement nextIndex and retry" (5.3); with the hint, past a
-/// whole term.
+/// Leaders: "If AppendEntries fails because of log inconsistency: decrement nextIndex and retry"
+/// (5.3); with the hint, past a whole term.
 #[test]
 fn failure_moves_next_back_and_tries_again() {
     let mut solo = Solo::new(3, 4, &[1, 2, 2, 4]);
@@ -402,8 +412,8 @@ fn failure_moves_next_back_and_tries_again() {
     assert!(matches!(solo.sent(2).0, Message::AppendEntries { prev, .. } if prev == id(2, 3)));
 }
 
-/// Leaders: "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and log[N].term == currentTerm:
-/// set commitIndex = N" (5.3, 5.4).
+/// Leaders: "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
+/// log[N].term == currentTerm: set commitIndex = N" (5.3, 5.4).
 #[test]
 fn only_a_majority_of_durable_copies_of_this_term_commits() {
     let mut solo = Solo::new(5, 4, &[1, 2]);
@@ -446,7 +456,8 @@ fn a_snapshot_of_a_lower_term_is_not_taken() {
     assert_eq!((verdict, solo.core.view().last), (Verdict::Stale, id(0, 0)));
 }
 
-/// Figure 13, 5: "discard any existing or partial snapshot with a smaller index"; what is committed already is smaller.
+/// Figure 13, 5: "discard any existing or partial snapshot with a smaller index"; what is committed
+/// already is smaller.
 #[test]
 fn a_snapshot_of_what_is_committed_is_not_taken() {
     let mut solo = Solo::new(3, 2, &[1, 1, 2]);
@@ -460,8 +471,8 @@ fn a_snapshot_of_what_is_committed_is_not_taken() {
     assert_eq!(solo.hear(2, message), Verdict::Stale);
 }
 
-/// Figure 13, 6: "If existing log entry has same index and term as snapshot's last included entry, retain log entries following
-/// it and reply".
+/// Figure 13, 6: "If existing log entry has same index and term as snapshot's last included entry,
+/// retain log entries following it and reply".
 #[test]
 fn a_snapshot_of_what_the_log_holds_only_commits() {
     let mut solo = Solo::new(3, 2, &[1, 1, 2]);
@@ -474,8 +485,8 @@ fn a_snapshot_of_what_the_log_holds_only_commits() {
     assert_eq!(solo.sent(2).0, appended(2, AppendOutcome::Matched(Index(2))));
 }
 
-/// Figure 13, 7 and 8: "Discard the entire log", "Reset state machine using snapshot contents (and load snapshot's cluster
-/// configuration)". The answer waits for the switch.
+/// Figure 13, 7 and 8: "Discard the entire log", "Reset state machine using snapshot contents (and
+/// load snapshot's cluster configuration)". The answer waits for the switch.
 #[test]
 fn a_snapshot_replaces_a_log_that_does_not_hold_it() {
     let mut solo = Solo::new(3, 3, &[1, 1, 2, 2]);

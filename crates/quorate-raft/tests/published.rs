@@ -1,4 +1,5 @@
-//! Failures that model checking and Jepsen found in other implementations; `docs/raft-scenarios.md` has the sources.
+//! Failures that model checking and Jepsen found in other implementations; `docs/raft-scenarios.md`
+//! has the sources.
 
 use quorate_raft::{AppendOutcome, Index, Message, NodeId, Role, Term};
 

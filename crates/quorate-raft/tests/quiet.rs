@@ -1,4 +1,4 @@
-//! Groups that fall silent, and what wakes their members.
+//! Quiet groups, and the events that wake their members.
 
 use quorate_raft::{
     Config, EntryId, Event, Fault, Index, Membership, Message, NodeId, Role, Term, Verdict,
@@ -16,7 +16,7 @@ fn sleepy() -> Solo {
     Solo::start_as(Config { quiesces: true, ..config(1) }, recovered(3, 0, None, &[]), 1)
 }
 
-/// A follower of member 2 that has one entry, committed, and was told that this is all.
+/// A quiet follower of member 2 with one committed entry.
 fn quiet_follower() -> Solo {
     let mut solo = sleepy();
     solo.append(1, EntryId::default(), &[1], 0);
@@ -57,7 +57,8 @@ fn whoever_asks_a_quiet_follower_for_votes_is_refused_for_an_election_timeout() 
     assert!(solo.answers_candidate());
 }
 
-/// Otherwise whoever can't reach the leader, and can't lead itself, would have others take it for dead.
+/// Otherwise a member that can neither reach the leader nor lead would make the others presume the
+/// leader dead.
 #[test]
 fn a_quiet_follower_that_is_asked_for_votes_asks_whether_its_leader_is_there() {
     let mut solo = quiet_follower();
@@ -90,7 +91,7 @@ fn a_quiet_follower_whose_leaders_node_is_silent_has_waited_long_enough() {
     assert_eq!(solo.core.view().role, Role::PreCandidate);
 }
 
-/// A leader of three whose followers have answered everything, up to the heartbeat after which nobody says anything.
+/// A quiet leader of three, whose followers have acknowledged everything.
 fn quiet_leader() -> Solo {
     let mut solo = sleepy();
     solo.lead();
@@ -122,7 +123,7 @@ fn a_quiet_leader_is_woken_by_whoever_does_not_agree() {
     assert_eq!((solo.receivers(), solo.core.view().role), (vec![2, 3], Role::Leader));
 }
 
-/// It once had no leader and no deadline then.
+/// Otherwise the member would be left with no leader and no deadline.
 #[test]
 fn a_late_refusal_of_a_later_term_wakes_whoever_is_quiet() {
     for mut solo in [quiet_leader(), quiet_follower()] {
@@ -133,7 +134,7 @@ fn a_late_refusal_of_a_later_term_wakes_whoever_is_quiet() {
     }
 }
 
-/// It once sent the next heartbeat at once, and fell silent with it: as fast as answers came.
+/// Otherwise the leader would send its next `quiesce` heartbeat at once, as fast as replies arrive.
 #[test]
 fn whoever_does_not_agree_is_told_once_in_an_interval() {
     let mut solo = quiet_leader();
@@ -173,7 +174,7 @@ fn who_never_answers_is_left_behind() {
     assert!(solo.core.next_deadline().is_some(), "its answer was slow, and it is there");
 }
 
-/// One broken disk once kept all of its node's groups awake.
+/// One faulted disk must not keep all of its node's groups awake.
 #[test]
 fn a_follower_whose_disk_is_full_falls_silent_with_the_others() {
     let mut solo = sleepy();
@@ -185,7 +186,7 @@ fn a_follower_whose_disk_is_full_falls_silent_with_the_others() {
     assert!(solo.core.view().is_quiet);
 }
 
-/// It never hears that it was removed, and asks for votes for as long as it runs.
+/// It never learns that it was removed, and requests votes for as long as it runs.
 #[test]
 fn a_removed_member_that_still_runs_keeps_nobody_awake() {
     let mut solo = quiet_leader();

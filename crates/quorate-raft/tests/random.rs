@@ -1,12 +1,14 @@
-//! Random runs: many seeds, all faults at once, judged after every step; then all is well again and there must be progress.
+//! Random runs: many seeds, all faults at once, checked after every step. Then the faults heal and
+//! the group must make progress.
 //!
-//! Sources of the mix: openraft's `tests-turmoil`, the scenarios of etcd raft, and the list in the robustness page.
+//! Sources of the mix: openraft's `tests-turmoil`, the scenarios of etcd raft, and the list in the
+//! robustness page.
 
 use quorate_raft::{Config, EntryRange, Fault, Index, NodeId, Role};
 
 use crate::cluster::{Cluster, Dice, Input, MILLISECOND, Weather};
 
-/// Small limits, so that every one of them is met.
+/// Small limits, so that every one of them is reached.
 fn config(dice: &mut Dice) -> Config {
     Config {
         heartbeat_interval_ns: 10 * MILLISECOND,
@@ -36,7 +38,7 @@ fn any(dice: &mut Dice, ids: &[NodeId]) -> NodeId {
     ids[usize::try_from(dice.below(ids.len() as u64)).unwrap()]
 }
 
-/// One thing goes wrong, or is asked for.
+/// Injects one fault or request.
 fn disturb(cluster: &mut Cluster, dice: &mut Dice) {
     let ids = cluster.ids();
     let id = any(dice, &ids);
@@ -80,7 +82,7 @@ fn disturb(cluster: &mut Cluster, dice: &mut Dice) {
     }
 }
 
-/// Above all at members that believe to lead: all but one of them are wrong.
+/// Reads mainly at members that believe they lead, since all but one of them are stale.
 fn read(cluster: &mut Cluster, likely: NodeId) {
     cluster.read(likely);
     for id in cluster.running() {
@@ -90,7 +92,8 @@ fn read(cluster: &mut Cluster, likely: NodeId) {
     }
 }
 
-/// Whoever is a member goes, or a learner becomes a voter; whoever is none comes. Or others vote altogether, or leaders get other leases.
+/// Makes a random change: removes a member, promotes a learner, adds a node, replaces the voters or
+/// changes the lease.
 fn change(cluster: &mut Cluster, likely: NodeId, id: NodeId, dice: &mut Dice) {
     let mut next = cluster.view(likely).membership.clone();
     next.voters_outgoing.clear();
@@ -144,7 +147,7 @@ fn run_with(seed: u64, steps: u64, tweak: impl Fn(&mut Config)) -> Cluster {
     go_through(cluster, &mut dice, steps)
 }
 
-/// All that can go wrong does, and then there is progress.
+/// Injects all kinds of faults, then expects progress.
 fn go_through(mut cluster: Cluster, dice: &mut Dice, steps: u64) -> Cluster {
     cluster.weather = weather(dice);
     for _ in 0..steps {
@@ -156,7 +159,7 @@ fn go_through(mut cluster: Cluster, dice: &mut Dice, steps: u64) -> Cluster {
     cluster
 }
 
-/// Three with data and one or two without, some of which come and go.
+/// Three data members and one or two witnesses, with membership changes.
 #[test]
 fn witnesses_vote_and_never_lead() {
     for seed in 0..400 {
@@ -171,8 +174,8 @@ fn witnesses_vote_and_never_lead() {
     }
 }
 
-/// A leader that is cut off from all others but the witness can commit nothing. Were the witness given what it goes on to append, the others
-/// would not have its vote.
+/// A leader that reaches only the witness can commit nothing. If the witness received its further
+/// entries, the other members could not get the witness's vote.
 #[test]
 fn the_others_go_on_without_a_leader_that_only_a_witness_hears() {
     for seed in 0..50 {
@@ -197,7 +200,8 @@ fn the_others_go_on_without_a_leader_that_only_a_witness_hears() {
     }
 }
 
-/// A follower that comes back has much to catch up with, and answers heartbeats meanwhile. Everybody once waited for it.
+/// A returning follower has a long backlog but replies to heartbeats meanwhile. Commits must not
+/// wait for it.
 #[test]
 fn nobody_waits_for_a_member_that_lags_where_a_witness_will_do() {
     for seed in 0..50 {
@@ -233,7 +237,8 @@ fn nobody_waits_for_a_member_that_lags_where_a_witness_will_do() {
     }
 }
 
-/// As long as the members with data are a quorum, nobody is ahead of all others of them: so whichever of them fails, the rest goes on.
+/// While the data members form a quorum, no member is ahead of all the other data members, so the
+/// group survives the failure of any one.
 #[test]
 fn a_witness_is_never_the_only_one_that_knows_more() {
     for seed in 0..50 {
@@ -252,7 +257,8 @@ fn a_witness_is_never_the_only_one_that_knows_more() {
                 let span = dice.below(5 * MILLISECOND);
                 cluster.run_for(span);
             }
-            // One of the three is gone for a while. With a follower gone, the witness's copies count.
+            // One of the three is gone for a while. With a follower gone, the witness's copies
+            // count.
             let gone = [leader, witness, NodeId(3 - leader.0)][round % 3];
             cluster.crash(gone, 0);
             assert!(
@@ -269,9 +275,9 @@ fn a_witness_is_never_the_only_one_that_knows_more() {
     }
 }
 
-/// Answers take nearly as long as the shortest election timeout: there is a leader, and it stays. They take longer: no leader can
-/// know that it has a quorum, but terms rise no faster than elections are due.
-/// Source: cockroach#15702, d-engine#352.
+/// With round trips just under the minimum election timeout, there is a stable leader. With longer
+/// ones no leader can confirm its quorum, but terms rise no faster than elections are due. Source:
+/// cockroach#15702, d-engine#352.
 #[test]
 fn a_slow_network_brings_no_storm_of_terms() {
     for seed in 0..20 {
@@ -305,8 +311,8 @@ fn a_slow_network_brings_no_storm_of_terms() {
     }
 }
 
-/// A leader that is killed under load costs one election: also when two members ask for votes at once, and when the first to ask lacks
-/// what the other has.
+/// Killing the leader under load costs one election, even if two members campaign at once or the
+/// first to campaign has the shorter log.
 #[test]
 fn a_killed_leader_costs_one_election() {
     for seed in 0..150 {
@@ -328,7 +334,7 @@ fn a_killed_leader_costs_one_election() {
     }
 }
 
-/// How many seeds are tried; `QUORATE_SEEDS=10000 cargo test -p quorate-raft random` looks for longer.
+/// The number of seeds; `QUORATE_SEEDS=10000 cargo test -p quorate-raft random` runs more.
 fn seeds() -> u64 {
     std::env::var("QUORATE_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(100)
 }
@@ -349,7 +355,7 @@ fn any_mix_of_faults_is_safe_and_ends_in_progress() {
     );
 }
 
-/// Bugs of changes of the membership, each brought back: some seed must convict it.
+/// Each mutant of membership changes must be detected by some seed.
 #[cfg(feature = "mutants")]
 #[test]
 fn bugs_of_the_core_that_changes_show_are_caught() {

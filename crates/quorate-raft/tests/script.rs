@@ -1,20 +1,27 @@
-//! Scripts: stories in text files, told in commands, with what the cluster did as the expected output.
+//! Golden scripts: text files of commands, with the cluster's behaviour as the expected output.
 //!
-//! Messages and writes wait until a command lets them go on; nobody wakes on its own except in `run`.
+//! Messages and writes wait until a command releases them. No member wakes on its own except in
+//! `run`.
 //!
 //! Commands (`ID` is a member):
-//! - `cluster VOTERS [learners=N] [spares=N] [entries=N] [window=N] [uncommitted=N] [reads=N]`: starts afresh. Heartbeats 100 ms, elections 1000 ms.
-//! - `disk ID [term=N] TERM...`: starts it again with a log of these terms. `restart ID`, `crash ID [kept=N]`.
-//! - `wake ID`: lets time pass until it is due, and wakes it. `wait MS`: only lets time pass. `run MS`: lets everything happen.
-//!   `approach ID`: the same, until just before `ID` is due.
-//! - `deliver [FROM TO] [count=N]`, `drop [FROM TO]`: messages in flight. `sync [ID...] [count=N]`: writes in flight.
-//! - `settle`: everything in flight, until nothing is. Says only what came of it. `elect ID`: wakes it and settles.
+//! - `cluster VOTERS [learners=N] [spares=N] [entries=N] [window=N] [uncommitted=N] [reads=N]`:
+//!   starts afresh. Heartbeats 100 ms, elections 1000 ms.
+//! - `disk ID [term=N] TERM...`: starts it again with a log of these terms. `restart ID`,
+//!   `crash ID [kept=N]`.
+//! - `wake ID`: lets time pass until it is due, and wakes it. `wait MS`: only lets time pass.
+//!   `run MS`: lets everything happen. `approach ID`: the same, until just before `ID` is due.
+//! - `deliver [FROM TO] [count=N]`, `drop [FROM TO]`: messages in flight. `sync [ID...] [count=N]`:
+//!   writes in flight.
+//! - `settle`: completes everything in flight, and prints only the results. `elect ID`: wakes it
+//!   and settles.
 //! - `cut ID ID`, `isolate ID`, `heal`.
 //! - `change ID VOTER... [learners=ID,ID]`: asks `ID` for this membership.
-//! - `propose ID COUNT`, `read ID`, `transfer ID TO`, `compact ID UPTO`, `unreachable ID NODE`, `fault ID KIND`, `repair ID`.
-//! - Runs that an explorer found are told with `cluster VOTERS timeless=yes [judged=no] [mutant=N]`, `due ID TIMER`, `reboot ID kept=N`,
-//!   `deliver FROM TO TEXT [number=N] [silent=yes] [keep=yes]` (the message that says so; its receiver has not heard its leader; a
-//!   copy stays in flight), `sent ID TO [failed=yes]` (a snapshot), and `compact ID` (all that is applied).
+//! - `propose ID COUNT`, `read ID`, `transfer ID TO`, `compact ID UPTO`, `unreachable ID NODE`,
+//!   `fault ID KIND`, `repair ID`.
+//! - The explorer's traces use `cluster VOTERS timeless=yes [judged=no] [mutant=N]`,
+//!   `due ID TIMER`, `reboot ID kept=N`, `deliver FROM TO TEXT [number=N] [silent=yes] [keep=yes]`
+//!   (the message with that text; its receiver has not heard its leader; a copy stays in flight),
+//!   `sent ID TO [failed=yes]` (a snapshot), and `compact ID` (all that is applied).
 //! - `status [ID]`, `log [ID]`, `flying`.
 
 use std::collections::BTreeSet;
@@ -31,7 +38,7 @@ use crate::cluster::{Body, Cluster, Input, MILLISECOND, Outcome, Packet};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// One script that is being told.
+/// A running script.
 #[derive(Default)]
 pub(crate) struct Script {
     cluster: Option<Cluster>,
@@ -99,7 +106,7 @@ fn start(args: &mut ArgumentConsumer<'_>) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Brings a historical bug back.
+/// Enables a mutant.
 fn plant(config: &mut Config, mutant: Option<u64>) -> Result<()> {
     let Some(mutant) = mutant else { return Ok(()) };
     #[cfg(feature = "mutants")]
@@ -112,7 +119,7 @@ fn plant(config: &mut Config, mutant: Option<u64>) -> Result<()> {
     Err(format!("mutant {mutant} needs the feature `mutants`: {config:?}").into())
 }
 
-/// Commands that change something. Says whether it knows the command.
+/// Commands that change something. Returns whether the command is known.
 fn act(
     cluster: &mut Cluster,
     name: &str,
@@ -174,7 +181,7 @@ fn act(
     Ok(true)
 }
 
-/// Commands of runs that an explorer found.
+/// Commands for the explorer's traces.
 fn explored(
     cluster: &mut Cluster,
     name: &str,
@@ -269,7 +276,7 @@ fn ask(
     Ok(true)
 }
 
-/// Commands that only show something. Says whether it knows the command.
+/// Commands that only show something. Returns whether the command is known.
 fn show(
     cluster: &Cluster,
     name: &str,
@@ -355,7 +362,7 @@ fn deliver(
     Ok(())
 }
 
-/// Delivers the message that says just this.
+/// Delivers the message with exactly this text.
 fn deliver_one(
     cluster: &mut Cluster,
     (from, to): (NodeId, NodeId),
@@ -383,7 +390,7 @@ fn deliver_one(
     Ok(())
 }
 
-/// The number of a request to read, which its text leaves out.
+/// The id of a read request, which its text omits.
 fn number_of(packet: &Packet) -> u64 {
     if let Body::Message(
         Message::ReadIndex { context, .. } | Message::ReadIndexReply { context, .. },
@@ -395,7 +402,8 @@ fn number_of(packet: &Packet) -> u64 {
     }
 }
 
-/// Lets everything in flight happen, write before message, member by member, until there is nothing.
+/// Completes everything in flight, member by member and writes before messages, until nothing is
+/// left.
 fn settle(cluster: &mut Cluster, text: &mut String) {
     for _ in 0..1000 {
         for id in cluster.running() {
@@ -417,7 +425,7 @@ fn settle(cluster: &mut Cluster, text: &mut String) {
     panic!("the cluster does not settle");
 }
 
-/// Gives a member a log with the given terms, as if it had been there.
+/// Gives a member a forged log with the given terms.
 fn forge(cluster: &mut Cluster, args: &mut ArgumentConsumer<'_>, text: &mut String) -> Result<()> {
     let term = key(args, "term")?;
     let id = node(args)?;
@@ -428,7 +436,7 @@ fn forge(cluster: &mut Cluster, args: &mut ArgumentConsumer<'_>, text: &mut Stri
     Ok(())
 }
 
-/// Says what came of a step; messages and writes only if `all`.
+/// Prints the result of a step; messages and writes only if `all`.
 fn tell(id: NodeId, outcome: &Outcome, all: bool, text: &mut String) {
     let mut line = |what: String| {
         let _ = writeln!(text, "  {id} {what}");

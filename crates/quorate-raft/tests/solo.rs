@@ -6,7 +6,7 @@ use quorate_raft::{
     SnapshotMeta, Term, Verdict,
 };
 
-/// A core, and what it wanted last.
+/// A core and the effects of its last step.
 pub(crate) struct Solo {
     pub(crate) core: Core,
     pub(crate) now: Mono,
@@ -40,7 +40,7 @@ pub(crate) fn initial(voters: u64) -> SnapshotMeta {
     }
 }
 
-/// What a disk gives back that holds `terms`, after `term`.
+/// The recovered state of a member in `term` whose log holds `terms`.
 pub(crate) fn recovered(voters: u64, term: u64, vote: Option<u64>, terms: &[u64]) -> Recovered {
     let hard_state = HardState { term: Term(term), vote: vote.map(NodeId), commit: Index(0) };
     Recovered {
@@ -62,13 +62,13 @@ impl Solo {
         Self::start_with(recovered, 1)
     }
 
-    /// Member 1 of three, whose election timeout follows what it sees.
+    /// Member 1 of three, with the adaptive timeout.
     pub(crate) fn adaptive() -> Self {
         let config = Config { adaptive_timeout: true, ..config(1) };
         Self::start_as(config, recovered(3, 0, None, &[]), 1)
     }
 
-    /// `seed` decides what is random.
+    /// Starts with the given random seed.
     pub(crate) fn start_with(recovered: Recovered, seed: u64) -> Self {
         Self::start_as(config(1), recovered, seed)
     }
@@ -78,7 +78,7 @@ impl Solo {
         Self { core, now: Mono(0), out: Effects::default(), issued: IoToken(0) }
     }
 
-    /// Gives one event; what it wants is in `out` afterwards.
+    /// Gives one event; its effects are in `out` afterwards.
     pub(crate) fn give(&mut self, event: Event<'_>) -> Verdict {
         self.out.clear();
         let past = Past::of(&self.core);
@@ -104,7 +104,7 @@ impl Solo {
         self.give(Event::Wake)
     }
 
-    /// Everything is durable.
+    /// Completes all pending writes.
     pub(crate) fn sync(&mut self) -> Verdict {
         self.give(Event::IoDone { token: self.issued })
     }
@@ -175,7 +175,7 @@ impl Solo {
         }
     }
 
-    /// Stands for election: past the pre-vote, with term and vote on disk.
+    /// Becomes a candidate: past the pre-vote, with term and vote on disk.
     pub(crate) fn stand(&mut self) {
         self.wake();
         let term = self.core.view().term.next();
@@ -186,7 +186,7 @@ impl Solo {
         self.sync();
     }
 
-    /// Wins an election among three. Its first entry is on its disk, and no further.
+    /// Wins an election among three. Its first entry is durable only locally.
     pub(crate) fn lead(&mut self) {
         self.stand();
         let term = self.core.view().term;

@@ -1,6 +1,7 @@
-//! The stories in `testdata/<topic>/<story>.txt`: scripts, and what came of them.
+//! The golden scripts in `testdata/<topic>/<story>.txt`.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-raft stories` writes the output anew; read the difference before you keep it.
+//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-raft stories` rewrites the output; review the diff
+//! before you keep it.
 
 use std::path::Path;
 
@@ -29,6 +30,6 @@ macro_rules! topics {
 
 topics!(commit, election, fault, membership, read, recover, replication, snapshot, transfer);
 
-// Runs in which a historical bug shows: with the feature `mutants`.
+// Traces that expose a mutant, and so need the feature `mutants`.
 #[cfg(feature = "mutants")]
 topics!(mutants);

@@ -1,5 +1,5 @@
-//! The step is total: no event, however senseless, panics, breaks an invariant, or, if it is refused, changes anything. And logs
-//! of any shape are repaired in as many exchanges as they have terms.
+//! The step is total: no event panics or breaks an invariant, and a rejected event changes nothing.
+//! Logs of any shape are repaired in as many exchanges as they have terms.
 
 use quorate_raft::{
     AppendOutcome, Config, Core, Effects, EntryId, EntryKind, EntryMeta, EntryRange, Event, Fault,
@@ -10,7 +10,7 @@ use quorate_raft::{
 use crate::cluster::{Cluster, Dice};
 use crate::solo::{config, id, initial, metas, recovered};
 
-/// Numbers near everything that matters, and far from it.
+/// Numbers near the boundary values, and far from them.
 fn number(dice: &mut Dice) -> u64 {
     match dice.below(20) {
         0..15 => dice.below(8),
@@ -195,7 +195,8 @@ fn no_event_panics_breaks_an_invariant_or_is_half_refused() {
     assert!(seen.iter().all(|count| *count > 100), "leader, commit, install, refused: {seen:?}");
 }
 
-/// A term's entries do not survive it in this log's tail if the other log has other terms from there on.
+/// A random tail whose terms have the given parity, so that it conflicts with a tail of the other
+/// parity.
 fn tail(dice: &mut Dice, parity: u64, length: u64) -> Vec<u64> {
     let mut term = 10 + parity;
     let mut next = || {
@@ -209,7 +210,7 @@ fn distinct(terms: &[u64]) -> u64 {
     terms.chunk_by(|one, next| one == next).count() as u64
 }
 
-/// Mission C3: "conflicting logs of any length repaired in O(terms) round trips".
+/// Conflicting logs of any length are repaired in O(terms) round trips.
 #[test]
 fn any_two_logs_are_repaired_in_as_many_refusals_as_terms() {
     for seed in 0..60 {
@@ -276,7 +277,7 @@ fn recovery_names_the_broken_invariant() {
     assert!(matches!(term, RecoverError::OutOfRange { value: u64::MAX, .. }));
 }
 
-/// A hint of the commit index lets a member apply at once what it had, without waiting for a leader.
+/// The saved commit index lets a member apply its entries at once, without waiting for a leader.
 #[test]
 fn recovery_goes_on_from_the_saved_commit_index() {
     let mut recovered = recovered(3, 2, None, &[1, 2, 2]);

@@ -13,7 +13,7 @@ fn tuning(heartbeat_ms: u64, margin_percent: u64) -> Tuning {
     tuning
 }
 
-/// How long a tuned follower waits after `count` heartbeats, `gap_ms` apart, in milliseconds.
+/// A tuned follower's wait after `count` heartbeats, `gap_ms` apart, in milliseconds.
 fn wait_after(solo: &mut Solo, count: u64, gap_ms: u64) -> u64 {
     let beat = || Message::Heartbeat {
         term: Term(1),

@@ -1,4 +1,5 @@
-//! What a step gave out, as words that are never read back: for telling whether another run of the same step does the same.
+//! A step's output as words that are never decoded. They serve to check that a replay of the step
+//! behaves the same.
 
 use super::event::put_words;
 use super::{Sink, put_hard_state, put_snapshot};
@@ -7,8 +8,8 @@ use crate::{
 };
 
 impl Core {
-    /// Writes out what a step just gave: its verdict, its effects (those of earlier steps must be gone from `effects`), and
-    /// where it left this member.
+    /// Writes out the last step's verdict, its effects and the member's resulting state. `effects`
+    /// must not contain effects of earlier steps.
     pub fn digest(&self, verdict: Verdict, effects: &Effects, out: &mut impl Sink) {
         put_verdict(verdict, out);
         for io in &effects.io {

@@ -1,4 +1,4 @@
-//! One event as words, and words as one event.
+//! Encoding and decoding of events as words.
 
 use super::{
     EVENT_ENTRIES_MAX, Reader, RecordError, Sink, put_fault, put_id, put_membership, put_runs,
@@ -9,7 +9,7 @@ use crate::{
     ReadContext, SnapshotMeta, Term,
 };
 
-/// An [`Event`] that owns what it holds.
+/// An owned [`Event`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordedEvent {
     /// [`Event::Wake`].
@@ -22,7 +22,7 @@ pub enum RecordedEvent {
         message: Message<()>,
         /// The entries of an `AppendEntries`.
         entries: Vec<EntryMeta>,
-        /// What those of kind `Membership` hold.
+        /// The contents of the entries of kind `Membership`.
         memberships: Vec<Membership>,
     },
     /// [`Event::Propose`].
@@ -32,12 +32,12 @@ pub enum RecordedEvent {
     },
     /// [`Event::ChangeMembership`].
     ChangeMembership {
-        /// All of them.
+        /// The complete target membership.
         membership: Membership,
     },
     /// [`Event::Read`].
     Read {
-        /// The driver's number of the read.
+        /// The driver's id for the read.
         context: ReadContext,
     },
     /// [`Event::IoDone`].
@@ -51,7 +51,7 @@ pub enum RecordedEvent {
     Repaired,
     /// [`Event::Unreachable`].
     Unreachable {
-        /// The peer that did not hear us.
+        /// The unreachable peer.
         node: NodeId,
     },
     /// [`Event::Gone`].
@@ -68,7 +68,7 @@ pub enum RecordedEvent {
     SnapshotSent {
         /// The receiver.
         to: NodeId,
-        /// What; `None` if it failed.
+        /// The snapshot that was sent; `None` if sending failed.
         snapshot: Option<SnapshotMeta>,
     },
     /// [`Event::SnapshotReceived`].
@@ -93,7 +93,7 @@ pub enum RecordedEvent {
 }
 
 impl RecordedEvent {
-    /// Does something with the event itself.
+    /// Calls `act` with the borrowed form of the event.
     pub fn with<R>(&self, act: impl FnOnce(Event<'_>) -> R) -> R {
         let borrowing;
         act(match self {
@@ -125,7 +125,7 @@ impl RecordedEvent {
     /// The event that [`Event::record`] wrote out.
     ///
     /// # Errors
-    /// [`RecordError`] if the words are no event.
+    /// [`RecordError`] if the words do not encode an event.
     pub fn read(words: &mut dyn Iterator<Item = u64>) -> Result<Self, RecordError> {
         let mut reader = Reader(words);
         let reader = &mut reader;
@@ -164,7 +164,8 @@ impl RecordedEvent {
 }
 
 impl Event<'_> {
-    /// Writes the event out. Says `false`, and writes something useless, if it has more than [`EVENT_ENTRIES_MAX`] entries.
+    /// Writes the event out. Returns `false`, leaving unusable output, if it has more than
+    /// [`EVENT_ENTRIES_MAX`] entries.
     pub fn record(&self, out: &mut impl Sink) -> bool {
         match *self {
             Self::Wake => out.put(0),
@@ -236,7 +237,7 @@ fn kind_word(kind: EntryKind) -> u64 {
     }
 }
 
-/// All of a message but its entries.
+/// Writes out a message without its entries.
 pub(super) fn put_words<E>(message: &Message<E>, out: &mut impl Sink) {
     match message {
         Message::RequestVote { term, pre_vote, last, transfer } => {

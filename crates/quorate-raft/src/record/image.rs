@@ -1,7 +1,7 @@
-//! A core as words, and words as a core.
+//! Encoding and decoding of a core's state as words.
 //!
-//! The image is of the moment between two steps: nothing is staged then. What can be worked out from the rest is left out
-//! (the counted form of the membership), and so is what no step reads.
+//! An image is taken between two steps, when nothing is staged. It omits derived state (the quorum)
+//! and state that no step reads.
 
 use super::{IMAGE_ENTRIES_MAX, Reader, RecordError, Sink, put_fault};
 use crate::adaptive_timeout::AdaptiveTimeout;
@@ -27,8 +27,9 @@ const WAITS_FULL_TIMEOUT: u64 = 1 << 16;
 const IS_TUNED: u64 = 2;
 
 impl Core {
-    /// Writes out all that decides what this member does next. Says `false`, and writes nothing, if its log has more than
-    /// [`IMAGE_ENTRIES_MAX`] entries. Takes time in proportion to the log.
+    /// Writes out all state that determines this member's behaviour. Returns `false`, and writes
+    /// nothing, if its log has more than [`IMAGE_ENTRIES_MAX`] entries. Takes time linear in the
+    /// log's length.
     pub fn image(&self, out: &mut impl Sink) -> bool {
         if !self.has_image() {
             return false;
@@ -44,7 +45,7 @@ impl Core {
         self.log.last().index.0 - self.log.compacted().index.0 <= IMAGE_ENTRIES_MAX
     }
 
-    /// The same without the settings and the tuning, which many members may have in common.
+    /// Writes out the image without the settings and the tuning, which many members may share.
     pub fn image_apart(&self, out: &mut impl Sink) -> bool {
         if !self.has_image() {
             return false;
@@ -67,10 +68,10 @@ impl Core {
         true
     }
 
-    /// The member that an image is of.
+    /// Restores a member from its image.
     ///
     /// # Errors
-    /// [`RecordError`] if the words are no image, or of no member whose invariants hold.
+    /// [`RecordError`] if the words are not an image, or the member's invariants do not hold.
     pub fn from_image(words: &mut dyn Iterator<Item = u64>) -> Result<Self, RecordError> {
         let mut reader = Reader(words);
         let (config, is_tuned) = read_config(&mut reader)?;
@@ -78,7 +79,7 @@ impl Core {
         Ok(Self { tuned: tuned.map(Box::new), ..Self::from_image_apart(config, words)? })
     }
 
-    /// The member that [`image_apart`](Self::image_apart) wrote out, with these settings.
+    /// Restores the member that [`image_apart`](Self::image_apart) wrote out, with these settings.
     ///
     /// # Errors
     /// As [`from_image`](Self::from_image).
@@ -94,7 +95,7 @@ impl Core {
         Ok(core)
     }
 
-    /// What arithmetic relies on, beside what [`Core::check`] looks at.
+    /// Checks the bounds that arithmetic relies on and [`Core::check`] does not cover.
     fn check_bounds(&self) -> Result<(), Broken> {
         let bounded = self.term.0 <= TERM_MAX && self.log.last().index.0 <= INDEX_MAX;
         if bounded { Ok(()) } else { Err(Broken("terms and indices are within their bounds")) }

@@ -1,4 +1,4 @@
-//! The parts of a core as words, each read as it was written.
+//! Encoding and decoding of the parts of a core's image.
 
 use std::collections::VecDeque;
 
@@ -15,12 +15,12 @@ use crate::recover::membership_problem;
 use crate::{EntryId, Index, IoToken, ReadContext, Term};
 
 impl Random {
-    /// Writes out where the stream is.
+    /// Writes out the generator's state.
     pub(crate) fn image(&self, out: &mut impl Sink) {
         out.put(self.0.state());
     }
 
-    /// The stream, from there on.
+    /// Restores the generator.
     pub(crate) fn from_image(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         reader.word().map(Self::new)
     }
@@ -52,7 +52,7 @@ impl Configurations {
 }
 
 impl Log {
-    /// Writes out the whole log; the sizes that are the same and follow each other, as one.
+    /// Writes out the whole log, with the sizes run-length encoded.
     pub(crate) fn image(&self, out: &mut impl Sink) {
         put_id(self.compacted, out);
         out.put_all([self.last.index.0 - self.compacted.index.0, self.runs.len() as u64]);
@@ -82,7 +82,7 @@ impl Log {
 }
 
 impl Durability {
-    /// Writes out the ledger, between two steps.
+    /// Writes out the tokens and pending writes, between two steps.
     pub(crate) fn image(&self, out: &mut impl Sink) {
         out.put_all([self.issued.0, self.done.0, self.durable.0, self.hard_state.0]);
         out.put(self.pending.len() as u64);
@@ -91,7 +91,7 @@ impl Durability {
         }
     }
 
-    /// The ledger that was written out.
+    /// Restores the tokens and pending writes.
     pub(crate) fn from_image(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let issued = IoToken(reader.up_to("token", 1 << 62)?);
         let (done, durable, hard_state) = (reader.token()?, reader.index()?, reader.token()?);
@@ -129,7 +129,7 @@ impl Reads {
 }
 
 impl Inflights {
-    /// Writes out what is in flight, and how much may be.
+    /// Writes out the appends in flight and the window.
     pub(crate) fn image(&self, out: &mut impl Sink) {
         out.put(self.appends.len() as u64);
         for append in &self.appends {
@@ -142,7 +142,7 @@ impl Inflights {
         out.put_all([answer_ns, epoch_end.0, u64::from(was_full), u64::from(drains)]);
     }
 
-    /// What was written out as in flight.
+    /// Restores the appends in flight and the window.
     pub(crate) fn from_image(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let count = reader.count("number of appends")?;
         let appends: VecDeque<InFlight> = reader.list(count, |reader| {
@@ -168,7 +168,7 @@ impl Inflights {
 }
 
 impl AdaptiveTimeout {
-    /// Writes out what decides how long a leader is waited for.
+    /// Writes out the state that determines the election timeout.
     pub(crate) fn image(&self, out: &mut impl Sink) {
         let Self { silence_ns, newest_ns, epoch_end, epochs, turn, asked, slept, .. } = *self;
         out.put_all([silence_ns, newest_ns, epoch_end.0, epochs]);
@@ -178,7 +178,7 @@ impl AdaptiveTimeout {
         out.put_all([self.gone.map_or(0, |(_, term)| term.0), self.doubts_until.0]);
     }
 
-    /// What was written out.
+    /// Restores that state.
     pub(crate) fn from_image(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         Ok(Self {
             silence_ns: reader.word()?,
@@ -201,7 +201,7 @@ impl AdaptiveTimeout {
 }
 
 impl Ballot {
-    /// Writes out every answer so far.
+    /// Writes out the votes received so far.
     pub(crate) fn image(&self, out: &mut impl Sink) {
         out.put(self.votes.len() as u64);
         for (node, granted) in &self.votes {
@@ -209,7 +209,7 @@ impl Ballot {
         }
     }
 
-    /// The answers that were written out.
+    /// Restores the votes.
     pub(crate) fn from_image(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let count = reader.count("number of votes")?;
         let votes = reader.list(count, |reader| Ok((reader.node()?, reader.flag()?)))?;

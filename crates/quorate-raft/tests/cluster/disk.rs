@@ -1,4 +1,5 @@
-//! One member's disk: writes wait in a queue until they are synced, in order; a crash loses what was not.
+//! One member's disk: writes wait in a queue until they are synced, in order; a crash loses what
+//! was not.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -7,7 +8,7 @@ use quorate_raft::{
     SnapshotMeta, Term,
 };
 
-/// Behind these bits of a number stand the witnesses.
+/// Witnesses use the bits above this one.
 const WITNESS_BIT: u64 = 12;
 
 /// The bit that stands for a member.
@@ -29,7 +30,8 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// An entry that changes the membership to this one, of members 1 to 12 and witnesses 1 to 3, with a lease of at most 65,535 ms.
+    /// A membership entry. Supports members 1 to 12 and witnesses 1 to 3, with a lease of at most
+    /// 65,535 ms.
     pub(crate) fn of_membership(term: Term, membership: &Membership) -> Self {
         let bits =
             |part: &BTreeSet<NodeId>| part.iter().fold(0, |bits, node| bits | 1 << bit(*node));
@@ -62,7 +64,7 @@ impl Entry {
     }
 }
 
-/// Entries behind a compacted one.
+/// The entries after a compaction point.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shelf {
     pub(crate) compacted: EntryId,
@@ -95,7 +97,7 @@ impl Shelf {
         &self.entries
     }
 
-    /// Whether the entry is here, or was and is in the state machine now.
+    /// Whether the entry is in the log, or was compacted into the state machine.
     pub(crate) fn holds(&self, id: EntryId) -> bool {
         id.index < self.compacted.index || self.term_at(id.index) == Some(id.term)
     }
@@ -126,7 +128,7 @@ impl Shelf {
 /// A state machine's content: every applied entry, from the first on.
 pub(crate) type State = Vec<Entry>;
 
-/// What one write holds.
+/// One write.
 #[derive(Clone, Debug)]
 pub(crate) struct Write {
     pub(crate) token: IoToken,
@@ -136,7 +138,7 @@ pub(crate) struct Write {
     pub(crate) install: Option<(SnapshotMeta, State)>,
 }
 
-/// What survives a crash, and what may not.
+/// A disk's durable state and its pending writes.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     pub(crate) hard_state: HardState,
@@ -167,7 +169,7 @@ impl Disk {
         }
     }
 
-    /// Makes the oldest write durable and says its token.
+    /// Makes the oldest write durable and returns its token.
     pub(crate) fn sync_one(&mut self) -> Option<IoToken> {
         let write = self.queue.pop_front()?;
         self.keep(&write);
@@ -189,7 +191,7 @@ impl Disk {
         }
     }
 
-    /// Power is lost. The oldest `kept` writes in flight made it, the others did not.
+    /// Simulates power loss. Only the oldest `kept` pending writes survive.
     pub(crate) fn crash(&mut self, kept: usize) {
         for write in self.queue.drain(..).take(kept).collect::<Vec<_>>() {
             self.keep(&write);
@@ -197,7 +199,7 @@ impl Disk {
         self.done = IoToken(0);
     }
 
-    /// The state machine is saved up to `upto`, and then the log before it dropped.
+    /// Checkpoints the state machine at `upto`, then compacts the log.
     pub(crate) fn compact(&mut self, upto: Index, membership: &Membership, state: &[Entry]) {
         self.checkpoint = state.to_vec();
         self.log.compact(upto);

@@ -1,4 +1,5 @@
-//! What must hold of all members together: the Raft paper's figure 3, durable quorums, and linearizable reads.
+//! Checks the properties of the whole group: the Raft paper's figure 3, durable quorums, and
+//! linearizable reads.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +10,15 @@ use super::member::{Member, Outcome};
 
 #[derive(Default)]
 pub(crate) struct Judge {
-    /// Election safety: who led each term.
+    /// Election safety: the leader of each term.
     leaders: BTreeMap<Term, NodeId>,
     /// Log matching: an entry's content and the term before it, by its id.
     entries: BTreeMap<EntryId, (u64, Term)>,
-    /// State machine safety: what was committed, by index.
+    /// State machine safety: the committed entries, by index.
     committed: Vec<Entry>,
-    /// In which term each of them was first seen to be committed.
+    /// The term in which each of them was first seen committed.
     committed_in: Vec<Term>,
-    /// Reads in flight, with what they must see.
+    /// Reads in flight, with the index that each must see.
     reads: BTreeMap<(NodeId, u64), Index>,
     pub(crate) grants: u64,
     pub(crate) elections: u64,
@@ -42,8 +43,9 @@ impl Judge {
         assert!(self.reads.insert((node, context), index).is_none(), "a context is used twice");
     }
 
-    /// `node` has lost what was not durable. A term that it led and has lost too (only a lone voter can: nobody else leads before
-    /// its term is durable) may be led again; nobody else may have heard of it.
+    /// Records that `node` lost its non-durable state. If that includes a term that it led, the
+    /// term may be led again, and no other member may have seen it. Only a lone voter leads before
+    /// its term is durable.
     pub(crate) fn crashed(&mut self, members: &BTreeMap<NodeId, Member>, node: NodeId) {
         self.reads.retain(|(reader, _), _| *reader != node);
         let kept = members[&node].disk.hard_state.term;
@@ -63,7 +65,7 @@ impl Judge {
         }
     }
 
-    /// Judges the step that `node` has just made.
+    /// Checks the step that `node` has just made.
     pub(crate) fn after_step(
         &mut self,
         members: &BTreeMap<NodeId, Member>,
@@ -106,8 +108,8 @@ impl Judge {
         let other = self.leaders.insert(view.term, view.id);
         assert_eq!(other, None, "election safety: two leaders in term {}", view.term);
         self.elections += 1;
-        // An election can be won late, when the votes arrive long after they were given: what later terms committed meanwhile
-        // is none of this leader's.
+        // An election can be won late, by long-delayed votes. Such a leader need not hold what
+        // later terms committed meanwhile.
         let owed = self.committed_in.iter().rposition(|term| *term < view.term);
         if let Some(at) = owed {
             let id = EntryId { term: self.committed[at].meta.term, index: Index(at as u64 + 1) };

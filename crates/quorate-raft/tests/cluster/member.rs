@@ -1,4 +1,5 @@
-//! One member with everything a driver does for the core: content of entries, disk, held-back messages, state machine.
+//! One member with everything a driver does for the core: content of entries, disk, held-back
+//! messages, state machine.
 
 use quorate_raft::{
     Append, Config, Core, Effects, EntryKind, EntryMeta, EntryRange, Event, Fault, Index, Io,
@@ -11,14 +12,14 @@ use super::disk::{Disk, Entry, Shelf, State, Write};
 /// A message with its entries.
 pub(crate) type Wire = Message<Vec<Entry>>;
 
-/// What goes from member to member.
+/// A message or snapshot between members.
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
     Message(Wire),
     Snapshot { term: Term, meta: SnapshotMeta, state: State },
 }
 
-/// An event, with what the core does not see of it.
+/// An event, with the content that the core does not see.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
     Wake,
@@ -35,7 +36,7 @@ pub(crate) enum Input {
     Change(Membership),
 }
 
-/// What one step led to, as far as others are concerned.
+/// The externally visible result of one step.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) verdict: Verdict,
@@ -57,7 +58,7 @@ pub(crate) struct Member {
     pub(crate) log: Shelf,
     pub(crate) state: State,
     pub(super) held: Vec<(IoToken, NodeId, Body)>,
-    /// How often it was started.
+    /// The number of starts.
     pub(crate) starts: u64,
     effects: Effects,
 }
@@ -89,7 +90,7 @@ impl Member {
         self.config.id
     }
 
-    /// Starts, or starts again, with what the disk gives back.
+    /// Starts or restarts from the state on disk.
     pub(crate) fn start(&mut self, now: Mono, seed: u64) -> Result<(), RecoverError> {
         let recovered = Recovered {
             hard_state: self.disk.hard_state,
@@ -116,7 +117,8 @@ impl Member {
         self.log = self.disk.log.clone();
     }
 
-    /// Gives one event to the core and does what it wants. `io_due` is when a write begun now will be done.
+    /// Gives one event to the core and carries out its effects. `io_due` is when a write begun now
+    /// will be done.
     pub(crate) fn step(&mut self, now: Mono, input: &Input, io_due: Mono) -> Outcome {
         let mut effects = std::mem::take(&mut self.effects);
         effects.clear();
@@ -189,7 +191,8 @@ impl Member {
         }
     }
 
-    /// Puts a write into the disk's queue, and its entries into the log in memory. Says what was appended.
+    /// Puts a write into the disk's queue, and its entries into the log in memory. Returns the
+    /// appended range.
     fn begin_write(
         &mut self,
         io: &Io,
@@ -264,7 +267,7 @@ impl Member {
         }
     }
 
-    /// A write is done: what waited for it may leave.
+    /// Releases the messages that waited for a completed write.
     fn let_go(&mut self, token: IoToken, sent: &mut Vec<(NodeId, Body)>) {
         let (free, held) =
             std::mem::take(&mut self.held).into_iter().partition(|(after, _, _)| *after <= token);
@@ -288,7 +291,7 @@ impl Member {
     }
 }
 
-/// The entries an append stands for: always of the event of the same step.
+/// The entries of an append, which always come from the event of the same step.
 fn content(append: Append, input: &Input, verdict: Verdict) -> Vec<Entry> {
     match (append.origin, input) {
         (Origin::Noop { term }, _) => {

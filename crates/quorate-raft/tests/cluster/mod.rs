@@ -1,10 +1,10 @@
-//! A whole cluster in one thread: virtual time, one seed, a network and disks that misbehave as they are told.
+//! A whole cluster in one thread: virtual time, one seed, and injected network and disk faults.
 //!
-//! Everything that happens is decided by the seed and by the caller: the same again gives the same run. Members are real cores
-//! with the smallest driver that fulfils all its duties; after each step [`Judge`] looks at all of them. By hand (scripts) messages
-//! and writes wait until they are told to go on; on its own ([`Cluster::run_for`]) each takes a random time.
+//! The seed and the caller determine the whole run. Members are real cores with a minimal correct
+//! driver, and [`Judge`] checks all of them after each step. In scripts, messages and writes wait
+//! for a command; under [`Cluster::run_for`] each takes a random time.
 //!
-//! Left out: clocks that run apart, corrupted content.
+//! Left out: clock drift, corrupted content.
 
 mod disk;
 mod judge;
@@ -24,7 +24,7 @@ use quorate_raft::{
 
 pub(crate) const MILLISECOND: u64 = 1_000_000;
 
-/// The seed's numbers (xorshift64*; the core's own generator is another).
+/// A seeded generator (xorshift64*, independent of the core's).
 pub(crate) struct Dice {
     state: u64,
 }
@@ -51,7 +51,7 @@ impl Dice {
     }
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
     pub(crate) from: NodeId,
@@ -60,7 +60,7 @@ pub(crate) struct Packet {
     pub(crate) body: Body,
 }
 
-/// How network and disks behave when the cluster runs on its own.
+/// Network and disk behaviour while the cluster runs on its own.
 #[derive(Clone, Debug)]
 pub(crate) struct Weather {
     pub(crate) loss_percent: u64,
@@ -88,13 +88,13 @@ pub(crate) struct Cluster {
     pub(crate) weather: Weather,
     pub(crate) judge: Judge,
     pub(crate) dice: Dice,
-    /// How many appends were refused.
+    /// The number of rejected appends.
     pub(crate) refusals: u64,
     payload: u64,
     context: u64,
     is_timeless: bool,
     is_judged: bool,
-    /// The last snapshot that was sent, from whom and to whom.
+    /// The last snapshot sent, by sender and receiver.
     snapshots: BTreeMap<(NodeId, NodeId), SnapshotMeta>,
 }
 
@@ -104,7 +104,7 @@ impl Cluster {
         Self::with_spares(config, (voters, learners, 0), seed)
     }
 
-    /// The same, and behind them some who are no members yet.
+    /// Also adds spare nodes that are not members yet.
     pub(crate) fn with_spares(
         config: &Config,
         (voters, learners, spares): (u64, u64, u64),
@@ -116,7 +116,7 @@ impl Cluster {
         Self::of_members(config, [of(1..=voters), of(learners), of(spares)], seed)
     }
 
-    /// Voters, learners, and some who are no members yet.
+    /// Voters, learners, and spare nodes that are not members yet.
     pub(crate) fn of_members(
         config: &Config,
         [voters, learners, spares]: [BTreeSet<NodeId>; 3],
@@ -173,7 +173,7 @@ impl Cluster {
             .map(|view| view.id)
     }
 
-    /// Gives `id` an event and sends what comes of it.
+    /// Gives `id` an event and sends the resulting messages.
     pub(crate) fn step(&mut self, id: NodeId, input: &Input) -> Outcome {
         let io_due = self.now.after(self.pick(self.weather.sync_ns));
         let member = self.members.get_mut(&id).unwrap();
@@ -222,7 +222,7 @@ impl Cluster {
         }
     }
 
-    /// Starts `id` again with a log of these terms and in this term, as if it had been there.
+    /// Restarts `id` in `term` with a forged log of these terms.
     pub(crate) fn forge(&mut self, id: NodeId, terms: &[u64], term: u64) {
         let entries: Vec<Entry> =
             terms.iter().zip(1..).map(|(term, index)| Entry::forged(*term, index)).collect();
@@ -239,7 +239,7 @@ impl Cluster {
         Some(self.step(id, &Input::Synced(token)))
     }
 
-    /// Nobody in `one` and in `other` hears each other.
+    /// Partitions `one` from `other`.
     pub(crate) fn cut(&mut self, one: &[NodeId], other: &[NodeId]) {
         for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
             self.cut.extend([(a, b), (b, a)]);
@@ -255,7 +255,7 @@ impl Cluster {
         least + self.dice.below(most - least + 1)
     }
 
-    /// Puts a message on its way, unless it is lost at once.
+    /// Sends a message, unless it is lost at once.
     fn post(&mut self, from: NodeId, to: NodeId, body: Body) {
         if let Body::Snapshot { meta, .. } = &body {
             self.snapshots.insert((from, to), meta.clone());
@@ -278,7 +278,7 @@ impl Cluster {
         }
     }
 
-    /// The message arrives, if anybody is there and can be reached.
+    /// Delivers the message if its receiver is running and reachable.
     pub(crate) fn deliver(&mut self, packet: Packet) -> Option<Outcome> {
         let Packet { from, to, body, .. } = packet;
         if self.cut.contains(&(from, to)) || !self.is_running(to) {
@@ -302,7 +302,7 @@ impl Cluster {
         Some(outcome)
     }
 
-    /// What happens next on its own, and when.
+    /// The next scheduled event and its time.
     fn next_happening(&self) -> Option<(Mono, Happening)> {
         let packets =
             self.flying.iter().enumerate().map(|(at, packet)| (packet.due, Happening::Arrival(at)));
@@ -342,7 +342,7 @@ impl Cluster {
         self.now = end;
     }
 
-    /// Runs until `done`, at most `span_ns`. Says whether it was.
+    /// Runs until `done`, at most `span_ns`. Returns whether `done` held.
     pub(crate) fn run_until(&mut self, span_ns: u64, done: impl Fn(&Self) -> bool) -> bool {
         let end = self.now.after(span_ns);
         while !done(self) {
@@ -354,7 +354,8 @@ impl Cluster {
         true
     }
 
-    /// Whether every running member has applied everything, and the leader has nothing left to commit and stays.
+    /// Whether every running member has applied everything, and the leader has nothing left to
+    /// commit and stays.
     pub(crate) fn is_even(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let view = self.view(leader);
@@ -364,7 +365,8 @@ impl Cluster {
         is_settled && view.membership.members().iter().all(is_there)
     }
 
-    /// Everybody runs, hears everybody and has a sound disk; then: one leader, and all that is proposed is applied by all.
+    /// Heals all nodes, links and disks, then expects one leader and every proposal to be applied
+    /// by all members.
     pub(crate) fn heal_and_expect_progress(&mut self) {
         self.cut.clear();
         self.weather = Weather::default();
@@ -376,7 +378,7 @@ impl Cluster {
             }
         }
         let timeout = self.members[&NodeId(1)].config.election_timeout_ns;
-        // An election may have been won before, by votes that are still on their way.
+        // Votes still in flight may yet decide an earlier election.
         self.run_for(2 * timeout);
         assert!(
             self.run_until(20 * timeout, Self::is_even),
@@ -397,7 +399,7 @@ impl Cluster {
         assert!(self.judge.commit_index() >= Index(before.0 + 3));
     }
 
-    /// One line a member.
+    /// One line per member.
     pub(crate) fn describe(&self) -> String {
         self.ids()
             .into_iter()
@@ -442,7 +444,7 @@ enum Happening {
     Wake(NodeId),
 }
 
-/// Voters, those of before, and learners.
+/// Voters, outgoing voters, and learners.
 pub(crate) fn describe_members(membership: &Membership) -> String {
     let list = |part: &BTreeSet<NodeId>| {
         part.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")

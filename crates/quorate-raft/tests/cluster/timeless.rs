@@ -1,10 +1,10 @@
-//! A cluster outside time, for runs that an explorer of all states found.
+//! A cluster without a clock, for replaying the explorer's traces.
 //!
-//! Such a run says which timer is due when, and nothing of how long anything took. So here no timer runs: after each step all
-//! of a member's are put off, and one is due when the script says so. A member starts with the number of its starts as its
-//! seed, and tokens count from the newest durable write on: so it says the same as the explorer's.
+//! A trace gives the order of timers but no durations. So all of a member's timers are postponed
+//! after each step, and fire only when the script says so. A member's seed is its number of starts,
+//! and tokens count from the newest durable write, so that its messages equal the explorer's.
 //!
-//! A snapshot's sender hears how it went when the script says so.
+//! A snapshot's sender learns the result when the script says so.
 
 use quorate_raft::{IoToken, NOW, NodeId, SnapshotMeta, Timer};
 
@@ -12,7 +12,7 @@ use super::member::{Input, Member, Outcome};
 use super::{Cluster, Packet};
 
 impl Cluster {
-    /// Takes a cluster that has done nothing yet out of time. If it is not judged, cores with a bug can show what they do.
+    /// Stops the clock of a fresh cluster. With `is_judged` off, a mutant can run past a violation.
     pub(crate) fn stop_time(&mut self, is_judged: bool) {
         (self.now, self.is_timeless, self.is_judged) = (NOW, true, is_judged);
         for id in self.ids() {
@@ -21,20 +21,20 @@ impl Cluster {
         }
     }
 
-    /// A timer of `id` is due. Silence wakes nobody.
+    /// Fires a timer of `id`. `Silence` does not wake it.
     pub(crate) fn due(&mut self, id: NodeId, timer: Timer) -> Option<Outcome> {
         let core = self.members.get_mut(&id).unwrap().core.as_mut().unwrap();
         core.explore_due(timer);
         (timer != Timer::Silence).then(|| self.step(id, &Input::Wake))
     }
 
-    /// The snapshot that `id` sent last to `to` was sent whole, or was not.
+    /// Reports the result of the last snapshot that `id` sent to `to`.
     pub(crate) fn snapshot_sent(&mut self, id: NodeId, to: NodeId, whole: bool) -> Outcome {
         let meta: Option<SnapshotMeta> = self.snapshots.remove(&(id, to)).filter(|_| whole);
         self.step(id, &Input::SnapshotSent { to, meta })
     }
 
-    /// A message between these two, chosen by what it says.
+    /// Finds a message between these two members by its content.
     pub(crate) fn find(
         &self,
         (from, to): (NodeId, NodeId),
@@ -45,7 +45,7 @@ impl Cluster {
 }
 
 impl Member {
-    /// Puts off all timers, and lowers all tokens by the newest durable one.
+    /// Postpones all timers, and lowers all tokens by the newest durable one.
     pub(crate) fn settle(&mut self) {
         let Some(core) = &mut self.core else { return };
         let shift = core.explore_normalize();
