@@ -1,10 +1,9 @@
-//! Connections inward: one thread for each listener takes them, one thread for each connection
-//! reads it.
+//! Inbound connections: one accept thread per listener, and one reader thread per connection.
 //!
-//! Nothing is believed before the handshake: until then a connection costs one thread, a kilobyte
-//! and [`handshake_wait`](crate::Limits::handshake_wait) in all, and there are at most
-//! [`unauthenticated_max`](crate::Limits::unauthenticated_max) of them. Of a peer that is known
-//! there is one connection for each lane.
+//! A connection is untrusted until its handshake completes. Until then it costs one thread, a
+//! kilobyte and at most [`handshake_wait`](crate::Limits::handshake_wait), and there are at most
+//! [`unauthenticated_max`](crate::Limits::unauthenticated_max) such connections. A known peer has
+//! one connection per lane.
 
 use std::{
     io::{self, Write},
@@ -37,7 +36,7 @@ use crate::{
     wire::{self, Body},
 };
 
-/// Takes connections until the transport stops.
+/// Accepts connections until the transport stops.
 pub(crate) fn listen(shared: &Arc<Shared>, listener: &PeerListener) {
     loop {
         let accepted = listener.0.accept();
@@ -88,7 +87,7 @@ fn serve(shared: &Shared, socket: &Socket, number: u64, security: Security) {
     });
     match introduced {
         Ok(Some((stream, hello, peer))) => {
-            // Otherwise it had to make room for others in this very moment.
+            // Otherwise it has just been evicted to make room for another connection.
             if let Some(kept) = shared.unauthenticated.dismiss(number) {
                 peer.take_in(hello.lane, number, kept);
                 if hello.lane == Lane::Urgent {
@@ -121,7 +120,7 @@ fn secure(shared: &Shared, socket: &Socket, security: Security) -> io::Result<Pe
     PeerStream::accept(socket.try_clone()?, security.apply(tls.as_deref()), limits.handshake_wait)
 }
 
-/// An end of the stream is what happens when a peer stops; anything else deserves a look.
+/// Logs a closed connection. End of stream is normal when a peer stops; anything else is a warning.
 fn closed(shared: &Shared, address: Option<SocketAddr>, error: &io::Error) {
     let ordinary =
         [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe];
@@ -164,7 +163,7 @@ fn introduce(
                 shared.count_refusal("wrong_version", Some(NodeId(from)));
                 answer(stream, HandshakeResult::WrongVersion)?;
             } else if is_http {
-                // Somebody looks who this is.
+                // An HTTP client is probing the port.
                 answer(stream, HandshakeResult::UnknownSender)?;
             } else {
                 shared.count_refusal("malformed_handshake", None);
@@ -172,7 +171,8 @@ fn introduce(
             return Err(io::Error::other(error));
         }
     };
-    // One that asks, or was removed, is only told something; its name may be its successor's.
+    // An inquirer or a removed member only gets a reply, so its id is not checked: its name may now
+    // be its successor's.
     let only_asks = hello.is_question() || hello == Hello::store_question();
     let speaks = !only_asks && !shared.removed.read().contains(&hello.from);
     if let Err(refusal) = shared.authenticate(stream, speaks.then_some(hello.from)) {
@@ -181,7 +181,8 @@ fn introduce(
         return Err(io::Error::other(refusal));
     }
     if let Some(roster) = shared.roster.get().filter(|_| !is_http && hello.is_question()) {
-        // Whoever asks in the name of a member that lives here and now has a copy of its directory.
+        // A caller that uses the id of a connected member has only a copy of that member's
+        // directory.
         let lives = |it: &Damaged| shared.peer(it.member).is_some_and(|peer| peer.is_connected());
         let is_its_own = |it: &Damaged| shared.authenticate(stream, Some(it.member)).is_ok();
         let damaged = hello
@@ -208,15 +209,15 @@ fn introduce(
         [HandshakeResult::UnknownSender, HandshakeResult::Accepted].contains(&verdict);
     let is_known = peer.as_ref().is_some_and(|peer| place(&peer.address()) == hello.address);
     if is_possible && !is_known && !hello.address.is_empty() {
-        // A handshake names no scheme. A peer that called under TLS is not called back in the
-        // clear.
+        // A handshake carries no scheme. A peer that dialled with TLS is not dialled back in plain
+        // text.
         let needs_scheme = stream.key_exchange().is_some() && socket_path(&hello.address).is_none();
         let scheme = if needs_scheme { "https://" } else { "" };
         shared.tell(hello.from, PeerEvent::FoundAt(format!("{scheme}{}", hello.address)));
     }
     let Some(peer) = peer.filter(|_| verdict == HandshakeResult::Accepted) else {
         shared.count_refusal(refusals::kind(verdict), Some(hello.from));
-        // Whoever has been away still looks for the one that was here.
+        // A peer that was offline may still be dialling the removed member that had this address.
         let is_late = shared.removed.read().contains(&hello.to);
         if let Some(more) = shared.may_log_unauthenticated().filter(|_| !is_late) {
             refused(&hello, (me, cluster_id), verdict, address, more);
@@ -230,8 +231,8 @@ fn introduce(
     Ok(Some((hello, peer)))
 }
 
-/// What is told of this member: to whoever is refused, nothing, as it would serve to pose as this
-/// member elsewhere.
+/// The peer info to send with `verdict`. A refused caller gets none, since it could use it to
+/// impersonate this member.
 fn card_for(verdict: HandshakeResult, card: PeerInfo) -> PeerInfo {
     match verdict {
         HandshakeResult::Accepted => card,
@@ -324,7 +325,7 @@ fn read(
             None => deliver(),
         }
         taken?;
-        // Once what has come is handed over: the other side may be gone already.
+        // Reply only after delivering what was received: the peer may be gone already.
         answers.write_to(&mut stream)?;
     }
 }

@@ -1,4 +1,5 @@
-//! Where members are found: `host:port` or `https://host:port`, or a socket in the file system as `unix://PATH` or `unixs://PATH`.
+//! Peer addresses: `host:port` or `https://host:port`, or a Unix socket as `unix://PATH` or
+//! `unixs://PATH`.
 
 use std::{
     fs, io,
@@ -11,10 +12,10 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 use crate::{Error, stream::Tls};
 
-/// How long it may take to reach a listener of this machine.
+/// The timeout for connecting to a local listener.
 const LOCAL_WAIT: Duration = Duration::from_secs(1);
 
-/// Whether a connection or a listener uses the transport's TLS, if that has any.
+/// Whether a connection or a listener uses the transport's TLS, if it is configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Security {
     Plain,
@@ -27,7 +28,7 @@ impl Security {
         if is_secure { Self::Tls } else { Self::Plain }
     }
 
-    /// With an inner layer no connection is plain, whatever its address says.
+    /// With an inner encryption layer every connection uses TLS, whatever its address says.
     pub(crate) fn apply(self, tls: Option<&Tls>) -> Option<&Tls> {
         #[cfg(feature = "tls")]
         if tls.is_some_and(|tls| tls.link_layer().is_some()) {
@@ -37,12 +38,12 @@ impl Security {
     }
 }
 
-/// A socket that listens for members. Its file, if it has one, goes with it.
+/// A socket that listens for peers. Dropping it removes its socket file, if any.
 #[derive(Debug)]
 pub struct PeerListener(pub(crate) Socket, pub(crate) Security);
 
 impl PeerListener {
-    /// Listens on `address`, under TLS if its scheme says so. A socket's file that nobody serves is replaced.
+    /// Listens on `address`, with TLS if the scheme asks for it. A stale socket file is replaced.
     ///
     /// # Errors
     /// [`Error::Listen`].
@@ -56,14 +57,14 @@ impl PeerListener {
             .map_err(|source| Error::Listen { address: address.to_owned(), source })
     }
 
-    /// Ends the wait for a connection of the thread that accepts.
+    /// Unblocks the accept thread.
     pub(crate) fn wake(&self) {
         let Ok(local) = self.0.local_addr() else { return };
         if let Some(local) = local.as_socket() {
-            // By a connection: whoever made the listener may go on using it.
+            // Connect instead of shutting down: the listener's creator may still be using it.
             let _ = TcpStream::connect_timeout(&reachable(local), LOCAL_WAIT);
         } else if self.0.shutdown(std::net::Shutdown::Both).is_err() {
-            // Shutting it down works without its file, but only on Linux.
+            // Shutdown works even if the socket file is gone, but only on Linux.
             let _ = connect_unix(&local, LOCAL_WAIT);
         }
     }
@@ -79,13 +80,13 @@ impl From<TcpListener> for PeerListener {
 impl Drop for PeerListener {
     fn drop(&mut self) {
         if let Some(path) = self.0.local_addr().ok().as_ref().and_then(SockAddr::as_pathname) {
-            // One that stays is replaced at the next start.
+            // A leftover file is replaced at the next start.
             let _ = fs::remove_file(path);
         }
     }
 }
 
-/// The path in the URL of a socket in the file system.
+/// The path in the URL of a Unix socket.
 pub fn socket_path(url: &str) -> Option<&str> {
     url.strip_prefix("unix://").or_else(|| url.strip_prefix("unixs://"))
 }
@@ -95,13 +96,14 @@ pub(crate) fn place(address: &str) -> &str {
     address.strip_prefix("https://").unwrap_or(address)
 }
 
-/// The name that the certificate at `address` must be good for. Of a socket it is the file's name, without a port, as in etcd.
+/// The name that the certificate at `address` must be valid for. For a Unix socket it is the file
+/// name without a port, as in etcd.
 pub fn host_of(address: &str) -> &str {
     let place = address.rsplit('/').next().unwrap_or(address);
     place.rsplit_once(':').map_or(place, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// Connects to the first of the addresses of a name that answers; each has `patience`.
+/// Connects to the first resolved address that accepts, with a timeout of `patience` for each.
 pub(crate) fn connect(address: &str, patience: Duration) -> io::Result<Socket> {
     if let Some(path) = socket_path(address) {
         return connect_unix(&SockAddr::unix(path)?, patience);
@@ -118,14 +120,14 @@ pub(crate) fn connect(address: &str, patience: Duration) -> io::Result<Socket> {
     Ok(stream.into())
 }
 
-/// Where the other side of a TCP connection is.
+/// The remote address of a TCP connection.
 pub(crate) fn remote(socket: &Socket) -> io::Result<Option<SocketAddr>> {
     Ok(socket.peer_addr()?.as_socket())
 }
 
 fn connect_unix(address: &SockAddr, patience: Duration) -> io::Result<Socket> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    // It bounds the wait for room in the listener's queue.
+    // This bounds the wait for room in the listener's backlog.
     socket.set_write_timeout(Some(patience))?;
     socket.connect(address)?;
     Ok(socket)
@@ -140,7 +142,7 @@ fn bind_unix(path: &str) -> io::Result<Socket> {
     UnixListener::bind(path).map(Socket::from)
 }
 
-/// Where to reach a listener from the same machine.
+/// The address at which a listener is reachable from the same machine.
 fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),

@@ -1,11 +1,13 @@
-//! Bodies that travel compressed, where that saves something: log entries, forwarded proposals and snapshots are mostly text.
+//! Compression of frame bodies. Log entries, forwarded proposals and snapshots are mostly text.
 //!
 //! ```text
 //! kind u8 = 11 | length of the body u32 LE | the body as one LZ4 block
 //! ```
 //!
-//! Small bodies are packed with a [dictionary](crate::dictionary) instead, once there is one. A body is compressed as a whole, and stays as it is if that saves less than an eighth. Then the next ones are not even tried, twice as
-//! many each time, so that random bytes cost next to nothing. Whoever unpacks allocates no more than LZ4 can make of what has come.
+//! Small bodies use a [dictionary](crate::dictionary) instead, once one is trained. A body is
+//! compressed as a whole, and sent uncompressed if that saves less than an eighth. After such a
+//! failure the next bodies are skipped, twice as many each time, so incompressible data costs
+//! almost nothing. The receiver allocates no more than LZ4 can produce from the bytes received.
 
 use std::sync::Arc;
 
@@ -15,38 +17,38 @@ use crate::dictionary::{self, Learner, Packer};
 
 /// The kind of a compressed body.
 pub(crate) const COMPRESSED: u8 = 11;
-/// Kind and length.
+/// The size of the kind and length fields.
 const HEAD_BYTES: usize = 5;
-/// No larger body is compressed, nor unpacked.
+/// The largest body that is compressed or decompressed.
 const BODY_BYTES_MAX: usize = 64 << 20;
-/// LZ4 makes at most so many bytes of one.
+/// LZ4's maximum expansion ratio.
 const GROWTH_MAX: usize = 255;
-/// How many bodies at most are not tried in a row.
+/// The maximum number of consecutive bodies that are skipped.
 const SKIPPED_MAX: u32 = 256;
-/// How much memory is kept for the next body, in bytes.
+/// The buffer size kept for the next body, in bytes.
 const KEPT_BYTES: usize = 64 << 10;
 
 /// Compresses the bodies of one connection.
 #[derive(Debug)]
 pub(crate) struct Compressor {
-    /// Smaller bodies are left alone, in bytes.
+    /// Smaller bodies are not compressed, in bytes.
     body_bytes_min: usize,
-    /// Learns from what is sent, if that may be repeated to the receiver.
+    /// Trains dictionaries on sent data. `None` if the receiver may not see that data.
     learner: Option<Arc<Learner>>,
     packer: Option<Packer>,
-    /// What was compressed last was packed with its dictionary.
+    /// The last body was compressed with the dictionary.
     has_packed: bool,
     plain: Vec<u8>,
     packed: Vec<u8>,
-    /// So many are not tried, and that many more after the next failure.
+    /// The number of bodies to skip now, and (`skips_next`) after the next failure.
     skips: u32,
     skips_next: u32,
-    /// What was saved and not yet asked for, in bytes.
+    /// Bytes saved since the counter was last taken.
     pub(crate) saved_bytes: usize,
 }
 
 impl Compressor {
-    /// One that leaves bodies under `body_bytes_min` bytes alone.
+    /// A compressor that skips bodies under `body_bytes_min` bytes.
     pub(crate) fn new(body_bytes_min: usize) -> Self {
         let (plain, packed) = (Vec::new(), Vec::new());
         let (learner, packer) = (None, None);
@@ -65,19 +67,19 @@ impl Compressor {
         }
     }
 
-    /// The same, which uses the dictionaries of `learner`.
+    /// Uses the dictionaries of `learner`.
     pub(crate) fn learning(self, learner: Arc<Learner>) -> Self {
         Self { learner: Some(learner), ..self }
     }
 
-    /// What follows goes to another receiver.
+    /// Starts a stream to a new receiver.
     pub(crate) fn begin_stream(&mut self) {
         if let Some(packer) = &mut self.packer {
             packer.forget_receiver();
         }
     }
 
-    /// A body made of `pieces`, compressed, if it is worth it.
+    /// Compresses the body made of `pieces`; `None` if that does not pay.
     pub(crate) fn pack<'a>(
         &mut self,
         pieces: impl Iterator<Item = &'a [u8]> + Clone,
@@ -103,7 +105,8 @@ impl Compressor {
         self.packed.get(..length)
     }
 
-    /// What was packed is not needed any more: it is on its way, or was not taken. A large body does not stay for the small ones after it.
+    /// Releases the last compressed body, whether or not it was sent, and shrinks buffers that a
+    /// large body has grown.
     pub(crate) fn let_go(&mut self, is_sent: bool) {
         let is_known = is_sent && std::mem::take(&mut self.has_packed);
         if let Some(packer) = self.packer.as_mut().filter(|_| is_known) {
@@ -115,7 +118,7 @@ impl Compressor {
         self.packed.shrink_to(KEPT_BYTES);
     }
 
-    /// What `plain` becomes, into `packed`: its length, and how much of that is a dictionary.
+    /// Compresses `plain` into `packed`. Returns the length, and how much of it is a dictionary.
     fn compress(&mut self) -> Option<(usize, usize)> {
         if let Some(learner) = &self.learner {
             learner.offer(&self.plain);
@@ -129,7 +132,7 @@ impl Compressor {
         }
     }
 
-    /// Head and LZ4 block of `plain`, into `packed`: their length.
+    /// Writes the header and LZ4 block of `plain` into `packed`, and returns their length.
     fn compress_alone(&mut self) -> Option<usize> {
         let room = HEAD_BYTES + lz4_flex::block::get_maximum_output_size(self.plain.len());
         if self.packed.len() < room {
@@ -144,7 +147,7 @@ impl Compressor {
     }
 }
 
-/// The body in a compressed one. `None`: there is none.
+/// Decompresses a body; `None` if it is malformed.
 pub(crate) fn unpack(packed: &[u8]) -> Option<Bytes> {
     let (head, block) = packed.split_first_chunk::<HEAD_BYTES>()?;
     let [_, length @ ..] = head;
@@ -165,7 +168,7 @@ mod tests {
         br#"{"kind":"Pod","name":"web-","ready":true}"#.iter().copied().cycle().take(bytes).collect()
     }
 
-    /// Bytes without any order.
+    /// Incompressible bytes.
     fn noise(bytes: usize) -> Vec<u8> {
         let next = |state: &mut u64| {
             *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -1,4 +1,4 @@
-//! Who the members are, and the limits.
+//! The transport's configuration and limits.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -7,59 +7,61 @@ use quorate_raft::NodeId;
 
 use crate::stream::Tls;
 
-/// What a transport needs to know.
+/// The configuration of a transport.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Id of this member, which peers expect in its handshakes.
     pub me: NodeId,
-    /// The cluster: peers of any other are refused.
+    /// The cluster id. Peers of another cluster are refused.
     pub cluster_id: u64,
-    /// What this member says of itself.
+    /// This member's peer info, sent in handshakes.
     pub card: PeerInfo,
-    /// Where the others find this member at first, `host:port`, until
-    /// [`Transport::meet`](crate::Transport::meet) tells; empty: they know.
+    /// This member's advertised `host:port`, until [`Transport::meet`](crate::Transport::meet)
+    /// supplies one. Empty if the peers already know it.
     pub address: String,
-    /// Addresses to listen on: `host:port` or, here and wherever one is named, `https://host:port`,
-    /// `unix://PATH` or `unixs://PATH`.
+    /// Addresses to listen on: `host:port` or, here and in every other address,
+    /// `https://host:port`, `unix://PATH` or `unixs://PATH`.
     pub listen: Vec<String>,
-    /// The other members and where they listen, `host:port`. Names are looked up again at every
-    /// attempt.
+    /// The other members and their `host:port`. Host names are resolved again at every dial.
     pub peers: BTreeMap<NodeId, String>,
-    /// For addresses with `https://` or `unixs://`; without it all connections are plain.
+    /// The TLS settings for `https://` and `unixs://` addresses. Without them all connections are
+    /// plain.
     pub tls: Option<Arc<Tls>>,
-    /// Sizes and times that no peer can exceed.
+    /// Size and time limits that hold for every peer.
     pub limits: Limits,
 }
 
 /// Limits of a transport. The defaults fit a cluster in one region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The largest frame sent or taken, in bytes.
+    /// The largest frame sent or accepted, in bytes.
     pub frame_bytes_max: usize,
-    /// Larger bodies are compressed where that saves something, in bytes; `usize::MAX`: none is.
+    /// The size from which bodies are compressed if that saves space, in bytes. `usize::MAX`
+    /// disables compression.
     pub compressed_bytes_min: usize,
-    /// They are only compressed on a connection whose pings have lately taken so long; zero: on
-    /// all.
+    /// Compression is used only on connections whose recent ping round trip is at least this. Zero
+    /// compresses on all.
     pub compressed_round_trip_min: Duration,
-    /// Messages go out as HTTP requests with JSON bodies. Whatever the others do is understood.
+    /// Sends messages as HTTP requests with JSON bodies. Both encodings are then accepted from
+    /// peers.
     pub speaks_http: bool,
-    /// Messages that wait for one connection, at most.
+    /// The maximum number of messages queued for one connection.
     pub queue_messages_max: usize,
-    /// Bytes that wait for one connection, at most.
+    /// The maximum number of bytes queued for one connection.
     pub queue_bytes_max: usize,
-    /// Connections from outside that have not said who they are, at most: the oldest makes room for
-    /// another one. Of each known peer there is one for each lane: the newest.
+    /// The maximum number of inbound connections that have not completed the handshake; the oldest
+    /// is evicted first. A known peer keeps only its newest connection per lane.
     pub unauthenticated_max: usize,
-    /// How long the other side may take to say who it is, in all.
+    /// The timeout for the whole handshake.
     pub handshake_wait: Duration,
-    /// The least time between log lines about unauthenticated connections; the rest are counted.
+    /// The minimum interval between log lines about unauthenticated connections; the rest are
+    /// counted.
     pub unauthenticated_logged_every: Duration,
-    /// A connection that brings nothing for this long is closed; pings make sure that a good one
-    /// does not.
+    /// A connection that is idle for this long is closed. Pings keep a healthy one active.
     pub idle_wait_max: Duration,
     /// A write that makes no progress for this long ends the connection.
     pub write_wait_max: Duration,
-    /// How often a connection is pinged.
+    /// The interval between pings on a connection.
     pub ping_interval: Duration,
     /// The pause after the first failed dial; it doubles with each.
     pub redial_wait_min: Duration,

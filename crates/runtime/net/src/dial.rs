@@ -1,7 +1,8 @@
-//! Connections outward: one thread for each peer and lane dials, introduces itself, and writes what is queued.
+//! Outbound connections: one thread per peer and lane dials, performs the handshake, and writes
+//! queued messages.
 //!
-//! A second thread listens to the other direction, where only pongs come: it measures the round trip, and notices at once
-//! when the peer goes away, so that the writer does not learn it from a lost message.
+//! A second thread reads the reverse direction, which carries only pongs. It measures the round
+//! trip and detects a closed connection at once, before the writer loses a message to it.
 
 use std::{
     collections::VecDeque,
@@ -37,10 +38,11 @@ use crate::{
     wire::{self, Body},
 };
 
-/// Of how many reasons why a peer can't be reached the log warns, until it is reached again.
+/// The maximum number of distinct dial errors that are logged as warnings until the peer is reached
+/// again.
 const REASONS_TOLD_MAX: usize = 8;
 
-/// Why a connection did not come about, or ended.
+/// The reason that a dial failed.
 #[derive(Debug, thiserror::Error)]
 enum DialError {
     #[error("connect")]
@@ -66,7 +68,7 @@ enum DialError {
 }
 
 impl DialError {
-    /// Whether nobody listens there.
+    /// Whether the address has no listener.
     fn is_refusal(&self) -> bool {
         let nobody = [io::ErrorKind::ConnectionRefused, io::ErrorKind::NotFound];
         matches!(self, Self::Connect(error) if nobody.contains(&error.kind()))
@@ -80,7 +82,7 @@ impl DialError {
         }
     }
 
-    /// What the peer knows better than this member.
+    /// The event to report if the peer says that this member is removed or has the wrong directory.
     fn event(&self) -> Option<PeerEvent> {
         let Self::Refused { verdict, .. } = self else { return None };
         let removed = (*verdict == HandshakeResult::Removed).then_some(PeerEvent::Removed);
@@ -89,7 +91,7 @@ impl DialError {
     }
 }
 
-/// Keeps one lane to one peer up until the transport stops, or the peer is none any more.
+/// Keeps one lane to a peer connected until the transport stops or the peer is removed.
 pub(crate) fn keep(shared: &Arc<Shared>, node: NodeId, peer: &Arc<Peer>, lane: Lane) {
     let limits = &shared.config.limits;
     let queue = &peer.connection(lane).queue;
@@ -102,10 +104,11 @@ pub(crate) fn keep(shared: &Arc<Shared>, node: NodeId, peer: &Arc<Peer>, lane: L
                 told.clear();
                 let begun = Instant::now();
                 serve(shared, node, peer, lane, &stream, receiver);
-                // Two processes with one identity take each other's connections.
+                // Back off after a short-lived connection: two processes with one identity evict
+                // each other's connections.
                 if begun.elapsed() >= limits.redial_wait_max {
                     wait = limits.redial_wait_min;
-                    // Whether it has gone for good is to be known soon.
+                    // Redial at once, to learn quickly whether the peer's process has ended.
                     continue;
                 }
             }
@@ -125,7 +128,7 @@ pub(crate) fn keep(shared: &Arc<Shared>, node: NodeId, peer: &Arc<Peer>, lane: L
     }
 }
 
-/// Warns once of each reason, for each time a peer is lost; the attempts after that are for those who debug.
+/// Warns once per reason each time a peer is lost. Repeats are logged at debug level.
 fn complain(error: &DialError, node: NodeId, address: &str, lane: Lane, told: &mut Vec<String>) {
     let cause = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
     let reason = format!("{error}: {cause}");
@@ -199,7 +202,7 @@ fn welcomed(
     Welcome::decode(&frame).map_err(|error| DialError::Answer(error.to_string()))
 }
 
-/// Both sides must want the connection.
+/// Checks that both sides accept the connection.
 fn check(shared: &Shared, node: NodeId, welcome: &Welcome) -> Result<(), DialError> {
     let Welcome { verdict, version, cluster_id, from, card } = *welcome;
     let is_member = from == node && cluster_id == shared.config.cluster_id;
@@ -208,7 +211,7 @@ fn check(shared: &Shared, node: NodeId, welcome: &Welcome) -> Result<(), DialErr
         HandshakeResult::Accepted | HandshakeResult::OtherDirectory | HandshakeResult::Removed
     );
     if !is_member && is_members_word {
-        // Whoever else answers at that address knows nothing of this member that it would have to believe.
+        // A verdict from another node at that address must not be trusted.
         Err(DialError::WrongTarget(from.0))
     } else if verdict != HandshakeResult::Accepted {
         Err(DialError::Refused { verdict, from: from.0, cluster_id, version })
@@ -265,7 +268,7 @@ fn serve(
     }
 }
 
-/// Listens to the peer's side of our connection.
+/// Spawns the thread that reads pongs from an outbound connection.
 fn watch(
     shared: &Arc<Shared>,
     peer: &Arc<Peer>,
@@ -303,7 +306,7 @@ fn read_pongs(
     }
 }
 
-/// Writes whatever is queued, all of it at a time, until the queue is closed or the stream breaks.
+/// Writes queued messages in batches until the queue is closed or the stream breaks.
 fn write_queued(
     shared: &Shared,
     node: NodeId,
@@ -346,7 +349,7 @@ fn write_queued(
 
 fn encode_all(node: NodeId, peer: &Peer, batch: &mut VecDeque<Waiting>, outgoing: &mut Outgoing) {
     for waiting in batch.drain(..) {
-        // What was left of others was the first, and is gone already.
+        // A partly written frame is always first, and was handled above.
         let Waiting::Message(message) = waiting else { continue };
         if let Err(bytes) = wire::encode(&message, outgoing) {
             Counters::add(&peer.counters.send_failures, 1);

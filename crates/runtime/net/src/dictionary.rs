@@ -1,15 +1,16 @@
-//! What the messages of a cluster have in common, learnt from them, so that small ones shrink too.
+//! Compression dictionaries, trained on a cluster's messages so that small ones shrink too.
 //!
-//! LZ4 finds only what stands twice in one body. Small bodies have little of that: of a JSON value of 800 bytes an eighth is saved, and
-//! four fifths with a dictionary that was made from others like it.
+//! LZ4 finds only repetition within one body, and small bodies have little. It saves an eighth of
+//! an 800-byte JSON value; a dictionary trained on similar values saves four fifths.
 //!
 //! ```text
 //! kind u8 = 15 | length of the body u32 LE | the body as one Zstandard frame, with the connection's dictionary
 //! kind u8 = 16 | length of the dictionary u32 LE | the dictionary, from now on | length of the body u32 LE | the body, as above
 //! ```
 //!
-//! Each member makes dictionaries from what it sends, on a thread of its own, and a connection brings along the one that it uses: nothing has
-//! to be agreed on, kept or versioned. They hold pieces of what clients wrote, so whoever is to have no data, a witness, gets none.
+//! Each member trains dictionaries on what it sends, on a separate thread. A connection carries the
+//! dictionary that it uses, so nothing is negotiated, stored or versioned. Dictionaries contain
+//! fragments of client data, so witnesses, which must hold no data, get none.
 
 use std::{
     collections::BTreeSet,
@@ -27,51 +28,52 @@ use zstd::bulk::{Compressor, Decompressor};
 
 /// A body for which the receiver has the dictionary.
 const KNOWN: u8 = 15;
-/// A body that brings a dictionary along.
+/// A body that carries a new dictionary.
 const NEW: u8 = 16;
-/// How large a dictionary is, in bytes.
+/// The size of a trained dictionary, in bytes.
 const DICTIONARY_BYTES: usize = 16 << 10;
-/// None is taken that is larger.
+/// The largest dictionary that is accepted.
 const DICTIONARY_BYTES_MAX: usize = 4 * DICTIONARY_BYTES;
-/// Larger bodies have enough in common with themselves, and LZ4 is faster.
+/// Larger bodies have enough internal repetition, and LZ4 is faster.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 10;
 /// Zstandard's fastest ordinary level.
 const LEVEL: i32 = 1;
-/// A dictionary is made from so much, in bytes.
+/// The size of a training set, in bytes.
 const TRAINING_BYTES: usize = 1 << 20;
-/// What is taken of one body at most, in bytes.
+/// The maximum sample from one body, in bytes.
 const SAMPLE_BYTES_MAX: usize = 4 << 10;
-/// What is each receiver's own stands before this.
+/// The length of a body's prefix that may differ between receivers.
 const OWN_BYTES: usize = 64;
-/// After so much more a better one is looked for, in bytes.
+/// The bytes sent between two rounds of training.
 const PAUSE_BYTES: u64 = 256 << 20;
 
-/// Made from what a member sends.
+/// A dictionary trained on a member's outgoing messages.
 #[derive(Debug)]
 struct Dictionary {
     number: u64,
     bytes: Vec<u8>,
 }
 
-/// Makes the dictionaries of one member.
+/// Trains the dictionaries of one member.
 #[derive(Debug, Default)]
 pub(crate) struct Learner {
     newest: RwLock<Option<Arc<Dictionary>>>,
-    /// The newest one's, or zero.
+    /// The number of the newest dictionary, or zero.
     number: AtomicU64,
     training: Mutex<TrainingSamples>,
-    /// Enough was taken: nothing more is for a while.
+    /// The training set is complete, and sampling is paused.
     is_resting: AtomicBool,
-    /// How much was offered since.
+    /// Bytes offered since sampling was paused.
     offered_bytes: AtomicU64,
 }
 
-/// Bodies to learn from.
+/// A training set of bodies.
 #[derive(Debug, Default)]
 struct TrainingSamples {
     samples: Vec<u8>,
     sizes: Vec<usize>,
-    /// Each body goes to several members.
+    /// Checksums of the sampled bodies. They remove duplicates, since each body goes to several
+    /// members.
     known: BTreeSet<u32>,
 }
 
@@ -85,7 +87,7 @@ impl TrainingSamples {
         }
     }
 
-    /// A dictionary made from most of it, and the rest, which it does not know.
+    /// Trains a dictionary on most samples, and returns it with the held-out rest.
     fn learnt(&self) -> Option<(Vec<u8>, Vec<&[u8]>)> {
         let (known, others) = self.sizes.split_at(self.sizes.len() - self.sizes.len() / 8);
         let (samples, mut rest) = self.samples.split_at_checked(known.iter().sum())?;
@@ -96,7 +98,7 @@ impl TrainingSamples {
 }
 
 impl Learner {
-    /// A body is about to be sent. Never waits.
+    /// Samples a body that is about to be sent. Never blocks.
     pub(crate) fn offer(self: &Arc<Self>, body: &[u8]) {
         if self.is_resting.load(Relaxed) {
             let bytes = u64::try_from(body.len()).unwrap_or(u64::MAX);
@@ -112,12 +114,13 @@ impl Learner {
             self.is_resting.store(true, Relaxed);
             let (training, learner) = (mem::take(&mut *training), Arc::clone(self));
             let learn = move || learner.learn(&training);
-            // It ends by itself, soon. If the system gives no thread, a later round of samples tries again.
+            // The thread is short-lived. If it cannot be spawned, a later round of samples tries
+            // again.
             let _ = thread::Builder::new().name("peer-dictionary".to_owned()).spawn(learn);
         }
     }
 
-    /// Makes a dictionary, and keeps it if it saves an eighth of what is sent now.
+    /// Trains a dictionary, and adopts it if it saves an eighth over the current compression.
     fn learn(&self, training: &TrainingSamples) {
         let Some((bytes, others)) = training.learnt() else { return };
         let size_with = |dictionary: &[u8]| {
@@ -139,7 +142,7 @@ impl Learner {
     }
 }
 
-/// Packs what one connection sends.
+/// Compresses one connection's bodies with a dictionary.
 pub(crate) struct Packer {
     dictionary: Arc<Dictionary>,
     compressor: Compressor<'static>,
@@ -157,7 +160,7 @@ impl fmt::Debug for Packer {
 }
 
 impl Packer {
-    /// Takes up the newest dictionary, if there is another one.
+    /// Switches to the newest dictionary, if it has changed.
     pub(crate) fn renew(packer: &mut Option<Self>, learner: &Learner) {
         let number = packer.as_ref().map_or(0, |packer| packer.dictionary.number);
         if learner.number.load(Relaxed) == number {
@@ -170,7 +173,8 @@ impl Packer {
         }
     }
 
-    /// Packs a body into `packed`, which grows to what is needed: its length there, and how much of that is the dictionary.
+    /// Compresses a body into `packed`, growing it as needed. Returns the length, and how much of
+    /// it is the dictionary.
     pub(crate) fn pack(&mut self, body: &[u8], packed: &mut Vec<u8>) -> Option<(usize, usize)> {
         packed.clear();
         if self.is_known {
@@ -188,12 +192,12 @@ impl Packer {
         Some((head + length, brought_bytes))
     }
 
-    /// What was packed last is on its way.
+    /// Records that the last body, and so the dictionary, was sent.
     pub(crate) fn sent(&mut self) {
         self.is_known = true;
     }
 
-    /// Another connection begins: its receiver knows nothing.
+    /// Resets for a new connection, whose receiver has no dictionary.
     pub(crate) fn forget_receiver(&mut self) {
         self.is_known = false;
     }
@@ -203,17 +207,17 @@ fn length_of(bytes: &[u8]) -> Option<[u8; 4]> {
     u32::try_from(bytes.len()).ok().map(u32::to_le_bytes)
 }
 
-/// Unpacks what one connection brings.
+/// Decompresses one connection's bodies.
 #[derive(Default)]
 pub(crate) struct Unpacker {
     decompressor: Option<Decompressor<'static>>,
 }
 
 impl Unpacker {
-    /// The body in one that was packed with a dictionary; `None`: this is none of those.
+    /// Decompresses a body that uses a dictionary; `None` if the frame is of another kind.
     ///
     /// # Errors
-    /// There is none in it.
+    /// The body is malformed.
     pub(crate) fn unpack(&mut self, frame: &Bytes) -> Option<Result<Bytes, ()>> {
         let (kind, rest) = frame.split_first()?;
         match *kind {
@@ -223,7 +227,7 @@ impl Unpacker {
         }
     }
 
-    /// Takes the dictionary at the start.
+    /// Loads the dictionary at the start of `bytes`, and returns the rest.
     fn learn<'a>(&mut self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let (length, rest) = split_length(bytes)?;
         let (dictionary, rest) = rest.split_at_checked(length)?;

@@ -1,15 +1,16 @@
-//! Frames: how a byte stream is cut into checked pieces.
+//! Framing: splits a byte stream into checksummed frames.
 //!
 //! ```text
 //! length of the body, u32 LE | CRC32C of the length, u32 LE | CRC32C of the body, u32 LE | body
 //! ```
 //!
-//! The length has a checksum of its own, so a flipped bit in it is an error at once and not a long wait for bytes that never
-//! come. A frame longer than the limit is refused, and what is announced reserves nothing: a buffer grows with what has
-//! come, to twice as much at most. Bodies are slices of the receive buffer: a payload that is kept keeps its buffer, so
-//! buffers are small ([`RECEIVE_BYTES`]) unless one frame is larger.
+//! The length has its own checksum, so a flipped bit in it is an immediate error instead of a long
+//! wait for bytes that never come. A frame over the limit is refused. An announced length reserves
+//! no memory: a buffer grows to at most twice the bytes received. Bodies are slices of the receive
+//! buffer, and a retained payload pins its buffer, so buffers are small ([`RECEIVE_BYTES`]) unless
+//! one frame is larger.
 //!
-//! What a body means is the business of [`wire`](crate::wire).
+//! [`wire`](crate::wire) defines the content of bodies.
 
 use bytes::{Bytes, BytesMut};
 
@@ -27,7 +28,7 @@ const RECEIVE_BYTES_MIN: usize = 1024;
 /// A buffer with less room than this is replaced rather than read into.
 const ROOM_BYTES_MIN: usize = 4 * 1024;
 
-/// Why a stream can't be read any further. What was behind the error is lost: the connection must be closed.
+/// A framing error. The rest of the stream is lost, and the connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
@@ -39,25 +40,25 @@ pub enum FrameError {
         /// The limit for this connection, in bytes.
         frame_bytes_max: usize,
     },
-    /// The length is not the one that was sent.
+    /// The length fails its checksum.
     #[error("a frame's length is damaged")]
     Length,
-    /// It begins like an HTTP message, and is none that is taken.
+    /// The data starts like an HTTP message, but is not an acceptable one.
     #[error("an HTTP message that is not understood")]
     Http,
-    /// The bytes are not those that were sent.
+    /// The body fails its checksum.
     #[error("frame checksum is {found:08x} and not {expected:08x}")]
     Checksum {
         /// The checksum in the header.
         expected: u32,
-        /// CRC32C of the body that came.
+        /// CRC32C of the body as received.
         found: u32,
     },
 }
 
 /// The header of the frame with this body, given in pieces.
 ///
-/// `None` when the body is over `frame_bytes_max` or the four bytes of its length.
+/// `None` when the body is over `frame_bytes_max` or its length does not fit in four bytes.
 pub fn header<'a>(
     body: impl Iterator<Item = &'a [u8]> + Clone,
     frame_bytes_max: usize,
@@ -75,17 +76,18 @@ pub fn header<'a>(
 
 /// Cuts received bytes into frames.
 ///
-/// Read into [`Receiver::room`], say how much with [`Receiver::received`], take frames with [`Receiver::next_frame`]
-/// until it gives `None`, and read again.
+/// Read into [`Receiver::room`], report the count with [`Receiver::received`], take frames with
+/// [`Receiver::next_frame`] until it returns `None`, and read again.
 #[derive(Debug)]
 pub struct Receiver {
-    /// Always initialised; the first `filled` bytes are received and not yet taken. `filled <= buffer.len()`.
+    /// Always initialised; the first `filled` bytes are received and not yet taken.
+    /// `filled <= buffer.len()`.
     buffer: BytesMut,
     filled: usize,
     frame_bytes_max: usize,
-    /// HTTP messages are taken as well.
+    /// HTTP messages are accepted as well.
     takes_http: bool,
-    /// What comes are HTTP messages.
+    /// The stream consists of HTTP messages.
     is_http: bool,
 }
 
@@ -101,7 +103,7 @@ impl Receiver {
         }
     }
 
-    /// The same, which takes HTTP messages as well, or not.
+    /// Sets whether HTTP messages are accepted as well.
     #[must_use]
     pub fn taking_http(self, takes_http: bool) -> Self {
         Self { takes_http, ..self }
@@ -112,7 +114,7 @@ impl Receiver {
         self.frame_bytes_max = frame_bytes_max;
     }
 
-    /// Where the next bytes go; never empty.
+    /// The buffer space for the next read; never empty.
     pub fn room(&mut self) -> &mut [u8] {
         if self.buffer.len() == self.filled {
             self.grow(self.filled + self.room_bytes_min());
@@ -120,12 +122,12 @@ impl Receiver {
         self.buffer.get_mut(self.filled..).unwrap_or_default()
     }
 
-    /// `count` bytes were put into the room.
+    /// Records that `count` bytes were read into that space.
     pub fn received(&mut self, count: usize) {
         self.filled = self.filled.saturating_add(count).min(self.buffer.len());
     }
 
-    /// The body of the next whole frame; `None`: more bytes are needed.
+    /// The body of the next complete frame; `None` if more bytes are needed.
     ///
     /// # Errors
     /// [`FrameError`]: this stream can't be trusted any further.
@@ -141,7 +143,7 @@ impl Receiver {
         };
         let whole = HEADER_BYTES + length;
         if self.filled < whole {
-            // Never much more than what has come.
+            // Grow in proportion to the bytes actually received.
             let more = whole - self.filled;
             self.ensure(more.min(self.filled.max(self.room_bytes_min())));
             return Ok(None);
@@ -157,12 +159,12 @@ impl Receiver {
         }
     }
 
-    /// Whether what has come are HTTP messages.
+    /// Whether the stream consists of HTTP messages.
     pub(crate) fn is_http(&self) -> bool {
         self.is_http
     }
 
-    /// The body of the next whole HTTP message that says something: a request, or an answer that is not empty.
+    /// The body of the next complete HTTP request or non-empty response.
     fn next_http(&mut self) -> Result<Option<Bytes>, FrameError> {
         loop {
             let received = self.buffer.get(..self.filled).unwrap_or_default();
@@ -171,7 +173,7 @@ impl Receiver {
                 self.ensure(self.room_bytes_min());
                 return Ok(None);
             };
-            // Texts are longer than the numbers and bytes in them.
+            // JSON is longer than the binary encoding.
             let frame_bytes_max = self.frame_bytes_max.saturating_mul(2).saturating_add(1024);
             let length = usize::try_from(length_bytes).ok().filter(|it| *it <= frame_bytes_max);
             let length = length.ok_or(FrameError::TooLarge { length_bytes, frame_bytes_max })?;
@@ -208,7 +210,7 @@ impl Receiver {
         }
     }
 
-    /// How large a buffer is when nothing large has come.
+    /// The buffer size when no large frame is pending.
     fn usual_bytes(&self) -> usize {
         self.frame_bytes_max.clamp(RECEIVE_BYTES_MIN, RECEIVE_BYTES)
     }
@@ -217,7 +219,7 @@ impl Receiver {
         ROOM_BYTES_MIN.min(self.usual_bytes())
     }
 
-    /// A new buffer; the old one lives on under the bodies that were cut from it.
+    /// Switches to a new buffer. The old one lives as long as the bodies sliced from it.
     fn grow(&mut self, bytes_min: usize) {
         let mut fresh = BytesMut::zeroed(bytes_min.max(self.usual_bytes()));
         if let (Some(to), Some(from)) =
@@ -229,7 +231,8 @@ impl Receiver {
     }
 }
 
-/// Not that of four zero bytes for an empty body: a stream of zeroes is no stream of frames.
+/// The checksum of a length. It is non-zero for length 0, so a stream of zeroes is not a valid
+/// stream of frames.
 fn length_checksum(length: u32) -> u32 {
     crc32c::crc32c(&length.to_le_bytes())
 }
@@ -300,7 +303,8 @@ mod tests {
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            // A damaged length is seen in the header alone, without waiting for a body of that length.
+            // A damaged length is seen in the header alone, without waiting for a body of that
+            // length.
             let in_length = bit < 64;
             let there = if in_length { &bad[..8] } else { &bad[..] };
             match receive(there, there.len()) {

@@ -1,7 +1,8 @@
-//! The first frame each way: who is who, before anything else is believed.
+//! The handshake: the first frame in each direction, which identifies both sides.
 //!
-//! The dialling side says [`Hello`]; the accepting side answers [`Welcome`] with its own numbers and a verdict, so that
-//! both logs name both sides when they do not fit. Numbers are little endian.
+//! The dialling side sends [`Hello`]. The accepting side replies with [`Welcome`], which holds its
+//! own ids and a verdict, so that on a mismatch both logs name both sides. Numbers are little
+//! endian.
 //!
 //! ```text
 //! Hello    magic "QUORATEp" | version u16 | cluster u64 | from u64 | card | to u64 | lane u8 | address
@@ -10,9 +11,10 @@
 //! address  length u16 | `host:port`
 //! ```
 //!
-//! What stands before the card is the same in every version, so that sides of different versions can tell each other so.
+//! The fields before `card` are the same in every version, so that a version mismatch can be
+//! reported.
 //!
-//! It proves nothing about who a peer is: that is the part of its certificate, under TLS.
+//! The handshake does not authenticate a peer. Its TLS certificate does.
 
 use std::fmt;
 
@@ -22,21 +24,22 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::Damaged;
 
-/// The version of handshake and messages that this code speaks. A member speaks with its own version only.
+/// The version of the handshake and messages. A member talks only to peers of the same version.
 pub const PROTOCOL_VERSION: u16 = 9;
 
-/// Limit for a handshake frame: nobody unknown makes us allocate more.
+/// The size limit of a handshake frame, which bounds allocation for unauthenticated callers.
 pub const HANDSHAKE_BYTES_MAX: usize = 64 + ADDRESS_BYTES_MAX;
 
-/// No address is longer, in bytes: a host name has 253 at most (RFC 1035, 2.3.4). A longer one is not told.
+/// The longest address, in bytes; a host name has at most 253 (RFC 1035, 2.3.4). A longer address
+/// is not sent.
 pub const ADDRESS_BYTES_MAX: usize = 260;
 
 const MAGIC: [u8; 8] = *b"QUORATEp";
 
-/// Which of the two connections between a pair this is.
+/// One of the two connections to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Lane {
-    /// Votes, heartbeats, reads: small, and never behind bulk.
+    /// Votes, heartbeats, reads: small, and never queued behind bulk data.
     Urgent,
     /// Appends, forwarded proposals, snapshots.
     Bulk,
@@ -51,7 +54,7 @@ impl fmt::Display for Lane {
     }
 }
 
-/// What the dialling side says.
+/// The dialling side's handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Version of the peer protocol; both sides must speak the same.
@@ -60,17 +63,18 @@ pub struct Hello {
     pub cluster_id: u64,
     /// The sender's id.
     pub from: NodeId,
-    /// What it says of itself.
+    /// The sender's peer info.
     pub card: PeerInfo,
-    /// Whom it means to reach.
+    /// The intended receiver.
     pub to: NodeId,
-    /// What the connection is for.
+    /// The connection's lane.
     pub lane: Lane,
-    /// Where the sender listens, `host:port`: the other side may have been away when that changed. Empty: it does not say.
+    /// The sender's `host:port`, in case the receiver was offline when it changed. Empty if not
+    /// given.
     pub address: String,
 }
 
-/// What the accepting side answers.
+/// The accepting side's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     /// Version of the peer protocol; both sides must speak the same.
@@ -79,13 +83,13 @@ pub struct Welcome {
     pub cluster_id: u64,
     /// The sender's id.
     pub from: NodeId,
-    /// What it says of itself.
+    /// The sender's peer info.
     pub card: PeerInfo,
-    /// Whether it takes the connection.
+    /// Whether the connection is accepted.
     pub verdict: HandshakeResult,
 }
 
-/// Whether a connection is taken, and if not, why.
+/// Whether a connection is accepted, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HandshakeResult {
     /// Messages may follow.
@@ -94,19 +98,19 @@ pub enum HandshakeResult {
     WrongCluster,
     /// The dialled address belongs to another member.
     WrongTarget,
-    /// The caller is no member that is known here.
+    /// The caller is not a known member.
     UnknownSender,
     /// The sides speak different versions.
     WrongVersion,
-    /// The caller's data directory is another one than that of the member whose id it says.
+    /// The caller's data directory is not the one recorded for its member id.
     OtherDirectory,
-    /// Nobody is taken now: this member can't remember whom it meets.
+    /// This member cannot persist its peers' identities, and so accepts none for now.
     Unavailable,
-    /// The caller is no member, and asked only who they are: one more frame tells.
+    /// The caller is not a member and sent only an inquiry. The reply follows in one more frame.
     Told,
-    /// The caller was a member, and is none any more.
+    /// The caller was removed from the cluster.
     Removed,
-    /// The caller's certificate does not let it speak as the member that it says to be.
+    /// The caller's certificate is not valid for the member id that it claims.
     WrongCertificate,
 }
 
@@ -127,29 +131,29 @@ impl fmt::Display for HandshakeResult {
     }
 }
 
-/// A handshake frame that says nothing we understand.
+/// A handshake frame that cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandshakeError {
     /// Too short or too long.
     #[error("a handshake of {0} bytes")]
     Length(usize),
-    /// It is no member of ours that speaks here.
+    /// The magic bytes are wrong, so the other side does not speak this protocol.
     #[error("the handshake does not begin with this protocol's magic bytes")]
     Magic,
-    /// It speaks another version; nothing behind its opening can be read.
+    /// The other side speaks another version, so only the common prefix can be read.
     #[error(
         "member {from:x} of cluster {cluster_id:x} speaks version {version}, this one {PROTOCOL_VERSION}"
     )]
     Version {
         /// The version that the other side speaks.
         version: u16,
-        /// The cluster that it says.
+        /// The cluster id that it claims.
         cluster_id: u64,
-        /// The id that it says.
+        /// The member id that it claims.
         from: u64,
     },
-    /// A number that stands for nothing.
+    /// A field has an invalid value.
     #[error("handshake field {field} is {value}")]
     Value {
         /// Name of the field.
@@ -157,16 +161,17 @@ pub enum HandshakeError {
         /// The value found in it.
         value: u8,
     },
-    /// JSON that is no handshake.
+    /// JSON that is not a valid handshake.
     #[error("a JSON handshake that says nothing we understand")]
     Json,
-    /// An address that is no text.
+    /// The address is not UTF-8.
     #[error("the handshake's address is no text")]
     Address,
 }
 
 impl Hello {
-    /// What somebody says who is no member, yet or any more, and wants to know who they are. No member, directory or cluster has the number 0.
+    /// The hello that asks for the member list, from a node that is not a member yet or any more.
+    /// It uses id 0, which no member, directory or cluster has.
     pub(crate) fn question(damaged: Option<Damaged>) -> Self {
         let (cluster_id, from, directory) = match damaged {
             Some(Damaged { cluster_id, member, directory }) => (cluster_id, member, directory),
@@ -183,7 +188,7 @@ impl Hello {
         }
     }
 
-    /// What a store that is no member says before its question.
+    /// The hello that precedes the question of a store that is not a member.
     pub(crate) fn store_question() -> Self {
         Self { lane: Lane::Bulk, ..Self::question(None) }
     }
@@ -193,7 +198,7 @@ impl Hello {
         *self == Self::question(self.damaged())
     }
 
-    /// Who asks, unless it is somebody who has never been a member.
+    /// The identity of the inquirer; `None` if it has never been a member.
     pub(crate) fn damaged(&self) -> Option<Damaged> {
         let (cluster_id, member, directory) = (self.cluster_id, self.from, self.card.directory);
         (member != NodeId(0)).then_some(Damaged { cluster_id, member, directory })
@@ -215,7 +220,7 @@ impl Hello {
         bytes
     }
 
-    /// Reads it back.
+    /// Decodes the body of a frame.
     ///
     /// # Errors
     /// Every input that [`Hello::encode`] does not write in this version is an error.
@@ -257,7 +262,7 @@ impl Welcome {
         bytes
     }
 
-    /// Reads it back.
+    /// Decodes the body of a frame.
     ///
     /// # Errors
     /// Every input that [`Welcome::encode`] does not write in this version is an error.
@@ -286,19 +291,19 @@ impl Welcome {
     }
 }
 
-/// What the caller is, as far as this member knows.
+/// The caller's membership status, as known to this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallerStanding {
-    /// One of the members.
+    /// A current member.
     Member,
-    /// It was one.
+    /// A removed member.
     Removed,
     /// Not a known member.
     Unknown,
 }
 
-/// What a member that is `me` in `cluster_id`, knows the caller's `standing` and admits whom `admits` says answers to
-/// `hello`. Only of members it is asked whether they are admitted: that may be remembered.
+/// Decides on `hello` for member `me` of `cluster_id`, given the caller's `standing`. `admits` is
+/// called only for current members, since it may persist the caller's identity.
 pub fn judge(
     hello: &Hello,
     me: NodeId,
@@ -323,7 +328,7 @@ pub fn judge(
     }
 }
 
-/// A handshake that was written as JSON, of this version.
+/// Decodes a JSON handshake of this version.
 fn of_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, HandshakeError> {
     #[derive(Deserialize)]
     struct Opening {
@@ -361,7 +366,7 @@ impl<'a> Fields<'a> {
         Ok(Self { rest, length: bytes.len() })
     }
 
-    /// What is the same in every version.
+    /// Reads the prefix that is the same in every version.
     fn opening(&mut self) -> Result<(u16, u64, NodeId), HandshakeError> {
         let version = u16::from_le_bytes(self.take()?);
         let cluster_id = u64::from_le_bytes(self.take()?);
@@ -386,7 +391,7 @@ impl<'a> Fields<'a> {
         Ok(*field)
     }
 
-    /// A length of two bytes, and so many.
+    /// Reads a string with a two-byte length.
     fn text(&mut self) -> Result<String, HandshakeError> {
         let length = usize::from(u16::from_le_bytes(self.take()?));
         let (text, rest) =

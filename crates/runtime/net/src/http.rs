@@ -1,4 +1,4 @@
-//! Frames as HTTP/1.1 messages with JSON bodies: for people who read along.
+//! Frames as HTTP/1.1 messages with JSON bodies, for humans who inspect the traffic.
 //!
 //! ```text
 //! POST /Hello           {"version":7,"cluster_id":...}         200 {"verdict":"Accepted",...}
@@ -6,9 +6,10 @@
 //! POST /Ping            {"Ping":123}                           200 {"Pong":123}
 //! ```
 //!
-//! Connections, lanes, handshake and order are those of the binary stream; requests follow one another without waiting for answers. The path is
-//! for people: the body says it all. Only a member that speaks it itself understands it, and not from a browser: a page must not be able to
-//! pose as a member to whoever opens it. There is no checksum but TCP's, and nothing is compressed.
+//! Connections, lanes, handshake and ordering are those of the binary stream, and requests are
+//! pipelined. The path is only informational; the body holds the whole message. Only a member that
+//! itself sends HTTP accepts it, and never from a browser, so that a web page cannot pose as a
+//! member. There is no checksum besides TCP's, and no compression.
 
 use bytes::Bytes;
 use quorate_node::PeerMessage;
@@ -19,28 +20,29 @@ use crate::{frame::FrameError, wire::Body};
 
 /// The longest head that is read, in bytes.
 const HEAD_BYTES_MAX: usize = 4096;
-/// More header fields than anybody sends.
+/// The maximum number of header fields, more than any client sends.
 const FIELDS_MAX: usize = 32;
-/// No body has more values: lists take more memory than their texts.
+/// The maximum number of values in a body. Decoded lists take more memory than their text.
 const COMMAS_MAX: usize = 5 << 20;
-/// What browsers say of themselves, and nobody else.
+/// Header fields that only browsers send.
 const OF_BROWSERS: [&str; 2] = ["origin", "sec-fetch-mode"];
 
-/// Who speaks.
+/// The side that sends an HTTP message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// The dialling side, in requests.
+    /// The dialling side, which sends requests.
     Asks,
-    /// The accepting side, in answers.
+    /// The accepting side, which sends responses.
     Answers,
 }
 
-/// Whether these are the first bytes of an HTTP message. No binary frame begins so: it would be too large.
+/// Whether these are the first bytes of an HTTP message. As a binary header they would announce a
+/// frame over the limit.
 pub(crate) fn begins(received: &[u8]) -> bool {
     [&b"POST"[..], b"GET ", b"HEAD", b"HTTP"].iter().any(|start| received.starts_with(start))
 }
 
-/// How long head and body of the first message are; `None`: the head is not whole.
+/// The lengths of the first message's head and body; `None` if the head is incomplete.
 pub(crate) fn lengths(received: &[u8]) -> Result<Option<(usize, u64)>, FrameError> {
     let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
     let parsed = if received.starts_with(b"HTTP") {
@@ -72,18 +74,18 @@ pub(crate) fn lengths(received: &[u8]) -> Result<Option<(usize, u64)>, FrameErro
     }
 }
 
-/// A request with a value.
+/// A request with a JSON body.
 pub(crate) fn request(name: &str, value: &impl Serialize) -> Vec<u8> {
     message(&format!("POST /{name} HTTP/1.1\r\nHost: peer"), value)
 }
 
-/// An answer with a value: good news, or a refusal.
+/// A response with a JSON body: 200 or 403.
 pub(crate) fn answer(is_good: bool, value: &impl Serialize) -> Vec<u8> {
     message(if is_good { "HTTP/1.1 200 OK" } else { "HTTP/1.1 403 Forbidden" }, value)
 }
 
 fn message(opening: &str, value: &impl Serialize) -> Vec<u8> {
-    // A value of ours is always one that JSON can say.
+    // Serialising our own types to JSON cannot fail.
     let json = serde_json::to_vec(value).unwrap_or_default();
     let length = json.len();
     let head =
@@ -91,10 +93,10 @@ fn message(opening: &str, value: &impl Serialize) -> Vec<u8> {
     [head.as_bytes(), &json].concat()
 }
 
-/// The answer to what needs none.
+/// The response to a request that needs no reply.
 pub(crate) const TAKEN: &[u8] = b"HTTP/1.1 204 No Content\r\n\r\n";
 
-/// What a body is called: in the Raft paper's words, where it has one.
+/// The name of a body, as in the Raft paper where it has one.
 pub(crate) fn name(body: &Body) -> &'static str {
     match body {
         Body::Ping(_) => "Ping",
@@ -125,7 +127,7 @@ pub(crate) fn name(body: &Body) -> &'static str {
     }
 }
 
-/// A body that was written as JSON. `None`: it says nothing that we understand.
+/// Decodes a JSON body; `None` if it is invalid.
 pub(crate) fn body(json: &[u8]) -> Option<Body> {
     if json.split(|byte| *byte == b',').nth(COMMAS_MAX).is_some() {
         return None;
@@ -137,14 +139,14 @@ pub(crate) fn body(json: &[u8]) -> Option<Body> {
     }) = &mut body
     {
         for entry in entries {
-            // What it says of itself may be wrong.
+            // The declared size may be wrong.
             entry.meta.bytes = u32::try_from(entry.payload.len()).ok()?;
         }
     }
     Some(body)
 }
 
-/// Whether a frame's content is JSON. No kind of a binary body has that number.
+/// Whether a frame's content is JSON. No binary body starts with `{`.
 pub(crate) fn is_json(frame: &Bytes) -> bool {
     frame.first() == Some(&b'{')
 }

@@ -1,7 +1,8 @@
-//! Asking who the members are, from outside.
+//! Fetching the member list from outside the cluster.
 //!
-//! Whoever is to join a cluster knows where some members listen, and neither the cluster's id nor its own: they say it in the words of
-//! whoever runs them, which mean nothing here. A member whose files are damaged asks in the same way, and says who it was.
+//! A joining node knows some members' addresses, but neither the cluster's id nor its own. The
+//! members reply with a list whose format belongs to the application. A member with damaged files
+//! asks in the same way, and also gives its former identity.
 
 use std::{collections::BTreeSet, io, net::Shutdown, time::Duration};
 
@@ -17,8 +18,8 @@ use crate::{
     wire,
 };
 
-/// A member that can't go on, since its files are damaged. That it is that one, its directory's number says,
-/// which only members tell each other; whoever reads what passes between them can have it.
+/// A member that cannot continue because its files are damaged. Its directory id serves as proof of
+/// identity: only members exchange it, though an eavesdropper on their traffic can learn it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damaged {
     /// Its cluster.
@@ -29,34 +30,35 @@ pub struct Damaged {
     pub directory: DirectoryId,
 }
 
-/// No answer is longer, in bytes.
+/// The size limit of a reply, in bytes.
 pub const ROSTER_BYTES_MAX: usize = 256 << 10;
 
-/// Why nobody told who the members are.
+/// The reason that the member list could not be fetched.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InquiryError {
-    /// There is nobody at that address, or the connection broke.
+    /// The connection could not be made, or broke.
     #[error("ask {address} who the members are")]
     Io {
         /// The address, as it was given.
         address: String,
-        /// What the system says.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// Somebody is there who does not tell.
+    /// The node at that address did not return the list.
     #[error("{address} does not tell who the members are: {answer}")]
     Answer {
         /// The address, as it was given.
         address: String,
-        /// What it says instead.
+        /// The reply that it gave instead.
         answer: String,
     },
 }
 
-/// Asks the member that listens at `address` for its roster, under TLS if it speaks so. Each step takes `patience` at most. A `damaged` member says
-/// who it is: it may find itself replaced when it asks again.
+/// Asks the member at `address` for the member list, over TLS if it uses TLS. Each step times out
+/// after `patience`. A `damaged` member identifies itself, and may find itself replaced when it
+/// asks again.
 ///
 /// # Errors
 /// [`InquiryError`].
@@ -74,7 +76,7 @@ pub fn inquire(
     Ok(roster.to_vec())
 }
 
-/// Connects, says `hello`, and returns a stream on which the member is about to answer.
+/// Connects, sends `hello`, and returns a stream on which the member is about to answer.
 pub(crate) fn introduce(
     address: &str,
     hello: &Hello,

@@ -10,10 +10,10 @@ use quorate_tls::{LinkCipher, LinkLayer, Tls, explained};
 use rustls::{ClientConfig, Connection, ServerConfig};
 use socket2::Socket;
 
-/// A layer's handshake may have to ask another service, so it has a time of its own.
+/// A layer's handshake may call another service, so it has its own timeout.
 const LAYER_PATIENCE: Duration = Duration::from_secs(4);
 
-/// `config`, which offers the layer of `tls` if there is one.
+/// Makes `config` offer the layer of `tls` if there is one.
 pub(crate) fn offering(tls: &Tls, mut config: Arc<ClientConfig>) -> Arc<ClientConfig> {
     if let Some(layer) = tls.link_layer() {
         Arc::make_mut(&mut config).alpn_protocols.insert(0, layer.protocol().to_vec());
@@ -21,7 +21,7 @@ pub(crate) fn offering(tls: &Tls, mut config: Arc<ClientConfig>) -> Arc<ClientCo
     config
 }
 
-/// `config`, which prefers the layer of `tls` if there is one.
+/// Makes `config` prefer the layer of `tls` if there is one.
 pub(crate) fn preferring(tls: &Tls, mut config: Arc<ServerConfig>) -> Arc<ServerConfig> {
     if let Some(layer) = tls.link_layer() {
         Arc::make_mut(&mut config).alpn_protocols.insert(0, layer.protocol().to_vec());
@@ -29,7 +29,7 @@ pub(crate) fn preferring(tls: &Tls, mut config: Arc<ServerConfig>) -> Arc<Server
     config
 }
 
-/// One connection's inner cipher, and the data that it has opened.
+/// One connection's inner cipher, and the data that it has decrypted.
 #[derive(Debug)]
 pub(crate) struct Layered {
     cipher: Box<dyn LinkCipher>,
@@ -38,7 +38,7 @@ pub(crate) struct Layered {
 }
 
 impl Layered {
-    /// Runs the layer's handshake on a connection whose TLS stands.
+    /// Runs the layer's handshake on an established TLS connection.
     pub(crate) fn establish(
         layer: &dyn LinkLayer,
         mut socket: &Socket,
@@ -77,7 +77,7 @@ impl Layered {
         tls.writer().write_all(&sealed)
     }
 
-    /// As the reader of TLS does: `WouldBlock` if more has to come.
+    /// Reads like the TLS reader: `WouldBlock` if more input is needed.
     pub(crate) fn read(&mut self, room: &mut [u8], tls: &mut Connection) -> io::Result<usize> {
         if self.taken == self.opened.len() {
             self.opened.clear();
@@ -91,7 +91,7 @@ impl Layered {
         Ok(count)
     }
 
-    /// Opens all that TLS has. Whether more can come.
+    /// Decrypts all data that TLS has buffered. Returns whether the connection is still open.
     fn take_from(&mut self, tls: &mut Connection) -> io::Result<bool> {
         let mut sealed = Vec::new();
         let is_open = match tls.reader().read_to_end(&mut sealed) {

@@ -1,8 +1,8 @@
 //! Peer sockets: a checksummed binary stream between members.
 //!
-//! [`Transport`] carries [`PeerMessage`]s between the members of one cluster over TCP. It knows addresses, frames and
-//! limits; it does not know what the messages mean, and it keeps nothing: a message may be lost, and the Raft core sends
-//! again what matters.
+//! [`Transport`] carries [`PeerMessage`]s between the members of one cluster over TCP. It knows
+//! addresses, frames and limits; it neither interprets nor stores messages. A message may be lost;
+//! the Raft core retransmits what it needs.
 //!
 //! ```text
 //!  send(to, message)          lanes             threads            sockets
@@ -15,21 +15,26 @@
 //!  inbox(from, event) <------------------- one reader for each connection <--- listener
 //! ```
 //!
-//! What holds:
-//! - [`Transport::send`] never waits. A queue is bounded by count and bytes; when it is full, or nothing is connected, the
-//!   message is refused and the caller is told.
-//! - The two lanes share neither queue nor socket, so a vote never stands behind a snapshot.
-//! - Messages of one lane arrive in the order they were sent for as long as one connection lives; none arrives changed.
-//! - Whatever an unauthenticated client sends costs a kilobyte and a second, and ends in a closed connection. Such clients hold no slot that a
-//!   member needs, and cause one line of the log in a while.
-//! - What a frame announces reserves nothing: memory follows what has come, and is given back.
-//! - A member that is back is dialled at once: its own dial wakes ours. One whose process has ended is known to have gone within milliseconds.
+//! Guarantees:
+//! - [`Transport::send`] never blocks. A queue is bounded by count and bytes; when it is full, or
+//!   nothing is connected, the call returns an error.
+//! - The two lanes share neither queue nor socket, so a vote never waits behind a snapshot.
+//! - Within one connection, a lane's messages arrive in the order sent, and never corrupted.
+//! - An unauthenticated client costs at most a kilobyte and a second before its connection is
+//!   closed. Such clients hold no slot that a member needs, and their log lines are rate-limited.
+//! - A frame's announced length reserves no memory. Buffers grow with the bytes received, and
+//!   shrink again.
+//! - A returning member is dialled at once, because its inbound connection ends the back-off. The
+//!   end of a peer's process is detected within milliseconds.
 //!
-//! With [`Limits::speaks_http`] the same goes as HTTP requests with JSON bodies, which `curl` and people can read.
+//! With [`Limits::speaks_http`] the messages are HTTP requests with JSON bodies, which `curl` and
+//! humans can read.
 //!
-//! With [`Config::tls`] all of it goes under TLS at addresses with `https://` or `unixs://`, and every caller needs a certificate there before anything else.
+//! With [`Config::tls`], connections to `https://` or `unixs://` addresses use TLS, and every
+//! caller must first present a certificate.
 //!
-//! Left out for now: more than one version of the protocol at a time, and the shrinking of payloads: an entry kept in memory keeps the 64 KiB buffer it came in with its neighbours.
+//! Left out: more than one protocol version at a time, and copying payloads out of the receive
+//! buffer, so an entry in memory pins the 64 KiB buffer that it arrived in.
 
 mod accept;
 mod address;
@@ -86,31 +91,31 @@ use crate::{
     wire::Body,
 };
 
-/// What comes from a peer.
+/// A message from a peer, or a change in its connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerEvent {
     /// A message of the peer, whole and with a good checksum.
     Message(PeerMessage),
     /// A packet of the peer's store.
     Store(StorePacket),
-    /// Our connection to it stands: messages of this lane are taken from now on.
+    /// The outbound connection of this lane is up and accepts messages.
     Connected(Lane),
-    /// Our connection to it is gone; messages of this lane that were sent just before may be lost.
+    /// The outbound connection of this lane is down. Messages sent just before may be lost.
     Disconnected(Lane),
-    /// Its process has ended, it seems: no connection stands, in neither direction, and nobody
-    /// listens where it did.
+    /// The peer's process appears to have ended: there is no connection in either direction, and
+    /// its address has no listener.
     Gone,
-    /// It knows this member from another data directory than the one this process speaks from.
+    /// The peer has recorded a different data directory for this member.
     KnowsOtherDirectory,
     /// It says that this member was removed from the cluster.
     Removed,
-    /// Somebody who says to be a member of this cluster is found at this address (`host:port`), and
-    /// that is not known here. It is turned away, unless only its address is new, until
-    /// [`Transport::meet`] has it.
+    /// A caller that claims to be a member of this cluster advertises this unknown address
+    /// (`host:port`). Unless it is a known member that has moved, it is refused until
+    /// [`Transport::meet`] lists it.
     FoundAt(String),
 }
 
-/// Why a transport could not start.
+/// The reason that a transport could not start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -119,11 +124,11 @@ pub enum Error {
     Listen {
         /// The address to listen on, as configured.
         address: String,
-        /// Why the system refused.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The system gives no more threads.
+    /// A thread could not be spawned.
     #[error("start a thread for peer connections")]
     Thread(#[source] io::Error),
 }
@@ -138,15 +143,15 @@ pub struct Transport {
 impl Transport {
     /// Listens, and begins to dial every peer.
     ///
-    /// `door` says whether a member with this card may be talked to. It is asked in both directions
-    /// before any message is exchanged, and may wait for the disk.
+    /// `door` decides whether to admit a member with the given peer info. It is called for both
+    /// directions before any message is exchanged, and may block on the disk.
     ///
-    /// `inbox` is called from the transport's threads, several at a time. It may wait: that holds
-    /// back one connection of one peer, and in the end that peer's queue. It must not drop the
+    /// `inbox` is called concurrently from the transport's threads. It may block, which stalls one
+    /// connection of one peer and eventually fills that peer's queue. It must not drop the
     /// transport.
     ///
     /// # Errors
-    /// [`Error`]: nothing runs then.
+    /// [`Error`]; nothing is left running.
     pub fn start(
         config: Config,
         door: impl Fn(NodeId, PeerInfo) -> Admission + Send + Sync + 'static,
@@ -157,10 +162,10 @@ impl Transport {
         Self::start_on(listeners, config, door, inbox)
     }
 
-    /// Like [`Transport::start`], on sockets that listen already; `config.listen` is not looked at.
+    /// Like [`Transport::start`], on sockets that listen already; `config.listen` is ignored.
     ///
     /// # Errors
-    /// [`Error`]: nothing runs then.
+    /// [`Error`]; nothing is left running.
     pub fn start_on(
         listeners: Vec<impl Into<PeerListener>>,
         config: Config,
@@ -179,33 +184,34 @@ impl Transport {
         Ok(transport)
     }
 
-    /// Has `roster` say who the members are, to whoever [asks](inquire) from outside: at most
-    /// [`ROSTER_BYTES_MAX`]. It is told of a member of this cluster that says to be damaged and has
-    /// no connection here. The first one stays.
+    /// Sets the callback that returns the member list, at most [`ROSTER_BYTES_MAX`], to
+    /// [inquiries](inquire) from outside. Its argument names a member of this cluster that reports
+    /// damage and has no connection here. Only the first call has an effect.
     pub fn serve_member_list(
         &self,
         roster: impl Fn(Option<Damaged>) -> Vec<u8> + Send + Sync + 'static,
     ) {
-        // Set before: it stays.
+        // Keep a callback that is already set.
         let _ = self.shared.roster.set(Box::new(roster));
     }
 
-    /// Has `answers` reply to the [questions](ask_member) of stores that are not members, with at
-    /// most [`ROSTER_BYTES_MAX`]. It may wait, and must bound how many calls do. The first one stays.
+    /// Sets the callback that replies to the [questions](ask_member) of stores that are not
+    /// members, with at most [`ROSTER_BYTES_MAX`]. It may block, and must bound the number of
+    /// blocked calls. Only the first call has an effect.
     pub fn answer_stores(&self, answers: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static) {
         self.shared.store_answers.get_or_init(|| Box::new(answers));
     }
 
-    /// Has the messages that came with one read handed over inside `delivery`, which must call what
-    /// it is given: so the receiver knows when no more is at hand. The first one stays.
+    /// Wraps the delivery of each read's messages in `delivery`, which must call its argument. The
+    /// receiver thus learns where a batch ends. Only the first call has an effect.
     pub fn deliver_within(&self, delivery: impl Fn(&mut dyn FnMut()) + Send + Sync + 'static) {
         self.shared.delivery.get_or_init(|| Box::new(delivery));
     }
 
-    /// Sends `message` to `to`, at once or when its turn comes; never waits.
+    /// Sends `message` to `to`, or queues it. Never blocks.
     ///
     /// # Errors
-    /// [`SendError`]: the message is gone, and the Raft core should hear that the peer is unreachable.
+    /// [`SendError`]: the message is dropped. Report the peer to the Raft core as unreachable.
     pub fn send(&self, to: NodeId, message: PeerMessage) -> Result<(), SendError> {
         let lane = if message.is_urgent() { Lane::Urgent } else { Lane::Bulk };
         let bytes = wire::size_estimate(&message);
@@ -239,8 +245,8 @@ impl Transport {
         outcome
     }
 
-    /// Sends each of `messages`, and takes them out: those to one peer in one piece, where they are
-    /// small, but in their order on each lane. Answers whose could not be sent, and to whom.
+    /// Drains and sends `messages`. Small messages to the same peer are written together, and each
+    /// lane keeps its order. Returns the group and peer of each message that could not be sent.
     pub fn send_all(&self, messages: &mut Vec<(NodeId, PeerMessage)>) -> Vec<(GroupId, NodeId)> {
         let mut lost = Vec::new();
         while let Some((to, first)) = messages.first() {
@@ -264,7 +270,7 @@ impl Transport {
         lost
     }
 
-    /// Messages of one lane to one peer. Answers whose could not be sent.
+    /// Sends messages of one lane to one peer. Returns the groups of those that could not be sent.
     fn send_together(&self, to: NodeId, batch: Vec<PeerMessage>) -> Vec<GroupId> {
         let Some(peer) = self.shared.peer(to) else {
             return batch.iter().filter_map(PeerMessage::group).collect();
@@ -284,7 +290,7 @@ impl Transport {
         lost
     }
 
-    /// What passed between this member and each peer so far.
+    /// The traffic counters for each peer.
     pub fn stats(&self) -> Vec<PeerStats> {
         let now_ns = self.shared.now_ns();
         self.shared.peers().iter().map(|(node, peer)| peer.counters.read(*node, now_ns)).collect()
@@ -295,7 +301,7 @@ impl Transport {
         self.shared.refusals.read(|node| self.shared.peer(node).is_some())
     }
 
-    /// How many connections from outside have not said who they are.
+    /// The number of inbound connections that have not completed the handshake.
     pub fn unauthenticated(&self) -> usize {
         self.shared.unauthenticated.count()
     }
@@ -305,25 +311,25 @@ impl Transport {
         self.listeners.iter().filter_map(|it| it.0.local_addr().ok()?.as_socket()).collect()
     }
 
-    /// These were members and are none any more: whoever of them calls is told so.
+    /// Sets the removed members. A removed member that dials in is informed of its removal.
     pub fn part_from(&self, removed: &BTreeSet<NodeId>) {
         self.shared.removed.write().clone_from(removed);
     }
 
-    /// These are the other members from now on, `host:port` each: who is new is dialled, whoever is
-    /// none any more is let go of, and one that is found elsewhere is dialled there once its
-    /// connection breaks. This member itself may be among them.
+    /// Sets the members and their `host:port`. New members are dialled, dropped ones are
+    /// disconnected, and one that has moved is dialled at its new address once its connection
+    /// breaks. The map may include this member.
     ///
     /// # Errors
-    /// [`Error::Thread`]: some are not dialled.
+    /// [`Error::Thread`]: some peers are not dialled.
     pub fn meet(&self, members: &BTreeMap<NodeId, String>) -> Result<(), Error> {
         self.dial(self.shared.meet(members, |node| !is_store_node(node)))
     }
 
-    /// The same for the stores that are not members, by their [`store_node`] ids.
+    /// Like `meet`, for the stores that are not members, by their [`store_node`] ids.
     ///
     /// # Errors
-    /// [`Error::Thread`]: some are not dialled.
+    /// [`Error::Thread`]: some peers are not dialled.
     pub fn meet_stores(&self, stores: &BTreeMap<NodeId, String>) -> Result<(), Error> {
         self.dial(self.shared.meet(stores, is_store_node))
     }

@@ -1,8 +1,8 @@
-//! Frames on their way out: encoded once, written together.
+//! Outgoing frames, encoded once and written in batches.
 //!
-//! Small fields and small payloads are copied into one scratch buffer; larger payloads stay where they are and are only
-//! pointed at. Everything that one turn of a writer has goes out in one vectored write, so a hundred messages cost about
-//! as many system calls as one.
+//! Small fields and small payloads are copied into one scratch buffer; larger payloads are
+//! referenced without copying. A writer's whole batch goes out in one vectored write, so a hundred
+//! messages cost about as many system calls as one.
 
 use std::{
     io::{self, IoSlice, Write},
@@ -20,33 +20,35 @@ use crate::{
     stream::PeerStream,
 };
 
-/// Payloads from this size on are not copied. Below it, a copy is cheaper than one more piece in the vectored write.
+/// Payloads from this size on are not copied. Below it, a copy is cheaper than one more piece in
+/// the vectored write.
 const SHARED_BYTES_MIN: usize = 1024;
 
-/// How much memory a batch keeps for the next one, in bytes.
+/// The buffer size kept for the next batch, in bytes.
 const SCRATCH_BYTES_KEPT: usize = 64 << 10;
 
 /// The most pieces that one system call takes (`IOV_MAX` on Linux).
 const PIECES_MAX: usize = 1024;
 
-/// A batch of frames being put together.
+/// A batch of frames under construction.
 ///
-/// [`Outgoing::begin`], then the body's fields, then [`Outgoing::finish`]; after some frames, [`Outgoing::write_to`].
+/// [`Outgoing::begin`], then the body's fields, then [`Outgoing::finish`]; after some frames,
+/// [`Outgoing::write_to`].
 #[derive(Debug)]
 pub struct Outgoing {
     frame_bytes_max: usize,
     /// Headers, fields and small payloads of all frames.
     scratch: Vec<u8>,
-    /// The stream in order, but for the scratch bytes from `open` on.
+    /// The stream in order, except the scratch bytes from `open` on.
     pieces: Vec<Piece>,
     open: usize,
-    /// Where the frame being put together begins.
+    /// The start of the current frame.
     frame: Mark,
-    /// None: every body stays as it is.
+    /// `None` if compression is disabled.
     compressor: Option<Compressor>,
-    /// For now every body stays as it is all the same.
+    /// Compression is suspended.
     pub(crate) skips_compression: bool,
-    /// Frames are HTTP messages, of this side.
+    /// The HTTP side, if frames are HTTP messages.
     http: Option<Side>,
 }
 
@@ -78,19 +80,19 @@ impl Outgoing {
         }
     }
 
-    /// The same, whose frames are HTTP requests with JSON bodies.
+    /// Encodes frames as HTTP requests with JSON bodies.
     #[must_use]
     pub fn asking_over_http(self) -> Self {
         Self { http: Some(Side::Asks), compressor: None, ..self }
     }
 
-    /// The same, whose frames are the answers to such requests.
+    /// Encodes frames as HTTP responses with JSON bodies.
     #[must_use]
     pub fn answering_over_http(self) -> Self {
         Self { http: Some(Side::Answers), compressor: None, ..self }
     }
 
-    /// If frames are HTTP messages: of which side.
+    /// The HTTP side, if frames are HTTP messages.
     pub(crate) fn http(&self) -> Option<Side> {
         self.http
     }
@@ -108,26 +110,26 @@ impl Outgoing {
         Ok(())
     }
 
-    /// The same, which compresses bodies from `body_bytes_min` on where that saves something.
+    /// Compresses bodies of at least `body_bytes_min` bytes where that saves space.
     #[must_use]
     pub fn compressing(self, body_bytes_min: usize) -> Self {
         Self { compressor: Some(Compressor::new(body_bytes_min)), ..self }
     }
 
-    /// The same, if it compresses at all, with the dictionaries of `learner`. Only a receiver that has read all since
-    /// [`Outgoing::begin_stream`] understands it.
+    /// Uses the dictionaries of `learner`, if compression is on. A receiver must have read
+    /// everything since [`Outgoing::begin_stream`] to decode the frames.
     pub(crate) fn learning(self, learner: Arc<Learner>) -> Self {
         Self { compressor: self.compressor.map(|it| it.learning(learner)), ..self }
     }
 
-    /// What follows goes to another receiver.
+    /// Starts a stream to a new receiver.
     pub(crate) fn begin_stream(&mut self) {
         if let Some(compressor) = &mut self.compressor {
             compressor.begin_stream();
         }
     }
 
-    /// What compression has saved since this was asked last, in bytes.
+    /// The bytes saved by compression since the last call.
     pub(crate) fn take_saved_bytes(&mut self) -> usize {
         let compressor = self.compressor.as_mut();
         compressor.map_or(0, |compressor| std::mem::take(&mut compressor.saved_bytes))
@@ -185,7 +187,8 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Puts a compressed body in the place of the one that was put together, if that saves something: the new header.
+    /// Replaces the current body with its compressed form if that saves space, and returns the new
+    /// header.
     fn compress(&mut self) -> Option<[u8; HEADER_BYTES]> {
         let mut compressor = self.compressor.take_if(|_| !self.skips_compression)?;
         let header = compressor.pack(self.body()).and_then(|packed| {
@@ -210,7 +213,7 @@ impl Outgoing {
     /// Writes all frames, and empties the batch.
     ///
     /// # Errors
-    /// What the stream says; how much of the batch was written is not known then, and the batch is empty.
+    /// The stream's error. An unknown part of the batch was written, and the batch is empty.
     pub fn write_to(&mut self, stream: &mut impl Write) -> io::Result<()> {
         self.close_scratch();
         if self.pieces.is_empty() {
@@ -222,16 +225,17 @@ impl Outgoing {
         outcome
     }
 
-    /// Adds bytes of frames that were put together before; between frames only.
+    /// Adds already encoded frame bytes. Call it only between frames.
     pub(crate) fn put_rest(&mut self, rest: Bytes) {
         self.close_scratch();
         self.pieces.push(Piece::Shared(rest));
     }
 
-    /// Writes what the socket takes without waiting, empties the batch, and gives the rest, as it has to go to the socket.
+    /// Writes as much as the socket accepts without blocking, and empties the batch. Returns the
+    /// unwritten rest, ready for the socket.
     ///
     /// # Errors
-    /// What the socket says: the connection is broken.
+    /// The socket's error: the connection is broken.
     pub(crate) fn write_now(&mut self, stream: &PeerStream) -> io::Result<Bytes> {
         self.close_scratch();
         let rest = match stream.seal(self.slices()) {
@@ -262,13 +266,13 @@ impl Outgoing {
     fn clear(&mut self) {
         self.scratch.clear();
         self.pieces.clear();
-        // A large batch does not stay for the small ones after it.
+        // Release the memory of a large batch.
         self.scratch.shrink_to(SCRATCH_BYTES_KEPT);
         self.pieces.shrink_to(PIECES_MAX);
         self.open = 0;
     }
 
-    /// The body of the frame being put together, in pieces.
+    /// The body of the current frame, in pieces.
     fn body(&self) -> impl Iterator<Item = &[u8]> + Clone {
         let start = self.frame.scratch + HEADER_BYTES;
         let pieces = self.pieces.get(self.frame.pieces..).unwrap_or_default();
@@ -297,7 +301,7 @@ impl Outgoing {
     }
 }
 
-/// How much of this the socket took without waiting.
+/// Sends without blocking, and returns the number of bytes that the socket accepted.
 fn send_now(stream: &PeerStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
     match stream.socket().send_vectored_with_flags(slices, flags) {
@@ -306,7 +310,7 @@ fn send_now(stream: &PeerStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
     }
 }
 
-/// Whether a socket is only busy now.
+/// Whether the error is transient.
 fn is_for_later(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

@@ -1,11 +1,12 @@
-//! One lane to one peer: what waits for its connection, and the connection itself.
+//! One lane to one peer: its queue and its connection.
 //!
-//! Whoever sends writes the message itself when nothing waits and the socket takes it at once. A thread that is woken for each
-//! message costs more than the system call that sends it, and comes a scheduling delay later. What the socket does not take,
-//! and what comes meanwhile, is the writer thread's.
+//! The sending thread writes a message itself if the queue is empty and the socket accepts it at
+//! once. Waking a thread for each message would cost more than the system call, and add a
+//! scheduling delay. The writer thread sends what the socket does not accept, and what is queued
+//! meanwhile.
 //!
-//! Invariant: only who holds the writer takes from the queue or writes. So when the writer is free and the queue is empty, every
-//! byte before is at the socket, and order holds.
+//! Invariant: only the holder of the writer lock dequeues or writes. So when the lock is free and
+//! the queue is empty, all earlier bytes have reached the socket, and order is preserved.
 
 use std::{
     io,
@@ -31,22 +32,22 @@ use crate::{
     wire::{self, Body},
 };
 
-/// Larger messages are the writer thread's: encoding and sending them takes a while.
+/// Larger messages are left to the writer thread, since encoding and sending them is slow.
 const AT_ONCE_BYTES_MAX: usize = 64 << 10;
 
-/// What waits for the writer.
+/// An item in the writer's queue.
 #[derive(Debug)]
 pub(crate) enum Waiting {
     /// A message or a packet.
     Message(Body),
-    /// The rest of frames that the socket took only in part, as it has to go there.
+    /// The unwritten rest of partly written frames, ready for the socket.
     Rest(Bytes),
 }
 
-/// The right to write, with what is needed for it.
+/// The state behind the writer lock.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    /// Set while a connection stands.
+    /// Set while connected.
     pub(crate) stream: Option<PeerStream>,
     /// Empty when the writer is free.
     pub(crate) outgoing: Outgoing,
@@ -57,12 +58,12 @@ pub(crate) struct Writer {
 pub(crate) struct PeerConnection {
     pub(crate) queue: Queue<Waiting>,
     writer: Mutex<Writer>,
-    /// As the reader of pongs found; the writer looks before it encodes.
+    /// Set by the pong reader, and read by the writer before it encodes.
     pub(crate) is_slow: AtomicBool,
 }
 
 impl PeerConnection {
-    /// Without a connection.
+    /// A lane that is not connected yet.
     pub(crate) fn new(limits: &Limits, learner: Option<&Arc<Learner>>) -> Self {
         let outgoing = Outgoing::new(limits.frame_bytes_max);
         let outgoing = if limits.speaks_http {
@@ -81,19 +82,19 @@ impl PeerConnection {
         }
     }
 
-    /// A connection stands.
+    /// Attaches an established connection.
     pub(crate) fn connect(&self, stream: PeerStream) {
         let mut writer = self.writer.lock();
         writer.stream = Some(stream);
         writer.outgoing.begin_stream();
     }
 
-    /// Waits for the right to write.
+    /// Takes the writer lock.
     pub(crate) fn writer(&self) -> MutexGuard<'_, Writer> {
         self.writer.lock()
     }
 
-    /// Writes or queues a message of about `bytes`; never waits.
+    /// Writes or queues a message of about `bytes`; never blocks.
     pub(crate) fn send(
         &self,
         message: Body,
@@ -109,7 +110,8 @@ impl PeerConnection {
         self.queue.put(Waiting::Message(message), bytes)
     }
 
-    /// The same for several messages, each with about how many bytes it has: one system call, if they are small. Answers whose could not be sent.
+    /// Like `send`, for several messages with their estimated sizes; small ones share one system
+    /// call. Returns the groups of those that could not be sent.
     pub(crate) fn send_all(
         &self,
         messages: Vec<(usize, PeerMessage)>,
@@ -163,7 +165,7 @@ impl PeerConnection {
         }
     }
 
-    /// The writer and the reader of a broken connection end, and tell.
+    /// Closes a broken connection, so that its writer and reader threads end and report it.
     fn give_up(&self, stream: &PeerStream, error: &io::Error) -> SendError {
         tracing::debug!(%error, "a peer connection broke under a message");
         self.queue.close();

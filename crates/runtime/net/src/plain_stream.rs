@@ -13,13 +13,13 @@ use socket2::Socket;
 
 use crate::refusals::Unauthentic;
 
-/// The settings of TLS, of which this build has none.
+/// The TLS settings of a build without TLS; uninhabited.
 #[derive(Debug)]
 pub enum NoTls {}
 
 pub use self::NoTls as Tls;
 
-/// A connection; its clones are the same one.
+/// A connection. Clones share the socket.
 #[derive(Debug)]
 pub(crate) struct PeerStream(Socket);
 

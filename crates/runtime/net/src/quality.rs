@@ -1,24 +1,26 @@
-//! How good the way to a peer is, and how likely it is that the peer has gone: for people, never for a decision.
+//! Link quality and failure suspicion per peer. These are only reported, and never drive a
+//! decision.
 
 use std::time::Duration;
 
-/// A way with fewer losses than can be seen sends again after so long (RFC 6298, with the floor of common systems), in nanoseconds.
+/// The minimum TCP retransmission timeout (RFC 6298, with the floor of common systems), in
+/// nanoseconds.
 const RETRANSMISSION_NS: u64 = 200_000_000;
-/// How many of the last pings weigh most.
+/// The span of the moving averages, in pings.
 const WEIGHT: u64 = 32;
-/// When more answers than this are late, they are not: in a million.
+/// Above this share of late pings (ppm), the smoothed round trip is reset.
 const MOSTLY_PPM: u64 = 500_000;
-/// Pings are a second apart, before any has come.
+/// The assumed interval between pings until one is measured.
 const USUAL_GAP_SECONDS: f64 = 1.0;
-/// Threads and timers are late by so much, in seconds.
+/// The minimum standard deviation, which allows for late threads and timers, in seconds.
 const DEVIATION_MIN_SECONDS: f64 = 0.1;
-/// A greater suspicion says no more.
+/// The cap on phi; higher values add no information.
 const PHI_MAX: f64 = 99.0;
 
-/// What the answers to our pings tell.
+/// Round-trip statistics of this member's pings.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RoundTrips {
-    /// The latest, in nanoseconds. Zero: there was none yet.
+    /// The latest, in nanoseconds. Zero before the first.
     latest_ns: u64,
     smoothed_ns: u64,
     deviation_ns: u64,
@@ -26,18 +28,18 @@ pub(crate) struct RoundTrips {
 }
 
 impl RoundTrips {
-    /// An answer took so long.
+    /// Records a round trip.
     pub(crate) fn note(&mut self, took_ns: u64) {
         let took_ns = took_ns.max(1);
         if self.latest_ns == 0 {
             (self.smoothed_ns, self.deviation_ns) = (took_ns, took_ns / 2);
         }
-        // Something on the way was lost, or had to wait for what was.
+        // A packet was retransmitted, or waited behind one that was.
         let is_late = took_ns >= self.smoothed_ns.saturating_add(RETRANSMISSION_NS);
         self.late_ppm = (self.late_ppm * (WEIGHT - 1) + u64::from(is_late) * 1_000_000) / WEIGHT;
         self.latest_ns = took_ns;
         if is_late && self.late_ppm > MOSTLY_PPM {
-            // The way has become longer.
+            // The path's latency has increased.
             self.smoothed_ns = took_ns;
         } else if !is_late {
             self.deviation_ns = (3 * self.deviation_ns + took_ns.abs_diff(self.smoothed_ns)) / 4;
@@ -50,40 +52,40 @@ impl RoundTrips {
         (self.latest_ns > 0).then(|| Duration::from_nanos(self.latest_ns))
     }
 
-    /// By how much round trips differ from their mean, on average (RFC 6298).
+    /// The mean deviation of the round trip (RFC 6298).
     pub(crate) fn jitter(&self) -> Duration {
         Duration::from_nanos(self.deviation_ns)
     }
 
-    /// How many of a million answers come as late as if something had been lost and sent again.
+    /// The share of pongs that are late by a retransmission timeout, in ppm.
     pub(crate) fn late_ppm(&self) -> u64 {
         self.late_ppm
     }
 }
 
-/// When the peer's own pings come.
+/// The arrival times of the peer's pings.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Arrivals {
-    /// In nanoseconds. `None`: there was none yet.
+    /// The latest arrival, in nanoseconds; `None` before the first.
     latest_ns: Option<u64>,
-    /// The mean gap between two, and its variance, in seconds; known once there were two.
+    /// The mean and variance of the gap between pings, in seconds. Known after two pings.
     gaps: Option<(f64, f64)>,
-    /// The latest was no ping but the connection's beginning. The first ping follows that at once.
+    /// The latest arrival was the start of a connection, which the first ping follows at once.
     is_resumed: bool,
 }
 
 impl Arrivals {
-    /// The peer's connection stands again: how long it was gone says nothing of its pings.
+    /// Records a reconnection. The outage does not count as a gap between pings.
     pub(crate) fn resume(&mut self, now_ns: u64) {
         (self.latest_ns, self.is_resumed) = (Some(now_ns), true);
     }
 
-    /// A ping has come.
+    /// Records a ping.
     pub(crate) fn note(&mut self, now_ns: u64) {
         let is_first = std::mem::take(&mut self.is_resumed);
         if let Some(latest_ns) = self.latest_ns.replace(now_ns).filter(|_| !is_first) {
             let gap = Duration::from_nanos(now_ns.saturating_sub(latest_ns)).as_secs_f64();
-            // Pings that were held up come together: such a gap is no mean to begin with.
+            // Delayed pings arrive in a burst, so the first gap is a poor initial mean.
             let (mean, variance) = self.gaps.unwrap_or((USUAL_GAP_SECONDS, 0.0));
             let weight = 1.0 / f64::from(u32::try_from(WEIGHT).unwrap_or(1));
             let off = gap - mean;
@@ -92,16 +94,18 @@ impl Arrivals {
         }
     }
 
-    /// How suspicious the silence is: phi, which is minus the decimal logarithm of the probability that a ping comes even later (Hayashibara and others,
-    /// "The phi accrual failure detector", SRDS 2004). 1: wrong once in ten times; 8: once in a hundred million. The gaps are taken for normally distributed; the tail is that of the logistic approximation
-    /// of Bowling and others, 2009.
+    /// The suspicion level phi: minus the decimal logarithm of the probability that a ping arrives
+    /// even later (Hayashibara and others, "The phi accrual failure detector", SRDS 2004). A
+    /// suspicion at 1 is wrong once in ten times, at 8 once in a hundred million. Gaps are assumed
+    /// to be normally distributed; the tail uses the logistic approximation of Bowling and others
+    /// (2009).
     pub(crate) fn phi(&self, now_ns: u64) -> f64 {
         let Some(latest_ns) = self.latest_ns else { return 0.0 };
         let silence = Duration::from_nanos(now_ns.saturating_sub(latest_ns)).as_secs_f64();
         let (mean, variance) = self.gaps.unwrap_or((USUAL_GAP_SECONDS, 0.0));
         let off = (silence - mean) / variance.sqrt().max(DEVIATION_MIN_SECONDS);
         let power = off * (1.5976 + 0.070_566 * off * off);
-        // ln(1 / (1 + e^power)), also where e^power is too large for a number.
+        // ln(1 / (1 + e^power)), even where e^power would overflow.
         let tail_ln = if power > 30.0 { -power } else { -power.exp().ln_1p() };
         (-tail_ln / std::f64::consts::LN_10).clamp(0.0, PHI_MAX)
     }

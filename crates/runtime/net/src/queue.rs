@@ -1,13 +1,13 @@
-//! What waits for one connection's writer: bounded by count and by bytes, and never a wait for whoever puts it there.
+//! The send queue of one connection. It is bounded by count and bytes, and never blocks the sender.
 //!
-//! A queue is open while its connection stands. Nothing is kept for later: what is queued for a peer that is away would be
-//! stale when it returns, and the Raft core sends again what matters.
+//! A queue is open only while connected. Messages for an absent peer are not kept: they would be
+//! stale when it returns, and the Raft core retransmits what it needs.
 
 use std::{collections::VecDeque, time::Duration};
 
 use parking_lot::{Condvar, Mutex};
 
-/// Why a message was not taken; it is gone.
+/// The reason that a message was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
@@ -17,7 +17,7 @@ pub enum SendError {
     /// There is no connection now.
     #[error("not connected")]
     Disconnected,
-    /// The peer takes messages more slowly than they are made.
+    /// The peer reads messages more slowly than they are produced.
     #[error("the queue to the peer is full")]
     Full,
     /// It could not be sent as one frame.
@@ -25,7 +25,7 @@ pub enum SendError {
     TooLarge(usize),
 }
 
-/// A bounded queue between whoever sends and one writer thread.
+/// A bounded queue between the senders and one writer thread.
 #[derive(Debug)]
 pub(crate) struct Queue<T> {
     state: Mutex<State<T>>,
@@ -37,20 +37,20 @@ pub(crate) struct Queue<T> {
 #[derive(Debug)]
 struct State<T> {
     waiting: VecDeque<T>,
-    /// Sum of the sizes given for what waits.
+    /// The total size of the queued items.
     bytes: usize,
-    /// A connection stands.
+    /// The connection is up.
     open: bool,
     /// Set by [`Queue::kick`], cleared by [`Queue::pause`].
     kicked: bool,
 }
 
-/// What a writer finds when it looks.
+/// The queue's state, as found by the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Taken {
-    /// What waited; nothing, perhaps.
+    /// The queue is open. The batch may be empty.
     Open,
-    /// The connection is to be given up.
+    /// The queue is closed, and the writer must drop the connection.
     Closed,
 }
 
@@ -61,7 +61,7 @@ impl<T> Queue<T> {
         Self { state: Mutex::new(state), changed: Condvar::new(), count_max, bytes_max }
     }
 
-    /// Adds `item`, which counts as `bytes`. One item is always taken when nothing else waits.
+    /// Adds `item`, which counts as `bytes`. An empty queue always accepts one item.
     pub(crate) fn put(&self, item: T, bytes: usize) -> Result<(), SendError> {
         let mut state = self.state.lock();
         if !state.open {
@@ -83,7 +83,7 @@ impl<T> Queue<T> {
         Ok(())
     }
 
-    /// Puts what must go before everything else, whatever the limits say. Lost without a connection.
+    /// Adds an item at the front, ignoring the limits. It is dropped if the queue is closed.
     pub(crate) fn put_first(&self, item: T) {
         let mut state = self.state.lock();
         if state.open {
@@ -93,13 +93,13 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Whether a connection stands and nothing waits for it.
+    /// Whether the queue is open and empty.
     pub(crate) fn is_idle(&self) -> bool {
         let state = self.state.lock();
         state.open && state.waiting.is_empty()
     }
 
-    /// Waits up to `patience` for something to take.
+    /// Waits up to `patience` for an item.
     pub(crate) fn wait(&self, patience: Duration) {
         let mut state = self.state.lock();
         self.changed.wait_while_for(
@@ -109,7 +109,7 @@ impl<T> Queue<T> {
         );
     }
 
-    /// Moves everything that waits into `batch`, which must be empty.
+    /// Moves all queued items into `batch`, which must be empty.
     pub(crate) fn take(&self, batch: &mut VecDeque<T>) -> Taken {
         let mut state = self.state.lock();
         if !state.open {
@@ -120,12 +120,12 @@ impl<T> Queue<T> {
         Taken::Open
     }
 
-    /// A connection stands: messages are taken from now on.
+    /// Opens the queue for a new connection.
     pub(crate) fn open(&self) {
         self.state.lock().open = true;
     }
 
-    /// The connection is gone: what waits is dropped, the writer wakes. Gives the number of messages lost.
+    /// Closes the queue, drops its items and wakes the writer. Returns the number of messages lost.
     pub(crate) fn close(&self) -> usize {
         let mut state = self.state.lock();
         state.open = false;

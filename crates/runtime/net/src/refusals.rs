@@ -1,6 +1,6 @@
 //! Connections and frames that were refused, by kind and peer.
 //!
-//! An id that is no peer's is never a key, so the table is bounded by kinds times peers.
+//! Unknown ids are never used as keys, so the table is bounded by kinds times peers.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,19 @@ use quorate_raft::NodeId;
 
 use crate::handshake::HandshakeResult;
 
-/// How often one kind of refusal has happened.
+/// The count of one kind of refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefusalCount {
     /// The cause, as a label for metrics.
     pub kind: &'static str,
-    /// The peer that the other side said to be, or was dialled as; `None`: no known one.
+    /// The peer that the other side claimed to be, or was dialled as; `None` if that is not a known
+    /// peer.
     pub peer: Option<NodeId>,
-    /// Since the start.
+    /// The number of refusals since the start.
     pub count: u64,
 }
 
-/// Why the other side's certificate does not let it be what it is taken for.
+/// The reason that a certificate is not valid for the claimed identity.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}")]
 pub(crate) struct Unauthentic {
@@ -36,7 +37,7 @@ impl RefusalTable {
         *self.0.lock().entry((kind, peer)).or_default() += 1;
     }
 
-    /// Forgets the counts of those that are no peers any more, and gives the others.
+    /// Drops the counts of former peers, and returns the others.
     pub(crate) fn read(&self, is_peer: impl Fn(NodeId) -> bool) -> Vec<RefusalCount> {
         let mut counts = self.0.lock();
         counts.retain(|(_, peer), _| peer.is_none_or(&is_peer));
@@ -44,7 +45,7 @@ impl RefusalTable {
     }
 }
 
-/// The label of a verdict that refuses.
+/// The metric label of a refusal.
 pub(crate) fn kind(verdict: HandshakeResult) -> &'static str {
     match verdict {
         HandshakeResult::WrongCluster => "wrong_cluster",

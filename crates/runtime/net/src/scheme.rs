@@ -1,15 +1,15 @@
 //! Whether a peer is dialled under TLS, while a cluster moves between `http` and `https`.
 //!
-//! A peer listed under `https` is never dialled in the clear by a member that has TLS. A peer listed
-//! under `http` may have moved already: its URL was not updated yet, or this member has not applied
-//! the update. So both ways are tried, the likelier one first.
+//! A peer listed under `https` is never dialled in the clear by a member that has TLS. A peer
+//! listed under `http` may have moved already: its URL was not updated yet, or this member has not
+//! applied the update. So both ways are tried, the likelier one first.
 
 use std::io;
 
 use crate::address::Security::{self, Plain, Tls};
 
-/// Calls `attempt` for each way to dial `address`, while `is_other_way` says that the peer hung up
-/// as one does that speaks the other way. `likely` is how this member listens.
+/// Calls `attempt` with each security mode for `address`, as long as `is_other_way` says that the
+/// failure suggests the other mode. `likely` is the mode of this member's listeners.
 pub(crate) fn dial_by_scheme<T, E>(
     address: &str,
     has_tls: bool,

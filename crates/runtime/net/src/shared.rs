@@ -29,22 +29,22 @@ use crate::{
     unauthenticated::UnauthenticatedConnections,
 };
 
-/// A pause when the system refuses new connections for want of something, such as file descriptors.
+/// The pause after `accept` fails for lack of a resource, such as file descriptors.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
-/// Takes what comes from a peer.
+/// The callback that receives peer events.
 pub(crate) type Inbox = Box<dyn Fn(NodeId, PeerEvent) + Send + Sync>;
 
-/// Says whether a member with this card may be talked to.
+/// The callback that decides whether to admit a member with the given peer info.
 pub(crate) type Door = Box<dyn Fn(NodeId, PeerInfo) -> Admission + Send + Sync>;
 
-/// Says who the members are, to somebody who is none yet, or was one whose files are damaged.
+/// The callback that returns the member list to a joining node, or to a member with damaged files.
 pub(crate) type Roster = Box<dyn Fn(Option<Damaged>) -> Vec<u8> + Send + Sync>;
 
 /// Answers the question of a store that is not a member.
 pub(crate) type StoreAnswers = Box<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
 
-/// Calls what it is given, which hands over the messages of one read.
+/// The callback that wraps the delivery of one read's messages. It must call its argument.
 pub(crate) type Delivery = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
 
 /// One transport's state.
@@ -52,17 +52,17 @@ pub(crate) struct Shared {
     pub(crate) config: Config,
     /// Plain if any listener is.
     pub(crate) security: Security,
-    /// Where the others find this member, `host:port`, as far as [`Shared::meet`] was told.
+    /// This member's advertised `host:port`, as last set by [`Shared::meet`].
     pub(crate) address: RwLock<String>,
-    /// Who was a member and is none any more.
+    /// The removed members.
     pub(crate) removed: RwLock<BTreeSet<NodeId>>,
     /// The other members, as they are now.
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     pub(crate) stopping: AtomicBool,
-    /// Connections from outside that have not said who they are.
+    /// Inbound connections that have not completed the handshake.
     pub(crate) unauthenticated: UnauthenticatedConnections,
     pub(crate) refusals: RefusalTable,
-    /// Makes dictionaries from what is sent to members with data.
+    /// Trains dictionaries on the messages sent to data members.
     learner: Arc<Learner>,
     door: Door,
     inbox: Inbox,
@@ -85,19 +85,19 @@ impl fmt::Debug for Shared {
 /// One peer at one address: its lanes and counters.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    /// Where it is dialled next. A connection that stands is kept: whoever is to move may not have
-    /// moved yet.
+    /// The address for the next dial. An open connection is kept, since the peer may not have moved
+    /// yet.
     address: RwLock<String>,
     pub(crate) counters: Arc<Counters>,
-    /// It is no member any more.
+    /// The peer was removed.
     retired: AtomicBool,
     urgent: PeerConnection,
     bulk: PeerConnection,
-    /// Nobody listens at its address, as far as the last dial knows.
+    /// The last dial found no listener at its address.
     refuses: AtomicBool,
-    /// Whoever has to know knows that it has gone.
+    /// `PeerEvent::Gone` has been reported.
     is_gone_told: AtomicBool,
-    /// Its own connections to us, by lane: the newest of each.
+    /// Its newest inbound connection on each lane.
     inward: Mutex<BTreeMap<Lane, (u64, Socket)>>,
 }
 
@@ -112,17 +112,17 @@ impl Peer {
         Self { address, counters, retired, urgent, bulk, refuses, is_gone_told, inward }
     }
 
-    /// Where it is found, `host:port`.
+    /// Its address, `host:port`.
     pub(crate) fn address(&self) -> String {
         self.address.read().clone()
     }
 
-    /// Whether nobody is to talk to it any more.
+    /// Whether the peer was removed.
     pub(crate) fn is_retired(&self) -> bool {
         self.retired.load(SeqCst)
     }
 
-    /// Ends its connections, both ways, and whoever keeps them up.
+    /// Closes its connections in both directions and stops its dial threads.
     fn retire(&self) {
         self.retired.store(true, SeqCst);
         self.close();
@@ -132,7 +132,7 @@ impl Peer {
         }
     }
 
-    /// Ends our connections to it, and the pauses between them.
+    /// Closes the outbound connections, and interrupts the redial pauses.
     fn close(&self) {
         self.urgent.queue.close();
         self.bulk.queue.close();
@@ -147,9 +147,8 @@ impl Peer {
         }
     }
 
-    /// A connection of its own stands from now on; an older one of that lane is closed: whoever
-    /// dials again has given it up. The older one may come here later: connections have threads of
-    /// their own.
+    /// Registers an inbound connection and closes the older one of that lane, which the peer has
+    /// abandoned. The older one may be registered later, since each connection has its own thread.
     pub(crate) fn take_in(&self, lane: Lane, number: u64, stream: Socket) {
         let mut inward = self.inward.lock();
         let is_outdated = inward.get(&lane).is_some_and(|(newest, _)| *newest > number);
@@ -168,12 +167,12 @@ impl Peer {
         }
     }
 
-    /// Whether a connection of its own stands.
+    /// Whether the peer has an inbound connection.
     pub(crate) fn is_connected(&self) -> bool {
         !self.inward.lock().is_empty()
     }
 
-    /// A connection of its own is gone.
+    /// Unregisters a closed inbound connection.
     pub(crate) fn let_go(&self, lane: Lane, number: u64) {
         let mut inward = self.inward.lock();
         if inward.get(&lane).is_some_and(|(newest, _)| *newest == number) {
@@ -181,25 +180,25 @@ impl Peer {
         }
     }
 
-    /// Nobody listened there when it was dialled last, or something else was wrong.
+    /// Records a failed dial, and whether it found no listener.
     pub(crate) fn note_failed_dial(&self, refuses: bool) {
         self.refuses.store(refuses, SeqCst);
     }
 
-    /// It has answered: from now on it may go again.
+    /// Records a successful dial, after which the peer can be reported gone again.
     pub(crate) fn note_dialled(&self) {
         self.refuses.store(false, SeqCst);
         self.is_gone_told.store(false, SeqCst);
     }
 
-    /// Whether its process has ended, and that is news. Looked at when either sign of it appears:
-    /// the last connection of its own is gone, and nobody listens.
+    /// Whether the peer's process has ended and this is not yet reported. Called when either sign
+    /// appears: its last inbound connection closes, or a dial finds no listener.
     pub(crate) fn has_just_gone(&self) -> bool {
         let is_gone = self.refuses.load(SeqCst) && !self.is_connected() && !self.is_retired();
         is_gone && !self.is_gone_told.swap(true, SeqCst)
     }
 
-    /// The peer is there: whoever pauses before dialling it need not.
+    /// Ends the redial pauses, because the peer is known to be up.
     pub(crate) fn kick(&self) {
         self.urgent.queue.kick();
         self.bulk.queue.kick();
@@ -235,12 +234,12 @@ impl Shared {
         self.peers.read().get(&node).cloned()
     }
 
-    /// All of them.
+    /// All peers.
     pub(crate) fn peers(&self) -> Vec<(NodeId, Arc<Peer>)> {
         self.peers.read().iter().map(|(node, peer)| (*node, Arc::clone(peer))).collect()
     }
 
-    /// These are the peers of one kind from now on, at these addresses. Gives those that are new.
+    /// Sets the peers of one kind and their addresses. Returns the new ones.
     pub(crate) fn meet(
         &self,
         members: &BTreeMap<NodeId, String>,
@@ -277,7 +276,7 @@ impl Shared {
         new
     }
 
-    /// What this node says of itself to `peer`. A member's directory id is for members only.
+    /// The peer info that this node sends to `peer`. A member's directory id is for members only.
     pub(crate) fn card_for(&self, peer: NodeId) -> PeerInfo {
         if is_store_node(peer) && !is_store_node(self.config.me) {
             return PeerInfo { directory: DirectoryId(0), ..self.config.card };
@@ -285,7 +284,7 @@ impl Shared {
         self.config.card
     }
 
-    /// Whether a member with this card may be talked to.
+    /// Whether to admit a member with this peer info.
     pub(crate) fn admits(&self, node: NodeId, card: PeerInfo) -> Admission {
         (self.door)(node, card)
     }
@@ -304,12 +303,12 @@ impl Shared {
         self.refusals.count(kind, node.filter(|node| self.peer(*node).is_some()));
     }
 
-    /// Hands over what came from a peer.
+    /// Passes a peer's event to the inbox.
     pub(crate) fn tell(&self, node: NodeId, event: PeerEvent) {
         (self.inbox)(node, event);
     }
 
-    /// Nanoseconds since the transport began; only differences mean anything.
+    /// Nanoseconds since the transport began; only differences are meaningful.
     pub(crate) fn now_ns(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
@@ -326,8 +325,8 @@ impl Shared {
         }
     }
 
-    /// Makes sure that stopping the transport ends whatever reads or writes `stream`. `None`: it is
-    /// stopping already.
+    /// Registers `stream` so that stopping the transport shuts it down. `None` if the transport is
+    /// already stopping.
     pub(crate) fn register(&self, stream: &Socket) -> Option<Registration<'_>> {
         let number = self.sockets_made.fetch_add(1, SeqCst);
         let stream = stream.try_clone().ok()?;
@@ -348,24 +347,24 @@ impl Shared {
         Ok(())
     }
 
-    /// Stopping waits for this thread too.
+    /// Adds a thread for stopping to wait for.
     pub(crate) fn adopt(&self, handle: JoinHandle<()>) {
         let mut threads = self.threads.lock();
         threads.retain(|thread| !thread.is_finished());
         threads.push(handle);
     }
 
-    /// Ends all connections and pauses; every thread comes to its end.
+    /// Closes all connections and ends all pauses, so that every thread exits.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, SeqCst);
         self.peers.read().values().for_each(|peer| peer.close());
         for socket in self.sockets.lock().values() {
-            // One that is closed already is as good.
+            // An already closed socket is fine.
             let _ = socket.shutdown(Shutdown::Both);
         }
     }
 
-    /// Waits for all threads but the one that asks.
+    /// Waits for all threads except the calling one.
     pub(crate) fn join(&self) {
         let threads = std::mem::take(&mut *self.threads.lock());
         let me = thread::current().id();
@@ -376,7 +375,7 @@ impl Shared {
     }
 }
 
-/// A stream that stopping ends, for as long as this lives.
+/// A guard: while it lives, stopping the transport shuts its stream down.
 #[derive(Debug)]
 pub(crate) struct Registration<'a> {
     shared: &'a Shared,

@@ -1,16 +1,17 @@
 //! Whether a connection is slow enough for compression to pay.
 //!
-//! A ping waits behind what was sent before it, so its round trip is long where the link is long or full. Where it is neither,
-//! compressing takes more time than the saved bytes would.
+//! A ping queues behind earlier data, so its round trip is long on a distant or saturated link. On
+//! other links, compression takes more time than sending the saved bytes would.
 
 use std::time::Duration;
 
-/// So many slow round trips in a row make a link slow: one may be a busy processor's.
+/// The number of consecutive slow round trips that mark a link as slow. A single one may be due to
+/// a busy CPU.
 const SLOW_PONGS_MIN: u32 = 2;
-/// It stays so for so many quick ones, since compression itself empties it.
+/// A link stays slow for this many fast round trips, since compression itself relieves it.
 const QUICK_PONGS_MAX: u32 = 60;
 
-/// What the pongs of one connection have said.
+/// One connection's recent history of slow round trips.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLink {
     slow_in_a_row: u32,
@@ -18,7 +19,8 @@ pub(crate) struct SlowLink {
 }
 
 impl SlowLink {
-    /// Takes a round trip, of which `slow` or more is a slow one. Whether the link is slow now.
+    /// Records a round trip, which is slow if it is at least `slow`. Returns whether the link is
+    /// slow now.
     pub(crate) fn note(&mut self, round_trip: Duration, slow: Duration) -> bool {
         self.slow_in_a_row =
             if round_trip < slow { 0 } else { self.slow_in_a_row.saturating_add(1) };

@@ -10,20 +10,21 @@ use quorate_raft::NodeId;
 
 use crate::quality::{Arrivals, RoundTrips};
 
-/// What passed between this member and one peer since the start.
+/// The traffic between this member and one peer since the start.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct PeerStats {
-    /// Id of the peer that the counts are of.
+    /// The peer's id.
     pub node: NodeId,
-    /// Both lanes to it stand.
+    /// Both outbound lanes are connected.
     pub active: bool,
-    /// How the keys of the last connection to it were exchanged; `None`: not under TLS, or there was none.
+    /// The key exchange of the last connection to it; `None` without TLS or before the first
+    /// connection.
     pub key_exchange: Option<&'static str>,
     /// The algorithm of its certificate on that connection.
     pub certificate: Option<&'static str>,
-    /// Bytes written to it, with frames and handshakes' headers.
+    /// Bytes written to it, including frame headers and handshakes.
     pub sent_bytes: u64,
-    /// Bytes that compression has saved on the way to it.
+    /// Bytes saved by compressing messages to it.
     pub saved_bytes: u64,
     /// Bytes read from it.
     pub received_bytes: u64,
@@ -39,11 +40,12 @@ pub struct PeerStats {
     pub connects: u64,
     /// The latest round trip on the urgent lane; `None` before the first.
     pub round_trip: Option<Duration>,
-    /// By how much round trips differ from their mean, on average.
+    /// The mean deviation of the round trip.
     pub jitter: Duration,
-    /// How many of a million answers come as late as if something had been lost on the way and sent again.
+    /// The share of pongs that are late by a retransmission timeout, in ppm.
     pub late_ppm: u64,
-    /// How suspicious the peer's silence is now: minus the decimal logarithm of the probability that a living peer is silent for longer.
+    /// The suspicion level of the peer's current silence: minus the decimal logarithm of the
+    /// probability that a live peer is silent for longer.
     pub phi: f64,
 }
 
@@ -66,12 +68,12 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Adds `more` to one of them.
+    /// Adds `more` to a counter.
     pub(crate) fn add(counter: &AtomicU64, more: usize) {
         counter.fetch_add(u64::try_from(more).unwrap_or(u64::MAX), Relaxed);
     }
 
-    /// Their values now.
+    /// The current values.
     pub(crate) fn read(&self, node: NodeId, now_ns: u64) -> PeerStats {
         let round_trips = *self.round_trips.lock();
         PeerStats {

@@ -1,4 +1,4 @@
-//! What one member's store sends to another's. The transport does not read it.
+//! Packets between stores, which are opaque to the transport.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;

@@ -1,7 +1,8 @@
 //! A connection between members: plain, or under TLS.
 //!
-//! One thread reads and one writes at a time. Under TLS what is sealed goes to the socket in the order in which it was sealed: whoever
-//! writes has the right to write for both. What TLS itself has to say, such as new keys, leaves with the next message or ping.
+//! One thread reads and one writes at a time. TLS records must reach the socket in the order of
+//! their encryption, so the writer lock covers both steps. TLS's own messages, such as key updates,
+//! are sent with the next message or ping.
 
 use std::{
     collections::BTreeSet,
@@ -23,21 +24,21 @@ use crate::{
     refusals::Unauthentic,
 };
 
-/// How much is read from the socket at a time.
+/// The size of one read from the socket.
 const READ_BYTES: usize = 16 << 10;
 
-/// A connection; its clones are the same one.
+/// A connection. Clones share the socket.
 #[derive(Debug)]
 pub(crate) struct PeerStream {
     socket: Socket,
-    /// None: what is written is what is sent.
+    /// `None` on a plain connection.
     secure: Option<Arc<Mutex<Secure>>>,
 }
 
 #[derive(Debug)]
 struct Secure {
     tls: Connection,
-    /// What has come and was not opened yet.
+    /// Received bytes that are not decrypted yet.
     sealed: Vec<u8>,
     /// The encryption inside TLS, if there is one.
     inner: Option<Layered>,
@@ -58,7 +59,8 @@ impl PeerStream {
         Self::secure(socket, client.into(), patience)?.with_layer_of(tls)
     }
 
-    /// The side that listens, once the caller has shown who it is. All of that takes `patience` at most.
+    /// The accepting side, after the caller has authenticated. The handshake times out after
+    /// `patience`.
     pub(crate) fn accept(
         socket: Socket,
         tls: Option<&Tls>,
@@ -85,14 +87,14 @@ impl PeerStream {
     }
 
     fn secure(socket: Socket, mut tls: Connection, patience: Duration) -> io::Result<Self> {
-        // What waits is bounded before it comes here.
+        // The send queue already bounds the buffered data.
         tls.set_buffer_limit(None);
         shake(&socket, &mut tls, patience)?;
         let secure = Secure { tls, sealed: Vec::new(), inner: None };
         Ok(Self { socket, secure: Some(Arc::new(Mutex::new(secure))) })
     }
 
-    /// How its keys were exchanged; `None`: it is plain.
+    /// The connection's key exchange; `None` if it is plain.
     pub(crate) fn key_exchange(&self) -> Option<&'static str> {
         self.secure.as_ref().map(|secure| quorate_tls::key_exchange(&secure.lock().tls))
     }
@@ -122,7 +124,7 @@ impl PeerStream {
         .map_err(|error| Unauthentic { kind: error.kind(), cause: error.to_string() })
     }
 
-    /// The socket under it, for time-outs and its end.
+    /// The underlying socket, for timeouts and shutdown.
     pub(crate) fn socket(&self) -> &Socket {
         &self.socket
     }
@@ -131,7 +133,7 @@ impl PeerStream {
         Ok(Self { socket: self.socket.try_clone()?, secure: self.secure.clone() })
     }
 
-    /// These bytes as they go to the socket; `None`: as they are.
+    /// Encrypts `pieces` for the socket; `None` on a plain connection.
     pub(crate) fn seal<'a>(
         &self,
         pieces: impl Iterator<Item = &'a [u8]>,
@@ -153,7 +155,7 @@ impl PeerStream {
     }
 }
 
-/// Both sides say who they are, in a bounded time, however often something comes.
+/// Runs the TLS handshake within `patience` in total, however slowly bytes trickle in.
 fn shake(mut socket: &Socket, tls: &mut Connection, patience: Duration) -> io::Result<()> {
     let began = Instant::now();
     socket.set_write_timeout(Some(patience))?;
@@ -173,7 +175,7 @@ fn shake(mut socket: &Socket, tls: &mut Connection, patience: Duration) -> io::R
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if let Err(error) = tls.process_new_packets() {
-            // The other side may want to know why; if it is gone, it does not.
+            // Send the alert if the other side is still there.
             let _ = tls.write_tls(&mut socket);
             return Err(io::Error::other(explained(&error)));
         }
@@ -202,7 +204,7 @@ impl Read for &PeerStream {
                 continue;
             }
             drop(held);
-            // What drips in brings nothing until a record is whole.
+            // Trickled bytes do not count as progress until a record is complete.
             if patience.is_some_and(|patience| began.elapsed() >= patience) {
                 return Err(io::ErrorKind::TimedOut.into());
             }

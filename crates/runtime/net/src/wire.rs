@@ -1,12 +1,13 @@
-//! What a frame's body says.
+//! The encoding of frame bodies.
 //!
-//! The first byte names the kind; then the fields follow in the order of their declaration, numbers little endian, flags as
-//! 0 or 1, byte strings with a length of four bytes in front, lists with a count of four bytes. Nothing is optional and
-//! nothing may be left over: two members speak only when their [`PROTOCOL_VERSION`](crate::handshake::PROTOCOL_VERSION)s
-//! are equal, so the encoding carries no version of its own. The kinds are in `wire/encode.rs` beside their writers.
+//! The first byte names the kind; then the fields follow in the order of their declaration, numbers
+//! little endian, flags as 0 or 1, byte strings with a length of four bytes in front, lists with a
+//! count of four bytes. Nothing is optional and nothing may be left over: two members speak only
+//! when their [`PROTOCOL_VERSION`](crate::handshake::PROTOCOL_VERSION)s are equal, so the encoding
+//! carries no version of its own. The kinds are defined in `wire/encode.rs`.
 //!
-//! Decoding is total: every input is a body or a [`DecodeError`], and no count or length makes it allocate more than the
-//! frame's own size. Payloads come out as slices of the frame.
+//! Decoding is total: every input is a body or a [`DecodeError`], and no count or length makes it
+//! allocate more than the frame's own size. Payloads come out as slices of the frame.
 
 mod decode;
 mod encode;
@@ -32,10 +33,10 @@ use crate::{
     stream::PeerStream,
 };
 
-/// What follows after the handshake.
+/// A frame body after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// A sign of life, with the sender's own clock; answered by `Pong`.
+    /// A keep-alive, with the sender's own clock; answered by `Pong`.
     Ping(u64),
     /// The number of a `Ping`, sent back.
     Pong(u64),
@@ -50,7 +51,7 @@ pub(crate) fn write_plain(stream: &mut impl Write, body: &[u8]) -> io::Result<()
     write_limited(stream, body, HANDSHAKE_BYTES_MAX)
 }
 
-/// Writes one frame of at most so many bytes.
+/// Writes one frame of at most `frame_bytes_max` bytes.
 pub(crate) fn write_limited(
     stream: &mut impl Write,
     body: &[u8],
@@ -61,7 +62,7 @@ pub(crate) fn write_limited(
     stream.write_all(&[&header, body].concat())
 }
 
-/// Reads what is there, at least one byte.
+/// Reads the available bytes, at least one byte.
 pub(crate) fn read_some(stream: &mut impl Read, receiver: &mut Receiver) -> io::Result<usize> {
     loop {
         match stream.read(receiver.room()) {
@@ -76,7 +77,7 @@ pub(crate) fn read_some(stream: &mut impl Read, receiver: &mut Receiver) -> io::
     }
 }
 
-/// Reads until a frame is whole.
+/// Reads until a frame is complete.
 pub(crate) fn read_frame(stream: &mut impl Read, receiver: &mut Receiver) -> io::Result<Bytes> {
     loop {
         if let Some(frame) = receiver.next_frame().map_err(io::Error::other)? {
@@ -86,7 +87,7 @@ pub(crate) fn read_frame(stream: &mut impl Read, receiver: &mut Receiver) -> io:
     }
 }
 
-/// As [`read_frame`], but gives up after `patience`, however often something comes.
+/// As [`read_frame`], but times out after `patience` in total, however slowly bytes trickle in.
 pub(crate) fn read_frame_within(
     mut stream: &PeerStream,
     receiver: &mut Receiver,
@@ -106,7 +107,7 @@ pub(crate) fn read_frame_within(
     }
 }
 
-/// The error for a frame of ours that is over the limit.
+/// The error for an outgoing frame that is over the limit.
 pub(crate) fn too_large(bytes: usize) -> io::Error {
     io::Error::other(format!("a frame of {bytes} bytes is over the limit"))
 }

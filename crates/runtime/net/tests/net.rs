@@ -1,4 +1,4 @@
-//! What goes over the wire, and real sockets on loopback.
+//! Tests of the wire format, and of real sockets on loopback.
 
 #[cfg(test)]
 #[path = "net/links.rs"]

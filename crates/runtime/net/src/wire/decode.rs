@@ -17,23 +17,23 @@ use crate::{
     http,
 };
 
-/// Why bytes are not a body.
+/// An error in decoding a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// They end too early.
+    /// The frame ends too early.
     #[error("the frame ends inside of {0}")]
     Truncated(&'static str),
-    /// They go on after the end.
+    /// Bytes follow the end of the message.
     #[error("{0} bytes follow after the end of the message")]
     Trailing(usize),
-    /// JSON that is no body.
+    /// JSON that is not a valid body.
     #[error("a JSON body that says nothing we understand")]
     Json,
-    /// A compressed body that is none.
+    /// A compressed body that cannot be decompressed.
     #[error("a compressed body can't be unpacked")]
     Compressed,
-    /// A value that stands for nothing.
+    /// A field has an invalid value.
     #[error("{field} is {value}")]
     Value {
         /// Name of the field.
@@ -48,12 +48,12 @@ pub enum DecodeError {
         field: &'static str,
         /// The announced number of elements.
         count: u32,
-        /// What is left of the frame.
+        /// The bytes left in the frame.
         left_bytes: usize,
     },
 }
 
-/// Reads one body. Payloads in it are slices of `frame`, or of what was compressed in it.
+/// Reads one body. Payloads in it are slices of `frame`, or of its decompressed content.
 ///
 /// # Errors
 /// Everything that [`encode`](super::encode()) does not write is an error.
@@ -67,7 +67,7 @@ pub fn decode(frame: &Bytes) -> Result<Body, DecodeError> {
     read(frame)
 }
 
-/// The same for the next frame of a connection, which may need what earlier ones brought.
+/// Decodes the next frame of a connection, which may use a dictionary from an earlier frame.
 pub(crate) fn decode_next(frame: &Bytes, unpacker: &mut Unpacker) -> Result<Body, DecodeError> {
     match unpacker.unpack(frame) {
         Some(body) => read(&body.map_err(|()| DecodeError::Compressed)?),
@@ -112,10 +112,11 @@ fn read(frame: &Bytes) -> Result<Body, DecodeError> {
     }
 }
 
-/// No list is longer: one of empty items takes far more memory than the frame, and a compressed frame less than that.
+/// The maximum length of a list. A list of empty items takes far more memory than its frame,
+/// especially a compressed frame.
 const LIST_ITEMS_MAX: usize = 1 << 20;
 
-/// What is left of a frame.
+/// The unread rest of a frame.
 struct Fields(Bytes);
 
 /// Messages.
@@ -229,7 +230,7 @@ impl Fields {
     }
 }
 
-/// Their parts.
+/// The parts of messages.
 impl Fields {
     fn entries(&mut self) -> Result<Vec<Entry>, DecodeError> {
         self.list("entries", kinds::ENTRY_BYTES, Self::entry)
@@ -286,7 +287,8 @@ impl Fields {
 
 /// Plain values.
 impl Fields {
-    /// A list whose items take at least `item_bytes_min` each, so that a count alone can't make us allocate.
+    /// A list whose items take at least `item_bytes_min` each, so that a count alone can't make us
+    /// allocate.
     fn list<T>(
         &mut self,
         field: &'static str,

@@ -1,4 +1,4 @@
-//! Writing bodies. The numbers of kinds are here, each with its writer.
+//! Encoding of bodies, and the numbers of their kinds.
 
 use bytes::Bytes;
 use quorate_node::{Entry, PeerMessage, SnapshotProgress};
@@ -20,7 +20,7 @@ pub(super) const SERVICE_REPLY: u8 = 7;
 pub(super) const SNAPSHOT_CHUNK: u8 = 8;
 pub(super) const SNAPSHOT_ACK: u8 = 9;
 pub(super) const FORWARD_REFUSED: u8 = 10;
-// 11 is a compressed one.
+// 11 is a compressed body.
 pub(super) const SNAPSHOT_ASK: u8 = 12;
 pub(super) const SNAPSHOT_HAS: u8 = 13;
 pub(super) const ALIVE: u8 = 14;
@@ -50,13 +50,13 @@ pub(super) const EXPECT: u8 = 1;
 pub(super) const DONE: u8 = 2;
 pub(super) const REFUSED: u8 = 3;
 
-/// About what a message without its payloads takes.
+/// The approximate size of a message without its payloads.
 pub(crate) const MESSAGE_BYTES: usize = 128;
 
 /// Size of an entry's fields in front of its payload: term, kind, length.
 pub(super) const ENTRY_BYTES: usize = 8 + 1 + 4;
 
-/// About how many bytes a message will take, in memory and on the wire.
+/// The approximate size of a message in bytes, in memory and on the wire.
 pub fn size_estimate(message: &PeerMessage) -> usize {
     let payloads = match message {
         PeerMessage::Raft { message: Message::AppendEntries { entries, .. }, .. } => {
@@ -83,7 +83,7 @@ pub fn size_estimate(message: &PeerMessage) -> usize {
 /// Adds `body` to `out` as one frame.
 ///
 /// # Errors
-/// The size of the frame when it is over the limit of `out`, which is left without it.
+/// The size of the frame, if it is over the limit of `out`. The frame is not added then.
 pub fn encode(body: &Body, out: &mut Outgoing) -> Result<(), usize> {
     if let Some(side) = out.http() {
         return out.put_http(match side {
@@ -302,7 +302,8 @@ fn bytes(bytes: &Bytes, out: &mut Outgoing) {
     out.put_bytes(bytes);
 }
 
-/// A count beyond four bytes makes a frame that is over every limit, so what stands there then is never sent.
+/// Writes a count. One that overflows four bytes implies a frame over every limit, so the saturated
+/// value is never sent.
 fn count(count: usize, out: &mut Outgoing) {
     out.put_u32(u32::try_from(count).unwrap_or(u32::MAX));
 }

@@ -1,4 +1,4 @@
-//! What goes between members in other words: under TLS, or packed with what they know of each other.
+//! Connections with TLS or dictionary compression.
 
 use std::{
     collections::BTreeMap,
@@ -85,7 +85,8 @@ fn self_signed() -> (tempfile::TempDir, Arc<Tls>) {
 fn peers_reach_each_other_at_every_step_from_http_to_https() {
     const TLS: &str = "https://";
     let (_home, tls) = self_signed();
-    // How the first listens, how the second listens, and how the first has the second listed.
+    // The first member's scheme, the second's, and the scheme under which the first lists the
+    // second.
     for (own, real, listed) in [
         ("", "", ""),
         ("", TLS, ""),
@@ -123,7 +124,7 @@ fn peer_listed_under_https_is_never_dialled_in_the_clear() {
     }
 }
 
-/// Small ones that have much in common.
+/// The messages are small and similar to each other.
 #[test]
 fn messages_shrink_more_once_their_like_is_known_also_on_new_connections() {
     let said = |number: u64| {
@@ -138,7 +139,7 @@ fn messages_shrink_more_once_their_like_is_known_also_on_new_connections() {
             id % 251,
             id % 13
         );
-        // On the lane of large messages.
+        // Sent on the bulk lane.
         bulk_of(number, Bytes::from(text))
     };
     let ((first, at_first), (second, at_second)) = (listener(), listener());
@@ -147,7 +148,7 @@ fn messages_shrink_more_once_their_like_is_known_also_on_new_connections() {
     let (mut number, mut taught) = (0, false);
     for _ in 0..2 {
         one.connected();
-        // A large one has no need of it, and must not pass for the one that brings it.
+        // A large message uses no dictionary, and must not count as having carried it.
         let large = bulk(number, 100_000);
         one.transport.send(TWO, large.clone()).unwrap();
         assert_eq!(two.message(), large);

@@ -1,4 +1,4 @@
-//! Every message there is, at random.
+//! Strategies that generate every kind of message.
 
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
@@ -102,7 +102,7 @@ fn entry() -> impl Strategy<Value = Entry> {
     })
 }
 
-/// Nothing, a little, and enough to be shared rather than copied.
+/// Payloads that are empty, small, or large enough to be shared rather than copied.
 fn payload() -> impl Strategy<Value = Bytes> {
     let size = prop_oneof![4 => 0..64_usize, 1 => 1000..3000_usize];
     (any::<u8>(), size).prop_map(|(byte, size)| Bytes::from(vec![byte; size]))

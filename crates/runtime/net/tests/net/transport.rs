@@ -23,7 +23,7 @@ pub(super) const CARD: PeerInfo = PeerInfo { directory: DirectoryId(7), command_
 const OTHER: PeerInfo = PeerInfo { directory: DirectoryId(8), command_version: 1 };
 pub(super) const ONE: NodeId = NodeId(1);
 pub(super) const TWO: NodeId = NodeId(2);
-/// No test waits longer for anything that must happen.
+/// The timeout for anything that must happen.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct Member {
@@ -63,7 +63,7 @@ pub(super) fn start_with(config: Config, listener: impl Into<quorate_net::PeerLi
         if card == CARD { Admission::Admitted } else { Admission::OtherDirectory }
     };
     let transport = Transport::start_on(vec![listener], config, door, move |from, event| {
-        // After a test is over, nobody listens.
+        // The receiver is gone once the test is over.
         let _ = sender.send((from, event));
     })
     .unwrap();
@@ -84,7 +84,7 @@ fn pair() -> (Member, Member) {
 }
 
 impl Member {
-    /// The next event that `wanted` takes; others before it are let pass.
+    /// The next event that `wanted` accepts; earlier ones are skipped.
     pub(super) fn wait<T>(&self, wanted: impl Fn(PeerEvent) -> Option<T>) -> T {
         loop {
             let (_, event) = self.inbox.recv_timeout(PATIENCE).expect("what was waited for came");
@@ -279,7 +279,7 @@ fn non_member_may_ask_for_the_member_list() {
     assert_eq!(ask(None), "None");
     let damaged = Damaged { cluster_id: CLUSTER, member: TWO, directory: CARD.directory };
     while ask(Some(damaged)) != "None" {
-        // It lives, and will have connected soon.
+        // The member is alive and will connect soon.
         std::thread::yield_now();
     }
     let elsewhere = Damaged { cluster_id: CLUSTER + 1, member: NodeId(3), ..damaged };
@@ -292,7 +292,7 @@ fn non_member_may_ask_for_the_member_list() {
     assert!(inquire(&at_one, None, None, PATIENCE).is_err());
 }
 
-/// Says hello by hand.
+/// Performs the handshake by hand.
 fn dial(address: SocketAddr, hello: &Hello) -> (TcpStream, Welcome) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -311,7 +311,7 @@ fn hello() -> Hello {
     Hello { version, cluster_id, from: TWO, card: CARD, to: ONE, lane, address }
 }
 
-/// The other side has closed: nothing more comes.
+/// Asserts that the other side has closed without sending more.
 fn assert_closed(mut stream: TcpStream) {
     let mut rest = Vec::new();
     // A reset is a closed connection too.
@@ -377,12 +377,12 @@ fn a_peer_that_reads_nothing_costs_a_bounded_amount() {
     let refused = (0..10_000)
         .find(|number| one.transport.send(TWO, bulk(*number, 1 << 20)) == Err(SendError::Full));
     assert!(refused.is_some_and(|count| count < 5_000), "the queue grew to {refused:?} MiB");
-    // The urgent lane does not stand behind it.
+    // The urgent lane does not wait behind it.
     one.transport.send(TWO, urgent(1)).unwrap();
     drop(lanes);
 }
 
-/// Takes one connection and accepts whoever it is.
+/// Accepts one connection from any caller.
 fn welcome(listener: &TcpListener, card: PeerInfo) -> TcpStream {
     let (mut stream, _) = listener.accept().unwrap();
     stream.read_exact(&mut [0; HEADER_BYTES + 46]).unwrap();
@@ -393,7 +393,8 @@ fn welcome(listener: &TcpListener, card: PeerInfo) -> TcpStream {
     stream
 }
 
-/// The accepter refuses the directory of the dialler, and the dialler hears of it; the dialler refuses that of the accepter.
+/// The accepting side refuses the dialler's directory, and the dialler is informed. The dialler
+/// likewise refuses the other's directory.
 #[test]
 fn a_member_from_another_directory_is_met_in_neither_direction() {
     let ((first, at_first), (second, at_second)) = (listener(), listener());
@@ -424,7 +425,8 @@ fn a_member_from_another_directory_is_met_in_neither_direction() {
     assert_eq!(two.unwrap().send(ONE, urgent(1)), Err(SendError::Disconnected));
 }
 
-/// One who missed its removal is told of it, and one that is not known where it is found; neither is taken in.
+/// A member that missed its removal is informed of it, and an unknown caller's address is reported.
+/// Neither is admitted.
 #[test]
 fn whoever_is_no_member_is_told_so_and_heard_of() {
     let (first, at_first) = listener();
@@ -456,7 +458,8 @@ fn whoever_is_no_member_is_told_so_and_heard_of() {
     drop(one);
 }
 
-/// The limit is for the whole handshake: whoever drips bytes is closed when it is over, and holds no slot.
+/// The timeout covers the whole handshake: a caller that trickles bytes is closed when it expires,
+/// and holds no slot.
 #[test]
 fn trickled_handshake_gets_no_extra_time() {
     let (first, at_first) = listener();
@@ -465,7 +468,7 @@ fn trickled_handshake_gets_no_extra_time() {
     let mut stream = TcpStream::connect(at_first).unwrap();
     let body = hello().encode();
     let header = header([&body[..]].into_iter(), 1000).unwrap();
-    // The whole of it would take far longer than anybody waits; the socket says when it is over.
+    // Sending it all would take far longer than the timeout; the socket shows when that expires.
     let mut sent = 0;
     for byte in header.iter().chain(&body) {
         stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
@@ -494,7 +497,8 @@ fn unauthenticated_flood_keeps_no_member_out() {
     drop(silent);
 }
 
-/// A peer that dials again has given its older connection up: it is closed and not left to time out.
+/// A peer that dials again has abandoned its older connection, which is closed instead of being
+/// left to time out.
 #[test]
 fn of_each_lane_of_a_peer_there_is_one_connection() {
     let (first, at_first) = listener();

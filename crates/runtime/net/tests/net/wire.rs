@@ -1,4 +1,4 @@
-//! Bodies: what is written is read back, and everything else is an error.
+//! Bodies round-trip, and every other input is an error.
 
 use bytes::Bytes;
 use proptest::prelude::*;
