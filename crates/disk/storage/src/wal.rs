@@ -1,28 +1,34 @@
 //! The write-ahead log: one for all groups of a node.
 //!
-//! **A round.** All records of a round become one batch: a header, the records, a footer. It is encoded once into a buffer that
-//! is kept, written with one call, and made durable with one `fdatasync`. A batch is there whole or not at all, so the term, the vote
-//! and the entries of a save are too. Every record's CRC32C is seeded with that of the one before: a record fits only where it was
-//! written. Byte-exact: `docs/formats/wal.md`.
+//! **A round.** All records of a round become one batch: a header, the records, a footer. It is
+//! encoded once into a reused buffer, written with one call, and made durable with one `fdatasync`.
+//! A batch is atomic, and so are the term, the vote and the entries of a save. Every record's
+//! CRC32C is seeded with that of the previous one, so a record is valid only where it was written.
+//! The format is in `docs/formats/wal.md`.
 //!
-//! **What was acknowledged.** After a good sync, and before it is reported, a mark in a second file names the batch; the next batch's
-//! header and the next segment's say it once more. At a start, a tail that nobody vouches for was never acknowledged and is
-//! cut off; a tail that somebody does vouch for is damaged, and the answer is [`LogError::Corrupt`]. The log never shortens what
-//! was acknowledged (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
+//! **Acknowledgement.** After a successful sync, and before it is reported, a mark in a second file
+//! names the batch; the next batch's header and the next segment's header confirm it. At start-up,
+//! an invalid tail without such evidence was never acknowledged, and is truncated. An invalid tail
+//! with evidence is corrupt, and gives [`LogError::Corrupt`]. The log never truncates acknowledged
+//! data (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
 //!
-//! **Room.** Segments are preallocated and used again. The first batch of each holds the state of every group, so only entries
-//! keep old segments alive. When more than half of the closed segments (and one segment more) is dead, the oldest one's live entries are
-//! copied forward, a bounded piece with each round, until it can go. A segment goes only after the sync of what made it
-//! dead.
+//! **Space.** Segments are preallocated and recycled. The first batch of each holds the state of
+//! every group, so only entries keep old segments alive. When more than half of the closed segments
+//! (and one segment more) is dead, the oldest one's live entries are copied forward, a bounded
+//! amount per round, until it can be retired. A segment is retired only after the records that made
+//! it dead are synced.
 //!
-//! **Order of durability**, which the code below keeps: batch, sync, mark, report; a full segment's sync, then the next
-//! one's name, then its header, then its first batch; the sync of a compaction or copy, then the end of the old segment.
+//! **Order of durability**, which the code below keeps: batch, sync, mark, report; a full segment's
+//! sync, then the next one's name, then its header, then its first batch; the sync of a compaction
+//! or copy, then the old segment's retirement.
 //!
-//! **A failure is final.** After a failed write or sync every later call is refused. After a restart the bytes that nobody vouches
-//! for are written and synced again before anything else, since the system may have marked them clean without storing them.
+//! **A failure is fatal.** After a failed write or sync every later call is refused. After a
+//! restart the bytes without evidence of a sync are written and synced again before anything else,
+//! since the system may have marked them clean without storing them.
 //!
-//! Left out: direct I/O and `io_uring` (no gain was measured), compression, encryption, a sparse index for
-//! recovery (all of the log is read at a start, and checked, a segment at a time), and the repair of damaged entries, which is the peers' work.
+//! Left out: direct I/O and `io_uring` (no gain was measured), compression, encryption, a sparse
+//! index for recovery (all of the log is read at start-up, and checked, a segment at a time), and
+//! the repair of damaged entries, which is the peers' work.
 
 mod batch;
 mod config;
@@ -63,20 +69,20 @@ use quorate_vfs::{Vfs, VfsLock};
 
 const LOCK_FILE_NAME: &str = "LOCK";
 
-/// The write-ahead log of a node. See the module's head.
+/// The write-ahead log of a node. See the module documentation.
 #[derive(Debug)]
 pub struct Wal {
     segments: Segments,
     marks: Marks,
     index: LogIndex,
     writer: BatchWriter,
-    /// What the next batch is.
+    /// The expected header values of the next batch.
     next: Expected,
-    /// Where it goes in its segment.
+    /// Its offset in the current segment.
     end: u64,
     /// The last batch known to be durable.
     synced: u64,
-    /// The segment has no batch yet, so that the next one has to tell the state of every group.
+    /// The segment has no batch yet, so the next one must record the state of every group.
     checkpoint_due: bool,
     /// A write or a sync failed, or is under way.
     failed: bool,
@@ -87,13 +93,14 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Opens the log in `dir`, which is made when it is not there, and answers what it holds, but for the content of entries: of that
-    /// one segment is in memory at a time, and none when this returns. The directory is locked until the log is dropped. What was
-    /// readable is durable when this returns.
+    /// Opens the log in `dir`, creating the directory if needed, and returns each group's state
+    /// without the content of entries. Content is held one segment at a time, and none remains in
+    /// memory on return. The directory is locked until the log is dropped. Everything recovered is
+    /// durable on return.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] when acknowledged bytes are damaged or missing: no segment that holds any was changed then. [`LogError::Io`]
-    /// with `WouldBlock` when somebody else has the log open.
+    /// [`LogError::Corrupt`] when acknowledged bytes are damaged or missing; no segment that holds
+    /// any is modified. [`LogError::Io`] with `WouldBlock` when the log is already open.
     pub fn open(
         vfs: Arc<dyn Vfs>,
         dir: &Path,
@@ -146,13 +153,14 @@ impl Wal {
         }
     }
 
-    /// The group whose entries hold the oldest segment, when it is not the current one: compacting it makes room first.
+    /// The group whose entries pin the oldest segment, when it is not the current one: compacting
+    /// it frees space first.
     pub fn oldest_group(&self) -> Option<GroupId> {
         let oldest = self.segments.oldest().filter(|oldest| *oldest < self.next.segment)?;
         self.index.spans_in(oldest).first().map(|(group, _)| *group)
     }
 
-    /// What all groups start from.
+    /// The recovered state of all groups.
     fn recovered(&self) -> Result<BTreeMap<GroupId, GroupLog<EntryMeta>>, LogError> {
         let mut groups = BTreeMap::new();
         for (group, state) in self.index.groups() {
@@ -163,7 +171,7 @@ impl Wal {
         Ok(groups)
     }
 
-    /// What is known of all entries of a group but their content, of which one run at a time is in memory.
+    /// The metadata of all entries of a group. Their content is read one run at a time.
     fn metas(&self, group: GroupId, state: &GroupState) -> Result<Vec<EntryMeta>, LogError> {
         let (mut metas, mut at, last) = (Vec::new(), state.first(), state.next - 1);
         while at <= last {
@@ -178,7 +186,8 @@ impl Wal {
         Ok(metas)
     }
 
-    /// Entries `first..=last`, all of them in the log, up to `bytes_max` bytes of content but at least one.
+    /// Entries `first..=last`, all of them in the log, up to `bytes_max` bytes of content but at
+    /// least one.
     fn read_from(
         &self,
         group: GroupId,
@@ -209,8 +218,8 @@ impl Wal {
         Ok(entries)
     }
 
-    /// Makes durable what was found but has no witness, and begins this opening with a batch of its own, so that no bytes
-    /// of an earlier one can ever be taken for what follows.
+    /// Makes recovered data without a witness durable, and writes a first batch for this opening,
+    /// so that bytes from an earlier opening can never pass for later batches.
     fn announce(&mut self, found: &Unsettled) -> Result<(), LogError> {
         self.failed = true;
         let (start, tail) = &found.unwitnessed;
@@ -240,7 +249,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Begins another segment when a batch with records of `records_bytes` does not fit into this one.
+    /// Begins another segment when a batch with records of `records_bytes` does not fit into this
+    /// one.
     fn make_room(&mut self, records_bytes: u64) -> Result<(), LogError> {
         let size_bytes = self.segments.get(self.next.segment).map_or(0, |s| s.size_bytes);
         let checkpoint = if self.checkpoint_due { self.checkpoint_bytes() } else { 0 };
@@ -256,7 +266,7 @@ impl Wal {
         self.begin_segment(needed_bytes)
     }
 
-    /// Everything in the current segment is durable.
+    /// Starts the next segment. The current one must be fully durable.
     fn begin_segment(&mut self, needed_bytes: u64) -> Result<(), LogError> {
         let header = SegmentHeader {
             number: self.next.segment + 1,
@@ -280,7 +290,7 @@ impl Wal {
         write_at(&self.segments, self.next.segment, bytes, offset)
     }
 
-    /// The current segment's file is made durable.
+    /// Syncs the current segment's file.
     fn sync_current(&mut self) -> Result<(), LogError> {
         let Some(segment) = self.segments.get(self.next.segment) else { return Ok(()) };
         let started = self.config.on_sync.as_ref().map(|observer| (observer, Instant::now()));
@@ -292,7 +302,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Makes all batches durable and leaves a mark that says so. Segments that are dead by now go.
+    /// Makes all batches durable, writes the mark, and retires dead segments.
     fn sync_batches(&mut self) -> Result<(), LogError> {
         self.sync_current()?;
         self.synced = self.next.batch - 1;
@@ -321,7 +331,7 @@ impl LogStore for Wal {
         }
         let mut rewrites = self.plan_rewrites()?;
         match self.make_room(wanted_bytes + rewrites_bytes(&rewrites)) {
-            // A full disk is no time to copy; there may be room for the records alone.
+            // Skip copying on a full disk; the records alone may still fit.
             Err(LogError::Full { .. }) if !rewrites.is_empty() => {
                 rewrites.clear();
                 self.make_room(wanted_bytes)?;
@@ -360,7 +370,7 @@ impl LogStore for Wal {
     }
 }
 
-/// A log that was never begun.
+/// Creates the first segment of a new log.
 fn begin(segments: &mut Segments) -> Result<Replayed, LogError> {
     let header = SegmentHeader {
         number: 1,

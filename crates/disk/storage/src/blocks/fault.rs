@@ -1,7 +1,8 @@
-//! What went wrong below redb, kept so that it can be told.
+//! Records faults below redb so that they can be reported.
 //!
-//! redb passes on the error of the call that failed and answers every later one with "previous I/O error". The first
-//! fault is therefore remembered here, and every error the engine reports afterwards names its file and offset.
+//! redb returns the error of the failed call, and fails every later one with "previous I/O error".
+//! The first fault is therefore remembered here, and every error the engine reports afterwards
+//! names its file and offset.
 
 use std::{
     fmt, io,
@@ -18,24 +19,24 @@ use quorate_vfs::{UNREADABLE_SECTOR, unreadable_at};
 /// One fault of a block file.
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
-    /// Bytes that do not match their sum or shape.
+    /// Bytes that fail their checksum or are malformed.
     Corrupt {
         /// The file.
         location: String,
         /// Physical byte offset.
         offset: u64,
-        /// Which check failed.
+        /// The check that failed.
         what: String,
     },
-    /// The system refused.
+    /// An I/O error.
     Io {
         /// The file.
         location: String,
-        /// What was being done.
+        /// The operation that failed.
         what: String,
         /// The system's kind of error.
         kind: io::ErrorKind,
-        /// The system's words.
+        /// The system's error message.
         text: String,
     },
 }
@@ -65,7 +66,7 @@ impl fmt::Display for Fault {
 
 impl std::error::Error for Fault {}
 
-/// What a block file tells its owner past redb: its first fault and its size.
+/// The state that a block file reports to its owner, bypassing redb: its first fault and its size.
 #[derive(Debug)]
 pub(crate) struct Report {
     location: String,
@@ -74,7 +75,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Nothing to tell of `location` yet.
+    /// An empty report for `location`.
     pub(crate) fn new(location: String) -> Self {
         Self { location, first: Mutex::new(None), file_bytes: AtomicU64::new(0) }
     }
@@ -84,7 +85,7 @@ impl Report {
         self.file_bytes.load(Ordering::Relaxed)
     }
 
-    /// Notes a change of the file's size.
+    /// Records a change of the file's size.
     pub(crate) fn set_file_bytes(&self, bytes: u64) {
         self.file_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -99,7 +100,7 @@ impl Report {
         self.first.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The first fault, if bytes were damaged and it was not the system that refused.
+    /// The first fault, if it is corruption and not an I/O error.
     pub(crate) fn damage(&self) -> Option<Error> {
         self.first().filter(|fault| matches!(fault, Fault::Corrupt { .. })).map(|it| it.to_error())
     }
@@ -110,7 +111,7 @@ impl Report {
         self.remember(Fault::Corrupt { location, offset, what }, io::ErrorKind::InvalidData)
     }
 
-    /// Remembers a refusal of the system, or an unreadable sector, and makes the error for redb.
+    /// Remembers an I/O error, or an unreadable sector, and makes the error for redb.
     pub(crate) fn io(&self, what: String, source: &io::Error) -> io::Error {
         if let Some(offset) = unreadable_at(source) {
             return self.corrupt(offset, UNREADABLE_SECTOR);

@@ -1,8 +1,9 @@
 //! A file of checksummed blocks, as redb's storage backend.
 //!
-//! redb writes while it holds locks that its readers need, and it reads on threads that serve clients. So a write only leaves its
-//! blocks in memory. They go to the file in a sync, or between two calls of redb ([`BlockFile::relieve`]), when redb holds nothing: a disk
-//! that hangs in a write or a sync keeps nobody from reading.
+//! redb writes while it holds locks that its readers need, and it reads on threads that serve
+//! clients. So a write only stages its blocks in memory. They reach the file in a sync, or between
+//! two calls into redb ([`BlockFile::relieve`]), when redb holds no lock. A disk that hangs in a
+//! write or a sync therefore blocks no reader.
 
 use std::{
     io,
@@ -26,21 +27,23 @@ use super::{
 };
 use quorate_vfs::VfsFile;
 
-/// Between two calls of redb, this much that waits for the file goes there.
+/// Staged blocks are written between two calls into redb once they reach this size.
 const RELIEVED_BYTES: usize = 1 << 20;
-/// A commit that leaves more than this writes it itself, with redb's locks: a few pages can't be read if the disk hangs in that.
+/// A commit that stages more than this writes the blocks itself, under redb's locks. If the disk
+/// hangs then, a few pages are unreadable.
 const STAGED_BYTES_MAX: usize = 16 << 20;
 
-/// Generations between two openings of a file: the upper half counts openings, the lower half syncs. Even, so that the
-/// first sync after an opening writes the header slot that the header found there is not in.
+/// The generation step between two openings of a file: the upper half of a generation counts
+/// openings, the lower half syncs. It is even, so that the first sync after an opening writes the
+/// other header slot than the one that was read.
 const OPENING: u64 = 1 << 32;
 
-/// Whether a file is made or found.
+/// Whether a file is new or already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
     /// The file is empty and gets a header with this salt.
     New(u64),
-    /// The file has one.
+    /// The file has a header.
     Existing,
 }
 
@@ -49,26 +52,28 @@ pub(crate) enum Start {
 pub(crate) struct BlockFile {
     file: Box<dyn VfsFile>,
     report: Arc<Report>,
-    /// Held by whoever changes the file, for as long as the disk takes. Taken before those below, which are taken in their order.
+    /// Held while the file is modified, including the disk I/O. Lock order: this one first, then
+    /// those below in order.
     writing: Mutex<Sizes>,
     /// Held while the sums of a group are read.
     loading: Mutex<()>,
-    /// Neither this nor `header` is held while the disk is used.
+    /// Neither this nor `header` is held during disk I/O.
     memory: RwLock<Memory>,
     header: Mutex<Head>,
     /// The generation that was found at the opening.
     found: u64,
     salt: Salt,
-    /// A sync failed: nothing that is on disk can be relied on any more, and nothing is written.
+    /// A sync failed: the data on disk is unreliable, and nothing more is written.
     dead: AtomicBool,
 }
 
 /// Physical sizes in bytes.
 #[derive(Debug)]
 struct Sizes {
-    /// The file's.
+    /// The size of the file.
     file: u64,
-    /// Whether the file may be longer than the logical length needs, so that it is cut after the next sync.
+    /// Whether the file may be longer than the logical length needs, and is to be truncated after
+    /// the next sync.
     shrunk: bool,
 }
 
@@ -80,10 +85,12 @@ struct Head {
 }
 
 impl BlockFile {
-    /// Opens `file`. The header is written anew, with a generation that no crash can have left behind anywhere.
+    /// Opens `file`. The header is written anew, with a generation that no crash can have left
+    /// behind anywhere.
     ///
     /// # Errors
-    /// Those of the file; `InvalidData` when it has no whole header or is shorter than that says.
+    /// Errors of the file; `InvalidData` if it has no valid header or is shorter than the header
+    /// says.
     pub(crate) fn open(
         file: Box<dyn VfsFile>,
         start: Start,
@@ -110,12 +117,13 @@ impl BlockFile {
         Ok(blocks)
     }
 
-    /// Leaves the generation behind that a crashed sync may have used for sums, makes the header durable, and cuts the
-    /// file to its length.
+    /// Skips any generation that a crashed sync may have used for sums, makes the header durable,
+    /// and truncates the file to its length.
     fn start(&self, start: Start) -> io::Result<()> {
         match start {
             Start::New(_) => self.resize_physical(&mut self.sizes(), file_bytes(0))?,
-            // What was read may be written but not synced yet: the process died, the machine did not.
+            // The data just read may not be synced yet, if the process died but the machine did
+            // not.
             Start::Existing => self.sync_file()?,
         }
         self.head().header.generation += OPENING;
@@ -138,8 +146,9 @@ impl BlockFile {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether sums of `generation` can be on disk: from before the opening, the sync that a crash interrupted included, or
-    /// from after it. If not, the header that was found is older than the last one that was synced.
+    /// Whether sums of `generation` can be on disk: from before the opening, the sync that a crash
+    /// interrupted included, or from after it. If not, the header that was found is older than the
+    /// last one that was synced.
     fn is_possible(&self, generation: u64) -> bool {
         let newest = self.head().header.generation + 1;
         generation <= self.found + 1 || (self.found + OPENING..=newest).contains(&generation)
@@ -176,7 +185,7 @@ impl BlockFile {
         })
     }
 
-    /// The part of an access that lies in block 0, and the rest, which starts and ends with a block.
+    /// Validates an access, which lies either within block 0 or on whole blocks.
     fn check_access(&self, offset: u64, len: usize) -> io::Result<Access> {
         let end = offset.checked_add(len as u64).filter(|end| *end <= LENGTH_BYTES_MAX);
         let refuse = |what: &str| {
@@ -198,12 +207,13 @@ impl BlockFile {
         Ok(Access::Blocks(offset / BLOCK))
     }
 
-    /// Reads whole blocks of one group that lie next to each other, and checks them.
+    /// Reads adjacent whole blocks of one group, and checks them.
     fn read_run(&self, first: u64, out: &mut [u8]) -> io::Result<()> {
         if self.read_once(first, out)?.is_none() {
             return Ok(());
         }
-        // Once more with every writer shut out: bytes and sum may have been read on two sides of a write.
+        // Retry with writers excluded: a write may have come between reading the bytes and their
+        // sum.
         let _unchanged = self.sizes();
         let Some((block, what)) = self.read_once(first, out)? else { return Ok(()) };
         let (number, _) = place(first);
@@ -211,7 +221,7 @@ impl BlockFile {
         Err(self.bad_block(block, what, number, damaged))
     }
 
-    /// Reads them as they are. The first block that does not match its sum, and how.
+    /// Reads the blocks once. Returns the first that fails its checksum, with the reason.
     fn read_once(&self, first: u64, out: &mut [u8]) -> io::Result<Option<(u64, &'static str)>> {
         let expected = self.expected(first, out.len() / BLOCK_BYTES)?;
         if expected.iter().any(|block| matches!(block, Expected::Sum(_))) {
@@ -229,7 +239,8 @@ impl BlockFile {
         }))
     }
 
-    /// The error for a block that fails its check. When the newer sums of its group may be lost, those are to blame.
+    /// The error for a block that fails its check. If its group's newer sum block may be lost, the
+    /// error names that block.
     fn bad_block(&self, block: u64, what: &str, group: u32, damaged: Option<u8>) -> io::Error {
         let at = data_offset(block);
         match damaged.map(|slot| sum_offset(group, slot)) {
@@ -241,7 +252,7 @@ impl BlockFile {
         }
     }
 
-    /// What `count` blocks from `first` on are to be, all in one group.
+    /// The expected content of `count` blocks from `first` on, all in one group.
     fn expected(&self, first: u64, count: usize) -> io::Result<Vec<Expected>> {
         if let Some(expected) = self.memory().expected(first, count) {
             return Ok(expected);
@@ -250,14 +261,15 @@ impl BlockFile {
         memory.expected(first, count).ok_or_else(|| io::Error::other("a group just loaded is gone"))
     }
 
-    /// What is in memory, with the group `number`, which is read if it is not there.
+    /// Locks the in-memory state, first loading group `number` if it is not cached.
     fn with_group(&self, number: u32) -> io::Result<RwLockWriteGuard<'_, Memory>> {
         let memory = self.memory_mut();
         if memory.has(number) {
             return Ok(memory);
         }
         drop(memory);
-        // One at a time: what is read could be older than what somebody else reads, changes, writes and gives up meanwhile.
+        // Load one at a time: another thread could otherwise load, change, write and evict the
+        // group meanwhile, making this read stale.
         let _loading = self.loading.lock().unwrap_or_else(PoisonError::into_inner);
         let is_missing = !self.memory().has(number);
         let loaded = is_missing.then(|| self.load(number)).transpose()?;
@@ -273,7 +285,8 @@ impl BlockFile {
         self.read_physical(&mut slots, sum_offset(number, 0))?;
         let mut newest = Group::newest(self.salt, &slots, number);
         if !matches!(newest, Ok(Group { damaged: None, .. })) {
-            // The read may have gone astray, and older sums than there are would be kept for good.
+            // The read may have been misdirected; without a retry, stale sums would be kept
+            // permanently.
             self.read_physical(&mut slots, sum_offset(number, 0))?;
             newest = Group::newest(self.salt, &slots, number);
         }
@@ -291,8 +304,8 @@ impl BlockFile {
         Ok(group)
     }
 
-    /// Leaves blocks in memory, and waits for the disk only when there is too much. Somebody else may write it already; then this
-    /// does not wait for that.
+    /// Stages blocks in memory. Writes to disk only if too much is staged and no other thread is
+    /// already writing.
     fn write_blocks(&self, block: u64, data: &[u8]) -> io::Result<()> {
         self.check_alive()?;
         let staged_bytes = self.memory_mut().stage(block, data);
@@ -305,10 +318,11 @@ impl BlockFile {
         Ok(())
     }
 
-    /// Writes what waits for the file, if it is much. To be called between two calls of redb, when it keeps nobody from reading.
+    /// Writes the staged blocks if there are many. Call it between two calls into redb, when it
+    /// blocks no reader.
     ///
     /// # Errors
-    /// Those of the file: final.
+    /// Errors of the file, which are fatal.
     pub(crate) fn relieve(&self) -> io::Result<()> {
         if self.memory().staged_bytes() < RELIEVED_BYTES {
             return Ok(());
@@ -318,7 +332,7 @@ impl BlockFile {
         self.finally(self.write_staged())
     }
 
-    /// Writes every block that waits for the file by now; `writing` is held.
+    /// Writes all blocks staged so far. The caller holds `writing`.
     fn write_staged(&self) -> io::Result<()> {
         let mut next = 0;
         while let Some((first, blocks)) = self.staged_run(next) {
@@ -335,7 +349,7 @@ impl BlockFile {
         self.memory().staged_run(from)
     }
 
-    /// Any error of `outcome` is the last one: nothing is written after it.
+    /// Makes an error in `outcome` fatal: nothing is written after it.
     fn finally(&self, outcome: io::Result<()>) -> io::Result<()> {
         if outcome.is_err() {
             self.dead.store(true, Ordering::Release);
@@ -354,13 +368,14 @@ impl BlockFile {
         Ok(())
     }
 
-    /// Makes everything durable; any error is final.
+    /// Makes everything durable; any error is fatal.
     fn sync_with(&self, sizes: &mut Sizes) -> io::Result<()> {
         self.check_alive()?;
         self.finally(self.write_and_sync(sizes))
     }
 
-    /// Writes what waits for the file, and the sums that changed to the older slots, then syncs, then cuts the file if it is too long.
+    /// Writes the staged blocks, writes the changed sums to their older slots, syncs, and then
+    /// truncates the file if it is too long.
     fn write_and_sync(&self, sizes: &mut Sizes) -> io::Result<()> {
         let Some(header) = self.next_header() else { return Ok(()) };
         self.write_staged()?;
@@ -375,7 +390,8 @@ impl BlockFile {
         Ok(())
     }
 
-    /// The header for a sync, with a generation of its own; `None` if nothing changed since the last one.
+    /// The header for a sync, with a generation of its own; `None` if nothing changed since the
+    /// last one.
     fn next_header(&self) -> Option<Header> {
         let mut head = self.head();
         if !std::mem::take(&mut head.dirty) {
@@ -385,7 +401,8 @@ impl BlockFile {
         Some(head.header.clone())
     }
 
-    /// Writes the sums that changed; `writing` is held, so none does meanwhile, and a group stays in memory until it is written.
+    /// Writes the changed sums. The caller holds `writing`, so no sum changes meanwhile, and a
+    /// group stays cached until it is written.
     fn write_sums(&self, generation: u64) -> io::Result<()> {
         let encode = |(number, group): (u32, &Group)| {
             (number, 1 - group.slot, group.encode(self.salt, number, generation))
@@ -412,11 +429,12 @@ impl BlockFile {
         Ok(())
     }
 
-    /// Takes blocks behind `length` out of the sums, so that they count as never written when the file grows again.
+    /// Clears the sums of the blocks beyond `length`, so that they count as never written when the
+    /// file grows again.
     fn forget_blocks(&self, length: u64) -> io::Result<()> {
         let end = length.div_ceil(BLOCK).max(1);
         let (number, index) = place(end);
-        // The group that keeps some of its blocks has to note which.
+        // A group that keeps only some of its blocks must be loaded to record which.
         let mut memory = if index > 0 { self.with_group(number)? } else { self.memory_mut() };
         memory.forget_from(end);
         Ok(())
@@ -434,7 +452,7 @@ impl BlockFile {
     }
 }
 
-/// What an access touches.
+/// The target of an access.
 enum Access {
     /// The header, from this byte of logical block 0 on.
     Head(usize),
@@ -522,7 +540,8 @@ impl StorageBackend for BlockFile {
         }
     }
 
-    /// One more sync, so that both header slots say the same: a file that was closed has four copies of its header.
+    /// Syncs once more so that both header slots agree. A cleanly closed file thus has four copies
+    /// of its header.
     fn close(&self) -> io::Result<()> {
         if self.dead.load(Ordering::Acquire) {
             return Ok(());

@@ -1,52 +1,52 @@
-//! The header of a block file: its generation, its logical length, and the tenant's block 0.
+//! The header of a block file: its generation, its logical length, and redb's block 0.
 //!
-//! redb rewrites its own header block in place, and needs it after every crash. So that block travels inside ours, which
-//! is never overwritten in place: each sync writes the slot that does *not* hold the newest durable header, and
-//! writes it twice, in two blocks.
+//! redb rewrites its own header block in place, and needs it after every crash. So that block is
+//! embedded in this header, which is never overwritten in place: each sync writes the slot that
+//! does *not* hold the newest durable header, and writes it twice, in two blocks.
 //!
-//! - A crash in the middle damages at most the slot being written: the other one is whole, and is what it was before.
-//! - A flipped bit damages one copy of one slot: the other copy is whole. Were there only one, a flip in the newest
-//!   slot would look like a torn write and silently bring an older state back.
+//! - A crash in the middle damages at most the slot being written: the other one is intact.
+//! - A flipped bit damages one copy of one slot, and the other copy is intact. With a single copy,
+//!   a flip in the newest slot would look like a torn write and silently restore an older state.
 //!
-//! | Bytes | What |
+//! | Bytes | Content |
 //! |---|---|
 //! | 0..8 | magic `QRSTATE` 0x02 (the last byte is the format's version) |
 //! | 8..12 | which block of the header this is, 0 to 3 |
 //! | 12..16 | CRC32C of the block without these four bytes |
 //! | 16..24 | generation |
 //! | 24..32 | logical length in bytes |
-//! | 32..40 | salt: drawn when the file is made, and in every sum of it |
+//! | 32..40 | salt: random per file, and included in every sum |
 //! | 40..64 | zero |
 //! | 64..4096 | the first 4032 bytes of logical block 0 |
 //!
-//! Integers are little-endian. Version 1 has zeroes in place of the salt. A file keeps its version until it is replaced by a
-//! defragmentation or a snapshot.
+//! Integers are little-endian. Version 1 has zeroes in place of the salt. A file keeps its version
+//! until it is replaced by a defragmentation or a snapshot.
 
 use super::{
     layout::{BLOCK_BYTES, HEADER_BLOCKS, LENGTH_BYTES_MAX},
     sums::Salt,
 };
 
-/// What every version starts with. The byte behind it is the version.
+/// The magic of every version. The next byte is the version.
 pub(super) const NAME: [u8; 7] = *b"QRSTATE";
 /// The version of new files.
 pub(super) const VERSION: u8 = 2;
 /// The version without a salt.
 pub(super) const VERSION_UNSALTED: u8 = 1;
 const FIELDS_BYTES: usize = 64;
-/// How much of logical block 0 the header holds; redb uses 320 bytes of it.
+/// The bytes of logical block 0 that the header holds; redb uses 320 of them.
 pub(crate) const PAYLOAD_BYTES: usize = BLOCK_BYTES - FIELDS_BYTES;
 
-/// What a header says.
+/// A decoded header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     /// Counts syncs; the larger of two valid headers is the newer.
     pub(crate) generation: u64,
-    /// The tenant's length in bytes.
+    /// The logical length in bytes, as redb sees it.
     pub(crate) length: u64,
-    /// What the sums of this file are salted with.
+    /// The salt of this file's sums.
     pub(crate) salt: Salt,
-    /// The start of the tenant's block 0.
+    /// The start of redb's block 0.
     pub(crate) payload: Vec<u8>,
 }
 
@@ -86,7 +86,7 @@ impl Header {
         block
     }
 
-    /// The header in block `number`, if it is whole.
+    /// The header in block `number`, if it is valid.
     pub(crate) fn decode(block: &[u8], number: u8) -> Option<Self> {
         let salt = match version(block)? {
             VERSION_UNSALTED => None,
@@ -108,15 +108,15 @@ impl Header {
         (whole && sane).then_some(header)
     }
 
-    /// The later version that the start of a file names. One block alone counts only if no header is whole: beside a whole
-    /// one it is a flipped bit.
+    /// The later format version that a file's header names, if any. A single such block counts only
+    /// if no header is valid; beside a valid one it is a flipped bit.
     pub(crate) fn later_version(blocks: &[u8]) -> Option<u8> {
         let named = blocks.chunks(BLOCK_BYTES).filter_map(version);
         let later: Vec<u8> = named.filter(|version| *version > VERSION).collect();
         later.first().copied().filter(|_| later.len() > 1 || Self::newest(blocks).is_none())
     }
 
-    /// The newest whole header among the header's four blocks.
+    /// The newest valid header among the header's four blocks.
     pub(crate) fn newest(blocks: &[u8]) -> Option<Self> {
         let numbers = 0..u8::try_from(HEADER_BLOCKS).unwrap_or(0);
         let whole = numbers.zip(blocks.chunks(BLOCK_BYTES));
@@ -131,7 +131,7 @@ fn version(block: &[u8]) -> Option<u8> {
     block.strip_prefix(&NAME)?.first().copied()
 }
 
-/// CRC32C of a block whose own sum stands in bytes 12..16.
+/// CRC32C of a block whose own sum is in bytes 12..16.
 fn checksum(block: &[u8]) -> u32 {
     let (front, back) = (block.get(..12), block.get(16..));
     crc32c::crc32c_append(crc32c::crc32c(front.unwrap_or_default()), back.unwrap_or_default())

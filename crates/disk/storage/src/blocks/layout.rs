@@ -1,14 +1,15 @@
-//! Where things lie in a block file: pure arithmetic.
+//! The layout of a block file: pure arithmetic.
 //!
 //! ```text
 //! block 0..4       header: slot 0 copy a, slot 1 copy a, slot 0 copy b, slot 1 copy b
 //! then, per group  sum slot 0, sum slot 1, 1016 data blocks
 //! ```
 //!
-//! *Logical* offsets are what the tenant (redb) sees; its block 0 lives inside the header, its block `n >= 1` is data block
-//! `(n - 1) % 1016` of group `(n - 1) / 1016`. *Physical* offsets are positions in the file and what errors name.
+//! *Logical* offsets are what redb sees; its block 0 lives inside the header, its block `n >= 1` is
+//! data block `(n - 1) % 1016` of group `(n - 1) / 1016`. *Physical* offsets are positions in the
+//! file and what errors name.
 
-/// Unit of everything: of checksums, of reads and writes, of what a crash may tear.
+/// The unit of checksums, reads, writes and torn writes.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 /// [`BLOCK_BYTES`] as an offset.
 pub(crate) const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -21,25 +22,25 @@ const GROUP_BLOCKS: u64 = 2 + SUMS_PER_GROUP;
 /// The largest logical length: 1 PiB, so that group numbers fit in 32 bits with room to spare.
 pub(crate) const LENGTH_BYTES_MAX: u64 = 1 << 50;
 
-/// The group of logical block `block >= 1`, and its place there.
+/// The group of logical block `block >= 1`, and its index in that group.
 pub(crate) fn place(block: u64) -> (u32, usize) {
     let index = block.saturating_sub(1);
     let group = u32::try_from(index / SUMS_PER_GROUP).unwrap_or(u32::MAX);
     (group, usize::try_from(index % SUMS_PER_GROUP).unwrap_or(0))
 }
 
-/// Where sum slot `slot` (0 or 1) of `group` lies.
+/// The offset of sum slot `slot` (0 or 1) of `group`.
 pub(crate) fn sum_offset(group: u32, slot: u8) -> u64 {
     (HEADER_BLOCKS + u64::from(group) * GROUP_BLOCKS + u64::from(slot)) * BLOCK
 }
 
-/// Where logical block `block >= 1` lies.
+/// The physical offset of logical block `block >= 1`.
 pub(crate) fn data_offset(block: u64) -> u64 {
     let (group, index) = place(block);
     (HEADER_BLOCKS + u64::from(group) * GROUP_BLOCKS + 2 + index as u64) * BLOCK
 }
 
-/// How many blocks from `block >= 1` on lie next to each other in the file, up to the end of the group.
+/// The number of physically adjacent blocks from `block >= 1` to the end of its group.
 pub(crate) fn run_blocks(block: u64) -> u64 {
     SUMS_PER_GROUP - place(block).1 as u64
 }

@@ -1,4 +1,4 @@
-//! What a block file has in memory: blocks that were written and are not in the file yet, and the sums of those that are.
+//! The in-memory state of a block file: staged blocks, and the cached sums of those in the file.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,43 +7,44 @@ use super::{
     sums::Group,
 };
 
-/// Groups kept in memory: 4 KiB each, for 4 MiB of the file. Sums of a file up to 16 GiB stay there whole.
+/// The maximum number of cached groups. Each takes 4 KiB and covers 4 MiB, so all sums of a file up
+/// to 16 GiB fit.
 const GROUPS_CACHED_MAX: usize = 4096;
-/// Blocks that go to the file in one write: 1 MiB.
+/// The maximum number of blocks in one write: 1 MiB.
 const RUN_BLOCKS_MAX: usize = 256;
 
-/// What a read of a block has to find.
+/// The expected result of reading a block.
 #[derive(Clone, Debug)]
 pub(crate) enum Expected {
-    /// These bytes, which the file does not have yet.
+    /// These staged bytes, which are not in the file yet.
     Staged(Arc<[u8]>),
-    /// In the file, bytes with this sum.
+    /// Bytes in the file with this sum.
     Sum(u32),
 }
 
-/// Nothing here waits for the disk, and nobody who does holds its lock.
+/// Staged blocks and cached sums. Its lock is never held during disk I/O.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     groups: BTreeMap<u32, Group>,
-    /// Where the search for a group to give up goes on.
+    /// The clock hand: the group at which the search for an eviction resumes.
     hand: u32,
-    /// By their numbers, whole blocks as they were last written.
+    /// The latest content of the staged blocks, by block number.
     staged: BTreeMap<u64, Arc<[u8]>>,
 }
 
 impl Memory {
-    /// Takes blocks that are written, from number `first` on. How many bytes wait for the file now.
+    /// Stages blocks from number `first` on. Returns the total staged bytes.
     pub(crate) fn stage(&mut self, first: u64, data: &[u8]) -> usize {
         self.staged.extend((first..).zip(data.chunks(BLOCK_BYTES).map(Arc::from)));
         self.staged_bytes()
     }
 
-    /// How many bytes wait for the file.
+    /// The total staged bytes.
     pub(crate) fn staged_bytes(&self) -> usize {
         self.staged.len() * BLOCK_BYTES
     }
 
-    /// The first blocks from number `from` on that wait for the file and lie next to each other there.
+    /// The first run of physically adjacent staged blocks from number `from` on.
     pub(crate) fn staged_run(&self, from: u64) -> Option<(u64, Vec<Arc<[u8]>>)> {
         let mut staged = self.staged.range(from..).peekable();
         let first = *staged.peek()?.0;
@@ -53,7 +54,8 @@ impl Memory {
         Some((first, run.map(|(_, (_, bytes))| Arc::clone(bytes)).collect()))
     }
 
-    /// The file has these blocks of one group, which is here, with these sums. One that was written again meanwhile still waits.
+    /// Records that these blocks of one cached group were written with these sums. A block that was
+    /// overwritten meanwhile stays staged.
     pub(crate) fn wrote(&mut self, first: u64, blocks: &[Arc<[u8]>], sums: &[u32]) {
         let (number, index) = place(first);
         let Some(group) = self.groups.get_mut(&number) else { return };
@@ -66,7 +68,8 @@ impl Memory {
         }
     }
 
-    /// What `count` blocks of one group are to be, from `first` on. `None`: their group is needed for that, and not here.
+    /// The expected content of `count` blocks of one group, from `first` on. `None` if that needs
+    /// the group and it is not cached.
     pub(crate) fn expected(&self, first: u64, count: usize) -> Option<Vec<Expected>> {
         let (number, index) = place(first);
         let group = self.groups.get(&number);
@@ -77,17 +80,17 @@ impl Memory {
         (0..count).zip(first..).map(expected).collect()
     }
 
-    /// A group, if it is here.
+    /// A group, if it is cached.
     pub(crate) fn group(&mut self, number: u32) -> Option<&mut Group> {
         self.groups.get_mut(&number)
     }
 
-    /// Whether a group is here.
+    /// Whether a group is cached.
     pub(crate) fn has(&self, number: u32) -> bool {
         self.groups.contains_key(&number)
     }
 
-    /// Takes a group as the file has it. One that is in the file as it is here is given up for it, when there are too many.
+    /// Caches a group that was read from the file, evicting a clean one if the cache is full.
     pub(crate) fn insert(&mut self, number: u32, group: Group) {
         if self.groups.len() >= GROUPS_CACHED_MAX {
             let clean = |(number, group): (&u32, &Group)| (!group.dirty).then_some(*number);
@@ -106,7 +109,7 @@ impl Memory {
         groups.find(|(_, group)| group.dirty).map(|(number, group)| (*number, group))
     }
 
-    /// Forgets the blocks from number `end` on, and the groups that begin there or behind.
+    /// Forgets the blocks from number `end` on, and the groups that begin there or later.
     pub(crate) fn forget_from(&mut self, end: u64) {
         drop(self.staged.split_off(&end));
         let (number, index) = place(end);

@@ -1,4 +1,4 @@
-//! A block file that its owner keeps a hand on while redb has it.
+//! A block file shared between its owner and redb.
 
 use std::{io, sync::Arc};
 
@@ -6,7 +6,7 @@ use redb::StorageBackend;
 
 use super::BlockFile;
 
-/// What redb gets.
+/// The storage backend that redb gets.
 #[derive(Debug)]
 pub(crate) struct SharedBlocks(pub(crate) Arc<BlockFile>);
 

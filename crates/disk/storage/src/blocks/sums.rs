@@ -1,12 +1,13 @@
 //! The sums of data blocks: one sum block for 1016 of them, kept in two slots.
 //!
-//! A sum block covers neighbours that are not being written, so a torn write of it must not condemn them: each sync writes
-//! the slot that does not hold the newest sums, with a higher generation. The older slot has the sums as of
-//! the sync before. Blocks that were written since then don't match it, which is right: after a crash nobody
-//! needs them (the tenant never overwrites what its last durable commit needs), and after a flipped bit in the newer
-//! slot they are refused, never served unchecked.
+//! A sum block also covers blocks that are not being written, so a torn write of it must not
+//! invalidate them. Each sync therefore writes the slot that does not hold the newest sums, with a
+//! higher generation. The older slot has the sums as of the previous sync. Blocks written since
+//! then do not match it, which is correct: after a crash they are not needed (redb never overwrites
+//! what its last durable commit needs), and after a flipped bit in the newer slot they are refused,
+//! never served unchecked.
 //!
-//! | Bytes | What |
+//! | Bytes | Content |
 //! |---|---|
 //! | 0..4 | magic `QSM2` |
 //! | 4..8 | group number |
@@ -16,9 +17,10 @@
 //! | 24..32 | zero |
 //! | 32..4096 | 1016 sums; 0 means the block was never written |
 //!
-//! A data block's sum is CRC32C of the file's salt and its number (eight bytes each, little-endian) followed by its bytes, so that a
-//! block found in another's place, or left by another file, does not pass, and no value that a client stores looks like a sum
-//! block; a sum that comes out as 0 is stored as `0xffff_ffff`.
+//! A data block's sum is CRC32C of the file's salt and its number (eight bytes each, little-endian)
+//! followed by its bytes, so that a block found in another's place, or left by another file, does
+//! not pass, and no value that a client stores looks like a sum block; a sum that comes out as 0 is
+//! stored as `0xffff_ffff`.
 //!
 //! In a file of version 1 the magic is `QSM1`, and no sum covers a salt.
 
@@ -27,7 +29,7 @@ use super::{
     layout::{BLOCK_BYTES, SUMS_PER_GROUP},
 };
 
-/// What the sums of a file are salted with; `None` in version 1.
+/// The salt of a file's sums; `None` in version 1.
 pub(crate) type Salt = Option<u64>;
 
 const FIELDS_BYTES: usize = 32;
@@ -43,15 +45,16 @@ pub(crate) struct Group {
     pub(crate) slot: u8,
     /// Whether they changed since.
     pub(crate) dirty: bool,
-    /// The other slot, when it holds neither sums nor nothing: torn by a crash, which is harmless, or decayed.
+    /// The other slot, if it is neither valid nor blank: torn by a crash, which is harmless, or
+    /// corrupt.
     pub(crate) damaged: Option<u8>,
     sums: Vec<u32>,
 }
 
 impl Group {
-    /// A group of which nothing was ever written.
+    /// A group that was never written.
     pub(crate) fn empty() -> Self {
-        // The first write goes to slot 0, the one that is not this.
+        // The first write goes to the other slot, 0.
         Self {
             generation: 0,
             slot: 1,
@@ -128,14 +131,14 @@ fn decode(salt: Salt, block: &[u8], group: u32, slot: u8) -> Option<Group> {
     whole.then_some(Group { generation, slot, dirty: false, damaged: None, sums })
 }
 
-/// CRC32C of the salt and a block whose own sum stands in bytes 8..12.
+/// CRC32C of the salt and a block whose own sum is in bytes 8..12.
 fn checksum(salt: Salt, block: &[u8]) -> u32 {
     let (front, back) = (block.get(..8), block.get(12..));
     let salted = crc32c::crc32c_append(seed(salt), front.unwrap_or_default());
     crc32c::crc32c_append(salted, back.unwrap_or_default())
 }
 
-/// What every sum of a file continues.
+/// The initial CRC value of every sum in a file.
 fn seed(salt: Salt) -> u32 {
     salt.map_or(0, |salt| crc32c::crc32c(&salt.to_le_bytes()))
 }

@@ -1,4 +1,4 @@
-//! The block file alone, as a tenant sees it: crashes, decay, growth, and what it refuses.
+//! Tests of the block file without redb: crashes, bit rot, growth, and invalid accesses.
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
@@ -160,7 +160,8 @@ fn reads_that_go_astray_once_are_read_again() {
     }
 }
 
-/// A file whose last durable header, in all of its sectors, says 2. With `cut_off`, the process died in the next sync, before this write.
+/// A file whose last durable header, in all of its sectors, says 2. With `cut_off`, the process
+/// died in the next sync, before this write.
 fn died(cut_off: Option<u64>) -> MemoryVfs {
     let (vfs, file) = made(20);
     file.write(BLOCK, &vec![1; 9 * BLOCK_BYTES]).unwrap();
@@ -242,9 +243,9 @@ enum Step {
     Resize(u64),
     Sync,
     Crash(usize, u64),
-    /// The power goes at this call of the next sync.
+    /// Power fails at this call of the next sync.
     Interrupted(u64, usize, u64),
-    /// The power goes once more, at this call of the opening after a crash.
+    /// Power fails again, at this call of the opening after a crash.
     CrashInOpening(u64, usize, u64),
     /// The process dies, the machine does not.
     Kill,
@@ -265,7 +266,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a tenant knows of its file.
+/// The expected content of the file.
 #[derive(Clone, Debug, Default)]
 struct Known {
     length: u64,
@@ -349,8 +350,9 @@ impl Tenant {
         self.reopen();
     }
 
-    /// Afterwards header and length are together of the last sync or of the one that was interrupted; every block
-    /// that was not written since the last sync is there; one that was is old, new, or refused.
+    /// Afterwards the header and length are both from the last sync, or both from the interrupted
+    /// one. Every block not written since the last sync is intact; a written one is old, new or
+    /// refused.
     fn reopen(&mut self) {
         self.file = open(&self.vfs, Start::Existing).unwrap();
         let mut header = [0; 1];

@@ -1,11 +1,11 @@
-//! redb's errors, told as the engine port's.
+//! Translates redb's errors into the engine port's.
 
 use quorate_engine::Error;
 
 use crate::blocks::Report;
 
-/// What happened, from redb's error and from what the blocks beneath it reported. The blocks know file and offset; redb
-/// tells only its first caller and answers the others "previous I/O error".
+/// Combines redb's error with the block file's report. The report has the file and offset; redb
+/// gives the cause only to its first caller, and "previous I/O error" to the rest.
 pub(super) fn translate(error: impl Into<redb::Error>, report: &Report) -> Error {
     let location = report.location().to_owned();
     if let Some(fault) = report.first() {

@@ -1,4 +1,5 @@
-//! Hands a frozen memtable to whichever thread comes first to write it: a job beside, or the engine when it can't wait for that.
+//! Hands a frozen memtable to the first thread that comes to write it: a background job, or the
+//! engine itself if it cannot wait.
 
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 
@@ -6,7 +7,8 @@ use quorate_engine::{Batch, Error, Flush, Write};
 
 use super::state_file::{Flushed, StateFile};
 
-/// The engine's end. Dropping it waits for a flush under way and closes the file, whatever jobs have not run yet.
+/// The engine's handle. Dropping it waits for a running flush and closes the file, even if jobs
+/// have not run yet.
 #[derive(Debug)]
 pub(super) struct Flusher {
     desk: Arc<Mutex<Desk>>,
@@ -36,7 +38,8 @@ impl Flusher {
         Self { desk: Arc::new(Mutex::new(desk)), location }
     }
 
-    /// The outcome of the one before must have been taken. A job that comes late writes the next memtable, or nothing.
+    /// Queues a memtable. The previous flush's result must have been taken. A late job writes the
+    /// next memtable, or nothing.
     pub(super) fn begin(&self, frozen: Batch) -> Flush {
         self.desk.lock().unwrap_or_else(PoisonError::into_inner).frozen = Some(frozen);
         let desk = Arc::clone(&self.desk);
@@ -56,7 +59,8 @@ impl Flusher {
         }
     }
 
-    /// Waits for the outcome, and does the work if no job has begun to. `None` only where there was none to do.
+    /// Waits for the outcome, and does the work if no job has begun to. `None` only if there was
+    /// nothing to flush.
     pub(super) fn finish(&self) -> Result<Option<Flushed>, Error> {
         let mut desk = self.desk.lock().map_err(|_| self.panicked())?;
         desk.work();

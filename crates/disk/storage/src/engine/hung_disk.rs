@@ -1,4 +1,4 @@
-//! What goes on while the disk hangs in a write or a sync: reads of a state that is there.
+//! Tests that existing state stays readable while the disk hangs in a write or a sync.
 
 use std::{
     io,
@@ -18,7 +18,7 @@ const KEYS: u32 = 2000;
 /// Far longer than such reads take.
 const HANGS: Duration = Duration::from_secs(20);
 
-/// What is asked at each write and sync, once there is something to ask: whether somebody else can read all keys meanwhile.
+/// A probe that checks, at each write and sync, whether another thread can read all keys meanwhile.
 #[derive(Debug, Default)]
 struct Asked {
     view: OnceLock<Arc<dyn View>>,
@@ -85,7 +85,7 @@ fn filled(keys: std::ops::Range<u32>) -> Batch {
     batch
 }
 
-/// Every thread that serves clients once stood behind one write that hung, and the member answered nothing.
+/// One hung write must not block the threads that serve clients.
 #[test]
 fn every_key_can_be_read_at_every_write_and_sync() {
     for cache_bytes in [64 << 10, 16 << 20] {

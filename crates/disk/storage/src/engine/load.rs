@@ -1,4 +1,4 @@
-//! A snapshot's pairs on their way into an empty engine.
+//! Loads a snapshot's pairs into an empty engine.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -11,7 +11,8 @@ use crate::snapshot::{Base, Record, SnapshotError, SnapshotHead, SnapshotReader}
 /// Pairs are put into the engine in batches of about this size.
 const LOAD_BYTES: usize = 4 << 20;
 
-/// Puts all of a snapshot into an empty engine, durably, with what it leaves to `base`.
+/// Loads a whole snapshot into an empty engine, durably. Ranges that it omits are copied from
+/// `base`.
 pub(super) fn load(
     reader: &mut SnapshotReader,
     engine: &mut RedbEngine,
@@ -33,7 +34,7 @@ pub(super) fn load(
 /// Takes a table's name, a key and its value.
 type PutPair<'a> = dyn FnMut(&str, &[u8], &[u8]) -> Result<(), Error> + 'a;
 
-/// Gives `put` all pairs of a snapshot in order, with what it leaves to `base`.
+/// Passes all pairs of a snapshot to `put` in order. Ranges that it omits are read from `base`.
 pub(super) fn read_pairs(
     reader: &mut SnapshotReader,
     base: Option<&Base>,
@@ -57,7 +58,7 @@ pub(super) fn read_pairs(
     Ok(head)
 }
 
-/// All pairs of the base from one key to another.
+/// Copies the base's pairs in a key range.
 fn copy(
     base: &Base,
     name: &str,
@@ -78,13 +79,13 @@ fn copy(
 struct Loading<'a> {
     engine: &'a mut RedbEngine,
     table: String,
-    /// What is not in the engine yet, in key order.
+    /// Buffered pairs, in key order.
     pairs: Vec<(Bytes, Bytes)>,
     bytes: usize,
 }
 
 impl Loading<'_> {
-    /// Copies of the pair do not hold on to where it comes from.
+    /// Buffers a copy of the pair, so that the source buffer is not pinned.
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.bytes += key.len() + value.len();
         self.pairs.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));

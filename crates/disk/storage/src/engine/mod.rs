@@ -1,13 +1,14 @@
 //! The engine on disk: redb over checksummed blocks.
 //!
-//! One writer, any number of readers. A commit goes into a memtable, and is lost by a crash. A flush freezes the memtable and writes it
-//! as one durable redb transaction, on any thread, while commits go into the next one. Each flush records what redb needs to open
-//! without a walk over the file. After a crash the store is exactly what the last flush made it.
+//! One writer, any number of readers. A commit goes into a memtable, and is lost by a crash. A
+//! flush freezes the memtable and writes it as one durable redb transaction, on any thread, while
+//! commits go into the next one. Each flush records what redb needs to open without scanning the
+//! file. After a crash the state is exactly that of the last flush.
 //!
-//! Source: "Quick-repair" in <https://github.com/cberner/redb/blob/master/docs/design.md>; the reasons are in
-//! `docs/decisions/0025-a-memtable-above-the-file.md`.
+//! Source: "Quick-repair" in <https://github.com/cberner/redb/blob/master/docs/design.md>; the
+//! reasons are in `docs/decisions/0025-a-memtable-above-the-file.md`.
 //!
-//! Freed pages are used again. They go back to the system when the file is rewritten.
+//! Freed pages are reused. They return to the file system when the file is rewritten.
 
 mod error;
 mod flusher;

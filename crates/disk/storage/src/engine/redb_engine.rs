@@ -26,18 +26,20 @@ use crate::{
 };
 use quorate_vfs::{Open, Vfs, VfsFile};
 
-/// Key in [`OWN_TABLE`]: index and term of the snapshot the state began with, two little-endian `u64`, and its header.
+/// Key in [`OWN_TABLE`]: index and term of the snapshot the state began with, two little-endian
+/// `u64`, and its header.
 pub const INSTALLED_KEY: &[u8] = b"installed-snapshot";
 
-/// What a [`RedbEngine`] may use.
+/// The memory limits of a [`RedbEngine`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineConfig {
-    /// Memory for cached pages, in bytes; at most half of it for pages that are not written yet. What is on its way to the file
-    /// comes on top, usually 1 MiB and at most that half and 16 MiB, and sums of the blocks in use: a thousandth of the file, at
-    /// most 16 MiB.
+    /// The size of the page cache, in bytes; at most half of it holds dirty pages. Staged blocks
+    /// are extra: usually 1 MiB, and at most that half plus 16 MiB. So are the cached sums: a
+    /// thousandth of the file, at most 16 MiB.
     pub cache_bytes: usize,
-    /// With so many bytes of relaxed commits in memory it wants a flush, and with twice as many the next commit waits for the disk.
-    /// The largest of them, and those that are being flushed, come on top.
+    /// The size of relaxed commits in memory at which the engine asks for a flush, in bytes. At
+    /// twice this size the next commit waits for the disk. The largest commit and the memtable
+    /// being flushed are not counted.
     pub memtable_bytes: usize,
 }
 
@@ -47,15 +49,16 @@ impl Default for EngineConfig {
     }
 }
 
-/// An [`Engine`] on disk. Dropping it makes relaxed commits durable if it can; views that outlive it answer errors for
-/// what they need the file for.
+/// An [`Engine`] on disk. Dropping it makes relaxed commits durable if it can; views that outlive
+/// it return errors for reads that need the file.
 #[derive(Debug)]
 pub struct RedbEngine {
     /// Commits since the last flush began.
     memtable: Batch,
-    /// Of the largest of them. It takes no room: or all would wait for the disk behind one large deletion.
+    /// The size of the memtable's largest commit. It does not count towards the limit, or one large
+    /// deletion would make all writes wait for the disk.
     largest_bytes: usize,
-    /// What the flush under way writes.
+    /// The memtable that is being flushed.
     frozen: Option<Batch>,
     /// Everything but the memtable.
     below: Arc<dyn View>,
@@ -63,20 +66,21 @@ pub struct RedbEngine {
     report: Arc<Report>,
     /// Shared with every view.
     views: Arc<()>,
-    /// Of all memtables that it or any view holds.
+    /// The size of all memtables held by the engine or any view.
     held_bytes: Arc<AtomicUsize>,
     /// Bytes of all keys and values in the file.
     live_bytes: u64,
-    /// How many commits have written something since it was opened.
+    /// The number of non-empty commits since the engine was opened.
     changes: u64,
-    /// An error is final.
+    /// An error occurred, which is fatal.
     failed: bool,
     /// Held while the file is open.
     dir: StateDir,
 }
 
 impl RedbEngine {
-    /// Opens the engine in the directory `dir`; for one that never takes a snapshot, see [`StateDir::open`] for others.
+    /// Opens the engine in `dir`. Use [`StateDir::open`] instead if the engine must install
+    /// snapshots.
     ///
     /// # Errors
     /// As [`StateDir::open`].
@@ -84,7 +88,8 @@ impl RedbEngine {
         StateDir::open(vfs, dir, config).map(|(_, engine)| engine)
     }
 
-    /// Makes the file at `path`, which must not exist, durably but for its name.
+    /// Creates the file at `path`, which must not exist. Its content is durable, but its directory
+    /// entry is not.
     pub(super) fn create(dir: &StateDir, path: &Path) -> Result<Self, Error> {
         let location = path.display().to_string();
         let file = dir.vfs.open(path, Open::CreateNew).map_err(|source| Error::Io {
@@ -114,21 +119,21 @@ impl RedbEngine {
         Self::start(file, path, Start::Existing, dir)
     }
 
-    /// What the last installed snapshot was of, if the state began with one. The log may not know of it yet when a
-    /// crash came right after the installation.
+    /// The head of the last installed snapshot, if any. After a crash right after the installation,
+    /// the log may not have recorded it yet.
     ///
     /// # Errors
-    /// Those of a read.
+    /// Errors of a read.
     pub fn installed_snapshot(&self) -> Result<Option<SnapshotHead>, Error> {
         self.dir.installed_snapshot(&*self.view()?)
     }
 
-    /// Notes, with the next durable commit, that the content came from a snapshot.
+    /// Records, with the next durable commit, that the content came from a snapshot.
     pub(super) fn note_installed(&mut self, head: &SnapshotHead) {
         self.memtable.put(OWN_TABLE, INSTALLED_KEY, origin(head));
     }
 
-    /// Puts pairs of a table that is only known by its name, durably, before anything else is committed.
+    /// Writes pairs to a table given by name, durably, before anything else is committed.
     pub(super) fn load(&mut self, table: &str, pairs: &[(Bytes, Bytes)]) -> Result<(), Error> {
         if table == OWN_TABLE.0 {
             return Err(self.refuse("a snapshot may not hold the engine's own table"));
@@ -167,7 +172,8 @@ impl RedbEngine {
         self.take_flushed(Flusher::finish)
     }
 
-    /// Waits for the disk while the memtable is full. The end of a flush is room enough where the next one is begun in time.
+    /// Waits for the disk while the memtable is full. If a flush is running, its end suffices,
+    /// provided that the next one starts in time.
     fn make_room(&mut self) -> Result<(), Error> {
         let held_bytes = self.memtable.held_bytes().saturating_sub(self.largest_bytes);
         if held_bytes / 2 < self.dir.config.memtable_bytes {
@@ -176,7 +182,7 @@ impl RedbEngine {
         if self.frozen.is_some() { self.take_flushed(Flusher::finish) } else { self.flush_now() }
     }
 
-    /// Goes on above the file as a flush has left it, if one has.
+    /// Adopts the result of a finished flush, if there is one.
     fn take_flushed(
         &mut self,
         outcome: impl FnOnce(&Flusher) -> Result<Option<Flushed>, Error>,
@@ -203,7 +209,7 @@ impl RedbEngine {
     }
 }
 
-/// What the engine notes of a snapshot that it holds.
+/// Encodes the engine's record of an installed snapshot.
 pub(super) fn origin(head: &SnapshotHead) -> Bytes {
     let mut bytes = Vec::with_capacity(16 + head.header.len());
     bytes.extend_from_slice(&head.index.to_le_bytes());
@@ -269,7 +275,8 @@ impl Engine for RedbEngine {
         Arc::strong_count(&self.views).saturating_sub(1)
     }
 
-    /// `total` is the size of the file; `in_use` the bytes of all keys and values, without what redb adds to them.
+    /// `total` is the size of the file; `in_use` the bytes of all keys and values, without redb's
+    /// overhead.
     fn size_bytes(&self) -> Result<SizeBytes, Error> {
         let memtables = || self.frozen.iter().chain([&self.memtable]);
         let own_bytes = memtables().map(Batch::held_bytes).sum();
@@ -284,7 +291,7 @@ impl Engine for RedbEngine {
 impl Drop for RedbEngine {
     fn drop(&mut self) {
         if self.frozen.is_some() || !self.memtable.is_empty() {
-            // Nobody is left to tell; what could not be made durable is what a crash would have lost.
+            // There is no caller to report to. A failure loses only what a crash would have lost.
             let _ = self.flush_now();
         }
     }

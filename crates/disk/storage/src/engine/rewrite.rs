@@ -1,8 +1,9 @@
-//! A smaller file in the place of one with much free space, made while the engine goes on.
+//! Online defragmentation: copies the file without its free space while the engine keeps running.
 //!
-//! Pairs are copied in key order, each step from the newest commit, and every commit goes to both files. So a key has its newest
-//! value in the copy whether it was written before the copy passed it or after. A table is copied up to the key that was its last
-//! in the beginning: that ends however fast others are written.
+//! Pairs are copied in key order, each step from the newest commit, and every commit goes to both
+//! files. So a key has its newest value in the copy whether it was written before the copy passed
+//! it or after. A table is copied only up to its last key at the start, so the copy finishes
+//! however fast new keys are written.
 //!
 //! The durability order is that of a snapshot: the whole copy, then its name.
 
@@ -16,13 +17,13 @@ use super::{RedbEngine, StateDir, state_dir::REWRITTEN_NAME};
 /// The copy is synced after this many bytes, so that no single sync is long: writes wait for each.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
-/// A copy in the making.
+/// A copy in progress.
 #[derive(Debug)]
 pub(super) struct FileRewrite {
     engine: RedbEngine,
     /// The tables that are left, each with its last key; the last of them is being copied.
     tables: Vec<(Table, Vec<u8>)>,
-    /// Where that one goes on.
+    /// The position at which copying that table resumes.
     next: Bound<Bytes>,
     copied_bytes: u64,
     unsynced_bytes: usize,
@@ -37,7 +38,7 @@ struct Leftover(StateDir);
 
 impl Drop for Leftover {
     fn drop(&mut self) {
-        // What stays is removed by the next rewrite, or at the next start.
+        // A leftover file is removed by the next rewrite, or at the next start.
         let _ = self.0.remove_if_there(REWRITTEN_NAME);
     }
 }
@@ -73,7 +74,7 @@ impl FileRewrite {
         })
     }
 
-    /// The next pairs of the table under way.
+    /// Reads the next pairs of the current table.
     fn read(&mut self, newest: &dyn View, bytes_max: usize) -> Result<Batch, Error> {
         let (mut batch, mut bytes) = (Batch::new(), 0);
         let Some((table, last)) = self.tables.last() else { return Ok(batch) };

@@ -1,6 +1,6 @@
 //! The directory that holds the state, and the switch to another state.
 //!
-//! | Name | What |
+//! | Name | Content |
 //! |---|---|
 //! | `LOCK` | held by the process that has the directory open |
 //! | `state` | the engine's file, or the marker that the state is in table files |
@@ -9,9 +9,9 @@
 //! | `state.rewritten` | a copy of the engine without its free space, being made; removed at open |
 //! | `snapshot.incoming` | a snapshot being received; removed at open |
 //!
-//! A new engine, empty or from a snapshot, is built as `state.new`, made durable, and renamed to `state`; then the
-//! directory is synced. A crash before the rename is durable leaves the old state, a crash after it the new one;
-//! there is no moment at which neither is whole.
+//! A new engine, empty or from a snapshot, is built as `state.new`, made durable, and renamed to
+//! `state`; then the directory is synced. A crash before the rename is durable leaves the old
+//! state, a crash after it the new one; there is no moment at which neither is complete.
 
 use std::{
     io,
@@ -45,15 +45,16 @@ pub struct StateDir {
     pub(super) vfs: Arc<dyn Vfs>,
     pub(super) dir: PathBuf,
     pub(super) config: EngineConfig,
-    /// Shared with the engine: the directory is held as long as either lives.
+    /// Shared with the engine: the directory is locked as long as either lives.
     _lock: Arc<dyn VfsLock>,
 }
 
 impl StateDir {
-    /// Opens `dir`, made if it does not exist, and the engine in it. Leftovers of a crash are removed.
+    /// Opens `dir`, creating it if needed, and the engine in it. Leftovers of a crash are removed.
     ///
     /// # Errors
-    /// [`Error::Io`] of kind `WouldBlock` when somebody else has it open; the errors of opening an engine.
+    /// [`Error::Io`] of kind `WouldBlock` when the directory is already locked; the errors of
+    /// opening an engine.
     pub fn open(
         vfs: Arc<dyn Vfs>,
         dir: &Path,
@@ -73,7 +74,8 @@ impl StateDir {
         let lock_path = dir.join(LOCK_NAME);
         let lock = vfs.lock(&lock_path).map_err(io_error(&lock_path, "lock"))?;
         let state_dir = Self { vfs, dir: dir.to_owned(), config, _lock: lock.into() };
-        // A process that was killed may have renamed and not synced: what is found counts only if no power cut takes it back.
+        // A killed process may have renamed without syncing. Sync first, so that a power cut cannot
+        // revert what is found.
         state_dir.vfs.sync_dir(dir).map_err(io_error(dir, "sync"))?;
         let names = state_dir.vfs.list(dir).map_err(io_error(dir, "list"))?;
         for leftover in [NEW_NAME, REWRITTEN_NAME, INCOMING_NAME] {
@@ -95,7 +97,7 @@ impl StateDir {
     /// Opens the engine in the file `state`, and removes what an unfinished migration has left.
     ///
     /// # Errors
-    /// Those of opening an engine; a state in table files is of an unknown version.
+    /// Errors of opening an engine. A state in table files is reported as an unknown version.
     pub fn open_redb(&self) -> Result<RedbEngine, Error> {
         // A damaged marker fails here, before any table file is removed.
         let engine = self.open_engine()?;
@@ -113,7 +115,7 @@ impl StateDir {
         &self.dir
     }
 
-    /// What its engine may use.
+    /// The memory limits of its engine.
     pub fn config(&self) -> EngineConfig {
         self.config
     }
@@ -121,7 +123,7 @@ impl StateDir {
     /// As [`RedbEngine::installed_snapshot`], from a view of whichever engine is here.
     ///
     /// # Errors
-    /// Those of a read.
+    /// Errors of a read.
     pub fn installed_snapshot(&self, view: &dyn View) -> Result<Option<SnapshotHead>, Error> {
         let Some(mut bytes) = view.get(OWN_TABLE, INSTALLED_KEY)? else { return Ok(None) };
         let (Ok(index), Ok(term)) = (bytes.try_get_u64_le(), bytes.try_get_u64_le()) else {
@@ -132,11 +134,13 @@ impl StateDir {
         Ok(Some(SnapshotHead { index, term, header: bytes }))
     }
 
-    /// Removes what is in `dir` of a state that nobody has open: all of it, or after a crash a part, which the next call removes.
-    /// One process does not do this and open the same directory at a time: the lock's name goes as well.
+    /// Removes the state in `dir`, which must not be open. After a crash the next call removes the
+    /// rest. A process must not open the directory concurrently, because the lock file is removed
+    /// too.
     ///
     /// # Errors
-    /// [`Error::Io`]; of kind `WouldBlock` when somebody has it open, and nothing is removed then.
+    /// [`Error::Io`]; of kind `WouldBlock` if the directory is locked, in which case nothing is
+    /// removed.
     pub fn remove_all(vfs: &dyn Vfs, dir: &Path) -> Result<(), Error> {
         let lock_path = dir.join(LOCK_NAME);
         let _held = match vfs.lock(&lock_path) {
@@ -159,7 +163,7 @@ impl StateDir {
         Ok(())
     }
 
-    /// Starts to receive a snapshot; an earlier one that was not installed is gone.
+    /// Starts to receive a snapshot; an earlier one that was not installed is discarded.
     ///
     /// # Errors
     /// [`SnapshotError::Io`].
@@ -167,16 +171,18 @@ impl StateDir {
         IncomingSnapshot::create(self.vfs.clone(), &self.dir.join(INCOMING_NAME))
     }
 
-    /// Makes a complete snapshot the state, durably, and opens it. Every byte is checked once more on the way. The engine
-    /// that was open before goes on with the old state until it is dropped, and what it then writes is lost. What the sender left out
-    /// is taken from `base`.
+    /// Installs a complete snapshot as the state, durably, and opens it. Every byte is verified
+    /// again. The previously open engine keeps the old state until it is dropped, and its further
+    /// writes are lost. Ranges that the sender omitted are taken from `base`.
     ///
-    /// The durability order: the new file, then its name. The log's record of the installation comes after this
-    /// returns; a crash between the two shows in [`RedbEngine::installed_snapshot`].
+    /// The durability order: the new file, then its name. The log's record of the installation
+    /// comes after this returns; a crash between the two shows in
+    /// [`RedbEngine::installed_snapshot`].
     ///
     /// # Errors
-    /// [`SnapshotError::Incomplete`] when chunks are missing; [`SnapshotError::Corrupt`] when the file changed since it was
-    /// received; those of the new engine. After an error the next [`StateDir::open`] finds the old state or the new one.
+    /// [`SnapshotError::Incomplete`] when chunks are missing; [`SnapshotError::Corrupt`] when the
+    /// file changed since it was received; errors of the new engine. After an error the next
+    /// [`StateDir::open`] finds the old state or the new one.
     pub fn install(
         &self,
         incoming: IncomingSnapshot,
@@ -196,7 +202,7 @@ impl StateDir {
     }
 
     /// As [`StateDir::install`], for an engine that can [replace its content](Engine::begin_load).
-    /// Whether this one could; otherwise nothing has changed.
+    /// Returns `false`, with nothing changed, if this one cannot.
     ///
     /// # Errors
     /// As [`StateDir::install`].
@@ -217,8 +223,8 @@ impl StateDir {
         Ok(true)
     }
 
-    /// The value at `key` in the complete snapshot that waits here, if that begins with `table`
-    /// and has not left the pair out.
+    /// The value at `key` in the completely received snapshot, if the snapshot begins with `table`
+    /// and does not omit the pair.
     ///
     /// # Errors
     /// There is no such snapshot, or it is damaged.
@@ -238,11 +244,11 @@ impl StateDir {
         Ok(None)
     }
 
-    /// Makes a complete snapshot the state in one write to `engine`, which is open and holds what `base` shows. Its views go on with the
-    /// old state. Whether it did: where the write would take more than `bytes_max` of memory nothing has changed, and the snapshot
-    /// is to be [installed](Self::install).
+    /// Applies a complete snapshot as one write to the open `engine`, whose content is `base`.
+    /// Existing views keep the old state. Returns `false`, with nothing changed, if the write would
+    /// take more than `bytes_max` of memory; the snapshot must then be [installed](Self::install).
     ///
-    /// The durability order, and what a crash shows, are those of an installation.
+    /// The durability order, and the outcome of a crash, are those of an installation.
     ///
     /// # Errors
     /// As [`StateDir::install`].
@@ -264,12 +270,12 @@ impl StateDir {
         Ok(true)
     }
 
-    /// An empty engine under this name.
+    /// Creates an empty engine in the file `name`.
     pub(super) fn build(&self, name: &str) -> Result<RedbEngine, Error> {
         RedbEngine::create(self, &self.dir.join(name))
     }
 
-    /// Makes the engine of this name, which is durable, the state.
+    /// Renames the durable engine file `name` to be the state.
     pub(super) fn switch(&self, name: &str) -> Result<(), Error> {
         let (new, state) = (self.dir.join(name), self.dir.join(STATE_NAME));
         self.vfs.rename(&new, &state).map_err(io_error(&new, "rename"))?;

@@ -13,9 +13,10 @@ use quorate_vfs::VfsFile;
 pub const OWN_TABLE: Table = Table("quorate.engine");
 /// Key in [`OWN_TABLE`]: bytes of all keys and values, as a little-endian `u64`.
 pub const LIVE_BYTES_KEY: &[u8] = b"live-bytes";
-/// So many writes are looked at together: whether they all fall between the same two keys of the table.
+/// The number of writes that are checked together for falling between the same two keys of the
+/// table.
 const STRETCH_WRITES: usize = 32;
-/// After about so many bytes in one gap, what waits for the file gets its chance to go there.
+/// After about this many bytes in one gap, staged blocks may be written to the file.
 const GAP_BYTES_MAX: usize = 1 << 20;
 
 type OpenTable<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
@@ -27,7 +28,7 @@ pub(super) struct Flushed {
     pub(super) live_bytes: u64,
 }
 
-/// An open file. Its views answer errors once it is dropped.
+/// An open file. Its views return errors once it is dropped.
 #[derive(Debug)]
 pub(super) struct StateFile {
     database: Database,
@@ -65,7 +66,8 @@ impl StateFile {
         Ok(Arc::new(FileView::new(read, Arc::clone(&self.report))))
     }
 
-    /// Writes to tables, to each in key order. All is durable when this returns; after a crash all is there, or nothing.
+    /// Applies writes to tables, each in key order. They are durable on return, and atomic across a
+    /// crash.
     pub(super) fn write<'a>(
         &mut self,
         tables: impl Iterator<Item = (&'a str, Vec<Write<'a>>)>,
@@ -74,7 +76,7 @@ impl StateFile {
         Ok(Flushed { view: self.view()?, live_bytes: self.live_bytes })
     }
 
-    /// Answers the live bytes after it.
+    /// Runs the transaction, and returns the live bytes after it.
     fn transact<'a>(
         &self,
         tables: impl Iterator<Item = (&'a str, Vec<Write<'a>>)>,
@@ -95,7 +97,7 @@ impl StateFile {
         Ok(live_bytes)
     }
 
-    /// Answers the bytes of the pairs that were replaced or removed.
+    /// Returns the bytes of the pairs that were replaced or removed.
     fn write_table(
         &self,
         table: &mut OpenTable<'_>,
@@ -125,7 +127,8 @@ impl StateFile {
     }
 }
 
-/// How many of the first writes have no key of the table among or between them, where that is worth a look.
+/// The number of leading writes that fall into one gap between the table's keys; 0 if there are too
+/// few to check.
 fn writes_in_one_gap(table: &OpenTable<'_>, writes: &[Write<'_>]) -> Result<usize, redb::Error> {
     let Some([(first, _), ..]) = writes.first_chunk::<STRETCH_WRITES>() else { return Ok(0) };
     let next = table.range::<&[u8]>(*first..)?.next().transpose()?;
@@ -137,7 +140,8 @@ fn writes_in_one_gap(table: &OpenTable<'_>, writes: &[Write<'_>]) -> Result<usiz
     Ok(fitting.count())
 }
 
-/// Through a cursor redb builds each page once, and full. A history is always written so.
+/// Inserts through a cursor, with which redb builds each page once, and full. An append-only
+/// history always takes this path.
 fn fill_gap(table: &mut OpenTable<'_>, writes: &[Write<'_>]) -> Result<(), redb::Error> {
     let Some((first, _)) = writes.first() else { return Ok(()) };
     let mut cursor = table.lower_bound_mut(Bound::Included(first))?;

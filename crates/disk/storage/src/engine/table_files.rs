@@ -1,8 +1,8 @@
-//! A state in the table files of a log-structured engine, as far as its directory must know.
+//! The state directory's handling of a log-structured engine's table files.
 //!
 //! Table files count only while `state` is the marker. The marker names version 3 of the state
-//! format, so a program that knows only block files refuses the directory. One rename puts it in
-//! the place of the block file: that is the atomic step of a migration.
+//! format, so a program that knows only block files refuses the directory. One rename replaces the
+//! block file with the marker, which is the atomic step of a migration.
 
 use quorate_engine::Error;
 
@@ -14,10 +14,10 @@ use quorate_vfs::Open;
 
 /// The name and the version, as at the start of a block file.
 const MAGIC: [u8; 8] = *b"QRSTATE\x03";
-/// Follows the magic, for people.
+/// A note for humans, after the magic.
 const NOTE: &[u8] = b"\nThe state is in the files manifest and *.table of this directory.\n";
-/// The marker has the shape of a block file's header. Release 91dd2a3 takes a shorter file for
-/// damage, and would have the member replaced.
+/// The marker has the shape of a block file's header. Release 91dd2a3 treats a shorter file as
+/// corrupt, and would have the member replaced.
 const BLOCKS: usize = 4;
 const BLOCK_BYTES: usize = 4096;
 
@@ -29,7 +29,7 @@ impl StateDir {
     /// Whether the state is in table files.
     ///
     /// # Errors
-    /// [`Error::Io`]; [`Error::Corrupt`] when it should be, and their manifest is missing.
+    /// [`Error::Io`]; [`Error::Corrupt`] if the marker is present but the manifest is missing.
     pub fn is_in_tables(&self) -> Result<bool, Error> {
         let (path, mut marker) = (self.dir.join(STATE_NAME), vec![0; BLOCKS * BLOCK_BYTES]);
         let file = self.vfs.open(&path, Open::Read).map_err(io_error(&path, "open"))?;
@@ -37,7 +37,7 @@ impl StateDir {
             return Ok(false);
         }
         file.read_exact_at(&mut marker, 0).map_err(io_error(&path, "read"))?;
-        // One damaged block changes nothing.
+        // Tolerate one damaged block.
         if marker.chunks(BLOCK_BYTES).filter(|block| !block.starts_with(&MAGIC)).count() > 1 {
             return Ok(false);
         }
@@ -48,8 +48,7 @@ impl StateDir {
         Ok(true)
     }
 
-    /// Makes the table files, which are durable, the state. What the engine of the block file
-    /// commits from now on is lost.
+    /// Makes the durable table files the state. Later commits to the block file's engine are lost.
     ///
     /// # Errors
     /// [`Error::Io`]. The next opening finds either state, so both must be left as they are.

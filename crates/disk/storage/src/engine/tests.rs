@@ -1,4 +1,5 @@
-//! What every engine promises, on the disk in memory: against a model, under crashes, under flipped bits.
+//! The engine's guarantees on an in-memory disk: against a model, under crashes, and under flipped
+//! bits.
 
 mod flushes;
 mod rewrites;
@@ -72,7 +73,7 @@ fn numbered(range: std::ops::Range<u32>, fill: u8, bytes: usize) -> Batch {
     batch
 }
 
-/// The promises of the port that do not need a disk.
+/// The guarantees of the port that do not need a disk.
 fn check_promises(engine: &mut dyn Engine) {
     let empty = engine.view().unwrap();
     engine.commit(put(T, &[("a", "1"), ("b", "1"), ("c", "1")]), Durability::Relaxed).unwrap();
@@ -201,8 +202,8 @@ fn a_failed_disk_ends_the_engine_and_loses_nothing_durable() {
     }
 }
 
-/// A script of commits whose durable states are known, on a disk that may lose power in it. Answers the states that may
-/// be found afterwards: the last durable one, and the one being made durable.
+/// A script of commits whose durable states are known, on a disk that may lose power in it. Returns
+/// the states that may be found afterwards: the last durable one, and the one being made durable.
 fn run_script(vfs: &MemoryVfs) -> Vec<[Pairs; 2]> {
     let mut may_be = vec![[vec![], vec![]]];
     let mut model = MemoryEngine::new();

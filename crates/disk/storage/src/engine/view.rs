@@ -1,4 +1,4 @@
-//! A picture of one commit.
+//! Read views of one commit.
 
 use std::{
     fmt,
@@ -16,7 +16,7 @@ use redb::{ReadOnlyTable, ReadTransaction, TableDefinition, TableError};
 use super::error::translate;
 use crate::blocks::Report;
 
-/// How many tables an engine may have. Views keep a slot for each.
+/// The maximum number of tables in an engine. Views keep a slot for each.
 const TABLES_MAX: usize = 16;
 
 type Pairs = ReadOnlyTable<&'static [u8], &'static [u8]>;
@@ -64,7 +64,7 @@ impl View for EngineView {
     }
 }
 
-/// One read transaction; each table is opened when it is first asked for and stays open.
+/// One read transaction; each table is opened on first use and stays open.
 pub(super) struct FileView {
     transaction: ReadTransaction,
     /// Filled from the front, each once.
@@ -74,7 +74,8 @@ pub(super) struct FileView {
 
 struct Opened {
     table: Table,
-    /// `None` for a table that nothing was ever written to; redb's words when it could not be opened.
+    /// `None` for a table that nothing was ever written to; redb's error message if it could not be
+    /// opened.
     pairs: Result<Option<Pairs>, String>,
 }
 
@@ -110,7 +111,7 @@ impl FileView {
         Opened { table, pairs }
     }
 
-    /// The blocks' fault, which redb's words stand for, or else those words.
+    /// The block file's fault behind redb's error message, or else that message.
     fn told(&self, what: &str) -> Error {
         let location = self.report.location().to_owned();
         let unknown = || Error::Backend { location, what: what.to_owned() };

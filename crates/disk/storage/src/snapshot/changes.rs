@@ -1,4 +1,4 @@
-//! What turns the receiver's state into a snapshot's.
+//! Computes the writes that turn the receiver's state into a snapshot's.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -7,13 +7,14 @@ use quorate_engine::{Batch, Direction, Table};
 
 use super::{Base, Record, SnapshotError, SnapshotHead, SnapshotReader};
 
-/// What a write takes in memory beside its key and value, about, in bytes.
+/// The approximate memory overhead of one write, in bytes.
 const WRITE_BYTES: usize = 100;
 
-/// The writes that turn `base` into the state in the snapshot; `None` when they take more than `bytes_max` of memory.
+/// The writes that turn `base` into the state in the snapshot; `None` when they take more than
+/// `bytes_max` of memory.
 ///
 /// # Errors
-/// Those of the file and the view; [`SnapshotError::Corrupt`] when keys don't ascend.
+/// Errors of the file and the view; [`SnapshotError::Corrupt`] when keys don't ascend.
 pub(crate) fn changes(
     reader: &mut SnapshotReader,
     base: &Base,
@@ -62,7 +63,7 @@ pub(crate) fn changes(
     Ok(Some((head, writes.batch)))
 }
 
-/// Keys of which the snapshot has every pair: those between what is kept.
+/// A key range between two kept ranges, for which the snapshot has every pair.
 struct Gap {
     table: Table,
     behind: Option<Bytes>,
@@ -77,7 +78,7 @@ impl Gap {
 
 struct Writes {
     batch: Batch,
-    /// What they take in memory, about.
+    /// Their approximate size in memory.
     bytes: usize,
     bytes_max: usize,
 }
@@ -87,7 +88,8 @@ impl Writes {
         self.bytes > self.bytes_max
     }
 
-    /// A gap ends before `high`: what it has and the base has not is written, and what only the base has is removed.
+    /// Closes a gap before `high`: writes the pairs that differ from the base, and removes those
+    /// that only the base has.
     fn close(
         &mut self,
         base: &Base,
@@ -118,7 +120,7 @@ impl Writes {
     }
 }
 
-/// A copy that does not hold on to the chunk.
+/// A copy that does not pin the chunk.
 fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

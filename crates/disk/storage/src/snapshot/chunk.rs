@@ -1,19 +1,20 @@
-//! One piece of a snapshot on its way.
+//! One chunk of a snapshot stream.
 //!
-//! | Bytes | What |
+//! | Bytes | Content |
 //! |---|---|
 //! | 0..4 | magic `QSN2` |
-//! | 4..8 | CRC32C of everything behind these eight bytes |
+//! | 4..8 | CRC32C of everything after these eight bytes |
 //! | 8..12 | length of the payload |
 //! | 12 | 1 when it is the last chunk, else 0 |
 //! | 13..16 | zero |
 //! | 16..24 | sequence number, from 0 |
 //! | 24..28 | the CRC32C of the chunk before, 0 for the first |
 //! | 28..32 | zero |
-//! | 32..40 | salt: drawn by the sender for this transfer, the same in all of its chunks |
+//! | 32..40 | salt: random per transfer, the same in all of its chunks |
 //! | 40.. | payload |
 //!
-//! Integers are little-endian. Chunks of version 1 (`QSN1`) lack the salt, and are read in backups only.
+//! Integers are little-endian. Chunks of version 1 (`QSN1`) lack the salt, and are read in backups
+//! only.
 
 use bytes::Bytes;
 
@@ -48,26 +49,27 @@ impl Framing {
         }
     }
 
-    /// That of a version, if it is known.
+    /// The framing of a known version.
     pub(super) fn of(version: u32) -> Option<Self> {
         [Self::Unsalted, Self::Salted].into_iter().find(|framing| framing.version() == version)
     }
 }
 
-/// The version that the chunk at the start of `bytes` names; `None` if they start no chunk.
+/// The version that the chunk at the start of `bytes` names; `None` if they do not start with a
+/// chunk.
 pub(super) fn version(bytes: &[u8]) -> Option<u32> {
     let [name @ .., _] = MAGIC;
     char::from(*bytes.strip_prefix(&name)?.first()?).to_digit(10)
 }
 
-/// One piece of a snapshot, encoded.
+/// One encoded chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// Its place in the stream, from 0.
+    /// Its position in the stream, from 0.
     pub sequence: u64,
     /// Whether the snapshot ends with it.
     pub last: bool,
-    /// What travels and what the receiver is given.
+    /// The encoded chunk, as sent to the receiver.
     pub bytes: Bytes,
 }
 
@@ -107,7 +109,7 @@ pub(super) struct Decoded<'a> {
     pub(super) payload: &'a [u8],
 }
 
-/// The length of the payload behind the header of a chunk; it is not checked yet but for its limit.
+/// The payload length in a chunk's header. Only its limit is checked here.
 pub(super) fn payload_bytes(header: &[u8], framing: Framing) -> Result<usize, String> {
     let (Some(magic), Some(length)) = (header.first_chunk::<4>(), u32_at(header, 8)) else {
         return Err(format!("{} bytes are no chunk", header.len()));
@@ -155,12 +157,12 @@ fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {
     Some(u64::from_le_bytes(*field))
 }
 
-/// Where the stream stands: which chunk comes next, and what it must follow.
+/// The position in the stream: the next chunk's number, and the checksum that it must follow.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Chain {
     pub(super) next: u64,
     sum: u32,
-    /// That of the first chunk; 0 before.
+    /// The first chunk's salt; 0 until it arrives.
     pub(super) salt: u64,
     pub(super) complete: bool,
     pub(super) framing: Framing,

@@ -1,4 +1,4 @@
-//! The sender leaves out what its receiver has.
+//! Delta snapshots: the sender omits what its receiver already has.
 
 use quorate_engine::Table;
 
@@ -7,7 +7,7 @@ use super::{
     record::{Encoder, Mark},
 };
 
-/// What the receiver has, and how to ask.
+/// The receiver's pieces, and the parameters with which they were cut.
 #[derive(Debug)]
 pub(super) struct Comparison {
     pub(super) known: Known,
@@ -15,20 +15,22 @@ pub(super) struct Comparison {
     pub(super) piece_bytes: u32,
 }
 
-/// Writes the pairs of a table, from the beginning of one of its pieces on; when a piece has ended that the receiver has, its pairs are
-/// taken back, and only its ends are written. Neighbours become one.
+/// Writes a table's pairs, starting at a piece boundary. If the receiver has a completed piece, its
+/// pairs are replaced by a record of its first and last keys. Adjacent pieces are merged into one
+/// record.
 #[derive(Debug)]
 pub(super) struct Comparing<'a> {
     known: &'a Known,
     cutter: Cutter,
-    /// The piece that has not ended.
+    /// The current, unfinished piece.
     piece: Option<Start>,
-    /// What the receiver has before it, with its last piece's place there.
+    /// The preceding range that the receiver has, with the position of its last piece at the
+    /// receiver.
     kept: Option<(Start, u32)>,
     last_key: Vec<u8>,
 }
 
-/// Where something begins.
+/// The start of a piece or range: its buffer position and first key.
 #[derive(Debug)]
 struct Start {
     mark: Mark,
@@ -42,7 +44,7 @@ impl<'a> Comparing<'a> {
         Self { known, cutter, piece: None, kept: None, last_key: Vec::new() }
     }
 
-    /// The next pair. Whether a piece ends with it.
+    /// Adds the next pair. Returns whether it ends a piece.
     pub(super) fn pair(&mut self, encoder: &mut Encoder, key: &[u8], value: &[u8]) -> bool {
         if self.piece.is_none() {
             self.piece = Some(Start { mark: encoder.mark(), key: key.to_vec() });
@@ -57,7 +59,7 @@ impl<'a> Comparing<'a> {
         ended.is_some()
     }
 
-    /// The table has no more pairs.
+    /// Ends the table.
     pub(super) fn end(mut self, encoder: &mut Encoder) {
         if let Some(name) = self.cutter.end() {
             self.end_piece(encoder, &name);
@@ -67,7 +69,7 @@ impl<'a> Comparing<'a> {
     fn end_piece(&mut self, encoder: &mut Encoder, name: &[u8; 16]) {
         let (Some(piece), kept) = (self.piece.take(), self.kept.take()) else { return };
         let Some(place) = self.known.place(name) else { return };
-        // The receiver has nothing between pieces that are neighbours there.
+        // The receiver has nothing between pieces that are adjacent in its state.
         let start = match kept {
             Some((start, last)) if place.checked_sub(1) == Some(last) => start,
             _ => piece,

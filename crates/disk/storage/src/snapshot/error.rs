@@ -1,10 +1,10 @@
-//! What can go wrong with a snapshot.
+//! Snapshot errors.
 
 use std::{io, path::Path};
 
 use quorate_vfs::{UNREADABLE_SECTOR, unreadable_at};
 
-/// What a snapshot could not do.
+/// An error in sending, receiving or installing a snapshot.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
@@ -13,20 +13,20 @@ pub enum SnapshotError {
     Refused {
         /// The sequence number that is wanted.
         expected: u64,
-        /// What is wrong with the chunk.
+        /// The problem with the chunk.
         what: String,
     },
-    /// Whole chunks do not make a snapshot. It has to be sent from the start.
+    /// The chunks are intact but do not form a valid snapshot. It must be resent from the start.
     #[error("{location}: corrupt at offset {offset}: {what}")]
     Corrupt {
         /// The file, or `stream`.
         location: String,
         /// Byte offset inside it.
         offset: u64,
-        /// Which check failed.
+        /// The check that failed.
         what: String,
     },
-    /// A later program wrote the file. It is not damaged.
+    /// A later release wrote the file. It is not corrupt.
     #[error(
         "{location}: unknown version of the snapshot format: it says {found} at offset {offset}, and this program reads 1 to 2"
     )]
@@ -35,23 +35,23 @@ pub enum SnapshotError {
         location: String,
         /// The version that it names.
         found: u32,
-        /// Where it does, in bytes.
+        /// The byte offset of the version field.
         offset: usize,
     },
-    /// The snapshot is not all there.
+    /// The snapshot is incomplete.
     #[error("the snapshot is not complete: chunk {expected} is missing")]
     Incomplete {
         /// The first missing chunk.
         expected: u64,
     },
-    /// The environment failed.
+    /// An I/O error.
     #[error("{location}: {what}")]
     Io {
         /// The file.
         location: String,
-        /// What was being done.
+        /// The operation that failed.
         what: String,
-        /// The system's word.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },

@@ -8,15 +8,16 @@ use std::{
 use super::{Record, SnapshotError, SnapshotHead, chunk::Chain, record::Decoder};
 use quorate_vfs::{Open, Vfs, VfsFile};
 
-/// After so many bytes what came is made durable, so that the end of a large snapshot takes no longer than its middle.
+/// Received data is synced after this many bytes, so that the last chunk of a large snapshot takes
+/// no longer than the others.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
-/// What a good chunk led to.
+/// The result of accepting a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// The chunk of this sequence number is wanted next.
+    /// The chunk with this sequence number is expected next.
     Wants(u64),
-    /// The snapshot is all there and durable.
+    /// The snapshot is complete and durable.
     Complete,
 }
 
@@ -27,19 +28,19 @@ pub struct IncomingSnapshot {
     path: PathBuf,
     file: Box<dyn VfsFile>,
     offset: u64,
-    /// Everything before is durable.
+    /// The offset up to which the file is durable.
     synced: u64,
     chain: Chain,
     decoder: Decoder,
     head: Option<SnapshotHead>,
-    /// Its sender was told what is here, and may leave it out.
+    /// The sender knows the receiver's pieces, and may omit them.
     may_lack: bool,
     /// The file or the stream can't be trusted any more.
     failed: bool,
 }
 
 impl IncomingSnapshot {
-    /// Starts with an empty file at `path`; what was there is gone.
+    /// Starts with an empty file at `path`; an existing file is truncated.
     ///
     /// # Errors
     /// [`SnapshotError::Io`].
@@ -60,22 +61,22 @@ impl IncomingSnapshot {
         })
     }
 
-    /// Where it is kept.
+    /// The path of its file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What it is a snapshot of, once that has arrived.
+    /// The snapshot's head, once it has arrived.
     pub fn head(&self) -> Option<&SnapshotHead> {
         self.head.as_ref()
     }
 
-    /// From now on it may [leave out](super::SnapshotWriter::leave_out) what is here.
+    /// Allows the sender to [omit](super::SnapshotWriter::leave_out) what the receiver already has.
     pub fn allow_lacks(&mut self) {
         self.may_lack = true;
     }
 
-    /// What its sender drew for it, once the first chunk has arrived.
+    /// The transfer's salt, once the first chunk has arrived.
     pub fn salt(&self) -> u64 {
         self.chain.salt
     }
@@ -85,22 +86,22 @@ impl IncomingSnapshot {
         self.offset
     }
 
-    /// The sequence number of the chunk that is wanted.
+    /// The sequence number of the next expected chunk.
     pub fn next_sequence(&self) -> u64 {
         self.chain.next
     }
 
-    /// Whether all of it is there and durable.
+    /// Whether the snapshot is complete and durable.
     pub fn is_complete(&self) -> bool {
         self.chain.complete && !self.failed
     }
 
-    /// Takes the next chunk, as [`Chunk::bytes`](super::Chunk) left the sender. The last one is durable, with all before it,
-    /// when this returns.
+    /// Accepts the next chunk's [`Chunk::bytes`](super::Chunk). After the last chunk, the whole
+    /// snapshot is durable.
     ///
     /// # Errors
-    /// [`SnapshotError::Refused`] for a chunk that is damaged or not the next: nothing changed. After any other error the
-    /// snapshot is lost; start again.
+    /// [`SnapshotError::Refused`] for a chunk that is damaged or not the next: nothing changed.
+    /// After any other error the snapshot is lost; start again.
     pub fn accept(&mut self, bytes: &[u8]) -> Result<Progress, SnapshotError> {
         if self.failed {
             return Err(self.corrupt("an earlier chunk failed".into()));
@@ -126,17 +127,17 @@ impl IncomingSnapshot {
         Ok(if chunk.last { Progress::Complete } else { Progress::Wants(self.chain.next) })
     }
 
-    /// Gives the snapshot up: its file is gone, and the room it took.
+    /// Abandons the snapshot and removes its file.
     ///
     /// # Errors
-    /// [`SnapshotError::Io`]; the file is removed when the directory is opened again then.
+    /// [`SnapshotError::Io`]. The file is then removed when the directory is next opened.
     pub fn discard(self) -> Result<(), SnapshotError> {
         let Self { vfs, path, file, .. } = self;
         drop(file);
         vfs.remove(&path).map_err(SnapshotError::io(&path, "remove"))
     }
 
-    /// Checks the records that are whole, and forgets them but for the head.
+    /// Validates the complete records, and keeps only the head.
     fn take_records(&mut self) -> Result<(), SnapshotError> {
         while let Some(record) = self.decoder.next().map_err(|what| self.corrupt(what))? {
             match record {

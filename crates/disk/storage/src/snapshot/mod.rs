@@ -1,18 +1,21 @@
 //! Snapshots: a view of the engine as a stream of checksummed chunks, and back into an engine.
 //!
-//! The sender makes chunks as the network asks for them ([`SnapshotWriter`]); memory is one chunk, whatever the size
-//! of the store. The receiver appends them to a file ([`IncomingSnapshot`]) and refuses what is damaged, out of order,
-//! or from another snapshot; a refused chunk changes nothing and is asked for again. A complete snapshot becomes the
-//! state by [`StateDir::install`](crate::StateDir::install).
+//! The sender makes chunks as the network asks for them ([`SnapshotWriter`]); memory is one chunk,
+//! whatever the size of the store. The receiver appends them to a file ([`IncomingSnapshot`]) and
+//! refuses what is damaged, out of order, or from another snapshot; a refused chunk changes nothing
+//! and is requested again. A complete snapshot becomes the state by
+//! [`StateDir::install`](crate::StateDir::install).
 //!
-//! Each chunk carries its own CRC32C and that of the chunk before it, so that chunks of two snapshots can't be mixed; the
-//! last record carries the number of pairs, of bytes, and the CRC32C of the whole stream.
+//! Each chunk carries its own CRC32C and that of the chunk before it, so that chunks of two
+//! snapshots can't be mixed; the last record carries the number of pairs, of bytes, and the CRC32C
+//! of the whole stream.
 //!
-//! A receiver that has an older state gets what differs: it names the [pieces](Pieces) that it has, the sender
-//! [leaves them out](SnapshotWriter::leave_out), and the snapshot is installed over that [`Base`].
+//! A receiver with an older state gets only the difference: it sends the hashes of its
+//! [pieces](Pieces), the sender [omits them](SnapshotWriter::leave_out), and the snapshot is
+//! installed over that [`Base`].
 //!
-//! The bytes are in `docs/formats/snapshot.md`. Left out: compression, and resuming after the receiver's restart (a
-//! restarted receiver begins anew).
+//! The format is in `docs/formats/snapshot.md`. Left out: compression, and resuming after the
+//! receiver's restart (a restarted receiver begins anew).
 
 mod changes;
 mod chunk;
@@ -39,20 +42,20 @@ pub use self::{
     writer::SnapshotWriter,
 };
 
-/// Payload of a chunk unless the sender is told otherwise.
+/// The default payload size of a chunk.
 pub const CHUNK_BYTES: usize = 1 << 20;
-/// The largest payload a receiver takes.
+/// The largest payload a receiver accepts.
 pub const CHUNK_BYTES_MAX: usize = 16 << 20;
 /// The largest record (a pair, mostly) in a snapshot.
 pub const RECORD_BYTES_MAX: usize = 256 << 20;
 
-/// What a snapshot is a snapshot of.
+/// The metadata of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotHead {
     /// The last log index it covers.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
-    /// What the caller wants to travel along: the membership, for one. Opaque here.
+    /// Opaque data of the caller, such as the membership.
     pub header: Bytes,
 }

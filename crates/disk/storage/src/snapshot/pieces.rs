@@ -1,11 +1,11 @@
-//! Pieces of a state: how its sender finds out what a receiver has already.
+//! Content-defined pieces of a state, by which a sender learns what a receiver already has.
 //!
-//! Each side cuts its tables, in key order, into pieces of some thousand bytes. Where a piece ends depends on the pair at its end alone,
-//! so a change moves no cut but its own. The receiver sends the names of its pieces, in order ([`Pieces`]); whoever has one of the same
-//! name has the same pairs ([`Known`]).
+//! Each side cuts its tables, in key order, into pieces of a few kilobytes. A boundary depends only
+//! on the pair at it, so a change moves no other boundary. The receiver sends the names (hashes) of
+//! its pieces in order ([`Pieces`]); pieces with the same name hold the same pairs ([`Known`]).
 //!
-//! A name is SipHash-1-3 with 128 bits, keyed by the transfer's salt, which no client knows: nobody can write two pieces of one name.
-//! The key is derived as `docs/formats/snapshot.md` says.
+//! A name is SipHash-1-3 with 128 bits, keyed by the transfer's salt, which no client knows, so a
+//! client cannot construct a collision. The key is derived as `docs/formats/snapshot.md` says.
 
 use std::{
     hash::Hasher,
@@ -17,24 +17,26 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_engine::{Direction, Error, Table, View};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-/// The smallest size that pieces may have on average, in bytes.
+/// The minimum average piece size, in bytes.
 const PIECE_BYTES_LEAST: u64 = 64;
-/// A piece that has so many times the average size ends, whatever its last pair.
+/// A piece ends at this multiple of the average size, whatever its last pair.
 const PIECE_SIZES_MAX: u64 = 16;
-/// How many pieces a sender knows of at the most; it is about half as many, or fewer, if the receiver's state is as large as its own.
+/// The maximum number of the receiver's pieces that a sender remembers. A receiver whose state is
+/// as large as the sender's has about half as many, or fewer.
 const PIECES_MAX: usize = 1 << 20;
-/// The most names in one part.
+/// The maximum number of names in one part.
 const PART_NAMES_MAX: usize = 1 << 16;
-/// So much of the state is read for one part at the most, in bytes, and a piece: a slow disk takes long for more, and the sender waits.
+/// The maximum bytes scanned for one part, plus one piece. More would keep the sender waiting on a
+/// slow disk.
 const PART_SCANNED_MAX: u64 = 16 << 20;
 /// The length of a name, in bytes.
 const NAME_BYTES: usize = 16;
 
-/// Which pairs a piece has, and of which table.
+/// The hash of a piece's table and pairs.
 type Name = [u8; NAME_BYTES];
 
-/// How large pieces are to be on average, in bytes, for a state of `held_bytes` that is sent in chunks of `chunk_bytes`: a change costs a
-/// piece, and each piece a name.
+/// The average piece size in bytes, for a state of `held_bytes` that is sent in chunks of
+/// `chunk_bytes`. It is a trade-off: each change costs a piece, and each piece costs a name.
 pub fn piece_bytes(chunk_bytes: usize, held_bytes: u64) -> u32 {
     let by_chunk = chunk_bytes as u64 / 256;
     let by_number = held_bytes / (PIECES_MAX as u64 / 2);
@@ -44,28 +46,28 @@ pub fn piece_bytes(chunk_bytes: usize, held_bytes: u64) -> u32 {
 /// A state that the receiver of a snapshot has.
 #[derive(Clone, Debug)]
 pub struct Base {
-    /// It does not change.
+    /// An immutable view of the state.
     pub view: Arc<dyn View>,
-    /// Which of its tables are the state.
+    /// The tables that make up the state.
     pub tables: Vec<Table>,
 }
 
 /// Cuts a table into pieces.
 #[derive(Clone, Debug)]
 pub(super) struct Cutter {
-    /// For one pair.
+    /// The initial hasher for one pair.
     of_pair: SipHasher13,
-    /// With the table's name in it, for the pairs of a piece.
+    /// The initial hasher for a piece, seeded with the table's name.
     of_table: SipHasher13,
-    /// With what the piece has so far.
+    /// The hasher of the current piece.
     of_piece: SipHasher13,
     size_bytes: u64,
-    /// What the piece has so far, in bytes.
+    /// The size of the current piece, in bytes.
     bytes: u64,
 }
 
 impl Cutter {
-    /// At the beginning of `table`, or behind a piece of it.
+    /// A cutter at the start of `table`, or at a piece boundary in it.
     pub(super) fn new(salt: u64, piece_bytes: u32, table: Table) -> Self {
         let of_pair = SipHasher13::new_with_keys(salt, 0);
         let mut of_table = SipHasher13::new_with_keys(salt, 1);
@@ -74,7 +76,7 @@ impl Cutter {
         Self { of_pair, of_piece: of_table, of_table, size_bytes, bytes: 0 }
     }
 
-    /// The next pair. If a piece ends with it, that one's name.
+    /// Adds the next pair. Returns the piece's name if the pair ends it.
     pub(super) fn add(&mut self, key: &[u8], value: &[u8]) -> Option<Name> {
         let mut hasher = self.of_pair;
         hasher.write_u64(key.len() as u64);
@@ -89,7 +91,7 @@ impl Cutter {
         if is_last || self.bytes >= PIECE_SIZES_MAX * self.size_bytes { self.end() } else { None }
     }
 
-    /// The table ends. The name of its last piece, if that has not ended yet.
+    /// Ends the current piece, and returns its name unless it is empty.
     pub(super) fn end(&mut self) -> Option<Name> {
         let has_pairs = std::mem::take(&mut self.bytes) > 0;
         let piece = std::mem::replace(&mut self.of_piece, self.of_table).finish128();
@@ -103,20 +105,20 @@ pub struct Pieces {
     base: Base,
     salt: u64,
     piece_bytes: u32,
-    /// Which table comes next, and behind which key.
+    /// The next table, and the key after which to resume.
     next: (usize, Option<Vec<u8>>),
 }
 
 impl Pieces {
-    /// The pieces of `base`, as one who sends a snapshot with this salt cuts them.
+    /// The pieces of `base`, cut as a sender with this salt cuts them.
     pub fn new(base: Base, salt: u64, piece_bytes: u32) -> Self {
         Self { base, salt, piece_bytes, next: (0, None) }
     }
 
-    /// The next names, one behind the other, and whether they are the last.
+    /// The next names, concatenated, and whether they are the last.
     ///
     /// # Errors
-    /// Those of the view.
+    /// Errors of the view.
     pub fn next_part(&mut self) -> Result<(Bytes, bool), Error> {
         let (mut names, mut scanned) = (BytesMut::new(), 0);
         while let Some(table) = self.base.tables.get(self.next.0).copied() {
@@ -148,13 +150,13 @@ impl Pieces {
 /// The pieces that a receiver has.
 #[derive(Debug, Default)]
 pub struct Known {
-    /// With their places in its state.
+    /// Each name with its position in the receiver's state.
     names: Vec<(Name, u32)>,
     is_sorted: bool,
 }
 
 impl Known {
-    /// One more part of their names. Whether there is room for more.
+    /// Adds one part of the names. Returns whether there is room for more.
     pub fn add(&mut self, part: &[u8]) -> bool {
         for name in part.as_chunks::<NAME_BYTES>().0 {
             if self.names.len() >= PIECES_MAX {
@@ -166,14 +168,14 @@ impl Known {
         true
     }
 
-    /// Before it is asked for places. A million names take a moment.
+    /// Sorts the names, which is needed before lookups. A million names take noticeable time.
     pub(super) fn sort(&mut self) {
         if !std::mem::replace(&mut self.is_sorted, true) {
             self.names.sort_unstable();
         }
     }
 
-    /// The place of the piece with this name in the receiver's state.
+    /// The position of the piece with this name in the receiver's state.
     pub(super) fn place(&self, name: &Name) -> Option<u32> {
         let found = self.names.binary_search_by(|(known, _)| known.cmp(name)).ok()?;
         self.names.get(found).map(|(_, place)| *place)

@@ -15,7 +15,8 @@ use quorate_vfs::{Open, Vfs, VfsFile};
 /// Enough for the versions of the first chunk and of its stream.
 const VERSIONS_BYTES: u64 = CHUNK_HEADER_BYTES as u64 + 5;
 
-/// Reads the records of a snapshot file and checks every byte of it. Memory is one chunk and one record.
+/// Reads the records of a snapshot file and checks every byte of it. Memory is one chunk and one
+/// record.
 #[derive(Debug)]
 pub struct SnapshotReader {
     file: Arc<dyn VfsFile>,
@@ -36,8 +37,9 @@ impl SnapshotReader {
         Ok(Self { file: file.into(), path, offset: 0, chain, decoder })
     }
 
-    /// Reads a backup of a release that saved this format, of either version; what follows the last chunk is ignored. `None` if
-    /// the file at `path` is of another kind. No checksum is judged yet.
+    /// Reads a backup of a release that saved this format, of either version; what follows the last
+    /// chunk is ignored. `None` if the file at `path` is of another kind. No checksum is verified
+    /// yet.
     ///
     /// # Errors
     /// [`SnapshotError::UnknownVersion`]; [`SnapshotError::Io`].
@@ -60,7 +62,7 @@ impl SnapshotReader {
         Ok(Some(Self { file, path, offset: 0, chain, decoder }))
     }
 
-    /// The next record; `None` after [`Record::End`], when the snapshot was whole.
+    /// The next record; `None` after [`Record::End`], when the snapshot was complete.
     ///
     /// # Errors
     /// [`SnapshotError::Corrupt`] with the offset of the chunk at fault; [`SnapshotError::Io`].
@@ -76,7 +78,7 @@ impl SnapshotReader {
         }
     }
 
-    /// The record that was read last can't be right.
+    /// The error for an invalid last record.
     pub(crate) fn reject(&self, what: String) -> SnapshotError {
         self.corrupt(self.offset, what)
     }

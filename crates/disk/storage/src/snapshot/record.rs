@@ -1,4 +1,4 @@
-//! What the payloads of all chunks, one behind the other, say.
+//! The record stream formed by the concatenated payloads of all chunks.
 //!
 //! ```text
 //! stream = head, then per table: table, pairs and kept in key order; then end
@@ -9,7 +9,8 @@
 //! end    = 0x03, number of pairs u64, bytes of payload before this record u64, their CRC32C u32
 //! ```
 //!
-//! Integers are little-endian. A record may cross chunks. Version 1 is the same without `kept`, and is read in backups only.
+//! Integers are little-endian. A record may cross chunks. Version 1 is the same without `kept`, and
+//! is read in backups only.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -21,7 +22,7 @@ const TABLE: u8 = 1;
 const PAIR: u8 = 2;
 const END: u8 = 3;
 const KEPT: u8 = 4;
-/// Bytes of a record before what has no fixed length.
+/// The size of a record's fixed-length part.
 const HEAD_BYTES: usize = 25;
 const PAIR_BYTES: usize = 9;
 const END_BYTES: usize = 21;
@@ -30,17 +31,17 @@ const END_BYTES: usize = 21;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Record {
-    /// What it is a snapshot of: the first record.
+    /// The snapshot's metadata, always the first record.
     Head(SnapshotHead),
     /// The pairs that follow are this table's.
     Table(String),
     /// A key and its value. Keys of a table ascend.
     Pair(Bytes, Bytes),
-    /// Of the keys from the first to the last of these, the state has what the receiver's [base](super::Base) has.
+    /// In this inclusive key range, the state equals the receiver's [base](super::Base).
     Kept(Bytes, Bytes),
-    /// The last record; what was read before agrees with it.
+    /// The last record. Its totals match the records before it.
     End {
-        /// How many pairs the snapshot has.
+        /// The number of pairs in the snapshot.
         pairs: u64,
     },
 }
@@ -61,7 +62,7 @@ impl Totals {
     }
 }
 
-/// A place in what was written, to go back to.
+/// A position in the output, for rewinding.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
     buffered: usize,
@@ -98,7 +99,7 @@ impl Encoder {
         self.two(PAIR, key, value);
     }
 
-    /// All that the receiver has from one key to another.
+    /// Writes a key range that the receiver already has.
     pub(super) fn kept(&mut self, first: &[u8], last: &[u8]) {
         self.two(KEPT, first, last);
     }
@@ -117,7 +118,7 @@ impl Encoder {
         Mark { buffered: self.buffer.len(), totals: self.totals }
     }
 
-    /// Takes back what was written since `mark`, of which nothing may have left the buffer.
+    /// Discards what was written since `mark`. None of it may have left the buffer.
     pub(super) fn rewind(&mut self, mark: &Mark) {
         self.buffer.truncate(mark.buffered);
         self.totals = mark.totals;
@@ -148,7 +149,7 @@ pub(super) struct Decoder {
     started: bool,
     in_table: bool,
     pub(super) ended: bool,
-    /// Whether it takes earlier versions too.
+    /// Whether earlier versions are accepted.
     is_backup: bool,
 }
 
@@ -167,7 +168,7 @@ impl Decoder {
         self.totals.bytes
     }
 
-    /// Whether bytes are left that belong to a record whose rest is not here.
+    /// Whether the buffer holds an incomplete record.
     pub(super) fn has_rest(&self) -> bool {
         !self.buffer.is_empty()
     }
@@ -220,7 +221,7 @@ fn u32_at(bytes: &[u8], offset: usize) -> Option<usize> {
     usize::try_from(u32::from_le_bytes(*field)).ok()
 }
 
-/// The length of the record at the start of `bytes`, once enough of it is there to tell.
+/// The length of the record at the start of `bytes`, once enough of it has arrived.
 fn record_bytes(bytes: &[u8]) -> Result<Option<usize>, String> {
     let Some(tag) = bytes.first() else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! Snapshots there and back, over a network that damages and a disk that crashes.
+//! Snapshot round trips, over a network that corrupts and a disk that crashes.
 
 mod known;
 

@@ -19,12 +19,13 @@ use super::{
 const NAME_BYTES_MAX: usize = 255;
 /// The longest header, or key and value together, in bytes: a record less its fixed part, rounded.
 const CONTENT_BYTES_MAX: usize = RECORD_BYTES_MAX - 64;
-/// So much of the state is looked at for one chunk at the most, in bytes, and a piece: where the receiver has nearly everything, it hears
-/// from the sender all the same.
+/// The maximum bytes scanned for one chunk, plus one piece. A receiver that has nearly everything
+/// thus still hears from the sender.
 const SCANNED_BYTES_MAX: usize = 16 << 20;
 
-/// Makes the chunks of a snapshot of one view, one at a time and in order: whoever may have to send one again keeps it. The same view, tables, head, chunk size and salt give the
-/// same chunks, byte for byte.
+/// Produces the chunks of a snapshot of one view, one at a time and in order. The caller keeps any
+/// chunk that it may have to resend. The same view, tables, head, chunk size and salt give the same
+/// chunks, byte for byte.
 ///
 /// Holds the view, and so the space of what is deleted meanwhile, until it is dropped.
 pub struct SnapshotWriter {
@@ -35,17 +36,17 @@ pub struct SnapshotWriter {
     encoder: Encoder,
     chain: Chain,
     stage: Stage,
-    /// What the receiver has, once that is known.
+    /// The receiver's pieces, once they are known.
     comparison: Option<Comparison>,
-    /// What was looked at for the next chunk, in bytes.
+    /// The bytes scanned for the next chunk.
     scanned: usize,
 }
 
-/// What comes next.
+/// The writer's next output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
     Head,
-    /// The table of this number, behind this key.
+    /// The table with this number, after this key.
     Table(usize, Option<Vec<u8>>),
     /// Everything is in the buffer.
     Rest,
@@ -61,8 +62,9 @@ impl fmt::Debug for SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// A snapshot of `tables` of `view`, in chunks of `chunk_bytes` (at most [`CHUNK_BYTES_MAX`]) of payload. `salt` is drawn at
-    /// random for each transfer: nothing in the view can look like a chunk of it.
+    /// A snapshot of `tables` of `view`, in chunks of `chunk_bytes` (at most [`CHUNK_BYTES_MAX`])
+    /// of payload. `salt` is random for each transfer, so that no data in the view can pass for one
+    /// of its chunks.
     pub fn new(
         view: Arc<dyn View>,
         tables: Vec<Table>,
@@ -82,12 +84,13 @@ impl SnapshotWriter {
         }
     }
 
-    /// From the next chunk on, what the receiver has is not sent again. Its pieces are as large as [`Pieces`](super::Pieces) was told.
+    /// Omits the receiver's pieces from the next chunk on. `piece_bytes` must be the size given to
+    /// [`Pieces`](super::Pieces).
     pub fn leave_out(&mut self, known: Known, piece_bytes: u32) {
         self.comparison = Some(Comparison { known, salt: self.chain.salt, piece_bytes });
     }
 
-    /// What it is a snapshot of.
+    /// The snapshot's head.
     pub fn head(&self) -> &SnapshotHead {
         &self.head
     }
@@ -95,7 +98,7 @@ impl SnapshotWriter {
     /// The next chunk; `None` after the last.
     ///
     /// # Errors
-    /// Those of the view; [`SnapshotError::Corrupt`] for a pair or name too long for the format.
+    /// Errors of the view; [`SnapshotError::Corrupt`] for a pair or name too long for the format.
     pub fn next_chunk(&mut self) -> Result<Option<Chunk>, SnapshotError> {
         if self.chain.complete {
             return Ok(None);
@@ -134,7 +137,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Puts pairs of `table` into the buffer until a chunk is full; answers what comes next.
+    /// Puts pairs of `table` into the buffer until a chunk is full; returns the next stage.
     fn fill_table(
         &mut self,
         number: usize,

@@ -1,4 +1,4 @@
-//! From the records of a round to one batch on the disk.
+//! Encodes the records of a round into one batch and writes it.
 
 use std::io;
 
@@ -14,11 +14,11 @@ use super::{
     write_at,
 };
 
-/// What a batch has around its records.
+/// The size of a batch's header and footer.
 pub(super) const FRAME_BYTES: u64 = (BATCH_HEADER_BYTES + FOOTER_BYTES) as u64;
 
 impl Wal {
-    /// Length of the records that tell the state of every group.
+    /// Length of the records that hold the state of every group.
     pub(super) fn checkpoint_bytes(&self) -> u64 {
         self.index.groups().map(|(_, state)| record_bytes(&rewrite::checkpoint(state))).sum()
     }
@@ -80,12 +80,12 @@ impl Wal {
     }
 }
 
-/// Encodes records and does to the index what they say, in one go.
+/// Encodes records and applies them to the index in one pass.
 struct Encoder<'a> {
     writer: &'a mut BatchWriter,
     index: &'a mut LogIndex,
     segment: u64,
-    /// Where the batch starts in its segment.
+    /// The batch's offset in its segment.
     start: u64,
 }
 
@@ -99,7 +99,7 @@ impl Encoder<'_> {
     }
 }
 
-/// Appends a record; answers its place in the batch.
+/// Appends a record; returns its position in the batch.
 fn encode(writer: &mut BatchWriter, group: GroupId, plain: &Plain<'_>) -> Place {
     let (kind, flags, count) = plain.head();
     let written = writer.record((kind, flags, count, group.0), |buffer| plain.encode(buffer));
@@ -119,8 +119,8 @@ fn change<'a>(plain: &Plain<'a>) -> Change<'a> {
     }
 }
 
-/// Hands the records that `record` becomes to `take`: a long save is cut into several, of which only the first holds
-/// the hard state.
+/// Passes the stored form of `record` to `take`. A long save is split into several records, of
+/// which only the first holds the hard state.
 fn each_part<'a>(
     record: &LogRecord<'a>,
     mut take: impl FnMut(GroupId, &Plain<'a>) -> Result<(), LogError>,

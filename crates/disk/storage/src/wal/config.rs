@@ -1,4 +1,4 @@
-//! How a log is kept, its limits, and what an operator can see of it.
+//! The log's configuration, limits and statistics.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -8,18 +8,19 @@ use super::format::DATA_START;
 pub const SEGMENT_BYTES_MIN: u64 = 2 * DATA_START;
 /// The largest segment that is preallocated.
 pub const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// The largest batch, that is, the largest call of [`LogStore::append`](quorate_node::LogStore::append), encoded.
+/// The largest batch, that is, the largest call of
+/// [`LogStore::append`](quorate_node::LogStore::append), encoded.
 pub const BATCH_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// How a log is kept. The default suits a server.
+/// The configuration of a log. The default suits a server.
 #[derive(Clone, Debug)]
 pub struct WalConfig {
-    /// Length of a segment's file, in bytes; brought between [`SEGMENT_BYTES_MIN`] and [`SEGMENT_BYTES_MAX`].
-    /// A batch that is larger gets a larger one.
+    /// Length of a segment's file, in bytes; clamped between [`SEGMENT_BYTES_MIN`] and
+    /// [`SEGMENT_BYTES_MAX`]. A larger batch gets a larger segment.
     pub segment_bytes: u64,
-    /// How many files of dead segments are kept for use again.
+    /// The maximum number of dead segments' files kept for reuse.
     pub spare_segments_max: usize,
-    /// Is told how long each sync took.
+    /// Receives the duration of each sync.
     pub on_sync: Option<SyncObserver>,
 }
 
@@ -29,12 +30,12 @@ impl Default for WalConfig {
     }
 }
 
-/// Is told how long each sync took; called on the thread that syncs.
+/// A callback that receives the duration of each sync, on the syncing thread.
 #[derive(Clone)]
 pub struct SyncObserver(Arc<dyn Fn(Duration) + Send + Sync>);
 
 impl SyncObserver {
-    /// One that calls `observe`, which must not block.
+    /// An observer that calls `observe`, which must not block.
     pub fn new(observe: impl Fn(Duration) + Send + Sync + 'static) -> Self {
         Self(Arc::new(observe))
     }
@@ -50,13 +51,13 @@ impl fmt::Debug for SyncObserver {
     }
 }
 
-/// What an operator may want to know of the log. Counters start at 0 when it is opened.
+/// The log's statistics. Counters start at 0 when it is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WalStats {
     /// Files that are part of the log.
     pub segments: u64,
-    /// Files kept for use again.
+    /// Files kept for reuse.
     pub spare_segments: u64,
     /// Length of all of them.
     pub total_bytes: u64,

@@ -1,4 +1,4 @@
-//! How the log's failures are worded: what, where, which value.
+//! Constructors for the log's errors, which name the operation, the location and the value.
 
 use std::{io, path::Path};
 
@@ -31,7 +31,8 @@ pub(super) fn header(path: &Path, image: &[u8], flaw: Flaw) -> LogError {
     corrupt(path, 0, flaw)
 }
 
-/// There is no room for `needed_bytes` at `path`; other errors keep their name.
+/// The error for a failed allocation of `needed_bytes` at `path`: `Full` if the disk is full,
+/// otherwise an I/O error.
 pub(super) fn no_room(path: &Path, needed_bytes: u64, source: io::Error) -> LogError {
     if source.kind() == io::ErrorKind::StorageFull {
         LogError::Full { location: path.display().to_string(), needed_bytes }

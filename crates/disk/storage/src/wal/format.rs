@@ -1,27 +1,29 @@
-//! The frame of the log's bytes: segment headers, batch headers and footers, records, and how each is tied to the one before.
+//! The log's framing: segment headers, batch headers and footers, records, and the checksum chain
+//! that links them.
 //!
-//! Everything here is total: any bytes give a value or a [`Flaw`]. What stands inside records is [`super::record`]'s.
-//! The byte-exact description is `docs/formats/wal.md`.
+//! Everything here is total: any bytes give a value or a [`Flaw`]. [`super::record`] defines the
+//! content of records. The byte-exact description is `docs/formats/wal.md`.
 
 use crc32c::{crc32c, crc32c_append};
 
-/// What a segment starts with.
+/// The magic at the start of a segment.
 pub(super) const SEGMENT_MAGIC: [u8; 8] = *b"QRTWLOG\0";
 /// The version of the format that this code writes.
 pub(super) const VERSION: u32 = 4;
 /// The oldest version that it reads. Its headers have no salt.
 pub(super) const VERSION_LEAST: u32 = 1;
-/// Where the version stands in a segment, in every version.
+/// The offset of the version in a segment, the same in every version.
 pub(super) const VERSION_OFFSET: usize = 12;
 /// Length of a segment's header.
 pub(super) const SEGMENT_HEADER_BYTES: usize = 72;
-/// Where a segment's batches start: on a page of their own, so that no later write touches the header's.
+/// The offset of a segment's first batch. It is on a new page, so that no later write touches the
+/// header's page.
 pub(super) const DATA_START: u64 = 4096;
-/// What a batch starts with.
+/// The magic at the start of a batch.
 pub(super) const BATCH_MAGIC: [u8; 4] = *b"QBAT";
 /// Length of a batch's header.
 pub(super) const BATCH_HEADER_BYTES: usize = 56;
-/// What a batch's footer is known by.
+/// The magic of a batch's footer.
 pub(super) const FOOTER_MAGIC: [u8; 4] = *b"QEND";
 /// Length of a batch's footer.
 pub(super) const FOOTER_BYTES: usize = 16;
@@ -30,10 +32,10 @@ pub(super) const RECORD_HEADER_BYTES: usize = 24;
 /// Everything starts at a multiple of this.
 pub(super) const ALIGN: usize = 8;
 
-/// Which check failed.
+/// The check that failed.
 pub(super) type Flaw = &'static str;
 
-/// The one flaw that is no damage: a later program wrote it.
+/// The only flaw that is not corruption: a later release wrote the segment.
 pub(super) const UNKNOWN_VERSION: Flaw = "unknown version of the log format";
 
 /// The layout of a segment's header and of its batch headers.
@@ -46,7 +48,7 @@ pub(super) enum Framing {
 }
 
 impl Framing {
-    /// That of the segment that `image` starts.
+    /// The framing of the segment that `image` starts.
     pub(super) fn of(image: &[u8]) -> Self {
         if version(image) == Some(VERSION_LEAST) { Self::Unsalted } else { Self::Salted }
     }
@@ -70,27 +72,28 @@ impl Framing {
     }
 }
 
-/// The version that the segment names, before any checksum is judged. `None` without the magic, and
-/// for 0, which a torn header leaves.
+/// The version that the segment names, before any checksum is verified. `None` without the magic,
+/// and for 0, which a torn header leaves.
 pub(super) fn version(image: &[u8]) -> Option<u32> {
     let field = image.get(VERSION_OFFSET..).filter(|_| image.starts_with(&SEGMENT_MAGIC))?;
     Fields(field).u32().ok().filter(|version| *version != 0)
 }
 
-/// The header of a segment: which one it is, and where the one before ended.
+/// The header of a segment: its number, and the end of the previous segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub number: u64,
     pub size_bytes: u64,
     /// Number of the first batch in it.
     pub first_batch: u64,
-    /// The opening of the log that made it.
+    /// The opening of the log that created it.
     pub opening: u64,
-    /// Where the batches of the segment before end; 0 in the first one.
+    /// The end of the previous segment's batches; 0 in the first segment.
     pub previous_end: u64,
-    /// The chain there.
+    /// The checksum chain at that point.
     pub chain: u32,
-    /// Drawn anew for each use of the file, and in every batch: what anybody had stored does not know it.
+    /// Random for each use of the file, and repeated in every batch. Previously stored data cannot
+    /// contain it.
     pub salt: u64,
 }
 
@@ -136,7 +139,8 @@ impl SegmentHeader {
     }
 }
 
-/// Whether the segment that `image` starts, whose header is good, is of the version that this code writes.
+/// Whether the segment that `image` starts, whose header is good, is of the version that this code
+/// writes.
 pub(super) fn is_current(image: &[u8]) -> bool {
     version(image) == Some(VERSION)
 }
@@ -144,7 +148,7 @@ pub(super) fn is_current(image: &[u8]) -> bool {
 /// The header of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BatchHeader {
-    /// That of the segment's use.
+    /// The salt of the segment's current use.
     pub salt: u64,
     /// The segment it was written to: a recycled file shows its old batches with old numbers.
     pub segment: u64,
@@ -156,12 +160,12 @@ pub(super) struct BatchHeader {
     pub opening: u64,
     /// Length of its records.
     pub records_bytes: u32,
-    /// The chain before it.
+    /// The checksum chain before it.
     pub chain: u32,
 }
 
 impl BatchHeader {
-    /// Appends the header to `buffer`; answers the chain behind it.
+    /// Appends the header to `buffer`; returns the chain after it.
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) -> u32 {
         let start = buffer.len();
         buffer.extend_from_slice(&BATCH_MAGIC);
@@ -176,7 +180,7 @@ impl BatchHeader {
         crc
     }
 
-    /// The header at the start of `bytes`, and the chain behind it.
+    /// The header at the start of `bytes`, and the chain after it.
     pub(super) fn decode(bytes: &[u8], framing: Framing) -> Result<(Self, u32), Flaw> {
         let bytes = bytes.get(..framing.batch_header_bytes()).ok_or("batch header is cut off")?;
         let mut fields = Fields(bytes);
@@ -194,7 +198,7 @@ impl BatchHeader {
     }
 }
 
-/// One record as it stands in a batch.
+/// One record as stored in a batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Raw<'a> {
     pub kind: u8,
@@ -202,15 +206,15 @@ pub(super) struct Raw<'a> {
     pub count: u32,
     pub group: u64,
     pub body: &'a [u8],
-    /// Where the record starts in the image it was read from.
+    /// The record's offset in the image that it was read from.
     pub offset: usize,
     /// Its length with header and padding.
     pub bytes: usize,
-    /// The chain before it.
+    /// The checksum chain before it.
     pub seed: u32,
 }
 
-/// The record at `offset` of `image`, which has to be tied to `seed`; and the chain behind it.
+/// The record at `offset` of `image`, which must chain from `seed`, and the chain after it.
 pub(super) fn record_at(image: &[u8], offset: usize, seed: u32) -> Result<(Raw<'_>, u32), Flaw> {
     let rest = image.get(offset..).ok_or("record is cut off")?;
     let mut fields = Fields(rest);
@@ -233,13 +237,13 @@ pub(super) fn record_bytes(body_bytes: usize) -> usize {
     RECORD_HEADER_BYTES.saturating_add(body_bytes).saturating_add(ALIGN - 1) / ALIGN * ALIGN
 }
 
-/// What the next batch has to be.
+/// The header values that the next batch must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Expected {
     pub salt: u64,
     pub segment: u64,
     pub batch: u64,
-    /// At least.
+    /// A lower bound.
     pub opening: u64,
     pub chain: u32,
 }
@@ -249,7 +253,7 @@ pub(super) struct Expected {
 pub(super) struct Batch {
     pub header: BatchHeader,
     pub end: usize,
-    /// The chain behind it.
+    /// The checksum chain after it.
     pub chain: u32,
 }
 
@@ -306,7 +310,7 @@ fn footer_at(
     if magic && same { Ok(crc) } else { Err("batch footer does not fit its batch") }
 }
 
-/// Writes one batch into a buffer that is used again and again.
+/// Writes one batch into a reused buffer.
 #[derive(Debug, Default)]
 pub(super) struct BatchWriter {
     buffer: Vec<u8>,
@@ -343,7 +347,7 @@ impl BatchWriter {
         Written { offset: start, bytes: self.buffer.len() - start, seed }
     }
 
-    /// Appends the footer; answers the batch and the chain behind it.
+    /// Appends the footer; returns the batch and the chain after it.
     pub(super) fn finish(&mut self) -> (&[u8], u32) {
         let start = self.buffer.len();
         let bytes = u32::try_from(start + FOOTER_BYTES).unwrap_or(u32::MAX);
@@ -357,7 +361,7 @@ impl BatchWriter {
     }
 }
 
-/// Where in its batch a record was written.
+/// The position of a record in its batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Written {
     pub offset: usize,

@@ -1,5 +1,5 @@
-//! Doors for fuzzing and for judges: what recovery does, on bytes that nobody checked before; and the best forgery of somebody who
-//! knows the format and no salt.
+//! Entry points for fuzzers and checkers: recovery's decoders on arbitrary bytes, and the best
+//! forgery by an attacker who knows the format but not the salt.
 
 use super::{
     format::{self, BatchHeader, DATA_START, Expected, Raw, SegmentHeader},
@@ -7,10 +7,11 @@ use super::{
     recover,
 };
 
-/// How many segments ahead a forger looks.
+/// The number of future segments that a forgery covers.
 const FORGED_SEGMENTS: u64 = 16;
 
-/// Reads `image` as a segment, whatever it is, and answers how many good batches and records it starts with.
+/// Decodes arbitrary bytes as a segment, and returns the numbers of valid batches and records at
+/// its start.
 pub fn decode_segment(image: &[u8]) -> (u64, u64) {
     let (mut batches, mut records_seen) = (0, 0);
     let Ok(header) = SegmentHeader::decode(image) else { return (0, 0) };
@@ -34,8 +35,9 @@ pub fn decode_segment(image: &[u8]) -> (u64, u64) {
     (batches, records_seen)
 }
 
-/// Reads `bytes` as bodies of records, each behind its kind, flags, count, group and length (one byte each, the length
-/// two), and replays them: past the checksums, which stop most random input. Answers how many fitted.
+/// Decodes and replays `bytes` as record bodies, bypassing the checksums, which stop most random
+/// input. Each body follows its kind, flags, count and group (one byte each) and its length (two
+/// bytes). Returns the number of records that applied.
 pub fn decode_records(mut bytes: &[u8]) -> u64 {
     let mut index = LogIndex::default();
     let mut fitting = 0;
@@ -59,8 +61,8 @@ pub fn decode_records(mut bytes: &[u8]) -> u64 {
     fitting
 }
 
-/// Headers of batches that claim to stand in the segments from `segment` on, with a salt of 0, and that say of every batch that it is
-/// durable: `bytes` of them, each segment's turn again and again. The first starts at byte `lead`.
+/// About `bytes` of forged batch headers with salt 0, which cycle through the segments from
+/// `segment` on and claim that every batch is durable. The first starts at byte `lead`.
 pub fn forged_headers(segment: u64, (lead, bytes): (usize, usize)) -> Vec<u8> {
     let mut forged = vec![0; lead];
     for number in (segment..segment.saturating_add(FORGED_SEGMENTS)).cycle() {

@@ -1,8 +1,9 @@
-//! What the log knows of its groups without looking at the disk: hard state, start, and where the entries stand.
+//! The log's in-memory index: each group's hard state, start, and the locations of its entries.
 //!
-//! Invariants, which recovery checks before it hands a log out:
-//! - the spans of a group do not overlap, and cover `first..next` without a gap once the whole log is replayed;
-//! - `usage` counts exactly the spans that there are.
+//! Invariants, which recovery checks before it returns a log:
+//! - the spans of a group do not overlap, and cover `first..next` without a gap once the whole log
+//!   is replayed;
+//! - `usage` counts exactly the existing spans.
 //!
 //! The same functions serve the running log and its replay, so that both end in the same state.
 
@@ -10,13 +11,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_raft::{GroupId, HardState, Index, SnapshotMeta};
 
-/// Where a record stands.
+/// The location of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub segment: u64,
     pub offset: u64,
     pub bytes: u32,
-    /// The chain before it.
+    /// The checksum chain before it.
     pub seed: u32,
 }
 
@@ -26,7 +27,7 @@ impl Place {
     }
 }
 
-/// Entries of one record that are still part of the log. The first of them is the key it is kept under.
+/// The entries of one record that are still in the log. The span is keyed by the first of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub last: u64,
@@ -35,10 +36,11 @@ pub(super) struct Span {
     pub place: Place,
 }
 
-/// A ring for so many spans is never made smaller.
+/// The ring never shrinks below this capacity.
 const SPANS_KEPT: usize = 64;
 
-/// The spans of a group, each under its first live entry, in order. Nearly all are added at the end and taken from the front.
+/// The spans of a group, each keyed by its first live entry, in order. Nearly all are added at the
+/// end and removed from the front.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spans(VecDeque<(u64, Span)>);
 
@@ -47,12 +49,12 @@ impl Spans {
         self.0.iter()
     }
 
-    /// Those from this key on.
+    /// The spans from this key on.
     pub(super) fn from(&self, key: u64) -> impl Iterator<Item = &(u64, Span)> {
         self.0.range(self.place(key)..)
     }
 
-    /// The one under this key.
+    /// The span with this key.
     pub(super) fn get(&self, key: u64) -> Option<Span> {
         let found = self.0.get(self.place(key)).filter(|(found, _)| *found == key);
         found.map(|(_, span)| *span)
@@ -70,14 +72,14 @@ impl Spans {
         }
     }
 
-    /// Gives memory back that it will hardly need again.
+    /// Releases excess capacity.
     fn let_go(&mut self) {
         if self.0.capacity() > SPANS_KEPT.max(4 * self.0.len()) {
             self.0.shrink_to(2 * self.0.len());
         }
     }
 
-    /// Takes out all that have something of `first..=last`.
+    /// Removes all spans that overlap `first..=last`.
     fn take(&mut self, first: u64, last: u64) -> impl Iterator<Item = (u64, Span)> {
         let begin = self.0.partition_point(|(_, span)| span.last < first);
         let end = self.0.partition_point(|(key, _)| *key <= last);
@@ -85,12 +87,12 @@ impl Spans {
     }
 }
 
-/// What one group is.
+/// The indexed state of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GroupState {
     pub hard_state: HardState,
     pub base: Option<SnapshotMeta>,
-    /// The position behind the last entry.
+    /// The position after the last entry.
     pub next: u64,
     pub spans: Spans,
 }
@@ -105,7 +107,7 @@ impl GroupState {
         self.base.as_ref().map_or(1, |base| base.last.index.next().0)
     }
 
-    /// The span that holds `index`, under its key.
+    /// The span that holds `index`, with its key.
     pub(super) fn span_at(&self, index: u64) -> Option<(u64, Span)> {
         let place = self.spans.0.partition_point(|(_, span)| span.last < index);
         self.spans.0.get(place).filter(|(key, _)| *key <= index).copied()
@@ -128,7 +130,7 @@ impl GroupState {
     }
 }
 
-/// How much of a segment is alive.
+/// The live data in one segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Live {
     pub spans: u64,
@@ -136,7 +138,7 @@ pub(super) struct Live {
     pub bytes: u64,
 }
 
-/// How much of each segment is alive.
+/// The live data in each segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage {
     segments: BTreeMap<u64, Live>,
@@ -171,7 +173,7 @@ impl Usage {
     }
 }
 
-/// What a record does to its group.
+/// A record's effect on its group.
 #[derive(Clone, Debug)]
 pub(super) enum Change<'a> {
     Save { hard_state: Option<HardState>, first: Index, count: u32 },
@@ -182,7 +184,7 @@ pub(super) enum Change<'a> {
     Removed,
 }
 
-/// Why a record does not fit what came before it.
+/// The reason that a record is inconsistent with earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Misfit {
     pub index: Index,
@@ -214,7 +216,7 @@ impl LogIndex {
         self.groups.iter().find_map(|(group, state)| Some((*group, Index(state.gap()?))))
     }
 
-    /// The spans that stand in `segment`, by group and key.
+    /// The spans in `segment`, by group and key.
     pub(super) fn spans_in(&self, segment: u64) -> Vec<(GroupId, u64)> {
         let mut found = Vec::new();
         for (group, state) in &self.groups {
@@ -224,7 +226,7 @@ impl LogIndex {
         found
     }
 
-    /// Does what a record at `place` says.
+    /// Applies the record at `place`.
     pub(super) fn apply(
         &mut self,
         group: GroupId,
@@ -267,7 +269,7 @@ impl LogIndex {
     }
 }
 
-/// A change of one group on its way.
+/// A change to one group in progress.
 struct Edit<'a> {
     state: &'a mut GroupState,
     usage: &'a mut Usage,
@@ -301,7 +303,7 @@ impl Edit<'_> {
 
     fn compact(&mut self, base: &SnapshotMeta) {
         if base.last.index.next().0 <= self.state.first() {
-            // Nothing is dropped. A group that begins says so who its members are.
+            // Nothing is dropped. A new group records its initial membership this way.
             self.state.base.get_or_insert_with(|| base.clone());
             return;
         }
@@ -332,7 +334,7 @@ impl Edit<'_> {
         self.state.spans.insert(key, span);
     }
 
-    /// Takes the entries `first..=last` out of all spans.
+    /// Removes the entries `first..=last` from all spans.
     fn carve(&mut self, first: u64, last: u64) {
         let (mut before, mut behind) = (None, None);
         for (key, span) in self.state.spans.take(first, last) {

@@ -1,10 +1,11 @@
-//! The second place that says which batches were acknowledged: a ring of marks in a small file of its own.
+//! A second record of which batches were acknowledged: a ring of marks in a small separate file.
 //!
-//! A mark names the last batch of a good sync, where it ends and the chain there. It is written *after* that sync and before
-//! the sync is reported, so a mark never speaks of anything that is not durable, and everything that was reported has one
-//! as long as the machine stays up. Marks are not synced themselves, but for the one of an opening: a power cut may lose
-//! the newest of them. Then the next batch's header (`synced`) and the next segment's header speak for what came before, and only
-//! the very last batch has no witness.
+//! A mark holds the last batch of a successful sync, its end, and the checksum chain there. It is
+//! written *after* that sync and before the sync is reported. So a mark never covers data that is
+//! not durable, and every reported batch has one as long as the machine stays up. Marks are not
+//! synced, except the one written at an opening, so a power cut may lose the newest. The next
+//! batch's header (`synced`) and the next segment's header then confirm the earlier batches, and
+//! only the very last batch has no witness.
 
 use std::path::{Path, PathBuf};
 
@@ -19,21 +20,21 @@ use quorate_vfs::{Open, Vfs, VfsFile};
 
 const MAGIC: [u8; 4] = *b"QMRK";
 const MARK_BYTES: usize = 64;
-/// How many marks the ring holds.
+/// The number of marks in the ring.
 const MARKS: usize = 64;
 
 /// The name of the file.
 pub(super) const FILE_NAME: &str = "marks";
 
-/// The last batch of a good sync.
+/// The last batch of a successful sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
     pub batch: u64,
     pub opening: u64,
     pub segment: u64,
-    /// Where the batch ends in its segment.
+    /// The batch's end offset in its segment.
     pub end: u64,
-    /// The chain there.
+    /// The checksum chain at that point.
     pub chain: u32,
 }
 
@@ -72,12 +73,13 @@ fn fill(bytes: &mut [u8], offset: usize, content: &[u8]) {
     }
 }
 
-/// What the marks say of the log.
+/// The content of the marks file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Marked {
     /// The newest mark that can be read.
     pub newest: Option<Mark>,
-    /// There has never been one, or the file was lost: the mark of an opening is synced, so no crash leaves nothing.
+    /// No mark was ever written, or the file was lost. A crash cannot cause this, since an
+    /// opening's mark is synced.
     pub is_blank: bool,
 }
 
@@ -89,7 +91,7 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    /// Opens the file, which is made when it is not there, and answers what it says.
+    /// Opens or creates the file, and returns its content.
     pub(super) fn open(vfs: &dyn Vfs, dir: &Path) -> Result<(Self, Marked), LogError> {
         let path = dir.join(FILE_NAME);
         let file = vfs.open(&path, Open::Create).map_err(|e| error::io(&path, "open", e))?;

@@ -1,4 +1,4 @@
-//! Reading entries back: which bytes of which file, in few reads, and every check before anything is believed.
+//! Reading entries back, in few reads and with every check applied.
 
 use bytes::Bytes;
 use quorate_node::{Entry, LogError};
@@ -12,7 +12,7 @@ use super::{
     segments::Segments,
 };
 
-/// One read of the disk asks for no more than this, or for one record.
+/// The size limit of one disk read, unless a single record is larger.
 pub(super) const RUN_BYTES_MAX: u64 = 1024 * 1024;
 /// Records with no more than this between them are read together.
 const RUN_GAP_BYTES_MAX: u64 = 512;
@@ -27,7 +27,8 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// The records that hold `first..=last`, as far as one read goes. Content above `bytes_max` is not read on.
+    /// Plans one read of the records that hold `first..=last`. The run is not extended beyond
+    /// `bytes_max`.
     pub(super) fn plan(state: &GroupState, first: u64, last: u64, bytes_max: u64) -> Option<Self> {
         let (key, span) = state.span_at(first)?;
         let Place { segment, offset, .. } = span.place;
@@ -46,7 +47,7 @@ impl Run {
         Some(run)
     }
 
-    /// Reads the run and hands every entry from `first` on to `take`, until it answers false.
+    /// Reads the run and passes every entry from `first` on to `take`, until it returns `false`.
     pub(super) fn read(
         &self,
         segments: &Segments,

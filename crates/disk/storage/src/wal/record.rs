@@ -1,4 +1,4 @@
-//! What stands inside the records of a batch: encoding from the port's types, and a decoder that is total.
+//! The content of a batch's records: encoding from the port's types, and a decoder that is total.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +11,16 @@ use super::format::{self, Fields, Flaw, Raw};
 
 /// Hard state and entries of a group; the entries replace everything from the first on.
 pub(super) const SAVE: u8 = 1;
-/// A snapshot is the state now.
+/// A snapshot was installed.
 pub(super) const INSTALL: u8 = 2;
-/// The log starts later.
+/// The log was compacted.
 pub(super) const COMPACTED: u8 = 3;
-/// What a group is at the start of a segment, but for the entries.
+/// A group's state at the start of a segment, without its entries.
 pub(super) const STATE: u8 = 4;
-/// Entries that stand further back as well, copied forward; they replace nothing.
+/// Entries copied forward from an older segment. They replace nothing.
 pub(super) const REWRITTEN: u8 = 5;
 
-/// The group is gone.
+/// The group was removed.
 pub(super) const REMOVED: u8 = 6;
 
 /// The record holds a hard state.
@@ -32,7 +32,8 @@ const HAS_BASE: u8 = 4;
 /// All entries of a save are normal ones of its hard state's term: a row is only a length.
 const HAS_SHORT_ROWS: u8 = 8;
 
-/// Entries of one save are cut into records of about this size, so that reading a few of them stays cheap.
+/// Entries of one save are split into records of about this size, so that reading a few of them
+/// stays cheap.
 pub(super) const RECORD_BYTES_TARGET: usize = 256 * 1024;
 
 const HARD_STATE_BYTES: usize = 24;
@@ -53,7 +54,7 @@ pub(super) enum Decoded<'a> {
     Removed,
 }
 
-/// Entries as they stand in a record.
+/// Entries as stored in a record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entries<'a> {
     pub first: Index,
@@ -122,7 +123,7 @@ fn kind_number(kind: EntryKind) -> u32 {
     }
 }
 
-/// What `raw` says.
+/// Decodes the content of `raw`.
 pub(super) fn decode<'a>(raw: &Raw<'a>) -> Result<Decoded<'a>, Flaw> {
     let mut fields = Fields(raw.body);
     let decoded = match raw.kind {
@@ -210,7 +211,7 @@ fn meta_bytes(meta: &SnapshotMeta) -> usize {
     META_BYTES + MEMBER_BYTES * (voters.len() + voters_outgoing.len() + learners.len())
 }
 
-/// What a record that fails its check seems to be: for an error's text, not to be relied on.
+/// A best-effort description of a record that fails its check, for error messages only.
 pub(super) fn guess_name(bytes: &[u8]) -> String {
     let Ok(head) = Fields(bytes).array::<{ format::RECORD_HEADER_BYTES }>() else {
         return "the end of the file".to_owned();
@@ -336,7 +337,8 @@ fn encode_entries(first: Index, entries: &[Entry], is_short: bool, buffer: &mut 
     }
 }
 
-/// Splits `entries` behind the last one that still fits into a record of the target size, but not before the first.
+/// Splits `entries` after the last one that still fits into a record of the target size, but keeps
+/// at least one.
 pub(super) fn split_record(entries: &[Entry]) -> (&[Entry], &[Entry]) {
     let mut bytes = 0_usize;
     let fits = |entry: &&Entry| {

@@ -1,13 +1,17 @@
-//! Finding out after a start what the log holds, and what of its tail was never acknowledged.
+//! Recovery: replays the log at start-up, and finds the part of its tail that was never
+//! acknowledged.
 //!
-//! All segments are read in order and every byte of every batch is checked. Where a segment has a successor, the successor's
-//! header says where it ends: anything wrong before that is corruption. In the last segment the first thing that is not a good
-//! batch is either the end, a torn batch, or corruption; it is corruption exactly when a witness says that a batch with this number or a
-//! later one was acknowledged: the newest mark, or a later batch of the same segment whose header says so. Without a witness
-//! nothing from there on was ever acknowledged, and it is cut off. What lies behind the log's end may be anything, also values that
-//! were made to look like batches: a witness has to know the salt of the segment's use, which no client was ever told.
+//! All segments are read in order, and every byte of every batch is checked. If a segment has a
+//! successor, the successor's header gives its end, and any invalid data before that is corruption.
+//! In the last segment, the first invalid batch is the end of the log, a torn batch, or corruption.
+//! It is corruption exactly when a witness shows that this batch or a later one was acknowledged. A
+//! witness is the newest mark, or the header of a later batch in the same segment. Without one,
+//! nothing from there on was acknowledged, and the tail is truncated. The bytes after the log's end
+//! are arbitrary, and may include client values crafted to look like batches. A witness must
+//! therefore contain the salt of the segment's current use, which no client knows.
 //!
-//! What cannot be told apart: a power cut that loses the newest marks *and* damage to the very last batch.
+//! One case goes undetected: a power cut that loses the newest marks *together with* corruption of
+//! the very last batch.
 
 use std::{collections::VecDeque, path::Path};
 
@@ -26,34 +30,34 @@ use super::{
     segments::Segments,
 };
 
-/// A page that nothing was ever written to.
+/// A page that was never written.
 const UNUSED: [u8; 4096] = [0; 4096];
 
-/// What the log is after a replay.
+/// The result of a replay.
 #[derive(Debug)]
 pub(super) struct Replayed {
     pub index: LogIndex,
-    /// What the next batch has to be.
+    /// The expected header values of the next batch.
     pub expected: Expected,
-    /// Where it goes in its segment.
+    /// Its offset in the last segment.
     pub end: u64,
     /// Whether the last segment holds no batch yet.
     pub segment_is_empty: bool,
     pub unsettled: Unsettled,
 }
 
-/// What an opening sees to before anything else is written.
+/// The repairs that opening the log makes before any other write.
 #[derive(Debug, Default)]
 pub(super) struct Unsettled {
-    /// Whether the last segment is of an older version, and must not get anything new.
+    /// Whether the last segment is of an older version, and must not be appended to.
     pub segment_is_old: bool,
-    /// The end of what a witness says is durable, and the bytes from there to `end`.
+    /// The end of the data that a witness shows to be durable, and the bytes from there to `end`.
     pub unwitnessed: (u64, Vec<u8>),
-    /// Segments that are not connected to the log: what a retirement left.
+    /// Segments that are not connected to the log: leftovers of a retirement.
     pub strays: Vec<u64>,
 }
 
-/// Replays segments `numbers`, which are sorted. `None` for a log that was never begun.
+/// Replays segments `numbers`, which are sorted. `None` for a log that has no segment yet.
 pub(super) fn replay(
     segments: &mut Segments,
     numbers: &[u64],
@@ -79,8 +83,8 @@ pub(super) fn replay(
     replay.finish(&image, strays).map(Some)
 }
 
-/// The creation of the newest segment may have been cut short before its header was durable, and so before any batch was
-/// written to it. Then it is none yet.
+/// Discards the newest segment if its creation was interrupted before its header was durable, and
+/// so before any batch was written to it.
 fn discard_unborn(
     segments: &mut Segments,
     numbers: &mut Vec<u64>,
@@ -101,8 +105,8 @@ fn discard_unborn(
     segments.load(newest, image)?;
     let only = newest != 1 && !numbers.contains(&(newest - 1));
     let marked = mark.is_some_and(|mark| mark.segment >= newest);
-    // Only where the first batch of every use of the file stands: further on there may be a client's bytes, and without a header
-    // there is no salt to tell them by.
+    // Check only the position of the first batch. Later positions may hold a client's bytes, and
+    // without a header there is no salt to distinguish them.
     let start = usize::try_from(DATA_START).unwrap_or(usize::MAX);
     let is_begun = [Framing::Salted, Framing::Unsalted].into_iter().any(|framing| {
         let first = BatchHeader::decode(image.get(start..).unwrap_or_default(), framing);
@@ -129,7 +133,7 @@ fn check_newest(
     }
 }
 
-/// Keeps the unbroken run of numbers that ends with the newest one, and answers the others.
+/// Keeps the unbroken run of numbers that ends with the newest one, and returns the others.
 fn split_strays(numbers: &mut Vec<u64>) -> Vec<u64> {
     let broken =
         numbers.windows(2).rposition(|pair| pair.first().map(|n| n + 1) != pair.last().copied());
@@ -137,24 +141,24 @@ fn split_strays(numbers: &mut Vec<u64>) -> Vec<u64> {
     std::mem::replace(numbers, connected)
 }
 
-/// Whether the header of any batch in `image`, wherever it stands, is readable and as wanted.
+/// Whether `image` holds, at any position, a valid batch header that satisfies `wanted`.
 fn has_batch(image: &[u8], framing: Framing, wanted: impl Fn(&BatchHeader) -> bool) -> bool {
     let readable = |at: usize| {
         let bytes = image.get(at..).unwrap_or_default();
         bytes.starts_with(&BATCH_MAGIC)
             && BatchHeader::decode(bytes, framing).is_ok_and(|(header, _)| wanted(&header))
     };
-    // Room that was never used is passed over in large steps.
+    // Skip unused space a page at a time.
     let pages = image.chunks(UNUSED.len()).zip((0..).step_by(UNUSED.len()));
     let mut used = pages.filter(|(page, _)| !UNUSED.starts_with(page));
     used.any(|(page, start)| (start..start + page.len()).step_by(ALIGN).any(readable))
 }
 
-/// A replay on its way.
+/// A replay in progress.
 struct Replay {
     index: LogIndex,
     mark: Option<Mark>,
-    /// The marks are gone.
+    /// The marks are lost.
     is_unmarked: bool,
     expected: Option<Expected>,
     end: u64,
@@ -162,7 +166,7 @@ struct Replay {
     /// Number and end of the batches of this segment that have no witness yet.
     unwitnessed: VecDeque<(u64, u64)>,
     witnessed_end: u64,
-    /// Why no batch stands at `end`.
+    /// The reason that there is no valid batch at `end`.
     loss: String,
 }
 
@@ -181,7 +185,7 @@ impl Replay {
         }
     }
 
-    /// Takes everything of segment `number`. `self.end` says where the one before ended.
+    /// Replays segment `number`. `self.end` is the end of the previous one.
     fn segment(
         &mut self,
         segments: &mut Segments,
@@ -216,7 +220,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Checks that the segment follows what was read before, and answers its first batch.
+    /// Checks that the segment follows what was read before, and returns the expected values of its
+    /// first batch.
     fn begin(&mut self, segments: &Segments, header: &SegmentHeader) -> Result<Expected, LogError> {
         let SegmentHeader { number, first_batch, opening, previous_end, chain, salt, .. } = *header;
         if let Some(before) = &self.expected {
@@ -271,7 +276,7 @@ impl Replay {
         Ok(())
     }
 
-    /// The batch that the mark names has to be the one that was marked.
+    /// Checks that the batch with the mark's number is the one that was marked.
     fn check_mark(&self, path: &Path, batch: &Batch) -> Result<(), LogError> {
         let Some(mark) = self.mark else { return Ok(()) };
         let here = (batch.header.segment, batch.header.batch, batch.header.opening);
@@ -283,12 +288,13 @@ impl Replay {
         Ok(())
     }
 
-    /// Whether anything says that the batch that is not there was acknowledged.
+    /// Whether there is evidence that the missing batch was acknowledged.
     fn has_witness(&self, number: u64, image: &[u8], expected: &Expected) -> bool {
         let marked =
             self.mark.is_some_and(|mark| mark.segment == number && mark.batch >= expected.batch);
         let rest = usize::try_from(self.end).ok().and_then(|end| image.get(end..));
-        // Without marks nobody can tell a torn batch from one that was damaged. What an opening writes nobody waits for.
+        // Without marks, a torn batch cannot be distinguished from a corrupt one. A batch written
+        // by an opening is exempt, since no caller waits for it.
         let only_openings = expected.batch <= expected.opening + 1;
         let framing = Framing::of(image);
         let next = BatchHeader::decode(rest.unwrap_or_default(), framing).map(|(header, _)| header);
@@ -305,7 +311,7 @@ impl Replay {
             })
     }
 
-    /// What is lost with the batch at `self.end`, as far as its records can be read.
+    /// Describes what is lost with the batch at `self.end`, as far as its records can be read.
     fn loss(&self, flaw: Flaw, image: &[u8]) -> String {
         let start = usize::try_from(self.end).unwrap_or(usize::MAX);
         let (rest, framing) = (image.get(start..).unwrap_or_default(), Framing::of(image));
@@ -340,7 +346,7 @@ impl Replay {
     }
 }
 
-/// Does to `index` what `raw` says.
+/// Applies `raw` to `index`.
 pub(super) fn apply(index: &mut LogIndex, segment: u64, raw: &Raw<'_>) -> Result<(), String> {
     let decoded = record::decode(raw)?;
     let bytes = u32::try_from(raw.bytes).map_err(|_| "record is too long")?;

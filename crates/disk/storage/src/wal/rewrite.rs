@@ -1,11 +1,11 @@
-//! Keeping old segments from living for ever: a lagging group's few entries are copied forward, a piece with each round.
+//! Frees old segments by copying a lagging group's few entries forward, a bounded amount per round.
 
 use quorate_node::{Entry, LogError};
 use quorate_raft::{GroupId, Index};
 
 use super::{Wal, index::GroupState, record::Plain};
 
-/// No more than about this is copied with one round, nor more than a quarter of a segment.
+/// The approximate limit on bytes copied per round. A quarter of a segment is also a limit.
 pub(super) const REWRITE_BYTES_PER_ROUND: u64 = 1024 * 1024;
 
 /// Entries that are copied forward.
@@ -22,14 +22,15 @@ impl Rewrite {
     }
 }
 
-/// What of the oldest segment is still to be copied. What has changed since it was listed is passed over.
+/// The spans of the oldest segment that remain to be copied. Spans that changed since they were
+/// listed are skipped.
 #[derive(Debug, Default)]
 pub(super) struct RewriteQueue {
     segment: u64,
     spans: Vec<(GroupId, u64)>,
 }
 
-/// The record that tells what a group is at the start of a segment.
+/// The record that holds a group's state at the start of a segment.
 pub(super) fn checkpoint(state: &GroupState) -> Plain<'_> {
     Plain::State {
         hard_state: state.hard_state,
@@ -39,7 +40,7 @@ pub(super) fn checkpoint(state: &GroupState) -> Plain<'_> {
 }
 
 impl Wal {
-    /// What is to be copied with this round.
+    /// The entries to copy in this round.
     pub(super) fn plan_rewrites(&mut self) -> Result<Vec<Rewrite>, LogError> {
         let mut rewrites = Vec::new();
         let Some(oldest) = self.segments.oldest().filter(|oldest| *oldest < self.next.segment)

@@ -1,9 +1,10 @@
-//! The files of the log: preallocated, numbered without gaps, and used again.
+//! The files of the log: preallocated, numbered without gaps, and recycled.
 //!
-//! Order of durability when a segment begins: the one before is synced by the caller; the new name is made durable; then its
-//! header, which says where the one before ended; only then may batches follow. A file that is used again keeps its old
-//! bytes, and some of those are values that a client chose. Every batch holds the salt of its segment's use, which is drawn when
-//! that begins, so nothing older is ever taken for new.
+//! Order of durability when a segment begins: the one before is synced by the caller; the new name
+//! is made durable; then its header, which says where the one before ended; only then may batches
+//! follow. A recycled file keeps its old bytes, and some of those are values that a client chose.
+//! Every batch holds the salt of its segment's use, which is random for each use, so old bytes
+//! never pass for new ones.
 
 use std::{
     collections::BTreeMap,
@@ -29,11 +30,11 @@ pub(super) struct Segment {
     pub file: Box<dyn VfsFile>,
     pub path: PathBuf,
     pub size_bytes: u64,
-    /// Where its batches end.
+    /// The end offset of its batches.
     pub end: u64,
 }
 
-/// What a directory holds of a log.
+/// The log files found in a directory.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     /// Numbers of the segments, in order.
@@ -91,7 +92,7 @@ impl Segments {
         &self.dir
     }
 
-    /// The header of segment `number`, as it stands there.
+    /// The raw header of segment `number`.
     pub(super) fn peek(&self, number: u64) -> Result<Vec<u8>, LogError> {
         let path = self.path(number);
         let failed = |what, source| error::io(&path, what, source);
@@ -110,7 +111,7 @@ impl Segments {
         let failed = |what, source| error::io(&path, what, source);
         let file = self.vfs.open(&path, Open::Existing).map_err(|e| failed("open", e))?;
         let size_bytes = file.size_bytes().map_err(|e| failed("ask for its length", e))?;
-        // Fresh zeroes come from the system for nothing; filling the old buffer would cost.
+        // A fresh allocation is zeroed for free; clearing the old buffer is not.
         *image = vec![0; usize::try_from(size_bytes).unwrap_or(usize::MAX)];
         file.read_exact_at(image, 0).map_err(|e| failed("read", e))?;
         self.live.insert(number, Segment { file, path, size_bytes, end: DATA_START });
@@ -149,8 +150,9 @@ impl Segments {
         self.live.range(..current).map(|(_, segment)| segment.end.saturating_sub(DATA_START)).sum()
     }
 
-    /// Makes segment `header.number` from a spare file or a new one, with room for `needed_bytes` of batches at least, its
-    /// length and a salt of its own. It is durable, with its header, when this returns; the answer is the salt.
+    /// Creates segment `header.number` from a spare or new file, with room for at least
+    /// `needed_bytes` of batches, and sets its length and a new salt. It is durable, with its
+    /// header, on return. Returns the salt.
     pub(super) fn create(
         &mut self,
         header: SegmentHeader,
@@ -191,25 +193,25 @@ impl Segments {
         let file = self.vfs.open(path, Open::Create).map_err(|e| error::io(path, "create", e))?;
         if let Err(source) = file.allocate(size_bytes) {
             drop(file);
-            // Its half of the room is wanted back; a file that stays does no harm.
+            // Free the partial allocation. A leftover file is harmless.
             let _ = self.vfs.remove(path);
             return Err(error::no_room(path, size_bytes, source));
         }
         Ok(file)
     }
 
-    /// Takes the oldest segment out of the log, for use again. Nothing in it may be alive, durably.
+    /// Retires the oldest segment for reuse. The records that made all of it dead must be durable.
     pub(super) fn retire_oldest(&mut self) -> Result<(), LogError> {
         let Some((number, segment)) = self.live.pop_first() else { return Ok(()) };
         drop(segment.file);
         self.retire_file(number, segment.size_bytes)
     }
 
-    /// The same for a file that is not part of the log (any more, or not yet).
+    /// Retires a file that is not part of the log (any more, or not yet).
     pub(super) fn retire_file(&mut self, number: u64, size_bytes: u64) -> Result<(), LogError> {
         let path = self.path(number);
         let spare = self.dir.join(format!("{SPARE_PREFIX}{number:016x}"));
-        // A segment whose creation a crash cut short has left a spare of its number.
+        // An interrupted segment creation may have left a spare with this number.
         let is_needless = self.spares.len() >= self.spares_max || self.spares.contains(&spare);
         if size_bytes != self.segment_bytes || is_needless {
             return self.vfs.remove(&path).map_err(|e| error::io(&path, "remove", e));
@@ -219,7 +221,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Forgets segment `number`, whose file is not part of the log, and keeps the file for use again.
+    /// Forgets segment `number`, whose file is not part of the log, and keeps the file for reuse.
     pub(super) fn discard(&mut self, number: u64) -> Result<(), LogError> {
         let size_bytes = self.live.remove(&number).map_or(0, |segment| segment.size_bytes);
         self.retire_file(number, size_bytes)

@@ -1,4 +1,4 @@
-//! The log on a disk in memory: against its model, through crashes, damage and want of room.
+//! The log on an in-memory disk: against its model, and under crashes, corruption and a full disk.
 
 mod crashes;
 mod damage;
@@ -25,7 +25,7 @@ fn dir() -> &'static Path {
     Path::new(DIR)
 }
 
-/// Segments as small as they get.
+/// The smallest possible segments.
 fn small() -> WalConfig {
     WalConfig { segment_bytes: SEGMENT_BYTES_MIN, ..WalConfig::default() }
 }
@@ -116,7 +116,7 @@ fn base(index: u64, term: u64) -> SnapshotMeta {
     SnapshotMeta { last: EntryId { term: Term(term), index: Index(index) }, membership }
 }
 
-/// The log as the model has it, of the groups that anything was said of.
+/// The model's state of all non-empty groups.
 fn all_of(model: &MemoryLogStore, groups: u64) -> Groups {
     let all = (0..groups).map(|group| (GroupId(group), model.group(GroupId(group))));
     all.filter(|(_, log)| *log != GroupLog::default()).collect()
@@ -139,8 +139,8 @@ fn read_back(wal: &mut Wal, wanted: &Groups) -> Result<(), LogError> {
     Ok(())
 }
 
-/// Rounds of a lively log: three groups, one of which lags; overwritten tails, votes, snapshots, compaction, saves larger
-/// than a segment, a group that is removed and made again. Deterministic.
+/// Rounds of a busy log: three groups, one of which lags; overwritten tails, votes, snapshots,
+/// compaction, saves larger than a segment, a group that is removed and recreated. Deterministic.
 fn lively_rounds(count: u64) -> Vec<Vec<Step>> {
     let mut next = [1_u64; 3];
     let mut rounds = Vec::new();
@@ -167,7 +167,7 @@ fn lively_rounds(count: u64) -> Vec<Vec<Step>> {
                     *position += 1;
                 }
                 9 if group == 1 => {
-                    // Made again in the same batch, or in a later one.
+                    // Recreated in the same batch, or in a later one.
                     steps.push(Step::Removed { group });
                     let again = usize::try_from(round % 2).unwrap();
                     steps.extend((again == 1).then(|| save(group, 1, vec![entry(term, 3, 40)])));

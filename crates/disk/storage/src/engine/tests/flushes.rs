@@ -1,4 +1,4 @@
-//! Flushes beside commits: in every order that threads can give them.
+//! Flushes concurrent with commits, in every interleaving.
 
 use super::*;
 
@@ -80,7 +80,7 @@ fn what_only_old_views_keep_in_memory_is_told() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 40, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Stretches of keys, so that some fall into gaps of the file and some do not.
+    /// Ranges of keys, so that some fall into gaps of the file and some do not.
     #[test]
     fn a_crash_finds_a_commit_that_is_not_older_than_the_last_ended_flush(
         steps in prop::collection::vec((0..9_usize, 0..600_u32, 1..150_u32), 1..30),

@@ -7,8 +7,8 @@ fn head() -> SnapshotHead {
     SnapshotHead { index: 7, term: 2, header: "members".into() }
 }
 
-/// Rewrites, with changes before and behind the copy's cursor, and commits once more. Leaves in `may_be` the last state that was
-/// durable and those after it.
+/// Rewrites, with changes on both sides of the copy's cursor, and commits once more. Leaves in
+/// `may_be` the last state that was durable and those after it.
 fn rewrite_under_writes(vfs: &MemoryVfs, may_be: &mut Vec<[Pairs; 2]>) -> Result<(), Error> {
     let mut model = MemoryEngine::new();
     model.commit(filled(&may_be[0]), Durability::Relaxed)?;

@@ -7,7 +7,7 @@ use super::{
 
 const PIECE_BYTES: u32 = 64;
 
-/// The chunks of `new` for somebody who has `base`, and is asked behind the first of them.
+/// The chunks of `new` for a receiver that has `base` and reports its pieces after the first chunk.
 fn chunks_over(new: &Arc<dyn View>, base: &Base, chunk_bytes: usize) -> Vec<Chunk> {
     let mut writer = writer(new, chunk_bytes);
     let mut chunks: Vec<Chunk> = writer.next_chunk().unwrap().into_iter().collect();
@@ -26,7 +26,7 @@ fn chunks_over(new: &Arc<dyn View>, base: &Base, chunk_bytes: usize) -> Vec<Chun
     chunks
 }
 
-/// Receives what may lack what is here.
+/// Receives a delta snapshot.
 fn receive(dir: &StateDir, chunks: &[Chunk]) -> Result<IncomingSnapshot, SnapshotError> {
     let mut incoming = dir.receive()?;
     incoming.allow_lacks();
@@ -107,7 +107,8 @@ fn what_is_sent_follows_the_change() {
     assert_eq!(engine.size_bytes().unwrap().in_use, 4_000 * 100);
 }
 
-/// Without its base, such a snapshot is half a state. It was once found out only when it was installed, and the process ended.
+/// Without its base, a delta snapshot is an incomplete state. It must be refused on receipt: at
+/// installation the error would end the process.
 #[test]
 fn what_was_left_out_has_to_be_here() {
     let vfs = MemoryVfs::new();
@@ -168,7 +169,7 @@ fn contents() -> impl Strategy<Value = Content> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 200, ..ProptestConfig::default() })]
 
-    /// At once, or as a new file: any state turns into any other.
+    /// By a patch or by a new file: any state turns into any other.
     #[test]
     fn any_state_turns_into_any_other(
         old in contents(),

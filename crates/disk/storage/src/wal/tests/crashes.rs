@@ -1,4 +1,5 @@
-//! A power cut at every call of the disk: nothing acknowledged is lost, nothing half-done is seen, and the log always opens.
+//! A power cut at every call of the disk: nothing acknowledged is lost, nothing half-done is seen,
+//! and the log always opens.
 
 use super::*;
 use quorate_vfs::{CrashStyle, Faults};
@@ -6,12 +7,12 @@ use quorate_vfs::{CrashStyle, Faults};
 const GROUPS: u64 = 3;
 const ROUNDS: u64 = 36;
 
-/// What a run that was cut short may have left.
+/// The states that an interrupted run may have left.
 #[derive(Debug)]
 struct Ran {
-    /// The log after nothing, after the first append, and so on; the last append may have failed.
+    /// The log before any append, after the first, and so on. The last append may have failed.
     states: Vec<Groups>,
-    /// How many of the appends were reported durable.
+    /// The number of appends that were reported durable.
     acknowledged: usize,
     finished: bool,
 }
@@ -53,7 +54,7 @@ fn check_recovered(groups: Groups, ran: &Ran, what: &str) -> Groups {
     groups
 }
 
-/// The log that recovered is used further, and what it says stays.
+/// Checks that a recovered log accepts more writes and keeps its content.
 fn use_further(vfs: &MemoryVfs, mut wal: Wal, recovered: &Groups, seed: u64) {
     let last = recovered.get(&GroupId(7)).map_or(0, |log| log.entries.len() as u64);
     let step = save(7, last + 1, vec![entry(99, 1, 300)]);

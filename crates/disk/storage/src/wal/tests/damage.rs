@@ -1,11 +1,13 @@
-//! Flipped bits, lost files and reads from the wrong place: the answer is right, or an error that names file and offset.
+//! Flipped bits, lost files and misdirected reads: the result is correct, or an error that names
+//! file and offset.
 
 use super::*;
 use quorate_vfs::{CrashStyle, Faults};
 
 const GROUPS: u64 = 3;
 
-/// Rounds of three groups with every kind of record, of few bytes but for one that needs the next segment.
+/// Rounds of three groups with every kind of record, all small except one that needs the next
+/// segment.
 fn small_rounds() -> Vec<Vec<Step>> {
     let small = |fill| vec![entry(1, fill, 30), entry(1, fill, 0)];
     let vote = Some(hard_state(1, Some(2)));
@@ -21,7 +23,7 @@ fn small_rounds() -> Vec<Vec<Step>> {
     rounds
 }
 
-/// A small log that was closed in good order, and all that was acknowledged; and the state before the last batch.
+/// A small, cleanly closed log, its acknowledged state, and the state before the last batch.
 fn closed_log() -> (MemoryVfs, Groups, Groups) {
     let vfs = MemoryVfs::new();
     let mut model = MemoryLogStore::new();
@@ -50,8 +52,8 @@ fn check_error(error: &LogError, what: &str) {
     }
 }
 
-/// Flips one bit of a byte of a file, one at a time, and hands the disk to `check`; the offset picks the bit. Every
-/// `stride`th byte that was ever written has its turn, and of the others some.
+/// Flips one bit at a time, chosen by the offset, and passes the disk to `check`. Covers every
+/// `stride`th written byte, and a sample of the others.
 fn sweep(vfs: &MemoryVfs, stride: usize, mut check: impl FnMut(&MemoryVfs, &Path, u64)) {
     for (path, _) in vfs.files() {
         let content = vfs.content(&path).unwrap();

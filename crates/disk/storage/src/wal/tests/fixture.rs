@@ -1,6 +1,7 @@
-//! Logs of released versions open for ever; and this version writes, byte for byte, what its fixture holds.
+//! Logs of released versions always open, and this version writes its fixture byte for byte.
 //!
-//! `UPDATE_FIXTURES=1` writes the fixture anew, after `THIS` has become a new version. A released one is never changed.
+//! `UPDATE_FIXTURES=1` rewrites the fixture, after `THIS` has become a new version. A released one
+//! is never changed.
 
 use std::{fs, path::PathBuf};
 
@@ -72,7 +73,7 @@ fn a_log_of_any_version_opens() {
     }
 }
 
-/// An older program has to hear that it can't read the log, and not that it is damaged.
+/// An older release must report an unknown version, not corruption.
 #[test]
 fn a_segment_of_an_older_version_gets_nothing_new() {
     for version in ["v1", "v2"] {

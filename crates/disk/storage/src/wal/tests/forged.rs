@@ -1,4 +1,5 @@
-//! Values that were made to look like the log: nothing that a client stores is ever taken for structure, wherever it comes to lie.
+//! Values forged to look like the log: client data is never mistaken for structure, wherever it
+//! lands.
 
 use super::*;
 use quorate_vfs::CrashStyle;
@@ -14,7 +15,8 @@ fn open_log(vfs: &MemoryVfs) -> Result<(Wal, Groups), LogError> {
     open_with(vfs, config())
 }
 
-/// Every segment that another member's log ever had, whole: it is far ahead in batches, and level in segments.
+/// Every segment that another member's log ever had. That log is far ahead in batch numbers, and
+/// equal in segment numbers.
 fn segments_of_another() -> Vec<Vec<u8>> {
     let vfs = MemoryVfs::with_seed(7);
     let (mut wal, _) = open(&vfs).unwrap();
@@ -40,8 +42,8 @@ fn entry_of(payload: Vec<u8>) -> Entry {
     Entry { meta, payload: payload.into() }
 }
 
-/// Stores `values`, one by one, in a log that drops each soon after, so that its files are used again and again; and opens it
-/// again after each, as it was left and as a crash may leave it.
+/// Stores `values`, one by one, in a log that drops each soon after, so that its files are
+/// recycled. Reopens the log after each, both as it was left and as a crash may leave it.
 fn store(vfs: &MemoryVfs, values: impl IntoIterator<Item = Vec<u8>>) {
     let mut model = MemoryLogStore::new();
     for (value, index) in values.into_iter().zip(1..) {
@@ -96,7 +98,8 @@ fn pieces_of_the_members_own_segments_are_only_values() {
     open_log(&vfs).unwrap();
 }
 
-/// Where the salts can be guessed, the same values keep the log from opening: the judges would see it.
+/// With guessable salts the same values keep the log from opening, which shows that the test can
+/// fail.
 #[test]
 fn forged_headers_are_only_values_unless_the_salt_is_known() {
     let forged = || {

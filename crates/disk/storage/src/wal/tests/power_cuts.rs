@@ -1,4 +1,5 @@
-//! The log on the real file system, recorded, and the power cut after every call: what was acknowledged is there.
+//! The log on the real file system, recorded, and the power cut after every call: acknowledged data
+//! survives.
 
 use super::*;
 use quorate_vfs::{CrashStyle, Recorded, RecordingVfs, Replay};
@@ -6,7 +7,7 @@ use quorate_vfs::{CrashStyle, Recorded, RecordingVfs, Replay};
 const GROUPS: u64 = 3;
 const ROUNDS: u64 = 24;
 
-/// What was called, and after how many calls which state was acknowledged.
+/// The recorded calls, and the call count at which each state was acknowledged.
 struct Ran {
     root: tempfile::TempDir,
     calls: Vec<Recorded>,
@@ -44,8 +45,8 @@ fn run() -> Ran {
     ran
 }
 
-/// Cuts the power after every call, less those that `forgets` to carry out. The first place at which something
-/// acknowledged is not there.
+/// Cuts the power after every call, omitting those that `forgets` selects. Returns the first point
+/// at which acknowledged data is missing.
 fn first_loss(ran: &Ran, style: CrashStyle, forgets: impl Fn(&Recorded) -> bool) -> Option<String> {
     let mut replay = Replay::new(ran.root.path());
     for (call, at) in ran.calls.iter().zip(1..) {
@@ -77,7 +78,7 @@ fn a_power_cut_after_any_call_loses_nothing_acknowledged() {
     }
 }
 
-/// The judge judged: each directory has to be synced, or something is lost.
+/// Tests the checker: omitting the sync of any directory must lose data.
 #[test]
 fn a_forgotten_sync_of_any_directory_is_noticed() {
     let ran = run();

@@ -1,9 +1,9 @@
-//! Room on the disk: dead segments go, laggards pin nothing, and a full disk is survived.
+//! Disk space: dead segments are retired, lagging groups pin nothing, and a full disk is survived.
 
 use super::*;
 use quorate_vfs::Faults;
 
-/// Group 0 writes and compacts for ever; the others have whatever they have.
+/// Group 0 writes and compacts continuously; the others stay as they are.
 fn busy_round(wal: &mut Wal, round: u64) -> Result<(), LogError> {
     let next = round * 2 + 1;
     append(wal, &[save(0, next, vec![entry(1, 1, 500), entry(1, 2, 500)])])?;
