@@ -19,7 +19,7 @@ pub struct BadSectorVfs {
 }
 
 impl BadSectorVfs {
-    /// `inner`, without the byte at `offset` of the file at `path`.
+    /// Wraps `inner`, making the byte at `offset` of the file at `path` unreadable.
     pub fn new(inner: Arc<dyn Vfs>, path: &Path, offset: u64) -> Self {
         Self { inner, path: path.to_owned(), offset }
     }

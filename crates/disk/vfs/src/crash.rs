@@ -1,15 +1,16 @@
-//! What a crash leaves of what was not synced.
+//! Crash simulation: decides which unsynced changes survive.
 
 use quorate_random::SplitMix64;
 
-/// What a crash leaves of unsynced writes and names. Synced ones always survive.
+/// The unsynced writes and directory changes that survive a crash. Synced ones always survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashStyle {
     /// Nothing.
     LoseAll,
     /// Everything: the process died, the machine did not.
     KeepAll,
-    /// Of each file, the writes up to a byte chosen by the seed; of the names, a prefix of the changes.
+    /// Of each file, the writes up to a byte chosen by the seed; of the names, a prefix of the
+    /// changes.
     Tear,
     /// Of each write, any set of its 512-byte sectors; of the names, any set of the changes.
     Scatter,
@@ -70,7 +71,7 @@ pub(super) fn write_into(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
     }
 }
 
-/// Does `pending` to `content`, whole.
+/// Applies all of `pending` to `content`.
 pub(super) fn settle(content: &mut Vec<u8>, pending: &Pending) {
     match pending {
         Pending::Write { offset, bytes } => write_into(content, *offset, bytes),
@@ -80,7 +81,7 @@ pub(super) fn settle(content: &mut Vec<u8>, pending: &Pending) {
     }
 }
 
-/// Does to `content` what a crash of this style leaves of `pending`.
+/// Applies to `content` the part of `pending` that survives a crash of this style.
 pub(super) fn crash_file(
     content: &mut Vec<u8>,
     pending: &[Pending],

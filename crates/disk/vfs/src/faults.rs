@@ -1,6 +1,6 @@
-//! When the disk in memory misbehaves: a plan by the number of the call, and the count of calls.
+//! Fault injection for the in-memory disk: a plan by call number, and the call counters.
 
-/// What kind of call the disk got.
+/// The kind of a call to the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Call {
     /// Opening a file, asking for its length, or listing a directory.
@@ -9,7 +9,7 @@ pub enum Call {
     Read,
     /// Writing a file.
     Write,
-    /// Reserving room, or changing the length.
+    /// Reserving space, or changing the length.
     Resize,
     /// Making a file durable.
     Sync,
@@ -19,7 +19,7 @@ pub enum Call {
     SyncDir,
 }
 
-/// How many calls the disk got.
+/// The numbers of calls to the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// All calls.
@@ -47,23 +47,25 @@ impl Counts {
     }
 }
 
-/// What goes wrong, and when. Numbers count from 0 and compare with [`Counts`] before the call. The default is a good disk.
+/// The faults to inject. Numbers count from 0 and compare with [`Counts`] before the call. The
+/// default is a healthy disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Faults {
-    /// The power goes at this call of all. It, and every later one, fails; what it did may or may not survive.
+    /// Power fails at this call, counted over all kinds. It and every later call fail; its effect
+    /// may or may not survive.
     pub power_off_at_call: Option<u64>,
-    /// This sync of a file fails, and what it should have made durable is forgotten at the next crash.
+    /// This sync of a file fails, and what it should have made durable is lost at the next crash.
     pub fail_sync: Option<u64>,
     /// This write fails after half of its bytes.
     pub fail_write: Option<u64>,
     /// This read fails.
     pub fail_read: Option<u64>,
-    /// This read answers what stands 512 bytes further on, and says nothing.
+    /// This read silently returns the data from 512 bytes further on.
     pub misdirect_read: Option<u64>,
-    /// Reads answer fewer bytes than were asked for, as they may.
+    /// Reads return fewer bytes than requested, as they are allowed to.
     pub short_reads: bool,
-    /// All files together may not become longer than this.
+    /// The limit on the total size of all files.
     pub capacity_bytes: Option<u64>,
-    /// No file can be made: there is no inode left.
+    /// Creating a file fails, as if no inode were left.
     pub no_new_files: bool,
 }

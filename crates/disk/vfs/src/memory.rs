@@ -1,10 +1,12 @@
-//! A disk in memory that keeps apart what is written and what is durable, crashes, and misbehaves by plan.
+//! An in-memory disk that tracks written and durable data separately, and simulates crashes and
+//! planned faults.
 //!
-//! Every file has two contents: the one readers see and the one that survives, and between them the writes that were not
-//! synced. Names work the same way. A crash decides by style and seed what becomes of the difference; the same calls and
-//! the same seed give the same disk.
+//! Every file has two contents: the one readers see and the one that survives, and between them the
+//! writes that were not synced. Names work the same way. A crash decides by style and seed which
+//! unsynced changes survive; the same calls and the same seed give the same disk.
 //!
-//! Left out: slow disks (there is no clock here), and directories that must be made durable themselves.
+//! Left out: slow disks (there is no clock here), and directories that must be made durable
+//! themselves.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,18 +31,18 @@ struct Disk {
     nodes: BTreeMap<u64, Node>,
     names: BTreeMap<PathBuf, u64>,
     durable_names: BTreeMap<PathBuf, u64>,
-    /// What leads from `durable_names` to `names`.
+    /// The unsynced changes from `durable_names` to `names`.
     pending_names: Vec<NameChange>,
     next_node: u64,
     /// Directories that were made; durable at once.
     dirs: BTreeSet<PathBuf>,
     locks: BTreeSet<PathBuf>,
-    /// Grows with every crash; handles of an earlier one are dead.
+    /// Incremented at every crash; handles from an earlier boot are invalid.
     boot: u64,
     off: bool,
     counts: Counts,
     faults: Faults,
-    /// `None`: every number is the same.
+    /// `None` if `random` always returns the same number.
     random: Option<Choices>,
 }
 
@@ -48,7 +50,7 @@ struct Disk {
 struct Node {
     seen: Vec<u8>,
     durable: Vec<u8>,
-    /// What leads from `durable` to `seen`, less what a failed sync forgot.
+    /// The unsynced changes from `durable` to `seen`, except those that a failed sync lost.
     pending: Vec<Pending>,
 }
 
@@ -94,14 +96,15 @@ impl MemoryVfs {
         Self::with_seed(0)
     }
 
-    /// The same; `seed` drives [`Vfs::random`].
+    /// An empty disk whose [`Vfs::random`] is driven by `seed`.
     pub fn with_seed(seed: u64) -> Self {
         let vfs = Self::predictable();
         vfs.disk().random = Some(Choices::new(seed));
         vfs
     }
 
-    /// The same, but [`Vfs::random`] always answers 0: for judging whoever must notice.
+    /// An empty disk whose [`Vfs::random`] always returns 0, for testing that a predictable salt is
+    /// detected.
     pub fn predictable() -> Self {
         Self { disk: Arc::default() }
     }
@@ -110,7 +113,7 @@ impl MemoryVfs {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets what goes wrong from now on; calls are counted from 0 again.
+    /// Sets the faults to inject, and resets the call counters.
     pub fn set_faults(&self, faults: Faults) {
         let mut disk = self.disk();
         disk.faults = faults;
@@ -122,8 +125,8 @@ impl MemoryVfs {
         self.disk().counts
     }
 
-    /// The machine goes down and comes up again: open files and locks are dead, unsynced state is what `style` and `seed`
-    /// leave of it, and there are no faults any more.
+    /// Simulates a reboot: open files and locks become invalid, `style` and `seed` decide which
+    /// unsynced state survives, and faults are cleared.
     pub fn crash(&self, style: CrashStyle, seed: u64) {
         let mut guard = self.disk();
         let disk = &mut *guard;
@@ -141,7 +144,7 @@ impl MemoryVfs {
         disk.counts = Counts::default();
     }
 
-    /// A copy of the disk as a crash now would leave it. This one goes on.
+    /// A copy of the disk as a crash now would leave it. This disk is unchanged.
     #[must_use]
     pub fn crashed_copy(&self, style: CrashStyle, seed: u64) -> Self {
         let copy = Self::new();
@@ -174,7 +177,7 @@ impl MemoryVfs {
         disk.names.iter().map(|(path, id)| (path.clone(), size(id))).collect()
     }
 
-    /// What stands in the file at `path`.
+    /// The content of the file at `path`.
     pub fn content(&self, path: &Path) -> Option<Vec<u8>> {
         let disk = self.disk();
         disk.nodes.get(disk.names.get(path)?).map(|node| node.seen.clone())
@@ -192,7 +195,8 @@ impl MemoryVfs {
         disk.durable_names.insert(path.to_owned(), id);
     }
 
-    /// Flips the bits of `mask` in the byte at `offset`, as a failing medium would. Nothing happens outside the file.
+    /// Flips the bits of `mask` in the byte at `offset`, as a failing medium would. Nothing happens
+    /// outside the file.
     pub fn flip(&self, path: &Path, offset: u64, mask: u8) {
         let mut guard = self.disk();
         let disk = &mut *guard;
@@ -212,8 +216,8 @@ impl MemoryVfs {
 }
 
 impl Disk {
-    /// Counts the call. When it says that the power went, the call still does its work and then fails: what it did is as
-    /// unsure as everything else that is not synced.
+    /// Counts the call. If power fails at it, the call still does its work and then fails, so its
+    /// effect is as uncertain as any other unsynced change.
     fn enter(&mut self, call: Call) -> io::Result<PowerGoes> {
         if self.off {
             return Err(io::Error::other("the power is off"));

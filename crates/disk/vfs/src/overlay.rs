@@ -1,7 +1,7 @@
-//! A disk that is only read, under a layer in memory that takes every change.
+//! A read-only disk under an in-memory layer that absorbs every change.
 //!
 //! Opening a log or a state recovers it, which writes. On this disk a tool can open both and leave
-//! the directory as it was. Memory is the pages that are written; reserved room costs nothing.
+//! the directory as it was. Only written pages take memory; preallocated space is free.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -26,7 +26,7 @@ pub struct OverlayVfs {
 }
 
 impl OverlayVfs {
-    /// Shows what is on `below`.
+    /// An overlay on `below`.
     pub fn new(below: Arc<dyn Vfs>) -> Self {
         Self { below, names: Mutex::default() }
     }
@@ -128,7 +128,7 @@ struct OverlayFile(Arc<RwLock<Content>>);
 #[derive(Debug, Default)]
 struct Content {
     below: Option<Box<dyn VfsFile>>,
-    /// How much of the file below still shows; zeroes follow it.
+    /// The length of the underlying file that is still visible; zeroes follow it.
     below_bytes: u64,
     /// The pages that were written, by number.
     pages: BTreeMap<u64, Vec<u8>>,
@@ -145,12 +145,12 @@ impl OverlayFile {
     }
 }
 
-/// `wanted` bytes, or `most` if those are fewer.
+/// The smaller of `wanted` and `most`.
 fn at_most(wanted: usize, most: u64) -> usize {
     usize::try_from(most).map_or(wanted, |most| wanted.min(most))
 }
 
-/// Where `offset` lies in its page.
+/// The position of `offset` within its page.
 fn in_page(offset: u64) -> usize {
     at_most(PAGE_BYTES, offset % PAGE)
 }
@@ -197,7 +197,7 @@ impl Content {
     }
 }
 
-/// Fills `buffer` with what shows of the file below, and then with zeroes.
+/// Fills `buffer` with the visible part of the file below, and then with zeroes.
 fn read_below(
     (below, below_bytes): (Option<&dyn VfsFile>, u64),
     buffer: &mut [u8],

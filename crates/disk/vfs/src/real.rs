@@ -1,5 +1,5 @@
-//! The operating system's files, with positional reads and writes. What is made is for its owner alone: directories have mode 0700,
-//! files 0600, less what the umask takes.
+//! The operating system's files, with positional reads and writes. New directories have mode 0700
+//! and new files 0600, before the umask.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -22,7 +22,7 @@ struct RealFile(File);
 
 #[derive(Debug)]
 struct RealLock {
-    /// The system lets go of the lock when this is closed.
+    /// Closing this file releases the lock.
     _file: File,
 }
 
@@ -114,9 +114,9 @@ impl VfsFile for RealFile {
     }
 }
 
-/// What is asked of the system about a directory, call by call.
+/// The individual system calls on a directory.
 pub(super) trait DirCalls {
-    /// Makes it, in one that is there.
+    /// Creates `dir`, whose parent exists.
     fn make(&self, dir: &Path) -> io::Result<()>;
     /// Makes the names in it durable.
     fn sync(&self, dir: &Path) -> io::Result<()>;
@@ -132,7 +132,7 @@ impl DirCalls for RealVfs {
     }
 }
 
-/// [`Vfs::create_dir_all`], for whoever makes the calls.
+/// [`Vfs::create_dir_all`] on top of `calls`.
 pub(super) fn create_dir_all(calls: &dyn DirCalls, dir: &Path) -> io::Result<()> {
     let above = match dir.parent() {
         None => return Ok(()),
@@ -158,9 +158,9 @@ pub(super) fn create_dir_all(calls: &dyn DirCalls, dir: &Path) -> io::Result<()>
     calls.sync(above)
 }
 
-/// Whether a sync failed on a directory in which this process can't have made a name: it may not
-/// read it, or the directory lies in a read-only image. squashfs, EROFS and ISO 9660 have no fsync,
-/// and answer `EINVAL`.
+/// Whether a sync failed on a directory in which this process can't have created a name: it has no
+/// read permission, or the directory lies in a read-only image. squashfs, EROFS and ISO 9660 have
+/// no fsync, and return `EINVAL`.
 fn is_out_of_reach(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     matches!(error.kind(), PermissionDenied | InvalidInput | ReadOnlyFilesystem | Unsupported)
@@ -177,7 +177,7 @@ fn allocate(file: &File, size_bytes: u64) -> io::Result<()> {
         return Ok(());
     }
     match fallocate(file, FallocateFlags::empty(), 0, size_bytes) {
-        // A file system that cannot reserve: the length at least is fixed.
+        // The file system cannot preallocate, so only set the length.
         Err(error) if error == Errno::OPNOTSUPP || error == Errno::NOSYS => {
             extend(file, size_bytes)
         }

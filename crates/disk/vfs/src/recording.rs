@@ -1,9 +1,10 @@
-//! The real file system, written down call by call, and what a power cut after any of them would have left.
+//! Records the calls to the real file system, and computes what a power cut after any of them would
+//! leave.
 //!
-//! Judges of crashes that run over a disk in memory believe what that disk says of directories: that they are there. Here the calls
-//! that reach the system are recorded, those within [`RealVfs::create_dir_all`](Vfs::create_dir_all) too, and played again under the
-//! strict rules of POSIX: a name is durable when its directory was synced, content when its file was; a directory whose own name is
-//! not durable is lost with all that it holds.
+//! Crash tests on the in-memory disk assume that directories are durable. Here the system calls are
+//! recorded, including those within [`RealVfs::create_dir_all`](Vfs::create_dir_all), and replayed
+//! under the strict rules of POSIX. A name is durable once its directory is synced, and content
+//! once its file is. A directory whose own name is not durable is lost with all that it holds.
 
 use std::{
     collections::BTreeMap,
@@ -48,17 +49,17 @@ pub struct RecordingVfs {
 }
 
 impl RecordingVfs {
-    /// Nothing is recorded yet.
+    /// An empty recording.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What was called so far.
+    /// The calls so far.
     pub fn calls(&self) -> Vec<Recorded> {
         self.record().clone()
     }
 
-    /// How many calls there were.
+    /// The number of calls so far.
     pub fn count(&self) -> usize {
         self.record().len()
     }
@@ -152,24 +153,24 @@ impl VfsFile for RecordingFile {
     }
 }
 
-/// A record played again, call by call.
+/// A call-by-call replay of a recording.
 #[derive(Clone, Debug)]
 pub struct Replay {
     root: PathBuf,
     dirs: BTreeMap<PathBuf, Names>,
     files: BTreeMap<u64, Content>,
-    /// Which file an open one is: the one under that name when it was opened.
+    /// Maps each handle to the file that had its name when it was opened.
     handles: BTreeMap<u64, u64>,
 }
 
-/// What a name stands for: a file, or (`None`) the directory of that path.
+/// The target of a name: a file, or (`None`) the directory of that path.
 type Target = Option<u64>;
 
 #[derive(Clone, Debug, Default)]
 struct Names {
     seen: BTreeMap<PathBuf, Target>,
     durable: BTreeMap<PathBuf, Target>,
-    /// What leads from `durable` to `seen`: a name, and what it stands for now, if anything.
+    /// The unsynced changes from `durable` to `seen`: a name and its new target, if any.
     pending: Vec<(PathBuf, Option<Target>)>,
 }
 
@@ -181,13 +182,13 @@ struct Content {
 }
 
 impl Replay {
-    /// Begins with `root`, an empty directory that is there for good.
+    /// Begins with `root`, an empty, durable directory.
     pub fn new(root: &Path) -> Self {
         let dirs = BTreeMap::from([(root.to_owned(), Names::default())]);
         Self { root: root.to_owned(), dirs, files: BTreeMap::new(), handles: BTreeMap::new() }
     }
 
-    /// Plays the next call.
+    /// Replays the next call.
     pub fn step(&mut self, call: &Recorded) {
         match call {
             Recorded::MakeDir(dir) => {
@@ -227,7 +228,7 @@ impl Replay {
         }
     }
 
-    /// What is there after a power cut now: `style` and `seed` say what of the rest is left.
+    /// The disk after a power cut now. `style` and `seed` decide which unsynced changes survive.
     pub fn cut(&self, style: CrashStyle, seed: u64) -> MemoryVfs {
         let (mut left, mut choices) = (self.clone(), Choices::new(seed));
         for content in left.files.values_mut() {
@@ -239,7 +240,7 @@ impl Replay {
         disk
     }
 
-    /// Only what can be reached from the root is there.
+    /// Copies what is reachable from `dir` to `disk`.
     fn put(&self, dir: &Path, disk: &MemoryVfs) {
         let Some(names) = self.dirs.get(dir) else { return };
         for (path, target) in &names.durable {
@@ -291,7 +292,8 @@ impl Names {
             let survives = match style {
                 CrashStyle::LoseAll => false,
                 CrashStyle::KeepAll => true,
-                // Names of one directory become durable in their order: a rename is one change of two.
+                // A directory's changes become durable in order; a rename is one change of two
+                // names.
                 CrashStyle::Tear | CrashStyle::Scatter => (nth as u64) < kept,
             };
             if survives {

@@ -1,7 +1,7 @@
 //! Sectors that the disk cannot read. They count as damage, like a failed checksum.
 //!
-//! Only a read that fails again and again is reported so. A failed write or sync never is: it says
-//! nothing about the bytes that are stored.
+//! Only a read that fails repeatedly is reported this way. A failed write or sync never is, since
+//! it says nothing about the stored bytes.
 
 use std::{io, path::Path, time::Duration};
 
@@ -12,11 +12,12 @@ use super::{Open, Vfs};
 /// The reason that a `Corrupt` error gives for an unreadable sector.
 pub const UNREADABLE_SECTOR: &str = "the disk cannot read it (I/O error)";
 
-/// The pauses before the repetitions of a read that the disk has failed.
+/// The pauses before the retries of a failed read.
 const REREAD_PAUSES: [Duration; 3] =
     [Duration::from_millis(5), Duration::from_millis(45), Duration::from_millis(200)];
 
-/// The errors by which a disk or a file system reports a bad medium, or a checksum of its own.
+/// The errors by which a disk or a file system reports a bad medium, or a failure of its own
+/// checksum.
 const MEDIUM_ERRORS: [Errno; 4] = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ];
 
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +72,8 @@ fn is_medium_error(error: &io::Error) -> bool {
 }
 
 /// Whether `damage`, the text of an earlier error, names an unreadable sector of a file that can be
-/// read to its end now. The disk was then only away, and the file's checksums decide as usual.
+/// read to its end now. The disk was then only temporarily unavailable, and the file's checksums
+/// decide as usual.
 pub fn is_readable_again(vfs: &dyn Vfs, damage: &str) -> bool {
     let Some((before, after)) = damage.split_once(": corrupt at offset ") else { return false };
     let path = before.rsplit_once(": ").map_or(before, |(_, path)| path);
