@@ -1,7 +1,8 @@
-//! One atomic change to an engine; and, as many of them laid over each other, an engine's memtable.
+//! One atomic change to an engine. Many of them, layered, also form an engine's memtable.
 //!
-//! Each table is a stack of sorted runs, and small runs are merged into larger ones as they come (the logarithmic method of Bentley
-//! and Saxe). A run that is shared never changes, so a copy of a batch costs a pointer for each run and needs no lock.
+//! Each table is a stack of sorted runs, and small runs are merged into larger ones as they come
+//! (the logarithmic method of Bentley and Saxe). A run that is shared never changes, so a copy of a
+//! batch costs a pointer for each run and needs no lock.
 
 use std::{
     collections::BTreeMap,
@@ -13,11 +14,12 @@ use crate::{
     sorted_run::{MergedWrites, SORTED_RUN_BYTES_MAX, SortedRun, Write},
 };
 
-/// A run is merged with those above it unless it is so many times as large as they are. More means fewer runs to search, and more
-/// copying.
+/// A run is merged with the newer ones unless it is more than this many times their size. A larger
+/// factor means fewer runs to search, and more copying.
 const GROWTH: usize = 2;
 
-/// Writes that become visible together. Later writes to a key win over earlier ones. Keys and values are below 2 GiB.
+/// Writes that become visible together. Later writes to a key win over earlier ones. Keys and
+/// values are below 2 GiB.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// Oldest run first; none is empty.
@@ -64,18 +66,19 @@ impl Batch {
         self.writes_in(table, ALL_KEYS, Direction::Forward)
     }
 
-    /// The memory that its writes fill, in bytes.
+    /// The memory that its writes occupy, in bytes.
     pub fn held_bytes(&self) -> usize {
         self.runs().map(|run| run.held_bytes()).sum()
     }
 
-    /// At least the bytes of the keys and values that it puts: some that were written over may count too.
+    /// An upper bound on the bytes of the keys and values that it puts; overwritten ones may be
+    /// counted too.
     pub fn put_bytes(&self) -> usize {
         self.runs().map(|run| run.put_bytes).sum()
     }
 
-    /// Keeps the [held bytes](Self::held_bytes) of what it has now in `ledger`, until no copy has them any more. What copies share
-    /// counts once, in the first ledger that it was given.
+    /// Counts its current [held bytes](Self::held_bytes) in `ledger` until no copy holds them. Runs
+    /// that copies share are counted once, in the first ledger given.
     pub fn count_in(&self, ledger: &Arc<AtomicUsize>) {
         self.runs().for_each(|run| run.count_in(ledger));
     }
@@ -113,7 +116,7 @@ impl PartialEq for Batch {
     }
 }
 
-/// Makes one run of the newest ones, as far down as they are of like size.
+/// Merges the newest runs, as far down as their sizes are similar.
 fn merge_newest(runs: &mut Vec<Arc<SortedRun>>) {
     let mut above_bytes = 0;
     let joining = runs.iter().rev().take_while(|run| {

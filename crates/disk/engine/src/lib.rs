@@ -1,14 +1,14 @@
 //! The ordered key-value port under every replicated state machine.
 //!
-//! A state machine writes through [`Engine::commit`]: one atomic [`Batch`] over a few [`Table`]s, in which its own
-//! applied index travels with the data. It reads through a [`View`]: an immutable picture of the last commit that
-//! any thread may hold while later commits go on.
+//! A state machine writes through [`Engine::commit`]: one atomic [`Batch`] over a few [`Table`]s,
+//! which holds its applied index together with the data. It reads through a [`View`]: an immutable
+//! snapshot of the last commit that any thread may hold during later commits.
 //!
-//! What this crate does not know: disks, caches, revisions, Raft. The engine on disk is `quorate-storage`'s; the one in
-//! memory, for tests and simulation, is [`MemoryEngine`].
+//! This crate knows nothing of disks, caches, revisions or Raft. The engine on disk is
+//! `quorate-storage`'s; the one in memory, for tests and simulation, is [`MemoryEngine`].
 //!
 //! Invariants every engine keeps, and the tests of every engine check:
-//! - a batch is seen whole or not at all, by views and after a crash;
+//! - a batch is atomic, for views and across a crash;
 //! - a view never changes;
 //! - keys of one table are ordered as byte strings.
 
@@ -30,14 +30,16 @@ pub use memory::{MemoryEngine, is_empty_range};
 pub use sorted_run::Write;
 pub use staged::Staged;
 
-/// A named ordered map inside an engine. The names are part of the on-disk format: never renamed, never reused.
+/// A named ordered map inside an engine. The names are part of the on-disk format: never renamed,
+/// never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Table(pub &'static str);
 
-/// How far a commit must have got when it returns.
+/// The durability that a commit has when it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Seen by later views. A crash before the next flush loses it, together with every later commit.
+    /// Seen by later views. A crash before the next flush loses it, together with every later
+    /// commit.
     Relaxed,
     /// On disk, with everything committed before it, when the call returns.
     Durable,
@@ -49,17 +51,18 @@ pub type KeyBounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 /// The range of all keys.
 pub const ALL_KEYS: KeyBounds<'static> = (Bound::Unbounded, Bound::Unbounded);
 
-/// Keys that differ only in so many bytes at their end are [versions](View::scan_versions) of one
+/// Keys that differ only in this many trailing bytes are [versions](View::scan_versions) of one
 /// key.
 pub const VERSION_BYTES: usize = 8;
 
-/// Makes earlier commits durable, on whichever thread calls it, while later ones go on. [`Engine::end_flush`] tells how it went.
+/// A job that makes earlier commits durable, on any thread, while later commits continue.
+/// [`Engine::end_flush`] reports the result.
 pub type Flush = Box<dyn FnOnce() + Send>;
 
 /// Called for each pair in a scan; [`ControlFlow::Break`] ends it.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// The same, and called without a value for a removed key that the scan had to pass.
+/// A visitor that is also called, without a value, for each tombstone that the scan passes.
 pub type WriteVisitor<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()> + 'a;
 
 /// The order in which a scan visits keys.
@@ -72,7 +75,7 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// The next of `items`, which ascend.
+    /// The next of the ascending `items`, in this direction.
     pub fn next<T>(self, items: &mut impl DoubleEndedIterator<Item = T>) -> Option<T> {
         match self {
             Self::Forward => items.next(),
@@ -80,7 +83,7 @@ impl Direction {
         }
     }
 
-    /// Less for the key that comes first.
+    /// Compares keys in scan order.
     fn compare(self, one: &[u8], other: &[u8]) -> Ordering {
         match self {
             Self::Forward => one.cmp(other),
@@ -89,32 +92,32 @@ impl Direction {
     }
 }
 
-/// What an engine could not do. Never retried: a node that meets one stops, loudly.
+/// An engine error. It is never retried: the node reports it and stops.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Stored bytes do not match their checksum or shape.
+    /// Stored bytes fail their checksum or are malformed.
     #[error("{location}: corrupt at offset {offset}: {what}")]
     Corrupt {
         /// The file or table.
         location: String,
         /// Byte offset inside `location`.
         offset: u64,
-        /// Which check failed.
+        /// The check that failed.
         what: String,
     },
-    /// The environment failed: a write, a sync, a full disk.
+    /// An I/O error: a failed write or sync, or a full disk.
     #[error("{location}: {what}")]
     Io {
         /// The file.
         location: String,
-        /// What was being done.
+        /// The operation that failed.
         what: String,
-        /// The system's word.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// The storage library refused in a way that is neither of the above.
+    /// Any other error of the storage library.
     #[error("{location}: {what}")]
     Backend {
         /// The file.
@@ -124,7 +127,8 @@ pub enum Error {
     },
 }
 
-/// An immutable picture of one commit. Cheap to share; holding one pins the space of what was deleted since.
+/// An immutable snapshot of one commit. Cheap to share; holding one pins the space of what was
+/// deleted since.
 pub trait View: Send + Sync + fmt::Debug {
     /// The value at `key`.
     ///
@@ -144,7 +148,8 @@ pub trait View: Send + Sync + fmt::Debug {
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error>;
 
-    /// As [`View::scan`], for whoever must bound its work: between two pairs there may be any number of removals that wait for a flush.
+    /// As [`View::scan`], for callers that must bound their work: any number of unflushed
+    /// tombstones may lie between two pairs.
     ///
     /// # Errors
     /// As [`View::get`].
@@ -173,12 +178,13 @@ pub trait View: Send + Sync + fmt::Debug {
         self.scan_with_removals(table, range, Direction::Forward, visit)
     }
 
-    /// Which content this is; `None`: nobody can tell.
+    /// The version of this content; `None` if unknown.
     fn version(&self) -> Option<Version> {
         None
     }
 
-    /// The first damage that anybody has met in the store. Whoever was refused for it may not have told.
+    /// The first corruption that any reader has met in the store. That reader may not have reported
+    /// it.
     fn damage(&self) -> Option<Error> {
         None
     }
@@ -189,11 +195,11 @@ pub trait Engine: Send + fmt::Debug {
     /// Applies all of `batch`, in its order, or nothing.
     ///
     /// # Errors
-    /// Any [`Error`] is final: the engine refuses all later commits.
+    /// Any [`Error`] is fatal: the engine refuses all later commits.
     fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error>;
 
-    /// Applies `batch` durably, and notes that the content is now a snapshot's, which `origin` names. What reads the note is
-    /// the engine's own.
+    /// Applies `batch` durably, and records that the content is now that of the snapshot that
+    /// `origin` names. Reading the record back is specific to each engine.
     ///
     /// # Errors
     /// As [`Engine::commit`].
@@ -201,12 +207,14 @@ pub trait Engine: Send + fmt::Debug {
         self.commit(batch, Durability::Durable)
     }
 
-    /// Whether so much waits in memory that a flush should begin. If none does, a later commit waits for the disk.
+    /// Whether enough is buffered in memory that a flush should begin. Without one, a later commit
+    /// waits for the disk.
     fn wants_flush(&self) -> bool {
         false
     }
 
-    /// Begins to make all commits so far durable; waits for the flush before, if that has not ended.
+    /// Begins to make all commits so far durable; first waits for a previous flush that is still
+    /// running.
     ///
     /// # Errors
     /// As [`Engine::commit`].
@@ -215,7 +223,8 @@ pub trait Engine: Send + fmt::Debug {
         Ok(Box::new(|| {}))
     }
 
-    /// Whether every flush that was begun is done. Never waits. After `false`, ask again whenever a [`Flush`] has returned.
+    /// Whether every flush that was begun is done. Never blocks. After `false`, poll again whenever
+    /// a [`Flush`] has returned.
     ///
     /// # Errors
     /// As [`Engine::commit`]: the flush failed.
@@ -229,29 +238,31 @@ pub trait Engine: Send + fmt::Debug {
     /// [`Error::Io`] or [`Error::Backend`] when the store can't be read.
     fn view(&self) -> Result<Arc<dyn View>, Error>;
 
-    /// How many of its views are held. An engine that is dropped while some are may leave them with errors.
+    /// The number of its views that are still held. If the engine is dropped meanwhile, they may
+    /// return errors.
     fn views_held(&self) -> usize;
 
     /// Bytes that the store takes on disk and, of those, the bytes that hold live data.
     ///
     /// # Errors
-    /// [`Error::Io`] or [`Error::Backend`] when the store can't be asked.
+    /// [`Error::Io`] or [`Error::Backend`] when the store can't be queried.
     fn size_bytes(&self) -> Result<SizeBytes, Error>;
 
     /// Begins a copy of `tables`, which must be all that were written to. One at a time.
     ///
     /// # Errors
-    /// The copy can't be made, or this kind of engine has no free space to lose. The engine goes on.
+    /// The copy can't be made, or this kind of engine has no free space to reclaim. The engine is
+    /// unaffected.
     fn rewrite(&self, _tables: &[Table]) -> Result<Box<dyn Rewrite>, Error> {
         Err(Error::Backend { location: "engine".into(), what: "it has no file to rewrite".into() })
     }
 
-    /// How compaction stands; `None` for an engine that is not log-structured.
+    /// The status of compaction; `None` for an engine that is not log-structured.
     fn compaction(&self) -> Option<CompactionStatus> {
         None
     }
 
-    /// Takes in finished jobs, and gives the next step of compaction, to be run on any thread;
+    /// Collects finished jobs, and returns the next step of compaction, to be run on any thread;
     /// `None` while one is under way or none is due.
     ///
     /// # Errors
@@ -270,7 +281,7 @@ pub trait Engine: Send + fmt::Debug {
     }
 }
 
-/// How the compaction of a log-structured engine stands.
+/// The compaction status of a log-structured engine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionStatus {
     /// 0 while flushes and compaction keep up, rising to 1000, where a commit does their work.
@@ -281,7 +292,7 @@ pub struct CompactionStatus {
     pub retained_bytes: u64,
 }
 
-/// New content for an engine, in bounded memory. Dropped, it changes nothing.
+/// New content for an engine, in bounded memory. Dropping it changes nothing.
 pub trait BulkLoad {
     /// Adds a pair. Tables come one after another, and their keys ascend strictly.
     ///
@@ -289,7 +300,7 @@ pub trait BulkLoad {
     /// The table is unknown, the key is out of order, or a write failed.
     fn put(&mut self, table: &str, key: &[u8], value: &[u8]) -> Result<(), Error>;
 
-    /// Makes the pairs the engine's content, atomically and durably, with a note as by
+    /// Makes the pairs the engine's content, atomically and durably, and records `origin` like
     /// [`Engine::commit_snapshot`]. Older views are unchanged.
     ///
     /// # Errors
@@ -297,43 +308,47 @@ pub trait BulkLoad {
     fn finish(self: Box<Self>, origin: Bytes) -> Result<(), Error>;
 }
 
-/// A copy of an engine without its free space, made in steps while the engine goes on. Dropped, it leaves nothing behind.
+/// An online copy of an engine without its free space, made in steps. Dropping it removes the copy.
 pub trait Rewrite: Send + fmt::Debug {
-    /// Takes in a batch that the engine commits: it must be given every one. A failure is told by the next step.
+    /// Mirrors a batch that the engine commits; every batch must be passed here. The next step
+    /// reports a failure.
     fn mirror(&mut self, batch: &Batch);
 
-    /// Copies about `bytes` more from a view of the engine's last commit. Whether all is there, durably.
+    /// Copies about `bytes` more from a view of the engine's last commit. Returns whether the copy
+    /// is complete and durable.
     ///
     /// # Errors
-    /// Any ends the copy, and is nothing to the engine.
+    /// Any error ends the copy, and does not affect the engine.
     fn copy(&mut self, newest: &dyn View, bytes: usize) -> Result<bool, Error>;
 
-    /// Bytes of the keys and values that the steps so far have copied, as [`SizeBytes::in_use`] counts them.
+    /// Bytes of the keys and values that the steps so far have copied, as [`SizeBytes::in_use`]
+    /// counts them.
     fn copied_bytes(&self) -> u64;
 
-    /// As [`Engine::next_compaction`], for the copy. A failure is told by the next step.
+    /// As [`Engine::next_compaction`], for the copy. The next step reports a failure.
     fn next_compaction(&mut self) -> Option<Flush> {
         None
     }
 
-    /// Takes the engine's place, right after the last step. What the old engine commits from now on is lost.
+    /// Replaces the engine; call it right after the last step. Later commits to the old engine are
+    /// lost.
     ///
     /// # Errors
-    /// Final for both. The next start finds one of the two, whole.
+    /// An error is fatal for both engines. The next start finds one of the two intact.
     fn finish(self: Box<Self>) -> Result<Box<dyn Engine>, Error>;
 }
 
-/// Names the content of a store: views of the same version have the same pairs.
+/// Identifies the content of a store: views of the same version have the same pairs.
 #[derive(Clone, Debug)]
 pub struct Version {
-    /// Which store, as long as the program runs.
+    /// The store's identity within this process.
     store: Weak<()>,
-    /// How many commits had changed it.
+    /// The number of commits that had changed it.
     changes: u64,
 }
 
 impl Version {
-    /// The content of `store`, which nobody else has for its own, after so many changes.
+    /// The version of `store` after `changes` commits. No other store may use the same `Arc`.
     pub fn new(store: &Arc<()>, changes: u64) -> Self {
         Self { store: Arc::downgrade(store), changes }
     }
@@ -345,12 +360,12 @@ impl PartialEq for Version {
     }
 }
 
-/// How large a store is.
+/// The size of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SizeBytes {
     /// Space taken on disk (in memory for [`MemoryEngine`]).
     pub total: u64,
-    /// Space in use by live data. What is replaced or removed may count until the next flush.
+    /// Space in use by live data. Replaced or removed data may count until the next flush.
     pub in_use: u64,
     /// Memory that only older views keep.
     pub pinned: u64,

@@ -41,7 +41,7 @@ impl Engine for MemoryEngine {
         Ok(Arc::new(MemoryView { tables: self.tables.clone() }))
     }
 
-    /// None of them needs the engine.
+    /// Always 0: its views do not depend on the engine.
     fn views_held(&self) -> usize {
         0
     }
@@ -53,7 +53,7 @@ impl Engine for MemoryEngine {
     }
 }
 
-/// A picture of a [`MemoryEngine`].
+/// A view of a [`MemoryEngine`].
 #[derive(Debug)]
 struct MemoryView {
     tables: Tables,

@@ -1,4 +1,5 @@
-//! Writes to one table in key order, packed into one buffer, and the walk over several such runs.
+//! Writes to one table in key order, packed into one buffer, and a merging iterator over several
+//! such runs.
 
 use std::{
     cmp::Ordering,
@@ -16,19 +17,20 @@ use crate::{Direction, KeyBounds};
 /// A key and its new value; `None` removes it.
 pub type Write<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// A run takes no more writes beyond this size, and no merge makes a larger one: that bounds the longest copy.
+/// The maximum size of a run, by writes or by merging. It bounds the longest copy.
 pub(crate) const SORTED_RUN_BYTES_MAX: usize = 256 << 10;
-/// What a run begins with, unless it follows a full one.
+/// A run's initial capacity, unless it follows a full run.
 const FIRST_BYTES: usize = 512;
-/// A run with more writes takes new ones only at its end, since each one in the middle moves those behind it.
+/// A run with more writes accepts new ones only at its end, since an insertion in the middle shifts
+/// the rest.
 const UNORDERED_WRITES_MAX: usize = 256;
 
-/// Where one write lies in the buffer: its key, and right behind that its value.
+/// The position of one write in the buffer: its key, directly followed by its value.
 #[derive(Clone, Copy)]
 struct Slot {
     start: u32,
     key_bytes: u32,
-    /// [`Slot::REMOVAL`] where there is none.
+    /// [`Slot::REMOVAL`] for a removal.
     value_bytes: u32,
 }
 
@@ -43,12 +45,12 @@ pub(crate) struct SortedRun {
     slots: Vec<Slot>,
     /// Bytes of the keys and values that are put.
     pub(crate) put_bytes: usize,
-    /// Where its memory is counted. It does not change from then on.
+    /// The ledger that counts its memory. The run is immutable once this is set.
     ledger: OnceLock<Arc<AtomicUsize>>,
 }
 
 impl SortedRun {
-    /// An empty one for the writes that `before` did not take.
+    /// An empty run for the writes that `before` did not accept.
     pub(crate) fn after(before: Option<&Self>) -> Self {
         let mut run = Self::default();
         let full = before.filter(|before| before.held_bytes() >= SORTED_RUN_BYTES_MAX);
@@ -57,7 +59,7 @@ impl SortedRun {
         run
     }
 
-    /// One run for several, oldest first.
+    /// Merges runs, given oldest first.
     pub(crate) fn merge(runs: &[Arc<Self>]) -> Self {
         let mut merged = Self::default();
         merged.buffer.reserve_exact(runs.iter().map(|run| run.buffer.len()).sum());
@@ -73,7 +75,8 @@ impl SortedRun {
         self.buffer.len() + self.slots.len() * size_of::<Slot>()
     }
 
-    /// Takes the write if that is cheap, as it always is for an empty run. Whether it did.
+    /// Inserts the write if that is cheap, as it always is for an empty run. Returns whether it
+    /// did.
     pub(crate) fn try_insert(&mut self, write: Write<'_>) -> bool {
         if self.held_bytes() >= SORTED_RUN_BYTES_MAX || self.ledger.get().is_some() {
             return false;
@@ -95,7 +98,7 @@ impl SortedRun {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Write<'_>> {
-        // Most keys that are looked for in a history are older than all of a run.
+        // In an append-only history, most lookups are for keys below the whole run.
         self.slots.first().filter(|first| self.key(first) <= key)?;
         self.slots.get(self.find(key).ok()?).map(|slot| self.write(slot))
     }
@@ -196,12 +199,12 @@ struct RunCursor<'a> {
 }
 
 impl RunCursor<'_> {
-    /// Whether there was a further write.
+    /// Moves to the next write. Returns whether there was one.
     fn advance(&mut self, direction: Direction) -> bool {
         direction.next(&mut self.rest).map(|slot| self.head = self.run.write(slot)).is_some()
     }
 
-    /// Greater for the one whose turn comes first.
+    /// Orders cursors so that the one to yield next is greater.
     fn urgency(&self, other: &Self, direction: Direction) -> Ordering {
         direction.compare(other.head.0, self.head.0).then(self.rank.cmp(&other.rank))
     }
@@ -223,7 +226,7 @@ impl<'a> MergedWrites<'a> {
         Self { cursors, direction }
     }
 
-    /// Moves the last cursor on, and to its place. Whether it is still the last.
+    /// Advances the last cursor and re-sorts it. Returns whether it is still the last.
     fn step(&mut self) -> bool {
         let Some((last, others)) = self.cursors.split_last_mut() else { return false };
         if !last.advance(self.direction) {

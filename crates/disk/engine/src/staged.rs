@@ -1,4 +1,4 @@
-//! Writes over the view that they will change.
+//! Staged writes, layered over a view.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::{Batch, Direction, Error, KeyBounds, Table, View, Visitor, WriteVisitor};
 
-/// A view with writes laid over it that it does not have: later commands of a run see what earlier ones did, and readers a memtable.
+/// A view with staged writes layered over it. Later commands of a batch see earlier ones through
+/// it, and readers see a memtable.
 #[derive(Debug)]
 pub struct Staged {
     base: Arc<dyn View>,
@@ -15,12 +16,12 @@ pub struct Staged {
 }
 
 impl Staged {
-    /// With no write yet.
+    /// A view with no staged writes.
     pub fn new(base: Arc<dyn View>) -> Self {
         Self::with(base, Batch::new())
     }
 
-    /// With these writes.
+    /// A view with `batch` staged.
     pub fn with(base: Arc<dyn View>, batch: Batch) -> Self {
         Self { base, batch, bytes: 0 }
     }
@@ -43,7 +44,7 @@ impl Staged {
         self.batch.append(later);
     }
 
-    /// Bytes of all that was written since it was made, also of what was written again.
+    /// The bytes written since its creation, including overwritten ones.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -53,7 +54,7 @@ impl Staged {
         self.batch
     }
 
-    /// Lays the writes in a range over what `scan_base` visits in it.
+    /// Merges the staged writes in a range with the pairs that `scan_base` visits.
     fn merge(
         &self,
         (table, range, direction): (Table, KeyBounds<'_>, Direction),
@@ -64,7 +65,7 @@ impl Staged {
         if staged.peek().is_none() {
             return scan_base(visit);
         }
-        // What is staged before a pair of the base comes first, and what is staged at its key hides it.
+        // Staged keys before a base pair are visited first, and a staged write at its key hides it.
         let mut up_to = |key: &[u8], value: Option<&[u8]>| {
             while let Some(write) = staged.next_if(|write| direction.compare(write.0, key).is_le())
             {
@@ -144,7 +145,7 @@ mod tests {
 
     const T: Table = Table("t");
 
-    /// Base holds b, d, f; staged are a and d anew, f removed, g.
+    /// The base holds b, d and f. Staged are puts of a, d and g, and the removal of f.
     fn staged() -> Staged {
         let mut engine = MemoryEngine::new();
         let mut batch = Batch::new();
