@@ -1,9 +1,9 @@
-//! Whether a peer's certificate is that of the member that it speaks as.
+//! Checks that a peer's certificate belongs to the member that the peer claims to be.
 //!
 //! A certificate is bound to its holder by a subject alternative name,
-//! `urn:quorate:ROLE:CLUSTER:NAME[:ID]` (`docs/formats/signing.md`). With an id it is good for that
-//! member only. With a name alone it is good for the member that is known by that name here; if no
-//! member is, for one that has no name yet.
+//! `urn:quorate:ROLE:CLUSTER:NAME[:ID]` (`docs/formats/signing.md`). With an id it is valid for
+//! that member only. With a name alone it is valid for the member known by that name or, if there
+//! is none, for a member that has no name yet.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,18 @@ use crate::certificate::parse;
 
 const PREFIX: &str = "urn:quorate:";
 
-/// What a member asks of its peers' certificates.
+/// A member's requirements for its peers' certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindingRules {
     /// The cluster's name, unless this member's own certificate has one.
     pub cluster: String,
     /// A peer without a bound certificate is refused. Otherwise only a wrong binding is.
     pub is_required: bool,
-    /// A peer in the clear is refused, also if no binding is required.
+    /// A peer without TLS is refused, even if no binding is required.
     pub requires_tls: bool,
 }
 
-/// What the other side of a connection is taken for.
+/// The identity that the other side of a connection claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerClaim {
     /// The member with this id.
@@ -35,11 +35,11 @@ pub enum PeerClaim {
     Any,
 }
 
-/// Why a peer with a valid certificate, or without TLS, is refused.
+/// The reason that a peer with a valid certificate, or without TLS, is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BindingError {
-    /// The connection is in the clear.
+    /// The connection has no TLS.
     #[error("the connection has no TLS, which this member's policy requires")]
     Plain,
     /// There is no certificate, or it has no binding.
@@ -56,12 +56,12 @@ pub enum BindingError {
         /// This cluster.
         expected: String,
     },
-    /// The certificate is somebody else's.
+    /// The certificate belongs to another holder.
     #[error("the certificate is that of {holder}, and is used by {claimed}")]
     OtherHolder {
-        /// Whom the certificate names.
+        /// The holder that the certificate names.
         holder: String,
-        /// Whom the other side is taken for.
+        /// The identity that the other side claims.
         claimed: String,
     },
 }
@@ -78,7 +78,7 @@ impl BindingError {
     }
 }
 
-/// What a certificate says of its holder.
+/// The holder's identity in a certificate.
 #[derive(Debug)]
 pub(crate) struct Binding {
     role: String,
@@ -88,7 +88,7 @@ pub(crate) struct Binding {
 }
 
 impl Binding {
-    /// `None`: the certificate has no binding.
+    /// Reads a certificate's binding; `None` if it has none.
     pub(crate) fn of(certificate: &[u8]) -> Result<Option<Self>, BindingError> {
         let parsed = parse(certificate).map_err(|_| BindingError::Malformed)?;
         let names = parsed.subject_alternative_name().map_err(|_| BindingError::Malformed)?;
@@ -112,7 +112,7 @@ impl Binding {
         (is_known && fields.next().is_none()).then_some(Self { role, cluster, name, id })
     }
 
-    /// `names` are those of the members, as far as they are known.
+    /// Checks the binding against `claim`. `names` holds the known names of members.
     pub(crate) fn check(
         &self,
         cluster: &str,

@@ -1,4 +1,4 @@
-//! Which callers with a valid certificate are let in, and how a refusal is logged.
+//! Decides which callers with a valid certificate are admitted, and describes refusals for the log.
 
 use rustls::{
     AlertDescription, CertificateError, Error, PeerIncompatible, pki_types::CertificateDer,
@@ -6,7 +6,7 @@ use rustls::{
 
 use crate::{TlsConfig, TlsError, names};
 
-/// Whether the owner of a good certificate, or of none, is let in, wherever it calls from.
+/// Checks a caller's valid certificate, or the lack of one, regardless of the caller's address.
 pub(crate) fn check(config: &TlsConfig, own: Option<&CertificateDer<'_>>) -> Result<(), TlsError> {
     if config.requires_server_cert && own.is_some_and(|own| !names::is_for_server(own)) {
         return Err(TlsError::OnlyClient);
@@ -14,7 +14,8 @@ pub(crate) fn check(config: &TlsConfig, own: Option<&CertificateDer<'_>>) -> Res
     names::check(own, &config.allowed_cns, &config.allowed_hostnames)
 }
 
-/// What `rustls` has against a connection, for a log. Refusals of a certificate have etcd's words, which operators search for.
+/// Describes a `rustls` error for the log. Certificate refusals use etcd's wording, which operators
+/// search for.
 pub fn explained(error: &Error) -> String {
     use AlertDescription::{AccessDenied, BadCertificate, CertificateUnknown, HandshakeFailure};
     use PeerIncompatible::{NoKxGroupsInCommon, NoSignatureSchemesInCommon};

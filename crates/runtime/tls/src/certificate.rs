@@ -30,7 +30,7 @@ pub(crate) enum Purpose {
     Server,
 }
 
-/// Why a certificate is refused, where `rustls` has no word for it.
+/// A reason for refusing a certificate that `rustls` has no variant for.
 #[derive(thiserror::Error)]
 #[error("{0}")]
 struct Refusal(String);
@@ -94,8 +94,8 @@ pub(crate) fn allows(certificate: &X509Certificate<'_>, purpose: Purpose) -> boo
 }
 
 /// Checks that a certificate may sign others, with `depth` authorities between it and the leaf.
-/// Version 1 cannot say so; `webpki` takes such an issuer from the trusted file only.
-/// As in Go, an empty key usage counts as none.
+/// Version 1 cannot express this; `webpki` takes such an issuer from the trusted file only. As in
+/// Go, an empty key usage counts as none.
 pub(crate) fn check_issuer(
     issuer: &X509Certificate<'_>,
     depth: usize,
@@ -147,7 +147,8 @@ pub(crate) fn check_supported(
     }
 }
 
-/// Checks the algorithm that a certificate is signed with; MD5 and SHA-1 are not among `algorithms`.
+/// Checks the algorithm that a certificate is signed with; MD5 and SHA-1 are not among
+/// `algorithms`.
 pub(crate) fn check_signature_algorithm(
     certificate: &X509Certificate<'_>,
     algorithms: Algorithms,

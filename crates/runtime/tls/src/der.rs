@@ -1,4 +1,5 @@
-//! Splits and joins DER values without interpreting them. Source: ITU-T X.690, sections 8.1 and 10.1.
+//! Splits and joins DER values without interpreting them. Source: ITU-T X.690, sections 8.1 and
+//! 10.1.
 
 use x509_parser::asn1_rs::{Any, FromDer};
 

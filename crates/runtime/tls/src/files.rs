@@ -1,4 +1,5 @@
-//! The files of one [`TlsConfig`]. Each is reloaded on its own, so a broken one holds no other back.
+//! The files of one [`TlsConfig`]. Each is reloaded on its own, so a broken one does not block the
+//! others.
 
 use std::sync::Arc;
 
@@ -58,7 +59,8 @@ impl Files {
         changes.contains(&Some(true))
     }
 
-    /// Why older certificates, keys or authorities are in use than those in the files.
+    /// The reasons why older certificates, keys or authorities are in use instead of the current
+    /// files.
     pub(crate) fn problems(&self) -> impl Iterator<Item = &String> {
         let identities = self.identity.iter().chain(&self.client_identity).map(|it| &it.problem);
         identities.chain(self.trusted.iter().map(|it| &it.problem)).flatten()

@@ -20,14 +20,14 @@ use crate::certificate;
 /// The sizes of RSA keys that signatures are verified with.
 const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 
-/// Why a file gives no key or certificate.
+/// The reason that a file yields no key or certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
     /// The file has no PEM section of this kind.
     #[error("no {0} in it (PEM is expected)")]
     Missing(&'static str),
-    /// A section is cut short or is not what its label says.
+    /// A section is truncated or does not match its label.
     #[error("a malformed PEM section")]
     Malformed,
     /// The private key needs a passphrase.

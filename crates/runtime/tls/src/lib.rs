@@ -1,9 +1,10 @@
-//! TLS for clients and members: certificates that may change while a server runs, and who is let in.
+//! TLS for clients and members, with certificate reloading and checks of callers.
 //!
-//! [`Tls`] reads the files that a [`TlsConfig`] names and makes of them what `rustls` needs, for the side that listens and for the one that
-//! dials. When the content of a file changes it is used from the next connection on. If a certificate, a key or the trusted file is
-//! broken then, the old one stays in use; a broken revocation list refuses every certificate. Keys are exchanged by X25519MLKEM768 wherever the other side can: what is recorded today stays secret once there are quantum
-//! computers.
+//! [`Tls`] reads the files that a [`TlsConfig`] names and builds the `rustls` configurations of the
+//! listening and the dialling side. A changed file is used from the next connection on. If a
+//! certificate, a key or the trusted file is then invalid, the old one stays in use; an invalid
+//! revocation list refuses every certificate. The key exchange is X25519MLKEM768 whenever the other
+//! side supports it, so recorded traffic stays secret from future quantum computers.
 //!
 //! It opens no sockets.
 
@@ -57,94 +58,98 @@ use crate::{
 /// The files are read at most this often.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where certificates and keys are, and whom to believe. All files are PEM; revocation lists may be DER, as in etcd.
+/// The paths of certificates and keys, and the trust rules. All files are PEM; revocation lists may
+/// be DER, as in etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// The certificate that is shown, with what leads to its authority, and its key.
+    /// The certificate chain to present, and its key.
     pub identity: Option<CertificateFiles>,
-    /// What is shown when dialling, if it is another one.
+    /// The certificate to present when dialling, if it differs.
     pub client_identity: Option<CertificateFiles>,
-    /// The authorities that are believed. None: those of the system when dialling.
+    /// The trusted authorities. If `None`, the system's are used when dialling.
     pub trusted_ca_file: Option<PathBuf>,
     /// Certificate revocation lists.
     pub crl_file: Option<PathBuf>,
-    /// Whoever calls needs a certificate of a trusted authority.
+    /// Callers must present a certificate from a trusted authority.
     pub requires_client_cert: bool,
-    /// One of these common names must be in a caller's certificate; none: any will do.
+    /// A caller's certificate must have one of these common names. Empty allows any.
     pub allowed_cns: Vec<String>,
-    /// A caller's certificate must be good for one of these host names or addresses; none: any will do.
+    /// A caller's certificate must be valid for one of these host names or addresses. Empty allows
+    /// any.
     pub allowed_hostnames: Vec<String>,
-    /// A caller's certificate must be good for the address that it calls from, if it names any.
+    /// A caller's certificate must be valid for its source address, if it names any.
     pub checks_address: bool,
-    /// A caller's certificate must be one that a server could show: it names a host, and is not for clients only.
+    /// A caller's certificate must be usable by a server: it names a host, and is not for clients
+    /// only.
     pub requires_server_cert: bool,
-    /// Whoever is dialled is believed: nobody else knows its self-signed certificate. Traffic is secret, but not from who stands in between.
+    /// Accepts any server certificate, for self-signed peers. Traffic is encrypted, but not
+    /// protected from a man in the middle.
     pub trusts_any_server: bool,
-    /// What a member asks of its peers' certificates; `None`: bindings are not looked at.
+    /// The requirements for peers' certificates; `None` if bindings are not checked.
     pub binding: Option<BindingRules>,
-    /// Who must vouch for the post-quantum authorities in the trusted file.
+    /// The endorsement check for the post-quantum authorities in the trusted file.
     pub endorsement: Option<EndorsementCheck>,
-    /// What is spoken.
+    /// The allowed versions and algorithms.
     pub policy: Policy,
 }
 
 /// A certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The certificate, and those between it and its authority.
+    /// The certificate and its intermediates.
     pub cert_file: PathBuf,
     /// Its key.
     pub key_file: PathBuf,
 }
 
-/// Why there is no TLS, or somebody is turned away.
+/// An error in setting up TLS, or the reason that a caller is refused.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
     /// A file can't be read.
     #[error("read {0}", path.display())]
     Io {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// A file does not hold what it should.
+    /// A file's content is invalid.
     #[error("{0}: {what}", path.display())]
     Content {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with it.
         what: String,
     },
-    /// Settings that can't go together, or are unknown.
+    /// Settings that conflict or are unknown.
     #[error("{0}")]
     Config(String),
-    /// A good certificate of somebody who is not let in.
+    /// A valid certificate whose name is not allowed.
     #[error("client certificate authentication failed: it names {found}, and {expected} is let in")]
     NotAllowed {
-        /// Whom it names.
+        /// The name in the certificate.
         found: String,
-        /// Who would be.
+        /// The allowed names.
         expected: String,
     },
-    /// A good certificate that no server could show.
+    /// A valid certificate that is not usable by a server.
     #[error(
         "the certificate is a client's and no member's: it names no host, or is not for servers"
     )]
     OnlyClient,
-    /// A good certificate that is used from elsewhere.
+    /// A valid certificate that is presented from an address that it does not cover.
     #[error("the certificate is good for {good_for}, and is shown from {remote}")]
     Elsewhere {
         /// The names and addresses in it.
         good_for: String,
-        /// Where the caller is.
+        /// The caller's address.
         remote: IpAddr,
     },
 }
 
-/// Which files cannot be used as they are now.
+/// The kinds of files that are currently unusable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FileHealth {
     /// The revocation list cannot be used, so every certificate is refused.
@@ -153,7 +158,7 @@ pub struct FileHealth {
     pub is_stale: bool,
 }
 
-/// Ready for connections.
+/// The loaded TLS state, ready for connections.
 pub struct Tls {
     config: TlsConfig,
     builder: SidesBuilder,
@@ -190,16 +195,16 @@ impl Tls {
         Ok(Self { config, builder, link_layer: None, state: Mutex::new(state) })
     }
 
-    /// What the side that listens needs for its next connection.
+    /// The listening side's configuration for its next connection.
     ///
     /// # Errors
-    /// There is no certificate to show.
+    /// No server certificate is configured.
     pub fn server(&self) -> Result<Arc<ServerConfig>, TlsError> {
         let server = self.with_state(|state| state.sides.server.clone());
         server.ok_or_else(|| TlsError::Config("there is no certificate to show".to_owned()))
     }
 
-    /// What the side that dials needs for its next connection.
+    /// The dialling side's configuration for its next connection.
     pub fn client(&self) -> Arc<ClientConfig> {
         self.with_state(|state| Arc::clone(&state.sides.client))
     }
@@ -212,7 +217,8 @@ impl Tls {
         })
     }
 
-    /// Whether a caller at that address, whose certificates were found good, may come in. May look names up.
+    /// Checks whether to admit a caller from `remote` whose certificates were verified. May resolve
+    /// host names.
     ///
     /// # Errors
     /// [`TlsError::NotAllowed`], [`TlsError::OnlyClient`], [`TlsError::Elsewhere`].
@@ -229,7 +235,7 @@ impl Tls {
         callers::check(&self.config, own)
     }
 
-    /// Notes members' ids and names. The first name stays, since members publish their own.
+    /// Records members' ids and names. The first name stays, since members publish their own.
     pub fn learn_members<'a>(&self, members: impl IntoIterator<Item = (u64, &'a str)>) {
         let mut state = self.state.lock();
         for (id, name) in members.into_iter().filter(|(_, name)| !name.is_empty()) {
@@ -237,14 +243,13 @@ impl Tls {
         }
     }
 
-    /// Frees the names of those that are no members any more.
+    /// Frees the names of former members.
     pub fn retain_members(&self, is_member: impl Fn(u64) -> bool) {
         self.state.lock().member_names.retain(|id, _| is_member(*id));
     }
 
-    /// Whether the other side of a connection between peers may be what it is taken for.
-    /// `connection` has finished its handshake; `None`: it is in the clear. The names of members
-    /// that are `is_removed` are free for others.
+    /// Checks that a peer may be what it claims. `connection` has finished its handshake, or is
+    /// `None` without TLS. The names of members that are `is_removed` are free for others.
     ///
     /// # Errors
     /// [`BindingError`].
@@ -271,7 +276,7 @@ impl Tls {
         binding.check(cluster, claim, &state.member_names)
     }
 
-    /// Whether every peer must show a certificate that is bound to its member.
+    /// Whether every peer must present a certificate that is bound to its member.
     pub fn requires_binding(&self) -> bool {
         self.config.binding.as_ref().is_some_and(|rules| rules.is_required)
     }

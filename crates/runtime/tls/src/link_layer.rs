@@ -7,7 +7,7 @@ use std::{any::Any, fmt, io, sync::Arc};
 
 use crate::Tls;
 
-/// Makes the inner cipher of each connection.
+/// Creates the inner cipher of each connection.
 pub trait LinkLayer: Any + fmt::Debug + Send + Sync {
     /// Its name in ALPN, and the label of its TLS exporter.
     fn protocol(&self) -> &'static [u8];
@@ -21,14 +21,14 @@ pub trait LinkLayer: Any + fmt::Debug + Send + Sync {
 
 /// One connection's cipher. After an error the connection is closed.
 pub trait LinkCipher: fmt::Debug + Send {
-    /// Whether its own handshake is over. Until then the caller sends what `seal` gives and passes
-    /// what arrives to `open`, which may wait. From then on neither waits.
+    /// Whether its own handshake is complete. Until then the caller sends what `seal` produces and
+    /// passes what arrives to `open`, which may block. From then on neither blocks.
     fn is_established(&self) -> bool;
 
-    /// Appends to `out` what the cipher itself has to say, and then `plain`, encrypted.
+    /// Appends to `out` the cipher's own pending messages, and then `plain`, encrypted.
     fn seal(&mut self, plain: &[u8], out: &mut Vec<u8>) -> io::Result<()>;
 
-    /// Takes bytes of the peer, and appends to `out` those of its data that are authenticated.
+    /// Consumes bytes from the peer, and appends its authenticated plaintext to `out`.
     fn open(&mut self, sealed: &[u8], out: &mut Vec<u8>) -> io::Result<()>;
 }
 

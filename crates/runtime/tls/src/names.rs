@@ -1,4 +1,4 @@
-//! Whom a certificate names.
+//! Checks of the names in a certificate.
 
 use std::net::{IpAddr, ToSocketAddrs};
 
@@ -18,7 +18,7 @@ use crate::{
     leaf::Leaf,
 };
 
-/// Whether one of these names is in a certificate, if there are any.
+/// Checks that a certificate has one of the allowed names, if any are configured.
 pub(crate) fn check(
     certificate: Option<&CertificateDer<'_>>,
     allowed_cns: &[String],
@@ -42,8 +42,9 @@ pub(crate) fn check(
     Err(TlsError::NotAllowed { found, expected: expected.join(" or ") })
 }
 
-/// Whether a certificate is good for the address that its owner calls from. One that names neither names nor addresses is good for all of
-/// them, and so is a name with a star in it, which would have to be looked up backwards. Source: etcd `client/pkg/transport/listener_tls.go`.
+/// Checks that a certificate is valid for its caller's address. One without names or addresses is
+/// valid for any, and so is a wildcard name, which would need a reverse lookup. Source: etcd
+/// `client/pkg/transport/listener_tls.go`.
 pub(crate) fn check_address(
     certificate: &CertificateDer<'_>,
     remote: IpAddr,
@@ -74,7 +75,7 @@ pub(crate) fn check_address(
     Err(TlsError::Elsewhere { good_for: known.join(", "), remote })
 }
 
-/// Whether a server could show this certificate.
+/// Whether a server could present this certificate.
 pub(crate) fn is_for_server(certificate: &CertificateDer<'_>) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
     let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };
@@ -97,7 +98,7 @@ fn is_for(certificate: &ParsedCertificate<'_>, hostname: &str) -> bool {
     name.is_ok_and(|name| verify_server_name(certificate, &name).is_ok())
 }
 
-/// The common name in a certificate's subject; of several the last, as Go takes it.
+/// The common name in a certificate's subject; the last of several, as in Go.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let name = parsed.subject().iter_common_name().last()?;

@@ -55,20 +55,20 @@ impl FromStr for TlsVersion {
     }
 }
 
-/// What is spoken; all that is safe, if nothing is said.
+/// The allowed versions and algorithms. The default allows all that are safe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// No older version.
+    /// The minimum version.
     pub version_min: Option<TlsVersion>,
-    /// No newer version.
+    /// The maximum version.
     pub version_max: Option<TlsVersion>,
-    /// Only these, by their names in Go and IANA's list; none: all.
+    /// The allowed cipher suites, by their Go and IANA names. Empty allows all.
     pub cipher_suites: Vec<String>,
-    /// Whoever can't exchange keys by X25519MLKEM768 is turned away.
+    /// Refuses connections that cannot use the X25519MLKEM768 key exchange.
     pub requires_post_quantum: bool,
-    /// Every certificate that either side shows must have an ML-DSA key and signature.
+    /// Every certificate that either side presents must have an ML-DSA key and signature.
     pub requires_post_quantum_certificates: bool,
-    /// Only these groups exchange keys, by their names in IANA's list; none: all.
+    /// The allowed key exchange groups, by their IANA names. Empty allows all.
     pub key_exchanges: Vec<String>,
 }
 
@@ -104,7 +104,7 @@ impl Policy {
         let mut provider = aws_lc_rs::default_provider();
         self.choose_groups(&mut provider)?;
         let known: Vec<String> = provider.cipher_suites.iter().map(name).collect();
-        // Go's older names lack what follows from them.
+        // Go's older names omit the `_SHA256` suffix.
         let chosen = |name: &str| {
             self.cipher_suites.iter().any(|it| it == name || format!("{it}_SHA256") == name)
         };
@@ -120,7 +120,7 @@ impl Policy {
             )));
         }
         if !self.cipher_suites.is_empty() {
-            // In version 1.3 nobody chooses, as in Go.
+            // As in Go, the suites of TLS 1.3 are not configurable.
             let is_kept = |name: &str| chosen(name) || !name.starts_with("TLS_ECDHE");
             provider.cipher_suites.retain(|suite| is_kept(&name(suite)));
         }
@@ -158,7 +158,8 @@ impl Policy {
     }
 }
 
-/// The group by which the keys of a connection were exchanged, by its name in IANA's list. A resumed session of TLS 1.2 has `none`.
+/// The group by which the keys of a connection were exchanged, by its name in IANA's list. A
+/// resumed session of TLS 1.2 has `none`.
 pub fn key_exchange(connection: &CommonState) -> &'static str {
     let group = connection.negotiated_key_exchange_group();
     group.and_then(|group| group.name().as_str()).unwrap_or("none")

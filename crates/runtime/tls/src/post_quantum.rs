@@ -1,4 +1,4 @@
-//! Which certificates are post-quantum, and who must vouch for their authorities.
+//! Recognises post-quantum certificates, and checks the endorsement of their authorities.
 
 use std::{fmt, panic::RefUnwindSafe, sync::Arc};
 
@@ -16,7 +16,7 @@ pub fn certificate_algorithm(connection: &CommonState) -> &'static str {
     chain_algorithm(connection.peer_certificates().unwrap_or_default())
 }
 
-/// Whether a key exchange, a certificate's algorithm or a signature suite of this name is.
+/// Whether the named key exchange, certificate algorithm or signature suite is post-quantum.
 pub fn is_post_quantum(algorithm: &str) -> bool {
     algorithm.contains("MLKEM") || algorithm.contains("ml-dsa")
 }

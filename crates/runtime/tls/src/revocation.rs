@@ -1,7 +1,8 @@
 //! Certificate revocation lists (RFC 5280, section 5), version 1 and 2.
 //!
 //! Every list of the file counts, whatever its dates, number or scope: an entry can only refuse a
-//! certificate. A file is read whole or not at all, since a skipped part would let one in.
+//! certificate. A file is read completely or not at all, since a skipped part could admit a revoked
+//! one.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -25,7 +26,7 @@ use crate::{
     validity::{DatedItem, DatedKind},
 };
 
-/// The attributes of a name, without what differs between two encodings of it.
+/// The attributes of a name, normalised across encodings.
 type Issuer = Vec<(Vec<u8>, Vec<u8>)>;
 /// Big-endian, without leading zeros.
 type Serial = Vec<u8>;

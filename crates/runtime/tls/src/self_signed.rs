@@ -1,4 +1,4 @@
-//! Certificates for who has none (etcd: `--auto-tls`).
+//! Self-signed certificates (etcd: `--auto-tls`).
 
 use std::{
     fs,
@@ -12,11 +12,11 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsag
 
 use crate::{CertificateFiles, TlsError};
 
-/// So long before now they are good already: clocks differ.
+/// Certificates are backdated by this much, to allow for clock skew.
 const BEFORE: Duration = Duration::from_hours(1);
 
-/// The certificate in `directory`, for these host names and addresses, and good for so long; it is made if it is not there. Nobody vouches for
-/// it.
+/// The self-signed certificate in `directory`. If it is missing, it is created for these host names
+/// and addresses, valid for `validity`.
 ///
 /// # Errors
 /// [`TlsError`] names the file.
@@ -49,7 +49,7 @@ fn make(hosts: &[String], validity: Duration) -> Result<(String, String), rcgen:
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 
-/// For its owner's eyes only.
+/// Writes a file that only its owner can read.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;

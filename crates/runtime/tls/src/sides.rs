@@ -16,18 +16,19 @@ use crate::{
     verifier::Verifier,
 };
 
-/// Of HTTP/2, which gRPC needs, and its predecessor.
+/// The ALPN names of HTTP/2, which gRPC needs, and HTTP/1.1.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// Both sides of connections, as of one reading of the files.
 pub(crate) struct Sides {
-    /// None: there is no certificate to show.
+    /// `None` if there is no server certificate.
     pub(crate) server: Option<Arc<ServerConfig>>,
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) verifier: Arc<Verifier>,
 }
 
-/// What does not depend on files. With it a reload cannot fail, and so cannot leave old trust in place.
+/// The part of the configuration that does not depend on files. With it a reload cannot fail, and
+/// so cannot leave old trust in place.
 pub(crate) struct SidesBuilder {
     server: ConfigBuilder<ServerConfig, WantsVerifier>,
     client: ConfigBuilder<ClientConfig, WantsVerifier>,

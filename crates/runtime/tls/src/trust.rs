@@ -90,7 +90,7 @@ impl Trust {
         Self { trusted, revocations, revoked, algorithms }
     }
 
-    /// Why every certificate is refused, if so.
+    /// The reason that every certificate is refused, if any.
     pub(crate) fn unusable_revocations(&self) -> Option<&str> {
         self.revocations.as_ref().err().map(String::as_str)
     }
@@ -128,7 +128,7 @@ impl Trust {
         let algorithms = accepted.algorithms(self.algorithms);
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
             algorithms.iter().map(|algorithm| algorithm as _).collect();
-        // `webpki` goes on to other paths after an error, and has no room for ours.
+        // `webpki` tries other paths after an error, and cannot carry this crate's error.
         let objection = RefCell::new(None);
         let check_path = |path: &VerifiedPath<'_>| {
             self.check_issuers(path, now, purpose).map_err(|error| {
@@ -175,7 +175,8 @@ impl Trust {
         if self.revoked.contains(&trusted) { Err(CertificateError::Revoked) } else { Ok(()) }
     }
 
-    /// Explains a failed path by a weak key or signature in it, which `webpki` calls a bad signature.
+    /// Explains a failed path by a weak key or signature in it, which `webpki` calls a bad
+    /// signature.
     fn weakness(&self, leaf: &[u8], intermediates: &[CertificateDer<'_>]) -> Option<String> {
         let presented = iter::once(leaf).chain(intermediates.iter().map(|der| &**der));
         let presented: Vec<_> = presented.filter_map(|der| parse(der).ok()).collect();

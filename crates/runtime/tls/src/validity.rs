@@ -9,7 +9,7 @@ use crate::{Tls, certificate};
 /// What a dated item is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DatedKind {
-    /// A certificate that this side shows, or one of its chain.
+    /// A certificate that this side presents, or one of its chain.
     Shown,
     /// A certificate of the trusted file.
     Trusted,
@@ -37,9 +37,9 @@ pub struct DatedItem {
 pub struct TlsFileReport {
     /// The items in use, without the system's authorities.
     pub items: Vec<DatedItem>,
-    /// Why changed files are not used.
+    /// The reasons why changed files are not used.
     pub problems: Vec<String>,
-    /// Why every certificate is refused.
+    /// The reason that every certificate is refused.
     pub unusable_revocations: Option<String>,
 }
 

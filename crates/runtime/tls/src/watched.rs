@@ -1,6 +1,7 @@
-//! A value that is made of files, and made again when their content changes.
+//! A value that is parsed from files, and parsed again when their content changes.
 //!
-//! Times and sizes say nothing: `cp -p`, `rsync -t` and reproducible images keep them.
+//! Modification times and sizes are unreliable: `cp -p`, `rsync -t` and reproducible images
+//! preserve them.
 
 use std::{
     error::Error,
@@ -31,10 +32,10 @@ impl File {
 
 type Parse<T, const N: usize> = dyn Fn(&[File; N]) -> Result<T, TlsError> + Send;
 
-/// What `N` files gave when they could last be used.
+/// The value parsed from `N` files when they were last usable.
 pub(crate) struct Watched<T, const N: usize> {
     pub(crate) value: Arc<T>,
-    /// Why the files cannot be used as they are now.
+    /// The reason that the current files are unusable.
     pub(crate) problem: Option<String>,
     paths: [PathBuf; N],
     parse: Box<Parse<T, N>>,

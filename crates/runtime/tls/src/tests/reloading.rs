@@ -1,4 +1,4 @@
-//! Every connection is judged by the files as they are.
+//! Every connection is checked against the current files.
 
 use std::{fs, sync::Arc};
 

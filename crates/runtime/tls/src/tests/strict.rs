@@ -16,7 +16,7 @@ use crate::{
 const CLASSICAL: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 const ML_DSA: &SignatureAlgorithm = &PKCS_ML_DSA_65;
 
-/// Writes a chain with these keys, from the root down. Gives the root, and the leaf's files.
+/// Writes a chain with these keys, from the root down. Returns the root, and the leaf's files.
 fn chain(
     home: &Path,
     name: &str,
