@@ -1,6 +1,8 @@
-//! The file: `docs/formats/flight.md`, byte for byte. All numbers are little-endian.
+//! The recording's file format, specified in `docs/formats/flight.md`. All numbers are
+//! little-endian.
 //!
-//! What is damaged ends the recording there; the segments before it are whole, for each has a checksum of its own.
+//! Corruption ends the recording at that point. Earlier segments stay usable, since each has its
+//! own checksum.
 
 use quorate_raft::{GroupId, Mono, RecordError};
 
@@ -15,68 +17,68 @@ const HEADER_BYTES: usize = 32;
 const SEGMENT_HEADER_BYTES: usize = 40;
 const UNFINISHED: u32 = 1;
 
-/// Bytes that are no recording, or only the beginning of one.
+/// An error in reading a recording.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FlightError {
-    /// It is something else.
+    /// The file is not a recording.
     #[error("this is no flight recording: its first bytes are others")]
     NotARecording,
-    /// It is of another version.
+    /// The recording has another version.
     #[error("the recording is of version {found}; this program reads version {VERSION}")]
     Version {
-        /// The version in the file's head; this build reads one version only.
+        /// The version in the file's header; this build reads one version only.
         found: u32,
     },
-    /// It ends too early.
+    /// The file is truncated.
     #[error("the recording ends at byte {offset}, in the middle of {what}")]
     Truncated {
         /// Length of the file, in bytes.
         offset: usize,
-        /// What is not whole.
+        /// The part that is incomplete.
         what: &'static str,
     },
-    /// Its bytes are not those that were written.
+    /// The file is corrupt.
     #[error("the recording is damaged at byte {offset}: {what}")]
     Damaged {
-        /// Where the damaged part begins.
+        /// The byte offset of the corrupt part.
         offset: usize,
-        /// What is wrong.
+        /// The check that failed.
         what: &'static str,
     },
-    /// Its checksums hold, and yet it says nothing that makes sense.
+    /// The checksums match, but the content is invalid.
     #[error("the recording makes no sense at byte {offset}: {source}")]
     Senseless {
-        /// Where the part in question begins, in bytes from the start of the file.
+        /// The byte offset of the invalid part.
         offset: usize,
-        /// What is wrong with its words.
+        /// The decoding error.
         source: RecordError,
     },
 }
 
-/// A recording, being read.
+/// A parsed recording.
 #[derive(Clone, Debug)]
 pub struct Recording<'a> {
     /// The Raft group of the recorded core.
     pub group: GroupId,
-    /// What is whole, oldest first.
+    /// The intact segments, oldest first.
     pub segments: Vec<SegmentView<'a>>,
-    /// Why there is no more, if there should be.
+    /// The error that ended the recording early, if any.
     pub damage: Option<FlightError>,
 }
 
-/// An image, and the events behind it.
+/// An image of the core, and the events after it.
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentView<'a> {
-    /// How many steps the core had taken at the image.
+    /// The number of steps that the core had taken before the image.
     pub first_step: u64,
-    /// How many steps follow it.
+    /// The number of steps after the image.
     pub steps: u64,
     /// The recorded member's clock at its first step.
     pub begun: Mono,
-    /// It ends with an event whose step did not end: the process went down in it.
+    /// It ends with an event whose step did not finish, because the process failed in it.
     pub unfinished: bool,
-    /// Where in the file its body begins.
+    /// The file offset of its body.
     pub(crate) offset: usize,
     pub(crate) body: &'a [u8],
 }
@@ -148,7 +150,7 @@ impl<'a> Rest<'a> {
         Ok(body)
     }
 
-    /// The checksum of the next `count` bytes, as far as there are so many.
+    /// The checksum of the next `count` bytes, or of all that are left.
     fn crc(&self, count: usize) -> u32 {
         crc32c::crc32c(self.bytes.get(..count).unwrap_or(self.bytes))
     }
@@ -159,10 +161,11 @@ impl<'a> Rest<'a> {
 }
 
 impl<'a> Recording<'a> {
-    /// Reads a recording, as far as it is whole.
+    /// Reads a recording, as far as it is intact.
     ///
     /// # Errors
-    /// [`FlightError`] if not even its beginning is. Damage behind that is in [`Recording::damage`].
+    /// [`FlightError`] if even the header is invalid. Later corruption is reported in
+    /// [`Recording::damage`].
     pub fn read(bytes: &'a [u8]) -> Result<Self, FlightError> {
         let mut rest = Rest { bytes, offset: 0 };
         if rest.take::<8>("its beginning")? != MAGIC {

@@ -1,12 +1,13 @@
-//! A flight recorder for Raft cores: what they were told, kept in a bounded ring, and played again.
+//! A flight recorder for Raft cores: keeps their inputs in a bounded ring, and replays them.
 //!
-//! A [`Core`](quorate_raft::Core) is a function of its state and its events. A [`Recorder`] keeps an image of the core and the
-//! events behind it, and forgets the oldest as new ones come; it is cheap enough to be on always. What it keeps is one file
-//! ([`Recorder::recording`], `docs/formats/flight.md`), from which [`replay`] makes the same core take the same steps again, on
-//! any machine, holds every step against the invariants, and sees whether it gives out what the live run gave out.
+//! A [`Core`](quorate_raft::Core) is a function of its state and its events. A [`Recorder`] keeps
+//! an image of the core and the events after it, dropping the oldest as new ones arrive. It is
+//! cheap enough to be always on. Its content is saved as one file ([`Recorder::recording`],
+//! `docs/formats/flight.md`). From that file [`replay`] repeats the same steps on any machine,
+//! checks the invariants after each, and compares the output with the live run's.
 //!
-//! A recording holds indices, terms, sizes, times and the ids of members. The content of entries never crosses a core, so
-//! no client's data is in it.
+//! A recording holds indices, terms, sizes, times and the ids of members. A core never sees the
+//! content of entries, so it holds no client data.
 //!
 //! ```
 //! use quorate_flight::{Recorder, Recording, replay};
@@ -30,9 +31,10 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! [`Packed`] is the same image by itself: a core that nobody needs for now, in a few hundred bytes.
+//! [`Packed`] is such an image on its own: an idle core in a few hundred bytes.
 //!
-//! Left out: everything above the core (what was queued, batched, forwarded, applied), and writing files.
+//! Left out: everything above the core (what was queued, batched, forwarded, applied), and writing
+//! files.
 
 mod file;
 pub mod narration;

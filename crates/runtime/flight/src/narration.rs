@@ -1,7 +1,7 @@
-//! A replay in words: what the member was told, what became of it, what it gave out.
+//! A replay as text: each event, the member's resulting state, and its effects.
 //!
-//! One line names the event, with the number of the step and the time since the recording begins; lines below it are indented.
-//! Violations are told wherever they are, also outside the steps that were asked for.
+//! One line names the event, with the number of the step and the time since the recording begins;
+//! lines below it are indented. Violations are always printed, even outside the requested steps.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,25 +13,25 @@ use quorate_raft::{
 
 use crate::{ReplayStep, Scene, Standing};
 
-/// How much of a member's state is told with each step.
+/// The amount of a member's state that is printed with each step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shown {
     /// All of it.
     Every,
-    /// What the step changed, and what it gave out.
+    /// The step's state changes and effects.
     Changes,
     /// Nothing: only the events.
     None,
 }
 
-/// What of a recording is told.
+/// The part of a recording to print.
 #[derive(Clone, Copy, Debug)]
 pub struct Telling {
     /// The first step.
     pub from: u64,
     /// The last step, included.
     pub to: u64,
-    /// How much with each.
+    /// The detail for each step.
     pub shown: Shown,
 }
 
@@ -41,7 +41,7 @@ impl Default for Telling {
     }
 }
 
-/// The lines about a scene of a recording that begins at `zero`; none if it is not to be told.
+/// The text for a scene of a recording that begins at `zero`; empty if the scene is not selected.
 pub fn describe(scene: &Scene<'_>, telling: Telling, zero: Mono) -> String {
     let is_told = |step: u64| (telling.from..=telling.to).contains(&step);
     match scene {
@@ -101,7 +101,7 @@ fn describe_step(step: &ReplayStep<'_>, shown: Shown, zero: Mono) -> String {
     text
 }
 
-/// All that a member is, in one line.
+/// A member's state, in one line.
 pub fn state(now: &Standing) -> String {
     let Standing { term, commit, emitted, compacted, last, durable, .. } = now;
     format!(
@@ -144,12 +144,12 @@ fn node(node: Option<NodeId>) -> String {
     node.map_or_else(|| "nobody".to_owned(), name)
 }
 
-/// As the server's log and `ctl` name members.
+/// Formats a member id as the server's log and `ctl` do.
 fn name(node: NodeId) -> String {
     format!("{:x}", node.0)
 }
 
-/// What a core was told.
+/// Describes an event.
 pub fn event(event: &RecordedEvent) -> String {
     match event {
         RecordedEvent::Wake => "time has passed".to_owned(),
@@ -290,7 +290,7 @@ fn write_of(io: &Io) -> String {
     }
 }
 
-/// Changes of role are told by the state.
+/// Describes a notice. Role changes are omitted, since the state shows them.
 fn notice(notice: &Notice) -> Option<String> {
     if matches!(notice, Notice::RoleChanged { .. }) { None } else { Some(format!("{notice:?}")) }
 }

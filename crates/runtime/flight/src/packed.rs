@@ -1,30 +1,31 @@
-//! A core that takes little room.
+//! A compact encoding of a core.
 
 use quorate_raft::{Config, Core, RecordError};
 
 use crate::words::{Words, Writer};
 
-/// A core between two steps, without its settings, as bytes. It is for memory only: another version of this program may not read it.
+/// A core between two steps, without its settings, as bytes. It is for memory only: another version
+/// of this program may not read it.
 #[derive(Clone, Debug)]
 pub struct Packed(Box<[u8]>);
 
 impl Packed {
-    /// `None` if its log is too long for an image.
+    /// Packs a core; `None` if its log is too long for an image.
     pub fn of(core: &Core) -> Option<Self> {
         let mut bytes = Vec::new();
         let is_whole = core.image_apart(&mut Writer(&mut bytes));
         is_whole.then(|| Self(bytes.into_boxed_slice()))
     }
 
-    /// The same core again, with these settings.
+    /// Restores the core with these settings.
     ///
     /// # Errors
-    /// [`RecordError`]: it was broken when it was packed.
+    /// [`RecordError`]: the core violated an invariant when it was packed.
     pub fn unpack(&self, config: &Config) -> Result<Core, RecordError> {
         Core::from_image_apart(config.clone(), &mut Words::new(&self.0))
     }
 
-    /// How many bytes it takes.
+    /// Its size in bytes.
     pub fn bytes(&self) -> usize {
         self.0.len()
     }

@@ -1,14 +1,16 @@
 //! The ring.
 //!
-//! It has up to [`SEGMENTS_MAX`] segments. Each begins with an image of the core; behind it stand the events since, each with the
-//! time and a few bits of a digest of what its step gave out. When the newest is full, the next begins, and the oldest goes. So
-//! memory is bounded, a recording always begins with an image, and no less than three quarters of the ring are history.
+//! It has up to [`SEGMENTS_MAX`] segments. Each begins with an image of the core, followed by the
+//! events since, each with its time and a few bits of a digest of its step's output. When the
+//! newest segment is full, the next begins and the oldest is dropped. So memory is bounded, a
+//! recording always begins with an image, and at least three quarters of the ring hold history.
 //!
-//! Nothing is allocated for an event: segments are written in place, and their memory goes round. Each [`CHECK_EVERY`] steps the
-//! core's invariants are checked too, those of one moment and those from one to the next.
+//! Recording an event allocates nothing: segments are written in place, and their buffers are
+//! reused. Every [`CHECK_EVERY`] steps the core's invariants are checked, both those of one state
+//! and those between states.
 //!
-//! A core whose image does not fit a half segment, or an event larger than a segment, leaves a gap: the ring keeps what it has
-//! and goes on with an image later. Step numbers tell.
+//! An image larger than half a segment, or an event larger than a segment, leaves a gap. The ring
+//! keeps its content and resumes later with a new image. The step numbers show the gap.
 
 use std::collections::VecDeque;
 
@@ -17,27 +19,27 @@ use quorate_raft::{Broken, Core, Effects, Event, GroupId, Mono, Past, Sink, Verd
 use crate::file;
 use crate::words::{Digest, Writer, fold};
 
-/// How much memory a ring takes when nobody says otherwise, in bytes. Some 200 000 events: seconds under full load, hours of
-/// an idle group.
+/// The default size of a ring, in bytes. It holds about 200,000 events: seconds under full load, or
+/// hours of an idle group.
 pub const RING_BYTES_DEFAULT: usize = 4 << 20;
-/// The least memory that a ring takes, in bytes.
+/// The minimum size of a ring, in bytes.
 pub const RING_BYTES_MIN: usize = 16 << 10;
-/// How many segments a ring has.
+/// The number of segments in a ring.
 pub const SEGMENTS_MAX: usize = 4;
 
-/// How many steps go by from one check of the invariants to the next.
+/// The number of steps between two checks of the invariants.
 const CHECK_EVERY: u64 = 64;
-/// How many steps go by, when an image was too large, before the next is tried.
+/// The number of steps to wait before retrying an image that was too large.
 const REST_STEPS: u64 = 4_096;
 
-/// An image, and the events behind it.
+/// An image of the core, and the events after it.
 #[derive(Debug)]
 pub(crate) struct Segment {
-    /// How many steps the core had taken at the image.
+    /// The number of steps that the core had taken before the image.
     pub(crate) first_step: u64,
-    /// How many steps follow it.
+    /// The number of steps after the image.
     pub(crate) steps: u64,
-    /// When it begins.
+    /// The time of its first step.
     pub(crate) begun: Mono,
     /// It ends with an event whose step has not ended.
     pub(crate) unfinished: bool,
@@ -46,14 +48,14 @@ pub(crate) struct Segment {
     digest: Digest,
 }
 
-/// Keeps what one core was told, from its start to its end. See the [crate].
+/// Records the events of one core over its lifetime. See the [crate].
 #[derive(Debug)]
 pub struct Recorder {
     segment_bytes_max: usize,
     segments: VecDeque<Segment>,
-    /// Whether the newest segment takes more.
+    /// Whether the newest segment accepts more events.
     open: bool,
-    /// The memory of the segment that went last.
+    /// The buffer of the last dropped segment.
     spare: Vec<u8>,
     steps: u64,
     resting: u64,
@@ -64,7 +66,7 @@ impl Recorder {
     /// A ring of at most this many bytes, but no less than [`RING_BYTES_MIN`].
     pub fn new(ring_bytes_max: usize) -> Self {
         Self {
-            // The memory that goes round is one segment more.
+            // The spare buffer counts as one more segment.
             segment_bytes_max: ring_bytes_max.max(RING_BYTES_MIN) / (SEGMENTS_MAX + 1),
             segments: VecDeque::with_capacity(SEGMENTS_MAX + 1),
             open: false,
@@ -75,7 +77,7 @@ impl Recorder {
         }
     }
 
-    /// The core is about to take this step.
+    /// Records an event that the core is about to process.
     #[inline]
     pub fn before(&mut self, now: Mono, core: &Core, event: Event<'_>) {
         if self.open && self.note(now, event) {
@@ -84,11 +86,11 @@ impl Recorder {
         self.open = self.begin(now, core) && self.note(now, event);
     }
 
-    /// It has taken it. `effects` holds what this step gave out, and nothing else.
+    /// Records the result of that step. `effects` must hold only this step's effects.
     ///
     /// # Errors
-    /// [`Broken`]: an invariant does not hold, now or a few steps ago. That is a defect of the core. Nothing of what it gave out
-    /// since then may be carried out any more; keep the recording, and stop.
+    /// [`Broken`]: an invariant does not hold, now or a few steps ago. That is a bug in the core.
+    /// Do not carry out any more of its effects; save the recording and stop.
     #[inline]
     pub fn after(
         &mut self,
@@ -106,17 +108,17 @@ impl Recorder {
         if self.steps.is_multiple_of(CHECK_EVERY) { self.check(core) } else { Ok(()) }
     }
 
-    /// The core was changed by something that is no event, such as [`Core::tune`]. The recording
-    /// has a gap of one step there, and goes on with a new image.
+    /// Records that the core was changed by something other than an event, such as [`Core::tune`].
+    /// The recording has a gap of one step there, and resumes with a new image.
     pub fn skip_step(&mut self) {
         self.steps += 1;
         self.open = false;
     }
 
-    /// Checks the invariants of this moment, and those from the last check to now.
+    /// Checks the invariants of the current state, and those since the last check.
     ///
     /// # Errors
-    /// Which one does not hold.
+    /// The violated invariant.
     pub fn check(&mut self, core: &Core) -> Result<(), Broken> {
         core.check()?;
         if let Some(past) = &self.past {
@@ -126,23 +128,24 @@ impl Recorder {
         Ok(())
     }
 
-    /// All that the ring holds, as a file. May be called at any time, also from a panic in the middle of a step.
+    /// The ring's content as a file. May be called at any time, even during a panic in the middle
+    /// of a step.
     pub fn recording(&self, group: GroupId) -> Vec<u8> {
         file::write(group, self.segments.iter())
     }
 
-    /// How many steps the core has taken.
+    /// The number of steps that the core has taken.
     pub fn steps(&self) -> u64 {
         self.steps
     }
 
-    /// How much memory the ring takes, in bytes.
+    /// The ring's memory use, in bytes.
     pub fn bytes(&self) -> usize {
         let segments = self.segments.iter().map(|segment| segment.body.capacity());
         segments.sum::<usize>() + self.spare.capacity()
     }
 
-    /// Writes the event behind the others. Says `false`, and leaves the segment as it was, if it does not fit.
+    /// Appends the event. Returns `false`, with the segment unchanged, if it does not fit.
     fn note(&mut self, now: Mono, event: Event<'_>) -> bool {
         let Some(segment) = self.segments.back_mut() else { return false };
         let before = segment.body.len();
@@ -160,7 +163,7 @@ impl Recorder {
         true
     }
 
-    /// Begins the next segment. Says `false` if there is none: the image is too large, now or not long ago.
+    /// Begins the next segment. Returns `false` if the image is too large, or recently was.
     fn begin(&mut self, now: Mono, core: &Core) -> bool {
         if self.resting > 0 {
             self.resting -= 1;

@@ -1,14 +1,16 @@
-//! A recording, played again by the real core.
+//! Replays a recording on the real core.
 //!
 //! Each segment's image becomes a core, which takes the recorded steps. After each one
-//! - the bits of the digest that the recording keeps are held against those of what the core just gave out;
-//! - the core's invariants are checked, those of one moment and those from one step to the next;
-//! - the core's word to its driver is checked: tokens rise, commits come once and in order, and nobody speaks of a later term.
+//! - the recorded bits of the digest are compared with those of the core's output;
+//! - the core's invariants are checked, both those of one state and those between steps;
+//! - the core's contract with its driver is checked: tokens rise, commits come once and in order,
+//!   and no message has a later term than its sender.
 //!
-//! Where the next segment goes on without a gap, its image and the replayed core must be the same, word for word.
+//! Where the next segment follows without a gap, its image and the replayed core must be the same,
+//! word for word.
 //!
-//! Once a step gave out something else than in the live run, what follows is the story of another core: it is told, and its
-//! invariants are checked, but it is not compared again before the next image.
+//! After a step diverges from the live run, the following steps are still shown and their
+//! invariants checked, but their output is not compared until the next image.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -20,10 +22,10 @@ use quorate_raft::{
 use crate::words::{Digest, Words, Writer, unfold};
 use crate::{FlightError, Recording, SegmentView};
 
-/// How many violations are kept; more are only counted.
+/// The maximum number of violations that are kept; more are only counted.
 pub const VIOLATIONS_MAX: usize = 1_000;
 
-/// Something that must not be.
+/// A problem found in a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Problem {
@@ -36,13 +38,13 @@ pub enum Problem {
     /// The core panics.
     #[error("the core panics")]
     Panicked,
-    /// The live run gave out something else in this step.
+    /// The live run had a different output in this step.
     #[error("the live run gave out something else in this step")]
     Diverged,
-    /// The core that took the recorded steps is not the one that the image is of.
+    /// The replayed core differs from the next image.
     #[error("the live run came to another state than these steps lead to")]
     ImageDiffers,
-    /// The recording can't be played on from here.
+    /// The recording is invalid from here on.
     #[error(transparent)]
     Senseless(#[from] FlightError),
 }
@@ -50,39 +52,39 @@ pub enum Problem {
 /// A problem, and where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplayViolation {
-    /// The step's number; of an image, the number of the step before which it was taken.
+    /// The step's number. For an image, the number of the step that follows it.
     pub step: u64,
     /// The recorded member's clock at that step.
     pub now: Mono,
-    /// What is wrong with it.
+    /// The problem.
     pub problem: Problem,
 }
 
-/// What a member is at one moment.
+/// A member's state at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// The part it plays.
+    /// Its role.
     pub role: Role,
     /// Its term.
     pub term: Term,
-    /// Whom it voted for in `term`.
+    /// The candidate that it voted for in `term`.
     pub vote: Option<NodeId>,
-    /// Who leads `term`, as far as it knows.
+    /// The leader of `term`, if known.
     pub leader: Option<NodeId>,
-    /// How far it knows the log to be committed.
+    /// Its commit index.
     pub commit: Index,
-    /// How far commits were given out.
+    /// The last committed index emitted to the driver.
     pub emitted: Index,
     /// The last entry that was dropped from the head of its log.
     pub compacted: EntryId,
     /// The last entry of its log, durable or not.
     pub last: EntryId,
-    /// How far its log is durable.
+    /// The index up to which its log is durable.
     pub durable: Index,
 }
 
 impl Standing {
-    /// What this member is now.
+    /// The member's current state.
     pub fn of(core: &Core) -> Self {
         let view = core.view();
         Self {
@@ -99,39 +101,39 @@ impl Standing {
     }
 }
 
-/// One step, taken again.
+/// One replayed step.
 #[derive(Debug)]
 pub struct ReplayStep<'a> {
-    /// Its number: how many steps the core had taken before.
+    /// Its number, which is the count of earlier steps.
     pub number: u64,
     /// The recorded member's clock at that step.
     pub now: Mono,
-    /// What the core was told.
+    /// The event.
     pub event: &'a RecordedEvent,
     /// The member's state before the step.
     pub before: Standing,
-    /// What it said; `None` if it panicked.
+    /// The core's verdict; `None` if it panicked.
     pub verdict: Option<Verdict>,
-    /// What the core wanted done after this step alone.
+    /// The effects of this step alone.
     pub effects: &'a Effects,
     /// The core after the step.
     pub core: &'a Core,
-    /// It gave out something else in the live run, in this step or since the last image.
+    /// The output differed from the live run's, in this step or since the last image.
     pub diverged: bool,
 }
 
-/// What a replay shows, in order. Problems follow the image or the step that they are of.
+/// One item of a replay, in order. A problem follows the image or step that it belongs to.
 #[derive(Debug)]
 pub enum Scene<'a> {
-    /// The core is put up from an image.
+    /// The core is restored from an image.
     Image {
-        /// How many steps it had taken.
+        /// The number of steps that it had taken.
         step: u64,
         /// The recorded member's clock at that moment.
         now: Mono,
         /// The member between two steps.
         core: &'a Core,
-        /// How many steps before it are missing, if any are.
+        /// The number of steps missing before the image.
         gap: u64,
     },
     /// The core takes a step.
@@ -140,21 +142,21 @@ pub enum Scene<'a> {
     Violation(ReplayViolation),
 }
 
-/// What a replay came to.
+/// The result of a replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplayReport {
-    /// Steps taken.
+    /// The number of steps replayed.
     pub steps: u64,
-    /// Images begun with.
+    /// The number of images loaded.
     pub images: u64,
-    /// How many violations there were.
+    /// The number of violations.
     pub violation_count: u64,
     /// The first [`VIOLATIONS_MAX`] of them.
     pub violations: Vec<ReplayViolation>,
 }
 
-/// Plays a recording, as far as it is whole, and gives each scene to `show`. Damage of the file is not among the violations; it
-/// stands in [`Recording::damage`].
+/// Replays the intact part of a recording, and passes each scene to `show`. Corruption of the file
+/// is not a violation; it is reported in [`Recording::damage`].
 pub fn replay(recording: &Recording<'_>, show: impl FnMut(&Scene<'_>)) -> ReplayReport {
     let outcome = ReplayReport::default();
     let mut player = Player { show, outcome, effects: Effects::default(), end: None };
@@ -168,11 +170,11 @@ struct Player<F> {
     show: F,
     outcome: ReplayReport,
     effects: Effects,
-    /// The core as the last segment left it, unless it went astray; and how many steps it had taken.
+    /// The step count at the end of the last segment, and the core there unless it diverged.
     end: Option<(u64, Option<Core>)>,
 }
 
-/// A segment being played.
+/// A segment being replayed.
 struct Take<'a> {
     core: Core,
     words: Words<'a>,
@@ -238,7 +240,7 @@ impl<F: FnMut(&Scene<'_>)> Player<F> {
         }
     }
 
-    /// The state that the recorded steps lead to, and the one that the live run came to.
+    /// Compares the replayed state with the live run's next image.
     fn compare_image(
         &mut self,
         segment: &SegmentView<'_>,
@@ -261,7 +263,7 @@ impl<F: FnMut(&Scene<'_>)> Player<F> {
         }
     }
 
-    /// Takes the next step. Says whether it goes on.
+    /// Replays the next step. Returns whether the replay can continue.
     fn step(&mut self, take: &mut Take<'_>, is_whole: bool) -> bool {
         let Some(difference) = take.words.next() else {
             self.blame(take, take.senseless(RecordError::Ended));
@@ -331,7 +333,7 @@ impl<F: FnMut(&Scene<'_>)> Player<F> {
     }
 }
 
-/// Everything that must hold after a step.
+/// Checks everything that must hold after a step.
 fn judge(
     take: &mut Take<'_>,
     before: &Standing,

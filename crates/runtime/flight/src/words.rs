@@ -1,8 +1,8 @@
-//! Words as bytes (little-endian base 128, as in protobuf), and many words as one.
+//! Varint encoding of words (little-endian base 128, as in protobuf), and their digest.
 
 use quorate_raft::Sink;
 
-/// Writes words behind each other.
+/// Appends words as varints.
 pub(crate) struct Writer<'a>(pub(crate) &'a mut Vec<u8>);
 
 impl Sink for Writer<'_> {
@@ -17,7 +17,7 @@ impl Sink for Writer<'_> {
     }
 }
 
-/// Reads them again; ends where no whole word is left.
+/// Decodes varints, until no complete word is left.
 #[derive(Clone, Debug)]
 pub(crate) struct Words<'a> {
     bytes: &'a [u8],
@@ -29,7 +29,7 @@ impl<'a> Words<'a> {
         Self { bytes, length: bytes.len() }
     }
 
-    /// How many bytes were read.
+    /// The number of bytes read.
     pub(crate) fn at(&self) -> usize {
         self.length - self.bytes.len()
     }
@@ -38,7 +38,7 @@ impl<'a> Words<'a> {
         self.bytes.is_empty()
     }
 
-    /// The next two bytes as they are.
+    /// The next two raw bytes.
     pub(crate) fn pair(&mut self) -> Option<u16> {
         let (pair, rest) = self.bytes.split_first_chunk()?;
         self.bytes = rest;
@@ -69,18 +69,19 @@ impl Iterator for Words<'_> {
     }
 }
 
-/// Differences of any sign as small words.
+/// Zigzag-encodes a signed difference as a small word.
 pub(crate) fn fold(difference: u64) -> u64 {
     (difference << 1) ^ (difference >> 63).wrapping_neg()
 }
 
-/// The difference again.
+/// Decodes a zigzag-encoded difference.
 pub(crate) fn unfold(word: u64) -> u64 {
     (word >> 1) ^ (word & 1).wrapping_neg()
 }
 
-/// Many words as one. Every word counts for all that follow, so two runs that once differ are told apart at that step or very
-/// soon after, however few bits of it are kept. Not against forgers.
+/// A running hash of words. Each word affects all later values, so two runs that diverge are
+/// distinguished at that step or very soon after, however few bits are kept. It is not
+/// cryptographic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Digest(u64);
 
@@ -151,7 +152,7 @@ mod tests {
         assert_eq!((fold(1), fold(u64::MAX), fold(0)), (2, 1, 0));
     }
 
-    /// One bit of any word, however far back, changes the bits that are kept of nearly every later one.
+    /// Flipping one bit of any earlier word changes the kept bits of nearly every later digest.
     #[test]
     fn a_difference_shows_in_the_bits_that_are_kept() {
         let mut missed = 0;

@@ -1,4 +1,4 @@
-//! Files that are not as they were written.
+//! Corrupt recordings.
 
 use proptest::prelude::*;
 use quorate_flight::{FlightError, Problem, RING_BYTES_MIN, Recording, ReplayViolation, replay};
@@ -13,7 +13,7 @@ fn file() -> Vec<u8> {
     world.recording(0)
 }
 
-/// Sets all checksums right again, so that what is behind them is looked at.
+/// Recomputes all checksums, so that the content is decoded.
 fn reseal(bytes: &mut [u8]) {
     let crc = crc32c::crc32c(&bytes[12..HEADER_BYTES]);
     bytes[8..12].copy_from_slice(&crc.to_le_bytes());
@@ -85,7 +85,7 @@ fn other_files_and_versions_are_named() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Whoever writes the checksums can write anything: it is played, or named, and never more.
+    /// Arbitrary content with valid checksums is either replayed or reported as an error.
     #[test]
     fn senseless_content_is_played_or_named(
         seed in 0_u64..4, changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)

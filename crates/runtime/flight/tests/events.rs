@@ -1,4 +1,4 @@
-//! Every event comes back from its words.
+//! Every event round-trips through its words.
 
 use proptest::prelude::*;
 use quorate_raft::{

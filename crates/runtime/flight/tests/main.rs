@@ -1,4 +1,5 @@
-//! The recorder, over real cores in a small world: what it wrote down is played again and agrees; what is not whole is refused.
+//! The recorder over real cores in a small simulation: recordings replay identically, and corrupt
+//! ones are refused.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

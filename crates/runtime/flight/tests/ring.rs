@@ -1,4 +1,4 @@
-//! A run is played again and agrees; the ring is bounded; images are whole.
+//! Replays match the run, the ring is bounded, and images are complete.
 
 use quorate_flight::{Problem, RING_BYTES_MIN, Recorder, Recording, SEGMENTS_MAX, Scene, replay};
 #[cfg(feature = "mutants")]
@@ -10,7 +10,7 @@ use quorate_raft::{
 
 use crate::world::World;
 
-/// Runs a world, plays all of its members again, and says how many steps and images that were.
+/// Runs a world, replays all of its members, and returns the numbers of steps and images.
 fn agrees(seed: u64, ring_bytes_max: usize, events: u64) -> (World, u64, u64) {
     let mut world = World::new(seed, ring_bytes_max);
     world.run(events);
@@ -219,7 +219,7 @@ fn a_core_that_went_back_is_noticed() {
     assert!(broken.0.ends_with("never falls"), "{broken}");
 }
 
-/// A recorder that looks every 64th step notices each of these bugs in some runs.
+/// A recorder that checks every 64th step notices each of these bugs in some runs.
 #[cfg(feature = "mutants")]
 #[test]
 fn a_broken_core_is_noticed_while_it_runs() {
@@ -233,7 +233,8 @@ fn a_broken_core_is_noticed_while_it_runs() {
     }
 }
 
-/// A core with a bug is recorded, and played by one without: the first step in which they differ is named, and no earlier one.
+/// A core with a bug is recorded, and replayed on one without: the first step in which they differ
+/// is named, and no earlier one.
 #[cfg(feature = "mutants")]
 #[test]
 fn a_replay_without_the_bug_differs_in_the_very_step() {

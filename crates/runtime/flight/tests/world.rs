@@ -1,4 +1,5 @@
-//! Three members, each with a recorder; messages and disks that lose, delay and come in any order, as a seed decides.
+//! Three members, each with a recorder; a seed decides how messages and writes are lost, delayed
+//! and reordered.
 
 use quorate_flight::Recorder;
 use quorate_raft::{
@@ -29,7 +30,7 @@ impl Dice {
     }
 }
 
-/// What an event brings along, kept for the world's own copy of the entries.
+/// A message or snapshot in flight.
 enum Flying {
     Message { from: NodeId, to: usize, message: Message<()>, entries: Vec<EntryMeta> },
     Snapshot { from: NodeId, to: usize, term: Term, snapshot: SnapshotMeta },
@@ -51,9 +52,10 @@ pub(crate) struct World {
     pub(crate) elections: u64,
     pub(crate) commits: u64,
     pub(crate) installs: u64,
-    /// The member, and how many of its steps from here on, whose next message is kept from the recorder.
+    /// The member and the step from which its next message is hidden from the recorder.
     pub(crate) lie_at: Option<(usize, u64)>,
-    /// Copies of the members without the historical bug, as long as they do the same; else the step in which they don't.
+    /// Copies of the members without the mutant while they behave the same; otherwise the step at
+    /// which they diverged.
     #[cfg(feature = "mutants")]
     pub(crate) honest: Vec<Result<Core, u64>>,
     #[cfg(feature = "mutants")]
@@ -98,7 +100,7 @@ impl World {
         }
     }
 
-    /// The same with a historical bug in every member.
+    /// A world with a mutant in every member.
     #[cfg(feature = "mutants")]
     pub(crate) fn with_mutant(seed: u64, mutant: quorate_raft::Mutant) -> Self {
         let mut world = Self::new(seed, 8 << 20);
@@ -113,7 +115,7 @@ impl World {
         world
     }
 
-    /// The copy takes the step too.
+    /// Runs the step on the copy too.
     #[cfg(feature = "mutants")]
     fn compare(&mut self, at: usize, event: Event<'_>, verdict: Verdict, effects: &Effects) {
         let member = &self.members[at];
@@ -130,7 +132,7 @@ impl World {
         self.members[at].recorder.recording(GroupId(7))
     }
 
-    /// So many things happen.
+    /// Runs `count` random events.
     pub(crate) fn run(&mut self, count: u64) {
         for _ in 0..count {
             self.now = self.now.after(self.dice.below(MS));
